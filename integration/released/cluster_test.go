@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
@@ -34,6 +35,18 @@ var requests = []string{
 	"GET /v1/kv/?recurse", "GET /v1/kv/?keys&separator=/", "GET /v1/kv/nothing",
 	`PUT /v1/txn [{"KV":{"Verb":"get","Key":"a"}}]`, `PUT /v1/txn [{"KV":{"Verb":"get","Key":"b"}}]`,
 	"DELETE /v1/kv/a", "GET /ui/",
+	"PUT /kv/dir/ttl?ttl=1h Content-Type: text/html value", "PUT /v1/kv/dir/flags?flags=7 value",
+	"GET /kv/dir/ttl", "HEAD /kv/dir/ttl", "GET /kv/dir/flags", "PUT /kv/a?ttl=1s value",
+	"GET /v1/kv/dir/?keys&index=1&wait=1s", "GET /v1/kv/dir/?keys&separator=/&per_page=1",
+	"GET /export", "GET /export?prefix=dir/&after=dir/flags", "GET /du?prefix=",
+	`POST /import {"key":"dir/new","value":"v"}`, `POST /import?replace {"key":"dir/new","value":"w"}`,
+	"POST /import nonsense",
+	"GET /log/a", "GET /log/dir/?values=1000", "GET /log/dir/?since=NOW",
+	"GET /at/NOW/kv/dir/flags", "GET /at/NOW/kv/nothing", "GET /at/NOW/v1/kv/dir/?recurse",
+	"GET /at/2001-01-01T00:00:00Z/kv/a", "PUT /at/NOW/kv/a value",
+	"POST /undo/dir/flags?to=NOW If-Match: *", "POST /undo/dir/flags?to=NOW", "GET /past/",
+	"DELETE /v1/kv/dir/?recurse",
+	"GET /", "GET /cluster", "GET /readers?key=a",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.
@@ -46,6 +59,9 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	c.start(t, "kvgateway")
 	c.await(t, "kvgateway", "PUT /kv/large "+strings.Repeat("v", 100<<10), `"version"`)
 	c.await(t, "kvnode", "GET /health-check", "status: ready")
+	// Until the node has looked for history to backfill, some answers have further members.
+	c.await(t, "kvnode", "GET /status", `"history_copying": false`)
+	c.await(t, "kvgateway", "GET /log/large", `"change"`)
 	for name, addr := range c.addrs {
 		for _, request := range requests {
 			a, err := ask(t.Context(), addr, request)
@@ -55,12 +71,15 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 			f.answer(name, request, a)
 		}
 	}
+	c.await(t, "kvgateway", "GET /traffic", `"p99"`) // once its first step has ended
+	f.clientCommands(t, dir, c.addrs["kvgateway"])
 	n2 := c.startNode(t, "n2")
 	c.await(t, "kvgateway", "GET /ring", `"from": `) // it copies slowly
 	if err := n2.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	c.await(t, "kvgateway", "GET /ring", `"since": `)
+	c.await(t, "kvgateway", "GET /cluster", "n2 is down")
 	c.await(t, "kvnode", "GET /lost?node=n2", `"loss": `)
 	agent.Kill()
 	for name := range c.addrs {
@@ -123,8 +142,9 @@ type answer struct {
 	body   string
 }
 
-// ask sends "METHOD /path", and maybe "Header: value" and a body.
+// ask sends "METHOD /path", and maybe "Header: value" and a body. NOW is the current time.
 func ask(ctx context.Context, addr, request string) (answer, error) {
+	request = strings.ReplaceAll(request, "NOW", time.Now().UTC().Format(time.RFC3339Nano))
 	words := regexp.MustCompile(`^(\w+) (\S+) ?(?:([\w-]+): (\S+) ?)?((?s).*)$`).
 		FindStringSubmatch(request)
 	r, err := http.NewRequestWithContext(ctx, words[1], "http://"+addr+words[2],
@@ -145,8 +165,6 @@ func ask(ctx context.Context, addr, request string) (answer, error) {
 
 // answer adds what can be relied on in an answer.
 func (f facts) answer(program, request string, a answer) {
-	var members any
-	isJSON := json.Unmarshal([]byte(a.body), &members) == nil
 	switch {
 	case strings.HasSuffix(request, "/metrics"):
 		f.metrics(program, a.body)
@@ -161,8 +179,17 @@ func (f facts) answer(program, request string, a answer) {
 			f.add(name, header)
 		}
 	}
-	if isJSON {
-		f.members(name, "", members)
+	f.documents(name, a.body)
+}
+
+// documents adds the members of text, if it is JSON or JSON Lines.
+func (f facts) documents(name, text string) {
+	for in := json.NewDecoder(strings.NewReader(text)); ; {
+		var document any
+		if in.Decode(&document) != nil {
+			return
+		}
+		f.members(name, "", document)
 	}
 }
 

@@ -38,6 +38,9 @@ func (f facts) commands(t *testing.T, dir string) {
 		"kvnode -nothing", "kvgateway -nothing", "kvnode -replicas 0", "kvgateway -replicas 0",
 		"kvnode -addr 192.0.2.1:1 -nodes 192.0.2.1:1", "kvgateway -addr 192.0.2.1:1 -nodes h:1",
 		"kvnode leave -addr 127.0.0.1:1", "kvnode remove -addr 127.0.0.1:1 n1", "kvnode remove",
+		"kvnode -version", "kvgateway -version", "ringkv -version", "ringkv -h", "ringkv",
+		"ringkv status -h", "ringkv where -h", "ringkv readers -h", "ringkv du -h", "ringkv export -h",
+		"ringkv import -h", "ringkv log -h", "ringkv diff -h", "ringkv undo -h",
 	} {
 		args := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, args[0]), args[1:]...)
@@ -54,6 +57,27 @@ func (f facts) commands(t *testing.T, dir string) {
 			for _, m := range flags.FindAllSubmatch(out, -1) {
 				f.add(line, string(m[1]))
 			}
+		}
+	}
+}
+
+// clientCommands adds the exit status and the JSON members of ringkv's commands against a gateway.
+func (f facts) clientCommands(t *testing.T, dir, gateway string) {
+	t.Helper()
+	for _, line := range []string{
+		"status", "status -json", "where large", "readers large", "du", "export", "import",
+		"log large", "log -json large", "diff -since 0s large", "undo -yes -to 0s large",
+	} {
+		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "ringkv"), strings.Fields(line)...)
+		cmd.Env = append(os.Environ(), "RINGKV_GATEWAY="+gateway)
+		cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
+		out, err := cmd.Output()
+		if cmd.ProcessState == nil {
+			t.Fatal(err)
+		}
+		f.add("ringkv "+line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))
+		if line == "export" || strings.Contains(line, "-json") {
+			f.documents("ringkv "+line, string(out))
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 )
 
 var (
-	programs = flag.String("programs", "", "`directory` of kvnode and kvgateway; today's if empty")
+	programs = flag.String("programs", "", "`directory` of the programs; today's if empty")
 	source   = flag.String("source", "../..", "`directory` of their source")
 	write    = flag.String("write", "", "`file` to write what they show to")
 )
@@ -119,7 +119,9 @@ func compare(t *testing.T, dir, trust string) {
 func build(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	for name, of := range map[string]string{"kvnode": "./node", "kvgateway": "./gateway"} {
+	for name, of := range map[string]string{
+		"kvnode": "./node", "kvgateway": "./gateway", "ringkv": "./gateway/ringkv",
+	} {
 		cmd := exec.Command("go", "build", "-o", filepath.Join(dir, name), of)
 		cmd.Dir = "../.."
 		if out, err := cmd.CombinedOutput(); err != nil {

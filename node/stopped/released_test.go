@@ -24,7 +24,10 @@ import (
 
 // testdata has the data directories of three nodes of each released version, and expected.json, what
 // the cluster held. Add those of the next release.
-var released = []string{"3470fe2", "f621583"}
+var released = []string{"3470fe2", "f621583", "3b7a25c"}
+
+// onePerFormat has a release for each segment format, for tests that damage a node's only segment.
+var onePerFormat = []string{"3470fe2", "f621583"}
 
 // An expectation is the value of a key, nil if the key was deleted.
 type expectation *struct {
@@ -32,6 +35,7 @@ type expectation *struct {
 	Type    string
 	Flags   uint64
 	TTL     int64
+	Expires int64 // recorded since 3b7a25c
 	Version string
 }
 
@@ -82,10 +86,10 @@ func unpack(t *testing.T, version string) (dirs []string, expected map[string]ex
 	return dirs, expected
 }
 
-// content returns all files below some directories.
-func content(t *testing.T, dirs []string) map[string]string {
+// content returns the checksums of all files below some directories.
+func content(t *testing.T, dirs []string) map[string]uint32 {
 	t.Helper()
-	files := map[string]string{}
+	files := map[string]uint32{}
 	for _, dir := range dirs {
 		names, err := filepath.Glob(filepath.Join(dir, "*"))
 		if err != nil {
@@ -96,7 +100,7 @@ func content(t *testing.T, dirs []string) map[string]string {
 			if err != nil {
 				t.Fatal(err)
 			}
-			files[name] = string(text)
+			files[name] = crc32.ChecksumIEEE(text)
 		}
 	}
 	return files
@@ -113,7 +117,8 @@ func compare(t *testing.T, got map[string]record.Record, want map[string]expecta
 		case !there:
 			t.Errorf("%q is missing", key)
 		case !bytes.Equal(rec.Value, w.Value) || rec.Type != w.Type || rec.Flags != w.Flags ||
-			rec.Known().String() != w.Version || (rec.Expires > 0) != (w.TTL > 0):
+			rec.Known().String() != w.Version || (rec.Expires > 0) != (w.TTL > 0) ||
+			w.Expires != 0 && rec.Expires != w.Expires:
 			t.Errorf("%.40q = %.200v, want %.200v", key, rec, *w)
 		}
 	}
@@ -166,7 +171,7 @@ func all(t *testing.T, c *Cluster) map[string]record.Record {
 	return got
 }
 
-// A node starts with the data of f621583. That of 3470fe2 it refuses, and leaves it as it is.
+// A node starts with the data of f621583 and later. It refuses that of 3470fe2, and leaves it alone.
 func TestNodesOpenWhatReleasedVersionsStored(t *testing.T) {
 	for _, version := range released {
 		dirs, expected := unpack(t, version)
@@ -207,7 +212,7 @@ func TestNodesOpenWhatReleasedVersionsStored(t *testing.T) {
 			}
 		}
 		after := content(t, dirs)
-		maps.DeleteFunc(after, func(name, _ string) bool { return filepath.Base(name) == "lock" })
+		maps.DeleteFunc(after, func(name string, _ uint32) bool { return filepath.Base(name) == "lock" })
 		if version == "3470fe2" && !maps.Equal(before, after) {
 			t.Errorf("the data directories of %s have changed", version)
 		}
@@ -216,7 +221,7 @@ func TestNodesOpenWhatReleasedVersionsStored(t *testing.T) {
 
 // In both formats a write that a crash has torn is no damage, and a damaged line is.
 func TestTornEndsAndDamage(t *testing.T) {
-	for _, version := range released {
+	for _, version := range onePerFormat {
 		for _, c := range []struct {
 			what   string
 			change func(segment []byte) []byte
@@ -244,7 +249,7 @@ func TestTornEndsAndDamage(t *testing.T) {
 
 // A copy of a directory may have broken off, or lack a file. What is left counts.
 func TestIncompleteCopies(t *testing.T) {
-	for _, version := range released {
+	for _, version := range onePerFormat {
 		for what, change := range map[string]func(t *testing.T, dir string){
 			"a cut segment": func(t *testing.T, dir string) {
 				path := filepath.Join(dir, "segment-00000001.jsonl")
