@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/placement"
 )
@@ -32,22 +33,32 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		return cluster.Unknown(o.waits())
 	}
 	return o.last.get(ctx, view, func(ctx context.Context) *cluster.Status {
-		facts := cluster.Facts{View: view}
+		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
+			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent()}
 		var asking sync.WaitGroup
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
 		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })
 		all := members(append(view.Nodes(), view.Down()...))
 		all = append(append(all, view.Joining()...), view.Refused()...)
-		facts.Reports = nodeclient.AskAll(ctx, all,
-			func(ctx context.Context, m placement.Member) (*cluster.Report, error) {
-				report := new(cluster.Report)
-				return report, o.nodes.Status(ctx, m, report)
-			})
+		for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
+			facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
+		}
 		asking.Wait()
 		status := cluster.Judge(facts)
 		return &status
 	})
+}
+
+// A nodeStatus is what the overview uses of a node's /status.
+type nodeStatus struct {
+	cluster.Report
+	Limits []limits.Report `json:"limits"`
+}
+
+func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatus, err error) {
+	err = o.nodes.Status(ctx, m, &s)
+	return s, err
 }
 
 // askConsul returns why Consul can't be used now. It may take a minute until the program itself notices

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/limits"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -39,6 +40,8 @@ type Status struct {
 	// MoveLeft is about how long the move still takes, in seconds; 0 if that isn't known.
 	MoveLeft float64 `json:"move_left_seconds"`
 	Todo     []Todo  `json:"todo"` // the most urgent first
+	// Limits are those that nodes or the gateway asked have reached recently. Todo has them, too.
+	Limits []Limit `json:"limits"`
 }
 
 // A Node is one row of the table.
@@ -92,19 +95,23 @@ type Facts struct {
 	Reports map[string]*Report // by node id; nil for those that didn't answer
 	Move    *Move
 	Trouble error // why Consul's last answer is of no use; nil if it is
+
+	// The limits that were reached recently: by node id, and at the gateway that is asked.
+	NodeLimits    map[string][]limits.Report
+	GatewayLimits []limits.Report
 }
 
 // Unknown is the status while no nodes are known. why says what stands in the way.
 func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
-		Nodes: []Node{}, Todo: []Todo{}}
+		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}}
 }
 
 // Judge says how the cluster is.
 func Judge(f Facts) Status {
 	doc := f.View.Document()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
-		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}}
+		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{}}
 	short := 0
 	for slot, copies := range f.Copies.Slots {
 		if copies < len(f.View.ReplicaSet(slot).Nodes) {
@@ -121,6 +128,7 @@ func Judge(f Facts) Status {
 	f.addNodes(&s)
 	s.MoveLeft = s.Left().Seconds()
 	f.advise(&s)
+	f.addLimits(&s)
 	return s
 }
 

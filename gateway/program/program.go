@@ -28,6 +28,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 	"ringkv/gateway/watch"
@@ -44,6 +45,7 @@ type Program struct {
 	settings.Flags
 	Log        *slog.Logger
 	Metrics    *prometheus.Registry
+	Limits     *limits.Set // where the parts declare their capacity limits
 	Started    time.Time
 	Listener   net.Listener
 	Port       string      // that it listens on
@@ -84,8 +86,9 @@ func New(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program,
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	p := &Program{Flags: flags, Log: log, Metrics: metrics, Started: time.Now(),
-		Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port), Listener: listener, certificate: cert}
+	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
+		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
+		Listener: listener, certificate: cert}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics})
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))

@@ -17,6 +17,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 	"ringkv/hashring/placement"
 )
@@ -30,6 +31,7 @@ type Node struct {
 	Names       []string        // see httpapi.Router
 	Access      *access.Control // the same
 	HTTPS       bool            // the same
+	LimitSet    *limits.Set     // the router's Limits
 
 	Wire       http.Handler                      // of /wire; it takes the connection over
 	Health     func() httpapi.HealthPage         // returns at once
@@ -51,7 +53,7 @@ type Node struct {
 // New returns the routes of a node.
 func New(n Node) *httpapi.Router {
 	r := httpapi.NewRouter(n.Registry, n.Log)
-	r.Names, r.Access, r.HTTPS = n.Names, n.Access, n.HTTPS
+	r.Names, r.Access, r.HTTPS, r.Limits = n.Names, n.Access, n.HTTPS, n.LimitSet
 	httpapi.MountKV(r, n.Coordinator, n.Limits)
 	r.Open.Get("/health-check", httpapi.Health(n.Health))
 	r.Open.Get("/metrics", httpapi.Metrics(n.Registry))

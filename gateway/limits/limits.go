@@ -1,0 +1,109 @@
+// Package limits makes the capacity limits of a node or gateway visible. It enforces nothing: the
+// part that has a limit declares it once, and notes each time that it is reached.
+//
+//	waiting := set.Declare("waiting_clients", 32768, "blocking queries", "add a gateway")
+//	...
+//	waiting.Reached()
+//
+// The limit then shows in the metrics, and for ten minutes in /status, /cluster, the gateway's page
+// and `ringkv status`. Each name needs a row under "Limits" in deploy/README.md, which a test
+// checks by looking for calls of Declare with a literal name.
+package limits
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+// shownFor is how long a limit is reported after it was last reached.
+const shownFor = 10 * time.Minute
+
+// A Set holds the limits of one program. It is safe for concurrent use. A nil Set records nothing.
+type Set struct {
+	metrics promauto.Factory
+
+	mu     sync.Mutex // guards limits
+	limits map[string]*Limit
+}
+
+// New returns an empty Set that adds its metrics to reg, which may be nil.
+func New(reg prometheus.Registerer) *Set {
+	return &Set{metrics: promauto.With(reg), limits: map[string]*Limit{}}
+}
+
+// A Limit counts how often one limit is reached. A nil Limit records nothing.
+type Limit struct {
+	declared Report
+	count    atomic.Int64
+	last     atomic.Int64 // Unix nanoseconds
+}
+
+// A Report describes a limit that was reached recently.
+type Report struct {
+	Name  string    `json:"name"`
+	Value int64     `json:"value"`
+	What  string    `json:"what"`  // what Value counts
+	Do    string    `json:"do"`    // advice for the operator
+	Count int64     `json:"count"` // times that it was reached since the program started
+	Last  time.Time `json:"last"`
+}
+
+// Declare adds a limit, or returns the one that already has this name.
+//
+// name is in snake_case. what completes "reached its limit of <value> ...", as "blocking queries"
+// does; for memory, begin it with "bytes of". do tells an operator what to do, in lower case and
+// without a full stop.
+func (s *Set) Declare(name string, value int, what, do string) *Limit {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.limits[name]; l != nil {
+		return l
+	}
+	l := &Limit{declared: Report{Name: name, Value: int64(value), What: what, Do: do}}
+	s.limits[name] = l
+	labels := prometheus.Labels{"limit": name}
+	s.metrics.NewGauge(prometheus.GaugeOpts{Name: "ringkv_limit", ConstLabels: labels,
+		Help: "The value of a capacity limit."}).Set(float64(value))
+	s.metrics.NewCounterFunc(prometheus.CounterOpts{Name: "ringkv_limit_reached_total",
+		ConstLabels: labels, Help: "Times that a capacity limit was reached."},
+		func() float64 { return float64(l.count.Load()) })
+	return l
+}
+
+// Reached notes that the limit has just refused, dropped or delayed something. It takes no lock and
+// doesn't allocate, so it may be called for every refused request.
+func (l *Limit) Reached() {
+	if l != nil {
+		l.last.Store(time.Now().UnixNano())
+		l.count.Add(1)
+	}
+}
+
+// Recent returns the limits that were reached within the last ten minutes, sorted by name. The
+// result is never nil, so that it is an array in JSON.
+func (s *Set) Recent() []Report {
+	recent := []Report{}
+	if s == nil {
+		return recent
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(s.limits)) {
+		l := s.limits[name]
+		r := l.declared
+		r.Count, r.Last = l.count.Load(), time.Unix(0, l.last.Load()).UTC()
+		if r.Count > 0 && time.Since(r.Last) < shownFor {
+			recent = append(recent, r)
+		}
+	}
+	return recent
+}
