@@ -22,6 +22,7 @@ func (g *gateway) speakConsul(router *httpapi.Router, requests *coordinator.Coor
 		if err != nil {
 			return err
 		}
+		agent.DeclareLimits(g.Limits)
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
 	}
 	consulkv.Mount(router, keys)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/wire"
 )
 
@@ -21,7 +22,8 @@ type peers struct {
 	watches *wire.Watches // of the same replica
 	pool    *wire.Pool
 
-	reads   atomic.Int64 // of its own disk that are under way
+	reads   atomic.Int64  // of its own disk that are under way
+	limit   *limits.Limit // of reads
 	reading sync.WaitGroup
 	large   chan struct{} // full while a large value is read: many at once would take much memory
 }
@@ -29,6 +31,11 @@ type peers struct {
 func newPeers(self string, replica wire.Handler, watcher wire.Watcher, pool *wire.Pool) *peers {
 	return &peers{self: self, replica: replica, watches: wire.NewWatches(watcher), pool: pool,
 		large: make(chan struct{}, 1)}
+}
+
+func (p *peers) declareLimits(set *limits.Set) {
+	p.limit = set.Declare("local_reads", maxOwnReads, "reads of its own clients waiting for its disk",
+		"check its disk, and have clients ask a gateway")
 }
 
 // Send implements coordinator.Peers.
@@ -51,6 +58,7 @@ func (p *peers) Send(
 	}
 	if p.reads.Add(1) > maxOwnReads {
 		p.reads.Add(-1)
+		p.limit.Reached()
 		err := fmt.Errorf("%w: %d reads wait for its disk already", wire.ErrNotSent, maxOwnReads)
 		to <- wire.Reply{Node: node, Err: err}
 		return

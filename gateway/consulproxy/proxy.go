@@ -26,6 +26,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 )
 
 const (
@@ -39,6 +40,7 @@ const (
 type Proxy struct {
 	agent   string        // its address, for error texts
 	turns   chan struct{} // holds one element for each request under way
+	limit   *limits.Limit // of turns
 	maxBody int64
 	reverse httputil.ReverseProxy
 }
@@ -65,6 +67,12 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	return p, nil
+}
+
+// DeclareLimits adds the proxy's limit to set. Call it before the proxy serves.
+func (p *Proxy) DeclareLimits(set *limits.Set) {
+	p.limit = set.Declare("consul_requests", maxRequests, "requests passed on to Consul",
+		"have clients ask a Consul agent for everything but keys")
 }
 
 // rewrite directs a request to the agent. An agent that gets no token uses its own default token,
@@ -94,6 +102,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case p.turns <- struct{}{}:
 		defer func() { <-p.turns }()
 	default:
+		p.limit.Reached()
 		refuse(w, r, http.StatusInternalServerError,
 			"too many requests to Consul are under way here: try again, or ask a Consul agent")
 		return

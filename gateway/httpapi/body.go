@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"ringkv/gateway/limits"
 )
 
 // Each piece of a body, 24 KiB, has pieceTime to come in. So a client may be slow. But whoever
@@ -104,7 +106,8 @@ func bodyPending(r *http.Request) bool {
 type Values struct {
 	Limits
 	pieceTime time.Duration
-	used      atomic.Int64 // bytes
+	used      atomic.Int64  // bytes
+	limit     *limits.Limit // of MaxInflight
 }
 
 // Read returns the body of a request, if it has at most `most` bytes. The caller gives back the
@@ -166,6 +169,7 @@ func (v *Values) unzip(file []byte) ([]byte, error) {
 func (v *Values) Take(n int) error {
 	if v.used.Add(int64(n)) > v.MaxInflight {
 		v.Give(n)
+		v.limit.Reached()
 		return newProblem(Overloaded,
 			"the requests under way hold all the memory they may: try again in a moment")
 	}

@@ -40,6 +40,8 @@ const kvPrefix = "/kv/"
 // MountKV adds the routes of /kv/ to r. It is called once for a router.
 func MountKV(r *Router, c Coordinator, limits Limits) {
 	r.values = &Values{Limits: limits, pieceTime: pieceTime}
+	r.values.limit = r.Limits.Declare("inflight_bytes", int(limits.MaxInflight),
+		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
 	r.metrics.watchInflight(r.values)
 	MountReads(r, c, func(*http.Request) time.Time { return time.Now() })
 	k, keys := &kv{c, r.values}, r.Keys(kvPrefix)

@@ -6,9 +6,8 @@ import (
 )
 
 // maxWaiting is how many requests may wait for a change at once. Each holds a connection, and 23 to
-// 40 KB: see spendMemory in gateway/run.go before you raise it.
-// Where a process may open few files, half of them are the limit.
-const maxWaiting = 8192
+// 40 KB. The limit is lower where a process may open few files.
+const maxWaiting = 32768
 
 // Wait calls wait, which waits for a change on behalf of a client, for minutes if need be:
 //
@@ -41,6 +40,7 @@ func (l *listener) setAside(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.waiting) >= l.maxWaiting {
+		l.waitLimit.Reached()
 		return false
 	}
 	delete(l.conns, c)

@@ -8,13 +8,15 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/limits"
 )
 
 // BenchmarkWaiting says what a client costs that waits for a change. Its own end of the connection
 // is in the figure, with less than 1 KB.
 func BenchmarkWaiting(b *testing.B) {
 	const clients = 5000
-	if maxFiles() < 4*clients {
+	if limits.MaxFiles() < 4*clients {
 		b.Skipf("%d clients need %d files: raise the limit with ulimit -n", clients, 4*clients)
 	}
 	var before, after runtime.MemStats

@@ -60,6 +60,7 @@ type Program struct {
 	Callers    *callers.Callers   // nil without Identity
 
 	certificate *identity.Certificate // for clients; nil without one
+	isNode      bool
 
 	keys   sync.Map        // of nodes that were dialled: the last one at each address
 	failed context.Context // done once a part has failed
@@ -69,6 +70,17 @@ type Program struct {
 
 // New listens. Nothing is likelier to be wrong than the port.
 func New(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program, error) {
+	return newProgram(ctx, flags, log, false)
+}
+
+// NewNode is New for a node, which has other connection limits than a gateway.
+func NewNode(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program, error) {
+	return newProgram(ctx, flags, log, true)
+}
+
+func newProgram(
+	ctx context.Context, flags settings.Flags, log *slog.Logger, isNode bool,
+) (*Program, error) {
 	var cert *identity.Certificate
 	if flags.HTTPS() {
 		var err error
@@ -88,9 +100,10 @@ func New(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program,
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
-		Listener: listener, certificate: cert}
+		Listener: listener, certificate: cert, isNode: isNode}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
-		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics})
+		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
+		IsNode: isNode, Limits: p.Limits})
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.AtEnd(func(context.Context) {
 		p.Pool.Close()
@@ -192,7 +205,8 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left <-chan struct{}) {
 	server := httpapi.NewServer(httpapi.TrustLoopback(h, p.TrustLoopback), p.Log)
 	server.TLSConfig = identity.Server(p.Identity, p.certificate)
-	p.Go(func(context.Context) error { return httpapi.Serve(server, p.Listener, maxConns) })
+	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits}
+	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
 		if err := server.Shutdown(ctx); err != nil {
 			p.Log.Warn("some requests were cut off", "error", err)

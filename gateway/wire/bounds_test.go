@@ -295,29 +295,6 @@ func TestUnknownOperation(t *testing.T) {
 	})
 }
 
-func TestTooManyConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newNetwork()
-		w.startNode(t, "n1", "a:1", ServerOptions{}, newMemory())
-		for range maxConns - 1 {
-			w.rawConn(t, testMax)
-		}
-		first, second := w.startPool(t, PoolOptions{}), w.startPool(t, PoolOptions{})
-		if got := ask(t, first, "n1", "a:1", readOf("key"), time.Second); got.Err != nil {
-			t.Fatal(got.Err)
-		}
-		if got := ask(t, second, "n1", "a:1", readOf("key"), time.Second); !errors.Is(got.Err,
-			ErrNotSent) || !strings.Contains(got.Err.Error(), fmt.Sprintf("has %d connections already", maxConns)) {
-			t.Errorf("the second asker: %v, want a refusal", got.Err)
-		}
-		first.forget(link{node: "n1"})
-		time.Sleep(lastRetry)
-		if got := ask(t, second, "n1", "a:1", readOf("key"), time.Second); got.Err != nil {
-			t.Errorf("once the first has gone: %v", got.Err)
-		}
-	})
-}
-
 // Large requests wait for their turn with the asker, and are never refused by a node for coming all
 // at once.
 func TestMoreBytesThanANodeMayHold(t *testing.T) {

@@ -67,6 +67,9 @@ func (o *PoolOptions) hello(l link, addr string) (*http.Request, error) {
 		headerMaxValue: {strconv.Itoa(o.MaxValue)},
 		"User-Agent":   {"ringkv"},
 	}
+	if o.IsNode {
+		req.Header.Set(headerRole, "node")
+	}
 	if l.large {
 		req.Header.Set(headerLarge, "true")
 	}

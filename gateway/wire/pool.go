@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/limits"
 )
 
 // PoolOptions say who asks.
@@ -20,11 +22,13 @@ type PoolOptions struct {
 	Replicas int    // copies of each key; a node with another number refuses
 	Cluster  string // the nodes' service name in Consul; a node of another refuses
 	MaxValue int    // bytes of the largest value; default 1 MiB
+	IsNode   bool   // the asker is a node, for which other nodes reserve connections
 
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: the function Dial
 	DialTimeout time.Duration                                            // with handshake; 300 ms
 	Logger      *slog.Logger                                             // default: none
 	Registerer  prometheus.Registerer                                    // at most one Pool each
+	Limits      *limits.Set                                              // may be nil
 }
 
 // Bounds of each connection.
@@ -60,6 +64,7 @@ var errPoolClosed = errors.New("this program is shutting down")
 type Pool struct {
 	opts    PoolOptions
 	metrics *poolMetrics
+	pending *limits.Limit // of maxPending and maxQueued
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	parts   sync.WaitGroup // its goroutines
@@ -80,6 +85,8 @@ func NewPool(opts PoolOptions) *Pool {
 	p := &Pool{opts: opts.withDefaults(), metrics: newPoolMetrics(opts.Registerer),
 		wake: make(chan struct{}, 1)}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
+	p.pending = opts.Limits.Declare("pending_requests", maxPending, "requests to one node",
+		"look for a slow node or link; if there is none, send less or add nodes")
 	p.peers.Store(&map[link]*peer{})
 	p.parts.Go(p.timeoutLoop)
 	return p

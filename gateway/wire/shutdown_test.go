@@ -92,7 +92,7 @@ func TestForgetAndIdle(t *testing.T) {
 			synctest.Wait()
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			return n.admitted
+			return n.gateways.first.used
 		}
 		ask(t, p, "n1", "a:1", readOf("key"), time.Second)
 		if open() != 1 {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"ringkv/gateway/limits"
 )
 
 // This file has the watches, by which a gateway learns that a key has changed. An OpWatch is a
@@ -39,6 +41,7 @@ type Watches struct {
 	ctx     context.Context // of all watches
 	end     context.CancelFunc
 	ending  sync.WaitGroup
+	limit   *limits.Limit // of maxWatches; may be nil
 
 	mu   sync.Mutex                      // guards open
 	open map[*Request]context.CancelFunc // ends a watch
@@ -58,6 +61,7 @@ func (ws *Watches) Add(req *Request, tell func()) {
 	ctx, changed := context.WithTimeout(ws.ctx, watchTime)
 	ws.mu.Lock()
 	if len(ws.open) >= maxWatches {
+		ws.limit.Reached()
 		for other, end := range ws.open {
 			delete(ws.open, other)
 			end()

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -43,6 +44,7 @@ const (
 type Handoff struct {
 	r    *replica.Replica
 	gets singleflight.Group // of single keys
+	full *limits.Limit      // of maxWaiting and maxWaits
 
 	mu      sync.Mutex // guards the rest
 	slots   map[int]*progress
@@ -53,6 +55,8 @@ type Handoff struct {
 // New returns a Handoff for r, which uses it from now on. r must not be running yet.
 func New(r *replica.Replica) *Handoff {
 	h := &Handoff{r: r, slots: map[int]*progress{}}
+	h.full = r.Options().Limits.Declare("handoff_requests", maxWaiting,
+		"requests for keys that it has yet to copy", "wait until the rebalance ends")
 	r.Use(h)
 	return h
 }

@@ -79,6 +79,7 @@ func (h *Handoff) wait(slot int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting == maxWaiting || h.waits[slot] == maxWaits {
+		h.full.Reached()
 		return false
 	}
 	h.waiting++

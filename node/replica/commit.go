@@ -37,6 +37,7 @@ func (r *Replica) enqueue(it *item) {
 	select {
 	case r.queue <- it:
 	default:
+		r.full.Reached()
 		it.respond(wire.Response{Status: wire.Overloaded,
 			Detail: "has too many writes waiting for its disk"})
 	}

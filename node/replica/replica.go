@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -39,6 +40,7 @@ type Options struct {
 	Clock   *record.Clock // told of every version accepted, if given
 	Metrics *Metrics      // shown to nobody
 	Log     *slog.Logger  // none
+	Limits  *limits.Set   // none
 
 	// View returns who should hold what, and who passes; nil while that isn't known. Without View
 	// the node believes every replica set that a request names.
@@ -74,6 +76,7 @@ type Replica struct {
 	mu      sync.RWMutex // held for reading while an item is put into queue; guards stopped
 	stopped bool
 	queue   chan *item
+	full    *limits.Limit // of queue
 
 	accepted accepted
 	recent   recent
@@ -106,6 +109,8 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	}
 	r := &Replica{opt: opt, self: placement.Identity(opt.ID, opt.Disk), store: st, handoff: alone{},
 		queue: make(chan *item, opt.Queue)}
+	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
+		"check its disk; if that is healthy, write less or add nodes")
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	if opt.MoveRate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(opt.MoveRate), max(opt.MoveRate, 1<<20))

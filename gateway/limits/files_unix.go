@@ -1,14 +1,14 @@
 //go:build unix
 
-package httpapi
+package limits
 
 import (
 	"math"
 	"syscall"
 )
 
-// maxFiles returns how many files this process may have open.
-func maxFiles() int {
+// MaxFiles returns how many files this process may have open.
+func MaxFiles() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return 1024 // what any system allows

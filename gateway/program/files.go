@@ -1,0 +1,24 @@
+package program
+
+import "ringkv/gateway/limits"
+
+// Each connection takes a file descriptor. These shares, in percent of the files that the process
+// may open, keep some free for the store, for Consul and for connections to nodes.
+const (
+	gatewayClientShare = 90
+	nodeClientShare    = 25
+	nodeGatewayShare   = 30 // twice: a gateway may have a second connection for large values
+)
+
+func fileShare(percent int64) int { return int(int64(limits.MaxFiles()) * percent / 100) }
+
+// clientFiles returns how many file descriptors HTTP connections may take.
+func (p *Program) clientFiles() int {
+	if p.isNode {
+		return fileShare(nodeClientShare)
+	}
+	return fileShare(gatewayClientShare)
+}
+
+// MaxGateways returns how many gateways a node has file descriptors for.
+func (p *Program) MaxGateways() int { return fileShare(nodeGatewayShare) }
