@@ -46,11 +46,20 @@ func main() {
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
 	flag.IntVar(&b.keys, "keys", 10_000, "how many keys there are")
 	flag.StringVar(&b.wanted, "systems", "ringkv,consul,etcd", "which systems are measured")
-	flag.BoolVar(&b.try, "try", false, "print the tables, and leave the README alone")
+	flag.BoolVar(&b.try, "try", false,
+		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
+	atScale := flag.Bool("scale", false,
+		"measure many keys, watchers and gateways, and overload, and print a table")
+	s := &scale{out: os.Stdout}
+	s.addFlags()
 	flag.Parse()
+	run := b.run
+	if s.try = b.try; *atScale {
+		run = s.run
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := b.run(ctx); err != nil {
+	if err := run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
@@ -77,10 +86,7 @@ func (b *bench) run(ctx context.Context) error {
 
 // session starts the systems, measures them in turns, and stops them.
 func (b *bench) session(ctx context.Context) (results []result, err error) {
-	if err := os.MkdirAll("data", 0o755); err != nil { // on a disk, as /tmp may be in memory
-		return nil, err
-	}
-	if b.dir, err = os.MkdirTemp("data", "bench-"); err != nil {
+	if b.dir, err = tempDir(); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -104,6 +110,14 @@ func (b *bench) session(ctx context.Context) (results []result, err error) {
 		b.memory, err = resident(ctx, b.processes)
 	}
 	return results, err
+}
+
+// tempDir makes a directory for data and logs. It is on a disk, while /tmp may be in memory.
+func tempDir() (string, error) {
+	if err := os.MkdirAll("data", 0o755); err != nil {
+		return "", err
+	}
+	return os.MkdirTemp("data", "bench-")
 }
 
 // start starts a program that ends with the run.
@@ -196,7 +210,7 @@ func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, e
 			return f, whole
 		}
 		time.Sleep(time.Second) // for the work that the last measurement has left behind
-		if f, err = b.load(ctx, s, before, w); err == nil {
+		if f, err = b.wrk(ctx, s, before, w); err == nil {
 			after, changed := s.url(ctx)
 			if changed == nil && after == before {
 				return f, nil

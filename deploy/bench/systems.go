@@ -12,6 +12,9 @@ import (
 	"ringkv/deploy/process"
 )
 
+// manyConnections is a flag for Consul, which by default takes 200 connections from one address.
+const manyConnections = "-hcl=limits { http_max_conns_per_client = 8192 }"
+
 // A system is one column of the tables.
 type system struct {
 	name   string
@@ -123,8 +126,7 @@ func (b *bench) startConsul() (system, error) {
 			Args: []string{
 				"-bootstrap-expect=3", "-retry-join=" + process.Loopback(ports[2]),
 				"-retry-interval=1s",
-				// By default a client may have 200 connections.
-				"-hcl=limits { http_max_conns_per_client = 8192 }",
+				manyConnections,
 			},
 		}
 		command, err := c.Command()

@@ -19,8 +19,8 @@ import (
 	"ringkv/deploy/process"
 )
 
-// load sends requests to a system for as long as a measurement takes. Each must be answered well.
-func (b *bench) load(ctx context.Context, s system, url string, w workload) (figures, error) {
+// wrk sends requests to a system for as long as a measurement takes. Each must be answered well.
+func (b *bench) wrk(ctx context.Context, s system, url string, w workload) (figures, error) {
 	clients, keys, bytes := strconv.Itoa(w.clients), strconv.Itoa(b.keys), strconv.Itoa(w.bytes)
 	cmd := exec.CommandContext(ctx, "wrk", "-t", strconv.Itoa(min(2, w.clients)), "-c", clients,
 		"-d", fmt.Sprintf("%.0fs", max(1, b.each.Seconds())), "--timeout", "10s",
@@ -64,6 +64,9 @@ func parse(output []byte) (figures, error) {
 	}, nil
 }
 
+// wrkKey is the name of a key in kv.lua. They are counted from 1.
+func wrkKey(size, i int) string { return fmt.Sprintf("%d-%09d", size, i) }
+
 // fill writes all keys of one size, for the reads to find.
 func (b *bench) fill(ctx context.Context, size int) error {
 	value := strings.Repeat("v", size)
@@ -79,7 +82,7 @@ func (b *bench) fill(ctx context.Context, size int) error {
 		group, ctx := errgroup.WithContext(ctx)
 		group.SetLimit(64)
 		for i := 1; i <= b.keys && ctx.Err() == nil; i++ {
-			key := fmt.Sprintf("%d-%09d", size, i)
+			key := wrkKey(size, i)
 			group.Go(func() error { return s.put(ctx, url, key, value) })
 		}
 		if err := group.Wait(); err != nil {

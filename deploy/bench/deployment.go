@@ -1,0 +1,312 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/process"
+	"ringkv/gateway/cluster"
+)
+
+// A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
+type setup struct {
+	build     string           // directory with the programs; that of -programs if empty
+	keys      iter.Seq[string] // that it has from the start
+	roundTrip time.Duration    // added to all requests to nodes
+	tokens    bool             // clients need a token of Consul
+}
+
+// A deployment is a running cluster. It ends with its scenario at the latest.
+type deployment struct {
+	setup
+	endpoint        // of the first gateway
+	dir      string // for data and logs
+	consul   endpoint
+	agent    programs
+	nodes    programs
+	gateways programs
+	addrs    []string // where the nodes listen, behind their relays
+	relays   []func() // stop them
+	stopped  bool
+}
+
+// newDeployment returns a deployment without programs.
+func (s *scale) newDeployment(set setup) (d *deployment, err error) {
+	set.build = cmp.Or(set.build, s.programs)
+	d = &deployment{setup: set}
+	s.running = append(s.running, d)
+	d.dir, err = os.MkdirTemp(s.dir, "")
+	return d, err
+}
+
+// deploy starts a cluster, and waits until it is healthy and idle.
+func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
+	d, err := s.newDeployment(set)
+	if err != nil {
+		return nil, err
+	}
+	preparing, at := new(errgroup.Group), time.Now().Add(-time.Minute)
+	preparing.Go(func() error { return d.startConsul(ctx, true) })
+	for i := 0; i < 3 && set.keys != nil; i++ {
+		preparing.Go(func() error { return preload(ctx, d.dataDir(i), set.keys, at) })
+	}
+	if err := preparing.Wait(); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
+		return nil, err
+	}
+	if d.addr, err = d.addGateway(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.awaitHealthy(ctx); err != nil {
+		return nil, err
+	}
+	d.servers().settle(ctx)
+	return d, nil
+}
+
+// deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
+// where Consul would indent its JSON and so be slower than in production.
+func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error) {
+	d, err := s.newDeployment(setup{})
+	if err != nil {
+		return nil, err
+	}
+	if err := d.startConsul(ctx, false); err != nil {
+		return nil, err
+	}
+	d.endpoint = d.consul
+	return d, fillConsul(ctx, d.consul, l)
+}
+
+// servers are the programs whose CPU time counts: nodes and gateways, or the reference's Consul.
+func (d *deployment) servers() programs {
+	if len(d.nodes) == 0 {
+		return d.agent
+	}
+	return slices.Concat(d.nodes, d.gateways)
+}
+
+func (d *deployment) dataDir(node int) string { return filepath.Join(d.dir, fmt.Sprint("n", node+1)) }
+
+func (d *deployment) start(into *programs, c process.Command) error {
+	c.Env = append(c.Env, "GODEBUG="+awake)
+	p, err := process.Start(c)
+	if err == nil {
+		*into = append(*into, p)
+	}
+	return err
+}
+
+func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
+	ports, err := process.FreePorts(3)
+	if err != nil {
+		return err
+	}
+	server := process.Consul{Name: "consul", Dir: d.dir, Ports: [3]int(ports), Memory: inMemory,
+		Args: []string{manyConnections}}
+	d.consul.addr = server.Addr()
+	if d.tokens {
+		d.consul.token = rand.Text()
+		server.Args = append(server.Args, fmt.Sprintf(`-hcl=acl { enabled = true, default_policy = `+
+			`"deny", tokens { initial_management = %q, agent = %[1]q } }`, d.consul.token))
+	}
+	command, err := server.Command()
+	if err != nil {
+		return err
+	}
+	if err := d.start(&d.agent, command); err != nil {
+		return err
+	}
+	c := d.consul.client(ctx)
+	defer c.close()
+	if err := process.Await(ctx, "Consul takes writes", func(context.Context) error {
+		return c.put("ready", 0)
+	}, d.agent...); err != nil || !d.tokens {
+		return err
+	}
+	acl, query := "http://"+d.consul.addr+"/v1/acl/", "?token="+d.consul.token
+	var token struct{ SecretID string }
+	err = errors.Join(
+		process.Ask(ctx, "PUT", acl+"policy"+query,
+			`{"Name":"keys","Rules":"key_prefix \"\" { policy = \"write\" }"}`, nil),
+		process.Ask(ctx, "PUT", acl+"token"+query, `{"Policies":[{"Name":"keys"}]}`, &token))
+	d.token = token.SecretID
+	return err
+}
+
+// command returns what starts a node or a gateway on a free port.
+func (d *deployment) command(program string) (c process.Command, addr string, err error) {
+	ports, err := process.FreePorts(1)
+	if err != nil {
+		return c, "", err
+	}
+	name, addr := fmt.Sprint(program, "-", ports[0]), process.Loopback(ports[0])
+	c = process.Command{Name: name, Path: filepath.Join(d.build, program),
+		Args: []string{"-addr=" + addr}, Log: filepath.Join(d.dir, name+".log"),
+		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr, "CONSUL_HTTP_TOKEN=" + d.consul.token}}
+	if d.tokens {
+		c.Args = append(c.Args, "-trust=none")
+	}
+	return c, addr, nil
+}
+
+// addNode starts a node, and doesn't wait for it.
+func (d *deployment) addNode() error {
+	c, addr, err := d.command("kvnode")
+	if err != nil {
+		return err
+	}
+	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
+	if d.roundTrip > 0 {
+		relay, stop, err := startRelay(addr, d.roundTrip)
+		if err != nil {
+			return err
+		}
+		d.relays, c.Args = append(d.relays, stop), append(c.Args, "-advertise="+relay)
+	}
+	d.addrs = append(d.addrs, addr)
+	return d.start(&d.nodes, c)
+}
+
+// restartNode stops the first node with SIGTERM and starts it again.
+func (d *deployment) restartNode(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := process.Stop(ctx, d.nodes[0]); err != nil {
+		return err
+	}
+	p, err := process.Start(d.nodes[0].Command)
+	if err == nil {
+		d.nodes[0] = p
+	}
+	return err
+}
+
+// addGateway starts a gateway, and waits until it is ready.
+func (d *deployment) addGateway(ctx context.Context) (addr string, err error) {
+	c, addr, err := d.command("kvgateway")
+	if err != nil {
+		return "", err
+	}
+	if err := d.start(&d.gateways, c); err != nil {
+		return "", err
+	}
+	return addr, process.Await(ctx, c.Name+" is ready", func(ctx context.Context) error {
+		return process.Ask(ctx, "GET", "http://"+addr+"/readyz", "", nil)
+	}, d.servers()...)
+}
+
+// await polls the first gateway's view of the cluster until it satisfies a condition.
+func (d *deployment) await(ctx context.Context, what string, is func(cluster.Status) bool) error {
+	return process.Await(ctx, what, func(ctx context.Context) error {
+		var status cluster.Status
+		err := process.Ask(ctx, "GET", "http://"+d.addr+"/cluster", "", &status)
+		if err == nil && !is(status) {
+			err = errors.New(status.Summary)
+		}
+		return err
+	}, d.servers()...)
+}
+
+// placed reports whether all nodes are in the placement, with or without their data.
+func (d *deployment) placed(s cluster.Status) bool {
+	return len(s.Nodes) == len(d.nodes) &&
+		!slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool { return n.Slots == 0 })
+}
+
+// join starts another node, and waits until the rebalance has begun.
+func (d *deployment) join(ctx context.Context) error {
+	if err := d.addNode(); err != nil {
+		return err
+	}
+	return d.await(ctx, "the new node is in the placement", d.placed)
+}
+
+func (d *deployment) awaitHealthy(ctx context.Context) error {
+	return d.await(ctx, "all nodes have their data", func(s cluster.Status) bool {
+		return s.State == cluster.Well && s.Move == nil && d.placed(s) &&
+			!slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool {
+				return n.Report == nil || n.Unsettled > 0
+			})
+	})
+}
+
+// sent returns how many bytes the nodes have answered to gateways and to each other.
+func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
+	for _, addr := range d.addrs {
+		request, err := http.NewRequestWithContext(ctx, "GET", "http://"+addr+"/metrics", nil)
+		if err != nil {
+			return 0, err
+		}
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return 0, err
+		}
+		text, err := io.ReadAll(response.Body)
+		if err = errors.Join(err, response.Body.Close()); err != nil {
+			return 0, err
+		}
+		bytes += numberAfter(string(text), "ringkv_wire_server_written_bytes_total")
+	}
+	return bytes, nil
+}
+
+// ringkv runs the command-line client, and returns what it has printed.
+func (d *deployment) ringkv(ctx context.Context, command string, args ...string) (answer, error) {
+	cmd := exec.CommandContext(ctx, filepath.Join(d.build, "ringkv"),
+		append([]string{command, "-gateway=" + d.addr}, args...)...)
+	var output, complaints answer
+	cmd.Stdout, cmd.Stderr = &output, &complaints
+	if err := cmd.Run(); err != nil {
+		return output, fmt.Errorf("ringkv %s: %w: %s", command, err, complaints.head)
+	}
+	return output, nil
+}
+
+// stop kills all programs. It is an error if one of them has ended by itself.
+func (d *deployment) stop() (err error) {
+	if d.stopped {
+		return nil
+	}
+	d.stopped = true
+	for _, p := range slices.Concat(d.gateways, d.nodes, d.agent) {
+		select {
+		case <-p.Ended():
+			err = errors.Join(err, fmt.Errorf("%s has ended: %v", p.Name, p.State()))
+		default:
+			err = errors.Join(err, p.Kill())
+		}
+	}
+	for _, stop := range d.relays {
+		stop()
+	}
+	for i := range max(3, len(d.nodes)) { // the logs stay
+		err = errors.Join(err, os.RemoveAll(d.dataDir(i)))
+	}
+	return err
+}
+
+// awaitIndex waits until lists work: after a start, a node with many keys has to sort them first.
+func (d *deployment) awaitIndex(ctx context.Context) error {
+	defer d.servers().settle(ctx)
+	return process.Await(ctx, "the nodes answer lists", func(ctx context.Context) error {
+		return process.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1", "", nil)
+	}, d.servers()...)
+}

@@ -1,0 +1,68 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+)
+
+// startRelay forwards connections to addr, and delays data by half a round trip each way. It returns
+// its own address. stop closes all connections.
+func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	all.Go(func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			all.Go(func() {
+				defer near.Close()
+				far, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+				if err != nil {
+					return
+				}
+				hangUp := func() { _, _ = near.Close(), far.Close() }
+				defer context.AfterFunc(ctx, hangUp)()
+				all.Go(func() { forward(near, far, roundTrip/2, hangUp) })
+				forward(far, near, roundTrip/2, hangUp)
+			})
+		}
+	})
+	return listener.Addr().String(), func() { cancel(); _ = listener.Close(); all.Wait() }, nil
+}
+
+// forward copies one direction. It goes on reading while earlier data waits, so the delay doesn't
+// limit the bandwidth.
+func forward(to, from net.Conn, delay time.Duration, hangUp func()) {
+	type chunk struct {
+		data []byte
+		due  time.Time
+	}
+	queue := make(chan chunk, 256)
+	go func() {
+		defer close(queue)
+		for buffer := make([]byte, 64<<10); ; {
+			n, err := from.Read(buffer)
+			if err != nil {
+				return
+			}
+			queue <- chunk{append([]byte(nil), buffer[:n]...), time.Now().Add(delay)}
+		}
+	}()
+	defer hangUp()
+	for c := range queue {
+		time.Sleep(time.Until(c.due))
+		if _, err := to.Write(c.data); err != nil {
+			hangUp() // which ends the reader, and so this loop
+		}
+	}
+}

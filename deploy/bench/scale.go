@@ -1,0 +1,207 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A scenario starts the clusters that it needs, and prints rows of the table.
+type scenario struct {
+	name  string
+	run   func(*scale, context.Context) error
+	limit time.Duration // after which it is cancelled, whatever the cluster does
+}
+
+var scenarios = []scenario{
+	{"fleet", (*scale).fleet, 4 * time.Minute},
+	{"change", (*scale).change, 3 * time.Minute},
+	{"change-apart", (*scale).changeApart, 3 * time.Minute},
+	{"waiting", (*scale).waiting, 2 * time.Minute},
+	{"lists", (*scale).lists, 3 * time.Minute},
+	{"separator", (*scale).separator, 3 * time.Minute},
+	{"whole", (*scale).whole, 10 * time.Minute},
+	{"overload", (*scale).overload, 6 * time.Minute},
+	{"overload-tokens", (*scale).overloadWithTokens, 6 * time.Minute},
+	{"diff", (*scale).diff, 3 * time.Minute},
+	{"du", (*scale).du, 2 * time.Minute},
+	{"delete", (*scale).deleteFolder, 2 * time.Minute},
+	{"connections", (*scale).connections, 2 * time.Minute},
+	{"fill", (*scale).fillNode, 5 * time.Minute},
+	{"single", (*scale).singleKeys, 3 * time.Minute},
+}
+
+// A scale is one run of bench -scale.
+type scale struct {
+	// what the user may choose
+	only, kinds       string
+	programs, against string
+	during            string
+	large, huge       int
+	try               bool
+
+	out      io.Writer
+	scenario string        // that is running
+	dir      string        // for its data and logs
+	running  []*deployment // that it has started
+}
+
+func (s *scale) addFlags() {
+	flag.StringVar(&s.only, "only", "", "with -scale: run only these `scenarios`, of "+
+		strings.Join(names(scenarios), ","))
+	flag.StringVar(&s.programs, "programs", "bin",
+		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
+	flag.StringVar(&s.against, "against", "",
+		"with -scale: `directory` with another build, the reference of lists, fill and single")
+	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
+		strings.Join(names(requestKinds), ","))
+	flag.StringVar(&s.during, "during", "",
+		"with -scale: `event` during each overload, join or restart. Each takes a new cluster")
+	flag.IntVar(&s.large, "large", 1_000_000, "with -scale: `keys` in separator and diff")
+	flag.IntVar(&s.huge, "huge", 5_000_000,
+		"with -scale: `keys` in whole. A million take about 2 GB of memory and 1 GB of disk")
+}
+
+func (sc scenario) String() string { return sc.name }
+
+func names[T fmt.Stringer](all []T) (names []string) {
+	for _, one := range all {
+		names = append(names, one.String())
+	}
+	return names
+}
+
+// choose returns those that a list with commas names, or all if it is empty.
+func choose[T fmt.Stringer](all []T, list string) (chosen []T, err error) {
+	if list == "" {
+		return all, nil
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		i := slices.Index(names(all), name)
+		if i < 0 {
+			return nil, fmt.Errorf("%q is none of %s", name, strings.Join(names(all), ","))
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen, nil
+}
+
+// run prints the table row by row. A scenario that fails gets a row that says why, and the others
+// still run.
+func (s *scale) run(ctx context.Context) error {
+	chosen, err := choose(scenarios, s.only)
+	if err != nil {
+		return fmt.Errorf("-only: %w", err)
+	}
+	if _, err := choose(requestKinds, s.kinds); err != nil {
+		return fmt.Errorf("-kinds: %w", err)
+	}
+	if !slices.Contains([]string{"", "join", "restart"}, s.during) {
+		return fmt.Errorf("-during is join or restart, not %q", s.during)
+	}
+	if min(s.large, s.huge) < 1000 {
+		return errors.New("-large and -huge must be 1000 or more")
+	}
+	s.print("| Scenario | Measurement | ringkv | Reference | Ratio | Target |\n" +
+		"| --- | --- | ---: | ---: | ---: | ---: |\n")
+	var problems []error
+	for _, sc := range chosen {
+		began := time.Now()
+		if err := s.runOne(ctx, sc); err != nil {
+			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0], "")
+			problems = append(problems, fmt.Errorf("%s: %w", sc.name, err))
+		}
+		fmt.Fprintf(os.Stderr, "%s took %v\n", sc.name, time.Since(began).Round(time.Second))
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	s.print(fmt.Sprintf("\n%s, %d CPUs, %s/%s, %s.\n", time.Now().Format("January 2006"),
+		runtime.NumCPU(), runtime.GOOS, runtime.GOARCH, strings.Join(versions(), ", ")))
+	if s.try {
+		s.print("With -try, the sizes are too small for these figures to mean anything.\n")
+	}
+	return errors.Join(problems...)
+}
+
+func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
+	s.scenario, s.running = sc.name, nil
+	if s.dir, err = tempDir(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sc.limit)
+	defer cancel()
+	err = errors.Join(sc.run(s, ctx), ctx.Err())
+	for _, d := range s.running {
+		err = errors.Join(err, d.stop())
+	}
+	debug.FreeOSMemory() // now, and not during the next measurement
+	if err != nil {
+		return fmt.Errorf("%w\nthe logs are in %s", err, s.dir)
+	}
+	return os.RemoveAll(s.dir)
+}
+
+// sized returns the full size of something, or the tiny one with -try.
+func sized[T any](s *scale, full, tiny T) T {
+	if s.try {
+		return tiny
+	}
+	return full
+}
+
+// A quantity is a figure, and how the table shows it.
+type quantity struct {
+	value float64
+	text  string
+}
+
+func duration(d time.Duration) quantity {
+	if d >= time.Second {
+		return quantity{d.Seconds(), short(d.Seconds()) + " s"}
+	}
+	return quantity{d.Seconds(), short(d.Seconds()*1000) + " ms"}
+}
+
+func size(bytes float64) quantity {
+	switch {
+	case bytes >= 1<<20:
+		return quantity{bytes, short(bytes/(1<<20)) + " MiB"}
+	case bytes >= 1000:
+		return quantity{bytes, short(bytes/1000) + " kB"}
+	}
+	return quantity{bytes, count(bytes) + " B"}
+}
+
+func perSecond(rate float64) quantity { return quantity{rate, count(rate) + "/s"} }
+
+// compare prints a row with a figure, its reference, and the ratio of the two.
+func (s *scale) compare(what string, own quantity, name string, reference quantity, target string) {
+	ratio := "–"
+	if reference.value > 0 {
+		ratio = short(own.value / reference.value)
+	}
+	s.row(what, own.text, name+": "+reference.text, ratio, target)
+}
+
+// note prints a row without a reference.
+func (s *scale) note(what, figure, target string) { s.row(what, figure, "", "", target) }
+
+func (s *scale) row(cells ...string) {
+	s.print("| " + s.scenario + " | " + strings.Join(cells, " | ") + " |\n")
+}
+
+func (s *scale) print(text string) { _, _ = io.WriteString(s.out, text) }
+
+// number writes a count with commas.
+func number(n int) string { return count(float64(n)) }

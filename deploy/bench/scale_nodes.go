@@ -1,0 +1,235 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/process"
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// connections has one node serve 5,000 gateways. So many processes don't fit on a machine, so each
+// is played by a wire.Pool that watches a key and reads it. It counts as served if it hears of the
+// next change.
+func (s *scale) connections(ctx context.Context) error {
+	l, wanted := folders(1, 1), sized(s, 5000, 50)
+	d, err := s.deploy(ctx, setup{keys: l.keys})
+	if err != nil {
+		return err
+	}
+	key := l.key(0, 0)
+	id, replicas, err := d.locate(ctx, key)
+	if err != nil {
+		return err
+	}
+	node := d.nodes[:1]
+	empty, idle := node.memory(), node.cores(ctx, time.Second)
+	reports := make(chan wire.Reply, wanted)
+	var reads atomic.Int64
+	var connecting errgroup.Group
+	connecting.SetLimit(32)
+	for i := 0; i < wanted && ctx.Err() == nil; i++ {
+		pool := wire.NewPool(wire.PoolOptions{Replicas: 3, Cluster: "ringkv-node", MaxValue: 8 << 20})
+		defer pool.Close()
+		connecting.Go(func() error {
+			replies, deadline := make(chan wire.Reply, 1), time.Now().Add(2*time.Second)
+			pool.Send(id, d.addrs[0], &wire.Request{Op: wire.OpWatch, Key: key}, deadline, reports)
+			pool.Send(id, d.addrs[0], &wire.Request{Op: wire.OpRead, Key: key, ReplicaSet: replicas},
+				deadline, replies)
+			if r := <-replies; r.Err == nil && string(r.Response.Record.Value) == value {
+				reads.Add(1)
+			} else {
+				pool.Close() // or it would dial again and again
+			}
+			return nil
+		})
+	}
+	if err := connecting.Wait(); err != nil {
+		return err
+	}
+	busy := node.cores(ctx, sized(s, 3*time.Second, time.Second))
+	memory := node.peak()
+	for len(reports) > 0 { // these have ended before the change
+		<-reports
+	}
+
+	// Values of this size need a second connection to each node.
+	addr, err := d.addGateway(ctx)
+	if err != nil {
+		return err
+	}
+	c := endpoint{addr: addr}.client(ctx)
+	defer c.close()
+	began := time.Now()
+	if _, err := c.do("PUT", "/v1/kv/"+key, strings.Repeat("v", 300_000)); err != nil {
+		return fmt.Errorf("PUT through a new gateway: %w", err)
+	}
+	served, last, timeout := 0, began, time.After(10*time.Second)
+	for waiting := true; waiting && served < int(reads.Load()); {
+		select {
+		case r := <-reports:
+			if r.Err == nil && r.Response.Status == wire.OK {
+				served, last = served+1, time.Now()
+			}
+		case <-timeout:
+			waiting = false
+		}
+	}
+	s.note("gateways at one node that read a key; that heard of its change", fmt.Sprintf(
+		"%s; %s within %s", number(int(reads.Load())), number(served), duration(last.Sub(began)).text),
+		number(wanted))
+	s.compare("the node's CPU a second", duration(time.Duration(busy*1e9)), "without them",
+		duration(time.Duration(idle*1e9)), "")
+	s.compare("its peak memory", size(memory), "without them", size(empty), "")
+	s.note("for each gateway, without TLS", size((memory-empty)/float64(max(1, served))).text, "")
+	return nil
+}
+
+// locate returns the id of the first node, and the replica set of a key.
+func (d *deployment) locate(ctx context.Context, key string) (string, *placement.ReplicaSet, error) {
+	var id string
+	if err := d.await(ctx, "the first node is listed", func(s cluster.Status) bool {
+		i := slices.IndexFunc(s.Nodes, func(n cluster.Node) bool { return n.Address == d.addrs[0] })
+		if i >= 0 {
+			id = s.Nodes[i].ID
+		}
+		return i >= 0
+	}); err != nil {
+		return "", nil, err
+	}
+	var text json.RawMessage
+	url := "http://" + d.consul.addr + "/v1/kv/ringkv/ringkv-node/placement?raw"
+	if err := process.Ask(ctx, "GET", url, "", &text); err != nil {
+		return "", nil, err
+	}
+	doc, err := placement.Parse(text)
+	if err != nil {
+		return "", nil, err
+	}
+	return id, doc.ReplicaSets()[hashring.SlotOf(key)], nil
+}
+
+// builds returns the directories of the build to measure, and of -against if it is given.
+func (s *scale) builds() []string {
+	if s.against == "" {
+		return []string{s.programs}
+	}
+	return []string{s.programs, s.against}
+}
+
+// compareBuilds prints a row with a figure of each of the builds.
+func (s *scale) compareBuilds(what string, of []quantity, target string) {
+	if len(of) == 1 {
+		s.row(what, of[0].text, "needs -against", "", target)
+	} else {
+		s.compare(what, of[0], "other build", of[1], target)
+	}
+}
+
+// fillNode measures how long an empty node takes to copy its share, and what clients notice.
+func (s *scale) fillNode(ctx context.Context) error {
+	l := folders(100, sized(s, 1000, 10))
+	var data, history, latency []quantity
+	for _, build := range s.builds() {
+		d, err := s.deploy(ctx, setup{build: build, keys: l.keys,
+			roundTrip: sized(s, 2*time.Millisecond, 0)}) // each slot takes round trips, even if empty
+		if err != nil {
+			return err
+		}
+		if err := d.join(ctx); err != nil {
+			return err
+		}
+		var requests tally
+		began := time.Now()
+		stop := traffic{to: d.endpoint, clients: 8, think: 20 * time.Millisecond,
+			request: func(c *client) error {
+				key := l.nth(rand.IntN(l.total()))
+				if c.id < 2 {
+					return c.put(key, rand.Uint64())
+				}
+				_, err := c.entries("/v1/kv/"+key, 1)
+				return err
+			}}.start(ctx, &requests)
+		err = d.awaitHealthy(ctx)
+		filled := time.Now()
+		stop()
+		if err != nil {
+			return err
+		}
+		if err := d.await(ctx, "old values are copied", func(s cluster.Status) bool {
+			return !slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool {
+				return n.Report == nil || n.Copying
+			})
+		}); err != nil {
+			return err
+		}
+		p99 := duration(requests.percentile(99))
+		p99.text += "; " + requests.problems()
+		data, latency = append(data, duration(filled.Sub(began))), append(latency, p99)
+		history = append(history, duration(time.Since(filled)))
+		if a, err := d.ringkv(ctx, "export"); err != nil || a.lines != l.total() {
+			return fmt.Errorf("an export has %d of %d keys after the rebalance: %v", a.lines, l.total(), err)
+		}
+		if err := d.stop(); err != nil {
+			return err
+		}
+	}
+	s.compareBuilds(fmt.Sprintf("a fourth node copies its share of %s keys at 2 ms a round trip: time",
+		number(l.total())), data, "≤ 0.5")
+	s.compareBuilds("p99 of GETs and PUTs meanwhile", latency, "≤ 1")
+	s.compareBuilds("then the backfill of history: time", history, "")
+	return nil
+}
+
+// singleKeys compares two builds in the first two rows of `make bench`.
+func (s *scale) singleKeys(ctx context.Context) error {
+	b := &bench{keys: 10_000, each: time.Second}
+	keys := func(yield func(string) bool) {
+		for i := 1; i <= b.keys && yield(wrkKey(len(value), i)); i++ {
+		}
+	}
+	var all []*deployment
+	for _, build := range s.builds() {
+		d, err := s.deploy(ctx, setup{build: build, keys: keys})
+		if err != nil {
+			return err
+		}
+		all = append(all, d)
+	}
+	for _, w := range []workload{workloads[1], workloads[0]} {
+		rounds, err := inTurns(all, sized(s, 10, 1), func(d *deployment) (figures, error) {
+			before := d.servers().cpu()
+			f, err := b.wrk(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
+			f.load = float64(d.servers().cpu()-before) / (f.rate * b.each.Seconds())
+			pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
+			return f, err
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", w.name, err)
+		}
+		var rates, cpu []quantity
+		for _, r := range rounds {
+			q := perSecond(median(r, rate))
+			slices.SortFunc(r, func(a, b figures) int { return int(a.rate - b.rate) })
+			q.text += fmt.Sprintf(" (%s to %s)", count(r[0].rate), count(r[len(r)-1].rate))
+			rates = append(rates, q)
+			cpu = append(cpu, duration(time.Duration(median(r, func(f figures) float64 { return f.load }))))
+		}
+		s.compareBuilds(w.name, rates, "≥ 0.97")
+		s.compareBuilds("CPU for each", cpu, "")
+	}
+	return nil
+}
