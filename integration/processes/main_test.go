@@ -14,6 +14,7 @@
 //	clients_test.go   programs that know Consul's KV use ringkv
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
+//	folders_test.go   clients list and watch a folder meanwhile
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	template_test.go  consul-template renders a file while a node dies and another joins
 //	past_test.go      old values are what clients were told, and an undo brings them back

@@ -5,6 +5,7 @@ package processes
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -15,16 +16,30 @@ import (
 	"ringkv/integration/load"
 )
 
-// released is a released version, by its commit. testdata has the files that its programs are built
-// from. In that commit, with DIRS for the folders that `go list -deps ./node ./gateway` names:
+// Released versions, by commit. testdata has the files that their programs are built from. In that
+// commit, with DIRS for the folders that `go list -deps ./node ./gateway` names:
 //
-//	git archive --format=tar f621583 go.mod go.sum $(git ls-files DIRS | grep -v _test.go) | gzip -9n
-const released = "f621583"
+//	git archive --format=tar COMMIT go.mod go.sum $(git ls-files DIRS | grep -v _test.go) | gzip -9n
+const (
+	lastRelease = "3b7a25c"
+	beforeTrust = "f621583" // the last one without -trust
+)
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
-// Nobody who uses the cluster notices. Nodes go first one time, and gateways the other time.
+// Nobody who reads, writes, lists or watches notices. Nodes go first one time, and gateways the
+// other time.
 func TestUpgrade(t *testing.T) {
-	old, today := buildReleased(t), program("")
+	t.Run(lastRelease, func(t *testing.T) { upgradeFrom(t, lastRelease) })
+	t.Run(beforeTrust, func(t *testing.T) {
+		if !*long {
+			t.Skip("an earlier release: add -args -long")
+		}
+		upgradeFrom(t, beforeTrust)
+	})
+}
+
+func upgradeFrom(t *testing.T, release string) {
+	old, today := buildReleased(t, release), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old})
 	for _, step := range []struct {
 		name, programs string
@@ -47,7 +62,7 @@ func TestUpgrade(t *testing.T) {
 // TestTurningOn replaces the programs of a released version by today's with -trust, one by one, and
 // goes back once nothing plain is taken any more. Nobody who uses the cluster notices.
 func TestTurningOn(t *testing.T) {
-	old, today := buildReleased(t), program("")
+	old, today := buildReleased(t, beforeTrust), program("")
 	c := newGuarded(t, "loopback", Options{Gateways: 2, Programs: old})
 	c.changeRules(t, c.environment(t, "n1", "CONSUL_HTTP_TOKEN"), newRule, oldRule)
 	for _, step := range []struct {
@@ -75,7 +90,7 @@ const (
 // expectClosing gives nodes the right to know all programs. Then it waits under load until they
 // don't hear plain requests any more.
 func (c *Cluster) expectClosing(t *testing.T, _ string) {
-	l := load.Start(t, c, load.Steady, c.Gateways()...)
+	l := c.startUpgradeLoad(t, load.Steady, c.Gateways()...)
 	if r := c.speak(t, "n1", nil, wire.OpStatus); r.Err != nil {
 		t.Errorf("a node that can't know all programs refuses one: %v", r.Err)
 	}
@@ -88,19 +103,45 @@ func (c *Cluster) expectClosing(t *testing.T, _ string) {
 	l.Judge(t, load.Promise{})
 }
 
-// buildReleased builds the programs of the released version, and returns where they are.
-func buildReleased(t *testing.T) string {
+// buildReleased builds the programs of a released version, and returns where they are. The flags
+// are those of `make build`, with which it shares the build cache.
+func buildReleased(t *testing.T, release string) string {
 	t.Helper()
 	source, dir := t.TempDir(), t.TempDir()
-	command(t, "tar", "-xzf", "testdata/"+released+".tar.gz", "-C", source)
+	command(t, "tar", "-xzf", "testdata/"+release+".tar.gz", "-C", source)
 	for name, of := range map[string]string{"kvnode": "./node", "kvgateway": "./gateway"} {
-		build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, name), of)
-		build.Dir = source
+		build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w",
+			"-o", filepath.Join(dir, name), of)
+		build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s of %s: %v: %s", name, released, err, out)
+			t.Fatalf("build %s of %s: %v: %s", name, release, err, out)
 		}
 	}
 	return dir
+}
+
+// An upgradeLoad is clients of single keys and clients of a folder, at the same time.
+type upgradeLoad struct {
+	*load.Load
+	folder *folderLoad
+}
+
+func (c *Cluster) startUpgradeLoad(t *testing.T, w load.Workload, gateways ...string) upgradeLoad {
+	t.Helper()
+	folder := c.startFolderLoad(t, gateways...)
+	return upgradeLoad{load.Start(t, c, w, gateways...), folder}
+}
+
+func (l upgradeLoad) Continue(t *testing.T, n int) {
+	t.Helper()
+	l.Load.Continue(t, n)
+	l.folder.Continue(t)
+}
+
+func (l upgradeLoad) Judge(t *testing.T, p load.Promise) {
+	t.Helper()
+	l.Load.Judge(t, p)
+	l.folder.Judge(t)
 }
 
 // replaceNodes restarts one node after the other with another program, while clients use the
@@ -117,7 +158,7 @@ func (c *Cluster) replaceNodesInARace(t *testing.T, programs string) {
 }
 
 func (c *Cluster) replaceAll(t *testing.T, programs string, work load.Workload, p load.Promise) {
-	l := load.Start(t, c, work, c.Gateways()...)
+	l := c.startUpgradeLoad(t, work, c.Gateways()...)
 	for _, id := range c.Nodes() {
 		l.Fault("replace %s", id)
 		c.replace(t, id, programs)
@@ -129,7 +170,7 @@ func (c *Cluster) replaceAll(t *testing.T, programs string, work load.Workload, 
 
 // join adds a node, and so a placement that all others have to understand.
 func (c *Cluster) join(t *testing.T, programs string) {
-	l := load.Start(t, c, load.Steady, c.Gateways()...)
+	l := c.startUpgradeLoad(t, load.Steady, c.Gateways()...)
 	l.Fault("a node joins")
 	c.options.Programs = programs
 	c.Start(t, fmt.Sprintf("n%d", len(c.Nodes())+1))
@@ -143,7 +184,7 @@ func (c *Cluster) replaceGateways(t *testing.T, programs string) {
 	for _, name := range c.Gateways() {
 		others := slices.DeleteFunc(c.Gateways(), func(g string) bool { return g == name })
 		t.Run(name, func(t *testing.T) {
-			l := load.Start(t, c, load.Changing, others...)
+			l := c.startUpgradeLoad(t, load.Changing, others...)
 			l.Fault("replace %s", name)
 			c.replace(t, name, programs)
 			c.WaitWhole(t)
