@@ -18,8 +18,8 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 # The programs and tests find here what was built. A Consul that is installed comes first.
 export PATH := $(PATH):$(CURDIR)/bin
 
-.PHONY: help run build programs install deb release consul test verify integration soak seeded containers bench lint images up down clean \
-	etcd process unit modules vulnerabilities
+.PHONY: help run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
+	etcd packages apidiff process unit modules vulnerabilities
 .NOTPARALLEL:
 
 help: ## list the targets
@@ -54,7 +54,7 @@ FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tr
 deb: ## build a Debian package in bin/release/, for this machine or ARCH=arm64
 	@rm -rf bin/tree && mkdir -p bin/release
 	$(MAKE) install $(call FOR,linux,$(ARCH))
-	cd deploy/package && CGO_ENABLED=0 go build -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
+	cd deploy/package && CGO_ENABLED=0 go build -trimpath -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
 	ARCH=$(ARCH) VERSION=$(DEBIAN) bin/nfpm package -f deploy/package/nfpm.yaml -p deb -t bin/release/
 
 release: ## build all for Linux and macOS, amd64 and arm64, in bin/release/
@@ -69,22 +69,28 @@ release: ## build all for Linux and macOS, amd64 and arm64, in bin/release/
 consul:
 	@deploy/consul/install.sh bin
 
-# The simulation runs a whole cluster in fake time. Each seed is another history.
-SEEDS := 200
+# The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
+# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 600.
+SEEDS := 60
 # These tests start real clusters, one after the other: they measure how long clients wait.
 CLUSTERS := go test -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
 # These play hours of several nodes. With the race detector they would take a third of `make verify`.
 HOURS := TestNothingComesBack|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
+# These unpack 240 MB of data directories, which is slow with the race detector.
+LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 
-test: consul ## prove what the README promises: 10 minutes on two cores
-	go test $$(go list ./... | grep -v integration/simulation)
-	go test ./integration/simulation -seeds $(SEEDS)
+# All that `make test` runs after `packages` is also part of `make verify`. .ci/run relies on that.
+test: packages ## prove what the README promises: 10 minutes on two cores
+	go test ./integration/simulation -skip TestRepeats -seeds $(SEEDS) -fewslots
 	$(CLUSTERS)
 
+packages: consul
+	go test $$(go list ./... | grep -v integration/simulation)
+
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
-	go test -timeout 40m ./integration/simulation -run 'TestSimulation$$' -from $$(($(SEEDS) + 1)) -seeds 400
+	go test -timeout 40m ./integration/simulation -seeds 600
 	go test -timeout 40m ./integration/model -runs 200000
-	go test -timeout 40m -race -skip '$(HOURS)' $$(go list ./... | grep -v 'integration/\|coordinator')
+	go test -timeout 40m -race -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator')
 	go test -timeout 40m -race ./gateway/coordinator -seeds 20
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
@@ -113,11 +119,25 @@ bench: build consul etcd ## measure beside Consul's KV and etcd: 15 minutes; TRY
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench $(if $(TRY)$(SHORT),-try -rounds 1 -each 1s) $(ARGS)
 
+scale: build consul ## measure watches, lists and overload at fleet size
+	$(BUILD) -o bin/bench ./deploy/bench
+	@exec bin/bench -scale $(ARGS)
+
+# deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
+# apidiff exits with status 0 whatever it finds, so its output decides.
+apidiff:
+	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
+	@for api in deploy/lint/api/*.zip; do \
+		changes=$$(bin/lint/apidiff -m -incompatible $$api ringkv) || exit; \
+		test -z "$$changes" || { printf '%s\n' "incompatible with $$api:" "$$changes" \
+			"Keep the released names as they were, and add new ones beside them." >&2; exit 1; }; \
+	done
+
 # ST1005 wants errors to begin with a small letter. Consul has a capital one.
-lint: ## check format, vet, staticcheck, errcheck, go.mod files, manifests, known vulnerabilities
+lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, known vulnerabilities
 	@files=$$(gofmt -l .); test -z "$$files" || { echo "gofmt -w these:" $$files >&2; exit 1; }
 	go vet -tags integration ./...
-	cd deploy/lint && CGO_ENABLED=0 go build -o ../../bin/lint/ tool
+	cd deploy/lint && go build -o ../../bin/lint/ tool
 	bin/lint/staticcheck -checks inherit,-ST1005 -tags integration ./...
 	bin/lint/errcheck -tags integration -ignoretests -exclude deploy/lint/errcheck.txt ./...
 	cd deploy/bench/etcd && go vet . && ../../../bin/lint/staticcheck . && ../../../bin/lint/errcheck .

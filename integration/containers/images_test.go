@@ -88,7 +88,9 @@ func addProgram(dir, target string) error {
 		}
 		return copyFile(filepath.Join(dir, target), path)
 	}
-	build := exec.Command("go", "build", "-o", filepath.Join(dir, "kv"+target), "./"+target)
+	// These are the flags of `make build`, with which this shares the build cache.
+	build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w",
+		"-o", filepath.Join(dir, "kv"+target), "./"+target)
 	build.Dir, build.Env = root, append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w: %s", build, err, out)

@@ -47,6 +47,7 @@ func TestNothingIsLostWhileANodeJoins(t *testing.T) {
 }
 
 func TestRequestsGoOnWithoutConsul(t *testing.T) {
+	takesLong(t)
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Steady, "g1")
 	l.Fault("pause Consul")
@@ -88,6 +89,7 @@ func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 }
 
 func TestAnAnsweredWriteSurvivesTheEndOfAllNodes(t *testing.T) {
+	takesLong(t)
 	c := NewCluster(t)
 	c.Put("k", "written")
 	for _, node := range c.Nodes() {

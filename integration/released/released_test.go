@@ -9,6 +9,8 @@
 // Of a new release, with its programs in DIR and its source in SOURCE, write a list by
 //
 //	go test ./integration/released -programs DIR -source SOURCE -write testdata/COMMIT.txt
+//
+// A few members and metrics depend on timing. Write it several times, and keep what all runs show.
 package released
 
 import (

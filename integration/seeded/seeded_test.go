@@ -60,10 +60,10 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 }
 
 // command is go in a copy of the source. Without the paths of the copy, what was built for one
-// serves the next.
+// serves the next. With cgo off, it also shares the build cache with `make build`.
 func command(dir string, args ...string) *exec.Cmd {
 	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath", "CGO_ENABLED=0")
 	return cmd
 }
 

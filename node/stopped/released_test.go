@@ -174,48 +174,52 @@ func all(t *testing.T, c *Cluster) map[string]record.Record {
 // A node starts with the data of f621583 and later. It refuses that of 3470fe2, and leaves it alone.
 func TestNodesOpenWhatReleasedVersionsStored(t *testing.T) {
 	for _, version := range released {
-		dirs, expected := unpack(t, version)
-		before := content(t, dirs)
-		for _, path := range dirs {
-			dir, err := datadir.Open(path, "")
-			if version == "3470fe2" {
-				if !errors.Is(err, store.ErrFormat) || !strings.Contains(fmt.Sprint(err), "ringkv export -data") {
-					t.Errorf("open what %s stored: %v, want the way over", version, err)
-				}
-				continue
+		t.Run(version, func(t *testing.T) { openAsNodes(t, version) })
+	}
+}
+
+func openAsNodes(t *testing.T, version string) {
+	dirs, expected := unpack(t, version)
+	before := content(t, dirs)
+	for _, path := range dirs {
+		dir, err := datadir.Open(path, "")
+		if version == "3470fe2" {
+			if !errors.Is(err, store.ErrFormat) || !strings.Contains(fmt.Sprint(err), "ringkv export -data") {
+				t.Errorf("open what %s stored: %v, want the way over", version, err)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			who := dir.Identity()
-			s, err := jsonstore.Open(dir.Disk(), jsonstore.Options{Node: who.Node, Disk: who.Disk,
-				Manual: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-			got := map[string]record.Record{}
-			for key := range expected {
-				if rec, ok, err := s.Get(key); err != nil || ok && rec.Exists() {
-					got[key] = rec
-				}
-			}
-			compare(t, got, expected)
-			r, err := replica.New(s, replica.Options{ID: who.Node, Disk: who.Disk})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if owned, behind := r.Slots(); owned != 4096 || behind != 0 {
-				t.Errorf("%d slots, %d not in sync, want 4096 and 0", owned, behind)
-			}
-			if err := errors.Join(s.Close(), dir.Close()); err != nil {
-				t.Error(err)
+			continue
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		who := dir.Identity()
+		s, err := jsonstore.Open(dir.Disk(), jsonstore.Options{Node: who.Node, Disk: who.Disk,
+			Manual: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := map[string]record.Record{}
+		for key := range expected {
+			if rec, ok, err := s.Get(key); err != nil || ok && rec.Exists() {
+				got[key] = rec
 			}
 		}
-		after := content(t, dirs)
-		maps.DeleteFunc(after, func(name string, _ uint32) bool { return filepath.Base(name) == "lock" })
-		if version == "3470fe2" && !maps.Equal(before, after) {
-			t.Errorf("the data directories of %s have changed", version)
+		compare(t, got, expected)
+		r, err := replica.New(s, replica.Options{ID: who.Node, Disk: who.Disk})
+		if err != nil {
+			t.Fatal(err)
 		}
+		if owned, behind := r.Slots(); owned != 4096 || behind != 0 {
+			t.Errorf("%d slots, %d not in sync, want 4096 and 0", owned, behind)
+		}
+		if err := errors.Join(s.Close(), dir.Close()); err != nil {
+			t.Error(err)
+		}
+	}
+	after := content(t, dirs)
+	maps.DeleteFunc(after, func(name string, _ uint32) bool { return filepath.Base(name) == "lock" })
+	if version == "3470fe2" && !maps.Equal(before, after) {
+		t.Errorf("the data directories of %s have changed", version)
 	}
 }
 
