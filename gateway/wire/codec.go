@@ -82,6 +82,11 @@ func (c *codec) version(v *record.Version) {
 	c.uint64(&v.Writer)
 }
 
+func (c *codec) cursor(v *Cursor) {
+	c.uint64(&v.Feed)
+	c.uint64(&v.Seq)
+}
+
 // flags are up to eight bits of one byte.
 func (c *codec) flags(flags ...*bool) {
 	var bits uint8

@@ -82,8 +82,12 @@ func TestRequestRoundTrip(t *testing.T) {
 		case OpList:
 			want.After, want.Limit, want.Generation = string(randomBytes(r, MaxKey)),
 				1+r.IntN(MaxList), r.Uint64()
+			if r.IntN(2) == 0 {
+				want.List = ListOptions{Separator: string(randomBytes(r, MaxKey)), ShortPage: r.IntN(2) == 0,
+					Follow: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()}}
+			}
 		case OpWatch:
-			want.Prefix = r.IntN(2) == 0
+			want.Prefix, want.Generation = r.IntN(2) == 0, r.Uint64N(3)
 		case OpFence, OpCollect:
 			want.Ballot = randomVersion(r)
 		case OpPrepare:
@@ -126,6 +130,10 @@ func TestResponseRoundTrip(t *testing.T) {
 		}
 		if r.IntN(2) == 0 {
 			want.Version = randomVersion(r)
+		}
+		if r.IntN(2) == 0 {
+			want.Report = &SlotReport{Node: "n1", Promised: []*placement.ReplicaSet{},
+				Cursor: Cursor{r.Uint64(), r.Uint64()}, Epoch: r.Uint64()}
 		}
 		id := r.Uint64()
 		var got Response

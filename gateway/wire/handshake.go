@@ -18,8 +18,9 @@ import (
 const Path = "/wire"
 
 const (
-	version        = 3     // of the protocol; earlier ones are out of use
-	versions       = "3-3" // the oldest and the newest that this program speaks
+	oldestVersion  = 3 // of the protocol that this program speaks
+	version        = 4 // the newest one
+	versions       = "3-4"
 	upgradeToken   = "ringkv"
 	headerVersions = "Ringkv-Versions" // a range from the asker, one in the answer
 	headerNode     = "Ringkv-Node"
@@ -76,43 +77,50 @@ func (o *PoolOptions) hello(l link, addr string) (*http.Request, error) {
 	return req, nil
 }
 
-// shake says hello on a fresh connection and reads the answer through in. It returns the largest
-// value that the node accepts, and a reader for what the node sends from there on.
+// terms are what one side of a connection has learned of the other in the handshake.
+type terms struct {
+	version  int // the newest version of the protocol that both speak
+	maxValue int // bytes of the largest value that the other side accepts
+}
+
+// shake says hello on a fresh connection and reads the answer through in. It returns the node's
+// terms, and a reader for what the node sends from there on.
 func (o *PoolOptions) shake(ctx context.Context, conn net.Conn, in io.Reader, l link, addr string) (
-	maxValue int, r *bufio.Reader, err error,
+	t terms, r *bufio.Reader, err error,
 ) {
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	req, err := o.hello(l, addr)
 	if err != nil {
-		return 0, nil, err
+		return t, nil, err
 	}
 	if err := req.Write(conn); err != nil {
-		return 0, nil, fmt.Errorf("ask for %s: %w", Path, err)
+		return t, nil, fmt.Errorf("ask for %s: %w", Path, err)
 	}
 	limited := &io.LimitedReader{R: in, N: maxHeaders}
 	r = bufio.NewReaderSize(limited, readBuffer)
 	resp, err := http.ReadResponse(r, req)
 	if err != nil {
-		return 0, nil, fmt.Errorf("read the answer to %s: %w", Path, err)
+		return t, nil, fmt.Errorf("read the answer to %s: %w", Path, err)
 	}
 	if resp.StatusCode != http.StatusSwitchingProtocols {
-		return 0, nil, refusedBy(resp)
+		return t, nil, refusedBy(resp)
 	}
-	if resp.Header.Get("Upgrade") != upgradeToken ||
-		resp.Header.Get(headerVersions) != strconv.Itoa(version) {
-		return 0, nil, fmt.Errorf("%w: it upgraded to something else than %s %d", errRefused,
-			upgradeToken, version)
+	t.version, err = strconv.Atoi(resp.Header.Get(headerVersions))
+	if resp.Header.Get("Upgrade") != upgradeToken || err != nil ||
+		t.version < oldestVersion || t.version > version {
+		return t, nil, fmt.Errorf("%w: it upgraded to something else than %s %s", errRefused,
+			upgradeToken, versions)
 	}
-	maxValue, err = strconv.Atoi(resp.Header.Get(headerMaxValue))
-	if err != nil || maxValue < 0 {
-		return 0, nil, fmt.Errorf("%w: it names no %s", errRefused, headerMaxValue)
+	t.maxValue, err = strconv.Atoi(resp.Header.Get(headerMaxValue))
+	if err != nil || t.maxValue < 0 {
+		return t, nil, fmt.Errorf("%w: it names no %s", errRefused, headerMaxValue)
 	}
 	if !stop() {
-		return 0, nil, ctx.Err()
+		return t, nil, ctx.Err()
 	}
 	limited.N = 1<<63 - 1
-	return maxValue, r, conn.SetDeadline(time.Time{})
+	return t, r, conn.SetDeadline(time.Time{})
 }
 
 // refusedBy returns the error of a handshake that was answered by anything but an upgrade.
@@ -140,42 +148,41 @@ func printable(s string) string {
 	}, s))
 }
 
-// judge checks an asker's handshake against what this node is. It returns the asker's bound for
-// values.
-func (o *ServerOptions) judge(r *http.Request) (maxValue int, no *refusal) {
+// judge checks an asker's handshake against what this node is. It returns the asker's terms.
+func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 	get := r.Header.Get
 	if r.Method != http.MethodGet || r.ProtoMajor != 1 || get("Upgrade") != upgradeToken ||
 		!strings.Contains(strings.ToLower(get("Connection")), "upgrade") {
-		return 0, newRefusal(http.StatusUpgradeRequired,
+		return t, newRefusal(http.StatusUpgradeRequired,
 			"this address is for ringkv's programs: ask with an HTTP/1.1 Upgrade to ringkv")
 	}
 	var oldest, newest int
 	if _, err := fmt.Sscanf(get(headerVersions), "%d-%d", &oldest, &newest); err != nil ||
-		oldest > version || newest < version {
-		return 0, newRefusal(http.StatusUpgradeRequired,
+		max(oldest, oldestVersion) > min(newest, version) {
+		return t, newRefusal(http.StatusUpgradeRequired,
 			"this node speaks versions %s of the protocol, the asker %s: update the older one",
 			versions, orNone(get(headerVersions)))
 	}
 	if cluster := get(headerCluster); cluster != o.Cluster {
-		return 0, newRefusal(http.StatusConflict,
+		return t, newRefusal(http.StatusConflict,
 			"this node belongs to the cluster %s, the asker to %s: compare -service",
 			o.Cluster, orNone(cluster))
 	}
 	if node := get(headerNode); node != o.Node {
-		return 0, newRefusal(http.StatusMisdirectedRequest, "this is node %s, not %s", o.Node,
+		return t, newRefusal(http.StatusMisdirectedRequest, "this is node %s, not %s", o.Node,
 			orNone(node))
 	}
 	if replicas := get(headerReplicas); replicas != strconv.Itoa(o.Replicas) {
-		return 0, newRefusal(http.StatusConflict,
+		return t, newRefusal(http.StatusConflict,
 			"-replicas is %d here and %s at the asker: they must be equal everywhere",
 			o.Replicas, orNone(replicas))
 	}
 	maxValue, err := strconv.Atoi(get(headerMaxValue))
 	if err != nil || maxValue < 0 {
-		return 0, newRefusal(http.StatusBadRequest, "the header %s must name a number of bytes",
+		return t, newRefusal(http.StatusBadRequest, "the header %s must name a number of bytes",
 			headerMaxValue)
 	}
-	return maxValue, nil
+	return terms{min(newest, version), maxValue}, nil
 }
 
 // refuse answers a handshake. It names the versions spoken here, by which the asker knows it for a
@@ -199,7 +206,7 @@ func (s *Server) refuse(w http.ResponseWriter, no *refusal) {
 }
 
 // accept is the answer to a handshake that succeeds.
-func (o *ServerOptions) accept() string {
+func (o *ServerOptions) accept(version int) string {
 	return fmt.Sprintf("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n"+
 		"Upgrade: %s\r\n%s: %d\r\n%s: %d\r\n\r\n",
 		upgradeToken, headerVersions, version, headerMaxValue, o.MaxValue)

@@ -54,13 +54,13 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		status        int
 		want          string
 	}{
-		"good":        {"", "", 101, ""},
-		"later range": {headerVersions, "1-9", 101, ""},
-		"next range":  {headerVersions, "3-4", 101, ""},
+		"good":        {"", "", 101, "3"},
+		"later range": {headerVersions, "1-9", 101, "4"},
+		"next range":  {headerVersions, "3-4", 101, "4"},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "4-5", 426,
-			"this node speaks versions 3-3 of the protocol, the asker 4-5"},
+		"version too new": {headerVersions, "5-6", 426,
+			"this node speaks versions 3-4 of the protocol, the asker 5-6"},
 		"version turned":  {headerVersions, "3-1", 426, "the asker 3-1"},
 		"no version":      {headerVersions, "", 426, "the asker none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},
@@ -83,8 +83,8 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 				t.Fatalf("answer %d %q, want %d", resp.StatusCode, body, c.status)
 			}
 			if c.status == http.StatusSwitchingProtocols {
-				if got := resp.Header.Get(headerVersions); got != "3" {
-					t.Errorf("version %s is spoken, want the latest that both know, 3", got)
+				if got := resp.Header.Get(headerVersions); got != c.want {
+					t.Errorf("version %s is spoken, want the latest that both know, %s", got, c.want)
 				}
 				return
 			}

@@ -55,11 +55,12 @@ const (
 	// OpList asks for the keys that begin with Key, over all slots: those behind After, Limit of
 	// them at most. It answers with what the node itself holds, and with how it stands to each
 	// slot. The first replica of a slot adds small values, unless HeadOnly is set. With them comes
-	// the type, or NoType.
+	// the type, or NoType. ListOptions can narrow the answer.
 	OpList
 	// OpWatch asks to be answered once a record of Key has changed, or of any key that begins with
 	// Key if Prefix is set; see watches.go. The node notes that before it handles what comes behind
-	// on the connection. Such a request has no deadline once it has left.
+	// on the connection. Such a request has no deadline once it has left. The node also answers
+	// when it promises a new epoch of a slot, for a prefix only if the epoch is above Generation.
 	OpWatch
 
 	lastOp = OpWatch
@@ -78,18 +79,59 @@ type Request struct {
 	Base       record.Version // the newest version that the writer has seen
 	Ballot     record.Version // OpPrepare, OpFence, OpCollect
 	Limit      int            // OpList: 1 to MaxList
-	Generation uint64         // OpList: of the placement that the asker goes by
+	Generation uint64         // OpList, OpWatch: of the placement that the asker goes by
 	HeadOnly   bool           // OpRead, OpHandoff, OpList
 	AskedFirst bool           // OpWrite: Record's version was made after a query
 	Prefix     bool           // OpWatch
 	// OpList: this replica is to add the values of even or odd slots, and not of those where it is
 	// the first one. Nodes of f621583 ignore that. So some values don't come, and are read.
 	Even, Odd bool
+	List      ListOptions // OpList
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.
 	Brief bool
 }
+
+// ListOptions narrow the answer to an OpList. They need version 4 of the protocol. An older node
+// never gets them and answers with an ordinary page, so the asker must be able to use that, too.
+type ListOptions struct {
+	// Separator lets the node skip the rest of a subfolder once it has sent a key with a value from
+	// it. See Subfolder.
+	Separator string
+	// ShortPage lets the node end the page where its values stop fitting, rather than go on
+	// without values.
+	ShortPage bool
+	// Follow asks for a Cursor, from which a later request can ask for changes.
+	Follow bool
+	// Since, together with Follow, asks only for the keys that the node has stored since it returned
+	// this cursor. If the node can't name all of them in one answer, it returns the zero Cursor.
+	Since Cursor
+}
+
+// A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.
+type Cursor struct {
+	Feed uint64 // identifies the feed; a restart of the node ends all of its feeds
+	Seq  uint64 // number of changes before this position
+}
+
+// Subfolder returns the part of key that ends with the first separator behind prefix, and whether
+// there is one. Otherwise it returns key. With the prefix "app/" and the separator "/", the key
+// "app/db/host" lies in the subfolder "app/db/". key must begin with prefix.
+func Subfolder(key, prefix, separator string) (name string, ok bool) {
+	if separator == "" {
+		return key, false
+	}
+	i := strings.Index(key[len(prefix):], separator)
+	if i < 0 {
+		return key, false
+	}
+	return key[:len(prefix)+i+len(separator)], true
+}
+
+// Behind returns a value for Request.After that sorts after all keys that begin with prefix, and
+// before all later ones. Keys are UTF-8, which has no byte 0xff.
+func Behind(prefix string) string { return prefix + "\xff" }
 
 // A Status is a node's answer in one word. After all but OK and Failed, nothing was stored by this
 // request, and nothing will be.
@@ -146,6 +188,12 @@ type SlotReport struct {
 	Damaged   []string                // keys that it holds and can't read, sorted
 	Slots     []SlotStatus            // OpStatus
 	Holds     []SlotHold              // OpList; sorted by slot
+
+	// Cursor answers ListOptions.Follow. A list of changes has no Holds: there, Same means that the
+	// node holds all slots as the asker's placement says.
+	Cursor Cursor
+	// Epoch comes with a Cursor. It is the latest epoch that the node has promised in any slot.
+	Epoch uint64
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

@@ -43,6 +43,8 @@ type peer struct {
 	silent atomic.Bool   // changed under mu
 	heard  atomic.Bool   // bytes have come since the last ping
 
+	version int // protocol version of the connection; set before its writer starts
+
 	mu       sync.Mutex       // guards the rest
 	calls    map[uint64]*call // by id; an answer to any other comes too late
 	watches  map[uint64]*call // of those, the OpWatch that have left: see watches.go
@@ -141,7 +143,7 @@ func (n *peer) connect() (net.Conn, *bufio.Reader, error) {
 		return nil, nil, fmt.Errorf("connect to node %s: %w", n.node, err)
 	}
 	in := livingReader{conn, &n.heard}
-	maxValue, r, err := n.pool.opts.shake(ctx, conn, in, n.link, n.addr)
+	t, r, err := n.pool.opts.shake(ctx, conn, in, n.link, n.addr)
 	if err != nil {
 		conn.Close()
 		outcome := "failed"
@@ -153,7 +155,7 @@ func (n *peer) connect() (net.Conn, *bufio.Reader, error) {
 	}
 	n.pool.metrics.dials.WithLabelValues("ok").Inc()
 	n.mu.Lock()
-	n.maxValue = maxValue
+	n.maxValue, n.version = t.maxValue, t.version
 	n.mu.Unlock()
 	return conn, r, nil
 }

@@ -130,7 +130,7 @@ func (n *peer) write(ctx context.Context, conn net.Conn) error {
 			}
 			for _, c := range calls {
 				c.start = out.size
-				out.request(c.id, c.req)
+				out.request(c.id, c.req.inVersion(n.version))
 			}
 			wrote, err := out.writeTo(conn)
 			n.pool.metrics.wrote(wrote)

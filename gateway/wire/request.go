@@ -34,7 +34,7 @@ func (req *Request) check(maxValue int) error {
 	case req.Op < OpRead || req.Op > lastOp:
 		return fmt.Errorf("there is no operation %d", req.Op)
 	case len(req.Key) == 0 && !req.Op.ofSlot() && !req.Op.ofNode() || len(req.Key) > MaxKey ||
-		len(req.After) > MaxKey+1: // one byte more leads behind all keys with a prefix
+		len(req.After) > MaxKey+1 || len(req.List.Separator) > MaxKey: // see Behind for the + 1
 		return errKeyLength
 	case len(req.Key) > 0 && req.Op.ofSlotOnly():
 		return errKeyOfSlot
@@ -83,11 +83,28 @@ func checkReplicaSet(set *placement.ReplicaSet) error {
 
 // size is what req takes on the wire, roughly.
 func (req *Request) size() int {
-	size := 128 + len(req.Key) + len(req.After) + len(req.Record.Value)
+	size := 128 + len(req.Key) + len(req.After) + len(req.List.Separator) + len(req.Record.Value)
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
 	return size
+}
+
+// needsVersion4 reports whether req has fields that version 3 of the protocol lacks.
+func (req *Request) needsVersion4() bool {
+	return req.Op == OpList && req.List != ListOptions{} || req.Op == OpWatch && req.Generation != 0
+}
+
+// inVersion returns req without the fields that this version of the protocol lacks.
+func (req *Request) inVersion(version int) *Request {
+	if version >= 4 || !req.needsVersion4() {
+		return req
+	}
+	old := *req
+	if old.List = (ListOptions{}); req.Op == OpWatch {
+		old.Generation = 0
+	}
+	return &old
 }
 
 // request names the fields of req.
@@ -97,8 +114,8 @@ func (c *codec) request(req *Request) {
 		c.fail(errUnknownOp) // its fields may be any
 		return
 	}
-	digest := req.Digest != 0
-	c.flags(&req.HeadOnly, &digest, &req.AskedFirst, &req.Prefix, &req.Even, &req.Odd)
+	digest, extended := req.Digest != 0, req.needsVersion4()
+	c.flags(&req.HeadOnly, &digest, &req.AskedFirst, &req.Prefix, &req.Even, &req.Odd, &extended)
 	c.replicaSet(&req.ReplicaSet)
 	c.string(&req.Key)
 	if req.Op.ofSlot() {
@@ -115,6 +132,15 @@ func (c *codec) request(req *Request) {
 		c.string(&req.After)
 		c.uint16(&req.Limit)
 		c.uint64(&req.Generation)
+		if extended {
+			c.flags(&req.List.ShortPage, &req.List.Follow)
+			c.string(&req.List.Separator)
+			c.cursor(&req.List.Since)
+		}
+	case OpWatch:
+		if extended {
+			c.uint64(&req.Generation)
+		}
 	case OpFence, OpCollect:
 		c.version(&req.Ballot)
 	case OpPrepare:

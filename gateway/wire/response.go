@@ -130,7 +130,12 @@ func (p *SlotReport) check(maxValue int) error {
 // report names the fields of p.
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds)
+	cursor := p.Cursor != Cursor{} // only an asker that speaks version 4 can have asked for one
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &cursor)
+	if cursor {
+		c.cursor(&p.Cursor)
+		c.uint64(&p.Epoch)
+	}
 	c.string(&p.Node)
 	c.replicaSet(&p.InSync)
 	c.version(&p.Fence)

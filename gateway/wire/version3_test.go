@@ -15,7 +15,7 @@ import (
 
 // Programs that speak version 3 are in use, and an upgrade runs old and new ones side by side. So
 // these are the bytes that travel, as a released program wrote them. Change none: other bytes need
-// a new version of the protocol.
+// a new version of the protocol. Only the range of versions that a program offers has grown.
 
 const (
 	helloV3 = "GET /wire HTTP/1.1\r\nHost: a:1\r\nUser-Agent: ringkv\r\nConnection: Upgrade\r\n" +
@@ -27,7 +27,7 @@ const (
 		"Ringkv-Versions: 3\r\nRingkv-Max-Value: 1048576\r\n\r\n"
 
 	refusalV3 = "HTTP/1.1 421 Misdirected Request\r\nCache-Control: no-store\r\n" +
-		"Connection: close\r\nContent-Type: application/problem+json\r\nRingkv-Versions: 3-3\r\n" +
+		"Connection: close\r\nContent-Type: application/problem+json\r\nRingkv-Versions: 3-4\r\n" +
 		"Date: Sat, 01 Jan 2000 00:00:00 GMT\r\nContent-Length: 160\r\n\r\n" +
 		`{"success":false,"error":"refused","title":"Not a connection for this node",` +
 		`"status":421,"detail":"this is node n2, not n1","outcome":"none","retryable":false}` + "\n"
@@ -243,10 +243,16 @@ func TestVersion3OfTheAsker(t *testing.T) {
 				w := newNetwork()
 				listener := w.listen("a:1")
 				p, to := w.startPool(t, PoolOptions{}), make(chan Reply, 1)
-				p.Send("n1", "a:1", &x.request, time.Now().Add(time.Minute), to)
+				req := x.request // with all that version 4 adds, which must stay behind
+				if req.Op == OpList {
+					req.List = ListOptions{Separator: "/", ShortPage: true, Follow: true, Since: Cursor{1, 2}}
+				} else if req.Op == OpWatch {
+					req.Generation = 7
+				}
+				p.Send("n1", "a:1", &req, time.Now().Add(time.Minute), to)
 				conn, _ := listener.Accept()
 				defer conn.Close()
-				expect(t, conn, handshakeV3(x.request.Op == OpCopy))
+				expect(t, conn, strings.Replace(handshakeV3(x.request.Op == OpCopy), "3-3", "3-4", 1))
 				say(t, conn, welcomeV3)
 				expect(t, conn, x.asked)
 				expect(t, conn, pingV3) // since the answer is late
@@ -343,7 +349,7 @@ func TestVersion3HasNoOtherFlags(t *testing.T) {
 	request := requestFrame(nil, 1, readOf("key"))[headerSize+1+idSize:]
 	request[1] |= 1 << 7 // behind the operation
 	err := decodeRequest(request, false, testMax, replicaSets{}, new(Request))
-	if err == nil || !strings.Contains(err.Error(), "version 3 of the protocol lacks") {
+	if err == nil || !strings.Contains(err.Error(), "of the protocol lacks") {
 		t.Errorf("a request with an unknown flag = %v, want what to do", err)
 	}
 }

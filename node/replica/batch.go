@@ -90,15 +90,18 @@ func (b *batch) apply() error {
 	}
 	b.out.Date = b.dateDrops
 	undo := b.hideDropped()
-	if err := b.r.store.Apply(b.out); err != nil {
+	b.r.feeds.begin(b.out.Records)
+	err := b.r.store.Apply(b.out)
+	b.r.feeds.commit()
+	if err != nil {
 		undo()
 		return err
 	}
-	var moved []int // slots in which a later epoch is promised
+	var moved []move
 	for slot, s := range b.states {
 		before := b.r.slots[slot].Swap(s)
 		if before == nil || before.Promised.Epoch < s.Promised.Epoch {
-			moved = append(moved, slot)
+			moved = append(moved, move{slot, s.Promised.Epoch})
 		}
 		if before == nil || s.Watermark.After(before.Watermark) {
 			b.r.forget(slot, s.Watermark)

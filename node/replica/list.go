@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -17,13 +18,19 @@ import (
 // Instead Holds says which slots aren't here as the placement says. The gateway makes up for that:
 // see coordinator.List.
 func (r *Replica) list(req *wire.Request) wire.Response {
+	if req.List.Since != (wire.Cursor{}) {
+		return r.changes(req)
+	}
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
+	if req.List.Follow { // before the keys are read, so that the feed has all that the page lacks
+		p.Cursor = r.feeds.open(req.Key)
+	}
 	if err := r.names(p, req); err != nil {
 		return unreadable(err)
 	}
 	now := r.standing()
-	p.Same = now.knows(req.Generation)
+	p.Same, p.Epoch = now.knows(req.Generation), now.epoch
 	if p.Same && now == before {
 		p.Holds = now.others
 		return wire.Response{Status: wire.OK, Report: p}
@@ -43,35 +50,81 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	return wire.Response{Status: wire.OK, Report: p}
 }
 
-// nameBytes bounds the names in an answer. Its Holds take up to 76 KiB more.
-const nameBytes = 512 << 10
+const (
+	// listBytes bounds the names and values in an answer. Its Holds take up to 76 KiB more.
+	listBytes = 512 << 10
+	// recordBytes is the most that a record takes in an answer, besides key, type and value.
+	recordBytes = 96
+	// minShortPage is the least number of keys with which a page ends because of its values. Values
+	// that fill a page sooner are faster to read one by one, many at a time.
+	minShortPage = 128
+	// seekAfter is how many keys of a subfolder are stepped over before a seek is cheaper.
+	seekAfter = 32
+)
+
+// sendsValue reports whether this node adds the value of a record to a list. One replica of a slot
+// is enough.
+func (r *Replica) sendsValue(req *wire.Request, view *placement.View, slot int, h store.Head) bool {
+	switch {
+	case req.HeadOnly || h.Deleted || h.Large || req.List.Separator != "":
+		return false
+	case req.Even || req.Odd:
+		return slot%2 == 0 && req.Even || slot%2 == 1 && req.Odd
+	}
+	return view != nil && view.ReplicaSet(slot).Nodes[0] == r.self
+}
+
+// scan calls fn for the keys that req asks for, in order, until fn returns false. With a separator,
+// it leaves out the rest of a subfolder after a key that certainly has a value here.
+func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
+	if req.List.Separator == "" {
+		return r.store.List(req.Key, req.After, fn)
+	}
+	for after := req.After; ; {
+		folder, skipped := "", 0
+		err := r.store.List(req.Key, after, func(k store.Listed) bool {
+			if folder != "" && strings.HasPrefix(k.Key, folder) {
+				skipped++
+				return skipped < seekAfter
+			}
+			folder, skipped = "", 0
+			name, nested := wire.Subfolder(k.Key, req.Key, req.List.Separator)
+			if nested && !k.Deleted && !k.Marked && !k.Damaged && !k.Version.IsZero() {
+				folder = name
+			}
+			return fn(k)
+		})
+		if err != nil || skipped < seekAfter {
+			return err
+		}
+		after = wire.Behind(folder)
+	}
+}
 
 // names fills p with the records that req asks for. Types come with values only. The store has
 // nearly all names and versions in memory. Only values, and records with an Origin or a later
 // Ballot, are read from disk.
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	view := r.View()
-	sendsValue := func(slot int, h store.Head) bool { // one replica of a slot is enough
-		switch {
-		case req.HeadOnly || h.Deleted || h.Large:
-			return false
-		case req.Even || req.Odd:
-			return slot%2 == 0 && req.Even || slot%2 == 1 && req.Odd
-		}
-		return view != nil && view.ReplicaSet(slot).Nodes[0] == r.self
-	}
 	p.Records = make([]record.Record, 0, min(req.Limit, 1024))
 	var marked, valued []int  // places of records that memory doesn't know all of
 	var onDisk []store.Listed // those in valued
-	size := 0
-	err := r.store.List(req.Key, req.After, func(k store.Listed) bool {
-		if p.More = len(p.Records) == req.Limit || size > nameBytes; p.More {
+	size, valueBytes, short := 0, 0, req.List.ShortPage
+	err := r.scan(req, func(k store.Listed) bool {
+		if p.More = len(p.Records) == req.Limit || size > listBytes; p.More {
 			return false
 		}
-		size += 96 + len(k.Key) // at most
+		size += recordBytes + len(k.Key)
 		if k.Marked || k.Damaged {
 			marked = append(marked, len(p.Records))
-		} else if sendsValue(k.Slot, k.Head) {
+		} else if r.sendsValue(req, view, k.Slot, k.Head) {
+			valueBytes += int(k.Place.Size) // the line on disk is longer than type and value
+			if short && size+valueBytes > listBytes {
+				if p.More = len(p.Records) >= minShortPage; p.More {
+					return false
+				}
+				short = false
+			}
 			valued = append(valued, len(p.Records))
 			onDisk = append(onDisk, k)
 		}
@@ -91,7 +144,7 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		return err
 	}
 	r.store.Read(onDisk, func(i int, rec record.Record, failed error) bool {
-		if size += len(rec.Type) + len(rec.Value); size > nameBytes {
+		if size += len(rec.Type) + len(rec.Value); size > listBytes {
 			return false // the gateway reads the others one by one
 		}
 		err = replace(&p.Records[valued[i]], rec, failed)

@@ -81,6 +81,7 @@ type Replica struct {
 	accepted accepted
 	recent   recent
 	watches  watches
+	feeds    feeds
 	fetched  atomic.Int64    // bytes, see Progress
 	ctx      context.Context // of Go; ends with Run
 	cancel   context.CancelFunc

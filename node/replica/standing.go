@@ -12,6 +12,7 @@ type standing struct {
 	view   *placement.View // nil while no placement is known
 	states [hashring.Slots]*State
 	others []wire.SlotHold // what differs from the placement of view
+	epoch  uint64          // the latest that is promised in any slot
 }
 
 // standing returns how this node stands to all slots now.
@@ -23,7 +24,9 @@ func (r *Replica) standing() *standing {
 	next := &standing{view: view}
 	for slot := range next.states {
 		s := r.State(slot)
-		next.states[slot] = s
+		if next.states[slot] = s; s != nil {
+			next.epoch = max(next.epoch, s.Promised.Epoch)
+		}
 		if r.opt.Only(slot) && (view == nil || !r.asPlaced(s, view.ReplicaSet(slot))) {
 			next.others = append(next.others, hold(slot, s))
 		}

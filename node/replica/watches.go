@@ -2,6 +2,7 @@ package replica
 
 import (
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -15,7 +16,9 @@ import (
 //
 // A watch ends with one call of its tell. That happens as soon as a new record can be read, whether
 // it comes from a client, a repair or a handoff. It also happens when this node promises a later
-// epoch of the slot, since the next write may go to other nodes.
+// epoch of the slot, since the next write may go to other nodes. The watch of a prefix outlasts
+// promises up to the generation that it names: its gateway watches the new replicas already.
+// Otherwise a rebalance would end all such watches once for each slot that moves.
 type watches struct {
 	open atomic.Int64 // how many there are; if none, a write costs no lock
 
@@ -23,16 +26,26 @@ type watches struct {
 	keys     map[int]map[string]group // by slot
 	prefixes map[string]group
 	lengths  map[int]int // how many prefixes there are of each length
+	oldest   uint64      // no watch of a prefix names an earlier generation
+}
+
+// A move is the promise of a later epoch in a slot.
+type move struct {
+	slot  int
+	epoch uint64
 }
 
 // A group is all watches of one key, or of one prefix.
 type group map[*watch]struct{}
 
-type watch struct{ tell func() }
+type watch struct {
+	tell       func()
+	generation uint64 // 0 if the gateway names none
+}
 
 // Watch implements wire.Watcher.
 func (r *Replica) Watch(req *wire.Request, tell func()) (forget func()) {
-	w := &watch{tell}
+	w := &watch{tell, req.Generation}
 	r.watches.add(req.Key, req.Prefix, w)
 	return func() { r.watches.forget(req.Key, req.Prefix, w) }
 }
@@ -57,6 +70,9 @@ func (ws *watches) add(name string, prefix bool, w *watch) {
 			ws.lengths[len(name)]++
 		}
 	}
+	if prefix {
+		ws.oldest = min(ws.oldest, w.generation)
+	}
 	in[name][w] = struct{}{}
 	ws.open.Add(1)
 }
@@ -64,6 +80,10 @@ func (ws *watches) add(name string, prefix bool, w *watch) {
 func (ws *watches) forget(name string, prefix bool, w *watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
+	ws.remove(name, prefix, w)
+}
+
+func (ws *watches) remove(name string, prefix bool, w *watch) {
 	all := ws.keys[hashring.SlotOf(name)][name]
 	if prefix {
 		all = ws.prefixes[name]
@@ -105,7 +125,7 @@ func (ws *watches) takePrefix(prefix string) group {
 
 // changed calls tell for all watches of these records, and of slots that have moved on to a later
 // epoch.
-func (ws *watches) changed(recs []record.Record, moved []int) {
+func (ws *watches) changed(recs []record.Record, moved []move) {
 	if ws.open.Load() == 0 || len(recs)+len(moved) == 0 {
 		return
 	}
@@ -116,7 +136,7 @@ func (ws *watches) changed(recs []record.Record, moved []int) {
 
 // take removes the watches that changed is for, and returns them. To find the prefixes of a key, it
 // looks up one for each length that there is.
-func (ws *watches) take(recs []record.Record, moved []int) group {
+func (ws *watches) take(recs []record.Record, moved []move) group {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	told := group{}
@@ -132,13 +152,26 @@ func (ws *watches) take(recs []record.Record, moved []int) group {
 	if len(moved) == 0 {
 		return told
 	}
-	for _, slot := range moved {
-		for key := range ws.keys[slot] {
+	epoch := uint64(1) // so that any move ends a watch that names no generation
+	for _, m := range moved {
+		epoch = max(epoch, m.epoch)
+		for key := range ws.keys[m.slot] {
 			maps.Copy(told, ws.takeKey(key))
 		}
 	}
-	for prefix := range ws.prefixes { // its keys may lie in any slot
-		maps.Copy(told, ws.takePrefix(prefix))
+	if epoch <= ws.oldest {
+		return told
+	}
+	ws.oldest = math.MaxUint64
+	for prefix, all := range ws.prefixes { // its keys may lie in any slot
+		for w := range all {
+			if w.generation < epoch {
+				told[w] = struct{}{}
+				ws.remove(prefix, true, w)
+			} else {
+				ws.oldest = min(ws.oldest, w.generation)
+			}
+		}
 	}
 	return told
 }

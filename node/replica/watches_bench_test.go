@@ -13,10 +13,10 @@ func BenchmarkWatchesWhenASlotMoves(b *testing.B) {
 	ws := &watches{}
 	for i := range 1 << 16 {
 		if key := fmt.Sprint("app/key/", i); hashring.SlotOf(key) != moving {
-			ws.add(key, false, &watch{func() {}})
+			ws.add(key, false, &watch{tell: func() {}})
 		}
 	}
 	for b.Loop() {
-		ws.take(nil, []int{moving})
+		ws.take(nil, []move{{slot: moving, epoch: 1}})
 	}
 }

@@ -61,7 +61,7 @@ type Listed struct {
 	Place Place
 }
 
-// A Place is where Read finds a record. Nobody else can tell what it means.
+// A Place is where Read finds a record, and how many bytes it takes there.
 type Place struct{ Segment, Offset, Size uint32 }
 
 // Plain reports whether nothing but a value is missing in h to know the whole record. A ballot up
