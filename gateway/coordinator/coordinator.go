@@ -29,6 +29,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -54,6 +55,7 @@ type Options struct {
 	Self       string         // the node that this is a part of, if any: it is asked first
 	Random     func() float64 // in [0,1), for jitter; math/rand/v2
 	Metrics    *Metrics       // some that are registered nowhere
+	Limits     *limits.Set    // where limits are declared; may be nil
 	// Only, if given, says of which slots nodes look after: lists leave out the others. It is for
 	// simulations, see package replica.
 	Only func(slot int) bool
@@ -70,8 +72,11 @@ type Coordinator struct {
 	catchingUp recent // nodes that had to copy what they were asked for
 
 	lists  *semaphore.Weighted // of lists under way
+	scans  *semaphore.Weighted // of those among them that fill a cache
 	listed atomic.Uint32       // lists so far: nodes take turns
 	rounds sync.Pool           // of *round: those that have ended, to be used again
+
+	manyLists *limits.Limit
 }
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
@@ -95,7 +100,9 @@ func New(
 		return nil, err
 	}
 	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
-		lists: semaphore.NewWeighted(maxLists)}, nil
+		lists: semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
+		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
+			"list less often or watch instead, or add a gateway")}, nil
 }
 
 // CheckQuorums says what is wrong with N and W, in terms of the flags that set them. W may be 0 for

@@ -2,13 +2,16 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -20,6 +23,26 @@ type Listed struct {
 	Key     string
 	Version record.Version // by which clients know the value
 	Record  *record.Record // with the value, nil if that didn't come along: see ReadOptions.Values
+}
+
+// An Entry is a key as a quorum of its replicas has it. Its Version is zero if it has no value.
+type Entry struct {
+	Listed
+	// Stored is the version of the record on the replicas, also of a tombstone. It is above Version
+	// if a value was stored again, perhaps with another expiry time.
+	Stored record.Version
+}
+
+// Deleted reports whether the key has no value.
+func (e Entry) Deleted() bool { return e.Version.IsZero() }
+
+// entryOf returns the Entry for a settled record. It has no Record.
+func entryOf(key string, rec *record.Record) Entry {
+	e := Entry{Listed: Listed{Key: key}, Stored: rec.Version}
+	if rec.Exists() {
+		e.Version = rec.Known()
+	}
+	return e
 }
 
 // Keys returns the keys alone.
@@ -38,18 +61,24 @@ type Page struct {
 }
 
 const (
-	// When a slot moves, all prefixes that clients wait for are listed again at once. While many
-	// slots move, each list takes half a megabyte.
-	maxLists  = 64                    // under way at a time
-	listReads = 32                    // keys that a list reads one by one at a time
-	listLate  = 20 * time.Millisecond // until a list tries to do without slow nodes
-	listSlow  = 5 * listLate          // until it asks nodes that don't pass, in place of those
-	listValue = 4 << 10               // bytes of a value that comes along if its key was read
+	// maxLists bounds the pages of lists that are read at a time. While many slots move, each takes
+	// half a megabyte.
+	maxLists = 64
+	// listPatience is how long a list that has begun waits for its next turn. Refusing it would
+	// waste the pages that it has read.
+	listPatience = 30 * time.Second
+
+	listReads  = 32                    // keys that a list reads one by one at a time
+	listLate   = 20 * time.Millisecond // least time until a list tries to do without slow nodes
+	listSlow   = 5 * listLate          // until it asks nodes that don't pass, in place of those
+	listValue  = 4 << 10               // bytes of a value that comes along if its key was read
+	pageValues = 256 << 10             // bytes of values with which a page is long enough
 )
 
 // List returns the keys that begin with prefix and come after `after`: limit of them, or all if
-// there are fewer. Each key is as Get would find it: no older than what was acknowledged before the
-// call, and no later read finds anything older. If some keys can't be known, List returns an error.
+// there are fewer. With opt.Values, a page also ends once its values are large. Each key is as Get
+// would find it: no older than what was acknowledged before the call, and no later read finds
+// anything older. If some keys can't be known, List returns an error.
 //
 //	node a: x at 5, y at 7     Both hold x at 5: that is settled.
 //	node b: x at 5, y at 8     One of them is behind with y. So List reads y, as Get does.
@@ -59,69 +88,150 @@ const (
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
-	turn, cancel := context.WithTimeout(ctx, c.opt.Timeout)
-	defer cancel()
-	if c.lists.Acquire(turn, 1) != nil {
-		return Page{}, &Error{Err: ErrOverloaded, NoEffect: true,
-			Detail: "too many lists are under way: try again in a moment"}
+	patience := c.opt.Timeout
+	if after != "" {
+		patience = listPatience
+	}
+	if err := c.admitList(ctx, c.lists, patience); err != nil {
+		return Page{}, err
 	}
 	defer c.lists.Release(1)
-	for {
-		o, err := c.begin(ctx, prefix) // each stretch has the time of one operation
+	l := &listing{prefix: prefix, after: after, opt: opt}
+	for size := 0; ; {
+		keys, err := l.next(ctx, c, limit-len(page.Keys))
 		if err != nil {
 			return Page{}, err
 		}
-		l := &listing{operation: o, prefix: prefix, after: after, opt: opt,
-			wanted: limit - len(page.Keys)}
-		keys, next, err := l.stretch()
-		if err != nil {
-			return Page{}, err
+		page.Keys, page.Next = slices.Grow(page.Keys, len(keys)), l.after
+		for _, k := range keys {
+			if page.Keys = append(page.Keys, k.Listed); k.Record != nil {
+				size += len(k.Record.Value)
+			}
 		}
-		if len(keys) > l.wanted {
-			keys = keys[:l.wanted]
-			next = keys[l.wanted-1].Key
-		}
-		page.Keys, page.Next = append(page.Keys, keys...), next
-		if next == "" || len(page.Keys) == limit {
+		if page.Next == "" || len(page.Keys) == limit || size >= pageValues {
 			return page, nil
 		}
-		after = next
 	}
 }
 
-// A listing finds the keys of one stretch, which begins behind the key in after.
-type listing struct {
-	*operation
-	prefix, after string
-	wanted        int // keys, about
-	opt           ReadOptions
+// admitList waits for a turn to read a page, which the caller releases.
+func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
+	patience time.Duration) error {
+	if turns.TryAcquire(1) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if turns.Acquire(ctx, 1) != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			c.manyLists.Reached()
+		}
+		return &Error{Err: ErrOverloaded, NoEffect: true,
+			Detail: "too many lists are under way: try again in a moment"}
+	}
+	return nil
+}
 
+// A listing reads the keys with a prefix, one stretch after the other.
+type listing struct {
+	prefix string
+	after  string // the next stretch begins behind this key; empty after the last stretch
+	opt    ReadOptions
+	follow *follower // nil unless this is a Scan
+
+	// exhaustive has the next stretch read all keys of subfolders, since skipping has failed.
+	exhaustive bool
+
+	// The rest describes the stretch that is being read.
+	*operation
+	wanted  int             // keys, about
 	asked   map[string]bool // by node id
 	halves  bool            // the first two nodes add a half of the values each
 	pending int
 	replies chan wire.Reply
 }
 
-// stretch returns the keys up to next. If next is empty, these are the last ones.
-func (l *listing) stretch() (keys []Listed, next string, err error) {
+// next returns the keys of the next stretch that have a value, at most so many, and advances
+// l.after. Each stretch has the time of one operation.
+func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []Entry, err error) {
+	if l.operation, err = c.begin(ctx, l.prefix); err != nil {
+		return nil, err
+	}
+	l.wanted = most
+	s, keys, err := l.stretch()
+	if err != nil {
+		return nil, err
+	}
+	if l.follow != nil {
+		l.follow.scanned(s, keys)
+	}
+	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.end()
+	if l.opt.Separator != "" {
+		keys = l.firstOfSubfolders(keys, s.skipped)
+	}
+	if len(keys) > most {
+		keys, l.after = keys[:most], keys[most-1].Key
+	}
+	if len(keys) > 0 {
+		folder, nested := wire.Subfolder(keys[len(keys)-1].Key, l.prefix, l.opt.Separator)
+		if nested && strings.HasPrefix(l.after, folder) {
+			l.after = wire.Behind(folder)
+		}
+	}
+	return keys, nil
+}
+
+// firstOfSubfolders keeps only the first key of each subfolder. skipped are the keys behind which
+// some node may have left out the rest of their subfolder. If such a key has turned out to be
+// deleted, nobody knows yet whether its subfolder has others, so the stretch ends there.
+func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
+	name := func(key string) string {
+		name, _ := wire.Subfolder(key, l.prefix, l.opt.Separator)
+		return name
+	}
+	keys = slices.CompactFunc(keys, func(a, b Entry) bool { return name(a.Key) == name(b.Key) })
+	l.exhaustive = false
+	upTo := 0 // keys[:upTo] don't come after the skipped key
+	for _, key := range skipped {
+		for upTo < len(keys) && keys[upTo].Key <= key {
+			upTo++
+		}
+		if upTo == 0 || name(keys[upTo-1].Key) != name(key) {
+			l.after, l.exhaustive = key, true
+			return keys[:upTo]
+		}
+	}
+	return keys
+}
+
+// stretch collects answers, and settles the keys in them. Deleted keys are among those.
+func (l *listing) stretch() (*stretch, []Entry, error) {
 	for {
-		view := l.c.view()
-		s := newStretch(view, l.c)
-		switch l.collect(s) {
-		case answered:
-			keys, unsure := s.keys()
-			if len(unsure) > listReads && l.ask(s) { // one node lacks much, and another one may not
-				l.gather(s, true)
+		s := newStretch(l.c.view(), l.c)
+		if s.prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
+			s.separator = l.opt.Separator
+		}
+		if l.follow != nil {
+			s.cached = l.follow.cached
+		}
+		res := l.collect(s)
+		var keys []Entry
+		var unsure []int
+		if res == answered {
+			keys, unsure = s.keys()
+		}
+		if len(unsure) > listReads && l.ask(s) { // one node lacks much, and another one may not
+			if res = l.gather(s, true); res == answered {
 				keys, unsure = s.keys()
 			}
-			keys, err = l.settle(keys, unsure)
-			return keys, s.end(), err
-		case again: // some slots are moving to other nodes, which will know more soon
-			if l.pause() == again {
-				continue
-			}
 		}
-		return nil, "", l.failed("too few nodes say which keys they hold")
+		if res == answered {
+			return s, keys, l.c.settle(l.ctx, keys, unsure, l.opt)
+		}
+		// After again, some slots are moving to other nodes, which will know more soon.
+		if res != again || l.pause() != again {
+			return nil, nil, l.failed("too few nodes say which keys they hold")
+		}
 	}
 }
 
@@ -135,7 +245,7 @@ func (l *listing) collect(s *stretch) result {
 	l.replies = make(chan wire.Reply, all+len(s.view.Members()))
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
 	alike := all == len(s.view.Replicas(0)) // each holds all slots
-	if l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
+	if l.follow == nil && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
 		enough -= s.spare()
 	}
 	l.halves = alike && l.opt.Values && len(nodes) > 1
@@ -143,7 +253,7 @@ func (l *listing) collect(s *stretch) result {
 		n := nodes[(turn+i)%len(nodes)]
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
-	return l.gather(s, l.opt.Values)
+	return l.gather(s, l.opt.Values || l.follow != nil)
 }
 
 // ask asks the nodes that weren't asked at first. It returns false if there are none.
@@ -157,43 +267,92 @@ func (l *listing) ask(s *stretch) bool {
 
 // gather takes in answers until there is a quorum of every slot. If all are wanted, it waits for the
 // others, too, but not for long.
+//
+// Many lists may wait here at once, so waiting must cost next to nothing. The slots are looked at
+// once for each answer at most, and only after all nodes have been asked.
 func (l *listing) gather(s *stretch, all bool) result {
-	late, began := time.NewTicker(listLate), time.Now()
-	defer late.Stop()
+	wait := newHedge()
+	defer wait.stop()
+	var open []int
+	judged, widened := -1, false // judged is the number of answers that open rests on
 	for !s.quick() || all && l.pending > 0 {
 		if l.pending > 0 {
-			select {
-			case reply := <-l.replies:
-				l.pending--
-				if reply.Err != nil || reply.Response.Report == nil {
+			reply, res := wait.next(l.ctx, l.replies)
+			if res == gaveUp {
+				return gaveUp
+			}
+			if res == answered {
+				if l.pending--; reply.Err != nil || reply.Response.Report == nil {
 					l.noteReply(reply)
+					l.overloaded = l.overloaded || reply.Response.Status == wire.Overloaded
 				} else {
 					s.add(reply.Response.Report)
 				}
 				continue
-			case <-l.ctx.Done():
-				return gaveUp
-			case <-late.C:
+			}
+			if s.quick() {
+				break
 			}
 		}
-		open := s.judge()
+		if l.ask(s) {
+			continue
+		}
+		if judged != len(s.parts) {
+			open, judged, widened = s.judge(), len(s.parts), false
+		}
 		switch {
 		case len(open) == 0:
 			return answered
-		case l.ask(s):
+		case l.pending > 0 && (widened || time.Since(wait.began) < listSlow):
 			continue
-		case l.pending > 0 && time.Since(began) < listSlow, l.pending == 0 && l.learn(s, open):
+		case l.pending == 0 && l.learn(s, open):
+			judged = -1
 			continue
 		}
 		// Earlier replicas may have left the placement, and others may serve though they don't pass.
 		for _, n := range s.replicas(open) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
-		if l.pending == 0 {
+		if widened = true; l.pending == 0 {
 			return again
 		}
 	}
 	return answered
+}
+
+// A hedge tells when the nodes that have yet to answer are late. They are measured against the
+// first answer: if that took long too, the gateway or the whole cluster is busy, and asking more
+// nodes would only add to the load.
+type hedge struct {
+	began time.Time
+	late  time.Duration // since began
+	heard bool          // some node has answered
+	tick  *time.Ticker
+}
+
+func newHedge() *hedge {
+	return &hedge{began: time.Now(), late: 5 * listSlow, tick: time.NewTicker(listLate)}
+}
+
+func (h *hedge) stop() { h.tick.Stop() }
+
+// next returns the next reply. While the replies are late, it returns again every listLate.
+func (h *hedge) next(ctx context.Context, replies <-chan wire.Reply) (wire.Reply, result) {
+	for {
+		select {
+		case reply := <-replies:
+			if !h.heard {
+				h.heard, h.late = true, 2*time.Since(h.began)
+			}
+			return reply, answered
+		case <-ctx.Done():
+			return wire.Reply{}, gaveUp
+		case <-h.tick.C:
+			if len(replies) == 0 && time.Since(h.began) >= h.late {
+				return wire.Reply{}, again
+			}
+		}
+	}
 }
 
 // learn finds the replica sets of slots that have moved on without this program. It may have lost
@@ -249,6 +408,9 @@ func (l *listing) send(s *stretch, id, addr string, slots int) {
 	// A node has its share of the wanted keys, more or less. The limit is high enough in nearly all
 	// cases.
 	part := float64(slots) / hashring.Slots
+	if s.separator != "" { // each node may have keys of each subfolder
+		part = 1
+	}
 	mean := part * float64(l.wanted)
 	limit := 16 + int(mean+4*math.Sqrt(mean*(1-part)))
 	l.c.peers.Send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
@@ -256,25 +418,23 @@ func (l *listing) send(s *stretch, id, addr string, slots int) {
 		HeadOnly: !l.opt.Values || l.halves && place > 1,
 		Even:     l.halves && place == 0,
 		Odd:      l.halves && place == 1,
+		List: wire.ListOptions{Separator: s.separator, ShortPage: l.opt.Values,
+			Follow: l.follow != nil && l.follow.cursor == nil && l.opt.Separator == ""},
 	}, l.deadline, l.replies)
 }
 
-// settle returns the keys that have a value. It reads those on which the nodes disagree.
-func (l *listing) settle(keys []Listed, unsure []int) ([]Listed, error) {
-	reads, ctx := errgroup.WithContext(l.ctx)
+// settle reads the keys at the places in unsure, on which the nodes disagree.
+func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
+	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
 	for _, i := range unsure {
 		reads.Go(func() error {
-			rec, err := l.c.Get(ctx, keys[i].Key, l.opt)
-			if rec.Exists() {
-				keys[i].Version = rec.Known()
-			}
-			if l.opt.Values && len(rec.Value) <= listValue {
+			rec, err := c.Get(ctx, keys[i].Key, opt)
+			if keys[i] = entryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec
 			}
 			return err
 		})
 	}
-	err := reads.Wait()
-	return slices.DeleteFunc(keys, func(k Listed) bool { return k.Version.IsZero() }), err
+	return reads.Wait()
 }

@@ -17,6 +17,9 @@ type ReadOptions struct {
 	From func(node string) bool
 	// Values has a list bring small values along, as far as they come at little cost.
 	Values bool
+	// Separator has a list return only the first key of each subfolder: see wire.Subfolder. Its
+	// cost then follows from the number of subfolders, and not from the keys in them.
+	Separator string
 }
 
 // Get returns the record of key. If there is no value, the record has the zero Version (the key was

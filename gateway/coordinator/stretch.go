@@ -3,7 +3,6 @@ package coordinator
 import (
 	"slices"
 
-	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -27,11 +26,19 @@ type stretch struct {
 	view *placement.View
 	c    *Coordinator
 
-	parts  map[string]*wire.SlotReport   // the answers, by the node's placement.Identity
-	plain  bool                          // all of them hold what the placement says, and no more
-	acting map[int]*placement.ReplicaSet // slots that act in another epoch than the view's
-	later  map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet: see learn
-	moving map[int]bool                  // slots in which each key has to be read
+	prefix, separator string                 // of the request, if nodes may skip subfolders
+	cached            func(key string) Entry // see FollowOptions; may be nil
+	changes           bool                   // the answers come from change feeds
+
+	parts map[string]*wire.SlotReport   // the answers, by the node's placement.Identity
+	plain bool                          // all of them hold what the placement says, and no more
+	later map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet: see learn
+
+	// These are indexed by slot. They are nil until judge has run.
+	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
+	moving []bool                  // slots in which each key has to be read
+
+	skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
 
 func newStretch(view *placement.View, c *Coordinator) *stretch {
@@ -68,7 +75,8 @@ func (s *stretch) spare() int {
 
 // judge returns the slots of which too little is known. It fills s.acting and s.moving.
 func (s *stretch) judge() (open []int) {
-	s.acting, s.moving, s.plain = map[int]*placement.ReplicaSet{}, map[int]bool{}, false
+	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
+	s.plain = false
 	for slot := range hashring.Slots {
 		if !s.c.opt.Only(slot) {
 			continue
@@ -158,22 +166,13 @@ func (s *stretch) hold(identity string, slot int, set *placement.ReplicaSet) (
 // answers from a majority of the latest epoch in which one of the nodes was in sync, and from a
 // majority of each epoch after it.
 func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
-	var base *wire.SlotHold
-	for identity := range s.parts {
-		h, ok := s.hold(identity, slot, set)
-		if ok && h.Promised > set.Epoch { // there is a later placement
-			return false
-		}
-		if ok && h.Whole && (base == nil || h.Since > base.Since) {
-			base = &h
-		}
-	}
-	if base == nil {
+	base, ok := s.base(slot, set)
+	if !ok {
 		return false
 	}
 	history := s.view.History(slot)
 	for i, past := range history {
-		if i+1 < len(history) && history[i+1].Epoch <= base.Since {
+		if i+1 < len(history) && history[i+1].Epoch <= base {
 			continue // that is before the base
 		}
 		told := 0
@@ -187,6 +186,21 @@ func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
 		}
 	}
 	return true
+}
+
+// base returns the latest epoch in which one of the nodes was in sync in a slot. ok is false if none
+// ever was, or if one has promised a later epoch than that of set.
+func (s *stretch) base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
+	for identity := range s.parts {
+		h, holds := s.hold(identity, slot, set)
+		if holds && h.Promised > set.Epoch { // there is a later placement
+			return 0, false
+		}
+		if holds && h.Whole {
+			epoch, ok = max(epoch, h.Since), true
+		}
+	}
+	return epoch, ok
 }
 
 // replicas returns all present and former replicas of these slots that can be asked.
@@ -203,96 +217,4 @@ func (s *stretch) replicas(slots []int) (nodes []placement.Replica) {
 	}
 	return slices.DeleteFunc(s.view.Locate(all),
 		func(n placement.Replica) bool { return n.Addr == "" })
-}
-
-// end returns the last key up to which all answers are complete. It is empty if they have all keys.
-func (s *stretch) end() (end string) {
-	for _, p := range s.parts {
-		if p.More {
-			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
-				end = last
-			}
-		}
-	}
-	return end
-}
-
-// keys merges the answers up to end. It returns the keys in order, without those that are deleted.
-// unsure has the places of keys that have to be read, since no version is settled.
-func (s *stretch) keys() (keys []Listed, unsure []int) {
-	end, most := s.end(), 0
-	parts := make([]part, 0, len(s.parts))
-	for _, p := range s.parts {
-		parts = append(parts, part{p.Node, p.Records})
-		most = max(most, len(p.Records))
-	}
-	keys = make([]Listed, 0, most)
-	for {
-		key, found := "", false
-		for _, p := range parts {
-			if len(p.rest) > 0 && (!found || p.rest[0].Key < key) {
-				key, found = p.rest[0].Key, true
-			}
-		}
-		if !found || end != "" && key > end {
-			return keys, unsure
-		}
-		newest, settled := s.newest(parts, key)
-		switch {
-		case !settled:
-			unsure = append(unsure, len(keys))
-			keys = append(keys, Listed{Key: key})
-		case newest.Exists():
-			k := Listed{Key: key, Version: newest.Known()}
-			if len(newest.Value) > 0 {
-				k.Record = newest
-			}
-			keys = append(keys, k)
-		}
-	}
-}
-
-// A part is what is left of a node's answer.
-type part struct {
-	node string // its identity
-	rest []record.Record
-}
-
-// noRecord is older than all others.
-var noRecord record.Record
-
-// newest removes key from the head of the answers. It returns the newest record of replicas that
-// are in sync. That is settled if a quorum holds the same. A record below a promised ballot proves
-// nothing, and isn't counted.
-func (s *stretch) newest(parts []part, key string) (newest *record.Record, settled bool) {
-	var slot int
-	set := s.view.ReplicaSet(0) // all have as many replicas
-	if !s.plain {
-		slot = hashring.SlotOf(key)
-		if set = s.acting[slot]; set == nil {
-			set = s.view.ReplicaSet(slot)
-		}
-	}
-	newest, same := &noRecord, 0
-	for i := range parts {
-		p := &parts[i]
-		if len(p.rest) == 0 || p.rest[0].Key != key {
-			continue
-		}
-		rec := &p.rest[0]
-		p.rest = p.rest[1:]
-		if !s.plain && (s.moving[slot] || !s.inSync(p.node, slot, set)) ||
-			newest.Version.After(rec.Version) {
-			continue
-		}
-		if rec.Version.After(newest.Version) {
-			newest, same = rec, 0
-		} else if len(rec.Value) > 0 { // only one replica sends it
-			newest = rec
-		}
-		if !rec.Ballot.After(rec.Version) {
-			same++
-		}
-	}
-	return newest, same >= s.c.quorum(len(set.Nodes))
 }

@@ -1,0 +1,166 @@
+package coordinator
+
+import (
+	"strings"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+)
+
+// This file merges the nodes' answers to a list, key by key.
+
+// end returns the last key up to which all answers are complete. It is empty if they have all keys.
+func (s *stretch) end() (end string) {
+	for _, p := range s.parts {
+		if p.More {
+			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
+				end = last
+			}
+		}
+	}
+	return end
+}
+
+// A part is what is left of a node's answer.
+type part struct {
+	node string // its identity
+	rest []record.Record
+	held *record.Record // of the key that is being merged; nil if the node hasn't named it
+}
+
+// keys merges the answers up to end. It returns the keys in order, deleted ones included. unsure has
+// the places of keys that have to be read, since no version is settled.
+func (s *stretch) keys() (keys []Entry, unsure []int) {
+	end, most := s.end(), 0
+	parts := make([]part, 0, len(s.parts))
+	for _, p := range s.parts {
+		parts = append(parts, part{node: p.Node, rest: p.Records})
+		most = max(most, len(p.Records))
+	}
+	keys, s.skipped = make([]Entry, 0, most), nil
+	for {
+		key := takeFirst(parts)
+		if key == "" || end != "" && key > end {
+			return keys, unsure
+		}
+		newest, settled := s.newest(parts, key)
+		e := entryOf(key, newest)
+		if !settled {
+			if e, settled = s.unchanged(parts, key); !settled {
+				e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))
+			}
+		} else if len(newest.Value) > 0 {
+			e.Record = newest
+		}
+		if keys = append(keys, e); s.separator != "" {
+			s.skipSubfolder(parts, key)
+		}
+	}
+}
+
+// takeFirst moves the records of the first key that is left to held, and returns that key. It is
+// empty if none is left.
+func takeFirst(parts []part) (key string) {
+	for i := range parts {
+		if rest := parts[i].rest; len(rest) > 0 && (key == "" || rest[0].Key < key) {
+			key = rest[0].Key
+		}
+	}
+	for i := range parts {
+		p := &parts[i]
+		if p.held = nil; len(p.rest) > 0 && p.rest[0].Key == key {
+			p.held, p.rest = &p.rest[0], p.rest[1:]
+		}
+	}
+	return key
+}
+
+// skipSubfolder drops the rest of key's subfolder from all answers if a node has a value for key.
+// That node may have left out the rest, so the answers aren't complete there.
+func (s *stretch) skipSubfolder(parts []part, key string) {
+	folder, nested := wire.Subfolder(key, s.prefix, s.separator)
+	exists := false
+	for _, p := range parts {
+		exists = exists || p.held != nil && p.held.Exists()
+	}
+	if !nested || !exists {
+		return
+	}
+	s.skipped = append(s.skipped, key)
+	for i := range parts {
+		for p := &parts[i]; len(p.rest) > 0 && strings.HasPrefix(p.rest[0].Key, folder); {
+			p.rest = p.rest[1:]
+		}
+	}
+}
+
+// noRecord is older than all others.
+var noRecord record.Record
+
+// newest returns the newest record of key among the replicas that are in sync. That is settled if a
+// quorum holds the same. A record below a promised ballot proves nothing, and isn't counted.
+func (s *stretch) newest(parts []part, key string) (newest *record.Record, settled bool) {
+	var slot int
+	set := s.view.ReplicaSet(0) // all have as many replicas
+	if !s.plain {
+		slot = hashring.SlotOf(key)
+		if set = s.view.ReplicaSet(slot); s.acting != nil && s.acting[slot] != nil {
+			set = s.acting[slot]
+		}
+		if s.moving != nil && s.moving[slot] {
+			return &noRecord, false
+		}
+	}
+	newest, same := &noRecord, 0
+	for i := range parts {
+		rec := parts[i].held
+		if rec == nil || !s.plain && !s.inSync(parts[i].node, slot, set) ||
+			newest.Version.After(rec.Version) {
+			continue
+		}
+		if rec.Version.After(newest.Version) {
+			newest, same = rec, 0
+		} else if len(rec.Value) > 0 { // only one replica sends it
+			newest = rec
+		}
+		if !rec.Ballot.After(rec.Version) {
+			same++
+		}
+	}
+	return newest, same >= s.c.quorum(len(set.Nodes))
+}
+
+// unchanged returns what the caller has cached of key, if the answers show that this is still
+// current. That spares reads of keys that a node has merely copied, or has stored late.
+//
+// No node may have anything newer. A change feed names deletions, but a list can't show one whose
+// tombstone was collected. So in a list, one of the nodes that were in sync last must still have
+// the cached record.
+func (s *stretch) unchanged(parts []part, key string) (cached Entry, ok bool) {
+	if s.cached == nil {
+		return cached, false
+	}
+	if cached = s.cached(key); cached.Deleted() {
+		return cached, false
+	}
+	for _, p := range parts {
+		if p.held != nil && (p.held.Version.IsZero() || p.held.Version.After(cached.Stored)) {
+			return cached, false
+		}
+	}
+	if s.changes {
+		return cached, true
+	}
+	slot := hashring.SlotOf(key)
+	set := s.view.ReplicaSet(slot)
+	base, known := s.base(slot, set)
+	for _, p := range parts {
+		h, holds := s.hold(p.node, slot, set)
+		if known && holds && h.Whole && h.Since == base && p.held != nil &&
+			p.held.Version == cached.Stored {
+			return cached, true
+		}
+	}
+	return cached, false
+}
