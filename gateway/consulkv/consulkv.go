@@ -15,6 +15,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -65,6 +68,9 @@ type server struct {
 	router  *httpapi.Router
 	values  *httpapi.Values
 	methods []string // of /v1/kv/
+
+	spare    atomic.Int64        // bytes that streamed lists hold beyond their first page
+	deleting *semaphore.Weighted // keys that recursive deletes are deleting
 }
 
 const kvPath = "/v1/kv/"
@@ -75,7 +81,7 @@ func Mount(r *httpapi.Router, o Options) {
 		o.InConsul = func(string) bool { return false }
 	}
 	s := &server{Options: o, router: r, values: r.Values(),
-		methods: []string{"GET", "PUT", "DELETE"}}
+		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
 	r.Any(strings.TrimSuffix(kvPath, "/"), s.kv)
 	r.Any(kvPath, s.kv)
 	if o.ReadOnly != "" {

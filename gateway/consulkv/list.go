@@ -1,36 +1,33 @@
 package consulkv
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"encoding/base64"
-	"encoding/json"
-	"math"
 	"net/http"
-	"slices"
-	"strconv"
 
-	"golang.org/x/sync/errgroup"
-
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/record"
+	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/watch"
 )
 
-const (
-	pageSize = 1000 // keys that are asked for at a time
-	deletes  = 16   // keys that one request deletes at a time
-)
+// pageSize is how many keys the store is asked for at a time.
+const pageSize = 1000
 
-// list answers with the names of all keys that have a common prefix, or with all of each.
+// A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
+// documents the methods.
+type folderCache interface {
+	Folder(ctx context.Context, spec folders.Spec, done func(watch.Summary) bool) (*folders.Snapshot, error)
+	Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
+	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
+}
+
+// list answers with the names of all keys that have a common prefix, or with all of each. The answer
+// comes from the folder cache if it can (cached.go), and is otherwise streamed from the nodes
+// (stream.go). Both give the same index and the same bytes.
 //
-// The index stands in the header, before the first key. So the names are read first. Then the
-// answer has those keys and no others, with the values that they have by now. If it had a key that
-// came later, and that key were deleted soon, the list would be back at its index. The client would
-// never learn of the deletion.
+// With a separator, only the first key of each subfolder is read, and only that counts for the index.
+// But a subfolder shows if the client may read any of its keys. So if it may not read one of the
+// first keys, all keys are read, and all count.
 func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := s.checkPlace(q); err != nil {
 		return err
@@ -38,186 +35,106 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.Valid(r.Context()); err != nil {
 		return err
 	}
-	found := names{values: s.values, prefix: q.key, separator: q.separator(), client: q.client}
-	defer found.free()
-	index, err := s.find(w, r, q, &found)
+	separator := q.separator()
+	cache, ok := s.Watcher.(folderCache)
+	if q.has("per_page") || q.has("next_token") || !ok && q.index == 0 {
+		return s.stream(w, r, q, separator != "")
+	}
+	if !ok {
+		return s.streamAfterChange(w, r, q)
+	}
+	spec := folders.Spec{Prefix: q.key, Separator: separator, Format: entriesFormat}
+	if q.has("keys") {
+		spec.Format = namesFormat
+	}
+	if separator != "" && q.index != 0 && !q.client.Free() {
+		// Which keys count for the index has to be known before the wait.
+		if enough, err := firstKeysSuffice(r.Context(), cache, q, spec); err != nil {
+			return err
+		} else if !enough {
+			return s.streamAfterChange(w, r, q)
+		}
+	}
+	var snapshot *folders.Snapshot
+	var err error
+	if waited := q.waitFor(r, func(ctx context.Context) {
+		snapshot, err = cache.Folder(ctx, spec, q.listChanged)
+	}); !waited {
+		snapshot, err = cache.Cached(r.Context(), spec)
+	}
 	if err != nil {
 		return err
 	}
-	setMeta(w, index)
-	if found.hidden && !q.client.Anonymous() { // Consul keeps it from those, too
+	if snapshot == nil || snapshot.Oversized {
+		snapshot.Release()
+		return s.stream(w, r, q, separator != "")
+	}
+	defer snapshot.Release()
+	v, err := filter(r.Context(), q, snapshot)
+	if err != nil {
+		return err
+	}
+	if v.hidesSubfolder {
+		return s.stream(w, r, q, false)
+	}
+	return v.send(w, q)
+}
+
+// listChanged reports whether a list is not the one that the client's index stands for.
+func (q *query) listChanged(list watch.Summary) bool { return listIndex(q.index, list) != q.index }
+
+// streamAfterChange waits until any key with the prefix has changed, and then streams the list.
+func (s *server) streamAfterChange(w http.ResponseWriter, r *http.Request, q *query) (err error) {
+	q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
+	if err != nil {
+		return err
+	}
+	return s.stream(w, r, q, false)
+}
+
+// setListMeta sets the headers of a list. hidden says that the client may not read some of its keys.
+func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden bool) {
+	setMeta(w, listIndex(q.index, list))
+	if hidden && !q.client.Anonymous() { // Consul keeps it from those, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}
 	}
-	a := newArray(w, q)
-	var b []byte
-	if q.has("keys") {
-		for _, name := range found.all {
-			b = appendString(b[:0], name)
-			if err := a.add(b); err != nil {
-				return err
-			}
-		}
-	} else if err := s.eachValue(r.Context(), &found, func(rec record.Record) error {
-		b = appendEntry(b[:0], rec, rec.Known().Index())
-		return a.add(b)
-	}); err != nil {
-		return err
-	}
-	if a.n == 0 && !q.has("next_token") && !(q.has("keys") && q.key == "") {
-		if len(found.all) > 0 { // they have been deleted since they were found
-			setMeta(w, q.index|1)
-		}
-		return notFound(w)
-	}
-	return a.end()
 }
 
-// find finds the names for an answer, and returns its index.
-func (s *server) find(w http.ResponseWriter, r *http.Request, q *query, found *names) (
-	uint64, error,
-) {
-	most, paged := math.MaxInt, q.has("per_page") || q.has("next_token")
-	if paged {
-		size, before, err := q.parsePage()
-		if err != nil {
-			return 0, err
-		}
-		most, found.after = size, found.behind(before)
-	}
-	var err error
-	q.waitFor(r, func(ctx context.Context) {
-		_, err = s.Watcher.List(ctx, q.key, func(l watch.Summary) bool {
-			return listIndex(q.index, l) != q.index
-		})
-	})
-	if err != nil {
-		return 0, err
-	}
-	for after := found.after; ; {
-		limit := pageSize
-		if q.client.Free() { // otherwise the client may see few of them
-			limit = min(limit, most-len(found.all))
-		}
-		opt := consistent
-		opt.Values = after == found.after && !q.has("keys")
-		page, err := s.Store.List(r.Context(), q.key, after, limit, opt)
-		if opt.Values {
-			found.first = page.Keys
-		}
-		if err == nil {
-			err = found.addPage(r.Context(), page.Keys, most)
-		}
-		if err == nil && (page.Next != "" || found.more) && len(found.all) == most {
-			token := base64.RawURLEncoding.EncodeToString([]byte(found.last())) // fit for any URL
-			w.Header().Set("X-Consul-NextToken", token)
-			page.Next = ""
-		}
-		if after = page.Next; err != nil || after == "" {
-			return listIndex(q.index, found.keys), err
-		}
-		if paged { // the index of a whole list needs all keys
-			after = max(after, found.behind(found.last()))
-		}
-	}
+// emptyIsNotFound reports whether a list without keys is answered with 404, and not with [].
+func (q *query) emptyIsNotFound() bool {
+	return !q.has("next_token") && !(q.has("keys") && q.key == "")
 }
 
-// deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
-// one of them.
-func (s *server) deleteAll(ctx context.Context, q *query) error {
-	if err := q.client.MayAll(ctx, access.Write, q.key); err != nil {
-		return err
+// separator returns the text behind which names are cut, empty if none is. Like Consul, it also takes
+// the old misspelling.
+func (q *query) separator() string {
+	separator := q.Get("seperator")
+	if q.has("separator") {
+		separator = q.Get("separator")
 	}
-	if !q.client.Free() {
-		if err := s.eachPage(ctx, q, func([]coordinator.Listed) error { return nil }); err != nil {
-			return err
-		}
+	if !q.has("keys") || len(separator) > httpapi.MaxKey {
+		return ""
 	}
-	return s.eachPage(ctx, q, func(keys []coordinator.Listed) error {
-		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(deletes)
-		for _, k := range keys {
-			group.Go(func() error {
-				_, _, err := s.Store.Delete(ctx, k.Key)
-				return err
-			})
-		}
-		return group.Wait()
-	})
+	return separator
 }
 
-// eachPage calls do with all keys that have a common prefix, if the client may write them.
-func (s *server) eachPage(ctx context.Context, q *query,
-	do func([]coordinator.Listed) error) error {
-	for after := ""; ; {
-		page, err := s.Store.List(ctx, q.key, after, pageSize, consistent)
-		if err != nil {
-			return err
-		}
-		may, err := q.client.Which(ctx, access.Write, coordinator.Keys(page.Keys))
-		if err == nil && slices.Contains(may, false) {
-			err = q.client.LacksAll(access.Write, q.key) // as Consul says it: the key itself is a secret
-		}
-		if err == nil {
-			err = do(page.Keys)
-		}
-		if after = page.Next; err != nil || after == "" {
-			return err
-		}
-	}
-}
+// maxPerPage is how many keys a page has at most, however many are asked for.
+const maxPerPage = 10_000
 
-// An array is a JSON array that is sent while it is made. Its first 64 KiB are kept back. So if an
-// error comes early, the answer can still have the error's status.
-type array struct {
-	w      http.ResponseWriter
-	pretty bool
-	out    *bufio.Writer
-	n      int // elements
-}
-
-func newArray(w http.ResponseWriter, q *query) *array {
-	a := &array{w: w, pretty: q.has("pretty")}
-	a.out = bufio.NewWriterSize(a, 64<<10)
-	a.write("[")
-	return a
-}
-
-// Write implements io.Writer for out.
-func (a *array) Write(b []byte) (int, error) {
-	a.w.Header().Set("Content-Type", "application/json")
-	return a.w.Write(b)
-}
-
-func (a *array) write(s string) { _, _ = a.out.WriteString(s) } // an error comes again with Flush
-
-// add adds an element, which is JSON.
-func (a *array) add(element []byte) error {
-	if a.n > 0 {
-		a.write(",")
+// parsePage reads which page of a list is asked for: per_page names behind next_token.
+func (q *query) parsePage() (size int, before string, err error) {
+	n, given, err := q.number("per_page")
+	switch {
+	case err != nil || given && n == 0:
+		return 0, "", badRequest("per_page is a number of keys, such as per_page=1000")
+	case q.index != 0:
+		return 0, "", badRequest("index goes with a whole list: leave out per_page and next_token")
+	case !given:
+		n = pageSize
 	}
-	if a.pretty {
-		lines := bytes.NewBufferString("\n" + indent)
-		if err := json.Indent(lines, element, indent, indent); err != nil {
-			return err
-		}
-		element = lines.Bytes()
+	token, err := base64.RawURLEncoding.DecodeString(q.Get("next_token"))
+	if err != nil || len(token) > httpapi.MaxKey {
+		return 0, "", badRequest("next_token is what X-Consul-NextToken said with the page before")
 	}
-	a.n++
-	_, err := a.out.Write(element)
-	return err
-}
-
-// end sends the rest.
-func (a *array) end() error {
-	if a.pretty && a.n > 0 {
-		a.write("\n")
-	}
-	a.write("]")
-	if a.pretty {
-		a.write("\n")
-	}
-	if !httpapi.Begun(a.w) {
-		a.w.Header().Set("Content-Length", strconv.Itoa(a.out.Buffered()))
-	}
-	return a.out.Flush()
+	return int(min(n, maxPerPage)), string(token), nil
 }

@@ -233,7 +233,7 @@ func wantWholeList(t *testing.T, size func(i int) int) {
 	t.Helper()
 	f := newFake()
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1000, MaxInflight: 2400})
+	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1000, MaxInflight: 3600})
 	Mount(r, Options{Store: f, Watcher: fakeWatcher{f}})
 	for i := range 50 {
 		f.records[fmt.Sprint(i+10)] = record.Record{Key: fmt.Sprint(i + 10),

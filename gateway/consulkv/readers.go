@@ -10,8 +10,9 @@ import (
 )
 
 // note lets Readers know of a client that waits for a change. Call the result once it is answered.
+// A client that waits for the names of subfolders isn't a reader of the keys in them.
 func (s *server) note(w http.ResponseWriter, r *http.Request, q *query) func() {
-	if s.Readers == nil || q.index == 0 || r.Method != http.MethodGet {
+	if s.Readers == nil || q.index == 0 || r.Method != http.MethodGet || q.separator() != "" {
 		return func() {}
 	}
 	answered := s.Readers.Wait(r.RemoteAddr, q.key, q.has("keys") || q.has("recurse"), q.index)

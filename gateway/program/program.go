@@ -59,6 +59,9 @@ type Program struct {
 	Identity   *identity.Identity // nil if the program has no key
 	Callers    *callers.Callers   // nil without Identity
 
+	// FolderCache is watch.Options.CacheBytes for Coordinate.
+	FolderCache int64
+
 	certificate *identity.Certificate // for clients; nil without one
 	isNode      bool
 
@@ -190,12 +193,13 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 // Coordinate returns what carries out requests for keys, and what waits for their changes.
 func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 	opt coordinator.Options) (*coordinator.Coordinator, *watch.Watcher, error) {
-	opt.Replicas, opt.Metrics = p.Replicas, coordinator.NewMetrics(p.Metrics)
+	opt.Replicas, opt.Metrics, opt.Limits = p.Replicas, coordinator.NewMetrics(p.Metrics), p.Limits
 	requests, err := coordinator.New(p.Source.View, peers, clock, opt)
 	if err != nil {
 		return nil, nil, err
 	}
-	changes := watch.New(watch.Options{Store: requests, View: p.Source.View, Peers: peers})
+	changes := watch.New(watch.Options{Store: requests, View: p.Source.View, Peers: peers,
+		CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
 	p.AtEnd(func(context.Context) { changes.Close() })
 	return requests, changes, nil
 }

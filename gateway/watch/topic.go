@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -16,6 +18,7 @@ const (
 	longPause = 2 * time.Second      // between two reads that fail, at most
 	moment    = 4 * time.Millisecond // in which mostly all replicas store a write
 	watchTime = time.Minute          // until a node must have got the watch
+	pollEvery = time.Second          // between two reads of a folder that watches don't cover
 )
 
 // A topic is a key or a prefix that clients wait for. One goroutine runs it. Nodes that have a
@@ -34,8 +37,9 @@ type topic struct {
 	armed   map[string]bool      // by node id
 	resting map[string]time.Time // nodes that couldn't watch, and until when they aren't asked
 	changed bool                 // some node has reported since the last read began
+	cached  *folders.Folder      // nil for a key
 
-	last atomic.Pointer[state] // what was read last; it began at no time if nothing was
+	last atomic.Pointer[state] // of a key, what was read last; it began at no time if nothing was
 }
 
 func newTopic(w *Watcher, what target) *topic {
@@ -60,40 +64,61 @@ func (t *topic) publish(s *state) {
 //	take       reports until there is one
 //	take       reports of other replicas: they store the same write a moment later
 func (t *topic) run(ctx context.Context) {
+	if t.folder {
+		t.cached = t.w.cache.Open(t.Spec)
+		defer t.cached.Close()
+	}
 	pause := readEvery
-	for ctx.Err() == nil && !t.w.ended(t) {
+	for !t.w.ended(t) && t.w.reading.Acquire(ctx, 1) == nil {
 		began := time.Now()
 		t.arm()
 		t.changed = false
-		s, err := t.w.read(ctx, t.target, func(node string) bool { return t.armed[node] })
+		recheck, err := t.read(ctx, func(node string) bool { return t.armed[node] })
 		if took := time.Since(began); err == nil {
-			t.publish(s)
 			pause = max(readEvery-took, took) // long lists are read less often
 		} else {
-			t.poll(ctx)
+			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
+			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.
+			_, _ = t.read(ctx, nil) // clients get the error when their time is up
 			pause = min(2*max(pause, readEvery), longPause)
 		}
+		t.w.reading.Release(1)
 		t.take(ctx, pause, false)
-		for err == nil && !t.changed && ctx.Err() == nil && !t.w.ended(t) {
+		if recheck && !t.changed {
+			t.take(ctx, pollEvery, true)
+		}
+		for err == nil && !recheck && !t.changed && ctx.Err() == nil && !t.w.ended(t) {
 			t.take(ctx, linger, true)
 		}
 		t.take(ctx, moment, false)
 	}
 }
 
-// poll reads from any nodes, after too few of the armed ones have answered. Perhaps the target has
-// moved to nodes that this program doesn't know yet. Nobody may report the next change, so run
-// reads again soon.
-func (t *topic) poll(ctx context.Context) {
-	if s, err := t.w.read(ctx, t.target, nil); err == nil {
+// read reads the target and publishes what it holds. It asks only the nodes for which from returns
+// true, or any if from is nil. recheck says that the target may change without a report from those.
+func (t *topic) read(ctx context.Context, from func(node string) bool) (recheck bool, err error) {
+	if t.folder {
+		return t.cached.Refresh(ctx, from)
+	}
+	s := &state{began: time.Now()}
+	if s.rec, err = t.w.opt.Store.Get(ctx, t.Prefix, coordinator.ReadOptions{From: from}); err == nil {
 		t.publish(s)
 	}
+	return false, err
 }
 
 // arm asks the nodes that store the target to report its next change, unless they are armed
 // already. On each connection, the watch goes before the read.
 func (t *topic) arm() {
-	nodes := t.nodes()
+	view := t.w.opt.View()
+	if view == nil {
+		return
+	}
+	nodes := t.nodes(view)
+	req := &wire.Request{Op: wire.OpWatch, Key: t.Prefix, Prefix: t.folder}
+	if t.folder && t.w.feeds {
+		req.Generation = view.Generation()
+	}
 	if len(t.armed)+len(nodes) > cap(t.replies) { // reports to the old channel are lost, so ask all
 		t.replies = make(chan wire.Reply, 2*len(nodes)+8)
 		clear(t.armed)
@@ -104,7 +129,6 @@ func (t *topic) arm() {
 			continue
 		}
 		t.armed[id] = true
-		req := &wire.Request{Op: wire.OpWatch, Key: t.name, Prefix: t.prefix}
 		t.w.opt.Peers.Send(id, addr, req, now.Add(watchTime), t.replies)
 	}
 }
@@ -112,14 +136,10 @@ func (t *topic) arm() {
 // nodes returns the addresses of the nodes that store the target: those that pass their checks, and
 // the others too if these are too few to be read from. A list may need nodes that are leaving the
 // placement.
-func (t *topic) nodes() map[string]string {
-	view := t.w.opt.View()
-	if view == nil {
-		return nil
-	}
-	nodes := view.Replicas(hashring.SlotOf(t.name))
+func (t *topic) nodes(view *placement.View) map[string]string {
+	nodes := view.Replicas(hashring.SlotOf(t.Prefix))
 	missing, most := 0, (len(nodes)-1)/2
-	if t.prefix {
+	if t.folder {
 		nodes = nil
 		for _, m := range view.Members() {
 			if m.Passing() || view.Document().Has(m.ID, m.Disk) {

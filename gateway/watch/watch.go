@@ -6,26 +6,31 @@
 //	                               3. when one reports, or its connection ends: back to 1
 //
 // All clients that wait for the same key or prefix share one topic, and so one read after a change.
+// The topic of a prefix keeps its folder in a cache, and reads only the keys that have changed.
 //
 // A client may miss a value that was soon replaced, but never the latest one. A read is answered by
 // a quorum of replicas, and each of them had noted the watch before. An acknowledged write is on a
 // quorum, too. So some replica has answered the read, and stored the write later: it reports. A
 // replica also reports when it promises a later epoch of its slot, since the next write may go to
-// other replicas.
+// other replicas. For a prefix, it leaves out epochs that the topic knew when it asked: the topic
+// watches enough of their replicas, or else it polls.
 //
 // Start reading at Key, then topic.run.
 package watch
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"sync"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -38,16 +43,9 @@ type Summary struct {
 }
 
 // Add adds a key, with the version by which clients know its value. Keys may come in any order.
-//
-// Clients keep the hash, and send it to other gateways, which may run a newer release. So the way
-// in which it is made must never change. Its last bit stays 0, since package consulkv needs that
-// bit.
 func (s *Summary) Add(key string, version record.Version) {
-	b := make([]byte, 0, 128) // of most keys
-	b = binary.BigEndian.AppendUint64(b, version.HLC)
-	b = binary.BigEndian.AppendUint64(b, version.Writer)
 	s.Keys++
-	s.Hash += uint32(xxhash.Sum64(append(b, key...))>>32) &^ 1
+	s.Hash += folders.Hash(key, version)
 }
 
 // A Store reads what is there. *coordinator.Coordinator is one.
@@ -62,12 +60,22 @@ type Options struct {
 	Store Store
 	View  func() *placement.View // who stores what, nil while nobody knows
 	Peers coordinator.Peers      // carries wire.OpWatch
+
+	// CacheBytes bounds the memory of cached folders; 32 MiB if 0. A folder that doesn't fit is
+	// listed in full after each change.
+	CacheBytes int64
+	Metrics    prometheus.Registerer // may be nil
+	Limits     *limits.Set           // may be nil
 }
 
 const (
 	readEvery = 50 * time.Millisecond // the least time between two reads of a topic
 	linger    = 5 * time.Second       // for which a topic goes on without clients: most come back
 	maxTopics = 16384                 // that go on, unless more have clients
+
+	// maxReading bounds the topics that read at a time. When a node restarts, all of them want to, and
+	// they must leave room on the connections for clients' requests.
+	maxReading = 1024
 )
 
 // A Watcher is safe for concurrent use.
@@ -77,13 +85,23 @@ type Watcher struct {
 	cancel context.CancelFunc
 	parts  sync.WaitGroup // its topics
 
+	cache   *folders.Cache
+	feeds   bool // the Store follows change feeds, and knows when watches aren't enough
+	reading *semaphore.Weighted
+
 	mu     sync.Mutex // guards topics, and their clients and idle
 	topics map[target]*topic
 }
 
 // New returns a Watcher, which must be closed.
 func New(opt Options) *Watcher {
-	w := &Watcher{opt: opt, topics: map[target]*topic{}}
+	store, feeds := opt.Store.(folders.Store)
+	if !feeds {
+		store = withoutFeeds{opt.Store}
+	}
+	w := &Watcher{opt: opt, topics: map[target]*topic{}, feeds: feeds,
+		cache:   folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
+		reading: semaphore.NewWeighted(maxReading)}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -95,6 +113,7 @@ func (w *Watcher) Close() {
 	w.cancel()
 	w.mu.Unlock()
 	w.parts.Wait()
+	w.cache.Close()
 }
 
 // Key waits until done accepts what key holds, and returns that. If the deadline of ctx passes, Key
@@ -103,45 +122,17 @@ func (w *Watcher) Close() {
 func (w *Watcher) Key(ctx context.Context, key string, done func(record.Record) bool) (
 	record.Record, error,
 ) {
-	s, err := w.wait(ctx, target{key, false}, func(s *state) bool { return done(s.rec) })
-	return s.rec, err
-}
-
-// List is Key for all keys that begin with prefix.
-func (w *Watcher) List(ctx context.Context, prefix string, done func(Summary) bool) (
-	Summary, error,
-) {
-	s, err := w.wait(ctx, target{prefix, true}, func(s *state) bool { return done(s.list) })
-	return s.list, err
-}
-
-// A target is what somebody waits for.
-type target struct {
-	name   string
-	prefix bool
-}
-
-// A state is what a read of a target has found.
-type state struct {
-	began time.Time     // the read
-	rec   record.Record // of a key
-	list  Summary       // of a prefix
-	next  chan struct{} // closed when its topic has read again
-}
-
-// wait returns the first state that done accepts and that was read after the call. If done accepts
-// an older state, wait reads again before it answers: the client may know something newer.
-func (w *Watcher) wait(ctx context.Context, what target, done func(*state) bool) (*state, error) {
 	called := time.Now()
-	t := w.join(what)
+	t := w.join(keyTarget(key))
 	defer w.leave(t)
 	for ctx.Err() == nil && w.ctx.Err() == nil {
 		s := t.last.Load()
-		if !s.began.IsZero() && done(s) {
+		if !s.began.IsZero() && done(s.rec) {
 			if s.began.After(called) {
-				return s, nil
+				return s.rec, nil
 			}
-			fresh, err := w.read(ctx, what, nil)
+			// That was read before the call, and the client may know something newer.
+			fresh, err := w.opt.Store.Get(ctx, key, coordinator.ReadOptions{})
 			if err != nil && ctx.Err() == nil || err == nil && done(fresh) {
 				return fresh, err
 			}
@@ -153,37 +144,25 @@ func (w *Watcher) wait(ctx context.Context, what target, done func(*state) bool)
 		}
 	}
 	s := t.last.Load()
-	if !s.began.IsZero() && !done(s) && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return s, nil
+	if !s.began.IsZero() && !done(s.rec) && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return s.rec, nil
 	}
-	return w.read(context.WithoutCancel(ctx), what, nil)
+	return w.opt.Store.Get(context.WithoutCancel(ctx), key, coordinator.ReadOptions{})
 }
 
-const pageSize = 1000 // keys of a list that are read at a time
+// A target is what somebody waits for: a folder, or else the key in Prefix.
+type target struct {
+	folders.Spec
+	folder bool
+}
 
-// read reads a target. It asks only nodes for which from returns true, or all if from is nil.
-func (w *Watcher) read(ctx context.Context, what target, from func(node string) bool) (
-	*state, error,
-) {
-	s := &state{began: time.Now()}
-	opt := coordinator.ReadOptions{From: from}
-	var err error
-	if !what.prefix {
-		s.rec, err = w.opt.Store.Get(ctx, what.name, opt)
-		return s, err
-	}
-	for after := ""; ; {
-		page, err := w.opt.Store.List(ctx, what.name, after, pageSize, opt)
-		if err != nil {
-			return s, err
-		}
-		for _, k := range page.Keys {
-			s.list.Add(k.Key, k.Version)
-		}
-		if after = page.Next; after == "" {
-			return s, nil
-		}
-	}
+func keyTarget(key string) target { return target{Spec: folders.Spec{Prefix: key}} }
+
+// A state is what a read of a key has found.
+type state struct {
+	began time.Time // when the read began
+	rec   record.Record
+	next  chan struct{} // closed when its topic has read again
 }
 
 // join returns the topic of a target, which goes on until everybody has left.

@@ -302,7 +302,7 @@ func TestTopicsAreBounded(t *testing.T) {
 		synctest.Wait()
 		w.mu.Lock()
 		for i := range maxTopics - 1 {
-			w.topics[target{fmt.Sprint("idle", i), false}] = &topic{end: func() {}}
+			w.topics[keyTarget(fmt.Sprint("idle", i))] = &topic{end: func() {}}
 		}
 		w.mu.Unlock()
 		for i := range 20 {
@@ -315,7 +315,7 @@ func TestTopicsAreBounded(t *testing.T) {
 		synctest.Wait()
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.topics) != maxTopics || w.topics[target{"k", false}] == nil {
+		if len(w.topics) != maxTopics || w.topics[keyTarget("k")] == nil {
 			t.Errorf("%d topics go on, want %d, and k among them", len(w.topics), maxTopics)
 		}
 	})
@@ -325,7 +325,7 @@ func TestTopicsAreBounded(t *testing.T) {
 func TestTopicEndsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFake(t).watcher(t)
-		what := target{"k", false}
+		what := keyTarget("k")
 		old := newTopic(w, what)
 		time.Sleep(linger)
 		next := w.join(what)

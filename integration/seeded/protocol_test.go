@@ -268,7 +268,7 @@ var protocolBugs = []testedBug{
 		"./node/replica -run TestCopiesCount"},
 
 	// A list lacks a key, or shows one that the next read misses.
-	{bug{"what one replica alone holds is listed", "gateway/coordinator/stretch.go",
+	{bug{"what one replica alone holds is listed", "gateway/coordinator/merge.go",
 		"return newest, same >= s.c.quorum(len(set.Nodes))", "return newest, same >= 1"},
 		"./gateway/coordinator -run TestListShowsNothing"},
 	{bug{"replica that has freed its slot counted", "gateway/coordinator/stretch.go",
@@ -283,9 +283,9 @@ var protocolBugs = []testedBug{
 	{bug{"watch noted after the read", "gateway/watch/topic.go",
 		`t.arm()
 		t.changed = false
-		s, err := t.w.read(ctx, t.target, func(node string) bool { return t.armed[node] })`,
+		recheck, err := t.read(ctx, func(node string) bool { return t.armed[node] })`,
 		`t.changed = false
-		s, err := t.w.read(ctx, t.target, nil)
+		recheck, err := t.read(ctx, nil)
 		t.arm()`},
 		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
 	{bug{"lost connection taken for silence", "gateway/watch/topic.go",

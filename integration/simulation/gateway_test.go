@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -23,6 +24,7 @@ type gateway struct {
 	co      *coordinator.Coordinator
 	changes *watch.Watcher
 	past    history.Source
+	api     http.Handler
 }
 
 // start starts the gateway: what kvgateway's run does.
@@ -51,11 +53,16 @@ func (g *gateway) start() {
 		w.fail("%s can't coordinate: %v", g.name, err)
 		return
 	}
-	changes := watch.New(watch.Options{Store: co, View: source.View, Peers: carrier})
+	watching := watch.Options{Store: co, View: source.View, Peers: carrier}
+	if g == w.gateways[0] {
+		watching.CacheBytes = w.plan.cacheBytes
+	}
+	changes := watch.New(watching)
+	api := consulAPI(co, changes)
 	then := &history.Nodes{View: source.View, Ask: w.askNode(p), Timeout: 5 * time.Second,
 		Random: w.random(purpose + " past").Float64}
 	g.mu.Lock()
-	g.co, g.source, g.changes, g.past = co, source, changes, then
+	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()
 	w.trace.note(g.name, "starts, life %d", p.life)
 	w.lives.Go(func() {

@@ -95,7 +95,7 @@ func (w *world) readOnce() {
 		for _, key := range w.plan.keys {
 			w.get(g.target(), users, key)
 		}
-		w.list(g.target(), users, "", len(w.plan.keys)-1)
+		w.list(g.target(), users, "", len(w.plan.keys)-1, paged)
 	}
 }
 

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
@@ -11,19 +12,51 @@ import (
 // allKeys is a prefix of every key.
 const allKeys = "k"
 
-// list lists all keys in pages of limit keys. Each key counts as a read, as far as it may have one
+// A listKind is a way to list keys.
+type listKind int
+
+const (
+	paged     listKind = iota // in pages, with values
+	cached                    // through /v1/kv/, if the target is a gateway
+	separated                 // in pages, only the first key of each subfolder
+)
+
+var errSkipped = &coordinator.Error{Err: errors.New("skipped"), NoEffect: true}
+
+// list lists all keys, in pages of limit keys. Each key counts as a read, as far as it may have one
 // more operation. taken has one already; the judge, as a user, takes none.
-func (w *world) list(t *target, user int, taken string, limit int) {
+func (w *world) list(t *target, user int, taken string, limit int, kind listKind) {
 	var ops []running
 	for _, key := range w.plan.keys {
 		if user == users || key == taken || w.take(key) {
 			ops = append(ops, w.begin(t, user, oracle.Get, key, "listed"))
 		}
 	}
-	keys, err := listAll(t.by.ctx, t.co, limit)
+	var keys []coordinator.Listed
+	var err error
+	switch {
+	case kind == cached && t.api != nil:
+		keys, _, err = w.getFolder(t.by.ctx, t, "")
+	case kind == separated:
+		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Separator: w.plan.separator()})
+	default:
+		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Values: true})
+	}
 	if err == nil {
 		w.count(&w.lists)
 	}
+	found := w.listed(keys)
+	for _, op := range ops {
+		if err == nil && kind == separated && w.plan.isSkipped(op.key, keys) {
+			w.end(t, op, errSkipped, oracle.Answer{})
+		} else {
+			w.end(t, op, err, found[op.key])
+		}
+	}
+}
+
+// listed returns what a list says of each of its keys.
+func (w *world) listed(keys []coordinator.Listed) map[string]oracle.Answer {
 	found := map[string]oracle.Answer{}
 	for _, k := range keys {
 		found[k.Key] = oracle.Answer{Value: w.valueOf(k.Version), Found: true,
@@ -32,17 +65,15 @@ func (w *world) list(t *target, user int, taken string, limit int) {
 			w.fail("a list has %q at %s as %q", k.Key, k.Version, k.Record.Value)
 		}
 	}
-	for _, op := range ops {
-		w.end(t, op, err, found[op.key])
-	}
+	return found
 }
 
-// listAll returns all keys, with small values. It asks for so many at a time.
-func listAll(ctx context.Context, co *coordinator.Coordinator, limit int) (
+// listAll returns all keys. It asks for so many at a time.
+func listAll(ctx context.Context, co *coordinator.Coordinator, limit int, opt coordinator.ReadOptions) (
 	keys []coordinator.Listed, err error,
 ) {
 	for after := ""; ; {
-		page, err := co.List(ctx, allKeys, after, limit, coordinator.ReadOptions{Values: true})
+		page, err := co.List(ctx, allKeys, after, limit, opt)
 		keys = append(keys, page.Keys...)
 		if after = page.Next; after == "" || err != nil {
 			return keys, err

@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -188,6 +189,9 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 			to <- wire.Reply{Node: node, Response: resp}
 		})
 		return
+	}
+	if w := p.by.m.w; slices.Index(w.nodes, w.node(node)) < w.plan.oldNodes {
+		req = inVersion3(req)
 	}
 	c := &call{p: p, net: p.by.m.w.net, node: node, addr: addr, req: req, to: to}
 	// A little before the deadline, as nothing else happens at that very moment then.

@@ -45,6 +45,9 @@ type plan struct {
 	skew      time.Duration // of clocks at the start, at most
 	ahead     time.Duration // of the first gateway's clock, besides
 	behind    time.Duration // of the last gateway's clock, besides
+
+	oldNodes   int   // so many of the nodes speak only version 3 of the wire protocol
+	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
 }
 
 // A mix says how many of twenty operations are of which kind; the others are reads.
@@ -96,6 +99,7 @@ func newPlan(rng *rand.Rand) *plan {
 			p.slots[hashring.SlotOf(key)] = true
 		}
 	}
+	p.oldNodes, p.cacheBytes = pick(rng, 0, 0, 0, 0, 1, 3), pick[int64](rng, 0, 0, 0, 1, 6<<10)
 	return p
 }
 

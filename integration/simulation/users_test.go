@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -106,7 +107,7 @@ func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key strin
 	case what < mix.deletes+mix.swaps+mix.puts:
 		w.put(t, user, key, oracle.MakeValue(key, user, n, 0))
 	case rng.IntN(4) == 0:
-		w.list(t, user, key, 1+rng.IntN(len(w.plan.keys)))
+		w.list(t, user, key, 1+rng.IntN(len(w.plan.keys)), pick(rng, paged, paged, cached, separated))
 	default:
 		w.get(t, user, key)
 	}
@@ -118,6 +119,7 @@ type target struct {
 	co      *coordinator.Coordinator
 	changes *watch.Watcher // nil for a node
 	past    history.Source // nil for a node
+	api     http.Handler   // nil for a node
 }
 
 // target returns a gateway, or now and then a node; nil if that is down. The last gateway is left
@@ -136,7 +138,7 @@ func (g *gateway) target() *target {
 	if g.running == nil || g.co == nil {
 		return nil
 	}
-	return &target{g.running, g.co, g.changes, g.past}
+	return &target{g.running, g.co, g.changes, g.past, g.api}
 }
 
 func (n *node) target() *target {
@@ -145,7 +147,7 @@ func (n *node) target() *target {
 	if n.running == nil || n.parts == nil {
 		return nil
 	}
-	return &target{n.running, n.parts.co, nil, nil}
+	return &target{n.running, n.parts.co, nil, nil, nil}
 }
 
 func (w *world) put(t *target, user int, key, value string) {

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,7 +21,10 @@ const firstWaiter = users + 2
 type waiter struct {
 	w      *world
 	client int
-	key    string // empty for all keys
+	key    string   // empty for all keys
+	kind   listKind // how it lists all keys
+	polls  bool     // it asks again and again, and doesn't wait
+	index  string   // of its last answer from /v1/kv/
 	rng    *rand.Rand
 
 	mu   sync.Mutex // guards last
@@ -31,6 +35,14 @@ type waiter struct {
 type content struct {
 	version record.Version // of the key, zero if it has no value
 	list    watch.Summary
+	names   string // of a list with a separator
+}
+
+func summaryOf(keys []coordinator.Listed) (list watch.Summary) {
+	for _, k := range keys {
+		list.Add(k.Key, k.Version)
+	}
+	return list
 }
 
 func contentOf(rec record.Record) (c content) {
@@ -48,11 +60,14 @@ func newWaiters(w *world) (all []*waiter) {
 	for range 3 {
 		keys = append(keys, w.plan.keys[rng.IntN(len(w.plan.keys))])
 	}
-	if w.plan.slots != nil {
-		keys = append(keys, "", "")
-	}
 	for i, key := range keys {
-		all = append(all, &waiter{w: w, client: firstWaiter + i, key: key, rng: fork(rng)})
+		all = append(all, &waiter{w: w, client: firstWaiter + i, key: key, kind: cached, rng: fork(rng)})
+	}
+	if w.plan.slots != nil {
+		for _, u := range []*waiter{{kind: paged}, {kind: separated}, {kind: cached, polls: true}} {
+			u.w, u.client, u.rng = w, firstWaiter+len(all), fork(rng)
+			all = append(all, u)
+		}
 	}
 	return all
 }
@@ -62,7 +77,7 @@ func (u *waiter) run(ctx context.Context) {
 	// A client that stays away for a second can't know what came meanwhile: see wantAllTold.
 	for sleep(ctx, min(exponential(u.rng, 100*time.Millisecond), time.Second/2)) == nil {
 		g := u.w.gateways[u.rng.IntN(len(u.w.gateways))]
-		for u.wait(ctx, g) && u.rng.IntN(4) > 0 {
+		for u.wait(ctx, g) && !u.polls && u.rng.IntN(4) > 0 {
 		}
 	}
 }
@@ -89,13 +104,7 @@ func (u *waiter) wait(ctx context.Context, g *gateway) bool {
 func (u *waiter) next(ctx context.Context, t *target) (next content, err error) {
 	last := u.knows()
 	if u.key == "" {
-		next.list, err = t.changes.List(ctx, allKeys, func(s watch.Summary) bool {
-			return s != last.list
-		})
-		if !u.w.awaitAwake(t) {
-			err = errAway
-		}
-		return next, err
+		return u.nextList(ctx, t, last)
 	}
 	op := u.w.history.Begin(u.client, oracle.Get, u.key, "")
 	rec, err := t.changes.Key(ctx, u.key, func(r record.Record) bool {
@@ -110,6 +119,44 @@ func (u *waiter) next(ctx context.Context, t *target) (next content, err error) 
 	return contentOf(rec), err
 }
 
+// nextList is next for all keys. Each key of an answer with values counts as a read.
+func (u *waiter) nextList(ctx context.Context, t *target, last content) (next content, err error) {
+	var keys []coordinator.Listed
+	var reads []oracle.Running
+	index := ""
+	switch u.kind {
+	case paged:
+		next.list, err = t.changes.List(ctx, allKeys, func(s watch.Summary) bool { return s != last.list })
+	case separated:
+		var names []string
+		index, err = getList(ctx, t, "keys&separator="+u.w.plan.separator()+"&index="+u.index, &names)
+		next.names = strings.Join(names, " ")
+	case cached:
+		for _, key := range u.w.plan.keys {
+			reads = append(reads, u.w.history.Begin(u.client, oracle.Get, key, ""))
+		}
+		keys, index, err = u.w.getFolder(ctx, t, u.index)
+		next.list = summaryOf(keys)
+	}
+	if !u.w.awaitAwake(t) {
+		err = errAway
+	}
+	if err != nil {
+		for _, read := range reads {
+			read.End(oracle.Failed, oracle.Answer{Detail: err.Error()})
+		}
+		return next, err
+	}
+	if !u.polls {
+		u.index = index
+	}
+	found := u.w.listed(keys)
+	for i, read := range reads {
+		read.End(oracle.OK, found[u.w.plan.keys[i]])
+	}
+	return next, nil
+}
+
 func (u *waiter) knows() content {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -121,14 +168,13 @@ func (w *world) wantAllTold(within time.Duration) {
 	ctx, cancel := w.boundedContext()
 	defer cancel()
 	co := w.gateways[0].target().co
-	var list watch.Summary
-	keys, err := listAll(ctx, co, 1000)
-	for _, k := range keys {
-		list.Add(k.Key, k.Version)
-	}
+	keys, err := listAll(ctx, co, 1000, coordinator.ReadOptions{})
 	end := time.Now().Add(within)
 	for _, u := range w.waiters {
-		want := content{list: list}
+		want := content{list: summaryOf(keys)}
+		if u.kind == separated {
+			want = content{names: w.plan.subfolders(keys)}
+		}
 		if u.key != "" {
 			var rec record.Record
 			rec, err = co.Get(ctx, u.key, coordinator.ReadOptions{})

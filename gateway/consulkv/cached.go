@@ -1,0 +1,108 @@
+package consulkv
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/record"
+	"ringkv/gateway/watch"
+	"ringkv/gateway/wire"
+)
+
+// This file answers lists from the folder cache. There, each key is an element of a JSON array with
+// a comma before it.
+var (
+	namesFormat = &folders.Format{Append: func(b []byte, name string, _ *record.Record) []byte {
+		return appendString(append(b, ','), name)
+	}}
+	entriesFormat = &folders.Format{Values: true,
+		Append: func(b []byte, _ string, rec *record.Record) []byte {
+			return appendEntry(append(b, ','), *rec, rec.Known().Index())
+		}}
+)
+
+// A visibleFolder is the part of a snapshot that one client may read.
+type visibleFolder struct {
+	snapshot *folders.Snapshot
+	may      []access.Verdicts // by chunk; nil for a chunk of which the client may read all
+	size     int               // bytes of the encoded keys that it may read
+
+	hidden         bool // it may not read some key
+	hidesSubfolder bool // one of those stands for a subfolder
+}
+
+// filter finds out which keys of a snapshot the client may read now.
+func filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visibleFolder, error) {
+	v := &visibleFolder{snapshot: snapshot, may: make([]access.Verdicts, len(snapshot.Chunks))}
+	separator := q.separator()
+	for n, c := range snapshot.Chunks {
+		may, err := q.client.Which(ctx, access.Read, c.Keys)
+		if err != nil {
+			return nil, err
+		}
+		v.size += len(c.Encoded)
+		for i, allowed := range may {
+			if !allowed {
+				_, nested := wire.Subfolder(c.Keys[i], q.key, separator)
+				v.hidden, v.hidesSubfolder = true, v.hidesSubfolder || nested
+				v.may[n], v.size = may, v.size-len(c.At(i))
+			}
+		}
+	}
+	return v, nil
+}
+
+// firstKeysSuffice reports whether the client may read the first key of each subfolder.
+func firstKeysSuffice(ctx context.Context, cache folderCache, q *query, spec folders.Spec) (
+	bool, error,
+) {
+	snapshot, err := cache.Current(ctx, spec)
+	if err != nil {
+		return false, err
+	}
+	defer snapshot.Release()
+	v, err := filter(ctx, q, snapshot)
+	return err == nil && !snapshot.Oversized && !v.hidesSubfolder, err
+}
+
+// send answers with the keys. If the client may read all, the cached bytes go out as they are.
+func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
+	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden)
+	if v.size == 0 && q.emptyIsNotFound() {
+		return notFound(w)
+	}
+	if v.size == 0 || v.hidden || q.has("pretty") {
+		return v.sendEach(newArray(w, q))
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(v.size+1)) // two brackets, less the first comma
+	_, err := w.Write([]byte{'['})
+	for n, c := range v.snapshot.Chunks {
+		if encoded := c.Encoded; err == nil && n == 0 {
+			_, err = w.Write(encoded[1:])
+		} else if err == nil {
+			_, err = w.Write(encoded)
+		}
+	}
+	if err == nil {
+		_, err = w.Write([]byte{']'})
+	}
+	return err
+}
+
+func (v *visibleFolder) sendEach(a *array) error {
+	for n, c := range v.snapshot.Chunks {
+		for i := range c.Keys {
+			if !v.may[n].Has(i) {
+				continue
+			}
+			if err := a.add(c.At(i)[1:]); err != nil {
+				return err
+			}
+		}
+	}
+	return a.end()
+}

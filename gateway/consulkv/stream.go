@@ -1,0 +1,234 @@
+package consulkv
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/watch"
+	"ringkv/gateway/wire"
+)
+
+// A lister streams a list of any length from the store, in bounded memory.
+//
+// The index stands in the header, before the first key, and is a hash of all keys. So a first pass
+// reads them all. It keeps the head of the list, which for most lists is everything. The tail is
+// read again while it is sent.
+type lister struct {
+	*server
+	ctx       context.Context
+	q         *query
+	separator string
+	firstOnly bool // only the first key of each subfolder is read
+	paged     bool
+	most      int // names in the answer
+
+	summary watch.Summary
+	hidden  bool   // the client may not read some of the keys
+	names   int    // found so far
+	last    string // the last of those
+	more    bool   // there are names beyond most
+
+	buffer
+}
+
+// errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
+var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
+
+// stream answers with a list that is read for this client alone.
+func (s *server) stream(w http.ResponseWriter, r *http.Request, q *query, firstOnly bool) error {
+	l := &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
+		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, buffer: buffer{of: s}}
+	defer l.free()
+	after := ""
+	if l.paged {
+		size, before, err := q.parsePage()
+		if err != nil {
+			return err
+		}
+		l.most, after = size, l.behind(before)
+	}
+	if err := l.count(after); errors.Is(err, errHiddenSubfolder) {
+		l.free()
+		return s.stream(w, r, q, false)
+	} else if err != nil {
+		return err
+	}
+	if l.more {
+		w.Header().Set("X-Consul-NextToken", base64.RawURLEncoding.EncodeToString([]byte(l.last)))
+	}
+	setListMeta(w, q, l.summary, l.hidden)
+	a := newArray(w, q)
+	if err := l.send(a); err != nil {
+		return err
+	}
+	if a.n == 0 && q.emptyIsNotFound() {
+		if l.names > 0 { // they have been deleted since they were found
+			setMeta(w, q.index|1)
+		}
+		return notFound(w)
+	}
+	return a.end()
+}
+
+// count is the first pass. It reads the keys behind after.
+func (l *lister) count(after string) error {
+	for {
+		limit := pageSize
+		if l.q.client.Free() { // otherwise the client may see few of them
+			limit = min(limit, l.most-l.names)
+		}
+		page, err := l.page(after, limit, !l.q.has("keys") && l.wantsHead())
+		if err != nil {
+			return err
+		}
+		for _, k := range page.Keys {
+			l.summary.Add(k.Key, k.Version)
+		}
+		keys, err := l.visible(page.Keys, l.last)
+		if err != nil {
+			return err
+		}
+		if left := l.most - l.names; len(keys) > left || len(keys) == left && page.Next != "" {
+			keys, l.more = keys[:left], true
+		}
+		if len(keys) > 0 {
+			l.names, l.last = l.names+len(keys), l.name(keys[len(keys)-1].Key)
+			if err := l.keep(keys, after, l.name); err != nil {
+				return err
+			}
+		}
+		if after = page.Next; after == "" || l.more {
+			return nil
+		}
+		if l.paged || l.firstOnly { // otherwise the index needs all keys
+			after = max(after, l.behind(l.last))
+		}
+	}
+}
+
+// page reads the keys behind after.
+func (l *lister) page(after string, limit int, values bool) (coordinator.Page, error) {
+	opt := coordinator.ReadOptions{Values: values}
+	if l.firstOnly {
+		opt.Separator = l.separator
+	}
+	page, err := l.Store.List(l.ctx, l.q.key, after, limit, opt)
+	if l.firstOnly { // the store of the past knows no separator
+		page.Keys = slices.CompactFunc(page.Keys,
+			func(a, b coordinator.Listed) bool { return l.name(a.Key) == l.name(b.Key) })
+	}
+	return page, err
+}
+
+// visible returns one key for each name that the client may see, except for the name last. A
+// subfolder shows once one of its keys is readable, and Consul isn't asked about the others.
+func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.Listed, error) {
+	if l.q.client.Free() && l.separator == "" {
+		return keys, nil
+	}
+	atOnce := pageSize
+	if l.separator != "" && !l.firstOnly {
+		atOnce = access.AtOnce
+	}
+	shown := keys[:0]
+	for len(keys) > 0 {
+		if l.name(keys[0].Key) == last {
+			keys = keys[1:]
+			continue
+		}
+		part := keys[:min(len(keys), atOnce)]
+		keys = keys[len(part):]
+		may, err := l.q.client.Which(l.ctx, access.Read, coordinator.Keys(part))
+		if err != nil {
+			return nil, err
+		}
+		for i, k := range part {
+			name, nested := wire.Subfolder(k.Key, l.q.key, l.separator)
+			switch {
+			case !may.Has(i) && nested && l.firstOnly:
+				return nil, errHiddenSubfolder
+			case !may.Has(i):
+				l.hidden = true
+			case name != last:
+				shown, last = append(shown, k), name
+			}
+		}
+	}
+	return shown, nil
+}
+
+// send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
+func (l *lister) send(a *array) error {
+	var b []byte
+	values := &reader{lister: l, most: maxReads, size: int(l.values.MaxValue),
+		show: func(rec record.Record) error {
+			b = appendEntry(b[:0], rec, rec.Known().Index())
+			return a.add(b)
+		}}
+	sent := "" // the last name
+	flush := func() (err error) {
+		if len(l.head) > 0 {
+			sent = l.name(l.head[len(l.head)-1].Key)
+		}
+		if !l.q.has("keys") {
+			return values.showAll(l.head)
+		}
+		for i := 0; i < len(l.head) && err == nil; i++ {
+			b = appendString(b[:0], l.name(l.head[i].Key))
+			err = a.add(b)
+		}
+		return err
+	}
+	if err := flush(); err != nil || !l.hasTail {
+		return err
+	}
+	for after := l.tailAfter; sent < l.last; {
+		l.freeHead()
+		page, err := l.page(max(after, l.behind(sent)), pageSize, !l.q.has("keys"))
+		var keys []coordinator.Listed
+		if err == nil {
+			keys, err = l.visible(page.Keys, sent)
+		}
+		if errors.Is(err, errHiddenSubfolder) { // since the first pass
+			l.firstOnly = false
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		l.hold(slices.DeleteFunc(keys, func(k coordinator.Listed) bool {
+			name := l.name(k.Key)
+			return name > l.last || !l.counted(name)
+		}))
+		if err := flush(); err != nil {
+			return err
+		}
+		if after = page.Next; after == "" || l.name(after) > l.last {
+			break
+		}
+	}
+	return nil
+}
+
+// name returns what the answer shows for a key: the key, or its subfolder.
+func (l *lister) name(key string) string {
+	name, _ := wire.Subfolder(key, l.q.key, l.separator)
+	return name
+}
+
+// behind returns where to go on after a name: behind all keys that have it.
+func (l *lister) behind(name string) string {
+	rest, ok := strings.CutPrefix(name, l.q.key)
+	if l.separator == "" || !ok || !strings.HasSuffix(rest, l.separator) {
+		return name
+	}
+	return wire.Behind(name)
+}

@@ -1,0 +1,166 @@
+package folders
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"ringkv/gateway/coordinator"
+)
+
+// retryOversized is how long a folder that didn't fit goes uncached.
+const retryOversized = time.Minute
+
+// A Folder is one cached list. It is safe for concurrent use.
+type Folder struct {
+	cache *Cache
+	spec  Spec
+
+	// These are guarded by cache.mu.
+	users  int
+	idle   *list.Element // in cache.idle while there are no users
+	expiry *time.Timer
+
+	turn   chan struct{}       // holds a token while the nodes are being read
+	cursor *coordinator.Cursor // how far last has followed the nodes; guarded by turn
+
+	mu       sync.Mutex    // guards the rest
+	last     *Snapshot     // nil until a read has succeeded
+	changed  chan struct{} // closed when the Summary of last changes
+	begun    Mark          // number of reads that have begun
+	read     Mark          // the read that found last
+	failed   Mark          // the latest read that failed although it could ask any node
+	err      error         // of that read
+	uncached time.Time     // until then only the Summary is read
+}
+
+// A Mark is a moment in the sequence of a folder's reads.
+type Mark uint64
+
+func newFolder(c *Cache, spec Spec) *Folder {
+	return &Folder{cache: c, spec: spec, turn: make(chan struct{}, 1), changed: make(chan struct{})}
+}
+
+// Now returns the present moment, for Read.
+func (f *Folder) Now() Mark {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.begun
+}
+
+// Peek returns the Summary that was read last, which may be out of date, and a channel that is
+// closed when a read finds another one. known is false if nothing was read yet.
+func (f *Folder) Peek() (s Summary, known bool, changed <-chan struct{}) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.last != nil {
+		s = f.last.Summary
+	}
+	return s, f.last != nil, f.changed
+}
+
+// Read returns a snapshot from a read that began after a moment, so it has every write that was
+// acknowledged before. All who call while the nodes are being read share the next read, and its
+// error. The caller releases the snapshot.
+func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
+	if s, _ := f.result(after); s != nil {
+		return s, nil
+	}
+	arrived := f.Now() // the error of an earlier read may be long outdated
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if s, _ := f.result(after); s != nil {
+		return s, nil
+	}
+	if _, err := f.result(arrived); err != nil {
+		return nil, err
+	}
+	// Others wait for this read, so it doesn't end with the caller's context.
+	if err := f.refresh(context.WithoutCancel(ctx), nil); err != nil {
+		return nil, err
+	}
+	return f.result(after)
+}
+
+// result returns what a read after a moment has found. Both are nil if none has ended yet.
+func (f *Folder) result(after Mark) (*Snapshot, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.read > after:
+		return f.last.retain(), nil
+	case f.failed > after:
+		return nil, f.err
+	}
+	return nil, nil
+}
+
+// Refresh brings the folder up to date, and asks only the nodes for which from returns true. For
+// recheck, see coordinator.Cursor.Recheck.
+func (f *Folder) Refresh(ctx context.Context, from func(node string) bool) (recheck bool, err error) {
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	err = f.refresh(ctx, from)
+	return f.cursor.Recheck(), err
+}
+
+// refresh reads the nodes and publishes what it finds. The caller has the turn.
+func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error {
+	f.mu.Lock()
+	f.begun++
+	this, last := f.begun, f.last
+	f.mu.Unlock()
+
+	u := newUpdate(f, last, from)
+	err := errNoRoom
+	if !f.oversized() {
+		if err = u.run(ctx); errors.Is(err, errNoRoom) {
+			f.giveUpCaching()
+		}
+	}
+	if errors.Is(err, errNoRoom) {
+		err = u.summarize(ctx)
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err != nil {
+		u.next.Release()
+		if from == nil && ctx.Err() == nil {
+			f.failed, f.err = this, err
+		}
+		return err
+	}
+	// Thousands of clients may wait on changed, so a read that finds nothing new leaves them alone.
+	if last == nil || last.Summary != u.next.Summary {
+		close(f.changed)
+		f.changed = make(chan struct{})
+	}
+	last.Release()
+	f.last, f.read, f.cursor = u.next, this, u.cursor
+	return nil
+}
+
+// oversized reports whether the folder has lately failed to fit into the cache.
+func (f *Folder) oversized() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Now().Before(f.uncached)
+}
+
+func (f *Folder) giveUpCaching() {
+	f.cache.full.Reached()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.uncached = time.Now().Add(retryOversized)
+}

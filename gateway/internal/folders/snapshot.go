@@ -1,0 +1,222 @@
+package folders
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"sort"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+)
+
+// A Summary identifies the contents of a list: see watch.Summary, which converts to and from it.
+type Summary struct {
+	Keys int
+	Hash uint32
+}
+
+// Hash returns what one key adds to Summary.Hash. Clients keep the sum and send it to other
+// gateways, which may run another release, so this function must never change. The last bit stays
+// 0, since package consulkv needs that bit.
+func Hash(key string, version record.Version) uint32 {
+	b := make([]byte, 0, 128) // enough for most keys
+	b = binary.BigEndian.AppendUint64(b, version.HLC)
+	b = binary.BigEndian.AppendUint64(b, version.Writer)
+	return uint32(xxhash.Sum64(append(b, key...))>>32) &^ 1
+}
+
+// A Snapshot is the contents of a folder after one read. It is immutable, and must be released.
+type Snapshot struct {
+	Summary
+	// Chunks has the keys in order, unless the folder is Oversized.
+	Chunks []*Chunk
+	// Oversized says that the folder doesn't fit into the cache, so only its Summary is known.
+	Oversized bool
+
+	cache *Cache
+	bytes int64 // of all chunks
+	refs  atomic.Int32
+}
+
+// A Chunk is a run of keys, and the unit that a change replaces. It is immutable and never empty.
+type Chunk struct {
+	Keys    []string
+	Encoded []byte // all keys in the folder's Format, one behind the other
+
+	entries []entry // one for each key
+	hash    uint32
+	bytes   int64
+	refs    atomic.Int32 // snapshots that have it
+}
+
+type entry struct {
+	version, stored record.Version // see coordinator.Entry
+	hash            uint32
+	end             uint32 // offset in Chunk.Encoded
+}
+
+const (
+	// chunkBytes is the memory at which a chunk is split. With more, a change copies more; with
+	// less, an answer takes more system calls.
+	chunkBytes = 192 << 10
+	entryBytes = 72 // for each key besides its name and its encoding, with the allocator's slack
+)
+
+// At returns the encoding of key i.
+func (c *Chunk) At(i int) []byte {
+	if i == 0 {
+		return c.Encoded[:c.entries[0].end]
+	}
+	return c.Encoded[c.entries[i-1].end:c.entries[i].end]
+}
+
+func (c *Cache) newSnapshot() *Snapshot {
+	s := &Snapshot{cache: c}
+	return s.retain()
+}
+
+func (s *Snapshot) retain() *Snapshot {
+	s.refs.Add(1)
+	return s
+}
+
+// Release ends the use of s, which may be nil. The memory of a chunk counts against the cache's
+// bound until all snapshots that have it are released.
+func (s *Snapshot) Release() {
+	if s == nil || s.refs.Add(-1) > 0 {
+		return
+	}
+	for _, c := range s.Chunks {
+		if c.refs.Add(-1) == 0 {
+			s.cache.used.Add(-c.bytes)
+		}
+	}
+}
+
+// seek returns the place of the first key that doesn't come before key.
+func (s *Snapshot) seek(key string) (chunk, i int) {
+	chunk = sort.Search(len(s.Chunks), func(n int) bool {
+		keys := s.Chunks[n].Keys
+		return keys[len(keys)-1] >= key
+	})
+	if chunk < len(s.Chunks) {
+		i, _ = slices.BinarySearch(s.Chunks[chunk].Keys, key)
+	}
+	return chunk, i
+}
+
+// lookUp returns the versions of key, which are zero if s doesn't have it.
+func (s *Snapshot) lookUp(key string) coordinator.Entry {
+	n, i := s.seek(key)
+	if n == len(s.Chunks) || s.Chunks[n].Keys[i] != key {
+		return coordinator.Entry{}
+	}
+	e := s.Chunks[n].entries[i]
+	return coordinator.Entry{Listed: coordinator.Listed{Key: key, Version: e.version}, Stored: e.stored}
+}
+
+// between yields the keys behind after and up to upTo, or to the end if that is empty, with their
+// stored versions.
+func (s *Snapshot) between(after, upTo string) iter.Seq2[string, record.Version] {
+	return func(yield func(string, record.Version) bool) {
+		for n, i := s.seek(after + "\x00"); n < len(s.Chunks); n, i = n+1, 0 {
+			for c := s.Chunks[n]; i < len(c.Keys); i++ {
+				if upTo != "" && c.Keys[i] > upTo || !yield(c.Keys[i], c.entries[i].stored) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// An item is a key on its way into a chunk. With a zero version, it deletes the key.
+type item struct {
+	key string
+	entry
+	encoded []byte
+}
+
+func (it *item) bytes() int64 { return int64(entryBytes + len(it.key) + len(it.encoded)) }
+
+// with returns a snapshot that has these changes, which are sorted, and shares all chunks that they
+// don't touch. It returns nil if the cache has no room.
+func (s *Snapshot) with(changes []item) *Snapshot {
+	next := s.cache.newSnapshot()
+	next.Chunks = make([]*Chunk, 0, len(s.Chunks)+1)
+	fits := len(s.Chunks) > 0 || next.pack(merge(new(Chunk), changes))
+	for i, c := range s.Chunks {
+		n := len(changes) // the last chunk takes all that are left
+		if i+1 < len(s.Chunks) {
+			n = sort.Search(n, func(j int) bool { return changes[j].key >= s.Chunks[i+1].Keys[0] })
+		}
+		if n == 0 {
+			next.add(c)
+		} else if fits = next.pack(merge(c, changes[:n])); !fits {
+			break
+		}
+		changes = changes[n:]
+	}
+	if !fits {
+		next.Release()
+		return nil
+	}
+	return next
+}
+
+// merge returns the keys of c after some changes.
+func merge(c *Chunk, changes []item) []item {
+	items, i := make([]item, 0, len(c.Keys)+len(changes)), 0
+	for _, change := range changes {
+		for ; i < len(c.Keys) && c.Keys[i] <= change.key; i++ {
+			if c.Keys[i] != change.key {
+				items = append(items, item{c.Keys[i], c.entries[i], c.At(i)})
+			}
+		}
+		if !change.version.IsZero() {
+			items = append(items, change)
+		}
+	}
+	for ; i < len(c.Keys); i++ {
+		items = append(items, item{c.Keys[i], c.entries[i], c.At(i)})
+	}
+	return items
+}
+
+// pack appends items to s, in as few chunks of equal size as hold them. It reports whether the
+// cache had room.
+func (s *Snapshot) pack(items []item) bool {
+	var left int64
+	for i := range items {
+		left += items[i].bytes()
+	}
+	for len(items) > 0 {
+		share := left / (1 + left/chunkBytes)
+		n, size, encoded := 0, int64(0), 0
+		for ; n < len(items) && size < share; n++ {
+			size, encoded = size+items[n].bytes(), encoded+len(items[n].encoded)
+		}
+		if !s.cache.reserve(size) {
+			return false
+		}
+		c := &Chunk{Keys: make([]string, n), entries: make([]entry, n),
+			Encoded: make([]byte, 0, encoded), bytes: size}
+		for i, it := range items[:n] {
+			c.Encoded = append(c.Encoded, it.encoded...)
+			it.end = uint32(len(c.Encoded))
+			c.Keys[i], c.entries[i], c.hash = it.key, it.entry, c.hash+it.hash
+		}
+		s.add(c)
+		items, left = items[n:], left-size
+	}
+	return true
+}
+
+func (s *Snapshot) add(c *Chunk) {
+	c.refs.Add(1)
+	s.Chunks = append(s.Chunks, c)
+	s.Keys, s.Hash, s.bytes = s.Keys+len(c.Keys), s.Hash+c.hash, s.bytes+c.bytes
+}

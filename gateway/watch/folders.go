@@ -1,0 +1,101 @@
+package watch
+
+import (
+	"context"
+	"errors"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/folders"
+)
+
+// List is Key for all keys that begin with prefix.
+func (w *Watcher) List(ctx context.Context, prefix string, done func(Summary) bool) (
+	Summary, error,
+) {
+	s, err := w.Folder(ctx, folders.Spec{Prefix: prefix}, done)
+	if err != nil {
+		return Summary{}, err
+	}
+	defer s.Release()
+	return Summary(s.Summary), nil
+}
+
+// Folder is List for callers that want the keys, too. The snapshot is never older than the call, and
+// the caller releases it.
+func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summary) bool) (
+	*folders.Snapshot, error,
+) {
+	f := w.cache.Open(spec)
+	defer f.Close()
+	called := f.Now()
+	defer w.leave(w.join(target{Spec: spec, folder: true}))
+	for ctx.Err() == nil && w.ctx.Err() == nil {
+		last, known, changed := f.Peek()
+		if known && done(Summary(last)) { // the client may know something newer than last
+			s, err := f.Read(ctx, called)
+			if err != nil && ctx.Err() == nil || err == nil && done(Summary(s.Summary)) {
+				return s, err
+			}
+			s.Release()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-w.ctx.Done():
+		}
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // "no change" needs a quorum, too
+		called = f.Now()
+	}
+	return f.Read(context.WithoutCancel(ctx), called)
+}
+
+// Current returns the present contents of a folder without waiting for a change. If the folder is
+// cached, it asks the nodes only what has changed. The caller releases the snapshot.
+func (w *Watcher) Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
+	f := w.cache.Open(spec)
+	defer f.Close()
+	return f.Read(ctx, f.Now())
+}
+
+// Cached is Current for a folder that is watched or was listed lately. For other folders it returns
+// nil, and the caller lists them itself.
+func (w *Watcher) Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
+	f := w.cache.OpenRepeated(spec)
+	if f == nil {
+		return nil, nil
+	}
+	defer f.Close()
+	return f.Read(ctx, f.Now())
+}
+
+// withoutFeeds lets folders be cached from a Store that can only list them.
+type withoutFeeds struct{ Store }
+
+const pageSize = 1000 // keys that withoutFeeds lists at a time
+
+// Scan implements folders.Store.
+func (s withoutFeeds) Scan(ctx context.Context, prefix string, opt coordinator.FollowOptions,
+	page func([]coordinator.Entry, string) (bool, error)) (*coordinator.Cursor, error) {
+	for after := ""; ; {
+		listed, err := s.List(ctx, prefix, after, pageSize, opt.ReadOptions)
+		if err != nil {
+			return nil, err
+		}
+		keys := make([]coordinator.Entry, len(listed.Keys))
+		for i, k := range listed.Keys {
+			keys[i] = coordinator.Entry{Listed: k, Stored: k.Version}
+		}
+		after = listed.Next
+		if opt.Values, err = page(keys, after); err != nil || after == "" {
+			return nil, err
+		}
+	}
+}
+
+// Changes implements folders.Store.
+func (withoutFeeds) Changes(context.Context, string, *coordinator.Cursor, coordinator.FollowOptions) (
+	[]coordinator.Entry, *coordinator.Cursor, error,
+) {
+	return nil, nil, coordinator.ErrCursorLost
+}
