@@ -23,12 +23,22 @@ const (
 )
 
 var (
-	errTooMany   = errors.New("too many requests to this node wait already")
+	errTooMany   = backlogError("too many requests to this node wait already")
+	errDeadline  = backlogError("the deadline passed")
 	errForgotten = errors.New("the node has left or moved to another address")
 	errLeaving   = errors.New("the node is shutting down")
 	errHungUp    = errors.New("the node closed the connection")
-	errDeadline  = errors.New("the deadline passed")
 )
+
+// ErrBacklog comes along with ErrNotSent or ErrNoAnswer if a request ran out of time, or of room in
+// the queue. That is so for a frozen node, but also under overload: Pool.Unheard tells them apart.
+var ErrBacklog = errors.New("requests are backed up")
+
+// A backlogError is an ErrBacklog with a text of its own.
+type backlogError string
+
+func (e backlogError) Error() string        { return string(e) }
+func (e backlogError) Is(target error) bool { return target == ErrBacklog }
 
 // A peer is one node as this program sees it: the calls to it and the connection that they share.
 // It has one goroutine that connects again and again (run), and while connected one that reads and
@@ -41,7 +51,7 @@ type peer struct {
 	cancel context.CancelCauseFunc
 	wake   chan struct{} // the writer has something to do
 	silent atomic.Bool   // changed under mu
-	heard  atomic.Bool   // bytes have come since the last ping
+	heard  atomic.Bool   // bytes have come since the last check
 
 	version int // protocol version of the connection; set before its writer starts
 
@@ -57,6 +67,7 @@ type peer struct {
 	maxValue int       // what the node accepts; known once connected
 	why      error     // why nothing is taken now; nil while it is
 	health   health
+	unheard  time.Duration           // see Pool.Unheard
 	end      context.CancelCauseFunc // ends the present connection; nil when there is none
 	leaving  bool                    // the node shuts down: the connection ends with its last call
 }
@@ -135,7 +146,11 @@ func (n *peer) run() {
 
 // connect dials and shakes hands.
 func (n *peer) connect() (net.Conn, *bufio.Reader, error) {
-	ctx, cancel := context.WithTimeout(n.ctx, n.pool.opts.DialTimeout)
+	// Each step of a handshake waits for a CPU. Without time for that, a saturated program couldn't
+	// connect to a node that has joined or restarted.
+	const steps, maxLag = 16, 250 * time.Millisecond
+	lag := min(time.Duration(n.pool.lag.Load()), maxLag)
+	ctx, cancel := context.WithTimeout(n.ctx, n.pool.opts.DialTimeout+steps*lag)
 	defer cancel()
 	conn, err := n.pool.opts.Dial(ctx, n.addr)
 	if err != nil {

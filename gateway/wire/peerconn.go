@@ -38,6 +38,7 @@ func (n *peer) serve(conn net.Conn, r *bufio.Reader) error {
 func (n *peer) up(end context.CancelCauseFunc) {
 	n.mu.Lock()
 	n.why, n.end, n.leaving, n.health = nil, end, false, health{}
+	n.unheard = 0
 	n.silent.Store(false)
 	n.mu.Unlock()
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +31,8 @@ type PoolOptions struct {
 	Logger      *slog.Logger                                             // default: none
 	Registerer  prometheus.Registerer                                    // at most one Pool each
 	Limits      *limits.Set                                              // may be nil
+
+	yield func() // runtime.Gosched; tests make it take long, as in a saturated program
 }
 
 // Bounds of each connection.
@@ -44,6 +48,9 @@ func (o PoolOptions) withDefaults() PoolOptions {
 	o.DialTimeout = cmp.Or(o.DialTimeout, 300*time.Millisecond)
 	if o.Dial == nil {
 		o.Dial = Dial
+	}
+	if o.yield == nil {
+		o.yield = runtime.Gosched
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -69,6 +76,7 @@ type Pool struct {
 	cancel  context.CancelCauseFunc
 	parts   sync.WaitGroup // its goroutines
 	wake    chan struct{}  // the timeout loop has something to do
+	lag     atomic.Int64   // nanoseconds that the timeout loop has lately waited for a CPU
 
 	peers atomic.Pointer[map[link]*peer] // replaced, never changed
 	mu    sync.Mutex                     // guards changes of peers, and closing against new ones
@@ -93,8 +101,8 @@ func NewPool(opts PoolOptions) *Pool {
 }
 
 // Send asks node, which listens at addr. Exactly one Reply goes to `to`, at the latest 10 ms after
-// the deadline. Send never blocks, and `to` must have room. req must not be changed afterwards, not
-// even once the Reply is there.
+// the deadline unless this program is saturated. Send never blocks, and `to` must have room. req
+// must not be changed afterwards, not even once the Reply is there.
 //
 // The first request to a node waits for the connection. While a node can't be reached, Sends fail
 // at once, and the pool tries to connect in the background. If addr has changed, the old connection
@@ -133,11 +141,28 @@ func wake(c chan<- struct{}) {
 }
 
 // Silent reports whether others should be asked rather than node: it has left a request unanswered
-// for 50 ms within the last second, or can't be reached. Of a node that was never asked it knows
-// nothing, and says false.
+// for 50 ms within the last second, or can't be reached. While most nodes are that slow, only those
+// are silent that send nothing at all. Of a node that was never asked it knows nothing, and says
+// false.
 func (p *Pool) Silent(node string) bool {
 	n := (*p.peers.Load())[link{node: node}]
 	return n != nil && n.silent.Load()
+}
+
+// Unheard returns for how long node has sent nothing, not even a pong, although an answer is awaited.
+// Time in which this program was too busy to read doesn't count. For a node that can't be reached,
+// it is the longest Duration.
+func (p *Pool) Unheard(node string) (long time.Duration) {
+	for _, large := range []bool{false, true} {
+		if n := (*p.peers.Load())[link{node, large}]; n != nil {
+			n.mu.Lock()
+			if long = max(long, n.unheard); n.why != nil && !large {
+				long = math.MaxInt64
+			}
+			n.mu.Unlock()
+		}
+	}
+	return long
 }
 
 // Close ends all connections, gives every waiting request its Reply and returns when all goroutines

@@ -12,7 +12,7 @@ type call struct {
 	req      *Request
 	to       chan<- Reply
 	deadline time.Time
-	since    time.Time // when the timeout loop saw it first
+	since    time.Time // listening time at which the timeout loop saw it first
 	size     int       // of req
 	weight   int       // how much of the window it takes
 	left     bool      // some of its bytes may have been given to the kernel
@@ -33,10 +33,24 @@ var errMute = errors.New("the node answered nothing, not even a ping, for 2 s")
 
 // A health is what the timeout loop remembers of one connection.
 type health struct {
-	due    bool      // a ping is to be written
-	pinged bool      // a ping has no answer yet
-	at     time.Time // when that was asked for, or bytes were found to have come since
-	until  time.Time // when the silence ends, if nothing renews it
+	due    bool // a ping is to be written
+	pinged bool // a ping has no answer yet
+	heard  bool // bytes have come since at
+
+	at    time.Time // listening time of the last ping, or of the last look for bytes behind it
+	quiet time.Time // listening time since which an answer is awaited and no byte came, or zero
+	until time.Time // real time until which the node counts as slow, if nothing renews that
+}
+
+// A tick is one run of the timeout loop.
+//
+// A saturated program reads answers late, and would take healthy nodes for slow or dead ones. It
+// would then add to its own load with second round trips and new connections. So nodes are judged by
+// listening time: a clock that stands still while the timeout loop waits for a CPU.
+type tick struct {
+	now       time.Time // for deadlines
+	listening time.Time
+	mostSlow  bool // at the last tick, most nodes were slow: none is worse for that alone
 }
 
 // timeoutLoop looks at all calls every 10 ms while there are any, which costs them neither timers
@@ -44,11 +58,14 @@ type health struct {
 func (p *Pool) timeoutLoop() {
 	timer := time.NewTimer(checkEvery)
 	defer timer.Stop()
+	var stalled time.Duration
+	t, busy := tick{now: time.Now(), listening: time.Now()}, false
 	for {
 		next, woken := checkIdleEvery, p.wake
-		if p.checkPeers() {
+		if busy, t.mostSlow = p.checkPeers(t); busy {
 			next, woken = checkEvery, nil
 		}
+		due := time.Now().Add(next)
 		timer.Reset(next)
 		select {
 		case <-timer.C:
@@ -56,35 +73,49 @@ func (p *Pool) timeoutLoop() {
 		case <-p.ctx.Done():
 			return
 		}
+		// Timers jump the scheduler's queue. After a yield, this goroutine has waited in it like those
+		// that read answers. It also makes the loop run less often the more there is to do.
+		p.opts.yield()
+		t.now = time.Now()
+		late := max(t.now.Sub(due), 0)
+		stalled += late
+		t.listening = t.now.Add(-stalled)
+		p.lag.Store(max(int64(late), p.lag.Load()*3/4))
 	}
 }
 
-// checkPeers reports whether it wants to be called again soon.
-func (p *Pool) checkPeers() (busy bool) {
-	now := time.Now()
+// checkPeers reports whether it wants to be called again soon, and whether most nodes are slow.
+func (p *Pool) checkPeers(t tick) (busy, mostSlow bool) {
+	nodes, slowNodes := 0, 0
 	for l, n := range *p.peers.Load() {
-		waiting, used := n.checkTimeouts(now)
-		if busy = busy || waiting; now.Sub(used) >= idleAfter {
+		waiting, slow, used := n.checkTimeouts(t)
+		if busy = busy || waiting; t.now.Sub(used) >= idleAfter {
 			p.forget(l)
 		}
+		if !l.large {
+			if nodes++; slow {
+				slowNodes++
+			}
+		}
 	}
-	return busy
+	return busy, slowNodes > max(nodes/2, 1)
 }
 
 // checkTimeouts gives calls past their deadline their Reply, and watches whether the node still
-// answers. It reports whether it wants to be called again soon, and when the connection was used
-// last.
-func (n *peer) checkTimeouts(now time.Time) (busy bool, used time.Time) {
+// answers. It reports whether it wants to be called again soon, whether the node has been slow
+// lately, and when the connection was used last.
+func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	var late []*call
+	now := t.now
 	n.mu.Lock()
 	if n.asked || len(n.watches) > 0 {
 		n.asked, n.used = false, now
 	}
-	oldest := now
+	oldest := t.listening
 	for _, c := range n.calls {
 		if n.sent == 0 || c.left { // else it waits for those
 			if c.since.IsZero() {
-				c.since = now
+				c.since = t.listening
 			}
 			if c.since.Before(oldest) {
 				oldest = c.since
@@ -99,46 +130,61 @@ func (n *peer) checkTimeouts(now time.Time) (busy bool, used time.Time) {
 		n.queue = slices.DeleteFunc(n.queue, func(c *call) bool { return !c.deadline.After(now) })
 		wake(n.wake)
 	}
-	n.checkLocked(now, now.Sub(oldest))
+	slow = n.judgeLocked(t, t.listening.Sub(oldest))
+	n.pingLocked(t.listening, slow)
 	waiting := len(n.calls) > 0
 	if n.leaving && !waiting && n.end != nil {
 		n.end(errLeaving)
 	}
-	busy = waiting || n.end != nil && (n.health.pinged || now.Before(n.health.until))
+	busy = waiting || n.end != nil && (n.health.pinged || slow)
 	used = n.used
 	n.mu.Unlock()
 	for _, c := range late {
 		n.fail(c, errDeadline)
 	}
-	return busy, used
+	return busy, slow, used
 }
 
-// checkLocked decides whether the node is silent, whether to ping it, and when to give its
-// connection up. unanswered is the age of the oldest call.
-func (n *peer) checkLocked(now time.Time, unanswered time.Duration) {
+// judgeLocked decides whether the node is silent, and reports whether it has been slow lately.
+// unanswered is the age of the oldest call.
+func (n *peer) judgeLocked(t tick, unanswered time.Duration) (slow bool) {
 	h := &n.health
+	heard := n.heard.Swap(false)
+	if h.heard = h.heard || heard; heard || h.quiet.IsZero() {
+		h.quiet = t.listening
+	}
+	n.unheard = t.listening.Sub(h.quiet)
+	if len(n.calls) == 0 && !h.pinged {
+		h.quiet = time.Time{}
+	}
 	if h.pinged {
-		unanswered = max(unanswered, now.Sub(h.at))
+		unanswered = max(unanswered, t.listening.Sub(h.at))
 	}
 	if unanswered >= silentAfter {
-		h.until = now.Add(silentFor)
+		h.until = t.now.Add(silentFor)
 	}
-	silent := n.why != nil || now.Before(h.until)
+	slow = t.now.Before(h.until)
+	silent := n.why != nil || slow && (!t.mostSlow || n.unheard >= silentAfter)
 	if silent && !n.silent.Load() {
 		n.pool.metrics.silent.Inc()
 	}
 	n.silent.Store(silent)
-	since := now.Sub(h.at)
+	return slow
+}
+
+// pingLocked decides whether to ping the node, and when to give its connection up.
+func (n *peer) pingLocked(listening time.Time, slow bool) {
+	h := &n.health
+	since := listening.Sub(h.at)
 	switch {
 	case n.end == nil:
 	case h.pinged && since >= muteAfter:
-		if !n.heard.Swap(false) {
+		if !h.heard {
 			n.end(errMute)
 		}
-		h.at = now // the pong is behind other answers
-	case !h.pinged && (silent && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches):
-		h.due, h.pinged, h.at = true, true, now
-		n.heard.Store(false)
+		h.at, h.heard = listening, false // the pong is behind other answers
+	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches):
+		h.due, h.pinged, h.at, h.heard = true, true, listening, false
 		wake(n.wake)
 	}
 }
