@@ -59,7 +59,8 @@ func (p *peers) Send(
 	if p.reads.Add(1) > maxOwnReads {
 		p.reads.Add(-1)
 		p.limit.Reached()
-		err := fmt.Errorf("%w: %d reads wait for its disk already", wire.ErrNotSent, maxOwnReads)
+		err := fmt.Errorf("%w: %w: %d reads wait for its disk already", wire.ErrNotSent,
+			wire.ErrBacklog, maxOwnReads)
 		to <- wire.Reply{Node: node, Err: err}
 		return
 	}
@@ -81,6 +82,9 @@ func (p *peers) Send(
 
 // wait returns once no read is under way. Send must not be called any more.
 func (p *peers) wait() { p.reading.Wait() }
+
+// Unheard implements coordinator.Hearer. This node is never unheard: the pool doesn't know it.
+func (p *peers) Unheard(node string) time.Duration { return p.pool.Unheard(node) }
 
 // Silent implements coordinator.Peers.
 func (p *peers) Silent(node string) bool { return node != p.self && p.pool.Silent(node) }

@@ -55,7 +55,7 @@ func (c *Coordinator) Change(ctx context.Context, key string,
 		return before, after, err
 	}
 	defer c.opt.Metrics.wrote(time.Now())
-	return o.change(f)
+	return o.changeInTurn(f, record.Version{})
 }
 
 func preconditionFailed(present record.Record) error {
@@ -69,7 +69,8 @@ func preconditionFailed(present record.Record) error {
 }
 
 // change replaces what the key holds by f of it, in one step: compare-and-set as in CASPaxos
-// (Rystsov, 2018). f returns nil for no change. Errors are *Error.
+// (Rystsov, 2018). f returns nil for no change. Errors are *Error. The operation has the key's
+// turn: see changeInTurn.
 //
 // First, a quorum promises a ballot, which is a version: it refuses everything below from now on.
 // What the quorum holds is what is there, since nothing else can be accepted any more. Then the

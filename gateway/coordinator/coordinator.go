@@ -74,6 +74,7 @@ type Coordinator struct {
 	lists  *semaphore.Weighted // of lists under way
 	scans  *semaphore.Weighted // of those among them that fill a cache
 	listed atomic.Uint32       // lists so far: nodes take turns
+	lanes  lanes               // of keys that have a ballot under way
 	rounds sync.Pool           // of *round: those that have ended, to be used again
 
 	manyLists *limits.Limit
@@ -100,6 +101,7 @@ func New(
 		return nil, err
 	}
 	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
+		lanes: lanes{limit: declareTurnWait(opt)},
 		lists: semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
 		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
 			"list less often or watch instead, or add a gateway")}, nil

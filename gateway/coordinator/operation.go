@@ -2,13 +2,11 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
@@ -29,12 +27,15 @@ type operation struct {
 	above      record.Version // a new version must be above this: replicas have told of it
 	pauses     int
 	mayBeThere bool     // a copy of the client's write is on some disk, or may be
-	overloaded bool     // a replica said so in this round
+	overloaded bool     // a replica said so in this round, or the queue to it was full
+	contended  bool     // other writes of the key were in the way
 	down       []string // replicas that don't pass, and are dead or broken: once is enough
 	notes      []note   // what went wrong last, by replica
-}
 
-type note struct{ node, what string }
+	lane     *lane     // of the key, while this operation has its turn: see hotkey.go
+	gated    *lane     // of the key, while this operation keeps its gate closed
+	prepared time.Time // when its latest ballot began
+}
 
 // begin starts an operation on key.
 func (c *Coordinator) begin(ctx context.Context, key string) (*operation, error) {
@@ -92,9 +93,17 @@ func (o *operation) follow(later *placement.ReplicaSet) result {
 
 // pause waits a little before the next try, longer each time. There is no next try without time for
 // its replies: it would only bring what is certain by now into doubt.
+//
+// A ballot that another coordinator has preempted waits much longer. Ballots get through only if all
+// contenders together leave gaps as long as a ballot takes, however many they are.
 func (o *operation) pause() result {
+	o.openGate()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
+	if o.lane != nil && o.contended {
+		took := max(time.Since(o.prepared), time.Millisecond)
+		wait = min(took<<min(2*o.pauses, 10), o.c.opt.Timeout/4)
+	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
 	if time.Until(o.deadline) < wait+o.c.opt.HedgeAfter {
 		return gaveUp
@@ -115,12 +124,12 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 	for _, replica := range o.replicas {
 		switch {
 		case replica.Addr == "":
-			o.note(replica.ID, "is not registered in Consul")
+			o.noteAs(down, replica.ID, "is not registered in Consul")
 		case slices.Contains(o.down, replica.ID): // its note says why
 		case o.from != nil && !o.from(replica.ID):
-			o.note(replica.ID, "can't be watched now")
+			o.noteAs(down, replica.ID, "can't be watched now")
 		case !replica.Passing:
-			o.note(replica.ID, "is not passing its check")
+			o.noteAs(down, replica.ID, "is not passing its check")
 			if o.c.peers.Silent(replica.ID) {
 				reserve = append(reserve, replica)
 			} else {
@@ -143,49 +152,6 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 func fill(need int, replicas, reserve []placement.Replica) (first, rest []placement.Replica) {
 	more := min(max(need-len(replicas), 0), len(reserve))
 	return append(replicas, reserve[:more]...), reserve[more:]
-}
-
-// note remembers what a replica said last, for the error that the operation may end with.
-func (o *operation) note(node, what string) {
-	for i := range o.notes {
-		if o.notes[i].node == node {
-			o.notes[i].what = what
-			return
-		}
-	}
-	o.notes = append(o.notes, note{node, what})
-}
-
-func (o *operation) noteReply(r wire.Reply) {
-	switch {
-	case r.Err != nil:
-		o.note(r.Node, r.Err.Error())
-	case r.Response.Detail != "":
-		o.note(r.Node, r.Response.Detail)
-	default:
-		o.note(r.Node, "answered "+r.Response.Status.String())
-	}
-}
-
-// failure says which quorum was missed, and what each replica had to say.
-func (o *operation) failure(got, need int, did string) *Error {
-	return o.failed(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
-}
-
-// failed says what went wrong, and what each replica had to say.
-func (o *operation) failed(detail string) *Error {
-	separator := ": "
-	for _, n := range o.notes {
-		detail += separator + n.node + " " + n.what
-		separator = ", "
-	}
-	why := ErrQuorumUnavailable
-	if o.overloaded {
-		why = ErrOverloaded
-	} else if len(o.notes) > 0 {
-		detail += ". Start the nodes that are down"
-	}
-	return &Error{Err: why, NoEffect: !o.mayBeThere, Detail: detail}
 }
 
 const (

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"slices"
+	"time"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -53,6 +54,7 @@ func (o *operation) read() (record.Record, error) {
 			continue
 		case f.collected || len(f.accepted) >= o.w:
 			return f.record, nil
+		case o.from == nil && o.c.lanes.has(o.key): // it can share a ballot
 		case !f.copied: // read repair
 			o.c.opt.Metrics.repairs.Inc()
 			a := o.attempt(wire.OpWriteBack, f.record)
@@ -69,7 +71,7 @@ func (o *operation) read() (record.Record, error) {
 			}
 		}
 		// This ends in spite of writes and half-done writes that keep a plain read from ending.
-		_, rec, err := o.change(nothing)
+		_, rec, err := o.changeInTurn(nil, record.Version{})
 		return rec, err
 	}
 }
@@ -132,6 +134,8 @@ func (o *operation) askOnce(q question, need int, candidates, reserve []placemen
 	if q == promise {
 		o.c.opt.Metrics.ballots.Inc()
 		first, rest = candidates, nil
+		o.closeGate()
+		o.prepared = time.Now()
 		f.ballot = o.c.clock.Next(o.above)
 		req.Op, req.Ballot, req.Base = wire.OpPrepare, f.ballot, o.above
 	}

@@ -34,6 +34,7 @@ type round struct {
 	failed  []placement.Replica // couldn't answer, and are asked again if the others are slow
 	full    int                 // replicas without room on their disks
 	pending int                 // replies that are still to come
+	waiting uint64              // a bit for each of o.replicas from which one of them is to come
 	hasty   bool                // something newer can be had: don't wait for slow replicas
 
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
@@ -41,6 +42,9 @@ type round struct {
 	replies chan wire.Reply
 	timer   *time.Timer
 	wait    time.Duration // until the timer fires again
+
+	heard   bool      // some replica has replied
+	stalled time.Time // since when none has, if that is longer than HedgeAfter
 }
 
 var errSlow = errors.New("replies are slow to come")
@@ -85,7 +89,18 @@ func (r *round) quiet() bool {
 
 func (r *round) send(replica placement.Replica, req *wire.Request) {
 	r.pending++
+	r.waiting |= r.bit(replica.ID)
 	r.o.c.peers.Send(replica.ID, replica.Addr, req, r.o.deadline, r.replies)
+}
+
+// bit returns the bit of a replica in r.waiting.
+func (r *round) bit(node string) uint64 {
+	for i := range r.o.replicas {
+		if r.o.replicas[i].ID == node {
+			return 1 << i
+		}
+	}
+	return 0
 }
 
 // next waits for the next reply. Any other result than answered ends the round without a quorum. If
@@ -95,6 +110,10 @@ func (r *round) next() (wire.Reply, result) {
 		reply := <-r.replies
 		if reply.Err != errSlow {
 			r.pending--
+			r.waiting &^= r.bit(reply.Node)
+			if r.heard = true; !r.stalled.IsZero() {
+				r.resume()
+			}
 			return reply, r.take(&reply)
 		}
 		// The context is looked at only here: to wait for it as well would cost each operation more
@@ -102,15 +121,42 @@ func (r *round) next() (wire.Reply, result) {
 		left := time.Until(r.o.deadline)
 		switch {
 		case left <= 0 || r.o.ctx.Err() != nil:
+			r.noteLate()
 			return wire.Reply{}, gaveUp
 		case r.hasty:
 			return wire.Reply{}, rejected
+		case !r.heard && r.pending > len(r.rest)+len(r.reserve):
+			// The others are too few without one of these. If none replies, it is likely this program
+			// that is slow, and more requests would make it slower.
+			if r.stalled.IsZero() {
+				r.stalled = time.Now().Add(-r.wait)
+			}
+			r.timer.Reset(min(maxWait, left))
+			continue
 		}
 		r.wait = min(2*r.wait, maxWait)
 		r.timer.Reset(min(r.wait, left))
 		r.hedge()
 	}
 	return wire.Reply{}, r.missed()
+}
+
+// resume goes on after a first reply that was slow to come. The others get as long again, within
+// bounds, before they count as slower than that one.
+func (r *round) resume() {
+	if r.timer.Stop() { // else its mark is on the way
+		r.timer.Reset(min(time.Since(r.stalled), r.o.c.opt.Timeout/8, time.Until(r.o.deadline)))
+	}
+	r.stalled = time.Time{}
+}
+
+// noteLate notes the replicas whose replies are still to come.
+func (r *round) noteLate() {
+	for i, replica := range r.o.replicas {
+		if r.waiting&(1<<i) != 0 {
+			r.o.noteAs(late, replica.ID, "didn't answer in time")
+		}
+	}
 }
 
 // take learns from a reply what has to be done in this round.
@@ -121,12 +167,14 @@ func (r *round) take(reply *wire.Reply) result {
 	}
 	switch resp.Status {
 	case wire.OK:
+		o.excuse(reply.Node)
 		return answered
 	case wire.OldEpoch:
 		if r.req.Op != wire.OpAccept { // its ballot ends with the epoch, so it needs all replies
 			return o.follow(resp.ReplicaSet)
 		}
 	case wire.Rejected:
+		o.contended = true
 		o.c.clock.Observe(resp.Version)
 		o.above = record.Later(o.above, resp.Version)
 	case wire.Overloaded:
@@ -134,7 +182,12 @@ func (r *round) take(reply *wire.Reply) result {
 	case wire.Full:
 		r.full++
 	default:
-		r.fail(reply)
+		if errors.Is(reply.Err, wire.ErrBacklog) && errors.Is(reply.Err, wire.ErrNotSent) &&
+			o.isAlive(reply.Node) {
+			o.overloaded = true // the queue to it is full, and retries would keep it so
+		} else {
+			r.fail(reply)
+		}
 	}
 	o.noteReply(*reply)
 	for _, list := range []*[]placement.Replica{&r.rest, &r.reserve} {

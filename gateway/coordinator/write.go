@@ -46,7 +46,9 @@ func (o *operation) healthy() bool {
 // since the operation began, a quorum has said which versions it holds.
 func (o *operation) write(rec record.Record, askedFirst bool) (record.Version, error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
+	defer o.openGate()
 	for {
+		o.closeGate()
 		rec.Version = o.c.clock.Next(o.above)
 		a := o.attempt(wire.OpWrite, rec)
 		a.askedFirst = askedFirst
@@ -155,6 +157,9 @@ func (a *attempt) send() result {
 	for _, replica := range replicas {
 		r.send(replica, req)
 	}
+	if a.op == wire.OpWrite {
+		o.openGate()
+	}
 	res := a.collect(r)
 	a.doubtful = a.doubtful || r.pending > 0
 	o.mayBeThere = o.mayBeThere || !a.restoring && !a.noEffect()
@@ -228,7 +233,7 @@ func (a *attempt) neverSeen() bool {
 // lookUp finds out what became of a record that some replicas may hold and too many have rejected.
 // It stores again what the key holds, under a version above the record.
 func (a *attempt) lookUp() result {
-	held, _, err := a.o.change(nothing)
+	held, _, err := a.o.changeInTurn(nil, a.rec.Version)
 	switch {
 	case err != nil:
 		return unknown

@@ -1,0 +1,135 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/wire"
+)
+
+// This file makes the error of an operation that has failed, and decides whose fault that is. A
+// missing answer alone doesn't tell: the node may be frozen, or the answer may lie unread in a
+// saturated gateway. Whether the node has been heard at all does.
+
+// A Hearer is a Peers that knows whether nodes are alive. *wire.Pool is one, and has the comment.
+// With other Peers, each node that doesn't answer in time counts as down.
+type Hearer interface {
+	Unheard(node string) time.Duration
+}
+
+// A cause is why a replica didn't count for a quorum.
+type cause int
+
+const (
+	unable cause = iota // it is up, and has said why it can't: its disk is full, say
+	down                // it is dead, frozen, cut off, or fails its check
+	late                // its answer didn't come in time, and it may be down or not
+	busy                // it refused because of other requests
+)
+
+// A note is what went wrong last with one replica.
+type note struct {
+	node, what string
+	cause      cause
+}
+
+// note remembers why a node is of no help, for the error that the operation may end with.
+func (o *operation) note(node, what string) { o.noteAs(unable, node, what) }
+
+func (o *operation) noteAs(why cause, node, what string) {
+	for i := range o.notes {
+		if o.notes[i].node == node {
+			o.notes[i] = note{node, what, why}
+			return
+		}
+	}
+	o.notes = append(o.notes, note{node, what, why})
+}
+
+func (o *operation) noteReply(r wire.Reply) {
+	why, what := unable, r.Response.Detail
+	switch status := r.Response.Status; {
+	case errors.Is(r.Err, wire.ErrBacklog):
+		why, what = late, r.Err.Error()
+	case r.Err != nil:
+		why, what = down, r.Err.Error()
+	case status == wire.Overloaded, status == wire.Rejected:
+		why = busy
+	}
+	if what == "" {
+		what = "answered " + r.Response.Status.String()
+	}
+	o.noteAs(why, r.Node, what)
+}
+
+// excuse takes back the blame from a node that has answered after all.
+func (o *operation) excuse(node string) {
+	for i := range o.notes {
+		if o.notes[i].node == node {
+			o.notes = slices.Delete(o.notes, i, i+1)
+			return
+		}
+	}
+}
+
+// isUnheard reports whether a node is known to have sent nothing for much of the operation's time.
+func (o *operation) isUnheard(node string) bool {
+	hearer, ok := o.c.peers.(Hearer)
+	return ok && hearer.Unheard(node) >= min(o.c.opt.Timeout, o.deadline.Sub(o.began))/4
+}
+
+// isAlive reports whether a node is known to pass its check and to answer other requests.
+func (o *operation) isAlive(node string) bool {
+	for _, replica := range o.replicas {
+		if replica.ID == node && !replica.Passing {
+			return false
+		}
+	}
+	_, known := o.c.peers.(Hearer)
+	return known && !o.isUnheard(node)
+}
+
+// failure says which quorum was missed, and what each replica had to say.
+func (o *operation) failure(got, need int, did string) *Error {
+	return o.failed(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
+}
+
+// failed says what went wrong, and what each replica had to say. It is ErrOverloaded if the nodes
+// that are down or unable don't explain the failure, and load does.
+func (o *operation) failed(detail string) *Error {
+	var told, slow []string
+	var count [busy + 1]int
+	for _, n := range o.notes {
+		if n.cause == late && o.isAlive(n.node) {
+			slow = append(slow, n.node)
+			continue
+		}
+		if n.cause == late {
+			n.cause = down
+		}
+		count[n.cause]++
+		told = append(told, n.node+" "+n.what)
+	}
+	if len(slow) > 0 {
+		told = append(told, "up, but too slow: "+strings.Join(slow, " and "))
+	}
+	if len(told) > 0 {
+		detail += ": " + strings.Join(told, ", ")
+	}
+	// The cause of an overload comes first, since clients see the beginning of a long text only.
+	e := &Error{Err: ErrOverloaded, NoEffect: !o.mayBeThere}
+	switch explained := count[down]+count[unable] > len(o.replicas)-o.w; {
+	case o.overloaded, !explained && len(slow) > 0:
+		e.Detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail
+	case !explained && o.contended:
+		e.Detail = "too many clients write this key at once, so try again in a moment; " + detail
+	case count[down] > 0:
+		e.Err, e.Detail = ErrQuorumUnavailable, detail+". Start the nodes that are down"
+	default:
+		e.Err, e.Detail = ErrQuorumUnavailable, detail
+	}
+	return e
+}

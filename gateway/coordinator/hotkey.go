@@ -1,0 +1,212 @@
+package coordinator
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"ringkv/gateway/limits"
+	"ringkv/gateway/record"
+)
+
+// This file keeps the operations of one coordinator from duelling over a key. Each prepare voids the
+// ballots before it, and so does each plain write. With hundreds of clients on one key, no ballot
+// would ever reach its accept. So:
+//
+//   - Ballots of a key take turns, in the order of their arrival.
+//   - An operation that changes nothing, such as a failed condition, shares the result of a ballot
+//     that began after it did. One ballot answers all of those that wait, and reads don't have to
+//     wait for their turn to get it.
+//   - Plain writes aren't sent between a prepare and its accept. They don't wait for each other.
+//
+// The replicas' rules decide as before: the order here only saves work. Ballots of different
+// coordinators still meet, and back off: see operation.pause.
+
+// A lane is a key that has a ballot under way.
+type lane struct {
+	users int // guarded by lanes.mu
+
+	// Both are locks that are granted in order, and held by putting an element in.
+	turn chan struct{} // held through all tries of one operation's ballot
+	gate chan struct{} // held from a prepare to the end of its accept, or while a write is sent
+
+	last atomic.Pointer[outcome] // never nil
+}
+
+// An outcome is what a ballot has committed. It is never changed.
+type outcome struct {
+	record   record.Record
+	began    time.Time     // no later than the ballot's prepare
+	replaced chan struct{} // closed once there is a later outcome
+}
+
+// lanes are those of all keys. The zero lanes is empty. It is safe for concurrent use.
+type lanes struct {
+	count atomic.Int32 // of byKey: mostly zero, and then plain writes need no lock
+	mu    sync.Mutex   // guards byKey
+	byKey map[string]*lane
+	limit *limits.Limit // of the wait for a turn
+}
+
+func declareTurnWait(opt Options) *limits.Limit {
+	return opt.Limits.Declare("hot_key_wait", int(opt.Timeout.Milliseconds()/2),
+		"milliseconds that a write waits for earlier ones of its key",
+		"spread conditional writes over more keys")
+}
+
+// has reports whether key has a lane.
+func (ls *lanes) has(key string) bool {
+	if ls.count.Load() == 0 {
+		return false
+	}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return ls.byKey[key] != nil
+}
+
+// join returns the lane of key, which exists until all that have joined it have left.
+func (ls *lanes) join(key string) *lane {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	l := ls.byKey[key]
+	if l == nil {
+		if ls.byKey == nil {
+			ls.byKey = map[string]*lane{}
+		}
+		l = &lane{turn: make(chan struct{}, 1), gate: make(chan struct{}, 1)}
+		l.last.Store(&outcome{replaced: make(chan struct{})})
+		ls.byKey[key] = l
+		ls.count.Add(1)
+	}
+	l.users++
+	return l
+}
+
+func (ls *lanes) leave(key string, l *lane) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if l.users--; l.users == 0 {
+		delete(ls.byKey, key)
+		ls.count.Add(-1)
+	}
+}
+
+// changeInTurn is change for an operation that may not have the key's turn yet. f is nil for a read.
+// The outcome of another operation's ballot will do only if that ballot is above floor.
+func (o *operation) changeInTurn(
+	f func(held record.Record) *record.Record, floor record.Version,
+) (before, after record.Record, err error) {
+	isRead := f == nil
+	if isRead {
+		f = nothing
+	}
+	if o.lane != nil { // it looks up what became of its own accept
+		return o.change(f)
+	}
+	l := o.c.lanes.join(o.key)
+	defer o.c.lanes.leave(o.key, l)
+	defer o.endTurn()
+	// Who began a ballot at the last moment would leave its outcome unknown, and so would all behind.
+	until := time.Now().Add(time.Until(o.deadline) / 2)
+	for {
+		// The key held that record at some moment of that ballot, and so of this operation. But a
+		// watcher must hear it from the nodes that it watches.
+		last := l.last.Load()
+		if last.began.After(o.began) && last.record.Version.After(floor) && o.from == nil &&
+			(isRead || o.lane != nil) && f(last.record) == nil {
+			o.above = record.Later(o.above, last.record.Version)
+			return last.record, last.record, nil
+		}
+		if o.lane != nil {
+			break
+		}
+		var news <-chan struct{} // writers aren't woken by each ballot: they may be thousands
+		if isRead && o.from == nil {
+			news = last.replaced
+		}
+		switch o.acquire(l.turn, news, until) {
+		case answered:
+			o.lane = l
+		case gaveUp:
+			return before, after, o.noTurn()
+		}
+	}
+	o.enter(nil)
+	began := time.Now()
+	if before, after, err = o.change(f); err == nil {
+		close(l.last.Swap(&outcome{after, began, make(chan struct{})}).replaced)
+	}
+	return before, after, err
+}
+
+// endTurn lets the next operation have the key's turn, if this one has it.
+func (o *operation) endTurn() {
+	if o.lane != nil {
+		o.openGate()
+		<-o.lane.turn
+		o.lane = nil
+	}
+}
+
+// noTurn is the error of an operation that has waited for its turn in vain. Those before it may be
+// many, or may wait for nodes that are down.
+func (o *operation) noTurn() *Error {
+	o.enter(nil)
+	o.candidates() // for its notes
+	for _, replica := range o.replicas {
+		if o.isUnheard(replica.ID) {
+			o.noteAs(down, replica.ID, "doesn't answer")
+		}
+	}
+	o.contended = true
+	e := o.failed("earlier requests for this key took too long")
+	if e.Err == ErrOverloaded && o.ctx.Err() == nil {
+		o.c.lanes.limit.Reached()
+	}
+	return e
+}
+
+// closeGate keeps others from sending a prepare or a write of the key, until openGate. It must come
+// before the version is made, so that versions leave in their order. If the gate stays closed for
+// long, the operation goes on without it.
+func (o *operation) closeGate() {
+	if o.gated != nil || !o.c.lanes.has(o.key) {
+		return
+	}
+	l := o.c.lanes.join(o.key) // so that the next ballot finds the same gate
+	if o.acquire(l.gate, nil, time.Now().Add(time.Until(o.deadline)/4)) == answered {
+		o.gated = l
+	} else {
+		o.c.lanes.leave(o.key, l)
+	}
+}
+
+// openGate does nothing unless this operation has closed the gate.
+func (o *operation) openGate() {
+	if o.gated != nil {
+		<-o.gated.gate
+		o.c.lanes.leave(o.key, o.gated)
+		o.gated = nil
+	}
+}
+
+// acquire takes a lock of a lane, and then returns answered. It returns again if news is closed
+// first, and gaveUp if the time is up or the client has gone.
+func (o *operation) acquire(lock chan<- struct{}, news <-chan struct{}, until time.Time) result {
+	select {
+	case lock <- struct{}{}:
+		return answered
+	default:
+	}
+	timer := time.NewTimer(time.Until(until))
+	defer timer.Stop()
+	select {
+	case lock <- struct{}{}:
+		return answered
+	case <-news:
+		return again
+	case <-timer.C:
+	case <-o.ctx.Done():
+	}
+	return gaveUp
+}

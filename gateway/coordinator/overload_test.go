@@ -1,0 +1,372 @@
+package coordinator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/integration/oracle"
+)
+
+// ordered delivers the requests to each node in the order in which they were sent, as a connection
+// does, and tells which nodes are heard.
+type ordered struct {
+	*cluster
+	way time.Duration // that a request takes
+
+	mu   sync.Mutex               // guards last
+	last map[string]chan struct{} // closed once the node has the latest request
+}
+
+// Send implements coordinator.Peers.
+func (o *ordered) Send(id, _ string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	n := o.nodes[id]
+	n.mu.Lock()
+	n.got[req.Op]++
+	handler, down, lost, delay := n.replica, n.down, n.deaf, n.delay
+	n.mu.Unlock()
+	if down {
+		to <- wire.Reply{Node: id, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
+		return
+	}
+	timedOut := time.AfterFunc(time.Until(deadline)+time.Millisecond, func() {
+		to <- wire.Reply{Node: id, Err: fmt.Errorf("%w: %w", wire.ErrNoAnswer, wire.ErrBacklog)}
+	})
+	if lost {
+		return
+	}
+	o.mu.Lock()
+	before, handed := o.last[id], make(chan struct{})
+	o.last[id] = handed
+	o.mu.Unlock()
+	o.messages.Add(1)
+	go func() {
+		defer close(handed)
+		if time.Sleep(o.way); before != nil { // fake time
+			<-before
+		}
+		handler.Handle(req, func(resp wire.Response) {
+			time.AfterFunc(o.way+delay, func() {
+				defer o.messages.Done()
+				if timedOut.Stop() {
+					to <- wire.Reply{Node: id, Response: resp}
+				}
+			})
+		})
+	}()
+}
+
+// Unheard implements coordinator.Hearer.
+func (o *ordered) Unheard(id string) time.Duration {
+	n := o.nodes[id]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.down || n.deaf {
+		return math.MaxInt64
+	}
+	return 0
+}
+
+// connected returns a coordinator with connections of its own.
+func (c *cluster) connected(writer int, timeout time.Duration) *coordinator.Coordinator {
+	c.t.Helper()
+	peers := &ordered{cluster: c, way: time.Millisecond + time.Duration(writer)*time.Microsecond,
+		last: map[string]chan struct{}{}}
+	co, err := coordinator.New(c.view.Load, peers,
+		record.NewClock(time.Now, uint64(writer+1), 5*time.Second),
+		coordinator.Options{Timeout: timeout})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return co
+}
+
+// A use is what a client does with the one key. It returns how many values it has stored.
+type use func(ctx context.Context, co *coordinator.Coordinator, client int) (stored int, err error)
+
+func increment(ctx context.Context, co *coordinator.Coordinator, client int) (int, error) {
+	held, err := co.Get(ctx, "k", coordinator.ReadOptions{})
+	if err != nil {
+		return 0, err
+	}
+	_, err = co.PutIf(ctx, valued("k", fmt.Sprint(client)), unchanged(held))
+	if errors.Is(err, coordinator.ErrPreconditionFailed) {
+		return 0, nil
+	}
+	return 1, err
+}
+
+func overwrite(ctx context.Context, co *coordinator.Coordinator, client int) (int, error) {
+	_, err := co.PutIf(ctx, valued("k", fmt.Sprint(client)), func(record.Record) bool { return true })
+	return 1, err
+}
+
+// amidPuts has one client write with a condition, and all others without.
+func amidPuts(ctx context.Context, co *coordinator.Coordinator, client int) (int, error) {
+	if client == 0 {
+		return overwrite(ctx, co, client)
+	}
+	time.Sleep(time.Duration(client) * 37 * time.Microsecond) // fake time; not all in step
+	_, err := co.Put(ctx, valued("k", fmt.Sprint(client)))
+	return 0, err
+}
+
+// crowd has clients use one key without a pause, and returns how many values they stored.
+func crowd(t *testing.T, gateways, clients int, long time.Duration, do use) (stored int) {
+	var count atomic.Int64
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var all []*coordinator.Coordinator
+		for i := range gateways {
+			all = append(all, c.connected(i, 500*time.Millisecond))
+		}
+		var running sync.WaitGroup
+		end := time.Now().Add(long)
+		for i := range clients {
+			running.Go(func() {
+				for time.Now().Before(end) {
+					n, err := do(t.Context(), all[i%gateways], i)
+					switch {
+					case err == nil && time.Now().Before(end):
+						count.Add(int64(n))
+					case err == nil:
+					case strings.Contains(err.Error(), "down"),
+						gateways == 1 && !errors.Is(err, coordinator.ErrOverloaded):
+						t.Errorf("all nodes are up, and a client gets %v", err)
+						return
+					}
+				}
+			})
+		}
+		running.Wait()
+	})
+	return int(count.Load())
+}
+
+// However many clients want to write one key, about as many conditional writes get through.
+func TestCrowdsOnOneKey(t *testing.T) {
+	for _, row := range []struct {
+		name              string
+		do                use
+		gateways, clients int
+		long              time.Duration
+		least             float64 // of what one client alone stores
+	}{
+		{"read, then compare-and-set", increment, 1, 100, 200 * time.Millisecond, 0.7},
+		{"conditions that always hold", overwrite, 1, 200, 600 * time.Millisecond, 0.95},
+		{"amid plain writes", amidPuts, 1, 30, 200 * time.Millisecond, 0.8},
+		{"a gateway for each client", overwrite, 30, 30, time.Second, 0.4},
+		{"a gateway for each client that reads first", increment, 30, 30, time.Second, 0.25},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			alone := crowd(t, 1, 1, row.long, row.do)
+			together := crowd(t, row.gateways, row.clients, row.long, row.do)
+			t.Logf("one client stores %d values, %d clients %d", alone, row.clients, together)
+			if float64(together) < row.least*float64(alone) {
+				t.Errorf("want %v times as many at least", row.least)
+			}
+		})
+	}
+}
+
+func TestFailedConditionsShareABallot(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		present := mustPut(t, co, "k", "v")
+		var clients sync.WaitGroup
+		for i := range 200 {
+			clients.Go(func() {
+				time.Sleep(time.Duration(i) * time.Microsecond) // fake time
+				_, err := co.PutIf(t.Context(), valued("k", "w"), unchanged(record.Record{}))
+				if e, ok := errors.AsType[*coordinator.Error](err); !ok || e.Present != present {
+					t.Errorf("PutIf = %v, want a failed condition at %v", err, present)
+				}
+			})
+		}
+		clients.Wait()
+		if ballots := c.count(wire.OpPrepare) / 3; ballots != 2 {
+			t.Errorf("%d ballots, want one for the first client, and one for all that came later", ballots)
+		}
+	})
+}
+
+// A ballot that began before a request did may have been overtaken by the time of that request.
+func TestEarlierBallotsAreNotShared(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, other := c.connected(0, 0), c.connected(1, 0)
+		mustPut(t, co, "k", "old")
+		var first sync.WaitGroup
+		defer first.Wait()
+		delay := func(d time.Duration) {
+			for _, id := range c.ids {
+				c.set(id, func(n *testNode) { n.delay = d })
+			}
+		}
+		first.Go(func() { // the answers to its accept are slow to come
+			_, _, err := co.Change(t.Context(), "k", func(record.Record) *record.Record {
+				delay(50 * time.Millisecond)
+				return nil
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(10 * time.Millisecond) // fake time
+		delay(0)
+		mustPut(t, other, "k", "new")
+		held, _, err := co.Change(t.Context(), "k", func(record.Record) *record.Record { return nil })
+		if err != nil || string(held.Value) != "new" {
+			t.Errorf("Change found %q, %v, after \"new\" was acknowledged", held.Value, err)
+		}
+	})
+}
+
+// Clients that share coordinators, and with them ballots, see one order.
+func TestLinearizableWhereBallotsAreShared(t *testing.T) {
+	for s := range uint64(max(*seeds/10, 5)) {
+		var history *oracle.History
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			history = oracle.NewHistory(func() time.Duration { return time.Since(start) })
+			c := newCluster(t, s, 3, "a", "b", "c")
+			shared := []*coordinator.Coordinator{c.coordinator(1, 0, coordinator.Options{}),
+				c.coordinator(2, time.Millisecond, coordinator.Options{})}
+			var clients sync.WaitGroup
+			for i := range 6 {
+				rng := rand.New(rand.NewPCG(s, uint64(i)))
+				clients.Go(func() {
+					for n := range 10 {
+						if co := shared[i/4]; rng.IntN(2) == 0 {
+							compareAndSet(t.Context(), history, co, i, "x", fmt.Sprint(i, ".", n))
+						} else {
+							meet(t.Context(), history, co, rng, i, n)
+						}
+					}
+				})
+			}
+			clients.Wait()
+		})
+		if err := oracle.CheckLinear(history.Ops(), time.Minute); err != nil {
+			t.Fatalf("seed %d: %v", s, err)
+		}
+	}
+}
+
+// If all replies are slow, it is the coordinator that is. Only a replica that is slower than another
+// one is worth a hedge.
+func TestNoHedgesWhileAllRepliesAreSlow(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		mustPut(t, co, "k", "v")
+		for i, id := range c.ids {
+			c.set(id, func(n *testNode) { n.delay = time.Duration(200+20*i) * time.Millisecond })
+		}
+		wantValue(t, co, "k", "v")
+		if reads := c.count(wire.OpRead); reads != 2 {
+			t.Errorf("%d replicas were asked, want 2", reads)
+		}
+		for _, id := range c.ids {
+			c.set(id, func(n *testNode) { n.deaf = true })
+			wantValue(t, co, "k", "v")
+			c.set(id, func(n *testNode) { n.deaf = false })
+		}
+	})
+}
+
+func TestFailuresNameTheirCause(t *testing.T) {
+	slow := func(n *testNode) { n.delay = time.Minute } // its answers lie unread, say
+	frozen := func(n *testNode) { n.deaf = true }
+	dead := func(n *testNode) { n.down = true }
+	well := func(*testNode) {}
+	const advice = "Start the nodes that are down"
+	for name, row := range map[string]struct {
+		nodes [3]func(*testNode)
+		want  error
+		words []string
+	}{
+		"all are slow": {[3]func(*testNode){slow, slow, slow}, coordinator.ErrOverloaded, nil},
+		"one is dead, too": {[3]func(*testNode){dead, slow, slow}, coordinator.ErrOverloaded,
+			[]string{"a refused"}},
+		"two are frozen": {[3]func(*testNode){frozen, frozen, well},
+			coordinator.ErrQuorumUnavailable, []string{"a ", "b ", advice}},
+		"two are dead": {[3]func(*testNode){dead, dead, well},
+			coordinator.ErrQuorumUnavailable, []string{"a ", "b ", advice}},
+		"all are cut off": {[3]func(*testNode){frozen, frozen, frozen},
+			coordinator.ErrQuorumUnavailable, []string{advice}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				co := c.connected(0, 0)
+				for i, id := range c.ids {
+					c.set(id, row.nodes[i])
+				}
+				check := func(err, want error, none bool) {
+					t.Helper()
+					wantError(t, err, want, none, row.words...)
+					overloaded := row.want == coordinator.ErrOverloaded
+					if text := err.Error(); strings.Contains(text, advice) == overloaded ||
+						strings.Contains(text, "overloaded") != overloaded {
+						t.Errorf("the error is %v, want the words of %v", err, row.want)
+					}
+				}
+				_, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
+				check(err, row.want, true)
+				_, err = co.List(t.Context(), "", "", 10, coordinator.ReadOptions{})
+				check(err, row.want, true)
+				if _, err = co.Put(t.Context(), valued("k", "v")); name == "two are dead" {
+					check(err, row.want, false)
+				} else {
+					check(err, coordinator.ErrOutcomeUnknown, false)
+				}
+				errs := make(chan error, 3) // two of them wait for their turn in vain
+				for i := range cap(errs) {
+					go func() { _, err := overwrite(t.Context(), co, i); errs <- err }()
+				}
+				for range cap(errs) {
+					if row.want == coordinator.ErrOverloaded {
+						wantError(t, <-errs, row.want, true)
+					} else {
+						check(<-errs, row.want, true)
+					}
+				}
+			})
+		})
+	}
+}
+
+// backedUp is Peers whose queues are full.
+type backedUp struct {
+	*ordered
+	sends int
+}
+
+// Send implements coordinator.Peers.
+func (b *backedUp) Send(id, _ string, _ *wire.Request, _ time.Time, to chan<- wire.Reply) {
+	b.sends++
+	to <- wire.Reply{Node: id, Err: fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrBacklog)}
+}
+
+func TestFullQueuesAreNotTriedAgain(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		peers := &backedUp{ordered: &ordered{cluster: c}}
+		co, err := coordinator.New(c.view.Load, peers, record.NewClock(time.Now, 1, time.Second),
+			coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = co.Put(t.Context(), valued("k", "v"))
+		if wantError(t, err, coordinator.ErrOverloaded, true); peers.sends != 3 {
+			t.Errorf("%d requests, want one for each replica", peers.sends)
+		}
+	})
+}
