@@ -14,7 +14,7 @@ import (
 const (
 	keyName     = "tls.key"      // this node's own
 	callersName = "callers.json" // those of the others
-	callersMax  = 1 << 20        // bytes, for 15,000 programs
+	callersMax  = 8 << 20        // bytes, for 130,000 keys: a gateway has a new one after each restart
 )
 
 // identify gives this node the key of its data directory. That gets one if access is controlled for

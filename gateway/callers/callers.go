@@ -32,6 +32,7 @@ const (
 	lookEvery = 15 * time.Second // how often Consul is asked, as long as nothing is missing
 	lookTime  = 5 * time.Second  // for its answer
 	lookRate  = 10               // answers a second at most, however many unknown callers come
+	lookRest  = 2                // times as long as a look took, until the next one
 	plainTime = time.Minute      // a program without a key counts for so long after it last passed
 	// A key counts for so long after Consul last listed it. If Consul's servers lose a registration,
 	// the agent restores it within two minutes, and later in large clusters.
@@ -53,7 +54,10 @@ type Options struct {
 	Own string // the hash of this program's own key
 	// List returns who is registered, nodes last: who is both may do what nodes do. whole is false if
 	// Consul hides some from this program.
-	List   func(context.Context) (all []Entry, whole bool, err error)
+	List func(context.Context) (all []Entry, whole bool, err error)
+	// Find, if set, reports whether a gateway is registered with a key. Then the list is read only
+	// for Refresh, and Admit refuses everybody.
+	Find   func(ctx context.Context, key string) (bool, error)
 	Memory Memory // nil: nothing is remembered over a restart
 	Log    *slog.Logger
 }
@@ -66,21 +70,24 @@ type Options struct {
 // A list without any gateway may look whole only because there is none yet. If Consul hides the first
 // one later, that list didn't count either.
 type Callers struct {
-	opt    Options
-	wanted chan struct{} // holds a wish for a list now
-	own    chan struct{} // closed once Consul has listed this program's own key
+	opt     Options
+	wanted  chan struct{} // holds a wish for a list now
+	own     chan struct{} // closed once Consul has listed this program's own key
+	lookups *rate.Limiter // of single keys
 
 	// Both are Run's own.
 	met     bool // Consul has listed this program since it began
 	unsaved bool // Memory should hold something else, and has failed
 
-	mu      sync.Mutex // guards the rest
-	known   map[string]*caller
-	counted bool                 // a list has counted, if only in an earlier run
-	proven  bool                 // one of those had a gateway, so this program may see them
-	passed  map[string]time.Time // when programs without a key last passed, by registration
-	looked  chan struct{}        // closed with the next look at a list
-	why     string               // the last one doesn't count
+	mu       sync.Mutex // guards the rest
+	known    map[string]*caller
+	counted  bool                 // a list has counted, if only in an earlier run
+	proven   bool                 // one of those had a gateway, so this program may see them
+	passed   map[string]time.Time // when programs without a key last passed, by registration
+	looked   chan struct{}        // closed with the next look at a list
+	lookedAt time.Time            // of the last one
+	found    map[string]time.Time // when Find last found these keys
+	why      string               // the last one doesn't count
 }
 
 // A caller is all connections of one key.
@@ -94,7 +101,8 @@ type caller struct {
 // New returns Callers that knows what Memory holds.
 func New(o Options) *Callers {
 	c := &Callers{opt: o, wanted: make(chan struct{}, 1), own: make(chan struct{}),
-		known: map[string]*caller{}, passed: map[string]time.Time{}, looked: make(chan struct{})}
+		known: map[string]*caller{}, passed: map[string]time.Time{}, looked: make(chan struct{}),
+		found: map[string]time.Time{}, lookups: rate.NewLimiter(lookRate, lookRate)}
 	if o.Memory != nil {
 		c.recall()
 	}
@@ -121,13 +129,28 @@ func (c *Callers) see(key string, gateway bool, at time.Time) {
 // Run follows Consul until ctx is done, and returns nil then.
 func (c *Callers) Run(ctx context.Context) error {
 	soon := poll.Backoff{First: 20 * time.Millisecond, Last: time.Second, Random: rand.Float64}
+	if c.opt.Find != nil {
+		for ctx.Err() == nil && !c.isListedKey(ctx, c.opt.Own) {
+			poll.Pause(ctx, soon.Next())
+		}
+		if ctx.Err() == nil {
+			close(c.own)
+			c.lookOnDemand(ctx)
+		}
+		return nil
+	}
 	for c.look(ctx); !c.IsListed() && ctx.Err() == nil; c.look(ctx) { // it is about to be
 		poll.Pause(ctx, soon.Next())
 	}
 	limit := rate.NewLimiter(lookRate, 1)
 	poll.Every(ctx, lookEvery, c.wanted, func(ctx context.Context) {
-		if limit.Wait(ctx) == nil {
-			c.look(ctx)
+		if limit.Wait(ctx) != nil {
+			return
+		}
+		// With thousands of gateways, a look keeps Consul and this node busy for long. Resting
+		// bounds their share of time while many gateways start.
+		if began := time.Now(); c.look(ctx) {
+			poll.Pause(ctx, min(lookRest*time.Since(began), lookEvery))
 		}
 	})
 	return nil
@@ -153,14 +176,15 @@ func (c *Callers) AwaitOwn(ctx context.Context) error {
 	}
 }
 
-// look asks Consul once.
-func (c *Callers) look(ctx context.Context) {
+// look asks Consul for the list once, and reports whether it has answered.
+func (c *Callers) look(ctx context.Context) (answered bool) {
 	asking, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
 	all, whole, err := c.opt.List(asking)
 	if ctx.Err() != nil {
-		return
+		return false
 	}
+	answered = err == nil
 	listed := slices.ContainsFunc(all, func(e Entry) bool { return e.Key == c.opt.Own })
 	if c.met = c.met || listed; listed && !c.IsListed() {
 		close(c.own)
@@ -182,16 +206,17 @@ func (c *Callers) look(ctx context.Context) {
 	c.reportLocked(why)
 	changed := why == "" && c.takeLocked(all, time.Now())
 	close(c.looked)
-	c.looked = make(chan struct{})
+	c.looked, c.lookedAt = make(chan struct{}), time.Now()
 	c.mu.Unlock()
 	if c.opt.Memory == nil || !changed && !c.unsaved {
-		return
+		return answered
 	}
 	err = c.remember()
 	if err != nil && !c.unsaved {
 		c.opt.Log.Error("can't save which programs may ask this node; trying again", "error", err)
 	}
 	c.unsaved = err != nil
+	return answered
 }
 
 // reportLocked says once why a list doesn't count.
@@ -251,6 +276,9 @@ func (c *Callers) Look() {
 
 // Admit judges who asks for a connection: see wire.ServerOptions.
 func (c *Callers) Admit(r *http.Request) (wire.Caller, error) {
+	if c.opt.Find != nil {
+		return wire.Caller{}, errors.New("this program is no node")
+	}
 	return c.admit(r.Context(), identity.KeyOf(r.TLS))
 }
 
@@ -282,6 +310,9 @@ func (c *Callers) Knows(r *http.Request) bool {
 	key := identity.KeyOf(r.TLS)
 	if key == "" {
 		return false
+	}
+	if c.opt.Find != nil {
+		return c.knowsByLookup(r.Context(), key)
 	}
 	_, _ = c.admit(r.Context(), key) // which asks Consul about a new one
 	c.mu.Lock()

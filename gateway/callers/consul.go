@@ -3,6 +3,8 @@ package callers
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
 
 	"github.com/hashicorp/consul/api"
 )
@@ -27,5 +29,18 @@ func FromConsul(
 			}
 		}
 		return all, whole, nil
+	}
+}
+
+// FindInConsul returns an Options.Find that asks Consul for the gateways with one key.
+func FindInConsul(client *api.Client, gateways string) func(context.Context, string) (bool, error) {
+	return func(ctx context.Context, key string) (bool, error) {
+		query := &api.QueryOptions{Filter: "ServiceMeta.key == " + strconv.Quote(key)}
+		found, _, err := client.Catalog().Service(gateways, "", query.WithContext(ctx))
+		if err != nil {
+			return false, fmt.Errorf("ask Consul for the service %s: %w", gateways, err)
+		}
+		return slices.ContainsFunc(found,
+			func(s *api.CatalogService) bool { return s.ServiceMeta["key"] == key }), nil
 	}
 }

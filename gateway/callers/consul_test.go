@@ -21,6 +21,20 @@ func TestRightsThatAListNeeds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if err := agent.Client.Agent().ServiceRegister(
+		&api.AgentServiceRegistration{ID: "keyless", Name: "other-gateway"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		service, key string
+		want         bool
+	}{{"ringkv-gateway", "key of g", true}, {"ringkv-gateway", "key of n", false},
+		{"other-gateway", "key of g", false}} {
+		found, err := callers.FindInConsul(agent.Client, c.service)(t.Context(), c.key)
+		if err != nil || found != c.want {
+			t.Errorf("%+v: found: %v, %v", c, found, err)
+		}
+	}
 	const node = `service "ringkv-node" { policy = "write" } node_prefix "" { policy = "read" } `
 	for rules, want := range map[string]struct {
 		programs int

@@ -30,10 +30,15 @@ func (p *Program) Identify(own *identity.Identity, memory callers.Memory) (err e
 		}
 	}
 	p.Identity = own
-	p.Callers = callers.New(callers.Options{Own: own.Hash, Memory: memory, Log: p.Log,
-		List: callers.FromConsul(p.Consul.Client, GatewayService(p.Service), p.Service)})
+	opt := callers.Options{Own: own.Hash, Memory: memory, Log: p.Log,
+		List: callers.FromConsul(p.Consul.Client, GatewayService(p.Service), p.Service)}
+	isGateway := !p.isNode && memory == nil
+	if isGateway {
+		opt.Find = callers.FindInConsul(p.Consul.Client, GatewayService(p.Service))
+	}
+	p.Callers = callers.New(opt)
 	p.Go(p.Callers.Run)
-	if memory == nil { // as a gateway: no node calls it, and hundreds of them would ask at once
+	if isGateway { // no node calls it
 		return nil
 	}
 	p.Go(func(ctx context.Context) error { // a new node may call soon, and Consul may be gone by then
