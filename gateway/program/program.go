@@ -155,6 +155,9 @@ func (p *Program) End(err *error) {
 func (p *Program) Follow(ctx context.Context, memory membership.Memory, single bool) (err error) {
 	opt := membership.Options{Service: p.Service, Replicas: p.Replicas, Memory: memory,
 		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent}
+	if !p.isNode {
+		opt.RoutineEvery = 15 * time.Second
+	}
 	rights := access.Options{Trust: p.Trust, Log: p.Log,
 		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // as people write it
 		Metrics: p.Metrics, Placement: membership.Key(p.Service)}

@@ -24,7 +24,7 @@ const (
 )
 
 // Nodes knows which nodes there are, and how they are. Consul says whom it recommends. Where that
-// is in doubt, the node itself is asked. Besides, one of the others is asked each second: no
+// is in doubt, the node itself is asked. Besides, one of the others is asked now and then: no
 // request may have shown yet that its connection is broken.
 //
 //	Consul       connection   the node itself      so it is
@@ -37,13 +37,14 @@ const (
 // It publishes a snapshot after each change. Everything is safe for concurrent use.
 type Nodes struct {
 	poll.Latest[placement.Snapshot]
-	probe  Probe
-	broken func(id string) bool // the connection to a node doesn't work, or there is no other source
-	log    *slog.Logger
+	probe   Probe
+	broken  func(id string) bool // the connection to a node doesn't work, or there is no other source
+	log     *slog.Logger
+	routine int // every so many turns, a node is asked without any doubt
 
 	mu      sync.Mutex // guards the rest
 	known   map[string]*node
-	turn    int    // of the next node that is asked without any doubt
+	turn    int    // counts the calls of ask
 	ignored string // what was last said of registrations that make no sense
 
 	skipped atomic.Int64 // how many such there are
@@ -64,7 +65,7 @@ func newNodes(probe Probe, broken func(id string) bool, log *slog.Logger) *Nodes
 	if broken == nil {
 		broken = func(string) bool { return false }
 	}
-	return &Nodes{probe: probe, broken: broken, log: log, known: map[string]*node{}}
+	return &Nodes{probe: probe, broken: broken, log: log, routine: 1, known: map[string]*node{}}
 }
 
 // listNodes returns the Nodes of a fixed list, each host:port and each once. A node's id is its
@@ -109,7 +110,7 @@ func (n *Nodes) ask(ctx context.Context) {
 	n.turn++
 	for i, id := range slices.Sorted(maps.Keys(n.known)) {
 		if k := n.known[id]; !k.Passing() || k.moved != "" || n.broken(id) ||
-			i == n.turn%len(n.known) {
+			n.turn%n.routine == 0 && i == n.turn/n.routine%len(n.known) {
 			asked = append(asked, k.Member)
 		}
 	}

@@ -302,3 +302,16 @@ func TestNodesThatAreAliveStayKnown(t *testing.T) {
 		})
 	}
 }
+
+func TestRoutineQuestionsCanBeRare(t *testing.T) {
+	c := new(cluster)
+	n := newNodes(c.probe, c.isBroken, quiet().Log)
+	n.routine = 15
+	n.take(c.say("a b c"))
+	for range 3 * n.routine {
+		n.ask(t.Context())
+	}
+	if slices.Sort(c.asked); !slices.Equal(c.asked, []string{"a", "b", "c"}) {
+		t.Errorf("asked %q, want each node once", c.asked)
+	}
+}

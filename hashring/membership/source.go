@@ -28,6 +28,9 @@ type Options struct {
 	Random   func() float64        // in [0,1), for jitter; nil: math/rand/v2
 	// Broken reports whether this program's connection to a node doesn't work; nil: they all do
 	Broken func(id string) bool
+	// RoutineEvery is how often a node that isn't in doubt is asked how it is; 0: each second. Each
+	// question is a new connection, so gateways, of which there may be thousands, ask less often.
+	RoutineEvery time.Duration
 
 	errors *prometheus.CounterVec // questions to Consul without an answer; nil: not counted
 }
@@ -65,6 +68,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		Help: "Questions to Consul without a usable answer, by kind.",
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
+	nodes.routine = max(1, int(o.RoutineEvery/askEvery))
 	documents, err := newDocuments(o)
 	if err != nil {
 		return nil, err
