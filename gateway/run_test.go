@@ -2,7 +2,9 @@ package main
 
 import (
 	"runtime"
+	"runtime/debug"
 	"testing"
+	"testing/synctest"
 )
 
 func TestThreadsOfAGateway(t *testing.T) {
@@ -19,4 +21,22 @@ func TestThreadsOfAGateway(t *testing.T) {
 				runtime.GOMAXPROCS(0), c.want)
 		}
 	}
+}
+
+// If what is in use comes near the limit, the garbage collector runs without a pause.
+func TestTheMemoryLimitFollowsWhatIsInUse(t *testing.T) {
+	t.Setenv("GOGC", "100")
+	t.Setenv("GOMEMLIMIT", "")
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	const usual, used = 40 << 20, 64 << 20
+	inUse := make([]byte, used)
+	runtime.GC()
+	synctest.Test(t, func(t *testing.T) {
+		go func() { _ = spendMemory(t.Context(), usual) }() // it never fails
+		synctest.Wait()
+		if limit := debug.SetMemoryLimit(-1); limit < used*3/2 || limit > 4*used {
+			t.Errorf("the limit is %d with %d bytes in use", limit, used)
+		}
+	})
+	runtime.KeepAlive(inUse)
 }
