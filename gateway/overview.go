@@ -38,6 +38,7 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		var asking sync.WaitGroup
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
+		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
 		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })
 		all := members(append(view.Nodes(), view.Down()...))
 		all = append(append(all, view.Joining()...), view.Refused()...)

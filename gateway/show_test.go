@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,13 +17,21 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/program"
 	"ringkv/gateway/settings"
+	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
 
 func TestRoutesThatShowTheGateway(t *testing.T) {
-	node := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	var full atomic.Bool
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == wire.Path && full.Load() { // as released nodes say it
+			w.Header().Set("Ringkv-Versions", "3-3")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = io.WriteString(w, `{"detail": "node n1 has 512 connections already"}`)
+		}
+	}))
 	defer node.Close()
 	addr := strings.TrimPrefix(node.URL, "http://")
 	quiet := slog.New(slog.DiscardHandler)
@@ -33,6 +43,11 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	g := &gateway{id: "gw-1", Program: &program.Program{Flags: settings.Flags{Replicas: 1, Service: "ringkv-node"},
 		Started: time.Now(), Source: source},
 		moves: newMoves(nil)} // a list never changes, so that nobody is asked
+	newPool := func() {
+		g.Pool = wire.NewPool(wire.PoolOptions{DialTimeout: time.Minute})
+		t.Cleanup(g.Pool.Close)
+	}
+	newPool()
 	h := httpapi.NewRouter(prometheus.NewRegistry(), quiet)
 	g.mount(h)
 	type answer struct {
@@ -78,6 +93,19 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 		"/health-check":          {200, "status: ready\ngateway: gw-1  version: dev\nring: nodes=1 of 1"},
 		"/status":                {200, `"passing": 1`},
 	})
+	full.Store(true)
+	newPool()
+	for deadline := time.Now().Add(10 * time.Second); g.notReady(ctx) == ""; {
+		if time.Now().After(deadline) {
+			t.Fatal("it is ready, though its node refuses it")
+		}
+	}
+	check("refused", map[string]answer{
+		"/readyz":       {503, "their limit of gateways (see ringkv status): " + addr},
+		"/health-check": {503, "nodes refuse this gateway"},
+	})
+	full.Store(false)
+	newPool()
 	g.Draining.Store(true)
 	check("at its end", map[string]answer{
 		"/readyz":       {503, "this gateway is shutting down\n"},

@@ -99,6 +99,8 @@ type Facts struct {
 	// The limits that were reached recently: by node id, and at the gateway that is asked.
 	NodeLimits    map[string][]limits.Report
 	GatewayLimits []limits.Report
+	// Refusing has the ids of nodes that are up, and refuse this gateway because they are full.
+	Refusing []string
 }
 
 // Unknown is the status while no nodes are known. why says what stands in the way.
@@ -125,6 +127,10 @@ func Judge(f Facts) Status {
 		s.State = Short
 	}
 	s.Summary = s.sentence(short, f.Copies.Silent)
+	if s.State != Well && len(f.Refusing) > 0 { // it can't count their copies
+		s.Summary = fmt.Sprintf("This gateway is refused by %s. As far as it sees: %s",
+			count(len(f.Refusing), "node", "nodes"), s.Summary)
+	}
 	f.addNodes(&s)
 	s.MoveLeft = s.Left().Seconds()
 	f.advise(&s)
@@ -186,7 +192,7 @@ func (f *Facts) addNodes(s *Status) {
 	for _, n := range append(f.View.Nodes(), f.View.Down()...) {
 		row := Node{ID: n.ID, Address: n.Addr, State: "down", Zone: n.Zone, Weight: n.Weight,
 			Slots: n.Slots, Report: f.Reports[n.ID]}
-		if f.Copies.Answered[n.ID] {
+		if f.Copies.Answered[n.ID] || slices.Contains(f.Refusing, n.ID) {
 			row.State = "up"
 		}
 		s.Nodes = append(s.Nodes, row)
@@ -215,7 +221,11 @@ func (f *Facts) advise(s *Status) {
 		}
 	}
 	for _, n := range f.View.Nodes() {
-		if !f.Copies.Answered[n.ID] {
+		switch {
+		case slices.Contains(f.Refusing, n.ID):
+			add("use another gateway, and see the limit \"gateways\" in the manual",
+				"%s refuses this gateway, since it serves as many as it can", n.ID)
+		case !f.Copies.Answered[n.ID]:
 			add("see its log, and whether its disk and its links work",
 				"%s passes its checks, and gives no answer to this gateway", n.ID)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ringkv/gateway/limits"
+	"ringkv/hashring"
 )
 
 func TestLimitsThatWereReachedAreShown(t *testing.T) {
@@ -26,5 +27,17 @@ func TestLimitsThatWereReachedAreShown(t *testing.T) {
 	}
 	if len(s.Limits) != 2 || s.Limits[0].Node != "b" || s.Limits[1].Node != "" {
 		t.Errorf("limits: %+v", s.Limits)
+	}
+}
+
+func TestAGatewayThatIsRefusedCallsNoNodeDown(t *testing.T) {
+	f := factsOf(t, 3)
+	f.Refusing, f.Copies.Silent = []string{"a", "b", "c", "d"}, hashring.Slots
+	clear(f.Copies.Answered)
+	s := Judge(f)
+	if text := s.Text(); s.State != Down || strings.Contains(text, "down") ||
+		!strings.HasPrefix(text, "This gateway is refused by four nodes.") ||
+		strings.Count(text, "refuses this gateway") != 4 {
+		t.Errorf("%s:\n%s", s.State, text)
 	}
 }

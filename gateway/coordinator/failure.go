@@ -28,6 +28,7 @@ const (
 	down                // it is dead, frozen, cut off, or fails its check
 	late                // its answer didn't come in time, and it may be down or not
 	busy                // it refused because of other requests
+	full                // it is up, and accepts no more connections
 )
 
 // A note is what went wrong last with one replica.
@@ -54,6 +55,8 @@ func (o *operation) noteReply(r wire.Reply) {
 	switch status := r.Response.Status; {
 	case errors.Is(r.Err, wire.ErrBacklog):
 		why, what = late, r.Err.Error()
+	case errors.Is(r.Err, wire.ErrNodeFull):
+		why, what = full, r.Err.Error()
 	case r.Err != nil:
 		why, what = down, r.Err.Error()
 	case status == wire.Overloaded, status == wire.Rejected:
@@ -101,7 +104,7 @@ func (o *operation) failure(got, need int, did string) *Error {
 // that are down or unable don't explain the failure, and load does.
 func (o *operation) failed(detail string) *Error {
 	var told, slow []string
-	var count [busy + 1]int
+	var count [full + 1]int
 	for _, n := range o.notes {
 		if n.cause == late && o.isAlive(n.node) {
 			slow = append(slow, n.node)
@@ -122,6 +125,8 @@ func (o *operation) failed(detail string) *Error {
 	// The cause of an overload comes first, since clients see the beginning of a long text only.
 	e := &Error{Err: ErrOverloaded, NoEffect: !o.mayBeThere}
 	switch explained := count[down]+count[unable] > len(o.replicas)-o.w; {
+	case !explained && count[full] > 0:
+		e.Detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
 	case o.overloaded, !explained && len(slow) > 0:
 		e.Detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail
 	case !explained && o.contended:

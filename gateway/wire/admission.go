@@ -1,9 +1,14 @@
 package wire
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 
 	"ringkv/gateway/limits"
+	"ringkv/hashring/poll"
 )
 
 // This file decides how many connections a node accepts. Gateways and nodes are counted apart, so
@@ -89,4 +94,41 @@ func (s *Server) release(q *quota) {
 	s.mu.Unlock()
 	s.metrics.conns.Dec()
 	s.conns.Done()
+}
+
+// ErrNodeFull is wrapped by the error of a Reply if the node has refused the connection because it
+// has as many as it accepts. The node itself is up.
+var ErrNodeFull = fmt.Errorf("%w", errRefused)
+
+// Refusing connects to the nodes that the pool has no connection to, and returns the sorted ids of
+// those that are full. addrs has their addresses by id. It waits for first attempts until ctx is
+// done, and sends no request.
+func (p *Pool) Refusing(ctx context.Context, addrs map[string]string) (ids []string) {
+	var peers []*peer
+	for id, addr := range addrs {
+		if n, err := p.peer(link{node: id}, addr); err == nil {
+			peers = append(peers, n)
+		}
+	}
+	for _, n := range peers {
+		if errors.Is(n.firstAttempt(ctx), ErrNodeFull) {
+			ids = append(ids, n.node)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// firstAttempt waits until the peer has tried to connect, and returns why it has no connection.
+func (n *peer) firstAttempt(ctx context.Context) error {
+	for {
+		n.mu.Lock()
+		n.asked = true // keeps the connection, and so this program's place at the node
+		why, connected := n.why, n.end != nil
+		n.mu.Unlock()
+		if why != nil || connected || ctx.Err() != nil {
+			return why
+		}
+		poll.Pause(ctx, checkEvery)
+	}
 }

@@ -20,7 +20,10 @@ import (
 const (
 	headerSize = 8
 	idSize     = 8
-	readBuffer = 32 << 10
+	readBuffer = 32 << 10 // of an asker
+	// nodeReadBuffer is smaller, since a node has one for each of thousands of gateways. It holds
+	// some 40 requests.
+	nodeReadBuffer = 8 << 10
 )
 
 // A kind says what a frame is.
@@ -49,8 +52,9 @@ type frameReader struct {
 	used     int // bytes of buffered that the last payload lies in
 }
 
+// newFrameReader returns the reader of a node's end.
 func newFrameReader(r io.Reader, max int) *frameReader {
-	return &frameReader{buffered: bufio.NewReaderSize(r, readBuffer), max: max}
+	return &frameReader{buffered: bufio.NewReaderSize(r, nodeReadBuffer), max: max}
 }
 
 // length waits for the next frame, and returns how long its payload is. The error is io.EOF when
@@ -144,6 +148,7 @@ type batch struct {
 	from  int         // where in buf the bytes begin that parts doesn't have yet
 	parts net.Buffers // frames with large values, and what lies before them
 	size  int         // bytes of all
+	lent  *[]byte     // what buf came from, if that is a pool: see borrow
 }
 
 func (b *batch) request(id uint64, req *Request) {
@@ -243,6 +248,25 @@ func writeRecords(conn *tls.Conn, parts net.Buffers) (wrote int64, err error) {
 
 // keptBuffer is how much of a buffer's memory is kept for the next batch.
 const keptBuffer = 256 << 10
+
+// borrow gives a batch that has no memory some from pool.
+func (b *batch) borrow(pool *sync.Pool) {
+	if b.lent != nil {
+		return
+	}
+	if b.lent, _ = pool.Get().(*[]byte); b.lent == nil {
+		b.lent = new([]byte)
+	}
+	b.buf = *b.lent
+}
+
+// giveBack empties a batch that has borrowed, and returns its memory to pool.
+func (b *batch) giveBack(pool *sync.Pool) {
+	lent := b.lent
+	b.reset()
+	*lent, b.buf = b.buf, nil
+	pool.Put(lent)
+}
 
 // reset empties the batch, and lets go of what it held.
 func (b *batch) reset() {

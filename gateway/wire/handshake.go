@@ -135,6 +135,9 @@ func refusedBy(resp *http.Response) error {
 		return fmt.Errorf("%w: it answers %s with %d, and why can't be read: %w", errRefused, Path,
 			resp.StatusCode, err)
 	}
+	if resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(no.Detail, fullPhrase) {
+		return fmt.Errorf("%w: %s", ErrNodeFull, printable(no.Detail))
+	}
 	return fmt.Errorf("%w: %s", errRefused, printable(no.Detail))
 }
 

@@ -73,7 +73,9 @@ func (w *network) dial(ctx context.Context, addr string) (net.Conn, error) {
 	w.dials++
 	s, lost := w.nodes[addr], w.lost
 	w.mu.Unlock()
-	if lost {
+	if lost { // as Dial does
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}

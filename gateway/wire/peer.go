@@ -19,7 +19,12 @@ import (
 const (
 	firstRetry  = 20 * time.Millisecond
 	lastRetry   = time.Second
-	provenAfter = time.Second // a connection that lasted so long makes the next retry a first one
+	provenAfter = time.Second     // a connection that lasted so long makes the next retry a first one
+	fullRetry   = 8 * time.Second // after the node has refused for lack of room
+	// slowDial replaces the DialTimeout once an attempt has timed out. After a restart, thousands of
+	// gateways shake hands with a node at once. If each gave up early and tried again, the node would
+	// only ever work for those that have left.
+	slowDial = 10 * time.Second
 )
 
 var (
@@ -118,9 +123,12 @@ func (n *peer) send(req *Request, deadline time.Time, to chan<- Reply) error {
 // run keeps a connection until the peer is stopped or the pool closed.
 func (n *peer) run() {
 	log := n.pool.opts.Logger.With("node", n.node, "addr", n.addr)
-	wait, said := firstRetry, ""
+	wait, said, timeout := firstRetry, "", n.pool.opts.DialTimeout
 	for n.ctx.Err() == nil {
-		conn, r, err := n.connect()
+		conn, r, err := n.connect(timeout)
+		if timeout = n.pool.opts.DialTimeout; isTimeout(err) {
+			timeout = max(timeout, slowDial)
+		}
 		if err == nil {
 			log.Info("connected to node")
 			began := time.Now()
@@ -138,19 +146,27 @@ func (n *peer) run() {
 			log.Warn("no connection to node", "error", err)
 			said = text
 		}
+		if errors.Is(err, ErrNodeFull) {
+			wait = fullRetry
+		}
 		poll.Pause(n.ctx, wait/2+rand.N(wait/2))
 		wait = min(2*wait, lastRetry)
 	}
 	n.down(fmt.Errorf("connection to node %s ended: %w", n.node, context.Cause(n.ctx)))
 }
 
+func isTimeout(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
+}
+
 // connect dials and shakes hands.
-func (n *peer) connect() (net.Conn, *bufio.Reader, error) {
+func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 	// Each step of a handshake waits for a CPU. Without time for that, a saturated program couldn't
 	// connect to a node that has joined or restarted.
 	const steps, maxLag = 16, 250 * time.Millisecond
 	lag := min(time.Duration(n.pool.lag.Load()), maxLag)
-	ctx, cancel := context.WithTimeout(n.ctx, n.pool.opts.DialTimeout+steps*lag)
+	ctx, cancel := context.WithTimeout(n.ctx, timeout+steps*lag)
 	defer cancel()
 	conn, err := n.pool.opts.Dial(ctx, n.addr)
 	if err != nil {

@@ -58,9 +58,13 @@ func (o PoolOptions) withDefaults() PoolOptions {
 	return o
 }
 
+// connectTimeout allows for one retransmission of a SYN. A host that is back is then found by a new
+// attempt, and not by a retransmission many seconds later.
+const connectTimeout = 1200 * time.Millisecond
+
 // Dial connects with no proxy and Nagle's algorithm off, which is Go's default.
 func Dial(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := net.Dialer{KeepAliveConfig: keepAlive}
+	dialer := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: keepAlive}
 	return dialer.DialContext(ctx, "tcp", addr)
 }
 

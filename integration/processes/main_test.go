@@ -13,6 +13,7 @@
 //	mix_test.go       any three of these at once
 //	clients_test.go   programs that know Consul's KV use ringkv
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
+//	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
 //	folders_test.go   clients list and watch a folder meanwhile
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
