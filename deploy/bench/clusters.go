@@ -12,23 +12,21 @@ import (
 	"ringkv/deploy/process"
 )
 
-// awake is for GODEBUG. It does to any Go program what SHIP in the Makefile does to ringkv's.
+// awake is the GODEBUG of all programs that are measured. It does to any Go program what SHIP in
+// the Makefile does to ringkv's.
 const awake = "schedtrace=2147483647"
 
 // clusters are measured one by one, with nothing else on the machine.
 var clusters = []struct {
 	name, system string
 	nodes, keys  int
-	godebug      string
 }{
-	{"ringkv, 3 nodes, 10,000 keys", "ringkv", 3, 10_000, ""},
-	{"ringkv, 5 nodes, 10,000 keys", "ringkv", 5, 10_000, ""},
-	{"ringkv, 9 nodes, 10,000 keys", "ringkv", 9, 10_000, ""},
-	{"ringkv, 3 nodes, 1 million keys", "ringkv", 3, 1_000_000, ""},
-	{"Consul KV, 10,000 keys", "consul", 3, 10_000, ""},
-	{"Consul KV, 10,000 keys, sysmon awake", "consul", 3, 10_000, awake},
-	{"etcd, 10,000 keys", "etcd", 3, 10_000, ""},
-	{"etcd, 10,000 keys, sysmon awake", "etcd", 3, 10_000, awake},
+	{"ringkv, 3 nodes, 10,000 keys", "ringkv", 3, 10_000},
+	{"ringkv, 5 nodes, 10,000 keys", "ringkv", 5, 10_000},
+	{"ringkv, 9 nodes, 10,000 keys", "ringkv", 9, 10_000},
+	{"ringkv, 3 nodes, 1 million keys", "ringkv", 3, 1_000_000},
+	{"Consul KV, 10,000 keys", "consul", 3, 10_000},
+	{"etcd, 10,000 keys", "etcd", 3, 10_000},
 }
 
 // measureClusters writes the table of them.
@@ -41,7 +39,7 @@ func (b *bench) measureClusters(ctx context.Context) error {
 		}
 		fmt.Println("alone on the machine:", c.name)
 		one := bench{rounds: b.rounds, each: b.each, nodes: c.nodes, keys: c.keys, wanted: c.system,
-			alone: true, godebug: c.godebug}
+			alone: true}
 		results, err := one.session(ctx)
 		if err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
@@ -49,10 +47,11 @@ func (b *bench) measureClusters(ctx context.Context) error {
 		if len(one.systems) == 0 { // it isn't installed
 			continue
 		}
-		text += fmt.Sprintf("| %s | %s | %s | %s MiB |\n", c.name, count(median(results[0].rounds[0], rate)),
-			count(median(results[1].rounds[0], rate)), count(one.memory))
+		text += fmt.Sprintf("| %s | %s | %s | %s MiB |\n", c.name,
+			count(median(results[0].rounds[0], rate)), count(median(results[1].rounds[0], rate)),
+			count(one.memory))
 	}
-	return b.write("clusters", text+"\n")
+	return b.write(readme, "clusters", text+"\n")
 }
 
 // resident is the memory of programs and of those that they have started, in MiB.

@@ -103,7 +103,9 @@ func (d *deployment) servers() programs {
 	return slices.Concat(d.nodes, d.gateways)
 }
 
-func (d *deployment) dataDir(node int) string { return filepath.Join(d.dir, fmt.Sprint("n", node+1)) }
+func (d *deployment) dataDir(node int) string {
+	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
+}
 
 func (d *deployment) start(into *programs, c process.Command) error {
 	c.Env = append(c.Env, "GODEBUG="+awake)

@@ -1,21 +1,19 @@
 -- What wrk sends: requests for one of many keys at random. Each write has another value.
---   wrk -s kv.lua http://host:port/kv/ -- 0 10000 100
--- The arguments: how many of a hundred requests write, or "keys" or "recurse" for 1,000 keys in a row
--- without or with their values; how many keys there are; and the bytes of a value, which begin the
--- names of the keys, as in 100-000000001.
+--   wrk -s kv.lua http://host:port/v1/kv/ -- 0 10000 100
+-- The arguments: how many of a hundred requests write; how many keys there are; and the bytes of a
+-- value, which begin the names of the keys, as in 100-000000001.
 local threads = 0
 function setup(thread)
   threads = threads + 1
   thread:set("number", threads)
 end
 
-local what, writes, keys, bytes, get, put
+local writes, keys, bytes, get, put
 local count = 0
 
 -- Requests are cut beforehand where the key and the value vary: the CPU is for those who are measured.
 function init(args)
-  what, keys, bytes = args[1], tonumber(args[2]), args[3]
-  writes = tonumber(what) or 0
+  writes, keys, bytes = tonumber(args[1]), tonumber(args[2]), args[3]
   math.randomseed(os.time() + 7919 * number) -- each thread asks for other keys
   local key, value = wrk.path .. bytes .. "-@@@@@@@@@", "############" .. ("v"):rep(bytes - 12)
   get = {wrk.format("GET", key .. "?raw"):match("^(.-)@+(.*)$")} -- not as JSON
@@ -23,10 +21,6 @@ function init(args)
 end
 
 function request()
-  if what == "keys" or what == "recurse" then
-    local six = math.random(0, math.floor(keys / 1000) - 1)
-    return wrk.format("GET", string.format("%s%s-%06d?%s", wrk.path, bytes, six, what))
-  end
   local key = string.format("%09d", math.random(keys))
   if math.random(100) <= writes then
     count = count + 1

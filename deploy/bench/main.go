@@ -1,10 +1,14 @@
 //go:build linux
 
-// Program bench is what `make bench` starts. It measures ringkv beside Consul's own KV and etcd, in
-// turns on this machine, and writes what it finds into deploy/bench/README.md.
+// Program bench is what `make bench` and `make scale` start.
 //
-// All systems are up all the time, and one of them is under load. The load comes from wrk, with the
-// script kv.lua, and for etcd from the program in etcd/. Start reading at bench.run.
+// Without -scale it measures ringkv beside Consul's own KV and etcd, in turns on this machine, and
+// writes what it finds into the READMEs. All systems are up all the time, and one of them is under
+// load. The load comes from wrk with the script kv.lua, from folders.go, and for etcd from the
+// program in etcd/. Start reading at bench.run.
+//
+// With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table.
+// Start reading at scale.run.
 package main
 
 import (
@@ -14,6 +18,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -23,16 +28,17 @@ import (
 // A bench is one run.
 type bench struct {
 	// what the user may choose
-	rounds int
-	each   time.Duration
-	nodes  int
-	keys   int
-	wanted string // systems
-	try    bool
+	rounds   int
+	each     time.Duration
+	nodes    int
+	keys     int
+	wanted   string // systems
+	try      bool
+	headline bool // only what the project's README shows
 
-	alone   bool    // only a single system is measured, and only its first two rows
-	godebug string  // a setting of Go's runtime, for all programs that are started
-	memory  float64 // of a system that is alone, in MiB
+	alone    bool    // only a single system is measured, and only its first two rows
+	memory   float64 // of a system that is alone, in MiB
+	failures []error // of measurements, which the tables mark
 
 	dir       string // for data and logs
 	processes []*process.Process
@@ -48,6 +54,8 @@ func main() {
 	flag.StringVar(&b.wanted, "systems", "ringkv,consul,etcd", "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
+	flag.BoolVar(&b.headline, "headline", false,
+		"measure and write only the table and the chart of the project's README")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
 	s := &scale{out: os.Stdout}
@@ -75,13 +83,21 @@ func (b *bench) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.write("tables", b.tables(results)); err != nil || b.try {
-		return err
+	if !b.headline {
+		err = b.write(readme, "tables", b.tables(results))
 	}
-	if err := os.WriteFile(chartFile, []byte(b.chart(results[:2])), 0o644); err != nil {
-		return err
+	// The README's table has columns for all three systems, and no room for a failure.
+	complete := len(b.failures) == 0 && len(b.mainSystems()) == 3
+	if complete && !b.try {
+		err = errors.Join(err, b.write("README.md", "headline", b.headlineTable(results)),
+			os.WriteFile(chartFile, []byte(b.chart(results[:2])), 0o644))
+	} else if b.headline {
+		fmt.Print(b.headlineTable(results))
 	}
-	return b.measureClusters(ctx)
+	if err == nil && !b.try && !b.headline {
+		err = b.measureClusters(ctx)
+	}
+	return errors.Join(err, errors.Join(b.failures...))
 }
 
 // session starts the systems, measures them in turns, and stops them.
@@ -122,7 +138,7 @@ func tempDir() (string, error) {
 
 // start starts a program that ends with the run.
 func (b *bench) start(c process.Command) error {
-	c.Env = append(c.Env, "GODEBUG="+b.godebug)
+	c.Env = append(c.Env, "GODEBUG="+awake)
 	p, err := process.Start(c)
 	if err == nil {
 		b.processes = append(b.processes, p)
@@ -132,24 +148,36 @@ func (b *bench) start(c process.Command) error {
 
 // A workload is one row of the tables.
 type workload struct {
-	name    string
-	what    string // how many of a hundred requests write; or keys, or recurse, to list 1,000 keys
-	bytes   int    // of a value
-	clients int
+	name string
+	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key or watch-folder.
+	what     string
+	bytes    int // of a value; inFolders for the keys of bench.folders
+	clients  int
+	headline bool // the project's README shows it
+	unlisted bool // each list has a prefix that wasn't listed before
 }
 
+const inFolders = 0
+
 var workloads = []workload{
-	{"PUT 100 B, 64 clients", "100", 100, 64},
-	{"GET 100 B, 64 clients", "0", 100, 64},
-	{"95 % GET 100 B, 64 clients", "5", 100, 64},
-	{"PUT 100 B, 1 client", "100", 100, 1},
-	{"GET 100 B, 1 client", "0", 100, 1},
-	{"PUT 100 B, 512 clients", "100", 100, 512},
-	{"GET 100 B, 512 clients", "0", 100, 512},
-	{"PUT 10 KiB, 64 clients", "100", 10 << 10, 64},
-	{"GET 10 KiB, 64 clients", "0", 10 << 10, 64},
-	{"list 1,000 keys, 1 client", "keys", 100, 1},
-	{"list 1,000 keys and values, 1 client", "recurse", 100, 1},
+	{name: "PUT 100 B, 64 clients", what: "100", bytes: 100, clients: 64, headline: true},
+	{name: "GET 100 B, 64 clients", what: "0", bytes: 100, clients: 64, headline: true},
+	{name: "95 % GET 100 B, 64 clients", what: "5", bytes: 100, clients: 64},
+	{name: "PUT 100 B, 1 client", what: "100", bytes: 100, clients: 1, headline: true},
+	{name: "GET 100 B, 1 client", what: "0", bytes: 100, clients: 1, headline: true},
+	{name: "PUT 100 B, 512 clients", what: "100", bytes: 100, clients: 512},
+	{name: "GET 100 B, 512 clients", what: "0", bytes: 100, clients: 512},
+	{name: "PUT 10 KiB, 64 clients", what: "100", bytes: 10 << 10, clients: 64},
+	{name: "GET 10 KiB, 64 clients", what: "0", bytes: 10 << 10, clients: 64},
+	{name: "list 1,000 keys, repeated", what: "keys", clients: 1},
+	{name: "list 1,000 keys, first time", what: "keys", clients: 1, unlisted: true},
+	{name: "list 1,000 keys and values, repeated", what: "recurse", clients: 1, headline: true},
+	{name: "list 1,000 keys and values, first time", what: "recurse", clients: 1, unlisted: true,
+		headline: true},
+	{name: "watch a key, 1,000 clients", what: "watch-key", clients: 1000},
+	{name: "watch a folder of 1,000 keys, 100 clients", what: "watch-folder", clients: 100,
+		headline: true},
+	{name: "`?cas` on one key, 16 clients", what: "cas", clients: 16, headline: true},
 }
 
 // figures are of one measurement.
@@ -163,19 +191,21 @@ type figures struct {
 type result struct {
 	workload workload
 	rounds   [][]figures
+	failed   map[int]bool // by system
 }
 
 // measureAll goes through all workloads and systems. Another system comes first in each round.
 func (b *bench) measureAll(ctx context.Context) ([]result, error) {
-	rows, sizes := workloads, []int{100, 10 << 10}
-	if b.alone {
-		rows, sizes = rows[:2], sizes[:1]
-	}
 	var results []result
-	for _, w := range rows {
-		results = append(results, result{w, make([][]figures, len(b.systems))})
+	for i, w := range workloads {
+		if (!b.alone || i < 2) && (!b.headline || w.headline) {
+			results = append(results, result{w, make([][]figures, len(b.systems)), map[int]bool{}})
+		}
 	}
-	for _, size := range sizes {
+	for _, size := range []int{100, inFolders, 10 << 10} {
+		if !slices.ContainsFunc(results, func(r result) bool { return r.workload.bytes == size }) {
+			continue
+		}
 		if err := b.fill(ctx, size); err != nil {
 			return nil, err
 		}
@@ -184,15 +214,20 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 				for i := range b.systems {
 					at := (i + round) % len(b.systems)
 					s := b.systems[at]
-					if r.workload.bytes != size || !s.does(r.workload) {
+					if r.workload.bytes != size || !s.does(r.workload) || r.failed[at] {
 						continue
 					}
 					f, err := b.measure(ctx, s, r.workload)
 					if err != nil {
-						return nil, fmt.Errorf("%s of %s: %w", r.workload.name, s.name, err)
+						err = fmt.Errorf("%s of %s: %w", r.workload.name, s.name, err)
+						if _, down := b.await(ctx, s); down != nil || b.alone {
+							return nil, err
+						}
+						r.rounds[at], r.failed[at], b.failures = nil, true, append(b.failures, err)
+						continue
 					}
 					r.rounds[at] = append(r.rounds[at], f)
-					fmt.Printf("round %d of %d  %-36s %-23s %8.0f/s  p99 %v\n", round+1, b.rounds,
+					fmt.Printf("round %d of %d  %-42s %-23s %8.0f/s  p99 %v\n", round+1, b.rounds,
 						r.workload.name, s.name, f.rate, f.p99.Round(10*time.Microsecond))
 				}
 			}
@@ -210,7 +245,11 @@ func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, e
 			return f, whole
 		}
 		time.Sleep(time.Second) // for the work that the last measurement has left behind
-		if f, err = b.wrk(ctx, s, before, w); err == nil {
+		load := b.generate
+		if w.bytes == inFolders && !s.grpc {
+			load = b.inFolders
+		}
+		if f, err = load(ctx, s, before, w); err == nil {
 			after, changed := s.url(ctx)
 			if changed == nil && after == before {
 				return f, nil

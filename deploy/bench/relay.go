@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// startRelay forwards connections to addr, and delays data by half a round trip each way. It returns
-// its own address. stop closes all connections.
+// startRelay forwards connections to addr, and delays data by half a round trip each way. It
+// returns its own address. stop closes all connections.
 func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -19,8 +19,8 @@ const (
 	end       = "<!-- end of what make bench writes -->\n"
 )
 
-// write replaces one of the parts that the README has from this program, or prints it.
-func (b *bench) write(part, text string) error {
+// write replaces one of the parts that a README has from this program, or prints it.
+func (b *bench) write(readme, part, text string) error {
 	if b.try {
 		fmt.Print(text)
 		return nil
@@ -65,6 +65,8 @@ func (b *bench) tables(results []result) string {
 			own := slices.IndexFunc(r.rounds, func(f []figures) bool { return len(f) > 0 })
 			for i, rounds := range r.rounds {
 				switch {
+				case r.failed[i]:
+					text.WriteString(" failed |")
 				case len(rounds) == 0:
 					text.WriteString(" – |")
 				case i == own || table.of == nil:
@@ -77,11 +79,39 @@ func (b *bench) tables(results []result) string {
 			text.WriteString("\n")
 		}
 	}
-	fmt.Fprintf(&text,
-		"\n%s, %d CPUs, %s/%s, %s.\nMedians of %d rounds of %v; %s keys of each size.\n\n",
-		time.Now().Format("January 2006"), runtime.NumCPU(), runtime.GOOS, runtime.GOARCH,
-		strings.Join(versions(), ", "), b.rounds, b.each, count(float64(b.keys)))
+	fmt.Fprintf(&text, "\n%s\nMedians of %d rounds of %v; %s keys of each size.\n\n", machine(),
+		b.rounds, b.each, number(b.keys))
 	return text.String()
+}
+
+// headlineTable is the table in the project's README.
+func (b *bench) headlineTable(results []result) string {
+	columns, text := b.mainSystems(), "\n| Answers a second |"
+	for _, i := range columns {
+		text += " " + b.systems[i].name + " |"
+	}
+	text += "\n| --- |" + strings.Repeat(" ---: |", len(columns)) + "\n"
+	for _, r := range results {
+		if !r.workload.headline {
+			continue
+		}
+		text += "| " + r.workload.name + " |"
+		for _, i := range columns {
+			if r.failed[i] {
+				text += " failed |"
+			} else {
+				text += " " + count(median(r.rounds[i], rate)) + " |"
+			}
+		}
+		text += "\n"
+	}
+	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v.\n\n", machine(), b.rounds, b.each)
+}
+
+// machine says when and on what the figures were measured.
+func machine() string {
+	return fmt.Sprintf("%s, %d CPUs, %s/%s, %s.", time.Now().Format("January 2006"), runtime.NumCPU(),
+		runtime.GOOS, runtime.GOARCH, strings.Join(versions(), ", "))
 }
 
 func rate(f figures) float64 { return f.rate }
@@ -135,8 +165,8 @@ func (b *bench) chart(results []result) string {
 	const width, left, right, bar = 720, 170, 90, 30
 	most := 1.0
 	for _, r := range results {
-		for _, rounds := range r.rounds {
-			most = max(most, median(rounds, rate))
+		for _, i := range b.mainSystems() {
+			most = max(most, median(r.rounds[i], rate))
 		}
 	}
 	var body strings.Builder
@@ -145,8 +175,8 @@ func (b *bench) chart(results []result) string {
 		fmt.Fprintf(&body, `<text class="title" y="%d">%s: requests a second</text>`+"\n", y+20,
 			r.workload.name)
 		y += 34
-		for i, rounds := range r.rounds {
-			name, value, class := b.systems[i].name, median(rounds, rate), "other"
+		for _, i := range b.mainSystems() {
+			name, value, class := b.systems[i].name, median(r.rounds[i], rate), "other"
 			if strings.HasPrefix(name, "ringkv") {
 				class = "own"
 			}

@@ -16,7 +16,7 @@ func TestTablesHaveMediansAndRatios(t *testing.T) {
 		}
 		return rounds
 	}
-	results := []result{{workloads[0], [][]figures{of(9000, 1, 12000), of(4500), nil}}}
+	results := []result{{workloads[0], [][]figures{of(9000, 1, 12000), of(4500), nil}, nil}}
 	text := b.tables(results)
 	for _, row := range []string{
 		"| PUT 100 B, 64 clients | 9,000 | 4,500 (2.00) | – |",
@@ -40,5 +40,17 @@ func TestFailedRequestsAreAnError(t *testing.T) {
 	failed := `{"requests":500,"micros":2000000,"p50":5,"p99":9,"failed":1}`
 	if _, err := parse([]byte(failed)); err == nil {
 		t.Error("parse() of a run with a failed request = nil, want an error")
+	}
+}
+
+func TestHeadlineHasOnlyItsRowsAndColumns(t *testing.T) {
+	b := &bench{systems: []system{{name: "ringkv"}, {name: "ringkv /kv/", variant: true},
+		{name: "etcd"}}}
+	rounds := [][]figures{{{rate: 1000}}, {{rate: 2000}}, nil}
+	text := b.headlineTable([]result{{workloads[0], rounds, map[int]bool{2: true}},
+		{workloads[2], rounds, nil}})
+	want := "| ringkv | etcd |\n| --- | ---: | ---: |\n| PUT 100 B, 64 clients | 1,000 | failed |\n\n"
+	if !strings.Contains(text, want) {
+		t.Errorf("headlineTable():\n%s\nwant\n%s", text, want)
 	}
 }

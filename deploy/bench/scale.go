@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -126,8 +125,7 @@ func (s *scale) run(ctx context.Context) error {
 			break
 		}
 	}
-	s.print(fmt.Sprintf("\n%s, %d CPUs, %s/%s, %s.\n", time.Now().Format("January 2006"),
-		runtime.NumCPU(), runtime.GOOS, runtime.GOARCH, strings.Join(versions(), ", ")))
+	s.print("\n" + machine() + "\n")
 	if s.try {
 		s.print("With -try, the sizes are too small for these figures to mean anything.\n")
 	}

@@ -99,7 +99,9 @@ func (s *scale) connections(ctx context.Context) error {
 }
 
 // locate returns the id of the first node, and the replica set of a key.
-func (d *deployment) locate(ctx context.Context, key string) (string, *placement.ReplicaSet, error) {
+func (d *deployment) locate(
+	ctx context.Context, key string,
+) (string, *placement.ReplicaSet, error) {
 	var id string
 	if err := d.await(ctx, "the first node is listed", func(s cluster.Status) bool {
 		i := slices.IndexFunc(s.Nodes, func(n cluster.Node) bool { return n.Address == d.addrs[0] })
@@ -212,7 +214,7 @@ func (s *scale) singleKeys(ctx context.Context) error {
 	for _, w := range []workload{workloads[1], workloads[0]} {
 		rounds, err := inTurns(all, sized(s, 10, 1), func(d *deployment) (figures, error) {
 			before := d.servers().cpu()
-			f, err := b.wrk(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
+			f, err := b.generate(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
 			f.load = float64(d.servers().cpu()-before) / (f.rate * b.each.Seconds())
 			pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
 			return f, err

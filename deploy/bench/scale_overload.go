@@ -98,7 +98,7 @@ func (s *scale) overloadAll(ctx context.Context, tokens bool) error {
 	var t *target
 	for _, kind := range kinds {
 		if t == nil || t.stopped {
-			l := folders(sized(s, 100, 12), sized(s, 1000, 50))
+			l := folders(sized(s, 200, 12), sized(s, 1000, 50))
 			d, err := s.deploy(ctx, setup{keys: l.keys, tokens: tokens})
 			if err != nil {
 				return err

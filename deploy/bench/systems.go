@@ -17,18 +17,21 @@ const manyConnections = "-hcl=limits { http_max_conns_per_client = 8192 }"
 
 // A system is one column of the tables.
 type system struct {
-	name   string
-	grpc   bool // it is asked by etcdload, not by wrk
-	apart  bool // each client of etcdload has a connection of its own
-	filled bool // the system before has the same keys
+	name     string
+	grpc     bool          // it is asked by etcdload, not by wrk
+	apart    bool          // each client of etcdload has a connection of its own
+	variant  bool          // it is the system before, asked in another way
+	unlisted func() string // gives the prefixes for first-time lists
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
 	url func(context.Context) (string, error)
 }
 
 // does says whether a workload makes sense for a system.
 func (s system) does(w workload) bool {
-	listing := w.what == "keys" || w.what == "recurse"
-	return (!listing || s.name != "ringkv") && (!s.apart || w.clients > 1)
+	if s.apart {
+		return w.clients > 1
+	}
+	return !s.variant || w.bytes != inFolders // /kv/ has single keys only
 }
 
 // await waits until a system is whole.
@@ -64,13 +67,14 @@ func (b *bench) startSystems(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		started.unlisted = b.folders().unlisted()
 		b.systems = append(b.systems, started)
 		switch {
-		case b.alone:
+		case b.alone || b.headline:
 		case s.name == "ringkv":
-			b.systems = append(b.systems, started.asConsul())
+			b.systems = append(b.systems, started.native())
 		case s.name == "etcd":
-			started.name, started.apart, started.filled = "etcd, a connection each", true, true
+			started.name, started.apart, started.variant = "etcd, a connection each", true, true
 			b.systems = append(b.systems, started)
 		}
 	}
@@ -98,19 +102,29 @@ func (b *bench) startRingkv() (system, error) {
 			if err == nil && len(ring.Nodes) != b.nodes {
 				err = fmt.Errorf("%d of %d nodes pass", len(ring.Nodes), b.nodes)
 			}
-			return url + "/kv/", err
+			return url + "/v1/kv/", err
 		}}, err
 }
 
-// asConsul is ringkv, asked in the way of Consul's KV.
-func (s system) asConsul() system {
-	plain := s.url
-	s.name, s.filled = "ringkv /v1/kv/", true
+// native is ringkv, asked by its own API.
+func (s system) native() system {
+	compatible := s.url
+	s.name, s.variant = "ringkv /kv/", true
 	s.url = func(ctx context.Context) (string, error) {
-		url, err := plain(ctx)
-		return strings.TrimSuffix(url, "/kv/") + "/v1/kv/", err
+		url, err := compatible(ctx)
+		return strings.TrimSuffix(url, "/v1/kv/") + "/kv/", err
 	}
 	return s
+}
+
+// mainSystems returns the columns that the project's README shows.
+func (b *bench) mainSystems() (columns []int) {
+	for i, s := range b.systems {
+		if !s.variant {
+			columns = append(columns, i)
+		}
+	}
+	return columns
 }
 
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.

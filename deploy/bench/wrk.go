@@ -19,8 +19,8 @@ import (
 	"ringkv/deploy/process"
 )
 
-// wrk sends requests to a system for as long as a measurement takes. Each must be answered well.
-func (b *bench) wrk(ctx context.Context, s system, url string, w workload) (figures, error) {
+// generate runs wrk or etcdload for as long as a measurement takes. Each request must succeed.
+func (b *bench) generate(ctx context.Context, s system, url string, w workload) (figures, error) {
 	clients, keys, bytes := strconv.Itoa(w.clients), strconv.Itoa(b.keys), strconv.Itoa(w.bytes)
 	cmd := exec.CommandContext(ctx, "wrk", "-t", strconv.Itoa(min(2, w.clients)), "-c", clients,
 		"-d", fmt.Sprintf("%.0fs", max(1, b.each.Seconds())), "--timeout", "10s",
@@ -33,6 +33,7 @@ func (b *bench) wrk(ctx context.Context, s system, url string, w workload) (figu
 		cmd = exec.CommandContext(ctx, "bin/etcdload", "-connections", connections,
 			"-clients", clients, "-for", b.each.String(), "-what", w.what, "-keys", keys,
 			"-bytes", bytes, url)
+		cmd.Stdin = strings.NewReader(strings.Join(b.subjects(w), "\n"))
 	}
 	var complaints strings.Builder
 	cmd.Stderr = &complaints
@@ -67,23 +68,26 @@ func parse(output []byte) (figures, error) {
 // wrkKey is the name of a key in kv.lua. They are counted from 1.
 func wrkKey(size, i int) string { return fmt.Sprintf("%d-%09d", size, i) }
 
-// fill writes all keys of one size, for the reads to find.
+// fill writes all keys of one size, or those in folders, for the reads to find.
 func (b *bench) fill(ctx context.Context, size int) error {
-	value := strings.Repeat("v", size)
+	keys, name, value := b.folders().total(), b.folders().nth, value
+	if size != inFolders {
+		keys, value = b.keys, strings.Repeat("v", size)
+		name = func(i int) string { return wrkKey(size, i+1) }
+	}
 	for _, s := range b.systems {
-		if s.filled {
+		if s.variant {
 			continue
 		}
 		url, err := b.await(ctx, s)
 		if err != nil {
 			return err
 		}
-		fmt.Printf("writing %d keys of %d B to %s\n", b.keys, size, s.name)
+		fmt.Printf("writing %d keys of %d B to %s\n", keys, len(value), s.name)
 		group, ctx := errgroup.WithContext(ctx)
 		group.SetLimit(64)
-		for i := 1; i <= b.keys && ctx.Err() == nil; i++ {
-			key := wrkKey(size, i)
-			group.Go(func() error { return s.put(ctx, url, key, value) })
+		for i := 0; i < keys && ctx.Err() == nil; i++ {
+			group.Go(func() error { return s.put(ctx, url, name(i), value) })
 		}
 		if err := group.Wait(); err != nil {
 			return fmt.Errorf("write the keys of %s: %w", s.name, err)

@@ -1,13 +1,18 @@
-// Program etcdload is to etcd what wrk and kv.lua are to the other systems: its clients send the next
-// request when the last one is answered. It asks over gRPC, with etcd's own client.
+// Program etcdload is to etcd what wrk and kv.lua are to the other systems: its clients send the
+// next request when the last one is answered. It asks over gRPC, with etcd's own client.
 //
 //	etcdload -clients 64 -connections 1 -for 2s -what 100 http://127.0.0.1:2379
+//
+// Lists read their prefixes from standard input, and take them in turns. cas reads its key there,
+// and watches read their prefix and the key that changes.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -21,7 +26,7 @@ import (
 
 var (
 	what = flag.String("what", "0", "how many of a hundred requests write; "+
-		"or keys, or recurse: 1,000 keys in a row, without or with their values")
+		"or keys, recurse, cas, watch-key or watch-folder")
 	connections = flag.Int("connections", 1, "how many connections the clients share")
 	clients     = flag.Int("clients", 64, "how many ask at the same time")
 	keys        = flag.Int("keys", 10_000, "how many keys there are")
@@ -39,7 +44,14 @@ func main() {
 
 // run prints the figures as kv.lua does.
 func run(url string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), *last+10*time.Second)
+	var subjects []string
+	if _, err := strconv.Atoi(*what); err != nil {
+		input, err := io.ReadAll(os.Stdin)
+		if subjects = strings.Fields(string(input)); err != nil || len(subjects) == 0 {
+			return errors.Join(fmt.Errorf("-what %s needs keys on standard input", *what), err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), *last+30*time.Second)
 	defer cancel()
 	connected := make([]*clientv3.Client, *connections)
 	for i := range connected {
@@ -52,40 +64,54 @@ func run(url string) error {
 		}
 		connected[i] = c
 	}
+	var times []time.Duration
+	var took time.Duration
+	var err error
+	if strings.HasPrefix(*what, "watch") {
+		times, took, err = deliveries(ctx, connected, subjects[0], subjects[len(subjects)-1])
+	} else {
+		times, took, err = requests(ctx, connected, subjects)
+	}
+	if err != nil {
+		return err
+	}
+	slices.Sort(times)
+	p50, p99 := times[len(times)/2], times[len(times)*99/100]
+	fmt.Printf(`{"requests":%d,"micros":%d,"p50":%d,"p99":%d}`+"\n",
+		len(times), took.Microseconds(), p50.Microseconds(), p99.Microseconds())
+	return nil
+}
+
+// requests returns how long each request took, and all of them together.
+func requests(
+	ctx context.Context, connected []*clientv3.Client, subjects []string,
+) ([]time.Duration, time.Duration, error) {
 	times := make([][]time.Duration, *clients)
 	start := time.Now()
 	all, ctx := errgroup.WithContext(ctx)
 	for i := range *clients {
 		all.Go(func() (err error) {
-			for err == nil && time.Since(start) < *last {
+			for c := connected[i%len(connected)]; err == nil && time.Since(start) < *last; {
 				sent := time.Now()
-				err = ask(ctx, connected[i%len(connected)], i, len(times[i]))
+				switch *what {
+				case "keys", "recurse":
+					err = list(ctx, c, subjects[len(times[i])%len(subjects)])
+				case "cas":
+					err = increment(ctx, c, subjects[0])
+				default:
+					err = ask(ctx, c, i, len(times[i]))
+				}
 				times[i] = append(times[i], time.Since(sent))
 			}
 			return err
 		})
 	}
-	if err := all.Wait(); err != nil {
-		return err
-	}
-	took, sorted := time.Since(start), slices.Concat(times...)
-	slices.Sort(sorted)
-	p50, p99 := sorted[len(sorted)/2], sorted[len(sorted)*99/100]
-	fmt.Printf(`{"requests":%d,"micros":%d,"p50":%d,"p99":%d}`+"\n",
-		len(sorted), took.Microseconds(), p50.Microseconds(), p99.Microseconds())
-	return nil
+	err := all.Wait()
+	return slices.Concat(times...), time.Since(start), err
 }
 
 // ask sends one request for a key at random. Each write has another value.
 func ask(ctx context.Context, c *clientv3.Client, client, count int) (err error) {
-	if *what == "keys" || *what == "recurse" {
-		options := []clientv3.OpOption{clientv3.WithPrefix()}
-		if *what == "keys" {
-			options = append(options, clientv3.WithKeysOnly())
-		}
-		_, err = c.Get(ctx, fmt.Sprintf("%d-%06d", *size, rand.IntN(*keys/1000)), options...)
-		return err
-	}
 	key := fmt.Sprintf("%d-%09d", *size, 1+rand.IntN(*keys))
 	if writes, _ := strconv.Atoi(*what); rand.IntN(100) < writes {
 		_, err = c.Put(ctx, key, fmt.Sprintf("%03d%09d", client, count)+strings.Repeat("v", *size-12))
