@@ -91,6 +91,26 @@ func (u *Union) speaks(node string, slot int) bool {
 		slices.Contains(u.Replicas(slot), node)
 }
 
+// Confirms reports whether a majority of the key's replicas has sent lines of it. With a Filter,
+// Merge knows what the key was at From only then:
+//
+//	a: x at 13:58, x at 14:10    a missed the write at 14:00
+//	b: nothing                   b has the write at 14:00, missed that at 14:10, and leaves x out
+func (u *Union) Confirms(key string) bool {
+	slot, n := hashring.SlotOf(key), 0
+	replicas := u.Replicas(slot)
+	for _, node := range replicas {
+		if u.Answers[node] == nil || !u.speaks(node, slot) {
+			continue
+		}
+		if _, found := slices.BinarySearchFunc(u.Answers[node].Lines, key,
+			func(l Line, key string) int { return strings.Compare(l.Key, key) }); found {
+			n++
+		}
+	}
+	return n > len(replicas)/2
+}
+
 // Merge returns the lines of all nodes in order, and where they end: nil if these are all. It's for
 // answers that are complete: see Known.
 func (u *Union) Merge() (lines []Line, next *Place) {

@@ -29,7 +29,23 @@ type Query struct {
 	Largest   int    // bytes of a value that comes; 0 for any
 	Most      int    // lines, about: an answer ends where it has so many
 	Placement uint64 // the generation that the gateway knows: see Answer.Others
+
+	// Filter lets a node leave out keys. Nodes of earlier versions ignore it, so whoever asks must
+	// accept more keys. A filtered answer may have no lines and still go on at Next.
+	Filter Filter
 }
+
+// A Filter selects the keys that a query is about. A selected key comes with all of its lines. Each
+// node selects by its own lines, so replicas may disagree: see Union.Confirms.
+type Filter string
+
+// The zero Filter selects all keys.
+const (
+	// Changed selects keys that have a line after From.
+	Changed Filter = "changed"
+	// Replaced selects keys that have a line other than the node's current record.
+	Replaced Filter = "replaced"
+)
 
 // A Place is one in the order of Lines: by key, then by version. The zero Place comes before all. No
 // answer ends at a version below From: what the key was then is told as a whole.

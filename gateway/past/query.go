@@ -16,7 +16,7 @@ func (q Query) Parameters() url.Values {
 		"after": {q.After.Key}, "after_version": {q.After.Version.String()},
 		"from": {q.From.String()}, "to": {q.To.String()},
 		"values": {strconv.FormatBool(q.Values)}, "largest": {strconv.Itoa(q.Largest)},
-		"most":      {strconv.Itoa(q.Most)},
+		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
 		"placement": {strconv.FormatUint(q.Placement, 10)},
 	}
 }
@@ -29,6 +29,7 @@ func ParseQuery(text string) (q Query, err error) {
 		return q, err
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
+	q.Filter = Filter(given.Get("filter"))
 	for name, v := range map[string]*record.Version{
 		"from": &q.From, "to": &q.To, "after_version": &q.After.Version,
 	} {

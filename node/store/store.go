@@ -153,12 +153,13 @@ type Store interface {
 	// Past tells what keys were, in order: of each key the newest line up to q.From, and all later
 	// ones up to q.To. A value that was stored again has one for its Origin, too. The answer may be
 	// short, but has a line if there is one. next is where to go on, nil if this is all.
+	// An engine may apply q.Filter, and then return no line though there is a next.
 	//
 	// counts says which lines count for a slot. If Stats().PastSince is later than q.From
 	// afterwards, lines may be missing. Errors: ErrClosed, that of ctx, or what the disk says.
 	Past(ctx context.Context, q past.Query, counts func(slot int) Counts) (lines []past.Line,
 		next *past.Place, err error)
-	// KeepPast stores what other nodes know of the past since some time, in the order of Past. It
+	// KeepPast stores what other nodes know of the past since some time, in any order. It
 	// returns when that was, for Counts.Copied. If there is little room, older lines are left out,
 	// and Stats().PastSince is later. One call at a time. Errors: that of lines or ctx, ErrClosed,
 	// ErrFailed, or what the disk says. Then nothing is kept.

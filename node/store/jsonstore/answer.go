@@ -21,6 +21,11 @@ type answer struct {
 	loose   int         // bytes, about, that came since the last tidy
 	kept    int         // changes that the last tidy has left
 	next    *past.Place // where the page ends, if there is more
+
+	// A filtered query takes two passes: see filter.go.
+	selects  func(*change) bool // first pass: whether a change selects its key
+	examined int                // first pass: catalog entries of this file so far
+	keys     []string           // second pass: the selected keys, sorted; nil for all
 }
 
 const (
@@ -44,6 +49,9 @@ func (a *answer) bytes(c *change) int {
 // start returns a place that isn't behind the first change that counts.
 func (a *answer) start() past.Place {
 	first := past.Place{Key: cmp.Or(a.Key, a.Prefix), Version: a.From}
+	if a.keys != nil {
+		first.Key = max(first.Key, a.keys[0])
+	}
 	if a.After.Compare(first) > 0 {
 		return a.After
 	}
@@ -57,12 +65,16 @@ func (a *answer) covers(key string) bool {
 // ends reports whether nothing from c on counts.
 func (a *answer) ends(c *change) bool {
 	return a.next != nil && a.Place(c.Line).Compare(*a.next) > 0 ||
-		c.Key > cmp.Or(a.Key, a.Prefix) && !a.covers(c.Key)
+		c.Key > cmp.Or(a.Key, a.Prefix) && !a.covers(c.Key) ||
+		a.keys != nil && c.Key > a.keys[len(a.keys)-1]
 }
 
 // skip returns the last place that doesn't count because of what comes after c: c itself, unless it
-// is up to From, or later than To.
+// is up to From, later than To, or of a key that wasn't selected.
 func (a *answer) skip(c *change) past.Place {
+	if i, selected := slices.BinarySearch(a.keys, c.Key); !selected && i < len(a.keys) {
+		return past.Place{Key: a.keys[i], Version: a.From}
+	}
 	at := a.Place(c.Line)
 	at.Key = strings.Clone(c.Key)
 	if c.Version.After(a.To) {
@@ -71,13 +83,28 @@ func (a *answer) skip(c *change) past.Place {
 	return at
 }
 
+// take is add for changes that come in order. It reports whether later ones may count.
+func (a *answer) take(c *change) (more bool) {
+	if a.ends(c) {
+		return false
+	}
+	a.add(c)
+	if a.selects != nil {
+		a.limitScan(c)
+	}
+	return true
+}
+
 // add takes a change if it counts. The caller may use c again.
 func (a *answer) add(c *change) {
+	if a.omits(c.Key) {
+		return
+	}
 	at, slot := a.Place(c.Line), hashring.SlotOf(c.Key)
 	switch {
 	case c.Version.After(a.To), c.none && c.Version.After(a.From), !a.covers(c.Key),
 		at.Compare(a.After) <= 0, a.next != nil && at.Compare(*a.next) > 0,
-		!a.Slots.Has(slot), !a.in.counts(a.counts(slot)):
+		!a.Slots.Has(slot), !a.in.counts(a.counts(slot)), a.selects != nil && !a.selects(c):
 		return
 	}
 	c.in = a.in
@@ -102,6 +129,9 @@ func (a *answer) tidy() {
 	slices.SortFunc(a.changes, func(x, y change) int { return x.compare(&y) })
 	kept, lines, bytes := a.changes[:0], 0, 0
 	for i, c := range a.changes {
+		if a.ends(&c) { // limitScan has ended the page earlier
+			break
+		}
 		if i+1 < len(a.changes) && a.Place(a.changes[i+1].Line) == a.Place(c.Line) {
 			continue
 		}

@@ -100,7 +100,7 @@ func (s *Store) Past(ctx context.Context, q past.Query, counts func(slot int) st
 			continue
 		case err != nil:
 			return nil, nil, fmt.Errorf("read old values: %w", err)
-		case len(lines) > 0 || a.next == nil:
+		case len(lines) > 0 || a.next == nil || q.Filter != "":
 			return lines, a.next, nil
 		}
 		q.After = *a.next // all that was there was hidden by what came later
@@ -108,11 +108,14 @@ func (s *Store) Past(ctx context.Context, q past.Query, counts func(slot int) st
 }
 
 func (s *Store) answer(ctx context.Context, a *answer) ([]past.Line, error) {
-	for _, src := range s.sources() {
-		a.in = src
-		if err := s.ask(ctx, a); err != nil {
+	sources := s.sources()
+	if selects := s.selector(&a.Query); selects != nil {
+		if err := s.selectKeys(ctx, a, sources, selects); err != nil || a.keys == nil {
 			return nil, err
 		}
+	}
+	if err := s.askAll(ctx, a, sources); err != nil {
+		return nil, err
 	}
 	page := a.page()
 	if err := s.readValues(ctx, a, page); err != nil {
@@ -125,14 +128,29 @@ func (s *Store) answer(ctx context.Context, a *answer) ([]past.Line, error) {
 	return lines, nil
 }
 
-// ask asks one file. Without a catalog, it reads the file through.
+func (s *Store) askAll(ctx context.Context, a *answer, sources []*source) error {
+	for _, src := range sources {
+		a.in, a.examined = src, 0
+		if err := s.ask(ctx, a); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ask asks one file. Without a catalog or a journal, it reads the file through.
 func (s *Store) ask(ctx context.Context, a *answer) error {
 	err := s.askKeys(ctx, a)
-	switch {
-	case !errors.Is(err, errCatalog):
+	if !errors.Is(err, errCatalog) {
 		return err
-	case a.in.recent:
-		return a.in.seg.recent.ask(ctx, s, a)
+	}
+	if seg := a.in.seg; seg != nil {
+		if done, err := seg.recent.askJournal(ctx, s, a); done || err != nil {
+			return err
+		}
+		if a.in.recent {
+			return seg.recent.ask(ctx, s, a)
+		}
 	}
 	signal(s.background.asked)
 	return s.scan(ctx, a.in, 0, a.add)

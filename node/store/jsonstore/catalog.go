@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
 
@@ -19,6 +18,10 @@ import (
 //
 // So a search reads one block of each kind. A block begins with its length and a checksum. A key
 // leaves out what it has in common with the one before.
+//
+// In the blocks above, the Origin of an entry is the newest version in the block that it points to,
+// so that a search for recent changes can skip that block. Earlier releases ignore this field, and
+// leave it out of the catalogs that they write.
 const (
 	blockBytes = 4 << 10
 	blockHead  = 4 + 4
@@ -137,12 +140,12 @@ func (s *sorter) appendBlocks(out []byte) (_ []byte, last int, above *sorter) {
 	for i := 0; i < len(s.all); {
 		last = len(out)
 		out = append(out, make([]byte, blockHead)...)
+		entry := change{off: uint32(last)}
 		for first, before := i, []byte(nil); i < len(s.all); i++ {
 			key, rest := s.text[s.all[i].key:s.all[i].rest], s.text[s.all[i].rest:s.all[i].end]
 			same := commonPrefix(before, key)
 			if i == first {
-				above.add(&change{off: uint32(last),
-					Line: past.Line{Key: stringOf(key), Version: readOrdered(rest)}})
+				entry.Key, entry.Version = stringOf(key), readOrdered(rest)
 			} else if i > first+1 && len(out)-last+len(key)-same+len(rest)+4 > blockBytes {
 				break // with less than two changes in a block, there would never be a top
 			}
@@ -150,7 +153,10 @@ func (s *sorter) appendBlocks(out []byte) (_ []byte, last int, above *sorter) {
 			out = binary.AppendUvarint(out, uint64(len(key)-same))
 			out = append(append(out, key[same:]...), rest...)
 			before = key
+			c := (&parser{rest: rest}).change()
+			entry.Origin = record.Later(entry.Origin, record.Later(c.Version, c.Origin))
 		}
+		above.add(&entry)
 		sealBlock(out[last:])
 	}
 	return out, last, above

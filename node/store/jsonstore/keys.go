@@ -57,7 +57,10 @@ func (s *Store) askKeys(ctx context.Context, a *answer) (err error) {
 	if err != nil {
 		return err
 	}
-	return found.ask(ctx, a)
+	if err = found.ask(ctx, a); found.outdated {
+		s.past.outdateKeys(a.in.ident)
+	}
+	return err
 }
 
 const (
@@ -91,10 +94,10 @@ func (s *Store) writeKeysInTime(ctx context.Context) {
 	}
 }
 
-// lacking returns the files that have no catalog.
+// lacking returns the files that have no catalog, or an outdated one.
 func (s *Store) lacking() []*source {
 	return slices.DeleteFunc(s.sources(), func(src *source) bool {
-		return src.active || s.past.hasKeys(src.ident)
+		return src.active || s.past.hasCurrentKeys(src.ident)
 	})
 }
 
@@ -133,6 +136,9 @@ func (s *Store) writeKeys(ctx context.Context, speed rate.Limit) (more bool, err
 			return false, nil
 		}
 		more, err = s.past.writeKeys(ctx, src.ident, text, pace)
+		if more && src.seg != nil {
+			src.seg.journal.drop()
+		}
 		s.past.trim()
 		return more, err
 	}
@@ -156,8 +162,9 @@ func (p *oldFiles) writeKeys(ctx context.Context, ident string, text []byte, pac
 	case err == nil:
 		p.mu.Lock()
 		defer p.unlock()
+		p.bytes += int64(len(text)) - p.keys[ident]
 		p.keys[ident] = int64(len(text))
-		p.bytes += int64(len(text))
+		delete(p.outdated, ident)
 		return true, nil
 	case errors.Is(err, disk.ErrSync):
 		return false, p.fail("write "+temp, err)
@@ -199,6 +206,21 @@ func (p *oldFiles) hasKeys(ident string) bool {
 	return p.keys[ident] > 0
 }
 
+func (p *oldFiles) hasCurrentKeys(ident string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.keys[ident] > 0 && !p.outdated[ident]
+}
+
+// outdateKeys has a catalog of an earlier release written again. It stays in use until then.
+func (p *oldFiles) outdateKeys(ident string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.keys[ident] > 0 {
+		p.outdated[ident] = true
+	}
+}
+
 // fits reports whether there is room for another catalog. Old files make room, but catalogs are
 // worth nothing without them. So they get half of what there may be.
 func (p *oldFiles) fits(size int64) bool {
@@ -226,6 +248,7 @@ func (p *oldFiles) removeKeysLocked(ident string) {
 	}
 	p.bytes -= p.keys[ident]
 	delete(p.keys, ident)
+	delete(p.outdated, ident)
 }
 
 func (p *oldFiles) removeAllKeysLocked() {

@@ -43,6 +43,8 @@ type oldFiles struct {
 	extent                  // of both
 	noted  time.Time        // what history.json says; zero if that is missing
 	shown  atomic.Pointer[extent]
+
+	outdated map[string]bool // those of keys that are to be written again
 }
 
 type extent struct {
@@ -53,7 +55,7 @@ type extent struct {
 func newPast(s *Store) *oldFiles {
 	p := &oldFiles{disk: s.disk, log: s.log, fail: s.fail, clock: s.clock, history: s.options.History,
 		began: s.options.HistoryBegan, most: s.options.HistoryBytes,
-		room: s.options.HistoryRoom, keys: map[string]int64{}}
+		room: s.options.HistoryRoom, keys: map[string]int64{}, outdated: map[string]bool{}}
 	p.shown.Store(&extent{})
 	p.clock.observe(p.began)
 	if p.history > 0 && !s.options.ReadOnly {

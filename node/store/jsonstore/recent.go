@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// A recent has what a catalog would have of a segment that is being written to. It costs writes
-// nothing: the segment is read when somebody asks, and then only what is new.
+// A recent has what a catalog would have of a segment that is being written to. The segment is
+// read when somebody asks more than its journal can answer cheaply, and then only what is new.
 type recent struct {
 	mu    sync.Mutex // guards the rest, also while the file is read
 	upTo  int64      // the file was read up to there
 	parts []*search  // of catalogs, each less than half as large as the one before
 	asked bool       // since the last forget
+	spent int        // by askJournal since the last forget, in lines read
 }
 
 const forgetEvery = time.Minute
@@ -65,5 +66,5 @@ func (r *recent) forget() {
 	if !r.asked {
 		r.upTo, r.parts = 0, nil
 	}
-	r.asked = false
+	r.asked, r.spent = false, 0
 }

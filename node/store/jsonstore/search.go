@@ -26,6 +26,8 @@ type search struct {
 	buf     []byte
 	key     []byte // the last one that was read
 	keys    int    // how many the last block has
+	// outdated is set once a search finds that the catalog doesn't name its blocks' newest versions.
+	outdated bool
 }
 
 func newSearch(in io.ReaderAt, size int64) (*search, error) {
@@ -45,17 +47,19 @@ func newSearch(in io.ReaderAt, size int64) (*search, error) {
 
 // ask tells the answer what it wants to know.
 func (s *search) ask(ctx context.Context, a *answer) error {
+	if a.selects != nil && a.Filter == past.Changed && s.end > 0 {
+		_, err := s.askChanged(ctx, a, s.top)
+		return err
+	}
 	at, err := s.find(a.start())
 	for more := true; more && err == nil && at < s.changes; {
 		var last *change
 		at, err = s.read(at, func(c *change) bool {
-			if more = !a.ends(c); more {
-				a.add(c)
-			}
-			last = c
+			more, last = a.take(c), c
 			return more
 		})
-		if more && err == nil && s.keys == 1 { // thousands of its versions may not count
+		// Thousands of versions of this key, or of keys after it, may not count.
+		if more && err == nil && (s.keys == 1 || last != nil && a.omits(last.Key)) {
 			var next int64
 			next, err = s.find(a.skip(last))
 			at = max(at, next)
@@ -63,6 +67,38 @@ func (s *search) ask(ctx context.Context, a *answer) error {
 		err = errors.Join(err, ctx.Err())
 	}
 	return err
+}
+
+// askChanged is ask for the block at an offset and those below it. It skips blocks in which nothing
+// is later than From, and reports whether later blocks may count.
+func (s *search) askChanged(ctx context.Context, a *answer, at int64) (more bool, err error) {
+	more = true
+	if at < s.changes {
+		_, err = s.read(at, func(c *change) bool {
+			more = a.take(c)
+			return more
+		})
+		return more, errors.Join(err, ctx.Err())
+	}
+	var below []int64
+	start := a.start()
+	_, err = s.read(at, func(c *change) bool {
+		if start.Compare(past.Place{Key: c.Key, Version: c.Version}) >= 0 {
+			below = below[:0] // these blocks end before the start
+		}
+		s.outdated = s.outdated || c.Origin.IsZero()
+		if c.Origin.IsZero() || c.Origin.After(a.From) {
+			below = append(below, int64(c.off))
+		}
+		return !a.ends(c)
+	})
+	for i := 0; i < len(below) && more && err == nil; i++ {
+		if below[i] >= at {
+			return false, errCatalog
+		}
+		more, err = s.askChanged(ctx, a, below[i])
+	}
+	return more, err
 }
 
 // each tells fn all changes.

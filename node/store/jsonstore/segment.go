@@ -101,6 +101,7 @@ type segment struct {
 	damaged   atomic.Bool  // a line was found damaged: compaction is to write the segment anew
 	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced
 	recent    recent
+	journal   journal
 }
 
 func (s *segment) name() string { return segmentName(s.number) }
@@ -243,6 +244,9 @@ func (s *Store) rotateLocked() error {
 	s.options.At(PointRotateSealed)
 	s.segments.add(next)
 	s.active = next
+	if all := s.segments.list(); len(all) > journalSegments {
+		all[len(all)-journalSegments-1].journal.drop()
+	}
 	s.background.wake()
 	return nil
 }

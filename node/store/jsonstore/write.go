@@ -38,6 +38,9 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	s.active.lines += uint64(len(all))
 	s.active.batch++
+	if s.past.history > 0 {
+		s.active.journal.add(all)
+	}
 	s.options.At(PointSynced)
 	// Drops come last here: a record that was stored again is never missing meanwhile.
 	s.showLocked(all[len(b.Drop):])
