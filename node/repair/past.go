@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -28,6 +29,8 @@ const (
 	pastRate  = 8 << 20          // bytes a second that it copies, as compaction does
 	pastLines = 1000             // that it asks for at a time
 	pastSmall = 4 << 10          // larger values come one by one, if they are missing here
+	// pastRounds is how often digests are compared, since writes under way make some differ.
+	pastRounds = 4
 )
 
 // A Past copies the past of slots that this node got from others. What they hold now is here
@@ -35,7 +38,8 @@ const (
 //
 //	what was k at 11:00?   A and B know. Once B is replaced, too, no majority does
 //
-// So D asks A and B for all that they know, as a gateway does, and keeps it as they do.
+// So D asks A and B for all that they know, as a gateway does, and keeps it as they do. Keys
+// that never changed are left out where possible: D has their only value already.
 type Past struct {
 	Replica *replica.Replica
 	History time.Duration // how far back others may ask
@@ -186,18 +190,72 @@ func (p *Past) askAll(ctx context.Context, slots map[int]time.Time) *past.Union 
 func (p *Past) copy(ctx context.Context, slots map[int]time.Time, since time.Time) (
 	time.Time, error,
 ) {
-	q := past.Query{From: record.At(since), To: record.At(p.Replica.Options().Now().Add(past.Skew)),
-		Values:  true,
-		Largest: pastSmall, Most: pastLines}
+	same := p.identical(ctx, slots)
+	all := past.Query{From: record.At(since), To: record.At(p.Replica.Options().Now().Add(past.Skew)),
+		Values: true, Largest: pastSmall, Most: pastLines}
+	replaced := all
+	replaced.Filter = past.Replaced
 	for slot := range slots {
-		q.Slots.Add(slot)
+		if same[slot] {
+			replaced.Slots.Add(slot)
+		} else {
+			all.Slots.Add(slot)
+		}
 	}
-	made, err := p.Replica.Store().KeepPast(ctx, since, p.lines(ctx, &q))
+	made, err := p.Replica.Store().KeepPast(ctx, since, func(yield func(store.OldLine, error) bool) {
+		for _, q := range []*past.Query{&replaced, &all} {
+			if q.Slots == (past.Slots{}) { // which would mean all slots
+				continue
+			}
+			for l, err := range p.lines(ctx, q) {
+				if !yield(l, err) || err != nil {
+					return
+				}
+			}
+		}
+	})
 	if err != nil {
 		return since, err
 	}
-	since = later(since, q.From.Moment())
+	since = later(since, record.Later(all.From, replaced.From).Moment())
 	return since, p.Replica.Recall(ctx, slots, since, made)
+}
+
+// identical returns the slots in which each other replica was seen to hold the same records as this
+// node. There, a key of which a replica knows only its current record needs no copy. Elsewhere that
+// record may be one that this node never had:
+//
+//	A: k at 5     B: k at 6     D: k at 6     B and D copied 6 from C, and never had 5
+func (p *Past) identical(ctx context.Context, slots map[int]time.Time) map[int]bool {
+	r, unseen := p.Replica, map[pair]bool{}
+	view := r.View()
+	for slot := range slots {
+		for _, other := range r.Others(view.ReplicaSet(slot)) {
+			unseen[pair{slot, other}] = true
+		}
+	}
+	for round := 0; round < pastRounds && len(unseen) > 0; round++ {
+		members := map[string]bool{}
+		for at := range unseen {
+			members[at.other] = true
+		}
+		told, err := statuses(ctx, r, members)
+		maps.DeleteFunc(unseen, func(at pair, _ bool) bool {
+			status, ok := told[at]
+			return ok && status.Current && status.Digest == r.Store().Digest(at.slot)
+		})
+		if err != nil { // the slots of a node that doesn't answer are copied whole
+			break
+		}
+	}
+	same := map[int]bool{}
+	for slot := range slots {
+		same[slot] = true
+	}
+	for at := range unseen {
+		same[at.slot] = false
+	}
+	return same
 }
 
 // changes asks others. They may have removed their oldest files since q began, to make room. Then

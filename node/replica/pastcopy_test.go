@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/history"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 	"ringkv/node/repair"
 )
@@ -240,6 +241,66 @@ func TestThePastWaitsForNobodyInVain(t *testing.T) {
 		e.run("a", a)
 		if time.Sleep(time.Minute); a.Busy() {
 			t.Error("a waits for b, though b knows no more than c")
+		}
+	})
+}
+
+// replaceC lets d take the place of c, and returns the keys of the old values that d was sent.
+func (e *era) replaceC() map[string]bool {
+	others, sent := e.nodes("d"), map[string]bool{}
+	e.stops["d"]()
+	e.run("d", &repair.Past{Replica: e.houses["d"].Replica, History: time.Hour, Ask: others.Ask,
+		Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+			lines, next, err := others.Changes(ctx, q)
+			for _, l := range lines {
+				sent[l.Key] = true
+			}
+			return lines, next, err
+		}})
+	e.move("a", "b", "d")
+	time.Sleep(5 * time.Second) // fake time
+	e.stops["d"]()
+	return sent
+}
+
+// A new replica has the current values already, so it is sent only keys that had others.
+func TestUnchangedKeysAreNotCopiedTwice(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		e := newEra(t, 0, false)
+		time.Sleep(time.Minute) // fake time
+		for i := range 20 {
+			e.write(fmt.Sprint("key", i), e.at(time.Second), "first", "a", "b", "c")
+		}
+		e.write("key7", e.at(0), "second", "a", "b", "c")
+		time.Sleep(time.Minute)
+		if sent := e.replaceC(); len(sent) != 1 || !sent["key7"] {
+			t.Errorf("d was sent %v, want key7 alone", sent)
+		}
+	})
+}
+
+// a knows only the first value of k, b and d only the second. Each is a current record, and d needs
+// the first all the same: else b and d would be a majority that has never heard of it.
+func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		e := newEra(t, 0, false)
+		time.Sleep(time.Minute) // fake time
+		first := e.at(time.Second)
+		e.write("k", first, "first", "a", "c")
+		e.write("k", e.at(0), "second", "b", "c")
+		e.interfere(func(from, to string, req *wire.Request) *wire.Response {
+			if from == "a" && req.Op == wire.OpHandoff { // as if the second had come after its survey
+				return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: to + "/disk-" + to,
+					InSync: e.view.Load().History(req.Slot)[0]}}
+			}
+			return nil
+		})
+		e.replaceC()
+		e.wantHeld("k", "first", "a")
+		a, err := e.houses["d"].Past(t.Context(), past.Query{Key: "k", From: first, To: first,
+			Most: 1, Placement: e.view.Load().Generation()})
+		if err != nil || len(a.Lines) != 1 || a.Lines[0].Version != first {
+			t.Errorf("d says that k was %+v, %v, want the first value", a, err)
 		}
 	})
 }
