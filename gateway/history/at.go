@@ -101,6 +101,10 @@ func (r reader) Get(ctx context.Context, key string, opt coordinator.ReadOptions
 // readAhead is how many bytes of values come with a list, about. The others are read one by one.
 const readAhead = 8 << 20
 
+// waitingBytes is how much of a page a list may hold while it waits for another turn. With more, it
+// keeps its turn until the page is complete, so that memory doesn't grow with the number waiting.
+const waitingBytes = 16 << 10
+
 // List implements consulkv.Store.
 func (s *store) List(ctx context.Context, prefix, after string, limit int,
 	opt coordinator.ReadOptions) (page coordinator.Page, err error) {
@@ -110,12 +114,23 @@ func (s *store) List(ctx context.Context, prefix, after string, limit int,
 	}
 	q := past.Query{Prefix: prefix, After: behind(after), From: at, To: at, Most: limit,
 		Values: opt.Values}
+	var release func() // of this list's turn; nil while it has none
+	defer func() {
+		if release != nil {
+			release()
+		}
+	}()
 	for size := 0; ; {
-		lines, next, err := s.ask(ctx, q)
+		if release == nil {
+			if release, err = s.turn(ctx, &q); err != nil {
+				return page, err
+			}
+		}
+		lines, next, err := s.Source.Changes(ctx, q)
 		if err != nil {
 			return page, explain(err)
 		}
-		for _, l := range lines {
+		for i, l := range lines {
 			if l.Deleted {
 				continue
 			}
@@ -123,8 +138,8 @@ func (s *store) List(ctx context.Context, prefix, after string, limit int,
 			listed := coordinator.Listed{Key: l.Key, Version: rec.Known()}
 			if q.Values && !l.Damaged {
 				listed.Record = &rec
-				size += len(l.Value)
 			}
+			size += sizeOf(lines[i : i+1])
 			page.Keys = append(page.Keys, listed)
 		}
 		switch n := len(page.Keys); {
@@ -139,6 +154,10 @@ func (s *store) List(ctx context.Context, prefix, after string, limit int,
 		}
 		q.After, q.Values = *next, q.Values && size < readAhead
 		q.Most = min(2*q.Most, pageSize) // there may be many deleted keys in between
+		if size <= waitingBytes {
+			release()
+			release = nil
+		}
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -21,7 +22,8 @@ import (
 // A Source knows what keys were, from several nodes.
 type Source interface {
 	// Changes returns lines in order, and where they end, nil if these are all. Every write that was
-	// answered is there, or Changes returns an error: TooOld, or one of package coordinator.
+	// answered is there, or Changes returns an error: TooOld, or one of package coordinator. With a
+	// Filter, keys that it doesn't select may come, too.
 	Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error)
 }
 
@@ -59,6 +61,7 @@ type server struct {
 	router *httpapi.Router
 	keys   chan struct{} // holds one element for each question about one key that is under way
 	pages  chan struct{} // the same for questions about many
+	queue  *limits.Limit // of queueTimeout
 }
 
 // So many questions there are at a time. The nodes' answers to one may take 60 MB. To read a page of
@@ -68,30 +71,61 @@ const (
 	pagesAtOnce = 1
 )
 
+// queueTimeout is how long a request waits for its first turn before it is refused as overloaded.
+// Later pages wait as long as it takes, so that work already done isn't thrown away.
+const queueTimeout = 10 * time.Second
+
 // Mount adds the routes to r. The routes of /kv/ must be there already: all share their limits.
 func Mount(r *httpapi.Router, o Options) {
 	if o.InConsul == nil {
 		o.InConsul = func(string) bool { return false }
 	}
-	s := &server{o, r, make(chan struct{}, keysAtOnce), make(chan struct{}, pagesAtOnce)}
+	s := &server{o, r, make(chan struct{}, keysAtOnce), make(chan struct{}, pagesAtOnce),
+		r.Limits.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
+			"spread /at/ and /log/ over more gateways")}
 	s.mountAt()
 	s.mountLog()
 	s.mountUndo()
 }
 
-// ask asks the Source once it is the question's turn.
-func (s *server) ask(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+// turn waits until the Source may be asked q, first come first served. The caller calls release.
+func (s *server) turn(ctx context.Context, q *past.Query) (release func(), err error) {
 	turns := s.keys
 	if q.Key == "" {
 		turns = s.pages
 	}
+	var timeout <-chan time.Time
+	if q.After == (past.Place{}) {
+		timeout = time.After(queueTimeout)
+	}
 	select {
 	case turns <- struct{}{}:
-		defer func() { <-turns }()
+		return func() { <-turns }, nil
+	case <-timeout:
+		s.queue.Reached()
 	case <-ctx.Done():
-		return nil, nil, fail(httpapi.Overloaded, "too many read the past: try again in a moment")
 	}
+	return nil, fail(httpapi.Overloaded,
+		"too many history queries are waiting on this gateway: try again in a moment")
+}
+
+// ask asks the Source once it is the question's turn.
+func (s *server) ask(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+	release, err := s.turn(ctx, &q)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
 	return s.Source.Changes(ctx, q)
+}
+
+// sizeOf returns about how many bytes of memory lines take.
+func sizeOf(lines []past.Line) (bytes int) {
+	const lineBytes = 160 // of a past.Line itself
+	for i := range lines {
+		bytes += lineBytes + len(lines[i].Key) + len(lines[i].Value)
+	}
+	return bytes
 }
 
 // was returns what a key held at a moment.

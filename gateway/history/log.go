@@ -1,9 +1,9 @@
 package history
 
 import (
-	"bufio"
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -20,6 +20,9 @@ import (
 const (
 	logPath  = "/log/"
 	pageSize = 1000 // lines that are asked for at a time
+	// keepAlive is how long a log with ?changed is silent before it sends an empty line. Nodes of
+	// earlier versions send all keys, so it may take minutes to find the next changed one.
+	keepAlive = 10 * time.Second
 )
 
 func (s *server) mountLog() {
@@ -62,15 +65,41 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err != nil {
 		return err
 	}
+	if r.URL.Query().Has("changed") {
+		q.Filter = past.Changed
+	}
 	q.To = record.Later(q.From, record.At(time.Now().Add(past.Skew)))
 	if q.Key != "" || client.Free() {
 		return s.send(ctx, w, q, func([]past.Line) error { return nil })
 	}
 	check := func(lines []past.Line) error { return mayRead(ctx, client, lines) }
-	if err := s.each(ctx, q, check); err != nil { // a log that lacks keys would be worse than none
+	if err := s.eachPage(ctx, q, check); err != nil { // a log that lacks keys is worse than none
 		return err
 	}
 	return s.send(ctx, w, q, check)
+}
+
+// eachPage calls do with the lines of a log, page by page. A page counts against -max-inflight
+// while do has it, which is as long as a slow client takes.
+func (s *server) eachPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
+	values, f := s.router.Values(), changeFilter{changes: changes{Query: q}}
+	held := 0 // bytes that f keeps for the next page
+	defer func() { values.Give(held) }()
+	return s.each(ctx, q, func(lines []past.Line) error {
+		if q.Filter == past.Changed {
+			lines = f.filter(lines)
+		}
+		values.Give(held)
+		held = 0
+		// Encoding takes up to twice as much again. The largest value must still get through, alone.
+		room := min(3*sizeOf(lines)+sizeOf(f.held), int(values.MaxInflight))
+		if err := values.Take(room); err != nil {
+			return err
+		}
+		held = min(sizeOf(f.held), room)
+		defer values.Give(room - held)
+		return do(lines)
+	})
 }
 
 // send sends the changes, if check has nothing against their lines. An error in the middle cuts the
@@ -80,17 +109,21 @@ func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query,
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")
-	out, c := bufio.NewWriterSize(w, 64<<10), changes{Query: q}
-	if err := s.each(ctx, q, func(lines []past.Line) error {
+	c, sent := changes{Query: q}, time.Now()
+	return s.eachPage(ctx, q, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
 		}
 		h.Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // so it's known
-		return c.write(out, lines)
-	}); err != nil {
-		return err
-	}
-	return out.Flush()
+		if err := c.write(w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
+			return err
+		}
+		sent = time.Now()
+		if _, err := io.WriteString(w, "\n"); err != nil {
+			return err
+		}
+		return http.NewResponseController(w).Flush()
+	})
 }
 
 // addValues has the values come along for which a request asks.
@@ -140,18 +173,20 @@ func mayRead(ctx context.Context, client access.Client, lines []past.Line) error
 // changes makes changes of lines, which come in order.
 type changes struct {
 	past.Query
-	before past.Line // the last one
+	before past.Line // the last one, without its value
 }
 
-func (c *changes) write(out *bufio.Writer, lines []past.Line) error {
+func (c *changes) write(w io.Writer, lines []past.Line) (err error) {
+	var text []byte
 	for _, l := range lines {
 		if what := c.next(l); what != "" {
-			if _, err := out.Write(c.appendLine(out.AvailableBuffer(), what)); err != nil {
-				return err
-			}
+			text = c.appendLine(text, l, what)
 		}
 	}
-	return nil
+	if len(text) > 0 { // until then, an error can have its status
+		_, err = w.Write(text)
+	}
+	return err
 }
 
 // next takes in a line, and returns what has changed. It's empty if nothing has: a value that was
@@ -162,6 +197,7 @@ func (c *changes) next(l past.Line) string {
 		before = past.Line{Deleted: true}
 	}
 	c.before = l
+	c.before.Value = nil
 	switch {
 	case recordOf(l).Known() == recordOf(before).Known(), l.Deleted && before.Deleted:
 		return ""
@@ -173,10 +209,10 @@ func (c *changes) next(l past.Line) string {
 	return "delete"
 }
 
-// appendLine appends the last line as people see it. Its version is the one at which /at/ shows the
+// appendLine appends a line as people see it. Its version is the one at which /at/ shows the
 // change. Of what was there before, that is the first one, however often it was stored again.
-func (c *changes) appendLine(b []byte, what string) []byte {
-	l, v := c.before, c.before.Version
+func (c *changes) appendLine(b []byte, l past.Line, what string) []byte {
+	v := l.Version
 	if !v.After(c.From) {
 		v = recordOf(l).Known()
 	}

@@ -62,6 +62,12 @@ func TestLog(t *testing.T) {
 		{"app", "app put 1"},
 		{"app/", "app/ put 4, app/x put 1, app/y put 2, app/z/z put 3"},
 		{"app/?since=1740830550", "app/ put 4, app/x put 1, app/y put 2, app/z/z put 3"},
+		{"a?changed&since=2025-03-01T12:02:30Z", "a put 2, a delete 3, a put 4"},
+		{"a?changed&since=" + minute(4).String(), ""},
+		{"app/?changed&since=1740830550", "app/ put 4, app/z/z put 3"},
+		{"?changed&since=" + minute(4).String(), "twice put 1, twice delete 5"},
+		{"ttl/?changed&since=" + minute(1).String(), "ttl/longer put 2, ttl/longer delete 3"},
+		{"again?changed&since=" + minute(3).String(), ""},
 		{"%22%3C%C3%A9", `"<é put 1`},
 	} {
 		for f.most = range 4 {
@@ -221,6 +227,8 @@ func TestRights(t *testing.T) {
 		{"GET /log/app/?token=all", 200, "app/b/secret"},
 		{"GET /log/app/?token=app", 403, "can't read all of these"},
 		{"GET /log/app/b/?token=app&since=1740830640", 403, "can't read all of these"}, // it was deleted
+		{"GET /log/app/b/?token=app&since=1740830550&changed", 403, "can't read all of these"},
+		{"GET /log/app/b/?token=app&since=1740830640&changed", 200, ""}, // no hidden key has changed
 		{"GET /log/?token=app", 403, "key:read on all keys"},
 		{"GET /log/", 403, "needs a Consul token"},
 		{"POST /undo/app/a?to=1740830520&token=app", 200, "version"},

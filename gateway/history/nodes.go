@@ -49,25 +49,33 @@ var errMoved = errors.New("the placement has changed")
 func (n *Nodes) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
+	p, err := n.page(ctx, q)
+	if err != nil {
+		return nil, nil, err
+	}
+	return n.confirm(ctx, q, p)
+}
+
+// page asks the nodes, and again if the placement changes meanwhile.
+func (n *Nodes) page(ctx context.Context, q past.Query) (page, error) {
 	for {
 		view := n.View()
 		if view == nil {
-			return nil, nil, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
+			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
 		q.Placement = view.Generation()
-		lines, next, err := n.changes(ctx, view, q)
+		p, err := n.changes(ctx, view, q)
 		if !errors.Is(err, errMoved) {
-			return lines, next, err
+			return p, err
 		}
 	}
 }
 
-// changes asks the nodes of one placement. A quorum may be in sync for too short a time, or have
-// damaged lines. Then changes waits a little for the other nodes, which may know more.
-func (n *Nodes) changes(ctx context.Context, view *placement.View, q past.Query) (
-	[]past.Line, *past.Place, error,
-) {
+// changes asks the nodes of one placement. A quorum may be in sync for too short a time, have
+// damaged lines, or disagree on which keys changed. Then changes waits a little for the other
+// nodes, which may know more.
+func (n *Nodes) changes(ctx context.Context, view *placement.View, q past.Query) (page, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -95,16 +103,16 @@ func (n *Nodes) changes(ctx context.Context, view *placement.View, q past.Query)
 		last := hurry || !slices.Contains(slices.Collect(maps.Values(r.asked)), true)
 		switch {
 		case !quorum && (len(r.asked) == 0 || ctx.Err() != nil):
-			return nil, nil, r.failure()
+			return page{}, r.failure()
 		case !quorum:
 		case !known.After(q.From):
-			lines, next := r.Merge()
+			p := merge(&r.Union)
 			isDamaged := func(l past.Line) bool { return l.Damaged }
-			if last || !slices.ContainsFunc(lines, isDamaged) {
-				return lines, next, nil
+			if last || !slices.ContainsFunc(p.lines, isDamaged) && len(p.unconfirmed) <= fewLookups {
+				return p, nil
 			}
 		case last:
-			return nil, nil, tooOld(known)
+			return page{}, tooOld(known)
 		}
 		if quorum && slow == nil && (!known.After(q.From) || q.To.IsZero()) {
 			slow = time.After(patience)
@@ -121,7 +129,7 @@ func (n *Nodes) changes(ctx context.Context, view *placement.View, q past.Query)
 			hurry = true
 		}
 	}
-	return nil, nil, errMoved
+	return page{}, errMoved
 }
 
 func tooOld(known record.Version) error {
@@ -147,6 +155,9 @@ func (n *Nodes) ask(
 	for failed := 0; ctx.Err() == nil; poll.Pause(ctx, pause.Next()) {
 		r := reply{node: m}
 		if r.answer, r.err = n.Ask(ctx, m, q); r.err != nil {
+			if ctx.Err() != nil { // that says nothing about the node, and its last reply stands
+				return
+			}
 			failed++
 			r.last = failed == failures
 		} else {
@@ -171,10 +182,13 @@ type round struct {
 	told   int                // replies
 	asked  map[string]bool    // ids of those that still are, and whether they pass their checks
 	notes  map[string]string  // by id: why a node doesn't speak for all of its slots
+
+	overloaded map[string]bool // by identity: whether the node's last reply was that refusal
+	down       bool            // some node fails its checks, or has failed in another way
 }
 
 func newRound(view *placement.View, q past.Query, self string, random func() float64) *round {
-	r := &round{asked: map[string]bool{}, notes: map[string]string{}}
+	r := &round{asked: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
 	r.Query, r.Answers = q, map[string]*past.Answer{}
 	r.Replicas = func(slot int) []string { return view.ReplicaSet(slot).Nodes }
 	up := view.Nodes()
@@ -190,12 +204,13 @@ func newRound(view *placement.View, q past.Query, self string, random func() flo
 		case n.ID == self:
 			spare--
 		case n.Addr == "":
-			r.notes[n.ID] = "is not registered in Consul"
+			r.notes[n.ID], r.down = "is not registered in Consul", true
 		default:
 			r.notes[n.ID] = "does not answer"
 			r.nodes = append(r.nodes, placement.Member{Member: hashring.Member{ID: n.ID},
 				Addr: n.Addr, Disk: n.Disk})
 			r.asked[n.ID] = n.Since.IsZero()
+			r.down = r.down || !n.Since.IsZero()
 		}
 	}
 	r.enough = len(r.nodes) - max(0, spare)
@@ -204,18 +219,21 @@ func newRound(view *placement.View, q past.Query, self string, random func() flo
 
 func (r *round) take(reply reply) {
 	id, a := reply.node.ID, reply.answer
+	identity := placement.Identity(id, reply.node.Disk)
 	r.told++
+	r.overloaded[identity] = errors.Is(reply.err, coordinator.ErrOverloaded)
 	if reply.last {
 		delete(r.asked, id)
 	}
 	if reply.err != nil {
+		r.down = r.down || !r.overloaded[identity]
 		if e, ok := errors.AsType[*url.Error](reply.err); ok { // which begins with the whole query
 			reply.err = e.Err
 		}
 		r.notes[id] = "fails: " + reply.err.Error()
 		return
 	}
-	r.Answers[placement.Identity(id, reply.node.Disk)] = a
+	r.Answers[identity] = a
 	switch {
 	case !a.Same:
 		r.notes[id] = "knows another placement"
@@ -226,8 +244,31 @@ func (r *round) take(reply reply) {
 	}
 }
 
+// refusedQuorum returns the ids of the overloaded nodes, if their answers would complete a quorum.
+// While no node is down, one that hasn't replied yet counts as overloaded: it passes its checks.
+func (r *round) refusedQuorum() (ids []string) {
+	u := r.Union
+	u.Answers = maps.Clone(u.Answers)
+	for _, m := range r.nodes {
+		identity := placement.Identity(m.ID, m.Disk)
+		if overloaded, replied := r.overloaded[identity]; overloaded || !replied && !r.down {
+			u.Answers[identity], ids = &past.Answer{Same: true}, append(ids, m.ID)
+		}
+	}
+	if _, quorum := u.Known(); !quorum {
+		return nil
+	}
+	slices.Sort(ids)
+	return ids
+}
+
 // failure says which nodes are missing, and why.
 func (r *round) failure() error {
+	if busy := r.refusedQuorum(); len(busy) > 0 {
+		return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
+			Detail: "too many history queries are waiting on " + strings.Join(busy, ", ") +
+				": try again in a moment"}
+	}
 	var said []string
 	for _, id := range slices.Sorted(maps.Keys(r.notes)) {
 		said = append(said, id+" "+r.notes[id])

@@ -86,6 +86,9 @@ func (w *world) ask(ctx context.Context) (outcome, wrong string) {
 	q := past.Query{From: record.At(from), To: record.At(from), Most: 1 + w.rng.IntN(4)}
 	if w.rng.IntN(2) == 0 {
 		q.To = record.At(ago(w.now.Sub(from)))
+		if w.rng.IntN(3) > 0 {
+			q.Filter = past.Changed
+		}
 	}
 	switch w.rng.IntN(3) {
 	case 0:
@@ -100,6 +103,7 @@ func (w *world) ask(ctx context.Context) (outcome, wrong string) {
 	well := gateway == w.latest() && w.away == nil
 	for _, n := range w.all() {
 		n.takes, n.err = time.Duration(w.rng.IntN(50))*time.Millisecond, nil
+		n.old = w.rng.IntN(5) == 0
 		well = well && n.view == gateway
 		for _, r := range n.replicas {
 			well = well && r.inSync
@@ -179,6 +183,10 @@ func (w *world) compare(q past.Query, got, want []past.Line) string {
 		}
 	}
 	for _, l := range want {
+		isChange := func(o past.Line) bool { return o.Key == l.Key && o.Version.After(q.From) }
+		if q.Filter == past.Changed && !isChange(l) && !slices.ContainsFunc(got, isChange) {
+			continue
+		}
 		isThere := func(o past.Line) bool { return o.Key == l.Key && o.Version == l.Version }
 		isDeleted := func(o *write) bool { // and the tombstone may be gone
 			return o.Deleted && !l.Version.After(o.Version) && !o.Version.After(q.From)

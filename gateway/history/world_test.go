@@ -46,6 +46,7 @@ type node struct {
 
 	takes time.Duration // to answer a question
 	err   error
+	old   bool // it ignores filters
 }
 
 // A replica is how a node stands to a slot.
@@ -392,7 +393,11 @@ func (n *node) answer(ctx context.Context, q past.Query) (*past.Answer, error) {
 			a.Late[slot] = r.since
 		}
 		if r != nil && (key == q.Key || q.Key == "" && strings.HasPrefix(key, q.Prefix)) {
-			a.Lines = append(a.Lines, r.lines(q)...)
+			lines := r.lines(q)
+			if q.Filter != past.Changed || n.old ||
+				len(lines) > 0 && lines[len(lines)-1].Version.After(q.From) {
+				a.Lines = append(a.Lines, lines...)
+			}
 		}
 	}
 	a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool {

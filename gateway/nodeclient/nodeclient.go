@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
 	"ringkv/hashring/placement"
 )
@@ -80,6 +81,9 @@ func (c *Client) decode(ctx context.Context, m placement.Member, path string, qu
 	if err == nil && status == http.StatusNotFound {
 		err = fmt.Errorf("node %s doesn't know %s: %w", m.ID, path, ErrOutdated)
 	}
+	if err == nil && status == http.StatusServiceUnavailable && problemOf(body) == "overloaded" {
+		err = fmt.Errorf("node %s refuses %s: %w", m.ID, path, coordinator.ErrOverloaded)
+	}
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
 	}
@@ -99,12 +103,19 @@ func (c *Client) Remembered(ctx context.Context, m placement.Member) (*placement
 	if status == http.StatusOK {
 		return placement.Parse(body)
 	}
-	var problem struct{ Error string }
-	if status == http.StatusNotFound &&
-		json.Unmarshal(body, &problem) == nil && problem.Error == "not_found" {
+	if status == http.StatusNotFound && problemOf(body) == "not_found" {
 		return nil, nil
 	}
 	return nil, fmt.Errorf("node %s answers %d to /placement", m.ID, status)
+}
+
+// problemOf returns the name of the error in the body of an answer, empty if there is none.
+func problemOf(body []byte) string {
+	var problem struct{ Error string }
+	if json.Unmarshal(body, &problem) != nil {
+		return ""
+	}
+	return problem.Error
 }
 
 // get asks the node m for path. Another node at its address, or the same on another disk, refuses.

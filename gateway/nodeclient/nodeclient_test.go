@@ -144,7 +144,8 @@ func TestPast(t *testing.T) {
 	}{
 		"a large value": {200, string(large), ""},
 		"an old node":   {404, `{"success":false,"error":"not_found"}`, "upgrade"},
-		"a busy one":    {503, `{"success":false,"error":"overloaded"}`, "503"},
+		"a busy one":    {503, `{"success":false,"error":"overloaded"}`, "/past/: overloaded"},
+		"not ready":     {503, `{"success":false,"error":"not_ready"}`, "503"},
 		"junk":          {200, "<html>", "invalid"},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -63,9 +63,14 @@ func (e *tooOld) next() string {
 }
 
 // events calls do with each event. Those of a key come together, the oldest first. That one may be
-// from before since: then it says what the key was at since.
+// from before since: then it says what the key was at since. Keys that haven't changed after
+// since are left out, except by gateways of earlier versions, which ignore ?changed.
 func (c call) events(ctx context.Context, since record.Version, do func(event) error) error {
-	resp, err := c.log(ctx, since, url.Values{"values": {"1000"}})
+	query := url.Values{"values": {"1000"}}
+	if !since.IsZero() {
+		query.Set("changed", "")
+	}
+	resp, err := c.log(ctx, since, query)
 	if err != nil {
 		return err
 	}
@@ -75,6 +80,9 @@ func (c call) events(ctx context.Context, since record.Version, do func(event) e
 		since = record.At(begin)
 	}
 	return eachLine(resp.Body, func(line []byte) error {
+		if string(line) == "\n" { // a keep-alive
+			return nil
+		}
 		var e event
 		if err := decode(line, &e); err != nil {
 			return err

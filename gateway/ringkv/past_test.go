@@ -100,6 +100,9 @@ func (p *past) serve(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		w.Header().Set("Ringkv-Since", since.Moment().Format(time.RFC3339Nano))
+		if r.URL.Query().Has("changed") { // it sends all keys all the same, as earlier versions do
+			_, _ = io.WriteString(w, "\n")
+		}
 		for i, x := range p.writes {
 			if i+1 < len(p.writes) && p.writes[i+1].key == x.key &&
 				!p.writes[i+1].version.After(since) {

@@ -64,7 +64,7 @@ func New(n Node) *httpapi.Router {
 	asked := r.With(n.isAsked)
 	asked.Get("/placement", n.placement)
 	asked.Get("/move", n.move)
-	asked.Get(pastPath, (&archive{&n, r, make(chan struct{}, pastAtOnce)}).show)
+	asked.Get(pastPath, newArchive(&n, r).show)
 	operators := r.Operators()
 	operators.Handle(http.MethodGet, "/destroy", n.destroy)
 	operators.Handle(http.MethodPost, "/destroy", n.destroy)

@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 )
 
@@ -27,6 +28,12 @@ type archive struct {
 	*Node
 	router *httpapi.Router
 	turns  chan struct{} // full while pastAtOnce requests are under way
+	limit  *limits.Limit // of turns
+}
+
+func newArchive(n *Node, r *httpapi.Router) *archive {
+	return &archive{n, r, make(chan struct{}, pastAtOnce), r.Limits.Declare("history_reads",
+		pastAtOnce, "history reads at a time", "send fewer requests to /at/ and /log/")}
 }
 
 func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
@@ -53,6 +60,9 @@ func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
 	case a.turns <- struct{}{}:
 		defer func() { <-a.turns }() // once the answer is out
 	case <-waiting.Done():
+		if r.Context().Err() == nil { // a gateway hangs up once other nodes have answered
+			a.limit.Reached()
+		}
 		return fail(httpapi.Overloaded, "others read old values here: try again in a moment")
 	}
 	answer, err := a.read(r, q)

@@ -1,0 +1,105 @@
+package history_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/history"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/hashring/placement"
+)
+
+// A stub is a node whose keys all have the same versions, given in seconds.
+type stub struct {
+	versions []int
+	old      bool // it ignores filters
+	down     bool
+}
+
+func (d stub) answer(keys int, q past.Query) (*past.Answer, error) {
+	if d.down {
+		return nil, errDown
+	}
+	a := &past.Answer{Same: true, Since: at(1)}
+	for i := range keys {
+		key := fmt.Sprintf("k%03d", i)
+		r := replica{}
+		for _, v := range d.versions {
+			r.log = append(r.log, logged{Line: past.Line{Key: key, Version: record.At(at(v))}})
+		}
+		lines := r.lines(q)
+		changed := len(lines) > 0 && lines[len(lines)-1].Version.After(q.From)
+		if (q.Key == "" || q.Key == key) && (changed || d.old || q.Filter == "") {
+			a.Lines = append(a.Lines, lines...)
+		}
+	}
+	a.Lines = slices.DeleteFunc(a.Lines,
+		func(l past.Line) bool { return q.Place(l).Compare(q.After) <= 0 })
+	if len(a.Lines) > q.Most {
+		a.Lines, a.Next = a.Lines[:q.Most], new(q.Place(a.Lines[q.Most-1]))
+	}
+	return a, nil
+}
+
+// Each row asks three nodes which keys have changed since 100.
+func TestChangedKeys(t *testing.T) {
+	v, down := view(t, first(t, "abc")), stub{down: true}
+	all, before := stub{versions: []int{50, 60, 110}}, stub{versions: []int{50, 60}}
+	gap := stub{versions: []int{50, 110}}
+	old := func(d stub) stub { d.old = true; return d }
+	for name, row := range map[string]struct {
+		a, b, c    stub
+		keys, most int
+		want       string // the versions of each key
+		lookups    int    // queries to nodes about single keys, at most
+	}{
+		"all agree":                      {all, all, all, 3, 100, "60 110", 0},
+		"nothing changed":                {before, before, before, 3, 100, "", 0},
+		"old nodes send unchanged keys":  {old(before), old(before), before, 3, 100, "", 0},
+		"each missed another write":      {gap, before, down, 3, 100, "60 110", 9},
+		"the same with an old node":      {gap, old(before), down, 3, 100, "60 110", 0},
+		"a page ends before the change":  {gap, before, down, 3, 1, "60 110", 9},
+		"more lookups than a page takes": {gap, before, down, 150, 1000, "60 110", 450},
+		"the third node spares lookups":  {all, before, all, 150, 1000, "60 110", 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var lookups atomic.Int64
+			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64,
+				View: func() *placement.View { return v },
+				Ask: func(_ context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+					if q.Key != "" {
+						lookups.Add(1)
+					}
+					return map[string]stub{"a": row.a, "b": row.b, "c": row.c}[m.ID].answer(row.keys, q)
+				}}
+			q := past.Query{From: record.At(at(100)), To: record.At(at(200)), Most: row.most,
+				Filter: past.Changed}
+			var got []string
+			for next := new(past.Place); next != nil; {
+				q.After = *next
+				var lines []past.Line
+				var err error
+				if lines, next, err = n.Changes(t.Context(), q); err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+				for _, l := range lines {
+					got = append(got, fmt.Sprint(l.Version.Time().Unix()))
+				}
+			}
+			if want := slices.Repeat(strings.Fields(row.want), row.keys); !slices.Equal(got, want) {
+				t.Errorf("%s: versions %.60s, want %s for each key", name, strings.Join(got, " "), row.want)
+			}
+			if lookups.Load() > int64(row.lookups) {
+				t.Errorf("%s: %d lookups, want %d at most", name, lookups.Load(), row.lookups)
+			}
+		})
+	}
+}
