@@ -55,19 +55,6 @@ func filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visible
 	return v, nil
 }
 
-// firstKeysSuffice reports whether the client may read the first key of each subfolder.
-func firstKeysSuffice(ctx context.Context, cache folderCache, q *query, spec folders.Spec) (
-	bool, error,
-) {
-	snapshot, err := cache.Current(ctx, spec)
-	if err != nil {
-		return false, err
-	}
-	defer snapshot.Release()
-	v, err := filter(ctx, q, snapshot)
-	return err == nil && !snapshot.Oversized && !v.hidesSubfolder, err
-}
-
 // send answers with the keys. If the client may read all, the cached bytes go out as they are.
 func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
 	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden)

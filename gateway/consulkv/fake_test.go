@@ -22,6 +22,7 @@ type fake struct {
 	clock   *record.Clock
 	records map[string]record.Record
 	changed chan struct{} // closed by the next change
+	watches []func()      // called by the next change
 }
 
 func newFake() *fake {
@@ -69,6 +70,10 @@ func (f *fake) Change(
 	after = *next
 	after.Key, after.Version = key, f.clock.Next(before.Version)
 	f.records[key] = after
+	for _, tell := range f.watches {
+		tell()
+	}
+	f.watches = nil
 	close(f.changed)
 	f.changed = make(chan struct{})
 	return before, after, nil

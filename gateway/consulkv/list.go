@@ -3,6 +3,7 @@ package consulkv
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"net/http"
 
 	"ringkv/gateway/httpapi"
@@ -17,7 +18,6 @@ const pageSize = 1000
 // documents the methods.
 type folderCache interface {
 	Folder(ctx context.Context, spec folders.Spec, done func(watch.Summary) bool) (*folders.Snapshot, error)
-	Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
 	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
 }
 
@@ -49,10 +49,12 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	}
 	if separator != "" && q.index != 0 && !q.client.Free() {
 		// Which keys count for the index has to be known before the wait.
-		if enough, err := firstKeysSuffice(r.Context(), cache, q, spec); err != nil {
-			return err
-		} else if !enough {
+		l := s.newLister(r, q, true)
+		err := l.count("")
+		if l.free(); errors.Is(err, errHiddenSubfolder) {
 			return s.streamAfterChange(w, r, q)
+		} else if err != nil {
+			return err
 		}
 	}
 	var snapshot *folders.Snapshot

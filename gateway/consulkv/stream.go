@@ -42,10 +42,14 @@ type lister struct {
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
 
+func (s *server) newLister(r *http.Request, q *query, firstOnly bool) *lister {
+	return &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
+		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, buffer: buffer{of: s}}
+}
+
 // stream answers with a list that is read for this client alone.
 func (s *server) stream(w http.ResponseWriter, r *http.Request, q *query, firstOnly bool) error {
-	l := &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
-		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, buffer: buffer{of: s}}
+	l := s.newLister(r, q, firstOnly)
 	defer l.free()
 	after := ""
 	if l.paged {

@@ -50,16 +50,9 @@ func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summa
 	return f.Read(context.WithoutCancel(ctx), called)
 }
 
-// Current returns the present contents of a folder without waiting for a change. If the folder is
-// cached, it asks the nodes only what has changed. The caller releases the snapshot.
-func (w *Watcher) Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
-	f := w.cache.Open(spec)
-	defer f.Close()
-	return f.Read(ctx, f.Now())
-}
-
-// Cached is Current for a folder that is watched or was listed lately. For other folders it returns
-// nil, and the caller lists them itself.
+// Cached returns the present contents of a folder that is watched or was listed lately. It asks the
+// nodes only what has changed. For other folders it returns nil, and the caller lists them itself.
+// The caller releases the snapshot.
 func (w *Watcher) Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
 	f := w.cache.OpenRepeated(spec)
 	if f == nil {

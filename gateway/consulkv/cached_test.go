@@ -1,0 +1,205 @@
+package consulkv
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/watch"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+var _ folderCache = (*watch.Watcher)(nil)
+
+// A oneNode makes a fake the only node of a cluster, for a real watch.Watcher.
+type oneNode struct{ *fake }
+
+func (oneNode) Silent(string) bool { return false }
+
+func (n oneNode) Send(node, _ string, _ *wire.Request, _ time.Time, to chan<- wire.Reply) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.watches = append(n.watches,
+		func() { to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.OK}} })
+}
+
+// List returns only the first key of each subfolder, as the coordinator does.
+func (n oneNode) List(ctx context.Context, prefix, after string, limit int,
+	opt coordinator.ReadOptions) (coordinator.Page, error) {
+	page, err := n.fake.List(ctx, prefix, after, limit, opt)
+	name := func(key string) string { name, _ := wire.Subfolder(key, prefix, opt.Separator); return name }
+	page.Keys = slices.CompactFunc(page.Keys,
+		func(a, b coordinator.Listed) bool { return name(a.Key) == name(b.Key) })
+	if page.Next != "" && name(page.Next) != page.Next {
+		page.Next = wire.Behind(name(page.Next))
+	}
+	return page, err
+}
+
+// withCache returns the routes over f with a folder cache of so many bytes. The token "app" may
+// read app/, except for app/secret, and lib/open.
+func withCache(t *testing.T, f *fake, bytes int64) (*httpapi.Router, *accesstest.Consul) {
+	t.Helper()
+	doc, err := placement.First([]placement.Node{{ID: "a", Weight: 1}}, 1, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	view, err := placement.NewView(doc, &placement.Snapshot{Members: []placement.Member{
+		{Addr: "a:1", Member: hashring.Member{ID: "a", Weight: 1}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := watch.New(watch.Options{Store: oneNode{f}, Peers: oneNode{f}, CacheBytes: bytes,
+		View: func() *placement.View { return view }})
+	t.Cleanup(w.Close)
+	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	Mount(r, Options{Store: oneNode{f}, Watcher: w})
+	consul := accesstest.NewConsul(map[string]accesstest.Rules{"all": {"": access.Write},
+		"app": {"app/": access.Write, "app/secret": "", "lib/open": access.Read}})
+	r.Access = accesstest.Start(t, "none", consul)
+	return r, consul
+}
+
+// The first list of a folder is streamed. The second one, and one that has waited, come from the
+// cache if the folder fits.
+func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
+	for _, bytes := range []int64{1, 32 << 20} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake()
+			f.fill("app/", "app/secret", "app/secret/a", "app/<b>", "lib/closed", "lib/open", "z")
+			for i := range 1500 {
+				f.fill(fmt.Sprintf("app/%d/%04d", i%3, i))
+			}
+			r, _ := withCache(t, f, bytes)
+			for _, path := range []string{"?recurse", "?keys", "?keys&separator=/", "app/?recurse&pretty",
+				"app/?keys&separator=/", "app/1?keys&pretty", "lib/c?recurse", "none?keys"} {
+				for _, token := range []string{"&token=all", "&token=app"} {
+					time.Sleep(5 * time.Minute) // the cache forgets the folder
+					want := do(r, "GET", path+token, "")
+					index := want.Header().Get("X-Consul-Index")
+					for _, again := range []string{"", "&wait=1m&index=" + index} {
+						began := time.Now()
+						got := do(r, "GET", path+token+again, "")
+						got.Header().Del("Content-Length")
+						want.Header().Del("Content-Length")
+						if got.Code != want.Code || got.Body.String() != want.Body.String() ||
+							fmt.Sprint(got.Header()) != fmt.Sprint(want.Header()) {
+							t.Errorf("GET %s = %d %v %.99s\nwant %d %v %.99s", path+token+again, got.Code,
+								got.Header(), got.Body, want.Code, want.Header(), want.Body)
+						}
+						if again != "" && time.Since(began) < time.Minute {
+							t.Errorf("GET %s didn't wait", path+token+again)
+						}
+						if token == "&token=app" && strings.Contains(got.Body.String(), "secret") {
+							t.Errorf("GET %s shows a secret", path+token+again)
+						}
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestWaitingClientsShareOneRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.fill("app/a", "app/b", "app/secret")
+		var reads atomic.Int64
+		f.before = func(op, _ string) error {
+			if op != "change" {
+				reads.Add(1)
+			}
+			return nil
+		}
+		r, _ := withCache(t, f, 1<<20)
+		index := do(r, "GET", "app/?recurse&token=all", "").Header().Get("X-Consul-Index")
+		var clients sync.WaitGroup
+		for i := range 200 {
+			token, want := "all", "app/a app/b app/c app/secret"
+			if i%2 == 0 {
+				token, want = "app", "app/a app/b app/c"
+			}
+			clients.Go(func() {
+				w := do(r, "GET", "app/?recurse&token="+token+"&index="+index, "")
+				if got := strings.Join(keysIn(t, w.Body.Bytes()), " "); got != want {
+					t.Errorf("the token %s gets %s, want %s", token, got, want)
+				}
+			})
+		}
+		time.Sleep(time.Minute)
+		before := reads.Load()
+		f.fill("app/c")
+		if clients.Wait(); reads.Load()-before > 2 {
+			t.Errorf("one change for 200 clients took %d reads, want a list and a value", reads.Load()-before)
+		}
+	})
+}
+
+func TestWaitingWithASeparator(t *testing.T) {
+	for _, tt := range []struct{ token, method, key, want string }{
+		{"all", "PUT", "new/a", `["app/","lib/","new/","top"]`},
+		{"all", "PUT", "top", `["app/","lib/","top"]`},
+		{"all", "DELETE", "lib/closed", `["app/","top"]`},
+		{"all", "PUT", "app/b", ""},                   // neither a name nor a first key changes
+		{"app", "PUT", "lib/open", `["app/","lib/"]`}, // behind a first key that it may not read
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake()
+			f.fill("app/a", "lib/closed", "top")
+			r, _ := withCache(t, f, 1<<20)
+			c, path := newPipeClient(t, r), "?keys&separator=/&token="+tt.token
+			index, woken := c.do("GET", path, "").index, make(chan answer)
+			go func() { woken <- c.do("GET", path+"&index="+index, "") }()
+			time.Sleep(time.Minute)
+			c.do(tt.method, tt.key+"?token=all", "new")
+			got := <-woken
+			if woke := got.took < 2*time.Minute; got.took < time.Minute || woke != (tt.want != "") ||
+				woke && got.body != tt.want {
+				t.Errorf("%+v: got %+v", tt, got)
+			}
+		})
+	}
+}
+
+// The cache has the folder, but that gives nobody a right, or an answer while the nodes have none.
+func TestTheCacheAnswersNothingByItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.fill("app/a")
+		r, consul := withCache(t, f, 1<<20)
+		c, path := newPipeClient(t, r), "app/?recurse&token=app"
+		index, woken := c.do("GET", path, "").index, make(chan answer)
+		go func() { woken <- c.do("GET", path+"&index="+index, "") }()
+		time.Sleep(time.Minute)
+		consul.Forget("app")
+		f.fill("app/a")
+		if got := <-woken; got.status != http.StatusForbidden {
+			t.Errorf("a deleted token gets %+v", got)
+		}
+		time.Sleep(time.Second)
+		index = c.do("GET", "app/?recurse&token=all", "").index
+		f.before = func(string, string) error { return errDown }
+		for _, wait := range []string{"", "&wait=1s&index=" + index} {
+			if got := c.do("GET", "app/?recurse&token=all"+wait, ""); got.status != 500 {
+				t.Errorf("without a quorum, GET %s = %+v, want 500", wait, got)
+			}
+		}
+	})
+}

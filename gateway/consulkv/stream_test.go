@@ -1,0 +1,111 @@
+package consulkv
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/httpapi"
+)
+
+func withMemory(f *fake, bytes int64) *httpapi.Router {
+	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1000, MaxInflight: bytes})
+	Mount(r, Options{Store: f, Watcher: fakeWatcher{f}})
+	return r
+}
+
+func numbered(format string, n int) (keys []string) {
+	for i := range n {
+		keys = append(keys, fmt.Sprintf(format, i))
+	}
+	return keys
+}
+
+// However little memory there is beyond one page, a list is whole, and has the same index.
+func TestAListLongerThanMemoryIsWhole(t *testing.T) {
+	f, keys := newFake(), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*pageSize+1)
+	f.fill(keys...)
+	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
+		want := do(withMemory(f, 64<<20), "GET", path, "")
+		for _, bytes := range []int64{80 << 10, 400 << 10} { // without all fingerprints, and with them
+			r := withMemory(f, bytes)
+			got := do(r, "GET", path, "")
+			if n := len(keysIn(t, got.Body.Bytes())); n != len(keys) || got.Body.String() != want.Body.String() ||
+				got.Header().Get("X-Consul-Index") != want.Header().Get("X-Consul-Index") {
+				t.Errorf("GET %s with %d bytes: %d keys, or another list or index", path, bytes, n)
+			}
+			if r.Values().Take(int(bytes)) != nil {
+				t.Errorf("GET %s has ended, and still takes memory", path)
+			}
+		}
+	}
+	if got := pages(t, withMemory(f, 80<<10), "dir/?keys&per_page=6000"); len(got) != 2 ||
+		strings.Join(got, " ") != strings.Join(keys, " ") {
+		t.Errorf("%d pages that don't have all keys once, want 2 that do", len(got))
+	}
+}
+
+// Keys come and go between the two passes.
+func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
+	f, keys := newFake(), numbered("%05d", 5*pageSize)
+	f.fill(keys...)
+	lists := 0
+	f.before = func(op, _ string) error {
+		if op == "list" {
+			if lists++; lists == 6 {
+				f.fill("04000x", "04001", "z")
+				_, _, err := f.Delete(context.Background(), "04999")
+				return err
+			}
+		}
+		return nil
+	}
+	got := keysIn(t, do(withMemory(f, 200<<10), "GET", "?keys", "").Body.Bytes())
+	if lists < 6 || !slices.Equal(got, keys[:len(keys)-1]) {
+		t.Errorf("%d keys after %d pages, want those of the first pass that are left", len(got), lists)
+	}
+}
+
+// Deleting takes a few round trips for many keys, and all clients together stay within a bound.
+func TestDeletesRunManyAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		for _, folder := range []string{"a", "b", "c"} {
+			f.fill(numbered(folder+"/%04d", pageSize)...)
+		}
+		var mu sync.Mutex // guards open and most
+		open, most := 0, 0
+		add := func(n int) {
+			mu.Lock()
+			defer mu.Unlock()
+			open += n
+			most = max(most, open)
+		}
+		f.before = func(op, _ string) error {
+			if op == "change" {
+				add(1)
+				time.Sleep(time.Millisecond) // fake time
+				add(-1)
+			}
+			return nil
+		}
+		h := newRouter(f, Options{})
+		var clients sync.WaitGroup
+		for _, folder := range []string{"a", "b", "c"} {
+			clients.Go(func() { do(h, "DELETE", folder+"/?recurse", "") })
+		}
+		clients.Wait()
+		if left, _ := f.list(""); len(left) > 0 || most != maxDeletes {
+			t.Errorf("%d keys are left, %d went at a time, want 0 and %d", len(left), most, maxDeletes)
+		}
+	})
+}

@@ -1,0 +1,268 @@
+package coordinator_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// A mirror is a copy of the folder app/ that follows the nodes.
+type mirror struct {
+	t      *testing.T
+	co     *coordinator.Coordinator
+	from   func(node string) bool
+	keys   map[string]coordinator.Entry
+	cursor *coordinator.Cursor
+}
+
+func newMirror(t *testing.T, c *cluster, keys int) *mirror {
+	t.Helper()
+	m := &mirror{t: t, co: c.coordinator(1, 0, coordinator.Options{})}
+	for i := range keys {
+		mustPut(t, m.co, fmt.Sprintf("app/%04d", i), "v")
+	}
+	c.messages.Wait()
+	m.scan()
+	return m
+}
+
+func (m *mirror) options() coordinator.FollowOptions {
+	return coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{From: m.from},
+		Cached: func(key string) coordinator.Entry { return m.keys[key] }}
+}
+
+func (m *mirror) scan() {
+	m.t.Helper()
+	found := map[string]coordinator.Entry{}
+	cursor, err := m.co.Scan(m.t.Context(), "app/", m.options(),
+		func(keys []coordinator.Entry, _ string) (bool, error) {
+			for _, e := range keys {
+				found[e.Key] = e
+			}
+			return false, nil
+		})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.keys, m.cursor = found, cursor
+}
+
+// follow applies the changes, and returns how many keys the nodes have named.
+func (m *mirror) follow() (named int, err error) {
+	keys, cursor, err := m.co.Changes(m.t.Context(), "app/", m.cursor, m.options())
+	if err != nil {
+		return 0, err
+	}
+	for _, e := range keys {
+		if m.keys[e.Key] = e; e.Deleted() {
+			delete(m.keys, e.Key)
+		}
+	}
+	m.cursor = cursor
+	return len(keys), nil
+}
+
+// wantCurrent follows the changes, and compares the copy with a list.
+func (m *mirror) wantCurrent(when string) (named int) {
+	m.t.Helper()
+	named, err := m.follow()
+	if err != nil {
+		m.t.Fatalf("%s: %v", when, err)
+	}
+	page, err := m.co.List(m.t.Context(), "app/", "", 5000, coordinator.ReadOptions{})
+	want := map[string]record.Version{}
+	for _, k := range page.Keys {
+		want[k.Key] = k.Version
+	}
+	same := func(e coordinator.Entry, v record.Version) bool { return e.Version == v }
+	if err != nil || !maps.EqualFunc(m.keys, want, same) {
+		m.t.Fatalf("%s: the copy of %d keys differs from a list of %d, %v", when, len(m.keys),
+			len(want), err)
+	}
+	return named
+}
+
+func (m *mirror) wantCursorLost(when string) {
+	m.t.Helper()
+	if _, err := m.follow(); !errors.Is(err, coordinator.ErrCursorLost) {
+		m.t.Fatalf("%s: Changes = %v, want ErrCursorLost", when, err)
+	}
+}
+
+func (c *cluster) restart(id string) {
+	c.kill(id)
+	c.start(id)
+}
+
+func TestChangesNameOnlyWhatChanged(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 1200)
+		lists := c.count(wire.OpList)
+		if named, err := m.follow(); named != 0 || err != nil || c.count(wire.OpList) != lists+2 {
+			t.Errorf("without a change: %d keys from %d nodes, %v, want none from 2", named,
+				c.count(wire.OpList)-lists, err)
+		}
+		mustPut(t, m.co, "other", "v")
+		mustPut(t, m.co, "app/0007", "new")
+		mustPut(t, m.co, "app/new", "new")
+		if _, _, err := m.co.Delete(t.Context(), "app/1100"); err != nil {
+			t.Fatal(err)
+		}
+		c.messages.Wait()
+		reads := c.count(wire.OpRead)
+		if named := m.wantCurrent("three changes"); named != 3 || c.count(wire.OpRead) != reads {
+			t.Errorf("%d keys were named and %d read, want 3 and none", named, c.count(wire.OpRead)-reads)
+		}
+	})
+}
+
+func TestChangesOutliveOneRestartButNotTwo(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 10)
+		for i := range 3 { // whichever nodes are asked first
+			c.restart("a")
+			mustPut(t, m.co, "app/k", fmt.Sprint(i))
+			m.wantCurrent("one node has restarted")
+		}
+		c.restart("b")
+		m.wantCursorLost("two nodes have restarted")
+		m.scan()
+		mustPut(t, m.co, "app/k", "last")
+		m.wantCurrent("after a scan")
+	})
+}
+
+// A write is on a alone when a names it, and a read from b and c misses it. Then it reaches b and
+// is acknowledged, and b goes down. Neither a nor c names the key again.
+func TestChangesHaveAWriteThatReachedItsQuorumLate(t *testing.T) {
+	for _, scan := range []bool{false, true} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			m := newMirror(t, c, 3)
+			const key = "app/late"
+			write := &wire.Request{Op: wire.OpWrite, Key: key, AskedFirst: true,
+				ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf(key)),
+				Record:     record.Record{Key: key, Version: versionIn(0, 9), Value: []byte("v")}}
+			c.tell(t, "a", write)
+			c.set("a", func(n *testNode) { n.silent = true }) // reads leave it out
+			if scan {
+				m.scan()
+			} else {
+				c.set("a", func(n *testNode) { n.silent = false })
+				c.nodes["a"].before(wire.OpList, func() { c.set("a", func(n *testNode) { n.silent = true }) })
+				m.from = func(string) bool { return true }
+				if _, err := m.follow(); err != nil || !m.cursor.Recheck() {
+					t.Fatalf("Changes = %v, and Recheck = %t, want true", err, m.cursor.Recheck())
+				}
+			}
+			if _, found := m.keys[key]; found {
+				t.Fatal("the copy has the write already, so this test shows nothing")
+			}
+			c.tell(t, "b", write)
+			c.kill("b")
+			if _, err := m.follow(); err != nil || m.keys[key].Version != write.Record.Version {
+				t.Errorf("scan: %t: the copy has %+v, %v, want the acknowledged write", scan, m.keys[key], err)
+			}
+		})
+	}
+}
+
+// One new node leaves a majority of every replica set with the old ones. Three don't.
+func TestChangesWhileSlotsMove(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 40)
+		for _, id := range []string{"d", "e", "f"} {
+			c.add(id)
+			c.start(id)
+		}
+		c.moveTo("a", "b", "c", "d")
+		for i := range 40 {
+			mustPut(t, m.co, fmt.Sprintf("app/%04d", i), "moving")
+			m.wantCurrent("a node joins")
+		}
+		c.moveTo("d", "e", "f")
+		mustPut(t, m.co, "app/0001", "moved")
+		m.wantCursorLost("all nodes are replaced")
+		reads := c.count(wire.OpRead)
+		m.scan()
+		if got := c.count(wire.OpRead) - reads; got > 10 {
+			t.Errorf("a scan has sent %d reads, want only those for the key that changed", got)
+		}
+		m.wantCurrent("after a scan")
+	})
+}
+
+// The old replicas are all there and have named nothing, but others take the writes by now.
+func TestChangesWithAnOldPlacement(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 3)
+		writer, old := m.co, c.view.Load()
+		var err error
+		m.co, err = coordinator.New(func() *placement.View { return old }, c,
+			record.NewClock(time.Now, 2, time.Second), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range []string{"d", "e", "f"} {
+			c.add(id)
+			c.start(id)
+		}
+		c.moveTo("d", "e", "f")
+		mustPut(t, writer, "app/0001", "moved")
+		m.wantCursorLost("the placement has changed unnoticed")
+	})
+}
+
+// Both nodes of one zone are down. Each slot still has a majority.
+func TestChangesWithoutAZone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 3, "a", "b", "c")
+		nodes := c.placed(c.ids)
+		for _, id := range []string{"d", "e", "f"} {
+			c.add(id)
+			c.start(id)
+			nodes = append(nodes, c.placed([]string{id})...)
+		}
+		for i := range nodes {
+			nodes[i].Zone = fmt.Sprint("zone", i%3)
+		}
+		var err error
+		if c.doc, err = placement.Next(c.doc, nodes, "test"); err != nil {
+			t.Fatal(err)
+		}
+		c.passing(c.ids...)
+		m := newMirror(t, c, 20)
+		c.kill("a")
+		c.kill("d")
+		mustPut(t, m.co, "app/0003", "new")
+		m.wantCurrent("a zone is down")
+	})
+}
+
+// The old replicas still serve the list, but nobody would tell of a write to the new ones.
+func TestScanSaysWhenWatchesAreNotEnough(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 3)
+		m.from = func(string) bool { return true }
+		if m.scan(); m.cursor.Recheck() {
+			t.Error("all nodes are watched, and the folder has to be polled")
+		}
+		for _, id := range []string{"d", "e", "f"} {
+			c.add(id)
+			c.start(id)
+		}
+		c.moveTo("d", "e", "f")
+		m.from = func(node string) bool { return node <= "c" }
+		if m.scan(); !m.cursor.Recheck() {
+			t.Error("the next replicas aren't watched, and the folder needn't be polled")
+		}
+	})
+}

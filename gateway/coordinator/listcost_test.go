@@ -1,0 +1,158 @@
+package coordinator_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+)
+
+// A meter counts the records in the nodes' answers to lists.
+type meter struct {
+	*cluster
+	version3 bool // the nodes get no ListOptions
+	records  atomic.Int64
+}
+
+func (m *meter) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if m.version3 {
+		old := *req
+		old.List, req = wire.ListOptions{}, &old
+	}
+	via := make(chan wire.Reply, 1)
+	m.cluster.Send(id, addr, req, deadline, via)
+	m.messages.Go(func() {
+		reply := <-via
+		if p := reply.Response.Report; p != nil {
+			m.records.Add(int64(len(p.Records)))
+		}
+		to <- reply
+	})
+}
+
+func (m *meter) coordinator(opt coordinator.Options) *coordinator.Coordinator {
+	co, err := coordinator.New(m.view.Load, m, record.NewClock(time.Now, 1, time.Second), opt)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return co
+}
+
+func listWith(t *testing.T, co *coordinator.Coordinator, limit int, opt coordinator.ReadOptions) (
+	keys []coordinator.Listed, pages int,
+) {
+	t.Helper()
+	for after := ""; ; {
+		page, err := co.List(t.Context(), "", after, limit, opt)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if keys, pages, after = append(keys, page.Keys...), pages+1, page.Next; after == "" {
+			return keys, pages
+		}
+	}
+}
+
+// While all nodes are slow, a list asks no more of them than otherwise, and while it waits for one
+// of them it doesn't look at the slots again and again.
+func TestAWaitingListCostsNothing(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var slots atomic.Int64
+		co := c.coordinator(1, 0, coordinator.Options{Only: func(int) bool { slots.Add(1); return true }})
+		for _, id := range c.ids {
+			c.set(id, func(n *testNode) { n.delay = 100 * time.Millisecond })
+		}
+		var lists sync.WaitGroup
+		for range 50 {
+			lists.Go(func() { listAll(t, co, "", 9) })
+		}
+		lists.Wait()
+		if asked := c.count(wire.OpList); asked != 100 || slots.Load() != 0 {
+			t.Errorf("50 lists asked %d nodes and looked at %d slots, want 100 and 0", asked, slots.Load())
+		}
+		c.kill("a")
+		c.set("b", func(n *testNode) { n.delay = 0 })
+		c.set("c", func(n *testNode) { n.delay = 800 * time.Millisecond })
+		if listAll(t, co, "", 9); slots.Load() > 2*hashring.Slots {
+			t.Errorf("a list looked at %d slots, want all of them once for each answer", slots.Load())
+		}
+	})
+}
+
+func TestAListWithASeparatorSkipsSubfolders(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := &meter{cluster: c}
+		co := m.coordinator(coordinator.Options{})
+		for i := range 600 {
+			mustPut(t, co, fmt.Sprintf("%d/%03d", i%3, i), "v")
+		}
+		mustPut(t, co, "1", "v")
+		c.messages.Wait()
+		keys, _ := listWith(t, co, 1000, coordinator.ReadOptions{Separator: "/"})
+		got := strings.Join(coordinator.Keys(keys), " ")
+		if got != "0/000 1 1/001 2/002" || m.records.Load() != 8 {
+			t.Errorf("List = %s from %d records, want 4 keys from 8", got, m.records.Load())
+		}
+	})
+}
+
+// Nodes disagree about the first key of a subfolder: they hold other slots, have missed writes, or
+// don't skip at all.
+func TestAListWithASeparatorIsRight(t *testing.T) {
+	for seed := range uint64(6) {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			rng := rand.New(rand.NewPCG(seed, 0))
+			if seed%2 == 0 {
+				c.add("d")
+				c.start("d")
+				c.moveTo(c.ids...)
+			}
+			co := (&meter{cluster: c, version3: seed%3 == 0}).coordinator(coordinator.Options{})
+			for round := range 6 {
+				behind := c.nodes[c.ids[round%3]]
+				behind.refuseWrites(wire.Full)
+				for range 40 {
+					key := fmt.Sprint(rng.IntN(6), []string{"/", "/", "-"}[rng.IntN(3)], rng.IntN(5))
+					if round%2 == 0 {
+						mustPut(t, co, key, "v")
+					} else if _, _, err := co.Delete(t.Context(), key); err != nil {
+						t.Fatal(err)
+					}
+				}
+				behind.refuseWrites(0)
+				got, _ := listWith(t, co, 1+rng.IntN(20), coordinator.ReadOptions{Separator: "/"})
+				want := slices.CompactFunc(listAll(t, co, "", 1000),
+					func(a, b string) bool { return a[1] == '/' && a[:2] == b[:2] })
+				if !slices.Equal(coordinator.Keys(got), want) {
+					t.Fatalf("seed %d: List = %v, want %v", seed, coordinator.Keys(got), want)
+				}
+			}
+		})
+	}
+}
+
+// A page ends where its values stop fitting, so that none has to be read by itself.
+func TestPagesEndWithTheirValues(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		for i := range 1000 {
+			mustPut(t, co, fmt.Sprintf("%04d", i), strings.Repeat("v", 2000))
+		}
+		c.messages.Wait()
+		keys, pages := listWith(t, co, 1000, coordinator.ReadOptions{Values: true})
+		without := slices.IndexFunc(keys, func(k coordinator.Listed) bool { return k.Record == nil })
+		if len(keys) != 1000 || pages < 2 || pages > 4 || without >= 0 {
+			t.Errorf("%d keys in %d pages, and key %d lacks its value, want 1000 in 2 to 4 with values",
+				len(keys), pages, without)
+		}
+	})
+}
