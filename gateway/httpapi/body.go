@@ -107,6 +107,7 @@ type Values struct {
 	Limits
 	pieceTime time.Duration
 	used      atomic.Int64  // bytes
+	heads     atomic.Int64  // of these, bytes for large heads: see head.go
 	limit     *limits.Limit // of MaxInflight
 }
 

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"encoding/hex"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -70,7 +71,9 @@ func tagsIn(lines []string) (list *tagList, valid bool) {
 		return nil, true
 	}
 	list = new(tagList)
-	for rest := strings.Join(lines, ","); ; {
+	rest := strings.Join(lines, ",")
+	list.tags = make([]string, 0, strings.Count(rest, `",`)+1) // to grow it would take 5 times that
+	for {
 		if rest = strings.TrimLeft(rest, " \t,"); rest == "" {
 			return list, list.any != (len(list.tags) > 0)
 		}
@@ -128,7 +131,7 @@ func parameter(r *http.Request, name string) (_ string, given bool) {
 		var p string
 		p, rest, _ = strings.Cut(rest, "&")
 		p, encoded, _ := strings.Cut(p, "=")
-		if p, err := url.QueryUnescape(p); err != nil || p != name {
+		if !spells(p, name) {
 			continue
 		}
 		given = true
@@ -137,6 +140,24 @@ func parameter(r *http.Request, name string) (_ string, given bool) {
 		}
 	}
 	return "", given
+}
+
+// spells reports whether encoded stands for name, which has no spaces. It allocates nothing, since a
+// query may have thousands of names, and is searched many times.
+func spells(encoded, name string) bool {
+	for _, want := range []byte(name) {
+		var got [1]byte
+		if len(encoded) >= 3 && encoded[0] == '%' {
+			_, _ = hex.Decode(got[:], []byte(encoded[1:3])) // else it stays 0, which is in no name
+			encoded = encoded[3:]
+		} else {
+			encoded = encoded[copy(got[:], encoded):]
+		}
+		if got[0] != want {
+			return false
+		}
+	}
+	return encoded == ""
 }
 
 // QueryKey returns the key that ?key= names.

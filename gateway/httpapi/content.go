@@ -254,8 +254,7 @@ func isRefused(parameters string) bool {
 		p, parameters, _ = strings.Cut(parameters, ";")
 		name, value, _ := strings.Cut(strings.TrimSpace(p), "=")
 		if strings.EqualFold(name, "q") {
-			weight, err := strconv.ParseFloat(value, 64)
-			return err == nil && weight == 0
+			return strings.Contains(value, "0") && strings.Trim(value, "0.") == ""
 		}
 	}
 	return false

@@ -174,7 +174,7 @@ func (p Problem) body() []byte {
 		`"retryable":%t%s}`, p.Outcome.name, p.Outcome.title, p.Outcome.Status,
 		AppendString(nil, clip(p.Detail, maxDetail)), outcome, p.Outcome.retryable, p.Members)
 	key := ""
-	if p.Key != "" {
+	if p.Key != "" && len(p.Key) < maxProblem {
 		key = string(AppendString([]byte(`,"key":`), p.Key))
 	}
 	if len(start)+len(key)+len(rest) > maxProblem {

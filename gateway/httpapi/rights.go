@@ -106,8 +106,10 @@ func HeaderToken(h http.Header) string {
 		return token
 	}
 	scheme, rest, _ := strings.Cut(h.Get("Authorization"), " ")
-	if words := strings.Fields(rest); strings.EqualFold(scheme, "bearer") && len(words) > 0 {
-		return words[0]
+	if strings.EqualFold(scheme, "bearer") {
+		for word := range strings.FieldsSeq(rest) {
+			return word
+		}
 	}
 	return ""
 }

@@ -30,6 +30,11 @@ func (c *conn) noteTLS(r *http.Request) {
 
 // Read reads what the client says. It is for one goroutine at a time.
 func (c *conn) Read(b []byte) (int, error) {
+	n, err := c.read(b)
+	return c.head.measure(b[:n], err)
+}
+
+func (c *conn) read(b []byte) (int, error) {
 	if secure := c.secure.Load(); secure != nil {
 		return secure.Read(b)
 	}
