@@ -21,6 +21,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -71,6 +72,8 @@ type server struct {
 
 	spare    atomic.Int64        // bytes that streamed lists hold beyond their first page
 	deleting *semaphore.Weighted // keys that recursive deletes are deleting
+
+	snapshots *admission.Queue // of transactions that read several keys
 }
 
 const kvPath = "/v1/kv/"
@@ -88,6 +91,7 @@ func Mount(r *httpapi.Router, o Options) {
 		s.methods = s.methods[:1]
 		return
 	}
+	s.snapshots = newSnapshotQueue(r.Limits)
 	r.Any("/v1/txn", s.txn)
 }
 

@@ -8,13 +8,21 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/admission"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
 const (
-	snapshotReads = 32 // keys that a transaction reads at a time
-	snapshotTries = 30
+	snapshotReads    = 32 // keys that a transaction reads at a time
+	snapshotTries    = 30
+	maxSnapshotReads = 1024 // keys that all transactions together read at a time
 )
+
+func newSnapshotQueue(set *limits.Set) *admission.Queue {
+	return admission.New(maxSnapshotReads, "transactions", set.Declare("txn_reads", maxSnapshotReads,
+		"keys that transactions read at a time", "add a gateway"))
+}
 
 // A snapshot is what some keys held at one moment, and the room that the values take.
 type snapshot struct {
@@ -26,6 +34,12 @@ type snapshot struct {
 // at the moment between. To read each key once isn't enough: of two writes, it may show the later one
 // alone. Deletions have versions, too, so a key that came and went is noticed.
 func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) {
+	if reads := min(len(keys), snapshotReads); reads > 1 {
+		if err := s.snapshots.Enter(ctx, reads); err != nil {
+			return snapshot{}, err
+		}
+		defer s.snapshots.Leave(reads)
+	}
 	var before map[string]record.Version
 	for range snapshotTries {
 		now, err := s.readAll(ctx, keys)

@@ -1,11 +1,16 @@
 package consulkv
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"math"
+	"net/http"
 	"slices"
+	"strconv"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -22,6 +27,7 @@ type transaction struct {
 	invalid bool         // Consul wouldn't even begin with some operation
 	hidden  map[int]bool // operations that read what the client may not see
 	tells   bool         // the client learns that there are some
+	room    int          // that the values in results take of -max-inflight
 }
 
 // A result is what the key held after an operation, and its index.
@@ -67,7 +73,7 @@ func (t *transaction) check() {
 		case op.KV.Key == "" && op.KV.Verb != consul.KVDeleteTree:
 			t.fail(i, "Must provide key")
 		case !known:
-			t.fail(i, "unknown KV operation: %s", op.KV.Verb)
+			t.fail(i, "unknown KV operation: %.1024s", op.KV.Verb)
 		}
 	}
 	t.invalid = len(t.failed) > 0
@@ -243,7 +249,45 @@ func (t *transaction) show(op *consul.KVTxnOp, now record.Record, index uint64) 
 	t.results = append(t.results, result{now, index})
 }
 
-// answer returns the body of the answer.
+// send answers a transaction that has succeeded. The values go out piece by piece: 128 operations
+// may all read the same large one.
+func (t *transaction) send(w http.ResponseWriter, q *query) error {
+	frame, member := t.answer(), `"Value":`
+	if q.has("pretty") {
+		var lines bytes.Buffer
+		if err := json.Indent(&lines, frame, "", indent); err != nil {
+			return err
+		}
+		frame, member = append(lines.Bytes(), '\n'), member+" "
+	}
+	const null = len("null")
+	size := len(frame)
+	for _, r := range t.results {
+		if len(r.Value) > 0 {
+			size += len(`""`) + base64.StdEncoding.EncodedLen(len(r.Value)) - null
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(size))
+	out := bufio.NewWriterSize(w, min(size, 64<<10)) // it keeps an error for Flush
+	for _, r := range t.results {
+		at := bytes.Index(frame, []byte(member)) + len(member) // within a key, quotes are escaped
+		_, _ = out.Write(frame[:at])
+		if frame = frame[at:]; len(r.Value) > 0 {
+			_ = out.WriteByte('"')
+			encoder := base64.NewEncoder(base64.StdEncoding, out)
+			_, _ = encoder.Write(r.Value)
+			_ = encoder.Close()
+			_ = out.WriteByte('"')
+			frame = frame[null:]
+		}
+	}
+	_, _ = out.Write(frame)
+	_ = out.Flush() // if this fails, the client is gone
+	return nil
+}
+
+// answer returns the body of the answer, with null in place of each value.
 func (t *transaction) answer() []byte {
 	b := []byte(`{"Results":`)
 	if len(t.failed) > 0 {
@@ -255,7 +299,7 @@ func (t *transaction) answer() []byte {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			b = append(b, `{"KV":`...)
+			b, r.Value = append(b, `{"KV":`...), nil
 			b = append(appendEntry(b, r.Record, r.index), '}')
 		}
 		b = append(b, `],"Errors":null`...)

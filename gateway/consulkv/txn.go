@@ -3,10 +3,10 @@ package consulkv
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"unicode/utf8"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -23,8 +23,22 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	body, ops, err := s.readTxn(w, r)
+	most := s.values.MaxValue*4/3 + 64<<10 // a value in base64, and what is around it
+	body, err := s.readBody(w, r, most)
+	if err != nil {
+		return err
+	}
 	defer s.values.Give(len(body))
+	decoded := len(body)
+	if !utf8.Valid(body) { // each bad byte becomes the three of U+FFFD
+		decoded *= 3
+	}
+	decoded = min(decoded, int(s.values.MaxInflight)-len(body)) // the largest must get through, alone
+	if err := s.values.Take(decoded); err != nil {
+		return err
+	}
+	defer s.values.Give(decoded)
+	ops, err := s.decodeTxn(body)
 	if err != nil {
 		return err
 	}
@@ -38,6 +52,12 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 		return s.toConsul(w, r)
 	}
 	t := &transaction{ops: ops, hidden: map[int]bool{}}
+	defer func() { s.values.Give(t.room) }()
+	for _, op := range ops {
+		if len(op.KV.Key) > httpapi.MaxKey { // before Consul is asked about it, or an error repeats it
+			return checkLimits(op.KV.Key)
+		}
+	}
 	if t.reads() {
 		if err := q.parseRead(); err != nil {
 			return err
@@ -63,63 +83,28 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("X-Consul-LastContact", "0")
 	}
 	if len(t.failed) == 0 {
-		return answerJSON(w, q, http.StatusOK, t.answer())
+		return t.send(w, q)
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	return answerJSON(w, q, http.StatusConflict, t.answer())
 }
 
-// readTxn reads the operations. Those that are empty are left out, as in Consul.
-func (s *server) readTxn(w http.ResponseWriter, r *http.Request) (
-	body []byte, ops consul.TxnOps, err error,
-) {
-	most := s.values.MaxValue*4/3 + 64<<10 // a value in base64, and what is around it
-	if body, err = s.readBody(w, r, most); err != nil {
-		return nil, nil, err
-	}
-	given, n, err := operations(body)
+// decodeTxn returns the operations in a body. Those that are empty are left out, as in Consul.
+func (s *server) decodeTxn(body []byte) (consul.TxnOps, error) {
+	ops, n, err := operations(body)
 	if err != nil {
-		return body, nil, badRequest("Failed to parse body: " + err.Error())
+		return nil, badRequest("Failed to parse body: " + err.Error())
 	}
 	if n > maxOperations {
-		return body, nil, tooLarge("Transaction contains too many operations (%d > %d)",
-			n, maxOperations)
+		return nil, tooLarge("Transaction contains too many operations (%d > %d)", n, maxOperations)
 	}
-	for _, op := range given {
-		if op == nil || *op == (consul.TxnOp{}) {
-			continue
-		}
+	for _, op := range ops {
 		if op.KV != nil && int64(len(op.KV.Value)) > s.values.MaxValue {
-			return body, nil, tooLarge("Value for key %q is too large (%d > %d bytes)",
+			return nil, tooLarge("Value for key %.1024q is too large (%d > %d bytes)",
 				op.KV.Key, len(op.KV.Value), s.values.MaxValue)
 		}
-		ops = append(ops, op)
 	}
-	return body, ops, nil
-}
-
-// operations returns the operations in a body, and how many there are. All are checked, but only as
-// many are kept as there may be: an operation of three bytes takes 90 in memory.
-func operations(body []byte) (first consul.TxnOps, n int, err error) {
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields()
-	if !bytes.HasPrefix(bytes.TrimSpace(body), []byte{'['}) { // an error, or null
-		return nil, 0, decoder.Decode(&first)
-	}
-	_, _ = decoder.Token() // the bracket
-	for ; decoder.More(); n++ {
-		var op *consul.TxnOp
-		if err := decoder.Decode(&op); err != nil {
-			return nil, 0, err
-		}
-		if n < maxOperations {
-			first = append(first, op)
-		}
-	}
-	if _, err = decoder.Token(); err == io.EOF {
-		err = io.ErrUnexpectedEOF
-	}
-	return first, n, err
+	return ops, nil
 }
 
 func tooLarge(format string, args ...any) error {
@@ -150,8 +135,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 	}
 	if t.reads() {
 		now, err := s.snapshot(ctx, t.keys())
-		defer s.values.Give(now.room)
-		if err == nil {
+		if t.room = now.room; err == nil {
 			t.look(now.held)
 		}
 		return err

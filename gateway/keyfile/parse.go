@@ -2,13 +2,11 @@ package keyfile
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"unicode/utf8"
 
+	"ringkv/gateway/internal/strictjson"
 	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/record"
 )
@@ -24,8 +22,8 @@ func ParseLine(line []byte) (record.Record, error) {
 	return parseAny(line, false)
 }
 
-// parsePlain reads most of what AppendLine writes, and nothing else. It is many times faster than
-// encoding/json.
+// parsePlain reads most of what AppendLine writes, and nothing else. It is several times faster
+// than parseAny.
 func parsePlain(line []byte) (r record.Record, ok bool) {
 	rest, more := bytes.CutPrefix(line, []byte(`{"`))
 	for more {
@@ -55,64 +53,102 @@ func parsePlain(line []byte) (r record.Record, ok bool) {
 	return r, r.Key != "" && string(bytes.TrimSpace(rest)) == "}"
 }
 
-// replaced finds what is meant to be U+FFFD. encoding/json reads half a surrogate pair as that, too.
-var replaced = regexp.MustCompile(`(?i)\\ufffd|\x{fffd}`)
+// members are those of a line.
+type members struct {
+	key, contentType, value            []byte // these may lie in the line
+	keyBase64, typeBase64, valueBase64 []byte
+	null                               bool // the value is
+	flags                              uint64
+	expires                            int64
+	version                            record.Version
+}
+
+var memberNames = []string{"key", "value", "type", "key_base64", "value_base64", "type_base64",
+	"flags", "expires", "version"}
+
+func (m *members) decode(name string, v strictjson.Value) error {
+	switch name {
+	case "key":
+		return v.Text(&m.key)
+	case "value":
+		m.value, m.null = nil, v.IsNull()
+		return v.Text(&m.value)
+	case "type":
+		return v.Text(&m.contentType)
+	case "key_base64":
+		return v.Bytes(&m.keyBase64)
+	case "value_base64":
+		return v.Bytes(&m.valueBase64)
+	case "type_base64":
+		return v.Bytes(&m.typeBase64)
+	case "flags":
+		return v.Uint(&m.flags)
+	case "expires":
+		return v.Int(&m.expires)
+	}
+	var text []byte
+	if err := v.Text(&text); err != nil || v.IsNull() {
+		return err
+	}
+	return m.version.UnmarshalText(text)
+}
+
+// replacements counts U+FFFD in JSON, escaped or not. Half a surrogate pair is read as that, too.
+func replacements(text []byte) int {
+	n := bytes.Count(text, []byte("\ufffd"))
+	for part := range bytes.SplitSeq(text, []byte(`\u`)) {
+		if bytes.EqualFold(part[:min(len(part), 4)], []byte("fffd")) {
+			n++
+		}
+	}
+	return n
+}
 
 // parseAny reads the JSON of a key, either as AppendLine writes it, or as Consul does.
 func parseAny(text []byte, consul bool) (r record.Record, err error) {
-	var m struct {
-		Key, Type   string
-		Value       *string // nil if it is null
-		KeyBase64   []byte  `json:"key_base64"`
-		ValueBase64 []byte  `json:"value_base64"`
-		TypeBase64  []byte  `json:"type_base64"`
-		Flags       uint64
-		Expires     int64
-		Version     record.Version
+	object, rest, err := strictjson.First(text)
+	if err == nil && !utf8.Valid(text) {
+		return r, errors.New("this is not UTF-8: save the file as UTF-8")
 	}
-	m.Value = new(string)
-	in := json.NewDecoder(bytes.NewReader(text))
-	if !consul { // which has more members
-		in.DisallowUnknownFields()
+	var m members
+	if err == nil {
+		err = object.Members(memberNames, consul, m.decode) // Consul has more members
 	}
-	err = in.Decode(&m)
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && e.Field != "" {
-		return r, fmt.Errorf("%q can't be a %s", strings.ToLower(e.Field), e.Value)
+	if e, ok := errors.AsType[*strictjson.TypeError](err); ok && e.Member != "" {
+		return r, fmt.Errorf("%q can't be a %s", e.Member, e.Found)
 	} else if ok {
-		return r, fmt.Errorf(`want JSON such as {"key":"a","value":"b"}, and no %s`, e.Value)
+		return r, fmt.Errorf(`want JSON such as {"key":"a","value":"b"}, and no %s`, e.Found)
 	} else if err != nil {
 		return r, fmt.Errorf(`want JSON such as {"key":"a","value":"b"}: %w`, err)
 	}
-	var value string
-	if m.Value != nil {
-		value = *m.Value
-	}
-	if consul && m.Version.IsZero() { // else somebody has put lines into an array
+	if consul && m.version.IsZero() { // else somebody has put lines into an array
 		var ok bool
-		if m.ValueBase64, ok = jsonfield.Decode([]byte(value), true); !ok {
+		if m.valueBase64, ok = jsonfield.Decode(m.value, true); !ok {
 			return r, errors.New("want values in base64, as `consul kv export` writes them into " +
 				"an array")
 		}
-		value = ""
-	} else if m.Value == nil && m.ValueBase64 == nil { // as `jq '{key, value}'` makes it
+		m.value = nil
+	} else if m.null && m.valueBase64 == nil { // as `jq '{key, value}'` makes it
 		return r, errors.New("the value is null: it may have been in value_base64")
 	}
-	r = record.Record{Key: m.Key + string(m.KeyBase64), Value: m.ValueBase64,
-		Type: m.Type + string(m.TypeBase64), Flags: m.Flags, Expires: m.Expires, Version: m.Version}
-	if value != "" {
-		r.Value = []byte(value)
+	r = record.Record{Key: string(m.key) + string(m.keyBase64), Value: m.valueBase64,
+		Type: string(m.contentType) + string(m.typeBase64), Flags: m.flags, Expires: m.expires,
+		Version: m.version}
+	if len(m.value) > 0 {
+		r.Value = m.value
 	}
-	odd := strings.Count(m.Key+m.Type, "\ufffd") + strings.Count(value, "\ufffd")
-	switch rest := bytes.TrimSpace(text[in.InputOffset():]); {
+	odd := 0
+	for _, s := range [][]byte{m.key, m.contentType, m.value} {
+		odd += bytes.Count(s, []byte("\ufffd"))
+	}
+	switch rest = bytes.TrimSpace(rest); {
 	case len(rest) > 0:
 		err = fmt.Errorf("there is more behind the object: %.20q", rest)
-	case !utf8.Valid(text):
-		err = errors.New("this is not UTF-8: save the file as UTF-8")
-	case odd > 0 && odd > len(replaced.FindAll(text, -1)):
+	case odd > 0 && odd > replacements(text):
 		err = errors.New(`there is half a character: \ud800 to \udfff stand in pairs`)
 	case r.Key == "":
 		err = errors.New(`it has no "key"`)
-	case m.Key != "" && m.KeyBase64 != nil, value != "" && m.ValueBase64 != nil:
+	case len(m.key) > 0 && m.keyBase64 != nil, len(m.value) > 0 && m.valueBase64 != nil:
 		err = errors.New("key or value is there twice, with and without _base64")
 	}
 	return r, err
