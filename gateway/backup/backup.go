@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/record"
 )
 
@@ -34,7 +35,15 @@ type server struct {
 	keys     Store
 	values   *httpapi.Values
 	inConsul func(key string) bool
+
+	exporting, importing *admission.Queue
 }
+
+// Requests that are served at a time. A few of them keep the nodes busy already.
+const (
+	maxExports = 16
+	maxImports = 16
+)
 
 // Mount adds the routes to r. The routes of /kv/ must be there already: all share their limits.
 // inConsul says which keys are kept in Consul; nil for none.
@@ -42,7 +51,11 @@ func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 	if inConsul == nil {
 		inConsul = func(string) bool { return false }
 	}
-	s := &server{r, store, r.Values(), inConsul}
+	s := &server{router: r, keys: store, values: r.Values(), inConsul: inConsul,
+		exporting: admission.New(maxExports, "exports", r.Limits.Declare("exports", maxExports,
+			"exports at a time", "spread them over time, or over more gateways")),
+		importing: admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,
+			"import requests at a time", "run fewer imports at once"))}
 	r.Handle(http.MethodGet, "/export", s.export)
 	r.Handle(http.MethodPost, "/import", s.imports)
 	r.Handle(http.MethodGet, "/du", s.sizes)

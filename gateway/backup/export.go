@@ -7,26 +7,35 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/poll"
 )
 
 const (
 	pageSize  = 1000    // keys that are listed at a time
 	maxReads  = 32      // values that are read at a time, where they don't come with the list
 	readAhead = 8 << 20 // bytes that those take, about
+
+	roomPause = 20 * time.Millisecond // between two looks for free memory
 )
 
 // export answers with a line for each key that has a common prefix and comes after another key. An
 // error in the middle cuts the connection, so that nobody takes half of the keys for all.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
+	if err := s.exporting.Enter(r.Context(), 1); err != nil {
+		return err
+	}
+	defer s.exporting.Leave(1)
 	out := bufio.NewWriterSize(w, 64<<10)
 	if err := s.all(w, r, func(rec record.Record) error {
 		_, err := out.Write(keyfile.AppendLine(out.AvailableBuffer(), rec))
@@ -119,11 +128,16 @@ func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
 		}
 		// A line takes up to twice its value. The largest values must still get through, alone.
 		room := min(all+2*largest, int(e.values.MaxInflight))
-		if err := e.values.Take(room); err != nil && e.reads > 1 {
+		if err = e.values.Take(room); err != nil && e.reads > 1 {
 			e.reads = 1
 			continue
-		} else if err != nil {
-			return err
+		}
+		// To break off now would waste all that was sent.
+		for tries := admission.MaxWait / roomPause; err != nil; tries-- {
+			if poll.Pause(ctx, roomPause); tries == 0 || ctx.Err() != nil {
+				return err
+			}
+			err = e.values.Take(room)
 		}
 		err = e.addAll(records)
 		e.values.Give(room)

@@ -22,7 +22,12 @@ import (
 	"ringkv/gateway/record"
 )
 
-const atOnce = 64 // keys of one request that are written at a time
+const (
+	atOnce = 64 // keys of one request that are written at a time
+	// goneCheck is after how many lines an import looks whether its client has gone. A short one is
+	// done anyway: its client may have closed only its own half of the connection.
+	goneCheck = 256
+)
 
 // imports stores the keys of some lines. Keys that are there already are left alone, unless the
 // request has the parameter replace. So it does no harm to send the lines again.
@@ -53,6 +58,10 @@ func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
+	if err := s.importing.Enter(r.Context(), 1); err != nil {
+		return err
+	}
+	defer s.importing.Leave(1)
 	b.store(r.Context(), body)
 	counts := b.counts()
 	if b.err != nil {
@@ -128,6 +137,9 @@ func (b *batch) store(ctx context.Context, lines []byte) {
 			continue
 		}
 		rec, err := b.parse(line)
+		if err == nil && n%goneCheck == 0 && ctx.Err() != nil { // quick writes wouldn't notice
+			err = errGone
+		}
 		if err != nil {
 			b.fail(n, rec.Key, err)
 		}
@@ -136,12 +148,15 @@ func (b *batch) store(ctx context.Context, lines []byte) {
 		}
 		if ready = append(ready, parsed{n, rec}); len(ready) == together {
 			b.begin(ctx, &writes, ready)
-			ready = nil
+			ready = ready[:0]
 		}
 	}
 	b.begin(ctx, &writes, ready)
 	_ = writes.Wait() // none of them has an error
 }
+
+var errGone = fail(httpapi.BadRequest, "the client has closed the connection: keep it open until "+
+	"the answer has come")
 
 // A parsed line waits to be written.
 type parsed struct {

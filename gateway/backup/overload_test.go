@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/admission"
+	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/record"
+)
+
+func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
+	h := newRouter(t, newFake())
+	for _, pattern := range []string{
+		"«\n»", `«[»`, `{«"a":1,»"key":"k"}`, `{«"key":1,»"key":"k"}`, `{«"key":"ab",»"flags":1}`,
+		`{«"VALUE":"\n",»"key":"k"}`, `{"key":"k","value_base64":[«0,»0]}`,
+		`{"key":"k","value_base64":[«{},»0]}`, `{"key":"k","value":"«\ufffd»"}`,
+		"{\"key\":\"k\",\"value\":\"«\ufffd»\"}", "{\"key\":\"«\xff»\"}", `{"key":"«\t»"}x`,
+		`{"key":"«a»","key_base64":"YQ=="}`, `{"key_base64":"«AAAA»"}x`, `{"key":"k","type":"«a»"}`,
+		`{"key":"k","version":"«a»"}`, `{"key":"k","expires":«1»}`, "{\"«\u0080»\":1}",
+	} {
+		body := allocs.Widen(pattern, 128<<10)
+		allocs.Check(t, pattern, len(body), 0, func() { ask(h, "POST /import", body) })
+	}
+}
+
+// Of ten times the requests that are served at a time, each is whole or is refused before it begins.
+func TestExportsAndImportsTakeTurns(t *testing.T) {
+	for line, most := range map[string]int64{
+		"GET /export": maxExports, "POST /import?replace": maxImports,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake(record.Record{Key: "k", Value: []byte("v")})
+			h := newRouter(t, f)
+			var active, begun, served atomic.Int64
+			f.before = func(string, string) error {
+				if begun.Add(1); active.Add(1) == most+1 {
+					t.Errorf("%s: more than %d at a time", line, most)
+				}
+				time.Sleep(admission.MaxWait * 2 / 5) // fake time
+				active.Add(-1)
+				return nil
+			}
+			var clients sync.WaitGroup
+			for range 10 * most {
+				clients.Go(func() {
+					if code, text := ask(h, line, `{"key":"k"}`); code == http.StatusOK {
+						served.Add(1)
+					} else if !strings.Contains(text, `"error":"overloaded"`) {
+						t.Errorf("%s = %d %s", line, code, text)
+					}
+				})
+			}
+			clients.Wait()
+			if served.Load() != 3*most || begun.Load() != 3*most {
+				t.Errorf("%s: %d began and %d were served, want %d", line, begun.Load(), served.Load(), 3*most)
+			}
+		})
+	}
+}
+
+func TestAnExportWaitsForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newRouter(t, newFake(record.Record{Key: "k", Value: []byte("value")}))
+		values := h.(*httpapi.Router).Values()
+		if err := values.Take(int(values.MaxInflight)); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(admission.MaxWait*3/2, func() { values.Give(int(values.MaxInflight)) })
+		for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
+			if code, text := ask(h, "GET /export", ""); code != want {
+				t.Errorf("GET /export = %d %s, want %d", code, text, want)
+			}
+		}
+	})
+}
+
+func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
+	f := newFake()
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	f.before = func(string, string) error { leave(); return nil }
+	var lines strings.Builder
+	for i := range 5 * goneCheck {
+		fmt.Fprintf(&lines, "{\"key\":\"%d\"}\n", i)
+	}
+	newRouter(t, f).ServeHTTP(httptest.NewRecorder(),
+		httptest.NewRequestWithContext(ctx, "POST", "/import", strings.NewReader(lines.String())))
+	if len(f.records) > goneCheck {
+		t.Errorf("%d keys were stored, want %d at most", len(f.records), goneCheck)
+	}
+}
