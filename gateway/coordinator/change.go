@@ -78,11 +78,22 @@ func preconditionFailed(present record.Record) error {
 //
 // Without a change they accept what is there once more. Only then may a client learn of it: one
 // replica alone may have held it, and the next read would find something older.
+//
+// If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
+// first tries a plain read, which will do if it finds a version above floor, and f changes nothing.
 func (o *operation) change(
-	f func(held record.Record) *record.Record,
+	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
 	for {
+		if o.contended {
+			if rec, ok := o.peek(); ok && rec.Version.After(floor) && f(rec) == nil {
+				return rec, rec, nil
+			}
+		}
 		found, err := o.ask(promise)
+		if err == errPreempted {
+			continue
+		}
 		if err != nil {
 			return before, after, err
 		}
@@ -109,6 +120,22 @@ func (o *operation) change(
 			return before, after, a.failure(res)
 		}
 	}
+}
+
+// peek returns what the key holds if a write quorum agrees on that, within a few tries.
+func (o *operation) peek() (rec record.Record, ok bool) {
+	const tries = 3
+	o.closeGate()
+	for range tries {
+		f, err := o.ask(allValues)
+		if err != nil || f.copied {
+			break
+		}
+		if len(f.accepted) >= o.w {
+			return f.record, true
+		}
+	}
+	return rec, false
 }
 
 // nothing is the change of a ballot read: it returns what the key holds, for certain.

@@ -101,7 +101,7 @@ func (o *operation) changeInTurn(
 		f = nothing
 	}
 	if o.lane != nil { // it looks up what became of its own accept
-		return o.change(f)
+		return o.change(f, floor)
 	}
 	l := o.c.lanes.join(o.key)
 	defer o.c.lanes.leave(o.key, l)
@@ -133,7 +133,7 @@ func (o *operation) changeInTurn(
 	}
 	o.enter(nil)
 	began := time.Now()
-	if before, after, err = o.change(f); err == nil {
+	if before, after, err = o.change(f, floor); err == nil {
 		close(l.last.Swap(&outcome{after, began, make(chan struct{})}).replaced)
 	}
 	return before, after, err

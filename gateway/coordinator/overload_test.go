@@ -23,7 +23,8 @@ import (
 // does, and tells which nodes are heard.
 type ordered struct {
 	*cluster
-	way time.Duration // that a request takes
+	way    time.Duration // that a request takes
+	jitter time.Duration // that it may take besides
 
 	mu   sync.Mutex               // guards last
 	last map[string]chan struct{} // closed once the node has the latest request
@@ -53,7 +54,7 @@ func (o *ordered) Send(id, _ string, req *wire.Request, deadline time.Time, to c
 	o.messages.Add(1)
 	go func() {
 		defer close(handed)
-		if time.Sleep(o.way); before != nil { // fake time
+		if time.Sleep(o.way + rand.N(o.jitter+1)); before != nil { // fake time
 			<-before
 		}
 		handler.Handle(req, func(resp wire.Response) {
@@ -83,6 +84,9 @@ func (c *cluster) connected(writer int, timeout time.Duration) *coordinator.Coor
 	c.t.Helper()
 	peers := &ordered{cluster: c, way: time.Millisecond + time.Duration(writer)*time.Microsecond,
 		last: map[string]chan struct{}{}}
+	if writer > 0 { // so that the requests of different gateways reach the nodes in different orders
+		peers.jitter = time.Millisecond
+	}
 	co, err := coordinator.New(c.view.Load, peers,
 		record.NewClock(time.Now, uint64(writer+1), 5*time.Second),
 		coordinator.Options{Timeout: timeout})
@@ -369,4 +373,26 @@ func TestFullQueuesAreNotTriedAgain(t *testing.T) {
 			t.Errorf("%d requests, want one for each replica", peers.sends)
 		}
 	})
+}
+
+// Plain writes of other gateways preempt a ballot at any time. Reads have to get by without one.
+func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
+	var answers, failures atomic.Int64
+	crowd(t, 10, 40, 600*time.Millisecond,
+		func(ctx context.Context, co *coordinator.Coordinator, client int) (_ int, err error) {
+			time.Sleep(rand.N(time.Millisecond)) // fake time
+			if client%3 == 0 {
+				_, err = co.Put(ctx, valued("k", fmt.Sprint(client)))
+			} else {
+				_, err = co.Get(ctx, "k", coordinator.ReadOptions{})
+			}
+			if answers.Add(1); err != nil {
+				failures.Add(1)
+			}
+			return 0, err
+		})
+	t.Logf("%d of %d requests failed", failures.Load(), answers.Load())
+	if answers.Load() < 1800 || 40*failures.Load() > answers.Load() {
+		t.Error("want 1800 requests at least, of which one in 40 may fail")
+	}
 }

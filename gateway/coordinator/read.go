@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -55,6 +56,7 @@ func (o *operation) read() (record.Record, error) {
 		case f.collected || len(f.accepted) >= o.w:
 			return f.record, nil
 		case o.from == nil && o.c.lanes.has(o.key): // it can share a ballot
+			o.contended = true
 		case !f.copied: // read repair
 			o.c.opt.Metrics.repairs.Inc()
 			a := o.attempt(wire.OpWriteBack, f.record)
@@ -98,7 +100,11 @@ type found struct {
 	ballot    record.Version // what was promised
 }
 
-// ask asks replicas what they hold, until a quorum has answered in one epoch. Errors are *Error.
+// errPreempted says that a ballot wasn't promised, and that it is time for another try.
+var errPreempted = errors.New("the ballot was preempted")
+
+// ask asks replicas what they hold, until a quorum has answered in one epoch. Errors are *Error, or
+// errPreempted for a promise.
 func (o *operation) ask(q question) (found, error) {
 	for {
 		need := o.w
@@ -119,6 +125,9 @@ func (o *operation) ask(q question) (found, error) {
 			o.c.clock.Observe(o.above)
 			return f, nil
 		case again:
+			if q == promise && o.contended {
+				return f, errPreempted
+			}
 			continue
 		}
 		return f, o.failure(f.answers, need, "answered")
