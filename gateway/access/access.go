@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/settings"
 )
 
@@ -30,6 +31,7 @@ type Options struct {
 	Addr    string         // that the program listens on
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
+	Limits  *limits.Set // may be nil
 
 	// Placement is the key in Consul's KV that has the placement. Whoever may write it can wreck the
 	// cluster anyway, and so may operate it.
@@ -53,10 +55,13 @@ type Control struct {
 	calls     *semaphore.Weighted // those to Consul
 	newcomers *semaphore.Weighted // those for tokens that were never valid
 
+	callLimit, cacheLimit *limits.Limit
+
 	mu        sync.Mutex // guards what follows
 	tokens    map[hash]*token
 	rights    int                // of all tokens
 	strangers map[hash]time.Time // tokens that Consul doesn't know, and when it said so
+	answered  time.Time          // when Consul last answered about a client's token
 	puzzled   time.Time          // when Consul's answer was logged because nobody here knows it
 }
 
@@ -69,6 +74,9 @@ func New(o Options) *Control {
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests that had no Consul token, and need one if -trust is set so."})}
 	o.Metrics.MustRegister(ac.tokenless)
+	const advice = "add a gateway, or add clients that read many keys to -trust"
+	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)
+	ac.cacheLimit = o.Limits.Declare("acl_cache", maxRights, "cached answers about tokens", advice)
 	return ac
 }
 

@@ -73,7 +73,7 @@ func rights(c Client, key string) string {
 	for _, p := range []Permission{Read, Write} {
 		if err := c.May(context.Background(), p, key); err == nil {
 			words = append(words, string(p))
-		} else if errors.Is(err, ErrNotKnown) {
+		} else if errors.Is(err, ErrNotKnown) || errors.Is(err, ErrOverloaded) {
 			return "not known"
 		}
 	}

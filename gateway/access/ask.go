@@ -15,7 +15,7 @@ const (
 	maxNames     = 64 << 10               // bytes of the keys in them: Consul takes 512 KiB of JSON
 	maxCalls     = 4                      // to Consul at a time
 	maxNewcomers = 2                      // of these. Otherwise made-up tokens would hold up everybody
-	patience     = 2 * time.Second        // for an answer
+	patience     = 2 * time.Second        // for an answer, and as long for a turn to ask
 	grace        = 250 * time.Millisecond // for one that only renews what is known
 	maxAge       = 10 * time.Minute       // of what is known, unless Consul is down
 )
@@ -46,8 +46,9 @@ func (c Client) ask(ctx context.Context, s set) (right, error) {
 		return last, nil
 	}
 	holds := time.Since(last.at) < maxAge
+	why := errNotKnown
 	if !c.control.away.Load() {
-		wait := patience
+		wait := 2 * patience
 		if holds {
 			wait = grace
 		}
@@ -65,16 +66,20 @@ func (c Client) ask(ctx context.Context, s set) (right, error) {
 			if b.err == nil {
 				return b.answers[s.hash], nil
 			}
+			if b.err == errBusy {
+				why = errBusy
+			}
 		case <-ctx.Done():
 		}
 	}
 	if holds || !last.at.IsZero() && c.control.away.Load() {
 		return last, nil
 	}
-	return last, errNotKnown
+	return last, why
 }
 
-// join adds a set to the batch that goes to Consul next. Whoever is first in one has to send it.
+// join returns the batch that asks about a set. If there is none, it adds the set to the batch that
+// goes to Consul next. Whoever is first in one has to send it.
 func (ac *Control) join(id hash, s set) (t *token, b *batch, first bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
@@ -82,32 +87,41 @@ func (ac *Control) join(id hash, s set) (t *token, b *batch, first bool) {
 		t = &token{rights: map[hash]right{}, turn: semaphore.NewWeighted(1)}
 		ac.tokens[id] = t
 	}
-	b = t.next
-	if b != nil && slices.ContainsFunc(b.sets, func(o set) bool { return o.hash == s.hash }) {
+	if b = t.asked[s.hash]; b != nil {
 		return t, b, false
 	}
+	b = t.next
 	if first = b == nil || b.size+len(s.questions) > AtOnce; first {
 		b = &batch{done: make(chan struct{}), answers: map[hash]right{}}
 		t.next = b
 		t.batches++
 	}
+	if t.asked == nil {
+		t.asked = map[hash]*batch{}
+	}
+	t.asked[s.hash] = b
 	b.sets, b.size = append(b.sets, s), b.size+len(s.questions)
 	return t, b, first
 }
 
 // send asks Consul the questions of a batch. Others wait for the answer: it goes on without the
 // client.
+//
+// The call has its own time. If it shared that with the wait for a turn, each call behind a long
+// queue would begin at the last moment and be cut off, and no question would be answered at all.
 func (c Client) send(ctx context.Context, t *token, b *batch) {
 	ac := c.control
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
-	defer cancel()
+	ctx = context.WithoutCancel(ctx)
 	defer close(b.done)
 	turns := []*semaphore.Weighted{t.turn, ac.calls}
 	if !ac.isValid(t) {
 		turns = []*semaphore.Weighted{t.turn, ac.newcomers, ac.calls}
 	}
+	waiting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	for _, turn := range turns {
-		if b.err = turn.Acquire(ctx, 1); b.err != nil {
+		if turn.Acquire(waiting, 1) != nil {
+			b.err = ac.noTurn()
 			break
 		}
 		defer turn.Release(1)
@@ -115,15 +129,29 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	questions := ac.begin(c.id, t, b)
 	var a Answer
 	if b.err == nil && len(questions) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
 		a, b.err = ac.Consul.Ask(ctx, c.token, questions)
 	}
 	ac.end(c.id, t, b, a)
-	if b.err != nil {
+	if b.err != nil && b.err != errBusy {
 		select {
 		case ac.failed <- struct{}{}:
 		default: // Run knows already
 		}
 	}
+}
+
+// noTurn returns the error of a batch that has waited for its turn in vain. That is overload if
+// Consul has answered others meanwhile.
+func (ac *Control) noTurn() error {
+	ac.mu.Lock()
+	defer ac.mu.Unlock()
+	if time.Since(ac.answered) >= patience {
+		return errNotKnown
+	}
+	ac.callLimit.Reached()
+	return errBusy
 }
 
 // begin closes a batch, and returns its questions. Some may have been answered since they were put.
@@ -137,6 +165,7 @@ func (ac *Control) begin(id hash, t *token, b *batch) (questions []Question) {
 		r, fresh := ac.lookUpLocked(id, s.hash)
 		if fresh {
 			b.answers[s.hash] = r
+			delete(t.asked, s.hash)
 		}
 		return fresh
 	})
@@ -150,11 +179,18 @@ func (ac *Control) begin(id hash, t *token, b *batch) (questions []Question) {
 func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	defer func() { t.batches--; ac.releaseLocked(id, t) }()
+	defer ac.releaseLocked(id, t)
+	for _, s := range b.sets {
+		delete(t.asked, s.hash)
+	}
+	if t.batches--; t.batches == 0 {
+		t.asked = nil // a map never shrinks
+	}
 	if b.err != nil || len(b.sets) == 0 {
 		return
 	}
 	now := time.Now()
+	ac.answered = now
 	if a.Strange != "" && now.Sub(ac.puzzled) > time.Minute {
 		ac.Log.Warn("Consul answers in words that are unknown here, which count as a refusal",
 			"answer", a.Strange)

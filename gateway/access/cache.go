@@ -2,6 +2,7 @@ package access
 
 import (
 	"hash/maphash"
+	"math/bits"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -32,6 +33,7 @@ type token struct {
 
 	turn    *semaphore.Weighted // held while Consul is asked: one question after the other
 	next    *batch              // nil if no question waits
+	asked   map[hash]*batch     // by the sets in them: next, those before it, and the one at Consul
 	batches int                 // that aren't answered yet
 }
 
@@ -47,6 +49,13 @@ type allowed [AtOnce / 64]uint64
 
 func (a *allowed) set(i int)      { a[i/64] |= 1 << (i % 64) }
 func (a *allowed) has(i int) bool { return a[i/64]&(1<<(i%64)) != 0 }
+
+func (a *allowed) count() (n int) {
+	for _, word := range a {
+		n += bits.OnesCount64(word)
+	}
+	return n
+}
 
 // lookUp returns what was last known about a set of questions, and whether that is new enough.
 func (ac *Control) lookUp(id, set hash) (r right, fresh bool) {
@@ -86,6 +95,7 @@ func (ac *Control) name(id hash) string {
 func (ac *Control) keepLocked(t *token, set hash, r right) {
 	if _, there := t.rights[set]; !there {
 		if ac.rights >= maxRights {
+			ac.cacheLimit.Reached()
 			ac.dropLocked()
 		}
 		ac.rights++

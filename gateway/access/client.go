@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"hash/maphash"
+	"slices"
 )
 
 // Free reports whether the client may do everything.
@@ -54,25 +55,39 @@ type Verdicts []bool
 // Has reports whether the client has the permission for key i.
 func (v Verdicts) Has(i int) bool { return v == nil || v[i] }
 
-// Which says for which keys the client has a permission. The error is an *Error, as a token that
-// Consul doesn't know has one.
-func (c Client) Which(ctx context.Context, p Permission, keys []string) (Verdicts, error) {
+// Which says for which keys the client has a permission, and returns nil if that is all of them. The
+// error is an *Error, as a token that Consul doesn't know has one.
+//
+// If the answers are cached, it takes two hashes of each key, and a lookup for each hundred. It then
+// allocates nothing but the Verdicts.
+func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
 	if c.Free() {
 		return nil, nil
 	}
-	may := make(Verdicts, 0, len(keys))
-	for len(may) < len(keys) {
-		s := cut(p, keys[len(may):])
-		r, err := c.ask(ctx, s)
-		switch {
-		case err != nil:
-			return nil, err
-		case r.unknown:
+	for done := 0; done < len(keys); {
+		n, of := cut(p, keys[done:])
+		r, fresh := c.control.lookUp(c.id, of)
+		if !fresh {
+			s := set{of, make([]Question, n)}
+			for i := range n {
+				s.questions[i] = Question{keys[done+i], p}
+			}
+			if r, err = c.ask(ctx, s); err != nil {
+				return nil, err
+			}
+		}
+		if r.unknown {
 			return nil, errStranger
 		}
-		for i := range s.questions {
-			may = append(may, r.allowed.has(i))
+		if r.allowed.count() < n {
+			if may == nil {
+				may = slices.Repeat(Verdicts{true}, len(keys))
+			}
+			for i := range n {
+				may[done+i] = r.allowed.has(i)
+			}
 		}
+		done += n
 	}
 	return may, nil
 }
@@ -83,27 +98,18 @@ func (c Client) Valid(ctx context.Context) error {
 	return err
 }
 
-// cut makes a set of the first keys of a list. It has AtOnce keys, or fewer if the hash of a key
-// says so. Behind such a key, a list that got one more key is cut as before: those sets are known.
-func cut(p Permission, keys []string) set {
-	var of [2]maphash.Hash
-	for i := range of {
-		of[i].SetSeed(seeds[i])
-		_, _ = of[i].WriteString(string(p)) // never fails
-	}
-	s := set{questions: make([]Question, 0, min(len(keys), AtOnce))}
-	for bytes := 0; len(s.questions) < cap(s.questions) && bytes < maxNames; {
-		key := keys[len(s.questions)]
-		s.questions = append(s.questions, Question{key, p})
-		bytes += len(key)
-		for i := range of {
-			_, _ = of[i].WriteString(key)
-			_ = of[i].WriteByte(0xff) // which is in no key
-		}
-		if maphash.String(seeds[0], key)%(4*AtOnce) == 0 {
+// cut returns how many of the first keys of a list make a set, and the hash of that. It has AtOnce
+// keys, or fewer if the hash of a key says so. Behind such a key, a list that got one more key is cut
+// as before: those sets are known.
+func cut(p Permission, keys []string) (n int, of hash) {
+	var hashes [1 + AtOnce]hash
+	hashes[0] = hashOf(string(p))
+	for bytes := 0; n < min(len(keys), AtOnce) && bytes < maxNames; {
+		bytes += len(keys[n])
+		hashes[n+1] = hashOf(keys[n])
+		if n++; hashes[n][0]%(4*AtOnce) == 0 {
 			break
 		}
 	}
-	s.hash = hash{of[0].Sum64(), of[1].Sum64()}
-	return s
+	return n, hash{maphash.Comparable(seeds[0], hashes), maphash.Comparable(seeds[1], hashes)}
 }

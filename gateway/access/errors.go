@@ -7,9 +7,10 @@ import (
 
 // The kinds of errors.
 var (
-	ErrDenied   = errors.New("the client may not do this")
-	ErrNotKnown = errors.New("nobody knows now what the client may do")
-	ErrBadToken = errors.New("the token is not valid")
+	ErrDenied     = errors.New("the client may not do this")
+	ErrNotKnown   = errors.New("nobody knows now what the client may do")
+	ErrBadToken   = errors.New("the token is not valid")
+	ErrOverloaded = errors.New("too many questions wait for Consul")
 )
 
 // An Error is why a client isn't served.
@@ -29,6 +30,8 @@ func denied(detail, consul string) *Error {
 var (
 	errNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul doesn't answer, and has to say what this " +
 		"token may do: try again"}
+	errBusy = &Error{Err: ErrOverloaded, Detail: "Consul has to say what this token may do, and too " +
+		"many other requests wait for the same: try again in a moment"}
 	errStranger = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+
 		"typo. Send another one", "ACL not found")
 )

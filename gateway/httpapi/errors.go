@@ -113,6 +113,7 @@ func ProblemOf(err error) *Problem {
 		coordinator.ErrPreconditionFailed: PreconditionFailed,
 		access.ErrDenied:                  Forbidden,
 		access.ErrNotKnown:                RightsNotKnown,
+		access.ErrOverloaded:              Overloaded,
 		access.ErrBadToken:                BadRequest,
 	} {
 		if errors.Is(err, known) {

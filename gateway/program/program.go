@@ -160,7 +160,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 	}
 	rights := access.Options{Trust: p.Trust, Log: p.Log,
 		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // as people write it
-		Metrics: p.Metrics, Placement: membership.Key(p.Service)}
+		Metrics: p.Metrics, Limits: p.Limits, Placement: membership.Key(p.Service)}
 	if len(p.Nodes) > 0 {
 		p.Source, err = membership.FromList(p.Nodes, opt)
 	} else {
