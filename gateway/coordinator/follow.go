@@ -154,6 +154,7 @@ type feedRead struct {
 	since, next *Cursor
 	opt         FollowOptions
 	s           *stretch // has the answers
+	backlog     bool     // a request got no answer in time, or found the queue to its node full
 }
 
 // collect takes in answers until they include a quorum of every replica set that matters.
@@ -193,7 +194,7 @@ func (r *feedRead) collect() error {
 		ask(len(nodes))
 		// A list can also use nodes without a feed. But if all are slow, it would only add to the load.
 		others := len(r.next.feeds) < len(r.s.view.Document().Nodes)
-		slow := r.overloaded || !time.Now().Before(r.deadline)
+		slow := r.overloaded || r.backlog || !time.Now().Before(r.deadline)
 		if pending == 0 && !slow || others && time.Since(r.began) > 5*listSlow {
 			return ErrCursorLost
 		}
@@ -242,6 +243,7 @@ func (r *feedRead) add(reply wire.Reply) {
 	if reply.Err != nil || p == nil {
 		r.noteReply(reply)
 		r.overloaded = r.overloaded || reply.Response.Status == wire.Overloaded
+		r.backlog = r.backlog || errors.Is(reply.Err, wire.ErrBacklog)
 		return
 	}
 	position := r.since.feeds[p.Node]
