@@ -228,8 +228,9 @@ func (l *listing) stretch() (*stretch, []Entry, error) {
 		if res == answered {
 			return s, keys, l.c.settle(l.ctx, keys, unsure, l.opt)
 		}
-		// After again, some slots are moving to other nodes, which will know more soon.
-		if res != again || l.pause() != again {
+		// After again, some slots are moving to other nodes, which will know more soon. But asking an
+		// overloaded node again at once would only add to its load.
+		if res != again || l.overloaded || l.pause() != again {
 			return nil, nil, l.failed("too few nodes say which keys they hold")
 		}
 	}

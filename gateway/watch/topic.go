@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"sync/atomic"
 	"time"
@@ -64,12 +65,13 @@ func (t *topic) publish(s *state) {
 //	take       reports until there is one
 //	take       reports of other replicas: they store the same write a moment later
 func (t *topic) run(ctx context.Context) {
+	reading := t.w.readingKeys
 	if t.folder {
-		t.cached = t.w.cache.Open(t.Spec)
+		reading, t.cached = t.w.readingFolders, t.w.cache.Open(t.Spec)
 		defer t.cached.Close()
 	}
 	pause := readEvery
-	for !t.w.ended(t) && t.w.reading.Acquire(ctx, 1) == nil {
+	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
 		began := time.Now()
 		t.arm()
 		t.changed = false
@@ -79,10 +81,12 @@ func (t *topic) run(ctx context.Context) {
 		} else {
 			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
 			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.
-			_, _ = t.read(ctx, nil) // clients get the error when their time is up
+			if !errors.Is(err, coordinator.ErrOverloaded) {
+				_, _ = t.read(ctx, nil) // clients get the error when their time is up
+			}
 			pause = min(2*max(pause, readEvery), longPause)
 		}
-		t.w.reading.Release(1)
+		reading.Release(1)
 		t.take(ctx, pause, false)
 		if recheck && !t.changed {
 			t.take(ctx, pollEvery, true)

@@ -73,8 +73,8 @@ const (
 	linger    = 5 * time.Second       // for which a topic goes on without clients: most come back
 	maxTopics = 16384                 // that go on, unless more have clients
 
-	// maxReading bounds the topics that read at a time. When a node restarts, all of them want to, and
-	// they must leave room on the connections for clients' requests.
+	// maxReading bounds the topics of keys that read at a time, and those of folders. When a node
+	// restarts, all of them want to, and they must leave room on the connections for clients' requests.
 	maxReading = 1024
 )
 
@@ -85,12 +85,14 @@ type Watcher struct {
 	cancel context.CancelFunc
 	parts  sync.WaitGroup // its topics
 
-	cache   *folders.Cache
-	feeds   bool // the Store follows change feeds, and knows when watches aren't enough
-	reading *semaphore.Weighted
+	cache *folders.Cache
+	feeds bool // the Store follows change feeds, and knows when watches aren't enough
 
-	mu     sync.Mutex // guards topics, and their clients and idle
+	readingKeys, readingFolders *semaphore.Weighted
+
+	mu     sync.Mutex // guards what follows, and the topics' clients and idle
 	topics map[target]*topic
+	unused map[target]*topic // those of them that have no client
 }
 
 // New returns a Watcher, which must be closed.
@@ -99,9 +101,9 @@ func New(opt Options) *Watcher {
 	if !feeds {
 		store = withoutFeeds{opt.Store}
 	}
-	w := &Watcher{opt: opt, topics: map[target]*topic{}, feeds: feeds,
-		cache:   folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
-		reading: semaphore.NewWeighted(maxReading)}
+	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{}, feeds: feeds,
+		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
+		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -184,6 +186,7 @@ func (w *Watcher) join(what target) *topic {
 		}
 	}
 	t.clients++
+	delete(w.unused, what)
 	return t
 }
 
@@ -192,20 +195,19 @@ func (w *Watcher) makeRoomLocked() {
 	if len(w.topics) < maxTopics {
 		return
 	}
-	for what, t := range w.topics {
-		if t.clients == 0 {
-			t.end()
-			delete(w.topics, what)
-			return
-		}
+	for what, t := range w.unused {
+		t.end()
+		delete(w.topics, what)
+		delete(w.unused, what)
+		return
 	}
 }
 
 func (w *Watcher) leave(t *topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t.clients--; t.clients == 0 {
-		t.idle = time.Now()
+	if t.clients--; t.clients == 0 && w.topics[t.target] == t {
+		t.idle, w.unused[t.target] = time.Now(), t
 	}
 }
 
@@ -219,6 +221,7 @@ func (w *Watcher) ended(t *topic) bool {
 	}
 	if w.topics[t.target] == t { // else clients have come back since it ended
 		delete(w.topics, t.target)
+		delete(w.unused, t.target)
 	}
 	return true
 }

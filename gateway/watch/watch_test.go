@@ -267,7 +267,7 @@ func TestTopicsEnd(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.topics) > 0 {
+		if len(w.topics)+len(w.unused) > 0 {
 			t.Errorf("%d topics go on without a client", len(w.topics))
 		}
 	})
@@ -302,7 +302,8 @@ func TestTopicsAreBounded(t *testing.T) {
 		synctest.Wait()
 		w.mu.Lock()
 		for i := range maxTopics - 1 {
-			w.topics[keyTarget(fmt.Sprint("idle", i))] = &topic{end: func() {}}
+			what, idle := keyTarget(fmt.Sprint("idle", i)), &topic{end: func() {}}
+			w.topics[what], w.unused[what] = idle, idle
 		}
 		w.mu.Unlock()
 		for i := range 20 {

@@ -24,8 +24,9 @@ type troubledStore struct {
 	applies []store.Batch
 	gate    chan struct{} // if set, each Apply takes one token first
 	fail    error
-	damaged string // a key
-	looked  func() // if set, called when Get has the record
+	damaged string        // a key
+	looked  func()        // if set, called when Get has the record
+	listing chan struct{} // if set, each List takes one token first
 }
 
 func newStore() *troubledStore {
@@ -42,6 +43,13 @@ func (s *troubledStore) Apply(b store.Batch) error {
 	}
 	s.applies = append(s.applies, b)
 	return s.Store.Apply(b)
+}
+
+func (s *troubledStore) List(prefix, after string, fn func(store.Listed) bool) error {
+	if s.listing != nil {
+		<-s.listing
+	}
+	return s.Store.List(prefix, after, fn)
 }
 
 func (s *troubledStore) Get(key string) (record.Record, bool, error) {

@@ -18,9 +18,6 @@ import (
 // Instead Holds says which slots aren't here as the placement says. The gateway makes up for that:
 // see coordinator.List.
 func (r *Replica) list(req *wire.Request) wire.Response {
-	if req.List.Since != (wire.Cursor{}) {
-		return r.changes(req)
-	}
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
 	if req.List.Follow { // before the keys are read, so that the feed has all that the page lacks

@@ -40,3 +40,30 @@ func TestPageOfNamesFitsIntoAMessage(t *testing.T) {
 		web.Close()
 	}
 }
+
+// When too many lists wait, new ones are refused at once. Those that have begun get their next page,
+// and changes are named without waiting.
+func TestNewListsAreRefusedFirst(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		st := newStore()
+		f := start(t, st, true)
+		first := &wire.Request{Op: wire.OpList, Limit: 9, List: wire.ListOptions{Follow: true}}
+		changes := *first
+		changes.List.Since = f.want(first, wire.OK).Report.Cursor
+		st.listing = make(chan struct{})
+		var waiting []<-chan wire.Response
+		for range 1024 {
+			waiting = append(waiting, f.send(first))
+		}
+		f.want(first, wire.Overloaded)
+		waiting = append(waiting, f.send(&wire.Request{Op: wire.OpList, Limit: 9, After: "k"}))
+		f.want(&changes, wire.OK)
+		close(st.listing)
+		for _, answer := range waiting {
+			if got := <-answer; got.Status != wire.OK {
+				t.Fatalf("a list that was admitted ends with %v", got.Status)
+			}
+		}
+		f.want(first, wire.OK)
+	})
+}

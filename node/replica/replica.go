@@ -82,6 +82,7 @@ type Replica struct {
 	recent   recent
 	watches  watches
 	feeds    feeds
+	lists    listQueue
 	fetched  atomic.Int64    // bytes, see Progress
 	ctx      context.Context // of Go; ends with Run
 	cancel   context.CancelFunc
@@ -112,6 +113,9 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		queue: make(chan *item, opt.Queue)}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
+	r.lists.turns = make(chan struct{}, listsAtOnce)
+	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",
+		"have clients list less often or watch instead; more nodes add no capacity for lists")
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	if opt.MoveRate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(opt.MoveRate), max(opt.MoveRate, 1<<20))
@@ -190,10 +194,8 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	switch req.Op {
 	case wire.OpStatus:
 		respond(r.status())
-	case wire.OpList: // a page takes long to look up, and the connection has other requests
-		if !r.Go(func(context.Context) { respond(r.list(req)) }) {
-			respond(stopping)
-		}
+	case wire.OpList:
+		r.startList(req, respond)
 	case wire.OpRead:
 		r.read(req, respond)
 	case wire.OpHandoff, wire.OpCopy:

@@ -1,0 +1,52 @@
+package replica
+
+import (
+	"context"
+	"sync/atomic"
+
+	"ringkv/gateway/limits"
+	"ringkv/gateway/wire"
+)
+
+const (
+	// listsAtOnce is how many pages are looked up at a time. More would delay reads and writes.
+	listsAtOnce = 8
+	// maxNewLists is the length of the queue at which the first page of a list is refused. A longer
+	// queue would outlast the gateways' timeouts, and all work would be in vain. Later pages have twice
+	// the room, so that lists which have begun come to an end.
+	maxNewLists = 1024
+)
+
+// A listQueue bounds the pages of lists that wait. A fleet of gateways may ask at the same moment.
+type listQueue struct {
+	pages atomic.Int64  // that wait or are being looked up
+	turns chan struct{} // has a token for each page that is being looked up
+	full  *limits.Limit
+}
+
+// startList answers an OpList from another goroutine, since the connection has other requests.
+func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
+	work := func(context.Context) { respond(r.changes(req)) }
+	if req.List.Since == (wire.Cursor{}) {
+		most := int64(maxNewLists)
+		if req.After != "" {
+			most *= 2
+		}
+		if r.lists.pages.Add(1) > most {
+			r.lists.pages.Add(-1)
+			r.lists.full.Reached()
+			respond(wire.Response{Status: wire.Overloaded, Detail: "has too many lists waiting"})
+			return
+		}
+		work = func(context.Context) {
+			r.lists.turns <- struct{}{} // each holder ends by itself, and Run waits for all
+			answer := r.list(req)
+			<-r.lists.turns
+			r.lists.pages.Add(-1)
+			respond(answer)
+		}
+	}
+	if !r.Go(work) {
+		respond(stopping)
+	}
+}
