@@ -59,6 +59,8 @@ type Listed struct {
 	Slot int
 	Head
 	Place Place
+	// ValueSize is the length of the value, or -1 if only the disk knows it.
+	ValueSize int
 }
 
 // A Place is where Read finds a record, and how many bytes it takes there.

@@ -90,12 +90,12 @@ func FuzzHint(f *testing.F) {
 	h := hint{ident: "0123456789abcdef", size: 500, batch: 3, lines: 2,
 		newest: record.Version{HLC: 4, Writer: 5}}
 	h.addRecord(entry{version: record.Version{HLC: 4, Writer: 5}, location: location{1, 200, 100}},
-		"key", 1_798_000_000)
+		"key", 5, 1_798_000_000)
 	h.addSlot(kindState, 7, location{1, 300, 50}, []byte(`{}`))
 	f.Add(h.encode())
 	f.Add([]byte(hintMagic))
 	nothing := hint{ident: h.ident, size: 500, newest: h.newest}
-	nothing.addRecord(entry{version: h.newest, location: location{1, 200, 0}}, "key", 0)
+	nothing.addRecord(entry{version: h.newest, location: location{1, 200, 0}}, "key", 0, 0)
 	f.Add(nothing.encode())
 	f.Add((&hint{ident: h.ident, size: -1}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -24,20 +24,28 @@ type hint struct {
 	sealed bool
 	newest record.Version
 	items  []byte // see add
+	old    bool   // it is of format 4
 }
 
 const (
-	hintMagic = "ringkv hint 4\n"
-	hintLimit = 1 << 30
-	identLen  = 16
-	hintFixed = len(hintMagic) + identLen + 8 + 8 + 8 + 1 + 16
+	hintMagic = "ringkv hint 5\n"
+	// Format 4 lacks the sizes of values. Versions that know only that format read the segment
+	// instead of a newer hint, and write their own.
+	oldHintMagic = "ringkv hint 4\n"
+	hintLimit    = 1 << 30
+	identLen     = 16
+	hintFixed    = len(hintMagic) + identLen + 8 + 8 + 8 + 1 + 16
 )
 
 var order = binary.LittleEndian
 
 func (h *hint) encode() []byte {
 	b := make([]byte, 0, hintFixed+len(h.items)+4)
-	b = append(b, hintMagic...)
+	if h.old {
+		b = append(b, oldHintMagic...)
+	} else {
+		b = append(b, hintMagic...)
+	}
 	b = append(b, h.ident...)
 	b = order.AppendUint64(b, uint64(h.size))
 	b = order.AppendUint64(b, h.batch)
@@ -50,7 +58,8 @@ func (h *hint) encode() []byte {
 
 // decodeHint returns nil if b can't be trusted.
 func decodeHint(b []byte) *hint {
-	if len(b) < hintFixed+4 || !bytes.HasPrefix(b, []byte(hintMagic)) {
+	old := bytes.HasPrefix(b, []byte(oldHintMagic))
+	if len(b) < hintFixed+4 || !old && !bytes.HasPrefix(b, []byte(hintMagic)) {
 		return nil
 	}
 	body, sum := b[:len(b)-4], order.Uint32(b[len(b)-4:])
@@ -58,7 +67,7 @@ func decodeHint(b []byte) *hint {
 		return nil
 	}
 	b = body[len(hintMagic):]
-	h := &hint{ident: string(b[:identLen])}
+	h := &hint{ident: string(b[:identLen]), old: old}
 	b = b[identLen:]
 	h.size, h.batch, h.lines = int64(order.Uint64(b)), order.Uint64(b[8:]), order.Uint64(b[16:])
 	h.sealed, h.newest, h.items = b[24] == 1, readVersion(b[25:]), b[41:]
@@ -79,11 +88,12 @@ func readVersion(b []byte) record.Version {
 const (
 	itemFixed   = 1 + 4 + 4 + 4
 	recordFixed = 16 + 4 + 1 + 8
+	sizeBytes   = 4
 )
 
 // add begins an item: the kind of a line, where it lies, and the length of what follows. That is
-// for a record its version, entry.oldest, its flags, when it expires, and its key. For a slot it is
-// the number and the state.
+// for a record the size of its value, its version, entry.oldest, its flags, when it expires, and its
+// key. For a slot it is the number and the state.
 func (h *hint) add(kind byte, at location, rest int) {
 	h.items = append(h.items, kind)
 	h.items = order.AppendUint32(h.items, at.off)
@@ -91,8 +101,9 @@ func (h *hint) add(kind byte, at location, rest int) {
 	h.items = order.AppendUint32(h.items, uint32(rest))
 }
 
-func (h *hint) addRecord(e entry, key string, expires int64) {
-	h.add(kindRecord, e.location, recordFixed+len(key))
+func (h *hint) addRecord(e entry, key string, size valueSize, expires int64) {
+	h.add(kindRecord, e.location, sizeBytes+recordFixed+len(key))
+	h.items = order.AppendUint32(h.items, uint32(size))
 	h.items = appendVersion(h.items, e.version)
 	h.items = order.AppendUint32(h.items, e.oldest)
 	h.items = append(h.items, e.flags&^flagForgotten)
@@ -115,7 +126,8 @@ func (h *hint) each(fn func(l *line, off, size uint32)) bool {
 		l := line{kind: b[0], headOK: true, ok: true}
 		off, size, n := order.Uint32(b[1:]), order.Uint32(b[5:]), int(order.Uint32(b[9:]))
 		b = b[itemFixed:]
-		if n > len(b) || size == 0 || int64(off)+int64(size) > h.size || !l.fromItem(b[:n]) {
+		if n > len(b) || size == 0 || int64(off)+int64(size) > h.size ||
+			!l.fromItem(b[:n], h.old) {
 			return false
 		}
 		fn(&l, off, size)
@@ -124,7 +136,13 @@ func (h *hint) each(fn func(l *line, off, size uint32)) bool {
 	return true
 }
 
-func (l *line) fromItem(b []byte) bool {
+func (l *line) fromItem(b []byte, old bool) bool {
+	if l.kind == kindRecord {
+		l.leftOut = unknownSize
+		if !old && len(b) >= sizeBytes {
+			l.leftOut, b = max(valueSize(order.Uint32(b)), unknownSize), b[sizeBytes:]
+		}
+	}
 	switch {
 	case l.kind == kindRecord && len(b) > recordFixed && len(b) <= recordFixed+maxKeyBytes:
 		l.Version, l.oldest = readVersion(b), order.Uint32(b[16:])
@@ -175,7 +193,7 @@ func (x *index) list(seg uint32, h *hint) {
 		t.mu.RLock()
 		for i := range t.entries {
 			if e := t.entries[i]; e.seg == seg {
-				h.addRecord(e, t.keyOf(i), t.expiry.at[t.keyOf(i)])
+				h.addRecord(e, t.keyOf(i), t.sizes[i], t.expiry.at[t.keyOf(i)])
 			}
 		}
 		if at := t.lines[stateLine]; at.seg == seg {

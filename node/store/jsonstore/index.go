@@ -62,9 +62,9 @@ func (x *index) put(l *line, loc location) {
 		slot := hashring.SlotOf(l.Key)
 		t := x.table(slot)
 		x.lock(t)
-		old, replaced := t.replaceLocked(l.Key, e, l.Expires)
+		old, replaced := t.replaceLocked(l.Key, e, l.valueSize(), l.Expires)
 		if !replaced {
-			t.addLocked(l.Key, &e, l.Expires)
+			t.addLocked(l.Key, &e, l.valueSize(), l.Expires)
 			x.order.addLocked(slot, &e)
 		}
 		x.unlock(t)
@@ -107,11 +107,11 @@ func (x *index) drop(slot int, loc location) {
 // keepLocked makes the table of a slot again with the entries that keep wants. The keys of the
 // others stay until keyOrder.tidy.
 func (x *index) keepLocked(slot int, t *table, keep func(e *entry) bool) {
-	entries := t.entries
-	t.entries, t.cells, t.digest = nil, nil, 0
-	for _, e := range entries {
+	entries, sizes := t.entries, t.sizes
+	t.entries, t.sizes, t.cells, t.digest = nil, nil, nil, 0
+	for i, e := range entries {
 		if keep(&e) {
-			t.appendLocked(e)
+			t.appendLocked(e, sizes[i])
 			continue
 		}
 		x.account(&e, -1)

@@ -30,10 +30,11 @@ type line struct {
 	record.Record // a state is the Value of its line
 	slot          int
 	seal          seal
-	oldest        uint32 // see entry; not on disk
-	listed        uint8  // entry.flags, if the line is known from a hint only
-	headOK        bool   // all but the value can be trusted
-	ok            bool   // all can be trusted
+	oldest        uint32    // see entry; not on disk
+	listed        uint8     // entry.flags, if the line is known from a hint only
+	leftOut       valueSize // the length of Value if that is left out, as in a hint
+	headOK        bool      // all but the value can be trusted
+	ok            bool      // all can be trusted
 }
 
 // entryFlags returns what memory remembers of a record, besides its version.
@@ -43,6 +44,8 @@ func (l *line) entryFlags() uint8 {
 		flagIf(above || !l.Origin.IsZero(), flagMarked) | flagIf(!l.ok, flagDamaged) |
 		flagIf(!above && !l.Ballot.IsZero(), flagPromised) | flagIf(l.Expires != 0, flagExpires)
 }
+
+func (l *line) valueSize() valueSize { return l.leftOut + valueSize(len(l.Value)) }
 
 // bare reports whether the record is written without a value: a deletion, or a ballot alone.
 func (l *line) bare() bool { return l.Deleted || l.Version.IsZero() && len(l.Value) == 0 }

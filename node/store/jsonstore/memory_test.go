@@ -8,7 +8,7 @@ import (
 )
 
 // TestMemoryForEachKey: a key of 20 bytes takes at most 100 bytes of the heap, whatever its value.
-// The heap may grow to twice what lives in it. A node is to stay within 190 bytes a key, besides 64
+// The heap may grow to twice what lives in it. A node is to stay within 200 bytes a key, besides 64
 // MiB.
 func TestMemoryForEachKey(t *testing.T) {
 	s, _ := benchStore(t, Options{})

@@ -103,13 +103,15 @@ func (o *keyOrder) after(prefix, after string,
 	for some := range slices.Chunk(refs, fetchStep) {
 		o.fetchLocked(some)
 		for _, r := range some {
-			key, e := o.keyLocked(r), o.tables(r.slot()).atLocked(uint32(r))
+			key, t := o.keyLocked(r), o.tables(r.slot())
 			if !strings.HasPrefix(key, prefix) {
 				return keys, ""
 			}
-			if e != nil && !e.has(flagForgotten) && key != after {
+			if i := t.atLocked(uint32(r)); i >= 0 && !t.entries[i].has(flagForgotten) && key != after {
+				e := &t.entries[i]
 				keys = append(keys, store.Listed{Key: key, Slot: r.slot(), Head: e.head(),
-					Place: store.Place{Segment: e.seg, Offset: e.off, Size: e.size}})
+					Place:     store.Place{Segment: e.seg, Offset: e.off, Size: e.size},
+					ValueSize: int(t.sizes[i])})
 			}
 			last = key
 		}

@@ -109,7 +109,7 @@ func (r *recovery) flush() {
 func (r *recovery) hold(p piece) {
 	p.raw, p.Type, p.Key = nil, "", strings.Clone(p.Key)
 	if p.kind == kindRecord {
-		p.Value = nil
+		p.leftOut, p.Value = p.valueSize(), nil
 	}
 	p.Value = bytes.Clone(p.Value)
 	r.held = append(r.held, p)

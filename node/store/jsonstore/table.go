@@ -76,12 +76,19 @@ func (e *entry) digest(key string) uint64 {
 	return store.Fingerprint(key, e.version, e.has(flagDeleted))
 }
 
+// A valueSize is the length of a value, or unknownSize.
+type valueSize int32
+
+// unknownSize is for records that are known from a hint of format 4, which has no sizes.
+const unknownSize valueSize = -1
+
 // A table holds what memory knows of one slot. Its keys have no pointers, so that the garbage
-// collector doesn't walk them. A key of 20 bytes takes 71 to 85 bytes of memory, and 12 to 17 in
+// collector doesn't walk them. A key of 20 bytes takes 75 to 90 bytes of memory, and 12 to 17 in
 // the order. To take keys out, the table is built again.
 type table struct {
 	mu      sync.RWMutex // guards what follows: see index.lock
 	entries []entry      // in the order in which the keys first came
+	sizes   []valueSize  // of each entry; in an entry they would take 8 bytes, with padding
 	keys    []byte       // one after the other; bytes once written never change
 	gone    []ref        // of keys that entries has no more: see keyOrder.tidy
 	cells   []cell       // open addressing; a power of two of them, at most 3/4 in use
@@ -141,25 +148,27 @@ func (t *table) keyOf(i int) string {
 	return stringOf(t.keys[e.key : e.key+uint32(e.keyLen)])
 }
 
-// atLocked returns the entry whose key begins there in table.keys, nil if that key is gone. Both
-// have the same order.
-func (t *table) atLocked(key uint32) *entry {
+// atLocked returns the index of the entry whose key begins there in table.keys, -1 if that key is
+// gone. Both have the same order.
+func (t *table) atLocked(key uint32) int {
 	i := sort.Search(len(t.entries), func(i int) bool { return t.entries[i].key >= key })
 	if i == len(t.entries) || t.entries[i].key != key {
-		return nil
+		return -1
 	}
-	return &t.entries[i]
+	return i
 }
 
 // replaceLocked stores e for key if the table has the key, and returns what was there before.
-func (t *table) replaceLocked(key string, e entry, expires int64) (old entry, replaced bool) {
+func (t *table) replaceLocked(key string, e entry, size valueSize, expires int64) (
+	old entry, replaced bool,
+) {
 	i := t.findLocked(key)
 	if i < 0 {
 		return entry{}, false
 	}
 	old = t.entries[i]
 	e.key, e.keyLen, e.oldest = old.key, old.keyLen, min(old.oldest, e.oldest)
-	t.entries[i] = e
+	t.entries[i], t.sizes[i] = e, size
 	if old.has(flagExpires) || e.has(flagExpires) {
 		t.expiry.note(key, expires)
 	}
@@ -168,17 +177,18 @@ func (t *table) replaceLocked(key string, e entry, expires int64) (old entry, re
 }
 
 // addLocked stores e for a new key.
-func (t *table) addLocked(key string, e *entry, expires int64) {
+func (t *table) addLocked(key string, e *entry, size valueSize, expires int64) {
 	e.key, e.keyLen = uint32(len(t.keys)), uint16(len(key))
 	t.keys = append(withRoom(t.keys, len(key)), key...)
-	t.appendLocked(*e)
+	t.appendLocked(*e, size)
 	if e.has(flagExpires) {
 		t.expiry.note(key, expires)
 	}
 }
 
 // appendLocked stores e, whose key is in t.keys.
-func (t *table) appendLocked(e entry) {
+func (t *table) appendLocked(e entry, size valueSize) {
+	t.sizes = append(withRoom(t.sizes, 1), size)
 	t.entries = append(withRoom(t.entries, 1), e)
 	t.digest += e.digest(t.keyOf(len(t.entries) - 1))
 	if len(t.entries)*4 > len(t.cells)*3 {
