@@ -8,7 +8,9 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/readers"
+	"ringkv/gateway/usage"
 	"ringkv/gateway/watch"
 )
 
@@ -27,7 +29,8 @@ func (g *gateway) speakConsul(router *httpapi.Router, requests *coordinator.Coor
 	}
 	consulkv.Mount(router, keys)
 	router.Get("/readers", (&readership{g, router, keys.Readers, keys.IsNewest}).show)
-	backup.Mount(router, requests, keys.InConsul)
+	backup.MountWithUsage(router, requests, keys.InConsul,
+		usage.NewNodes(g.Source.View, nodeclient.New(g.Dial).Usage))
 	consulproxy.Mount(router, keys.Consul)
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/record"
+	"ringkv/gateway/usage"
 )
 
 // A Store reads and writes keys. *coordinator.Coordinator is one, and has the comments.
@@ -35,6 +36,7 @@ type server struct {
 	keys     Store
 	values   *httpapi.Values
 	inConsul func(key string) bool
+	usage    *usage.Nodes // nil: /du reads all values
 
 	exporting, importing *admission.Queue
 }
@@ -48,10 +50,16 @@ const (
 // Mount adds the routes to r. The routes of /kv/ must be there already: all share their limits.
 // inConsul says which keys are kept in Consul; nil for none.
 func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
+	MountWithUsage(r, store, inConsul, nil)
+}
+
+// MountWithUsage is Mount with a /du for which the nodes add up sizes, so that no values are read.
+func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bool,
+	sums *usage.Nodes) {
 	if inConsul == nil {
 		inConsul = func(string) bool { return false }
 	}
-	s := &server{router: r, keys: store, values: r.Values(), inConsul: inConsul,
+	s := &server{router: r, keys: store, values: r.Values(), inConsul: inConsul, usage: sums,
 		exporting: admission.New(maxExports, "exports", r.Limits.Declare("exports", maxExports,
 			"exports at a time", "spread them over time, or over more gateways")),
 		importing: admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,

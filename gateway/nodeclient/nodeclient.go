@@ -4,6 +4,7 @@
 //	GET /placement  which placement it remembers
 //	GET /status     how it is
 //	GET /past/      what keys were
+//	GET /usage      how large folders are
 package nodeclient
 
 import (
@@ -21,6 +22,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
+	"ringkv/gateway/usage"
 	"ringkv/hashring/placement"
 )
 
@@ -32,6 +34,7 @@ const (
 	maxHeaders = 16 << 10 // bytes
 	maxMove    = 4 << 10  // bytes of an answer about progress
 	maxStatus  = 64 << 10 // bytes of what a node says of itself
+	maxUsage   = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
 	maxPast    = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
 )
 
@@ -70,6 +73,14 @@ func (c *Client) Status(ctx context.Context, m placement.Member, v any) error {
 func (c *Client) Past(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
 	a := new(past.Answer)
 	return a, c.decode(ctx, m, "/past/", q.Parameters(), maxPast, a)
+}
+
+// Usage asks node m how many keys and bytes a range of keys has.
+func (c *Client) Usage(
+	ctx context.Context, m placement.Member, q usage.Query,
+) (*usage.Answer, error) {
+	a := new(usage.Answer)
+	return a, c.decode(ctx, m, usage.Path, q.Parameters(), maxUsage, a)
 }
 
 // ErrOutdated says that a node's version doesn't know a question.

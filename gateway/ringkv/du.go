@@ -16,8 +16,9 @@ var duCommand = command{
   ringkv du
   ringkv du app/
 
-Keys that lie in PREFIX itself are on the last line. All values are read, so a
-large store takes a while.`,
+Keys that lie in PREFIX itself are on the last line. The nodes add up the sizes
+from their index. With a token, or during a rebalance, all values are read, which
+takes as long as an export.`,
 }
 
 func du(ctx context.Context, c call) error {

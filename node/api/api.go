@@ -5,6 +5,7 @@
 //	GET  /local/KEY                          what this node itself stores of a key
 //	GET  /placement  /move                   for other nodes and gateways: see package nodeclient
 //	GET  /past/                              what keys were, as this node knows it: see package past
+//	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
 package api
 
@@ -19,6 +20,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
+	"ringkv/gateway/usage"
 	"ringkv/hashring/placement"
 )
 
@@ -48,6 +50,8 @@ type Node struct {
 	Local func(key string) (Local, bool, error)
 	// Past says what keys were, as far as the node itself knows.
 	Past func(context.Context, past.Query) (*past.Answer, error)
+	// Usage adds up the sizes of keys; without it, the node has no such route.
+	Usage func(usage.Query) (*usage.Answer, error)
 }
 
 // New returns the routes of a node.
@@ -65,6 +69,9 @@ func New(n Node) *httpapi.Router {
 	asked.Get("/placement", n.placement)
 	asked.Get("/move", n.move)
 	asked.Get(pastPath, newArchive(&n, r).show)
+	if n.Usage != nil {
+		asked.Get(usage.Path, n.showUsage(r))
+	}
 	operators := r.Operators()
 	operators.Handle(http.MethodGet, "/destroy", n.destroy)
 	operators.Handle(http.MethodPost, "/destroy", n.destroy)

@@ -1,0 +1,150 @@
+package usage
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+const (
+	askTime     = 5 * time.Second // for one node's answer
+	nodesAtOnce = 16
+	// rangesAtOnce bounds the memory for answers, and the share of the nodes' CPUs.
+	rangesAtOnce = 2
+	// attempts is how often a range is tried. A write under way, or a replica that is behind, makes
+	// one fail. The next leaves out other nodes.
+	attempts = 3
+)
+
+// Nodes asks the nodes of a cluster. It is safe for concurrent use.
+type Nodes struct {
+	view  func() *placement.View
+	ask   func(context.Context, placement.Member, Query) (*Answer, error)
+	turns chan struct{} // holds an element for each range that is under way
+}
+
+// NewNodes returns Nodes that ask those of the view, which is nil while no placement is known.
+func NewNodes(view func() *placement.View,
+	ask func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
+	return &Nodes{view, ask, make(chan struct{}, rangesAtOnce)}
+}
+
+// A Scan goes through the keys of one prefix, range by range. It is for one goroutine.
+type Scan struct {
+	nodes  *Nodes
+	prefix string
+	failed map[string]bool // by id: nodes that are too old, out of reach or moving data
+	turn   int             // says which healthy nodes are left out
+}
+
+// Scan begins a scan.
+func (n *Nodes) Scan(prefix string) *Scan {
+	return &Scan{nodes: n, prefix: prefix, failed: map[string]bool{}}
+}
+
+// Next returns the sums of the range that begins after a key. They are of values that a quorum
+// holds, so none is older than what was acknowledged before the call. It returns nil if the nodes
+// can't show that. Then the caller reads some keys itself, and may call Next for those after them.
+func (s *Scan) Next(ctx context.Context, after string) *Answer {
+	select {
+	case s.nodes.turns <- struct{}{}:
+		defer func() { <-s.nodes.turns }()
+	case <-ctx.Done():
+		return nil
+	}
+	for range attempts {
+		view := s.nodes.view()
+		if view == nil {
+			return nil
+		}
+		asked, without := s.choose(view)
+		if len(asked) == 0 {
+			return nil
+		}
+		sum := s.sum(ctx, asked, Query{Prefix: s.prefix, After: after, Generation: view.Generation(),
+			Without: without})
+		if sum != nil && sum.Balance == 0 {
+			return sum
+		}
+		s.turn++
+	}
+	return nil
+}
+
+// choose returns the nodes to ask, the largest first, and the identities of the others. So few are
+// left out that each slot keeps a majority. It returns none if too many can't be asked.
+func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without []string) {
+	leaveOut := func(n placement.RingNode) {
+		without = append(without, placement.Identity(n.ID, n.Disk))
+	}
+	for _, n := range view.Down() {
+		leaveOut(n)
+	}
+	for _, n := range view.Nodes() {
+		if s.failed[n.ID] {
+			leaveOut(n)
+		} else {
+			asked = append(asked, n)
+		}
+	}
+	spare := (len(view.Replicas(0)) - 1) / 2
+	if len(without) > spare {
+		return nil, nil
+	}
+	for len(without) < spare {
+		i := s.turn % len(asked)
+		leaveOut(asked[i])
+		asked = slices.Delete(asked, i, i+1)
+	}
+	slices.SortStableFunc(asked, func(a, b placement.RingNode) int { return b.Slots - a.Slots })
+	return asked, without
+}
+
+// sum adds up the answers of the nodes. The first chooses the range. It returns nil if one fails.
+func (s *Scan) sum(ctx context.Context, asked []placement.RingNode, q Query) *Answer {
+	answers := make([]*Answer, len(asked))
+	q.First = true
+	if answers[0] = s.nodes.askOne(ctx, asked[0], q); answers[0] == nil {
+		s.failed[asked[0].ID] = true
+		return nil
+	}
+	q.First, q.Until = false, answers[0].Until
+	var asking errgroup.Group
+	asking.SetLimit(nodesAtOnce)
+	for i := 1; i < len(asked); i++ {
+		asking.Go(func() error { answers[i] = s.nodes.askOne(ctx, asked[i], q); return nil })
+	}
+	_ = asking.Wait() // a failure is a nil answer
+	for i, a := range answers {
+		if a == nil {
+			s.failed[asked[i].ID] = true
+		}
+	}
+	if slices.Contains(answers, nil) {
+		return nil
+	}
+	sum := &Answer{Until: q.Until}
+	for _, a := range answers {
+		sum.Folders, sum.Balance = append(sum.Folders, a.Folders...), sum.Balance+a.Balance
+	}
+	slices.SortFunc(sum.Folders, func(a, b Folder) int { return cmp.Compare(a.Name, b.Name) })
+	return sum
+}
+
+// askOne returns nil for any failure: the caller's own reads will name the cause, if it matters.
+func (n *Nodes) askOne(ctx context.Context, node placement.RingNode, q Query) *Answer {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	member := placement.Member{Member: hashring.Member{ID: node.ID}, Disk: node.Disk, Addr: node.Addr}
+	a, err := n.ask(ctx, member, q)
+	if err != nil {
+		return nil
+	}
+	return a
+}
