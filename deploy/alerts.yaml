@@ -114,3 +114,12 @@ groups:
           summary: '{{ $labels.instance }} refuses writes, as another clock is far ahead of its own'
           page: deploy/README.md#when-something-is-wrong
           line: '"the version too far ahead"'
+
+      - alert: RingkvLimitReached
+        expr: increase(ringkv_limit_reached_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps reaching its limit {{ $labels.limit }}'
+          page: deploy/README.md#when-something-is-wrong
+          line: '"reached the limit"'

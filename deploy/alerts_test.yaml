@@ -12,6 +12,7 @@ tests:
       - {series: 'ringkv_store_damaged{instance="a"}', values: '2x120'}
       - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0x120'}
       - {series: 'ringkv_replica_too_far_ahead_total{instance="a"}', values: '0x120'}
+      - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0+1x120'}
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '4000-50x80 0x40'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '60x120'}
       - {series: 'ringkv_store_disk_size_bytes{instance="a"}', values: '100x120'}
@@ -51,4 +52,4 @@ tests:
     promql_expr_test: # each of the alarms has fired
       - expr: 'count(count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h])))'
         eval_time: 2h
-        exp_samples: [{labels: '{}', value: 12}]
+        exp_samples: [{labels: '{}', value: 13}]
