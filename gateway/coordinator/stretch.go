@@ -30,9 +30,10 @@ type stretch struct {
 	cached            func(key string) Entry // see FollowOptions; may be nil
 	changes           bool                   // the answers come from change feeds
 
-	parts map[string]*wire.SlotReport   // the answers, by the node's placement.Identity
-	plain bool                          // all of them hold what the placement says, and no more
-	later map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet: see learn
+	parts   map[string]*answer            // the answers, by the node's placement.Identity
+	answers []*answer                     // the same, in the order in which they came
+	plain   bool                          // all of them hold what the placement says, and no more
+	later   map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet: see learn
 
 	// These are indexed by slot. They are nil until judge has run.
 	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
@@ -42,12 +43,21 @@ type stretch struct {
 }
 
 func newStretch(view *placement.View, c *Coordinator) *stretch {
-	return &stretch{view: view, c: c, parts: map[string]*wire.SlotReport{},
+	return &stretch{view: view, c: c, parts: map[string]*answer{},
 		later: map[int]*placement.ReplicaSet{}}
 }
 
+// An answer is what one node says.
+type answer struct {
+	*wire.SlotReport
+	places []uint16 // by slot, its place in Holds plus one; nil until it is needed
+}
+
 // add adds what one node says.
-func (s *stretch) add(report *wire.SlotReport) { s.parts[report.Node] = report }
+func (s *stretch) add(report *wire.SlotReport) {
+	a := &answer{SlotReport: report}
+	s.parts[report.Node], s.answers = a, append(s.answers, a)
+}
 
 // quick reports whether each slot must have a quorum, without a look at the slots. Say slots have
 // three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
@@ -113,8 +123,8 @@ func (s *stretch) sets(slot int) []*placement.ReplicaSet {
 // has said yet which nodes that has.
 func (s *stretch) isBehind(slot int) bool {
 	set := s.view.ReplicaSet(slot)
-	for identity := range s.parts {
-		if h, ok := s.hold(identity, slot, set); ok && h.Promised > set.Epoch {
+	for _, a := range s.answers {
+		if h, ok := a.hold(slot, set); ok && h.Promised > set.Epoch {
 			return s.later[slot] == nil
 		}
 	}
@@ -144,19 +154,25 @@ func (s *stretch) inSync(identity string, slot int, set *placement.ReplicaSet) b
 func (s *stretch) hold(identity string, slot int, set *placement.ReplicaSet) (
 	h wire.SlotHold, ok bool,
 ) {
-	p := s.parts[identity]
-	if p == nil {
-		return h, false
+	if a := s.parts[identity]; a != nil {
+		return a.hold(slot, set)
 	}
-	if slot < len(p.Holds) && p.Holds[slot].Slot == slot { // all slots may move at once
-		return p.Holds[slot], true
+	return h, false
+}
+
+func (a *answer) hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
+	if a.places == nil && len(a.Holds) > 0 {
+		a.places = make([]uint16, hashring.Slots)
+		for i, h := range a.Holds {
+			if h.Slot < hashring.Slots {
+				a.places[h.Slot] = uint16(i + 1)
+			}
+		}
 	}
-	i, ok := slices.BinarySearchFunc(p.Holds, slot,
-		func(h wire.SlotHold, slot int) int { return h.Slot - slot })
 	switch {
-	case ok:
-		return p.Holds[i], true
-	case p.Same && set.Has(identity):
+	case a.places != nil && a.places[slot] > 0:
+		return a.Holds[a.places[slot]-1], true
+	case a.Same && set.Has(a.Node):
 		return wire.SlotHold{Promised: set.Epoch, Since: set.Epoch, Whole: true}, true
 	}
 	return h, false
@@ -191,8 +207,8 @@ func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
 // base returns the latest epoch in which one of the nodes was in sync in a slot. ok is false if none
 // ever was, or if one has promised a later epoch than that of set.
 func (s *stretch) base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
-	for identity := range s.parts {
-		h, holds := s.hold(identity, slot, set)
+	for _, a := range s.answers {
+		h, holds := a.hold(slot, set)
 		if holds && h.Promised > set.Epoch { // there is a later placement
 			return 0, false
 		}
