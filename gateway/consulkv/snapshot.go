@@ -16,7 +16,7 @@ import (
 const (
 	snapshotReads    = 32 // keys that a transaction reads at a time
 	snapshotTries    = 30
-	maxSnapshotReads = 1024 // keys that all transactions together read at a time
+	maxSnapshotReads = 512 // keys that all transactions together read at a time
 )
 
 func newSnapshotQueue(set *limits.Set) *admission.Queue {

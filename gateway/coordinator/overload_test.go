@@ -272,12 +272,15 @@ func TestNoHedgesWhileAllRepliesAreSlow(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.connected(0, 0)
 		mustPut(t, co, "k", "v")
-		for i, id := range c.ids {
-			c.set(id, func(n *testNode) { n.delay = time.Duration(200+20*i) * time.Millisecond })
-		}
-		wantValue(t, co, "k", "v")
-		if reads := c.count(wire.OpRead); reads != 2 {
-			t.Errorf("%d replicas were asked, want 2", reads)
+		for _, base := range []time.Duration{12 * time.Millisecond, 200 * time.Millisecond} {
+			for i, id := range c.ids { // 15 ms lie between the replies, or before all
+				c.set(id, func(n *testNode) { n.delay = base + base/5*time.Duration(i) })
+			}
+			before := c.count(wire.OpRead)
+			wantValue(t, co, "k", "v")
+			if reads := c.count(wire.OpRead) - before; reads != 2 {
+				t.Errorf("with replies after %v, %d replicas were asked, want 2", base, reads)
+			}
 		}
 		for _, id := range c.ids {
 			c.set(id, func(n *testNode) { n.deaf = true })

@@ -43,15 +43,18 @@ type round struct {
 	timer   *time.Timer
 	wait    time.Duration // until the timer fires again
 
-	heard   bool      // some replica has replied
-	stalled time.Time // since when none has, if that is longer than HedgeAfter
+	began   time.Time
+	heard   bool          // some replica has replied
+	stalled bool          // none had when the timer fired
+	grace   time.Duration // since began, until others count as slower than the first that replied
 }
 
 var errSlow = errors.New("replies are slow to come")
 
 // round begins a round, which must be ended. The caller sends the first requests.
 func (o *operation) round(req *wire.Request, rest, reserve []placement.Replica) *round {
-	wait := min(o.c.opt.HedgeAfter, time.Until(o.deadline))
+	now := time.Now()
+	wait := min(o.c.opt.HedgeAfter, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
 	if r == nil || cap(r.replies) <= len(o.replicas) || !r.quiet() {
 		replies := make(chan wire.Reply, len(o.replicas)+1)
@@ -60,7 +63,7 @@ func (o *operation) round(req *wire.Request, rest, reserve []placement.Replica) 
 	} else {
 		r.timer.Reset(wait)
 	}
-	*r = round{o: o, req: req, rest: rest, reserve: reserve,
+	*r = round{o: o, req: req, rest: rest, reserve: reserve, began: now,
 		replies: r.replies, timer: r.timer, wait: o.c.opt.HedgeAfter}
 	o.overloaded = false
 	return r
@@ -111,8 +114,8 @@ func (r *round) next() (wire.Reply, result) {
 		if reply.Err != errSlow {
 			r.pending--
 			r.waiting &^= r.bit(reply.Node)
-			if r.heard = true; !r.stalled.IsZero() {
-				r.resume()
+			if !r.heard {
+				r.hear()
 			}
 			return reply, r.take(&reply)
 		}
@@ -128,10 +131,12 @@ func (r *round) next() (wire.Reply, result) {
 		case !r.heard && r.pending > len(r.rest)+len(r.reserve):
 			// The others are too few without one of these. If none replies, it is likely this program
 			// that is slow, and more requests would make it slower.
-			if r.stalled.IsZero() {
-				r.stalled = time.Now().Add(-r.wait)
-			}
+			r.stalled = true
 			r.timer.Reset(min(maxWait, left))
+			continue
+		}
+		if grace := r.grace - time.Since(r.began); grace > 0 || len(r.replies) > 0 {
+			r.timer.Reset(min(max(grace, time.Millisecond), left))
 			continue
 		}
 		r.wait = min(2*r.wait, maxWait)
@@ -141,13 +146,14 @@ func (r *round) next() (wire.Reply, result) {
 	return wire.Reply{}, r.missed()
 }
 
-// resume goes on after a first reply that was slow to come. The others get as long again, within
-// bounds, before they count as slower than that one.
-func (r *round) resume() {
-	if r.timer.Stop() { // else its mark is on the way
-		r.timer.Reset(min(time.Since(r.stalled), r.o.c.opt.Timeout/8, time.Until(r.o.deadline)))
+// hear notes the first reply. The others get as long again, within bounds, before a hedge.
+func (r *round) hear() {
+	took := time.Since(r.began)
+	more := min(took, r.o.c.opt.Timeout/8)
+	r.heard, r.grace = true, took+more
+	if r.stalled && r.timer.Stop() { // else its mark is on the way
+		r.timer.Reset(min(more, time.Until(r.o.deadline)))
 	}
-	r.stalled = time.Time{}
 }
 
 // noteLate notes the replicas whose replies are still to come.
