@@ -154,7 +154,7 @@ func (p *Program) End(err *error) {
 // settings.NewConsul.
 func (p *Program) Follow(ctx context.Context, memory membership.Memory, single bool) (err error) {
 	opt := membership.Options{Service: p.Service, Replicas: p.Replicas, Memory: memory,
-		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent}
+		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent, Lag: p.Pool.Lag}
 	if !p.isNode {
 		opt.RoutineEvery = 15 * time.Second
 	}

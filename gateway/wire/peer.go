@@ -164,9 +164,8 @@ func isTimeout(err error) bool {
 func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 	// Each step of a handshake waits for a CPU. Without time for that, a saturated program couldn't
 	// connect to a node that has joined or restarted.
-	const steps, maxLag = 16, 250 * time.Millisecond
-	lag := min(time.Duration(n.pool.lag.Load()), maxLag)
-	ctx, cancel := context.WithTimeout(n.ctx, timeout+steps*lag)
+	const steps = 16
+	ctx, cancel := context.WithTimeout(n.ctx, timeout+steps*n.pool.Lag())
 	defer cancel()
 	conn, err := n.pool.opts.Dial(ctx, n.addr)
 	if err != nil {

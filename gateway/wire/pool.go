@@ -169,6 +169,10 @@ func (p *Pool) Unheard(node string) (long time.Duration) {
 	return long
 }
 
+// Lag returns how long a goroutine of this program has lately had to wait for a CPU, up to 250 ms.
+// An exchange with a node takes some of these waits, so timeouts should allow for them.
+func (p *Pool) Lag() time.Duration { return min(time.Duration(p.lag.Load()), 250*time.Millisecond) }
+
 // Close ends all connections, gives every waiting request its Reply and returns when all goroutines
 // have ended.
 func (p *Pool) Close() {

@@ -39,6 +39,7 @@ type Nodes struct {
 	poll.Latest[placement.Snapshot]
 	probe   Probe
 	broken  func(id string) bool // the connection to a node doesn't work, or there is no other source
+	lag     func() time.Duration // see Options.Lag; may be nil
 	log     *slog.Logger
 	routine int // every so many turns, a node is asked without any doubt
 
@@ -118,7 +119,12 @@ func (n *Nodes) ask(ctx context.Context) {
 	if len(asked) == 0 {
 		return
 	}
-	errs := askAll(ctx, asked, n.probe)
+	timeout := askTimeout
+	if n.lag != nil { // a saturated program would take all nodes for silent
+		const steps = 16 // of a question, each of which waits for a CPU
+		timeout += steps * n.lag()
+	}
+	errs := askAll(ctx, asked, n.probe, timeout)
 	if ctx.Err() != nil { // which doesn't mean that nobody answered
 		return
 	}

@@ -315,3 +315,19 @@ func TestRoutineQuestionsCanBeRare(t *testing.T) {
 		t.Errorf("asked %q, want each node once", c.asked)
 	}
 }
+
+// The answer of a healthy node is late if this program is too busy to read it.
+func TestASaturatedProgramWaitsLongerForNodes(t *testing.T) {
+	for lag, want := range map[time.Duration]bool{0: true, askTimeout / 4: false} {
+		synctest.Test(t, func(t *testing.T) {
+			n := listNodes([]string{"a:1"}, func(ctx context.Context, _ placement.Member) error {
+				poll.Pause(ctx, 2*askTimeout)
+				return ctx.Err()
+			}, quiet().Log)
+			n.lag = func() time.Duration { return lag }
+			if n.ask(t.Context()); n.Snapshot().Members[0].Silent != want {
+				t.Errorf("with a lag of %v: %s, want silent = %v", lag, shown(n.Snapshot()), want)
+			}
+		})
+	}
+}

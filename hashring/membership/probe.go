@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -57,13 +58,15 @@ func NewHTTPProbe() Probe {
 }
 
 // askAll asks the members, many at once and each with a timeout. It returns what each probe did.
-func askAll(ctx context.Context, members []placement.Member, probe Probe) []error {
+func askAll(
+	ctx context.Context, members []placement.Member, probe Probe, timeout time.Duration,
+) []error {
 	errs := make([]error, len(members))
 	var asking errgroup.Group
 	asking.SetLimit(probesAtOnce)
 	for i, m := range members {
 		asking.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			errs[i] = probe(ctx, m)
 			return nil

@@ -90,7 +90,7 @@ func TestAskingManyIsBounded(t *testing.T) {
 		}
 		defer func() { <-running }()
 		return errors.New(m.ID)
-	})
+	}, askTimeout)
 	for i, err := range errs {
 		if err == nil || err.Error() != all[i].ID {
 			t.Fatalf("answer %d is of %v", i, err)

@@ -28,6 +28,8 @@ type Options struct {
 	Random   func() float64        // in [0,1), for jitter; nil: math/rand/v2
 	// Broken reports whether this program's connection to a node doesn't work; nil: they all do
 	Broken func(id string) bool
+	// Lag returns how long this program's goroutines wait for a CPU at present; nil: not at all
+	Lag func() time.Duration
 	// RoutineEvery is how often a node that isn't in doubt is asked how it is; 0: each second. Each
 	// question is a new connection, so gateways, of which there may be thousands, ask less often.
 	RoutineEvery time.Duration
@@ -68,7 +70,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		Help: "Questions to Consul without a usable answer, by kind.",
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
-	nodes.routine = max(1, int(o.RoutineEvery/askEvery))
+	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/askEvery)), o.Lag
 	documents, err := newDocuments(o)
 	if err != nil {
 		return nil, err
@@ -110,6 +112,7 @@ func FromList(list []string, o Options) (*Source, error) {
 	documents := new(poll.Latest[placement.Document])
 	documents.Publish(doc)
 	nodes := listNodes(list, NewHTTPProbe(), o.Log)
+	nodes.lag = o.Lag
 	s := newSource(&nodes.Latest, documents, o)
 	s.Outage = func() time.Time { return time.Time{} }
 	s.Problem = func() error { return nil }
