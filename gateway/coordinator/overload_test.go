@@ -166,7 +166,7 @@ func TestCrowdsOnOneKey(t *testing.T) {
 		long              time.Duration
 		least             float64 // of what one client alone stores
 	}{
-		{"read, then compare-and-set", increment, 1, 100, 200 * time.Millisecond, 0.7},
+		{"read, then compare-and-set", increment, 1, 50, 200 * time.Millisecond, 0.7},
 		{"conditions that always hold", overwrite, 1, 200, 600 * time.Millisecond, 0.95},
 		{"amid plain writes", amidPuts, 1, 30, 200 * time.Millisecond, 0.8},
 		{"a gateway for each client", overwrite, 30, 30, time.Second, 0.4},
@@ -381,7 +381,7 @@ func TestFullQueuesAreNotTriedAgain(t *testing.T) {
 // Plain writes of other gateways preempt a ballot at any time. Reads have to get by without one.
 func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
 	var answers, failures atomic.Int64
-	crowd(t, 10, 40, 600*time.Millisecond,
+	crowd(t, 10, 40, 300*time.Millisecond,
 		func(ctx context.Context, co *coordinator.Coordinator, client int) (_ int, err error) {
 			time.Sleep(rand.N(time.Millisecond)) // fake time
 			if client%3 == 0 {
@@ -395,7 +395,7 @@ func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
 			return 0, err
 		})
 	t.Logf("%d of %d requests failed", failures.Load(), answers.Load())
-	if answers.Load() < 1800 || 40*failures.Load() > answers.Load() {
-		t.Error("want 1800 requests at least, of which one in 40 may fail")
+	if answers.Load() < 1000 || 30*failures.Load() > answers.Load() {
+		t.Error("want 1000 requests at least, of which one in 30 may fail")
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -18,7 +17,15 @@ type tagList struct {
 	tags []string // as they were sent
 }
 
-var tagForm = regexp.MustCompile(`^(W/)?"[^"\x00-\x20\x7f]*"`)
+// firstTag returns the entity tag that s begins with, empty if there is none.
+func firstTag(s string) string {
+	inside, quoted := strings.CutPrefix(strings.TrimPrefix(s, "W/"), `"`)
+	end := strings.IndexFunc(inside, func(r rune) bool { return r == '"' || r <= ' ' || r == 0x7f })
+	if !quoted || end < 0 || inside[end] != '"' {
+		return ""
+	}
+	return s[:len(s)-len(inside)+end+1]
+}
 
 // names reports whether the list names what is there, in one of these forms. A weak tag never names
 // it strongly.
@@ -80,7 +87,7 @@ func tagsIn(lines []string) (list *tagList, valid bool) {
 		if rest[0] == '*' {
 			list.any, rest = true, rest[1:]
 		} else {
-			tag := tagForm.FindString(rest)
+			tag := firstTag(rest)
 			if tag == "" {
 				return list, false
 			}
