@@ -161,3 +161,58 @@ func (w *waiter) receive(t *testing.T) seen {
 	s.value = string(entries[0].Value)
 	return s
 }
+
+// While a node joins and another one restarts, no request fails, each folder is listed in full only a
+// few times, and every client hears of the next change. That costs no further list.
+func TestWatchedFoldersOutlastAJoinAndARestart(t *testing.T) {
+	const folders, fullReads = 300, `ringkv_folder_reads_total\{kind="full"\}`
+	c := NewCluster(t, Options{})
+	gateway := c.Address(t, "g1")
+	put := func(folder int, value string) {
+		t.Helper()
+		if r := c.client.Put(t.Context(), gateway, fmt.Sprint(folder, "/key"), value); r.Status != 200 {
+			t.Fatal(r)
+		}
+	}
+	clients := make([]*waiter, folders)
+	for i := range clients {
+		put(i, "first")
+		path := fmt.Sprintf("%d/?recurse&", i)
+		clients[i] = dial(t, gateway)
+		clients[i].send(t, path, clients[i].get(t, path, "0").index)
+	}
+	changeAll := func(value string) {
+		t.Helper()
+		for i, client := range clients {
+			put(i, value)
+			if err := client.conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
+				t.Fatal(err)
+			}
+			answer := client.receive(t)
+			if answer.value != value {
+				t.Fatalf("after a PUT of %s, the client of folder %d gets %+v", value, i, answer)
+			}
+			client.send(t, fmt.Sprintf("%d/?recurse&", i), answer.index)
+		}
+	}
+	changeAll("before")
+	generation := c.generation(t)
+	c.Start(t, "n4")
+	load.Eventually(t, patience, "the placement has n4", func() error {
+		if g := c.generation(t); g <= generation {
+			return fmt.Errorf("generation %d", g)
+		}
+		return nil
+	})
+	c.Stop(t, "n2")
+	c.Start(t, "n2")
+	changeAll("during")
+	c.WaitWhole(t)
+	changeAll("after")
+	before := metric(t, c, fullReads)
+	changeAll("later")
+	if after := metric(t, c, fullReads); before > 5*folders || after > before+folders/10 {
+		t.Errorf("%d folders were listed %.0f times, and %.0f more for a change of each", folders, before,
+			after-before)
+	}
+}
