@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -104,6 +103,18 @@ func (f *follower) scanned(s *stretch, keys []Entry) {
 	}
 }
 
+// awaits reports whether a stretch is worth holding up for a node that was asked and is slow. Without
+// its answer the node loses its feed, and the next restart of another node costs a Scan. f may be nil.
+func (f *follower) awaits(s *stretch, asked map[string]bool) bool {
+	return f != nil && s.separator == "" && slices.ContainsFunc(s.view.Nodes(), func(n placement.RingNode) bool {
+		identity := placement.Identity(n.ID, n.Disk)
+		if f.cursor != nil && f.cursor.feeds[identity].at == (wire.Cursor{}) {
+			return false
+		}
+		return asked[n.ID] && s.parts[identity] == nil
+	})
+}
+
 // allowed returns a test for whether a node may be asked, by its identity.
 func (f *follower) allowed(view *placement.View) func(identity string) bool {
 	identities := map[string]bool{}
@@ -125,10 +136,9 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if since == nil || since.epoch > c.view().Generation() {
 		return nil, nil, ErrCursorLost
 	}
-	r := &feedRead{operation: o, since: since, opt: opt, s: newStretch(c.view(), c),
+	r := &feedRead{operation: o, since: since, opt: opt,
 		next: &Cursor{feeds: maps.Clone(since.feeds), generation: since.generation}}
-	r.s.cached, r.s.changes = opt.Cached, true
-	if err := r.collect(); err != nil {
+	if err := r.read(); err != nil {
 		return nil, nil, err
 	}
 	keys, unsure := r.s.keys()
@@ -146,134 +156,4 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		r.next.generation = r.s.view.Generation()
 	}
 	return keys, r.next, nil
-}
-
-// A feedRead asks the nodes for the changes behind a Cursor.
-type feedRead struct {
-	*operation
-	since, next *Cursor
-	opt         FollowOptions
-	s           *stretch // has the answers
-	backlog     bool     // a request got no answer in time, or found the queue to its node full
-}
-
-// collect takes in answers until they include a quorum of every replica set that matters.
-func (r *feedRead) collect() error {
-	nodes, first, usable := r.candidates()
-	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
-		return ErrCursorLost
-	}
-	replies, asked, pending := make(chan wire.Reply, len(nodes)), 0, 0
-	ask := func(upTo int) {
-		for ; asked < upTo; asked, pending = asked+1, pending+1 {
-			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
-				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(), HeadOnly: !r.opt.Values,
-				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
-			}, r.deadline, replies)
-		}
-	}
-	ask(first)
-	wait := newHedge()
-	defer wait.stop()
-	for judged := -1; ; { // judged is the number of answers that were last found too few
-		if pending > 0 {
-			reply, res := wait.next(r.ctx, replies)
-			if res == gaveUp {
-				break
-			}
-			if res == answered {
-				pending--
-				r.add(reply)
-				continue
-			}
-		}
-		if judged != len(r.s.parts) && r.covers(func(id string) bool { return r.s.parts[id] != nil }) {
-			return r.awaitPlacement()
-		}
-		judged = len(r.s.parts)
-		ask(len(nodes))
-		// A list can also use nodes without a feed. But if all are slow, it would only add to the load.
-		others := len(r.next.feeds) < len(r.s.view.Document().Nodes)
-		slow := r.overloaded || r.backlog || !time.Now().Before(r.deadline)
-		if pending == 0 && !slow || others && time.Since(r.began) > 5*listSlow {
-			return ErrCursorLost
-		}
-		if pending == 0 {
-			break
-		}
-	}
-	return r.failed("too few nodes say which keys have changed")
-}
-
-func (r *feedRead) covers(has func(identity string) bool) bool {
-	return r.c.covers(r.s.view, r.since.generation, has)
-}
-
-// candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
-// to ask at first. Nodes that are unlikely to answer are left for later. So is a spare one, in
-// turns, unless the caller has chosen the nodes.
-func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
-	all := slices.Sorted(maps.Keys(r.since.feeds))
-	located, turn := r.s.view.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
-	for i := range all {
-		i = (i + turn) % len(all)
-		n := located[i]
-		if n.Addr == "" || r.opt.From != nil && !r.opt.From(n.ID) {
-			continue
-		}
-		place := len(nodes)
-		if n.Passing && !r.c.peers.Silent(n.ID) {
-			place, first = first, first+1
-		}
-		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
-	}
-	if r.opt.From == nil && first > 0 {
-		if enough, _ := r.c.coversByCount(r.s.view, r.since.generation, func(identity string) bool {
-			return slices.Contains(identities[:first-1], identity)
-		}); enough {
-			first--
-		}
-	}
-	return nodes, first, identities
-}
-
-// add takes in a node's reply.
-func (r *feedRead) add(reply wire.Reply) {
-	p := reply.Response.Report
-	if reply.Err != nil || p == nil {
-		r.noteReply(reply)
-		r.overloaded = r.overloaded || reply.Response.Status == wire.Overloaded
-		r.backlog = r.backlog || errors.Is(reply.Err, wire.ErrBacklog)
-		return
-	}
-	position := r.since.feeds[p.Node]
-	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.at.Feed {
-		delete(r.next.feeds, p.Node)
-		return
-	}
-	answer := *p
-	answer.Records = position.with(p.Records)
-	r.s.add(&answer)
-	r.next.epoch = max(r.next.epoch, p.Epoch)
-}
-
-// awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
-// this program did. The placement that has them is usually on its way.
-func (r *feedRead) awaitPlacement() error {
-	if r.next.epoch <= r.s.view.Generation() {
-		return nil
-	}
-	for r.c.view().Generation() < r.next.epoch {
-		if time.Since(r.began) > 5*listSlow || r.pause() != again {
-			return ErrCursorLost
-		}
-	}
-	r.s.view = r.c.view()
-	for _, p := range r.s.parts {
-		p.Same = false // that was said of the earlier placement
-	}
-	if !r.covers(func(identity string) bool { return r.s.parts[identity] != nil }) {
-		return ErrCursorLost
-	}
-	return nil
 }

@@ -266,3 +266,23 @@ func TestScanSaysWhenWatchesAreNotEnough(t *testing.T) {
 		}
 	})
 }
+
+// Nodes that are slow, or out of reach for a moment, still have their feeds.
+func TestChangesOutlastSlowAndUnreachableNodes(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.set("c", func(n *testNode) { n.delay = 100 * time.Millisecond })
+		m := newMirror(t, c, 3)
+		c.restart("a")
+		m.wantCurrent("c was slow during the scan, and a has restarted")
+		m.scan()
+		reachable := func(is bool) {
+			c.set("a", func(n *testNode) { n.down = !is })
+			c.set("b", func(n *testNode) { n.down = !is })
+		}
+		reachable(false)
+		_, err := m.follow()
+		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "a refused the connection")
+		time.AfterFunc(300*time.Millisecond, func() { reachable(true) })
+		m.wantCurrent("two nodes come back within the timeout")
+	})
+}

@@ -291,6 +291,9 @@ func (l *listing) gather(s *stretch, all bool) result {
 				}
 				continue
 			}
+			if l.follow.awaits(s, l.asked) && time.Since(wait.began) < l.c.opt.Timeout/4 {
+				continue
+			}
 			if s.quick() {
 				break
 			}

@@ -298,10 +298,10 @@ var protocolBugs = []testedBug{
 		}
 		t.take(ctx, pause, false)`},
 		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
-	{bug{"unsettled record forgotten", "gateway/coordinator/follow.go",
+	{bug{"unsettled record forgotten", "gateway/coordinator/feedread.go",
 		"answer.Records = position.with(p.Records)", "answer.Records = p.Records"},
 		"./gateway/coordinator -run TestChangesHaveAWrite"},
-	{bug{"unknown epoch ignored", "gateway/coordinator/follow.go",
+	{bug{"unknown epoch ignored", "gateway/coordinator/feedread.go",
 		"if r.next.epoch <= r.s.view.Generation() {", "if true {"},
 		"./gateway/coordinator -run TestChangesWithAnOldPlacement"},
 	{bug{"one change feed is enough", "gateway/coordinator/cursor.go",

@@ -1,0 +1,174 @@
+package coordinator
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
+)
+
+// A feedRead asks the nodes for the changes behind a Cursor.
+type feedRead struct {
+	*operation
+	since, next *Cursor
+	opt         FollowOptions
+
+	// These describe one attempt.
+	s       *stretch // has the answers
+	waiting []string // nodes that have yet to reply
+	backlog bool     // a request got no answer in time, or found the queue to its node full
+}
+
+// read asks until the answers include a quorum of every replica set that matters.
+//
+// A Scan costs far more, and a fleet of gateways would begin theirs together. So read gives the
+// cursor up only if a Scan can do what the feeds can't, and never because nodes are slow.
+func (r *feedRead) read() error {
+	for {
+		r.s, r.waiting, r.backlog = newStretch(r.c.view(), r.c), nil, false
+		r.s.cached, r.s.changes = r.opt.Cached, true
+		res := r.collect()
+		slow := res == gaveUp || r.overloaded || r.backlog
+		switch {
+		case res == answered:
+			return r.awaitPlacement()
+		case !slow && r.scanMayHelp():
+			return ErrCursorLost
+		case slow || r.pause() != again:
+			return r.failed("too few nodes say which keys have changed")
+		}
+	}
+}
+
+// scanMayHelp reports whether a list could succeed where the feeds haven't. It can use nodes that
+// have no feed, and it needs no replica sets that are fenced off by now.
+func (r *feedRead) scanMayHelp() bool {
+	doc := r.s.view.Document()
+	return r.since.generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
+		func(n placement.Node) bool {
+			_, has := r.next.feeds[placement.Identity(n.ID, n.Disk)]
+			return !has
+		})
+}
+
+// collect is one attempt. It returns again if the nodes that can be reached are too few.
+func (r *feedRead) collect() result {
+	nodes, first, usable := r.candidates()
+	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
+		for _, n := range r.s.view.Down() {
+			r.noteAs(down, n.ID, "is not passing its check")
+		}
+		return again
+	}
+	replies, asked := make(chan wire.Reply, len(nodes)), 0
+	ask := func(upTo int) {
+		for ; asked < upTo; asked++ {
+			r.waiting = append(r.waiting, nodes[asked].ID)
+			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
+				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(), HeadOnly: !r.opt.Values,
+				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
+			}, r.deadline, replies)
+		}
+	}
+	ask(first)
+	wait := newHedge()
+	defer wait.stop()
+	for judged := -1; ; { // judged is the number of answers that were last found too few
+		if len(r.waiting) > 0 {
+			reply, res := wait.next(r.ctx, replies)
+			if res == gaveUp {
+				return gaveUp
+			}
+			if res == answered {
+				r.add(reply)
+				continue
+			}
+		}
+		if judged != len(r.s.parts) && r.covers(func(id string) bool { return r.s.parts[id] != nil }) {
+			return answered
+		}
+		judged = len(r.s.parts)
+		ask(len(nodes))
+		frozen := time.Since(wait.began) > r.c.opt.Timeout/4 && !slices.ContainsFunc(r.waiting, r.isAlive)
+		if len(r.waiting) == 0 || frozen && r.scanMayHelp() {
+			return again
+		}
+	}
+}
+
+func (r *feedRead) covers(has func(identity string) bool) bool {
+	return r.c.covers(r.s.view, r.since.generation, has)
+}
+
+// candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
+// to ask at first. Nodes that are unlikely to answer are left for later. So is a spare one, in
+// turns, unless the caller has chosen the nodes.
+func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
+	all := slices.Sorted(maps.Keys(r.since.feeds))
+	located, turn := r.s.view.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
+	for i := range all {
+		i = (i + turn) % len(all)
+		n := located[i]
+		if _, has := r.next.feeds[all[i]]; !has || n.Addr == "" || r.opt.From != nil && !r.opt.From(n.ID) {
+			continue
+		}
+		place := len(nodes)
+		if n.Passing && !r.c.peers.Silent(n.ID) {
+			place, first = first, first+1
+		}
+		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
+	}
+	if r.opt.From == nil && first > 0 {
+		if enough, _ := r.c.coversByCount(r.s.view, r.since.generation, func(identity string) bool {
+			return slices.Contains(identities[:first-1], identity)
+		}); enough {
+			first--
+		}
+	}
+	return nodes, first, identities
+}
+
+// add takes in a node's reply.
+func (r *feedRead) add(reply wire.Reply) {
+	r.waiting = slices.DeleteFunc(r.waiting, func(node string) bool { return node == reply.Node })
+	p := reply.Response.Report
+	if reply.Err != nil || p == nil {
+		r.noteReply(reply)
+		r.overloaded = r.overloaded || reply.Response.Status == wire.Overloaded
+		r.backlog = r.backlog || errors.Is(reply.Err, wire.ErrBacklog)
+		return
+	}
+	position := r.since.feeds[p.Node]
+	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.at.Feed {
+		delete(r.next.feeds, p.Node)
+		return
+	}
+	answer := *p
+	answer.Records = position.with(p.Records)
+	r.s.add(&answer)
+	r.next.epoch = max(r.next.epoch, p.Epoch)
+}
+
+// awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
+// this program did. The placement that has them is usually on its way.
+func (r *feedRead) awaitPlacement() error {
+	if r.next.epoch <= r.s.view.Generation() {
+		return nil
+	}
+	for r.c.view().Generation() < r.next.epoch {
+		if time.Since(r.began) > 5*listSlow || r.pause() != again {
+			return ErrCursorLost
+		}
+	}
+	r.s.view = r.c.view()
+	for _, p := range r.s.parts {
+		p.Same = false // that was said of the earlier placement
+	}
+	if !r.covers(func(identity string) bool { return r.s.parts[identity] != nil }) {
+		return ErrCursorLost
+	}
+	return nil
+}
