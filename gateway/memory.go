@@ -25,7 +25,8 @@ func spendMemory(ctx context.Context, usual int64) error {
 		return nil
 	}
 	debug.SetMemoryLimit(usual)
-	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/heap/stacks:bytes"}}
 	poll.Every(ctx, time.Second, nil, func(context.Context) {
 		metrics.Read(used)
 		debug.SetMemoryLimit(memoryLimit(usual, int64(used[0].Value.Uint64()+used[1].Value.Uint64())))

@@ -52,8 +52,8 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	return cmp.Or(t.write(t.at), t.write(t.own))
 }
 
-// maySum reports whether the nodes' sums can answer a request. They can't for a client with a token,
-// whose rights are checked key by key. Requests that aren't valid are left to all, too.
+// maySum reports whether the nodes' sums can answer a request. They can't for a client with a
+// token, whose rights are checked key by key. Requests that aren't valid are left to all, too.
 func (s *server) maySum(r *http.Request) bool {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if s.usage == nil || err != nil || !r.ProtoAtLeast(1, 1) {

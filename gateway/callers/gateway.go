@@ -7,8 +7,8 @@ import (
 
 // This file is for gateways, which don't follow the list: if each of them read all entries again
 // and again, Consul's work would grow with the square of their number. A gateway looks up single
-// keys: its own until it is listed, and that of another gateway that asks for /readers. It reads the
-// list only when somebody asks for its /status.
+// keys: its own until it is listed, and that of another gateway that asks for /readers. It reads
+// the list only when somebody asks for its /status.
 
 // isListedKey asks Consul for one key.
 func (c *Callers) isListedKey(ctx context.Context, key string) bool {

@@ -51,7 +51,8 @@ func TestAGatewayDoesNotFollowTheList(t *testing.T) {
 		for range 10 {
 			c.Refresh(t.Context())
 		}
-		if r := c.Report(); consul.asked != 1 || r.Everybody || !slices.Equal(r.WithoutKey, []string{old.ID}) {
+		r := c.Report()
+		if consul.asked != 1 || r.Everybody || !slices.Equal(r.WithoutKey, []string{old.ID}) {
 			t.Errorf("after %d lists it reports %+v", consul.asked, r)
 		}
 	})

@@ -164,7 +164,8 @@ type agent struct {
 
 func (a *agent) RoundTrip(*http.Request) (*http.Response, error) {
 	a.asked.Add(1)
-	list := `[{"Service": {"Meta": {"key": "` + a.key + `"}}, "ServiceMeta": {"key": "` + a.key + `"}}]`
+	list := `[{"Service": {"Meta": {"key": "` + a.key + `"}}, ` +
+		`"ServiceMeta": {"key": "` + a.key + `"}}]`
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{},
 		Body: io.NopCloser(strings.NewReader(list))}, nil
 }

@@ -1,13 +1,13 @@
-// Package usage adds up how many keys and bytes the folders below a prefix have, from the indexes of
-// the nodes. No value is sent, and no list of keys. It serves /du, and checks no rights.
+// Package usage adds up how many keys and bytes the folders below a prefix have, from the indexes
+// of the nodes. No value is sent, and no list of keys. It serves /du, and checks no rights.
 //
 //	gateway ──► node a: the next keys after "app/f"?     a: up to "app/m"; sums; balance  7
 //	        ──► node b: from "app/f" up to "app/m"?      b:                sums; balance -7
 //
-// The gateway asks enough nodes that each slot has a quorum among them. One of these counts the keys
-// of the slot. The others confirm that they hold the same versions: the node that counts adds the
-// fingerprint of a key to its balance once for each of them, and they subtract it. If the balances
-// of a range don't add up to zero, the caller has to read that range with quorum reads.
+// The gateway asks enough nodes that each slot has a quorum among them. One of these counts the
+// keys of the slot. The others confirm that they hold the same versions: the node that counts adds
+// the fingerprint of a key to its balance once for each of them, and they subtract it. If the
+// balances of a range don't add up to zero, the caller has to read that range with quorum reads.
 //
 // Start reading at Scan. The node's side is in node/replica/usage.go.
 package usage

@@ -46,7 +46,8 @@ func TestNodesThatAreFullOfGateways(t *testing.T) {
 		})
 	}
 	awaitReadiness(http.StatusServiceUnavailable, "limit of gateways")
-	if got := c.client.Put(t.Context(), g2, "key", "v").String(); !strings.Contains(got, "overloaded") ||
+	got := c.client.Put(t.Context(), g2, "key", "v").String()
+	if !strings.Contains(got, "overloaded") ||
 		!strings.Contains(got, "no room for this gateway") || strings.Contains(got, "down") {
 		t.Errorf("a PUT at the gateway that is refused: %s", got)
 	}

@@ -24,8 +24,8 @@ const (
 
 var errNotAsPlaced = errors.New("this node doesn't hold its slots as that placement says")
 
-// Usage adds up the sizes of a range of keys: see package usage. It returns an error unless this node
-// is in sync in all slots that the placement gives it.
+// Usage adds up the sizes of a range of keys: see package usage. It returns an error unless this
+// node is in sync in all slots that the placement gives it.
 func (r *Replica) Usage(q usage.Query) (*usage.Answer, error) {
 	before := r.standing()
 	if !before.knows(q.Generation) || len(before.others) > 0 {

@@ -92,8 +92,8 @@ const (
 )
 
 // add begins an item: the kind of a line, where it lies, and the length of what follows. That is
-// for a record the size of its value, its version, entry.oldest, its flags, when it expires, and its
-// key. For a slot it is the number and the state.
+// for a record the size of its value, its version, entry.oldest, its flags, when it expires, and
+// its key. For a slot it is the number and the state.
 func (h *hint) add(kind byte, at location, rest int) {
 	h.items = append(h.items, kind)
 	h.items = order.AppendUint32(h.items, at.off)
