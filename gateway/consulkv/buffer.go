@@ -16,6 +16,7 @@ const (
 
 // A buffer holds what a streamed list keeps between its two passes, within -max-inflight. A list
 // needs only one page. All else is optional, and all lists together take half of the memory for it.
+// Heads only save time, so they stop at a quarter.
 //
 // Of the tail it keeps a fingerprint of each name, so that the second pass leaves out keys that are
 // new since the first. The index doesn't count such a key. If the key were in the answer and were
@@ -57,7 +58,7 @@ func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key str
 		}
 		return nil
 	}
-	if names, values := sizeOf(keys); b.wantsHead() && b.takeSpare(names+values) {
+	if names, values := sizeOf(keys); b.wantsHead() && b.takeSpare(names+values, 4) {
 		b.head, b.headSpare = append(b.head, keys...), b.headSpare+names+values
 		b.nameBytes, b.valueBytes = b.nameBytes+names, b.valueBytes+values
 		return nil
@@ -67,7 +68,7 @@ func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key str
 	}
 	page := fingerprints{last: name(keys[len(keys)-1].Key)}
 	size := listedBytes + len(page.last) + 4*len(keys)
-	if b.tailFull = b.tailFull || !b.takeSpare(size); b.tailFull {
+	if b.tailFull = b.tailFull || !b.takeSpare(size, 2); b.tailFull {
 		return nil
 	}
 	page.sorted = make([]uint32, len(keys))
@@ -118,8 +119,10 @@ func sizeOf(keys []coordinator.Listed) (names, values int) {
 	return names, values
 }
 
-func (b *buffer) takeSpare(n int) bool {
-	if b.of.spare.Add(int64(n)) > b.of.values.MaxInflight/2 || b.of.values.Take(n) != nil {
+// takeSpare takes n bytes, unless all lists would then hold more than 1/share of -max-inflight beyond
+// their first pages.
+func (b *buffer) takeSpare(n int, share int64) bool {
+	if b.of.spare.Add(int64(n)) > b.of.values.MaxInflight/share || b.of.values.Take(n) != nil {
 		b.of.spare.Add(-int64(n))
 		return false
 	}

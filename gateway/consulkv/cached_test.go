@@ -203,3 +203,93 @@ func TestTheCacheAnswersNothingByItself(t *testing.T) {
 		}
 	})
 }
+
+// One read of the folder has waited 20 s for its turn. All others take no time.
+func TestOneSlowReadDoesNotDelayTheNextChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.fill("app/a")
+		var slow atomic.Bool
+		f.before = func(op, _ string) error {
+			if op == "list" && slow.Swap(false) {
+				time.Sleep(20 * time.Second)
+			}
+			return nil
+		}
+		r, _ := withCache(t, f, 1<<20)
+		index := do(r, "GET", "app/?recurse&token=all", "").Header().Get("X-Consul-Index")
+		slow.Store(true)
+		var client sync.WaitGroup
+		client.Go(func() { do(r, "GET", "app/?recurse&token=all&index="+index, "") })
+		time.Sleep(21 * time.Second)
+		f.fill("app/b")
+		began := time.Now()
+		if client.Wait(); time.Since(began) > 2*time.Second {
+			t.Errorf("the client hears of a change after %v", time.Since(began))
+		}
+	})
+}
+
+func TestWaitingWithASeparatorAndATokenSharesReads(t *testing.T) {
+	for _, prefix := range []string{"app/x/", ""} { // all first keys are readable; one isn't
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake()
+			f.fill("app/x/a/1", "app/x/b/1", "lib/closed")
+			var lists atomic.Int64
+			f.before = func(op, _ string) error {
+				if op == "list" {
+					lists.Add(1)
+					time.Sleep(time.Millisecond) // fake time
+				}
+				return nil
+			}
+			r, _ := withCache(t, f, 1<<20)
+			path := prefix + "?keys&separator=/&token=app"
+			index := do(r, "GET", path, "").Header().Get("X-Consul-Index")
+			var clients sync.WaitGroup
+			for range 200 {
+				clients.Go(func() { do(r, "GET", path+"&index="+index, "") })
+			}
+			time.Sleep(time.Minute)
+			f.fill("app/x/c/1")
+			if clients.Wait(); lists.Load() > 20 {
+				t.Errorf("%s: one change for 200 clients took %d lists", path, lists.Load())
+			}
+		})
+	}
+}
+
+// Half of the values don't come along with the fake's lists.
+func TestReadsOfAllFoldersAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const folders = 200
+		f := newFake()
+		for i := range folders {
+			f.fill(numbered(fmt.Sprint(i, "/%02d"), 70)...)
+		}
+		var mu sync.Mutex // guards open and most
+		open, most := 0, 0
+		add := func(n int) {
+			mu.Lock()
+			defer mu.Unlock()
+			open += n
+			most = max(most, open)
+		}
+		f.before = func(op, _ string) error {
+			if op == "get" {
+				add(1)
+				time.Sleep(time.Millisecond) // fake time
+				add(-1)
+			}
+			return nil
+		}
+		r, _ := withCache(t, f, 32<<20)
+		var clients sync.WaitGroup
+		for i := range folders {
+			clients.Go(func() { do(r, "GET", fmt.Sprint(i, "/?recurse&token=all&index=1"), "") })
+		}
+		if clients.Wait(); most > 512 {
+			t.Errorf("%d folders read %d values at a time", folders, most)
+		}
+	})
+}

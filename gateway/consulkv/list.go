@@ -38,10 +38,15 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	separator := q.separator()
 	cache, ok := s.Watcher.(folderCache)
 	if q.has("per_page") || q.has("next_token") || !ok && q.index == 0 {
-		return s.stream(w, r, q, separator != "")
+		return s.newLister(r, q, separator != "", nil).stream(w)
 	}
-	if !ok {
-		return s.streamAfterChange(w, r, q)
+	if !ok { // such a Watcher counts all keys
+		var err error
+		q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
+		if err != nil {
+			return err
+		}
+		return s.newLister(r, q, false, nil).stream(w)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: separator, Format: entriesFormat}
 	if q.has("keys") {
@@ -49,27 +54,19 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	}
 	if separator != "" && q.index != 0 && !q.client.Free() {
 		// Which keys count for the index has to be known before the wait.
-		l := s.newLister(r, q, true)
-		err := l.count("")
-		if l.free(); errors.Is(err, errHiddenSubfolder) {
-			return s.streamAfterChange(w, r, q)
-		} else if err != nil {
+		if all, err := s.needsAllKeys(r, q, cache, spec); err != nil {
 			return err
+		} else if all {
+			return s.listFromAllKeys(w, r, q, cache)
 		}
 	}
-	var snapshot *folders.Snapshot
-	var err error
-	if waited := q.waitFor(r, func(ctx context.Context) {
-		snapshot, err = cache.Folder(ctx, spec, q.listChanged)
-	}); !waited {
-		snapshot, err = cache.Cached(r.Context(), spec)
-	}
+	snapshot, err := q.awaitFolder(r, cache, spec)
 	if err != nil {
 		return err
 	}
 	if snapshot == nil || snapshot.Oversized {
 		snapshot.Release()
-		return s.stream(w, r, q, separator != "")
+		return s.newLister(r, q, separator != "", nil).stream(w)
 	}
 	defer snapshot.Release()
 	v, err := filter(r.Context(), q, snapshot)
@@ -77,7 +74,8 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	if v.hidesSubfolder {
-		return s.stream(w, r, q, false)
+		q.wait = 0 // the client has waited already, if it wanted to
+		return s.listFromAllKeys(w, r, q, cache)
 	}
 	return v.send(w, q)
 }
@@ -85,13 +83,46 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 // listChanged reports whether a list is not the one that the client's index stands for.
 func (q *query) listChanged(list watch.Summary) bool { return listIndex(q.index, list) != q.index }
 
-// streamAfterChange waits until any key with the prefix has changed, and then streams the list.
-func (s *server) streamAfterChange(w http.ResponseWriter, r *http.Request, q *query) (err error) {
-	q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
+// awaitFolder returns the folder once it has changed, or at once if the client doesn't wait. It may
+// return nil then: see watch.Watcher.Cached.
+func (q *query) awaitFolder(r *http.Request, cache folderCache, spec folders.Spec) (
+	snapshot *folders.Snapshot, err error,
+) {
+	if waited := q.waitFor(r, func(ctx context.Context) {
+		snapshot, err = cache.Folder(ctx, spec, q.listChanged)
+	}); waited {
+		return snapshot, err
+	}
+	return cache.Cached(r.Context(), spec)
+}
+
+// needsAllKeys reports whether the client may not read the first key of some subfolder.
+func (s *server) needsAllKeys(r *http.Request, q *query, cache folderCache, spec folders.Spec) (
+	bool, error,
+) {
+	snapshot, err := cache.Cached(r.Context(), spec)
+	if err != nil {
+		return false, err
+	}
+	defer snapshot.Release()
+	l := s.newLister(r, q, true, snapshot)
+	defer l.free()
+	if err = l.count(""); errors.Is(err, errHiddenSubfolder) {
+		return true, nil
+	}
+	return false, err
+}
+
+// listFromAllKeys answers a list with a separator from all keys with the prefix, once one of them has
+// changed.
+func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *query,
+	cache folderCache) error {
+	snapshot, err := q.awaitFolder(r, cache, folders.Spec{Prefix: q.key})
 	if err != nil {
 		return err
 	}
-	return s.stream(w, r, q, false)
+	defer snapshot.Release()
+	return s.newLister(r, q, false, snapshot).stream(w)
 }
 
 // setListMeta sets the headers of a list. hidden says that the client may not read some of its keys.

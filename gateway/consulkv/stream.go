@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
@@ -28,7 +29,8 @@ type lister struct {
 	separator string
 	firstOnly bool // only the first key of each subfolder is read
 	paged     bool
-	most      int // names in the answer
+	most      int               // names in the answer
+	snapshot  *folders.Snapshot // has the keys in place of the store, unless it is nil or oversized
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
@@ -42,15 +44,17 @@ type lister struct {
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
 
-func (s *server) newLister(r *http.Request, q *query, firstOnly bool) *lister {
+// newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
+func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
 	return &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
-		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, buffer: buffer{of: s}}
+		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, snapshot: from,
+		buffer: buffer{of: s}}
 }
 
-// stream answers with a list that is read for this client alone.
-func (s *server) stream(w http.ResponseWriter, r *http.Request, q *query, firstOnly bool) error {
-	l := s.newLister(r, q, firstOnly)
+// stream answers with the list.
+func (l *lister) stream(w http.ResponseWriter) error {
 	defer l.free()
+	q := l.q
 	after := ""
 	if l.paged {
 		size, before, err := q.parsePage()
@@ -59,9 +63,11 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request, q *query, firstO
 		}
 		l.most, after = size, l.behind(before)
 	}
+	fresh := *l
 	if err := l.count(after); errors.Is(err, errHiddenSubfolder) {
 		l.free()
-		return s.stream(w, r, q, false)
+		fresh.firstOnly = false
+		return fresh.stream(w)
 	} else if err != nil {
 		return err
 	}
@@ -120,6 +126,9 @@ func (l *lister) count(after string) error {
 
 // page reads the keys behind after.
 func (l *lister) page(after string, limit int, values bool) (coordinator.Page, error) {
+	if l.snapshot != nil && !l.snapshot.Oversized {
+		return l.snapshot.Page(after, limit), nil
+	}
 	opt := coordinator.ReadOptions{Values: values}
 	if l.firstOnly {
 		opt.Separator = l.separator

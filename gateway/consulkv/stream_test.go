@@ -109,3 +109,29 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 		}
 	})
 }
+
+// Half of the memory has room for the fingerprints of 260,000 names. The lists have 48,000.
+func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.fill(numbered("%05d"+strings.Repeat("k", 55), 12*pageSize)...)
+		f.before = func(op, _ string) error {
+			if op == "list" {
+				time.Sleep(time.Second) // fake time
+			}
+			return nil
+		}
+		r := withMemory(f, 2<<20)
+		var clients sync.WaitGroup
+		for range 4 {
+			clients.Go(func() {
+				if strings.Contains(do(r, "GET", "?keys", "").Body.String(), "11500new") {
+					t.Error("the list has a key that its index doesn't count")
+				}
+			})
+		}
+		time.Sleep(12500 * time.Millisecond) // the first pass is over
+		f.fill("11500new")
+		clients.Wait()
+	})
+}

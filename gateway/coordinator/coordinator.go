@@ -71,11 +71,12 @@ type Coordinator struct {
 	refused    recent // nodes that couldn't store something: their disk is full, say
 	catchingUp recent // nodes that had to copy what they were asked for
 
-	lists  *semaphore.Weighted // of lists under way
-	scans  *semaphore.Weighted // of those among them that fill a cache
-	listed atomic.Uint32       // lists so far: nodes take turns
-	lanes  lanes               // of keys that have a ballot under way
-	rounds sync.Pool           // of *round: those that have ended, to be used again
+	lists    *semaphore.Weighted // of lists under way
+	scans    *semaphore.Weighted // of those among them that fill a cache
+	settling *semaphore.Weighted // of the keys that all lists and cached folders read one by one
+	listed   atomic.Uint32       // lists so far: nodes take turns
+	lanes    lanes               // of keys that have a ballot under way
+	rounds   sync.Pool           // of *round: those that have ended, to be used again
 
 	manyLists *limits.Limit
 }
@@ -103,6 +104,7 @@ func New(
 	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
 		lanes: lanes{limit: declareTurnWait(opt)},
 		lists: semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
+		settling: semaphore.NewWeighted(maxLists * listReads),
 		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
 			"list less often or watch instead, or add a gateway")}, nil
 }

@@ -18,26 +18,25 @@ type feedRead struct {
 
 	// These describe one attempt.
 	s       *stretch // has the answers
-	waiting []string // nodes that have yet to reply
+	pending int      // replies that are still to come
 	backlog bool     // a request got no answer in time, or found the queue to its node full
 }
 
 // read asks until the answers include a quorum of every replica set that matters.
 //
 // A Scan costs far more, and a fleet of gateways would begin theirs together. So read gives the
-// cursor up only if a Scan can do what the feeds can't, and never because nodes are slow.
+// cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
-		r.s, r.waiting, r.backlog = newStretch(r.c.view(), r.c), nil, false
+		r.s, r.pending, r.backlog = newStretch(r.c.view(), r.c), 0, false
 		r.s.cached, r.s.changes = r.opt.Cached, true
 		res := r.collect()
-		slow := res == gaveUp || r.overloaded || r.backlog
 		switch {
 		case res == answered:
 			return r.awaitPlacement()
-		case !slow && r.scanMayHelp():
+		case res == again && r.scanMayHelp() && time.Now().Before(r.deadline):
 			return ErrCursorLost
-		case slow || r.pause() != again:
+		case res == gaveUp || r.overloaded || r.backlog || r.pause() != again:
 			return r.failed("too few nodes say which keys have changed")
 		}
 	}
@@ -66,7 +65,7 @@ func (r *feedRead) collect() result {
 	replies, asked := make(chan wire.Reply, len(nodes)), 0
 	ask := func(upTo int) {
 		for ; asked < upTo; asked++ {
-			r.waiting = append(r.waiting, nodes[asked].ID)
+			r.pending++
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
 				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(), HeadOnly: !r.opt.Values,
 				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
@@ -77,7 +76,7 @@ func (r *feedRead) collect() result {
 	wait := newHedge()
 	defer wait.stop()
 	for judged := -1; ; { // judged is the number of answers that were last found too few
-		if len(r.waiting) > 0 {
+		if r.pending > 0 {
 			reply, res := wait.next(r.ctx, replies)
 			if res == gaveUp {
 				return gaveUp
@@ -92,8 +91,8 @@ func (r *feedRead) collect() result {
 		}
 		judged = len(r.s.parts)
 		ask(len(nodes))
-		frozen := time.Since(wait.began) > r.c.opt.Timeout/4 && !slices.ContainsFunc(r.waiting, r.isAlive)
-		if len(r.waiting) == 0 || frozen && r.scanMayHelp() {
+		stuck := len(r.s.parts) > 0 && time.Since(wait.began) > max(wait.late, r.c.opt.Timeout/4)
+		if r.pending == 0 || stuck && r.scanMayHelp() {
 			return again
 		}
 	}
@@ -133,7 +132,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 
 // add takes in a node's reply.
 func (r *feedRead) add(reply wire.Reply) {
-	r.waiting = slices.DeleteFunc(r.waiting, func(node string) bool { return node == reply.Node })
+	r.pending--
 	p := reply.Response.Report
 	if reply.Err != nil || p == nil {
 		r.noteReply(reply)

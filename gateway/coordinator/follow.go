@@ -45,7 +45,7 @@ const (
 // With a separator, the Cursor is only good for Recheck.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached, from: opt.From}}
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached}}
 	for {
 		keys, err := c.scanStretch(ctx, l)
 		if err == nil {
@@ -75,7 +75,6 @@ func (c *Coordinator) scanStretch(ctx context.Context, l *listing) ([]Entry, err
 // A follower makes the Cursor of a Scan.
 type follower struct {
 	cached func(key string) Entry
-	from   func(node string) bool
 	cursor *Cursor // nil before the first stretch
 }
 
@@ -90,12 +89,15 @@ func (f *follower) scanned(s *stretch, keys []Entry) {
 				f.cursor.epoch = max(f.cursor.epoch, p.Epoch)
 			}
 		}
-		f.cursor.recheck = f.from != nil && !s.c.covers(s.view, f.cursor.generation, f.allowed(s.view))
+		// A node that hasn't answered may not have the watch yet.
+		f.cursor.recheck = !s.c.covers(s.view, f.cursor.generation,
+			func(identity string) bool { return s.parts[identity] != nil })
 	}
 	for identity, position := range f.cursor.feeds {
 		p := s.parts[identity]
 		if p != nil {
 			position.unsettled = append(position.unsettled, unsettled(p.Records, keys)...)
+			f.cursor.recheck = f.cursor.recheck || len(position.unsettled) > 0
 		}
 		if f.cursor.feeds[identity] = position; p == nil || len(position.unsettled) > maxUnsettled {
 			delete(f.cursor.feeds, identity)
@@ -113,15 +115,6 @@ func (f *follower) awaits(s *stretch, asked map[string]bool) bool {
 		}
 		return asked[n.ID] && s.parts[identity] == nil
 	})
-}
-
-// allowed returns a test for whether a node may be asked, by its identity.
-func (f *follower) allowed(view *placement.View) func(identity string) bool {
-	identities := map[string]bool{}
-	for _, m := range view.Members() {
-		identities[placement.Identity(m.ID, m.Disk)] = f.from(m.ID)
-	}
-	return func(identity string) bool { return identities[identity] }
 }
 
 // Changes returns the keys with prefix that may have changed since a Cursor, in order, deleted ones

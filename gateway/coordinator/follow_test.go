@@ -183,6 +183,7 @@ func TestChangesWhileSlotsMove(t *testing.T) {
 			c.add(id)
 			c.start(id)
 		}
+		synctest.Wait() // so that no handoff begins
 		c.moveTo("a", "b", "c", "d")
 		for i := range 40 {
 			mustPut(t, m.co, fmt.Sprintf("app/%04d", i), "moving")
@@ -259,6 +260,7 @@ func TestScanSaysWhenWatchesAreNotEnough(t *testing.T) {
 			c.add(id)
 			c.start(id)
 		}
+		synctest.Wait() // so that no handoff begins
 		c.moveTo("d", "e", "f")
 		m.from = func(node string) bool { return node <= "c" }
 		if m.scan(); !m.cursor.Recheck() {
@@ -284,5 +286,96 @@ func TestChangesOutlastSlowAndUnreachableNodes(t *testing.T) {
 		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "a refused the connection")
 		time.AfterFunc(300*time.Millisecond, func() { reachable(true) })
 		m.wantCurrent("two nodes come back within the timeout")
+	})
+}
+
+// overloaded is a node that refuses every request.
+type overloaded struct{ wire.Handler }
+
+func (overloaded) Handle(_ *wire.Request, respond func(wire.Response)) {
+	respond(wire.Response{Status: wire.Overloaded})
+}
+
+// a has restarted, so only b and c have a feed. Then b is overloaded. a and c are a quorum.
+func TestChangesWithOneOverloadedNode(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 10)
+		c.restart("a")
+		for range 3 {
+			m.wantCurrent("one node has restarted")
+		}
+		c.set("b", func(n *testNode) { n.replica = overloaded{n.replica} })
+		if _, err := m.co.List(t.Context(), "app/", "", 100, coordinator.ReadOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			if _, err := m.follow(); err != nil && !errors.Is(err, coordinator.ErrCursorLost) {
+				t.Errorf("a list works, and Changes = %v", err)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// d has replaced c, whose feed stays in the cursor. Then b is slow. a and d are a quorum.
+func TestChangesAfterAReplacement(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 10)
+		c.add("d")
+		c.start("d")
+		synctest.Wait() // so that no handoff begins
+		c.moveTo("a", "b", "d")
+		m.wantCurrent("a node is replaced")
+		c.set("b", func(n *testNode) { n.mute = true })
+		began := time.Now()
+		if _, err := m.co.List(t.Context(), "app/", "", 100, coordinator.ReadOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		list := time.Since(began)
+		began = time.Now()
+		if _, err := m.follow(); time.Since(began) > time.Second {
+			t.Errorf("a list takes %v, and Changes %v: %v", list, time.Since(began), err)
+		}
+	})
+}
+
+// For each page of a scan, another node takes 30 ms longer. None fails.
+func TestAScanKeepsItsCursorIfNodesAreLateInTurns(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 1200)
+		slow := func(id string, d time.Duration) { c.set(id, func(n *testNode) { n.delay = d }) }
+		slow("a", 15*time.Millisecond) // each way
+		var err error
+		m.cursor, err = m.co.Scan(t.Context(), "app/", m.options(),
+			func([]coordinator.Entry, string) (bool, error) {
+				slow("a", 0)
+				slow("b", 15*time.Millisecond)
+				return false, nil
+			})
+		if slow("b", 0); err != nil {
+			t.Fatal(err)
+		}
+		m.wantCurrent("right after a scan")
+	})
+}
+
+// The watches for the next replicas have been sent, but nothing has reached these nodes yet.
+func TestWatchesThatHaveNotArrivedCoverNothing(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 3)
+		for _, id := range []string{"d", "e", "f"} {
+			c.add(id)
+			c.start(id)
+			c.set(id, func(n *testNode) { n.delay = time.Second })
+		}
+		synctest.Wait() // so that no handoff begins
+		c.moveTo("a", "b", "c", "d", "e", "f")
+		m.from = func(string) bool { return true }
+		began := time.Now()
+		m.scan()
+		if time.Since(began) < time.Second && !m.cursor.Recheck() {
+			t.Errorf("the scan has ended after %v without d, e and f, and Recheck is false",
+				time.Since(began))
+		}
 	})
 }

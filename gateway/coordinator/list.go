@@ -114,7 +114,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 	}
 }
 
-// admitList waits for a turn to read a page, which the caller releases.
+// admitList waits for a turn to read for a list, which the caller releases.
 func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
 	patience time.Duration) error {
 	if turns.TryAcquire(1) {
@@ -433,6 +433,10 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 	reads.SetLimit(listReads)
 	for _, i := range unsure {
 		reads.Go(func() error {
+			if err := c.admitList(ctx, c.settling, c.opt.Timeout); err != nil {
+				return err
+			}
+			defer c.settling.Release(1)
 			rec, err := c.Get(ctx, keys[i].Key, opt)
 			if keys[i] = entryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec

@@ -20,8 +20,7 @@ func (w *Watcher) List(ctx context.Context, prefix string, done func(Summary) bo
 	return Summary(s.Summary), nil
 }
 
-// Folder is List for callers that want the keys, too. The snapshot is never older than the call, and
-// the caller releases it.
+// Folder is List for callers that want the keys, too. The caller releases the snapshot.
 func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summary) bool) (
 	*folders.Snapshot, error,
 ) {
@@ -46,6 +45,8 @@ func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summa
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // "no change" needs a quorum, too
 		called = f.Now()
+	} else if last, known, _ := f.Peek(); known && !done(Summary(last)) {
+		return f.Read(context.WithoutCancel(ctx), 0) // the client is gone, or gets what it has
 	}
 	return f.Read(context.WithoutCancel(ctx), called)
 }

@@ -70,14 +70,15 @@ func (t *topic) run(ctx context.Context) {
 		reading, t.cached = t.w.readingFolders, t.w.cache.Open(t.Spec)
 		defer t.cached.Close()
 	}
-	pause := readEvery
+	pause, tookBefore := readEvery, time.Duration(0)
 	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
 		began := time.Now()
 		t.arm()
 		t.changed = false
 		recheck, err := t.read(ctx, func(node string) bool { return t.armed[node] })
 		if took := time.Since(began); err == nil {
-			pause = max(readEvery-took, took) // long lists are read less often
+			// What always takes long to read is read less often. One slow read delays nothing.
+			pause, tookBefore = max(readEvery-took, min(took, tookBefore)), took
 		} else {
 			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
 			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/limits"
@@ -69,6 +70,7 @@ type Cache struct {
 	maxBytes int64
 	used     atomic.Int64 // bytes, also of old snapshots that are still being sent
 	full     *limits.Limit
+	reading  *semaphore.Weighted // of values that are read one by one
 
 	scans, updates prometheus.Counter
 
@@ -81,7 +83,7 @@ type Cache struct {
 // New returns an empty Cache, which must be closed. reg and set may be nil.
 func New(store Store, maxBytes int64, reg prometheus.Registerer, set *limits.Set) *Cache {
 	c := &Cache{store: store, maxBytes: maxBytes, folders: map[Spec]*Folder{},
-		listed: map[Spec]time.Time{}}
+		listed: map[Spec]time.Time{}, reading: semaphore.NewWeighted(maxAllReads)}
 	c.full = set.Declare("folder_cache", int(maxBytes), "bytes of cached folders",
 		"raise -folder-cache on gateways, or watch smaller folders: one may take half of it")
 	metrics := promauto.With(reg)

@@ -119,13 +119,24 @@ func (s *Snapshot) lookUp(key string) coordinator.Entry {
 	return coordinator.Entry{Listed: coordinator.Listed{Key: key, Version: e.version}, Stored: e.stored}
 }
 
-// between yields the keys behind after and up to upTo, or to the end if that is empty, with their
-// stored versions.
-func (s *Snapshot) between(after, upTo string) iter.Seq2[string, record.Version] {
-	return func(yield func(string, record.Version) bool) {
+// Page returns up to limit keys behind after, without their values, as Coordinator.List would.
+func (s *Snapshot) Page(after string, limit int) (page coordinator.Page) {
+	for key, e := range s.between(after, "") {
+		if len(page.Keys) == limit {
+			page.Next = page.Keys[limit-1].Key
+			break
+		}
+		page.Keys = append(page.Keys, coordinator.Listed{Key: key, Version: e.version})
+	}
+	return page
+}
+
+// between yields the keys behind after and up to upTo, or to the end if that is empty.
+func (s *Snapshot) between(after, upTo string) iter.Seq2[string, entry] {
+	return func(yield func(string, entry) bool) {
 		for n, i := s.seek(after + "\x00"); n < len(s.Chunks); n, i = n+1, 0 {
 			for c := s.Chunks[n]; i < len(c.Keys); i++ {
-				if upTo != "" && c.Keys[i] > upTo || !yield(c.Keys[i], c.entries[i].stored) {
+				if upTo != "" && c.Keys[i] > upTo || !yield(c.Keys[i], c.entries[i]) {
 					return
 				}
 			}

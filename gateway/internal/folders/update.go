@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	maxReads  = 32      // values that an update reads at a time
-	readAhead = 8 << 20 // bytes that those may take, judging by the ones before
+	maxReads    = 32      // values that an update reads at a time
+	maxAllReads = 512     // values that all updates together read at a time
+	readAhead   = 8 << 20 // bytes that the reads of one update may take, judging by the ones before
 )
 
 var errNoRoom = errors.New("the folder doesn't fit into the cache")
@@ -82,7 +83,7 @@ func (u *update) scan(ctx context.Context) (err error) {
 
 // diff returns the changes that turn the keys of s behind after, and up to upTo, into these keys.
 func (s *Snapshot) diff(keys []coordinator.Entry, after, upTo string) (changes []coordinator.Entry) {
-	for key, stored := range s.between(after, upTo) {
+	for key, old := range s.between(after, upTo) {
 		for len(keys) > 0 && keys[0].Key < key {
 			changes, keys = append(changes, keys[0]), keys[1:]
 		}
@@ -90,7 +91,7 @@ func (s *Snapshot) diff(keys []coordinator.Entry, after, upTo string) (changes [
 			changes = append(changes, coordinator.Entry{Listed: coordinator.Listed{Key: key}})
 			continue
 		}
-		if keys[0].Stored != stored {
+		if keys[0].Stored != old.stored {
 			changes = append(changes, keys[0])
 		}
 		keys = keys[1:]
@@ -156,6 +157,10 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 		}
 		read = append(read, e)
 		group.Go(func() error {
+			if err := u.cache.reading.Acquire(ctx, 1); err != nil {
+				return err
+			}
+			defer u.cache.reading.Release(1)
 			rec, err := u.cache.store.Get(ctx, e.Key, coordinator.ReadOptions{From: u.opt.From})
 			*e = coordinator.Entry{Listed: coordinator.Listed{Key: e.Key, Record: &rec}, Stored: rec.Version}
 			if rec.Exists() {
@@ -164,11 +169,13 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 			return err
 		})
 	}
-	err = group.Wait()
+	if err := group.Wait(); err != nil {
+		return 0, 0, err
+	}
 	for _, e := range read {
 		largest = max(largest, len(e.Record.Value))
 	}
-	return n, largest, err
+	return n, largest, nil
 }
 
 func (u *update) encode(changes []coordinator.Entry) []item {
