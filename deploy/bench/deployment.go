@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -68,6 +69,7 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 	if err := preparing.Wait(); err != nil {
 		return nil, err
 	}
+	debug.FreeOSMemory() // preload has held three indexes, and now the nodes need that memory
 	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ func (s *scale) addFlags() {
 		"with -scale: `event` during each overload, join or restart. Each takes a new cluster")
 	flag.IntVar(&s.large, "large", 1_000_000, "with -scale: `keys` in separator and diff")
 	flag.IntVar(&s.huge, "huge", 5_000_000,
-		"with -scale: `keys` in whole. A million take about 2 GB of memory and 1 GB of disk")
+		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")
 }
 
 func (sc scenario) String() string { return sc.name }
