@@ -100,7 +100,7 @@ func (o *operation) pause() result {
 	o.openGate()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
-	if o.lane != nil && o.contended {
+	if o.contended && !o.prepared.IsZero() && o.lane != nil {
 		took := max(time.Since(o.prepared), time.Millisecond)
 		wait = min(took<<min(2*o.pauses, 10), o.c.opt.Timeout/4)
 	}
