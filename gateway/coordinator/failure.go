@@ -107,7 +107,7 @@ func (o *operation) failed(detail string) *Error {
 	var count [full + 1]int
 	for _, n := range o.notes {
 		if n.cause == late && o.isAlive(n.node) {
-			slow = append(slow, n.node)
+			slow = append(slow, n.node+" is up but did not answer in time")
 			continue
 		}
 		if n.cause == late {
@@ -116,10 +116,7 @@ func (o *operation) failed(detail string) *Error {
 		count[n.cause]++
 		told = append(told, n.node+" "+n.what)
 	}
-	if len(slow) > 0 {
-		told = append(told, "up, but too slow: "+strings.Join(slow, " and "))
-	}
-	if len(told) > 0 {
+	if told = append(told, slow...); len(told) > 0 {
 		detail += ": " + strings.Join(told, ", ")
 	}
 	// The cause of an overload comes first, since clients see the beginning of a long text only.
