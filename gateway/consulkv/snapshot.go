@@ -50,8 +50,8 @@ func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) 
 		s.values.Give(now.room) // of the two readings, only the last one's values are kept
 		before = versions
 	}
-	return snapshot{}, notNow(httpapi.Overloaded, "these keys change all the time, so nobody can say what "+
-		"they hold at one moment: try again, or read fewer")
+	return snapshot{}, notNow(httpapi.Overloaded, "these keys change all the time, so nobody can "+
+		"say what they hold at one moment: try again, or read fewer")
 }
 
 func (s *server) readAll(ctx context.Context, keys []string) (now snapshot, err error) {

@@ -124,7 +124,7 @@ func (o *operation) failed(detail string) *Error {
 	switch explained := count[down]+count[unable] > len(o.replicas)-o.w; {
 	case !explained && count[full] > 0:
 		e.Detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
-	case o.overloaded, !explained && len(slow) > 0:
+	case o.overloaded, !explained && (len(slow) > 0 || o.timedOut):
 		e.Detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail
 	case !explained && o.contended:
 		e.Detail = "too many clients write this key at once, so try again in a moment; " + detail

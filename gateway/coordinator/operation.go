@@ -28,6 +28,7 @@ type operation struct {
 	pauses     int
 	mayBeThere bool     // a copy of the client's write is on some disk, or may be
 	overloaded bool     // a replica said so in this round, or the queue to it was full
+	timedOut   bool     // a round has ended at the deadline
 	contended  bool     // other writes of the key were in the way
 	down       []string // replicas that don't pass, and are dead or broken: once is enough
 	notes      []note   // what went wrong last, by replica

@@ -399,3 +399,13 @@ func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
 		t.Error("want 1000 requests at least, of which one in 30 may fail")
 	}
 }
+
+// One silent replica of three is never the cause: there was no time left to ask the third.
+func TestOneSilentReplicaExplainsNoFailure(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, view := c.connected(0, 10*time.Millisecond), c.view.Load()
+		c.set(view.Replicas(view.Slot("k"))[0].ID, func(n *testNode) { n.deaf = true })
+		_, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
+		wantError(t, err, coordinator.ErrOverloaded, true, "didn't answer in time")
+	})
+}

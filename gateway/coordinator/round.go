@@ -158,6 +158,7 @@ func (r *round) hear() {
 
 // noteLate notes the replicas whose replies are still to come.
 func (r *round) noteLate() {
+	r.o.timedOut = true
 	for i, replica := range r.o.replicas {
 		if r.waiting&(1<<i) != 0 {
 			r.o.noteAs(late, replica.ID, "didn't answer in time")
@@ -188,8 +189,9 @@ func (r *round) take(reply *wire.Reply) result {
 	case wire.Full:
 		r.full++
 	default:
-		if errors.Is(reply.Err, wire.ErrBacklog) && errors.Is(reply.Err, wire.ErrNotSent) &&
-			o.isAlive(reply.Node) {
+		backlog := errors.Is(reply.Err, wire.ErrBacklog)
+		o.timedOut = o.timedOut || backlog && !time.Now().Before(o.deadline)
+		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node) {
 			o.overloaded = true // the queue to it is full, and retries would keep it so
 		} else {
 			r.fail(reply)

@@ -40,7 +40,8 @@ func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
 	}()
 	defer func() { server.Close(); <-ended }()
 	send := func(target, headers string) func() {
-		request := []byte(target + " HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n" + headers + "\r\n")
+		request := []byte(target + " HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n" +
+			headers + "\r\n")
 		return func() {
 			p := newPipe(request)
 			conns <- p
