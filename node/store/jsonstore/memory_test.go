@@ -1,24 +1,30 @@
 package jsonstore
 
 import (
+	"fmt"
 	"runtime"
 	"testing"
 
 	"ringkv/node/store"
 )
 
-// TestMemoryForEachKey: a key of 20 bytes takes at most 100 bytes of the heap, whatever its value.
-// The heap may grow to twice what lives in it. A node is to stay within 200 bytes a key, besides 64
-// MiB.
+// TestMemoryForEachKey holds the figure of the README. A key takes at most 85 bytes of the heap and
+// 9/8 of its length, whatever its value. The heap may grow to twice what lives in it.
 func TestMemoryForEachKey(t *testing.T) {
-	s, _ := benchStore(t, Options{})
-	before := heap()
-	const keys, batch, most = 300_000, 1000, 100
+	for _, length := range []int{20, 86} {
+		t.Run(fmt.Sprint(length, " bytes"), func(t *testing.T) { testMemory(t, length) })
+	}
+}
+
+func testMemory(t *testing.T, length int) {
+	// All fit one segment: ending one takes memory for a while.
+	s, _ := benchStore(t, Options{SegmentBytes: 1 << 30})
+	before, most := heap(), 85+float64(length)*9/8
+	const keys, batch = 300_000, 1000
 	for from := 0; from < keys; from += batch {
 		records := benchRecords(from, batch)
 		for i := range records {
-			// so that all fit one segment: ending one takes memory for a while
-			records[i].Value = nil
+			records[i].Key, records[i].Value = fmt.Sprintf("%0*d", length, from+i), nil
 		}
 		if err := s.Apply(store.Batch{Records: records}); err != nil {
 			t.Fatal(err)
@@ -29,9 +35,9 @@ func TestMemoryForEachKey(t *testing.T) {
 		}
 		// the last lines are there once, however many keys there are
 		each := float64(heap()-before-lastParts*partBytes) / float64(n)
+		t.Logf("with %d keys each takes %.1f bytes of the heap", n, each)
 		if each > most {
-			t.Errorf("with %d keys each takes %.1f bytes of the heap, want at most %d", n, each,
-				most)
+			t.Errorf("that is more than %.1f", most)
 		}
 	}
 	runtime.KeepAlive(s)
