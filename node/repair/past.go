@@ -63,7 +63,8 @@ func (p *Past) Busy() bool {
 // Run copies what is missing until ctx is done.
 func (p *Past) Run(ctx context.Context) error {
 	log := p.Replica.Options().Log
-	poll.Every(ctx, pastEvery, nil, func(ctx context.Context) {
+	copied := make(chan struct{}, 1) // look again at once: the next rebalance waits while Busy
+	poll.Every(ctx, pastEvery, copied, func(ctx context.Context) {
 		at, ok := p.Replica.Progress()
 		if !ok || at.Unsettled > 0 { // slots move, which comes first
 			return
@@ -79,6 +80,10 @@ func (p *Past) Run(ctx context.Context) error {
 		switch since, err := p.copy(ctx, slots, since); {
 		case err == nil:
 			log.Info("old values are copied from other nodes", "slots", len(slots), "since", since)
+			select {
+			case copied <- struct{}{}:
+			default:
+			}
 		case ctx.Err() == nil:
 			p.again(pastRetry)
 			log.Warn("can't copy old values from other nodes yet: don't replace another node before "+

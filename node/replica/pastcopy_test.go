@@ -290,8 +290,11 @@ func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
 		e.write("k", e.at(0), "second", "b", "c")
 		e.interfere(func(from, to string, req *wire.Request) *wire.Response {
 			if from == "a" && req.Op == wire.OpHandoff { // as if the second had come after its survey
-				return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: to + "/disk-" + to,
-					InSync: e.view.Load().History(req.Slot)[0]}}
+				return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{
+					Node: to + "/disk-" + to, InSync: e.view.Load().History(req.Slot)[0]}}
+			}
+			if to == "a" && req.Op == wire.OpRepair {
+				return &wire.Response{Status: wire.Overloaded}
 			}
 			return nil
 		})
