@@ -37,7 +37,7 @@ const (
 	retryEvery     = time.Second // for slots that this node could not catch up with
 	compareAbreast = 32          // slots whose digests are compared at a time
 	compareRounds  = 3           // since clients write to some of them meanwhile
-	copyAbreast    = 4           // slots that are copied at a time, so that they share syncs
+	copyAbreast    = 16          // slots in flight, which share syncs and round trips
 )
 
 // A Handoff catches up with slots for a replica. It is safe for concurrent use.
@@ -265,7 +265,7 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 		return w, errDiffers
 	}
 	if !mine.Same { // to find out that all is the same costs next to nothing
-		err = replica.Rest(ctx, time.Since(began))
+		err = h.r.Yield(ctx, time.Since(began), pages)
 	}
 	if err == nil {
 		err = h.r.Take(ctx, slot, set, pages.Fence(), differ)

@@ -9,16 +9,11 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
-// Copying yields to requests. After each page it rests for several times as long as the page took,
-// here, on the way and at those who were asked. So it slows down where any of them is busy.
-// The time that large values take is free up to restFree: -move-rate is there to bound that.
+// The time that large values take doesn't count as work up to restFree: -move-rate bounds that.
 const (
-	restFactor = 3
-	restMost   = 250 * time.Millisecond // so that one long wait isn't followed by a longer one
-	restFree   = 20 << 20               // bytes a second; of each value, those above smallValue
+	restFree   = 20 << 20 // bytes a second; of each value, those above smallValue
 	smallValue = 4 << 10
 )
 
@@ -72,7 +67,7 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 				func(d Difference) bool { return d.Holder == holder })
 			continue
 		}
-		recs := resp.Report.Records
+		recs, network := resp.Report.Records, r.pace.answered(holder, time.Since(began))
 		if err := r.Merge(ctx, slot, set, record.Version{}, recs); err != nil {
 			return err
 		}
@@ -83,8 +78,8 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 			free += max(0, len(recs[i].Value)-smallValue)
 		}
 		wanted = slices.DeleteFunc(wanted, func(d Difference) bool { return came[d.Newest.Key] })
-		worked := time.Since(began) - time.Duration(free)*time.Second/restFree
-		if err := Rest(ctx, worked); err != nil {
+		worked := time.Since(began) - network - time.Duration(free)*time.Second/restFree
+		if err := r.pace.rest(ctx, worked, len(recs)); err != nil {
 			return err
 		}
 		if err := r.Throttle(ctx, recs); err != nil {
@@ -92,12 +87,6 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 		}
 	}
 	return problem
-}
-
-// Rest waits after work that took so long.
-func Rest(ctx context.Context, worked time.Duration) error {
-	poll.Pause(ctx, min(restFactor*worked, restMost))
-	return ctx.Err()
 }
 
 // Throttle keeps the copying of records within MoveRate.

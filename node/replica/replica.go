@@ -81,6 +81,7 @@ type Replica struct {
 	accepted accepted
 	recent   recent
 	watches  watches
+	pace     pace
 	feeds    feeds
 	lists    listQueue
 	fetched  atomic.Int64    // bytes, see Progress

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"bytes"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -92,5 +93,50 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// timeToFill returns how long d takes to copy all slots, if each request to another node takes
+// network, and each request for values takes busy besides. It also returns the number of the latter.
+func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies int) {
+	bubble(t, func(t *testing.T) {
+		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		time.Sleep(10 * time.Second) // fake time
+		for i := range 300 {
+			s.write(fmt.Sprint("key", i), s.at(0), "value", "a", "b", "c")
+		}
+		var mu sync.Mutex
+		var first, last time.Time
+		s.interfere(func(from, _ string, req *wire.Request) *wire.Response {
+			if time.Sleep(network); from != "d" || req.Op != wire.OpCopy {
+				return nil
+			}
+			time.Sleep(busy)
+			mu.Lock()
+			defer mu.Unlock()
+			if last, copies = time.Now(), copies+1; copies == 1 {
+				first = last
+			}
+			return nil
+		})
+		s.move("a", "b", "d")
+		time.Sleep(15 * time.Second)
+		s.wantSame("a", "b", "d")
+		mu.Lock()
+		defer mu.Unlock()
+		took = last.Sub(first)
+	})
+	return took, copies
+}
+
+// Slots wait for the network side by side, and don't rest for it. Work on a busy node is spread out,
+// however many slots are in flight.
+func TestCopyingRestsForWorkAndNotForTheNetwork(t *testing.T) {
+	const step = 10 * time.Millisecond // fake time
+	if took, slots := timeToFill(t, step, 0); took > time.Duration(slots)*step/4 {
+		t.Errorf("%d slots took %d round trips, want a quarter of one each at most", slots, took/step)
+	}
+	if took, slots := timeToFill(t, 0, step); took < time.Duration(slots)*step/5 {
+		t.Errorf("%d slots took %d steps of work, want about four at a time", slots, took/step)
 	}
 }
