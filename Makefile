@@ -114,7 +114,7 @@ etcd:
 	@cd deploy/bench/etcd && $(SHIP) -o ../../../bin/etcdload . && CGO_ENABLED=0 go build -trimpath \
 		-ldflags "-s -w" -o ../../../bin/etcd go.etcd.io/etcd/server/v3 || true
 
-bench: build consul etcd ## measure beside Consul's KV and etcd: 15 minutes; TRY=1 for a quick look
+bench: build consul etcd ## measure beside Consul's KV and etcd: 20 minutes; TRY=1 for a quick look
 	@command -v wrk >/dev/null || { echo "wrk makes the load: apt-get install wrk" >&2; exit 1; }
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench $(if $(TRY)$(SHORT),-try -rounds 1 -each 1s) $(ARGS)

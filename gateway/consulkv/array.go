@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"strconv"
+	"sync"
 
 	"ringkv/gateway/httpapi"
 )
@@ -19,9 +20,13 @@ type array struct {
 	n      int // elements
 }
 
+// buffers has the *bufio.Writer of arrays that have ended.
+var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10) }}
+
 func newArray(w http.ResponseWriter, q *query) *array {
 	a := &array{w: w, pretty: q.has("pretty")}
-	a.out = bufio.NewWriterSize(a, 64<<10)
+	a.out = buffers.Get().(*bufio.Writer)
+	a.out.Reset(a)
 	a.write("[")
 	return a
 }
@@ -51,7 +56,7 @@ func (a *array) add(element []byte) error {
 	return err
 }
 
-// end sends the rest.
+// end sends the rest. The array must not be used afterwards.
 func (a *array) end() error {
 	if a.pretty && a.n > 0 {
 		a.write("\n")
@@ -63,5 +68,8 @@ func (a *array) end() error {
 	if !httpapi.Begun(a.w) {
 		a.w.Header().Set("Content-Length", strconv.Itoa(a.out.Buffered()))
 	}
-	return a.out.Flush()
+	err := a.out.Flush()
+	a.out.Reset(nil)
+	buffers.Put(a.out)
+	return err
 }

@@ -26,9 +26,10 @@ func appendEntry(b []byte, r record.Record, index uint64) []byte {
 		b = append(base64.StdEncoding.AppendEncode(b, r.Value), '"')
 	}
 	b = append(b, `,"CreateIndex":`...)
+	start := len(b)
 	b = strconv.AppendUint(b, index, 10)
-	b = append(b, `,"ModifyIndex":`...)
-	b = strconv.AppendUint(b, index, 10)
+	digits := b[start:]
+	b = append(append(b, `,"ModifyIndex":`...), digits...)
 	if r.Exists() {
 		b = appendTime(b, `,"ModifyTime":"`, r.Known().Time())
 	}
@@ -45,7 +46,9 @@ func appendTime(b []byte, member string, t time.Time) []byte {
 
 // appendString appends s as encoding/json does it, as Consul uses that: < is \u003c.
 func appendString(b []byte, s string) []byte {
-	if record.Plain([]byte(s)) && !strings.ContainsAny(s, "<>&") {
+	// Three searches for one byte are much faster than strings.ContainsAny.
+	if record.Plain([]byte(s)) && strings.IndexByte(s, '<') < 0 && strings.IndexByte(s, '>') < 0 &&
+		strings.IndexByte(s, '&') < 0 {
 		return append(append(append(b, '"'), s...), '"')
 	}
 	text, _ := json.Marshal(s) // never fails
