@@ -184,7 +184,7 @@ func TestKeysThatAreKeptInConsul(t *testing.T) {
 
 // A body of many small operations must not take many times its size in memory.
 func TestTooManyOperationsAreNotKept(t *testing.T) {
-	body := "[" + strings.Repeat("{},", 999) + "{}]"
+	body := "[" + strings.Repeat(`{"KV":{}},`, 999) + `{"KV":{}}]`
 	kept, n, err := operations([]byte(body))
 	if err != nil || n != 1000 || len(kept) != maxOperations {
 		t.Errorf("%d operations are counted and %d kept (%v), want 1000 and %d", n, len(kept), err,
