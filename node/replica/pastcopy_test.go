@@ -293,7 +293,7 @@ func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
 				return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{
 					Node: to + "/disk-" + to, InSync: e.view.Load().History(req.Slot)[0]}}
 			}
-			if to == "a" && req.Op == wire.OpRepair {
+			if to == "a" && (req.Op == wire.OpRepair || req.Op == wire.OpHandoff) { // a stays behind
 				return &wire.Response{Status: wire.Overloaded}
 			}
 			return nil
