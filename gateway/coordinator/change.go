@@ -50,10 +50,11 @@ func (c *Coordinator) changeIf(ctx context.Context, rec record.Record, holds Con
 // them. If f gives its record an Origin, clients go on knowing the value by that version.
 func (c *Coordinator) Change(ctx context.Context, key string,
 	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
-	o, err := c.begin(ctx, key)
+	o, err := c.admit(ctx, c.writes, key)
 	if err != nil {
 		return before, after, err
 	}
+	defer o.leave()
 	defer c.opt.Metrics.wrote(time.Now())
 	return o.changeInTurn(f, record.Version{})
 }
@@ -146,10 +147,11 @@ func nothing(record.Record) *record.Record { return nil }
 // one before.
 func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
-	o, err := c.begin(ctx, rec.Key)
+	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
+	defer o.leave()
 	present, err := o.read()
 	if err != nil || keep(present) {
 		return present.Known(), err
@@ -162,10 +164,11 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 func (c *Coordinator) Delete(ctx context.Context, key string) (
 	v record.Version, deleted bool, err error,
 ) {
-	o, err := c.begin(ctx, key)
+	o, err := c.admit(ctx, c.writes, key)
 	if err != nil {
 		return record.Version{}, false, err
 	}
+	defer o.leave()
 	f, err := o.ask(versions)
 	if err != nil {
 		return record.Version{}, false, err

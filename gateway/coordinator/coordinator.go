@@ -78,7 +78,8 @@ type Coordinator struct {
 	lanes    lanes               // of keys that have a ballot under way
 	rounds   sync.Pool           // of *round: those that have ended, to be used again
 
-	manyLists *limits.Limit
+	manyLists     *limits.Limit
+	reads, writes *admission
 }
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
@@ -101,7 +102,8 @@ func New(
 	if err := CheckQuorums(opt.Replicas, opt.WriteQuorum); err != nil {
 		return nil, err
 	}
-	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
+	reads, writes := newAdmissions(opt.Limits)
+	return &Coordinator{reads: reads, writes: writes, view: view, peers: peers, clock: clock, opt: opt,
 		lanes: lanes{limit: declareTurnWait(opt)},
 		lists: semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
 		settling: semaphore.NewWeighted(maxLists * listReads),

@@ -198,6 +198,7 @@ func (o *operation) acquire(lock chan<- struct{}, news <-chan struct{}, until ti
 		return answered
 	default:
 	}
+	o.leave()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	select {

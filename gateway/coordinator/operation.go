@@ -18,6 +18,7 @@ type operation struct {
 	key      string
 	began    time.Time
 	deadline time.Time
+	admitted *admission // where it holds a place; nil if it holds none
 
 	set      *placement.ReplicaSet  // replies of one epoch count together, and only those
 	replicas []placement.Replica    // of set, in ring order
@@ -98,6 +99,7 @@ func (o *operation) follow(later *placement.ReplicaSet) result {
 // A ballot that another coordinator has preempted waits much longer. Ballots get through only if all
 // contenders together leave gaps as long as a ballot takes, however many they are.
 func (o *operation) pause() result {
+	o.leave()
 	o.openGate()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)

@@ -30,10 +30,11 @@ type ReadOptions struct {
 // The record is the newest that was acknowledged when Get was called, or one that was under way. A
 // write quorum holds it, so that no later Get returns anything older. Errors are *Error.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
-	o, err := c.begin(ctx, key)
+	o, err := c.admit(ctx, c.reads, key)
 	if err != nil {
 		return record.Record{}, err
 	}
+	defer o.leave()
 	o.from = opt.From
 	if opt.Stale {
 		f, err := o.ask(anyValue)

@@ -122,6 +122,7 @@ func (r *round) next() (wire.Reply, result) {
 		// The context is looked at only here: to wait for it as well would cost each operation more
 		// than what is done in vain for clients that have gone.
 		left := time.Until(r.o.deadline)
+		r.o.leaveIfStuck()
 		switch {
 		case left <= 0 || r.o.ctx.Err() != nil:
 			r.noteLate()

@@ -16,10 +16,11 @@ import (
 // rec.Value must not be changed afterwards. Errors are *Error. Without NoEffect, the write may have
 // happened, or may still happen.
 func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Version, error) {
-	o, err := c.begin(ctx, rec.Key)
+	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
+	defer o.leave()
 	if o.healthy() {
 		c.opt.Metrics.fast.Inc()
 		return o.write(rec, false)

@@ -1,0 +1,85 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"ringkv/gateway/limits"
+)
+
+// This file is the admission control for operations on single keys. Without it, thousands of clients
+// would stand in the queues of the nodes, and their operations would time out after the work is done.
+// A write would then end in doubt. Here they wait in the order of their arrival before anything is
+// sent, and their timeout begins once they are admitted.
+//
+// An operation holds its place only while the nodes work for it. It leaves early if it waits for
+// something else, so that one hot key or one unavailable slot doesn't hold up the other keys.
+
+const (
+	// Reads have places of their own, since writes wait for disks. Each number allows 50,000 requests
+	// a second at a latency of 10 or 20 ms.
+	maxReads  = 512
+	maxWrites = 1024
+)
+
+// An admission bounds the operations of one kind that are under way.
+type admission struct {
+	places *semaphore.Weighted
+	limit  *limits.Limit
+	what   string
+}
+
+func newAdmissions(set *limits.Set) (reads, writes *admission) {
+	const do = "send less at a time, or add gateways and nodes"
+	return &admission{semaphore.NewWeighted(maxReads),
+			set.Declare("reads", maxReads, "reads under way", do), "reads"},
+		&admission{semaphore.NewWeighted(maxWrites),
+			set.Declare("writes", maxWrites, "writes under way", do), "writes"}
+}
+
+// admit waits for a place, and then begins an operation on key. The caller must call leave.
+func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*operation, error) {
+	if !a.places.TryAcquire(1) {
+		began := time.Now()
+		wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
+		err := a.places.Acquire(wait, 1)
+		if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
+			a.limit.Reached() // a short wait is what a burst should get
+		}
+		if err != nil {
+			return nil, &Error{Err: ErrOverloaded, NoEffect: true,
+				Detail: "too many " + a.what + " are under way at this gateway: send less at a time"}
+		}
+	}
+	o, err := c.begin(ctx, key)
+	if err != nil {
+		a.places.Release(1)
+		return nil, err
+	}
+	o.admitted = a
+	return o, nil
+}
+
+// leave gives up the operation's place, if it still has one.
+func (o *operation) leave() {
+	if o.admitted != nil {
+		o.admitted.places.Release(1)
+		o.admitted = nil
+	}
+}
+
+// leaveIfStuck leaves if too few of the key's replicas are likely to answer.
+func (o *operation) leaveIfStuck() {
+	responsive := 0
+	for _, replica := range o.replicas {
+		if replica.Passing && !o.c.peers.Silent(replica.ID) {
+			responsive++
+		}
+	}
+	if responsive < o.w {
+		o.leave()
+	}
+}

@@ -1,0 +1,92 @@
+package coordinator_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+)
+
+// A bottleneck passes on one request to each node every millisecond, in order.
+type bottleneck struct {
+	*cluster
+	mu   sync.Mutex // guards free
+	free map[string]time.Time
+}
+
+func (b *bottleneck) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	b.mu.Lock()
+	wait := max(time.Until(b.free[id]), 0) + time.Millisecond
+	b.free[id] = time.Now().Add(wait)
+	b.mu.Unlock()
+	b.messages.Go(func() {
+		time.Sleep(wait) // fake time
+		b.cluster.Send(id, addr, req, deadline, to)
+	})
+}
+
+// More writes arrive at once than the nodes take within the timeout. Each is stored or refused, and
+// none ends in doubt.
+func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, err := coordinator.New(c.view.Load, &bottleneck{cluster: c, free: map[string]time.Time{}},
+			record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var stored, refused atomic.Int64
+		var clients sync.WaitGroup
+		for i := range 4000 {
+			clients.Go(func() {
+				_, err := co.Put(t.Context(), valued(fmt.Sprint(i), "v"))
+				var e *coordinator.Error
+				if err == nil {
+					stored.Add(1)
+				} else if errors.As(err, &e) && e.NoEffect && e.Err == coordinator.ErrOverloaded {
+					refused.Add(1)
+				}
+			})
+		}
+		clients.Wait()
+		if stored.Load() < 2900 || refused.Load() == 0 || stored.Load()+refused.Load() != 4000 {
+			t.Errorf("of 4,000 writes, %d are stored and %d refused, want about 3,000 and the rest",
+				stored.Load(), refused.Load())
+		}
+	})
+}
+
+// Reads of a key whose replicas hang don't keep the places that other keys need.
+func TestAnUnavailableKeyHoldsUpNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 3, "a", "b", "c", "d", "e")
+		co := c.coordinator(1, 0, coordinator.Options{})
+		hung, healthy := c.view.Load().Replicas(hashring.SlotOf("stuck"))[:2], ""
+		for i := 0; healthy == ""; i++ {
+			if !slices.Contains(c.view.Load().Replicas(hashring.SlotOf(fmt.Sprint(i))), hung[0]) {
+				healthy = fmt.Sprint(i)
+			}
+		}
+		for _, replica := range hung {
+			c.set(replica.ID, func(n *testNode) { n.deaf, n.silent = true, true })
+		}
+		var clients sync.WaitGroup
+		for range 1500 {
+			clients.Go(func() { _, _ = co.Get(t.Context(), "stuck", coordinator.ReadOptions{}) })
+		}
+		synctest.Wait()
+		began := time.Now()
+		if wantAbsent(t, co, healthy); time.Since(began) > 200*time.Millisecond { // fake time
+			t.Errorf("a healthy key is read after %v", time.Since(began))
+		}
+		clients.Wait()
+	})
+}
