@@ -12,7 +12,7 @@ tests:
       - {series: 'ringkv_store_damaged{instance="a"}', values: '2x120'}
       - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0x120'}
       - {series: 'ringkv_replica_too_far_ahead_total{instance="a"}', values: '0x120'}
-      - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0+1x120'}
+      - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0x30 5x90'} # one burst
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '4000-50x80 0x40'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '60x120'}
       - {series: 'ringkv_store_disk_size_bytes{instance="a"}', values: '100x120'}
@@ -33,6 +33,7 @@ tests:
       - {series: 'ringkv_store_damaged{instance="a"}', values: '0x90 1x30'}
       - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0+1x120'}
       - {series: 'ringkv_replica_too_far_ahead_total{instance="a"}', values: '0+1x120'}
+      - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0+1x120'}
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '7x120'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '10x120'}
       - {series: 'ringkv_store_disk_size_bytes{instance="a"}', values: '100x120'}

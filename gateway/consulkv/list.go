@@ -17,7 +17,8 @@ const pageSize = 1000
 // A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
 // documents the methods.
 type folderCache interface {
-	Folder(ctx context.Context, spec folders.Spec, done func(watch.Summary) bool) (*folders.Snapshot, error)
+	Folder(ctx context.Context, spec folders.Spec,
+		done func(watch.Summary) bool) (*folders.Snapshot, error)
 	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
 }
 

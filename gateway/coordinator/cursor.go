@@ -81,7 +81,8 @@ func (f feed) with(named []record.Record) []record.Record {
 
 // covers reports whether some nodes include a quorum of every replica set that was in force in the
 // view's placement, or in an earlier one back to that generation.
-func (c *Coordinator) covers(view *placement.View, generation uint64, has func(identity string) bool) bool {
+func (c *Coordinator) covers(view *placement.View, generation uint64,
+	has func(identity string) bool) bool {
 	if enough, known := c.coversByCount(view, generation, has); enough || !known {
 		return enough
 	}

@@ -67,8 +67,9 @@ func (r *feedRead) collect() result {
 		for ; asked < upTo; asked++ {
 			r.pending++
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
-				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(), HeadOnly: !r.opt.Values,
-				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
+				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(),
+				HeadOnly: !r.opt.Values,
+				List:     wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
 			}, r.deadline, replies)
 		}
 	}
@@ -111,7 +112,8 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 	for i := range all {
 		i = (i + turn) % len(all)
 		n := located[i]
-		if _, has := r.next.feeds[all[i]]; !has || n.Addr == "" || r.opt.From != nil && !r.opt.From(n.ID) {
+		if _, has := r.next.feeds[all[i]]; !has || n.Addr == "" ||
+			r.opt.From != nil && !r.opt.From(n.ID) {
 			continue
 		}
 		place := len(nodes)

@@ -108,7 +108,10 @@ func (f *follower) scanned(s *stretch, keys []Entry) {
 // awaits reports whether a stretch is worth holding up for a node that was asked and is slow. Without
 // its answer the node loses its feed, and the next restart of another node costs a Scan. f may be nil.
 func (f *follower) awaits(s *stretch, asked map[string]bool) bool {
-	return f != nil && s.separator == "" && slices.ContainsFunc(s.view.Nodes(), func(n placement.RingNode) bool {
+	if f == nil || s.separator != "" {
+		return false
+	}
+	return slices.ContainsFunc(s.view.Nodes(), func(n placement.RingNode) bool {
 		identity := placement.Identity(n.ID, n.Disk)
 		if f.cursor != nil && f.cursor.feeds[identity].at == (wire.Cursor{}) {
 			return false

@@ -162,7 +162,8 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 			}
 			defer u.cache.reading.Release(1)
 			rec, err := u.cache.store.Get(ctx, e.Key, coordinator.ReadOptions{From: u.opt.From})
-			*e = coordinator.Entry{Listed: coordinator.Listed{Key: e.Key, Record: &rec}, Stored: rec.Version}
+			*e = coordinator.Entry{Listed: coordinator.Listed{Key: e.Key, Record: &rec},
+				Stored: rec.Version}
 			if rec.Exists() {
 				e.Version = rec.Known()
 			}
