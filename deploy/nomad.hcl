@@ -106,7 +106,7 @@ job "ringkv" {
       kill_timeout = "20s"
       resources {
         cpu    = 500
-        memory = 512
+        memory = 1024
       }
     }
   }
