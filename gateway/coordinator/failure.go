@@ -42,10 +42,15 @@ func (o *operation) note(node, what string) { o.noteAs(unable, node, what) }
 
 func (o *operation) noteAs(why cause, node, what string) {
 	for i := range o.notes {
-		if o.notes[i].node == node {
-			o.notes[i] = note{node, what, why}
-			return
+		if o.notes[i].node != node {
+			continue
 		}
+		// The last try of an operation often runs out of time. A reason that the node has given
+		// before, such as earlier replicas that are down, says more.
+		if why != late || o.notes[i].cause != unable {
+			o.notes[i] = note{node, what, why}
+		}
+		return
 	}
 	o.notes = append(o.notes, note{node, what, why})
 }
