@@ -41,7 +41,7 @@ const (
 	// OpRepair asks a replica that is in sync to hold Record, or something newer.
 	OpRepair
 	// OpFence asks a replica that is in sync to refuse all versions in Slot up to Ballot. It
-	// answers with a page of what it holds up to there, without values: the keys behind After.
+	// answers with a page of what it holds, without values: the keys behind After.
 	OpFence
 	// OpCollect tells a replica that all replicas hold everything in Slot up to Ballot. It may drop
 	// the tombstones up to there.

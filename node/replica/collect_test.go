@@ -278,3 +278,33 @@ func TestTombstonesUnderABallotAreCollected(t *testing.T) {
 		s.want(last, prepare, wire.Rejected)
 	})
 }
+
+// k is older than the watermark, and b alone has a write of it above the next fence. That is no
+// reason for a and c to take k for deleted.
+func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newStreet(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
+		time.Sleep(10 * time.Second) // fake time
+		s.write("k", s.at(0), "old", "a", "b", "c")
+		s.interfere(func(_, _ string, req *wire.Request) *wire.Response {
+			if req.Op == wire.OpHandoff { // anti-entropy would spread the write before the collection
+				return &wire.Response{Status: wire.Overloaded}
+			}
+			return nil
+		})
+		for round, deleted := range neighbours("k", 2) {
+			time.Sleep(time.Second)
+			s.write(deleted, s.at(0), "", "a", "b", "c")
+			if time.Sleep(time.Second); round == 1 {
+				s.write("k", s.at(0), "new", "b")
+			}
+			time.Sleep(20 * time.Minute)
+			s.wantNoTombstones("a", "b", "c")
+		}
+		for _, id := range []string{"a", "c"} {
+			if got := s.ask(id, &wire.Request{Op: wire.OpRead, Key: "k"}); !got.Record.Exists() {
+				t.Errorf("%s answers %+v of a key that nobody has deleted", id, got.Record)
+			}
+		}
+	})
+}

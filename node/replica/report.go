@@ -64,8 +64,9 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 	case req.Op == wire.OpCopy:
 		err = r.values(p, req.Keys)
 	case req.Op == wire.OpFence:
-		upTo := func(h store.Head) bool { return !h.Version.After(req.Ballot) }
-		err = r.heads(p, slot, req.After, upTo)
+		// Records above the fence come too. The asker would take a key that is left out for one that
+		// was deleted at the watermark, and would store that over an older value.
+		err = r.heads(p, slot, req.After, nil)
 	case req.After == "" && req.Digest != 0 && req.Digest == r.Digest(slot):
 		// The asker holds the same records, but for what no digest tells of: ballots and damage.
 		if !r.store.Plain(slot) {
