@@ -75,7 +75,7 @@ SEEDS := 60
 # These tests start real clusters, one after the other: they measure how long clients wait.
 CLUSTERS := go test -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
 # These play hours of several nodes. With the race detector they would take a third of `make verify`.
-HOURS := TestNothingComesBack|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
+HOURS := TestNothingComesBack|TestCollectionDeletesNoKey|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
 # These unpack 240 MB of data directories, which is slow with the race detector.
 LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 

@@ -90,3 +90,30 @@ func TestAnUnavailableKeyHoldsUpNoOther(t *testing.T) {
 		clients.Wait()
 	})
 }
+
+// a takes an accept, b has promised a later ballot meanwhile, and c is dead or frozen. The accept waits
+// for c, and the next conditional write of the key doesn't wait for that.
+func TestAnUndecidedAcceptHoldsUpNoOther(t *testing.T) {
+	for _, frozen := range []bool{false, true} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			co := c.coordinator(1, 0, coordinator.Options{})
+			c.set("c", func(n *testNode) { n.down, n.deaf = !frozen, frozen })
+			preempted := make(chan struct{})
+			c.nodes["b"].before(wire.OpAccept, sync.OnceFunc(func() {
+				c.nodes["b"].under().Handle(&wire.Request{Op: wire.OpPrepare, Key: "k",
+					ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf("k")),
+					Ballot:     versionIn(time.Second, 9)}, func(wire.Response) { close(preempted) })
+			}))
+			always := func(record.Record) bool { return true }
+			var first sync.WaitGroup
+			first.Go(func() { _, _ = co.PutIf(t.Context(), valued("k", "first"), always) })
+			<-preempted
+			began := time.Now()
+			_, err := co.PutIf(t.Context(), valued("k", "second"), always)
+			if took := time.Since(began); err != nil || took > 500*time.Millisecond { // fake time
+				t.Errorf("frozen: %t: the second write ends after %v with %v", frozen, took, err)
+			}
+			first.Wait()
+		})
+	}
+}

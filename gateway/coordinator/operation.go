@@ -105,7 +105,7 @@ func (o *operation) pause() result {
 	wait := time.Millisecond << min(o.pauses, 5)
 	if o.contended && !o.prepared.IsZero() && o.lane != nil {
 		took := max(time.Since(o.prepared), time.Millisecond)
-		wait = min(took<<min(2*o.pauses, 10), o.c.opt.Timeout/4)
+		wait = min(took<<min(2*o.pauses, 10), o.c.opt.Timeout/8)
 	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
 	if time.Until(o.deadline) < wait+o.c.opt.HedgeAfter {

@@ -142,6 +142,7 @@ func (r *round) next() (wire.Reply, result) {
 		}
 		r.wait = min(2*r.wait, maxWait)
 		r.timer.Reset(min(r.wait, left))
+		r.yieldTurn()
 		r.hedge()
 	}
 	return wire.Reply{}, r.missed()
@@ -249,5 +250,16 @@ func (r *round) missed() result {
 	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w {
 		return gaveUp
 	}
+	if len(r.failed) > 0 {
+		r.yieldTurn()
+	}
 	return r.o.pause()
+}
+
+// yieldTurn ends the turn of an accept that one replica has rejected while another one doesn't answer.
+// Such an accept may wait for that one until its deadline, and the key must go on meanwhile.
+func (r *round) yieldTurn() {
+	if r.req.Op == wire.OpAccept && r.o.contended {
+		r.o.endTurn()
+	}
 }
