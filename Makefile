@@ -90,7 +90,9 @@ packages: consul
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
 	go test -timeout 40m ./integration/simulation -seeds 600
 	go test -timeout 40m ./integration/model -runs 200000
-	go test -timeout 40m -race -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator')
+	go test -timeout 40m -race -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator\|replica')
+	@# With many timers on several threads, the race detector itself may crash: https://go.dev/issue/78156
+	go test -timeout 40m -race -cpu 1 -skip '$(HOURS)' ./node/replica
 	go test -timeout 40m -race ./gateway/coordinator -seeds 20
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 

@@ -21,12 +21,13 @@ import (
 // A troubledStore is a store whose disk can be held up, fail, or have lost things.
 type troubledStore struct {
 	*jsonstore.Store
-	applies []store.Batch
-	gate    chan struct{} // if set, each Apply takes one token first
-	fail    error
-	damaged string        // a key
-	looked  func()        // if set, called when Get has the record
-	listing chan struct{} // if set, each List takes one token first
+	applying sync.Mutex
+	applies  []store.Batch
+	gate     chan struct{} // if set, each Apply takes one token first
+	fail     error
+	damaged  string        // a key
+	looked   func()        // if set, called when Get has the record
+	listing  chan struct{} // if set, each List takes one token first
 }
 
 func newStore() *troubledStore {
@@ -41,7 +42,9 @@ func (s *troubledStore) Apply(b store.Batch) error {
 	if s.fail != nil {
 		return s.fail
 	}
+	s.applying.Lock() // some tests store records beside the committer
 	s.applies = append(s.applies, b)
+	s.applying.Unlock()
 	return s.Store.Apply(b)
 }
 
