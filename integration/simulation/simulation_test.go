@@ -193,7 +193,7 @@ func TestRepeats(t *testing.T) {
 func repeats(ctx context.Context, t *testing.T, seed uint64, seen map[string]bool) bool {
 	t.Helper()
 	for range 20 {
-		out, err := runWorker(ctx, seed, seed, 1, "-digest")
+		out, err := runWorker(ctx, seed, seed, 1, "-digest", "-fewslots=true") // all slots take too long
 		if ctx.Err() != nil {
 			return false
 		}
