@@ -172,7 +172,7 @@ func TestRepeats(t *testing.T) {
 	if racing {
 		t.Skip("the race detector changes the order of things from run to run")
 	}
-	const seeds, most = 16, 4
+	const seeds, most = 48, 4
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	seen := map[string]bool{}
@@ -192,7 +192,7 @@ func TestRepeats(t *testing.T) {
 // earlier traces are in seen, and repeats adds the new ones.
 func repeats(ctx context.Context, t *testing.T, seed uint64, seen map[string]bool) bool {
 	t.Helper()
-	for range 20 {
+	for range 4 {
 		out, err := runWorker(ctx, seed, seed, 1, "-digest", "-fewslots=true") // all slots take too long
 		if ctx.Err() != nil {
 			return false
