@@ -28,7 +28,7 @@ type endpoint struct{ addr, token string }
 type client struct {
 	endpoint
 	ctx     context.Context // closes the connection when it is done
-	timeout time.Duration   // of one request; 0 for none
+	timeout time.Duration   // limits one request; 0 means no limit
 	id      int             // among the clients of one measurement
 	index   uint64          // X-Consul-Index of the last answer
 

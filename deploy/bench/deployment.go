@@ -27,7 +27,7 @@ import (
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
 type setup struct {
 	build     string           // directory with the programs; that of -programs if empty
-	keys      iter.Seq[string] // that it has from the start
+	keys      iter.Seq[string] // are stored before the nodes start
 	roundTrip time.Duration    // added to all requests to nodes
 	tokens    bool             // clients need a token of Consul
 }
@@ -36,7 +36,7 @@ type setup struct {
 type deployment struct {
 	setup
 	endpoint        // of the first gateway
-	dir      string // for data and logs
+	dir      string // holds data and logs
 	consul   endpoint
 	agent    programs
 	nodes    programs

@@ -37,10 +37,10 @@ type bench struct {
 	headline bool // only what the project's README shows
 
 	alone    bool    // only a single system is measured, and only its first two rows
-	memory   float64 // of a system that is alone, in MiB
-	failures []error // of measurements, which the tables mark
+	memory   float64 // MiB that a system takes when it runs alone
+	failures []error // measurements that failed, which the tables mark
 
-	dir       string // for data and logs
+	dir       string // holds data and logs
 	processes []*process.Process
 	systems   []system
 }
@@ -151,7 +151,7 @@ type workload struct {
 	name string
 	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key or watch-folder.
 	what     string
-	bytes    int // of a value; inFolders for the keys of bench.folders
+	bytes    int // size of a value, or inFolders for bench.folders
 	clients  int
 	headline bool // the project's README shows it
 	unlisted bool // each list has a prefix that wasn't listed before

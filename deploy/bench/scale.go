@@ -50,7 +50,7 @@ type scale struct {
 	try               bool
 
 	out      io.Writer
-	scenario string        // that is running
+	scenario string        // name of the running scenario
 	dir      string        // for its data and logs
 	running  []*deployment // that it has started
 }
