@@ -34,9 +34,10 @@ type operation struct {
 	down       []string // replicas that don't pass, and are dead or broken: once is enough
 	notes      []note   // what went wrong last, by replica
 
-	lane     *lane     // of the key, while this operation has its turn: see hotkey.go
-	gated    *lane     // of the key, while this operation keeps its gate closed
-	prepared time.Time // when its latest ballot began
+	lane       *lane         // of the key, while this operation has its turn: see hotkey.go
+	gated      *lane         // of the key, while this operation keeps its gate closed
+	prepared   time.Time     // when its latest ballot began
+	ballotTime time.Duration // from the prepare of a ballot to its rejection; 0 if none was rejected
 }
 
 // begin starts an operation on key.
@@ -103,9 +104,8 @@ func (o *operation) pause() result {
 	o.openGate()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
-	if o.contended && !o.prepared.IsZero() && o.lane != nil {
-		took := max(time.Since(o.prepared), time.Millisecond)
-		wait = min(took<<min(2*o.pauses, 10), o.c.opt.Timeout/8)
+	if o.ballotTime > 0 && o.lane != nil {
+		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.opt.Timeout/8)
 	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
 	if time.Until(o.deadline) < wait+o.c.opt.HedgeAfter {

@@ -409,3 +409,34 @@ func TestOneSilentReplicaExplainsNoFailure(t *testing.T) {
 		wantError(t, err, coordinator.ErrOverloaded, true, "didn't answer in time")
 	})
 }
+
+// One replica has promised a ballot to another gateway, and one doesn't answer, as while it restarts.
+// A higher ballot gets through without it, so neither this write nor those behind it wait for it.
+func TestAPreemptedBallotWaitsForNoSilentReplica(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const timeout = 2 * time.Second
+		co, view := c.connected(0, timeout), c.view.Load()
+		c.set("c", func(n *testNode) { n.deaf = true })
+		promised := make(chan wire.Response, 1)
+		c.nodes["b"].replica.Handle(&wire.Request{Op: wire.OpPrepare, Key: "k",
+			ReplicaSet: view.ReplicaSet(view.Slot("k")),
+			Ballot: record.NewClock(func() time.Time { return time.Now().Add(time.Second) }, 9,
+				time.Minute).Next(record.Version{}),
+		}, func(resp wire.Response) { promised <- resp })
+		if resp := <-promised; resp.Status != wire.OK {
+			t.Fatalf("the other gateway's prepare gets %v", resp.Status)
+		}
+		began := time.Now()
+		var clients sync.WaitGroup
+		for i := range 3 {
+			clients.Go(func() {
+				if _, err := overwrite(t.Context(), co, i); err != nil {
+					t.Errorf("two replicas answer, and a client gets %v", err)
+				}
+			})
+		}
+		if clients.Wait(); time.Since(began) > timeout/10 { // fake time
+			t.Errorf("three writes took %v of a timeout of %v", time.Since(began), timeout)
+		}
+	})
+}

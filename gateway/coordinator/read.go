@@ -162,6 +162,9 @@ func (o *operation) askOnce(q question, need int, candidates, reserve []placemen
 	preempted := 0 // replicas that have promised a later ballot, or hold something newer
 	for f.answers < need {
 		reply, res := r.next()
+		if res == rejected { // a higher ballot may get through without the slow replicas
+			return f, o.pause()
+		}
 		if res != answered {
 			return f, res
 		}
@@ -174,6 +177,7 @@ func (o *operation) askOnce(q question, need int, candidates, reserve []placemen
 			if preempted++; preempted > len(o.replicas)-need {
 				return f, r.missed()
 			}
+			r.hasty = true
 		}
 	}
 	return f, answered

@@ -184,6 +184,9 @@ func (r *round) take(reply *wire.Reply) result {
 		}
 	case wire.Rejected:
 		o.contended = true
+		if !o.prepared.IsZero() {
+			o.ballotTime = max(time.Since(o.prepared), time.Millisecond)
+		}
 		o.c.clock.Observe(resp.Version)
 		o.above = record.Later(o.above, resp.Version)
 	case wire.Overloaded:
