@@ -35,10 +35,14 @@ type server interface {
 }
 
 // A subject is what one machine tells another about: a key, or a slot. Each has a random generator
-// of its own. A list reads several keys at once, say, and Go may begin with any of them.
+// of its own. A list reads several keys at once, say, and Go may begin with any of them. So may it
+// with several lists and watches of one prefix, which differ in the other fields.
 type subject struct {
 	from, to, key string
 	slot          int
+	op            wire.Op
+	separator     string
+	headOnly      bool
 }
 
 // A link is one direction between two machines, and how it treats messages.
@@ -227,11 +231,17 @@ type call struct {
 }
 
 func (c *call) there() subject {
-	return subject{c.p.by.m.name, c.node, c.req.Key, c.req.Slot}
+	s := subject{from: c.p.by.m.name, to: c.node, key: c.req.Key, slot: c.req.Slot}
+	if c.req.Op == wire.OpList || c.req.Op == wire.OpWatch {
+		s.op, s.separator, s.headOnly = c.req.Op, c.req.List.Separator, c.req.HeadOnly
+	}
+	return s
 }
 
 func (c *call) back() subject {
-	return subject{c.node, c.p.by.m.name, c.req.Key, c.req.Slot}
+	s := c.there()
+	s.from, s.to = s.to, s.from
+	return s
 }
 
 // settle gives the sender its one reply.

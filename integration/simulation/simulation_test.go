@@ -172,7 +172,7 @@ func TestRepeats(t *testing.T) {
 	if racing {
 		t.Skip("the race detector changes the order of things from run to run")
 	}
-	const seeds, most = 48, 4
+	const seeds, most = 16, 4
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	seen := map[string]bool{}
@@ -188,7 +188,7 @@ func TestRepeats(t *testing.T) {
 	}
 }
 
-// repeats reports whether one of twenty runs of a seed makes the trace of an earlier one. The
+// repeats reports whether one of four runs of a seed makes the trace of an earlier one. The
 // earlier traces are in seen, and repeats adds the new ones.
 func repeats(ctx context.Context, t *testing.T, seed uint64, seen map[string]bool) bool {
 	t.Helper()

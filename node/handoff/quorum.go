@@ -187,6 +187,7 @@ func (c *survey) missed() bool {
 
 // run asks until the survey is complete, or ctx is done, which must have a deadline.
 func (c *survey) run(ctx context.Context) error {
+	deadline, _ := ctx.Deadline()
 	again := time.NewTicker(askAgain)
 	defer again.Stop()
 	for !c.complete(c.req.Key) {
@@ -200,7 +201,9 @@ func (c *survey) run(ctx context.Context) error {
 				return err
 			}
 		case <-again.C:
-			clear(c.tried)
+			if time.Now().Before(deadline) {
+				clear(c.tried)
+			}
 		case <-ctx.Done():
 			for _, identity := range c.asked {
 				c.because[identity] = "does not answer"
@@ -212,7 +215,7 @@ func (c *survey) run(ctx context.Context) error {
 			return replica.ErrOldEpoch
 		}
 	}
-	if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {
+	if !time.Now().Before(deadline) {
 		return c.incomplete() // this process was halted, and the answers may be too old
 	}
 	return nil
