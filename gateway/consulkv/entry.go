@@ -68,9 +68,9 @@ func answerJSON(w http.ResponseWriter, q *query, status int, body []byte) error 
 	}
 	h := w.Header()
 	if h["Content-Type"] == nil {
-		h.Set("Content-Type", "application/json")
+		h["Content-Type"] = jsonType
 	}
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	w.WriteHeader(status)
 	_, _ = w.Write(body) // if this fails, the client is gone
 	return nil

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"strconv"
 
@@ -86,15 +85,19 @@ func (q *query) waitFor(r *http.Request, wait func(context.Context)) bool {
 
 // setMeta sets the headers of every read.
 func setMeta(w http.ResponseWriter, index uint64) {
-	w.Header().Set("X-Consul-Index", strconv.FormatUint(index, 10))
-	maps.Copy(w.Header(), always)
+	h := w.Header()
+	h["X-Consul-Index"] = []string{strconv.FormatUint(index, 10)}
+	h["X-Consul-Knownleader"], h["X-Consul-Lastcontact"] = knownLeader, lastContact
+	h["X-Consul-Query-Backend"] = queryBackend
 }
 
 // Header values that are the same in all answers are shared, and never changed.
 var (
-	textType = []string{"text/plain; charset=utf-8"}
-	always   = http.Header{"X-Consul-Knownleader": {"true"}, "X-Consul-Lastcontact": {"0"},
-		"X-Consul-Query-Backend": {"blocking-query"}}
+	textType     = []string{"text/plain; charset=utf-8"}
+	jsonType     = []string{"application/json"}
+	knownLeader  = []string{"true"}
+	lastContact  = []string{"0"}
+	queryBackend = []string{"blocking-query"}
 )
 
 // put stores a value.

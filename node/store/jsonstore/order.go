@@ -133,9 +133,10 @@ func (o *keyOrder) fetchLocked(refs []ref) {
 	for i, r := range refs {
 		sum += int(tables[i].keys[uint32(r)])
 	}
-	for _, t := range tables[:len(refs)] {
-		if len(t.entries) > 0 {
-			sum += int(t.entries[0].keyLen)
+	for i, r := range refs {
+		if t := tables[i]; len(t.entries) > 0 {
+			guess := t.guessLocked(uint32(r))
+			sum += int(t.entries[guess].keyLen) + int(t.sizes[guess])
 		}
 	}
 	runtime.KeepAlive(sum)

@@ -151,11 +151,20 @@ func (t *table) keyOf(i int) string {
 // atLocked returns the index of the entry whose key begins there in table.keys, -1 if that key is
 // gone. Both have the same order.
 func (t *table) atLocked(key uint32) int {
+	if guess := t.guessLocked(key); guess < len(t.entries) && t.entries[guess].key == key {
+		return guess
+	}
 	i := sort.Search(len(t.entries), func(i int) bool { return t.entries[i].key >= key })
 	if i == len(t.entries) || t.entries[i].key != key {
 		return -1
 	}
 	return i
+}
+
+// guessLocked estimates the result of atLocked, exactly if all keys have one length. It is a valid
+// index unless there are no entries.
+func (t *table) guessLocked(key uint32) int {
+	return int(uint64(key) * uint64(len(t.entries)) / uint64(max(len(t.keys), int(key)+1)))
 }
 
 // replaceLocked stores e for key if the table has the key, and returns what was there before.
