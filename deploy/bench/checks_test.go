@@ -143,20 +143,20 @@ func TestUnlistedPrefixesAreDistinctAndSelectOneFolder(t *testing.T) {
 	}
 }
 
-func TestSaturateStopsWhereMoreClientsGainLittle(t *testing.T) {
+func TestSaturateFindsWhereMoreClientsGainLittle(t *testing.T) {
 	for _, test := range []struct {
-		rates   map[int]float64
-		clients int
-		peak    float64
+		rates            map[int]float64
+		saturating, best int
 	}{
-		{map[int]float64{6: 700, 24: 100}, 6, 700},
-		{map[int]float64{6: 100, 24: 400, 96: 440}, 24, 440},
-		{map[int]float64{6: 1, 24: 4, 96: 16, 384: 64, 1536: 256}, 384, 64},
+		{map[int]float64{6: 700, 24: 100}, 6, 6},
+		{map[int]float64{6: 100, 24: 400, 96: 440}, 24, 96},
+		{map[int]float64{6: 100, 24: 400, 96: 300, 384: 800}, 384, 384}, // one step was disturbed
+		{map[int]float64{6: 1, 24: 4, 96: 16, 384: 64, 1536: 256}, 384, 384},
 	} {
-		clients, peak := saturate(384, func(n int) float64 { return test.rates[n] })
-		if clients != test.clients || peak != test.peak {
-			t.Errorf("saturate(%v) = %d, %v, want %d, %v", test.rates, clients, peak,
-				test.clients, test.peak)
+		saturating, best, err := saturate(384, func(n int) (float64, error) { return test.rates[n], nil })
+		if saturating != test.saturating || best != test.best || err != nil {
+			t.Errorf("saturate(%v) = %d, %d, %v, want %d, %d", test.rates, saturating, best, err,
+				test.saturating, test.best)
 		}
 	}
 }

@@ -30,8 +30,8 @@ var scenarios = []scenario{
 	{"lists", (*scale).lists, 3 * time.Minute},
 	{"separator", (*scale).separator, 3 * time.Minute},
 	{"whole", (*scale).whole, 10 * time.Minute},
-	{"overload", (*scale).overload, 6 * time.Minute},
-	{"overload-tokens", (*scale).overloadWithTokens, 6 * time.Minute},
+	{"overload", (*scale).overload, 10 * time.Minute},
+	{"overload-tokens", (*scale).overloadWithTokens, 10 * time.Minute},
 	{"diff", (*scale).diff, 3 * time.Minute},
 	{"du", (*scale).du, 2 * time.Minute},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
@@ -65,7 +65,7 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ","))
 	flag.StringVar(&s.during, "during", "",
-		"with -scale: `event` during each overload, join or restart. Each takes a new cluster")
+		"with -scale: `event` during each overload, join or restart")
 	flag.IntVar(&s.large, "large", 1_000_000, "with -scale: `keys` in separator and diff")
 	flag.IntVar(&s.huge, "huge", 5_000_000,
 		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")

@@ -44,7 +44,7 @@ func (s *scale) lists(ctx context.Context) error {
 		{"repeated: names", "keys", true, "≥ 1", ""},
 		{"repeated: with values", "recurse", true, "≥ 1", ""},
 	} {
-		rounds, err := inTurns(all, sized(s, 3, 1), func(d *deployment) (figures, error) {
+		rounds, err := inTurns(all, sized(s, 5, 1), func(d *deployment) (figures, error) {
 			f, t := traffic{to: d.endpoint, clients: 1, warmUp: 100 * time.Millisecond,
 				request: func(c *client) error {
 					if row.repeated {

@@ -141,59 +141,83 @@ func (s *scale) compareBuilds(what string, of []quantity, target string) {
 	}
 }
 
+// A fill is what it took a fourth node to copy its share.
+type fill struct {
+	data, history time.Duration
+	during, all   quantity // the clients' p99 until the data is copied, and until the load ends
+}
+
 // fillNode measures how long an empty node takes to copy its share, and what clients notice.
+//
+// The slowest requests come at the beginning and the end of a rebalance, however long it takes. They
+// are a larger share of a shorter one, so builds are also compared over the same length of time.
 func (s *scale) fillNode(ctx context.Context) error {
-	l := folders(100, sized(s, 1000, 10))
-	var data, history, latency []quantity
-	for _, build := range s.builds() {
-		d, err := s.deploy(ctx, setup{build: build, keys: l.keys,
-			roundTrip: sized(s, 2*time.Millisecond, 0)}) // each slot takes round trips, even if empty
+	l, builds := folders(100, sized(s, 1000, 10)), s.builds()
+	var data, history, during, all []quantity
+	var longest time.Duration
+	for _, build := range slices.Backward(builds) { // the reference sets the length of time
+		f, err := s.fillWith(ctx, build, l, longest)
 		if err != nil {
 			return err
 		}
-		if err := d.join(ctx); err != nil {
-			return err
-		}
-		var requests tally
-		began := time.Now()
-		stop := traffic{to: d.endpoint, clients: 8, think: 20 * time.Millisecond,
-			request: func(c *client) error {
-				key := l.nth(rand.IntN(l.total()))
-				if c.id < 2 {
-					return c.put(key, rand.Uint64())
-				}
-				_, err := c.entries("/v1/kv/"+key, 1)
-				return err
-			}}.start(ctx, &requests)
-		err = d.awaitHealthy(ctx)
-		filled := time.Now()
-		stop()
-		if err != nil {
-			return err
-		}
-		if err := d.await(ctx, "old values are copied", func(s cluster.Status) bool {
-			return !slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool {
-				return n.Report == nil || n.Copying
-			})
-		}); err != nil {
-			return err
-		}
-		p99 := duration(requests.percentile(99))
-		p99.text += "; " + requests.problems()
-		data, latency = append(data, duration(filled.Sub(began))), append(latency, p99)
-		history = append(history, duration(time.Since(filled)))
-		if a, err := d.ringkv(ctx, "export"); err != nil || a.lines != l.total() {
-			return fmt.Errorf("an export has %d of %d keys after the rebalance: %v", a.lines, l.total(), err)
-		}
-		if err := d.stop(); err != nil {
-			return err
-		}
+		longest = f.data + f.history
+		data = slices.Insert(data, 0, duration(f.data))
+		history = slices.Insert(history, 0, duration(f.history))
+		during, all = slices.Insert(during, 0, f.during), slices.Insert(all, 0, f.all)
 	}
 	s.compareBuilds(fmt.Sprintf("a fourth node copies its share of %s keys at 2 ms a round trip: time",
 		number(l.total())), data, "≤ 0.5")
-	s.compareBuilds("p99 of GETs and PUTs meanwhile", latency, "≤ 1")
 	s.compareBuilds("then the backfill of history: time", history, "")
+	s.compareBuilds("p99 of GETs and PUTs until each has copied its data", during, "")
+	s.compareBuilds("p99 over the same time from the join on, with the backfill", all, "≤ 1")
 	return nil
+}
+
+// fillWith has a node of one build join. Clients go on until it has its history, and for some time
+// at least.
+func (s *scale) fillWith(ctx context.Context, build string, l layout, least time.Duration) (
+	f fill, err error,
+) {
+	d, err := s.deploy(ctx, setup{build: build, keys: l.keys,
+		roundTrip: sized(s, 2*time.Millisecond, 0)}) // each slot takes round trips, even if empty
+	if err != nil {
+		return f, err
+	}
+	if err := d.join(ctx); err != nil {
+		return f, err
+	}
+	var requests tally
+	began := time.Now()
+	stop := traffic{to: d.endpoint, clients: 8, think: 20 * time.Millisecond,
+		request: func(c *client) error {
+			key := l.nth(rand.IntN(l.total()))
+			if c.id < 2 {
+				return c.put(key, rand.Uint64())
+			}
+			_, err := c.entries("/v1/kv/"+key, 1)
+			return err
+		}}.start(ctx, &requests)
+	defer stop()
+	if err := d.awaitHealthy(ctx); err != nil {
+		return f, err
+	}
+	f.data, f.during = time.Since(began), duration(requests.percentile(99))
+	if err := d.await(ctx, "old values are copied", func(s cluster.Status) bool {
+		return !slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool {
+			return n.Report == nil || n.Copying
+		})
+	}); err != nil {
+		return f, err
+	}
+	f.history = time.Since(began) - f.data
+	pause(ctx, least-time.Since(began))
+	stop()
+	f.all = duration(requests.percentile(99))
+	f.all.text += "; " + requests.problems()
+	if a, err := d.ringkv(ctx, "export"); err != nil || a.lines != l.total() {
+		return f, fmt.Errorf("an export has %d of %d keys after the rebalance: %v", a.lines, l.total(), err)
+	}
+	return f, d.stop()
 }
 
 // singleKeys compares two builds in the first two rows of `make bench`.
@@ -212,7 +236,7 @@ func (s *scale) singleKeys(ctx context.Context) error {
 		all = append(all, d)
 	}
 	for _, w := range []workload{workloads[1], workloads[0]} {
-		rounds, err := inTurns(all, sized(s, 10, 1), func(d *deployment) (figures, error) {
+		rounds, err := inTurns(all, sized(s, 20, 1), func(d *deployment) (figures, error) {
 			before := d.servers().cpu()
 			f, err := b.generate(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
 			f.load = float64(d.servers().cpu()-before) / (f.rate * b.each.Seconds())

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // A target is the cluster that is overloaded, and its keys.
@@ -95,88 +97,138 @@ func (s *scale) overloadAll(ctx context.Context, tokens bool) error {
 	if err != nil {
 		return err
 	}
-	var t *target
-	for _, kind := range kinds {
-		if t == nil || t.stopped {
-			l := folders(sized(s, 200, 12), sized(s, 1000, 50))
-			d, err := s.deploy(ctx, setup{keys: l.keys, tokens: tokens})
-			if err != nil {
-				return err
-			}
-			t = &target{d, l, time.Now().UTC().Format(time.RFC3339Nano), l.unlisted()}
-		}
-		if err := cmp.Or(s.overloadWith(ctx, t, kind), ctx.Err()); err != nil {
-			return fmt.Errorf("%s: %w", kind.name, err)
+	o := &overload{scale: s, tokens: tokens, step: sized(s, 800*time.Millisecond, 200*time.Millisecond)}
+	for _, o.kind = range kinds {
+		if err := cmp.Or(o.run(ctx), ctx.Err()); err != nil {
+			return fmt.Errorf("%s: %w", o.kind.name, err)
 		}
 	}
 	return nil
 }
 
-// overloadWith finds how many clients saturate the cluster, and then sends ten times as many. At
-// last it goes back to the saturating number, which shows whether the cluster has recovered.
-func (s *scale) overloadWith(ctx context.Context, t *target, kind requestKind) error {
-	var writes tally
-	if kind.name == "watch" { // each watched folder changes up to 20 times a second
+// An overload measures one kind of request after the other.
+type overload struct {
+	*scale
+	tokens bool
+	step   time.Duration // of a short measurement
+	kind   requestKind
+	target *target // nil before the first measurement
+	writes *tally  // that change the watched folders
+}
+
+// run finds how many clients saturate the cluster, and compares ten times as many with the number
+// that gets the most answers.
+func (o *overload) run(ctx context.Context) error {
+	o.writes = new(tally)
+	saturating, best, err := saturate(sized(o.scale, 384, 6), func(clients int) (float64, error) {
+		f, err := o.send(ctx, clients, o.step, "", new(tally))
+		return f.rate, err
+	})
+	if err == nil {
+		err = o.target.gateways.resetPeak()
+	}
+	if err != nil {
+		return err
+	}
+	// The peak is measured again, in turns with the overload: the highest of several noisy rates is
+	// too high. The last turn also shows whether the cluster has recovered.
+	turns, about, long := []int{best, 10 * saturating, best, 10 * saturating, best}, "", o.step
+	if o.during != "" {
+		turns, about, long = turns[:2], ", during a "+o.during, 3*o.step
+	}
+	var peaks, overloads []float64
+	var outcomes tally
+	var memory float64
+	for i, clients := range turns {
+		into, rates, d := new(tally), &peaks, long
+		if i%2 == 1 {
+			into, rates, d = &outcomes, &overloads, 3*o.step
+		}
+		f, err := o.send(ctx, clients, d, o.during, into)
+		if err != nil {
+			return err
+		}
+		*rates, memory = append(*rates, f.rate), max(memory, o.target.gateways.peak())
+		if o.during == "join" { // the next measurement needs three nodes again
+			err = o.target.stop()
+		} else if o.during == "restart" {
+			err = o.target.awaitHealthy(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		pause(ctx, o.step/4)
+	}
+
+	own := perSecond(mean(overloads))
+	own.text += fmt.Sprintf(", p99 %s; %s; gateway %s", duration(outcomes.percentile(99)).text,
+		outcomes.problems(), size(memory).text)
+	if o.during == "" {
+		own.text += "; afterwards " + perSecond(peaks[len(peaks)-1]).text
+	}
+	if o.kind.name == "watch" {
+		own.text += "; PUTs: " + o.writes.problems()
+	}
+	o.compare(fmt.Sprintf("%s%s, %s clients", o.kind.about, about, number(10*saturating)), own,
+		fmt.Sprintf("%d clients", best), perSecond(mean(peaks)), "≥ 0.8")
+	return nil
+}
+
+// send has clients send requests for some time after a warm-up, and adds their outcomes to a tally.
+// event is "join", "restart" or empty. send starts a cluster if there is none.
+func (o *overload) send(ctx context.Context, clients int, d time.Duration, event string, into *tally) (
+	f figures, err error,
+) {
+	if o.target == nil || o.target.stopped {
+		l := folders(sized(o.scale, 200, 12), sized(o.scale, 1000, 50))
+		cluster, err := o.deploy(ctx, setup{keys: l.keys, tokens: o.tokens})
+		if err != nil {
+			return f, err
+		}
+		o.target = &target{cluster, l, time.Now().UTC().Format(time.RFC3339Nano), l.unlisted()}
+	}
+	t := o.target
+	if o.kind.name == "watch" { // each watched folder changes up to 20 times a second
 		defer traffic{to: t.endpoint, clients: watchedFolders, think: 50 * time.Millisecond,
 			request: func(c *client) error { return c.put(t.key(readFolders+c.id, 0), rand.Uint64()) },
-		}.start(ctx, &writes)()
+		}.start(ctx, o.writes)()
 	}
-	step := sized(s, 800*time.Millisecond, 200*time.Millisecond)
-	send := func(clients int, d time.Duration) (figures, *tally) {
-		return traffic{to: t.endpoint, clients: clients, warmUp: d / 3,
-			request: func(c *client) error { return kind.request(t, c) }}.run(ctx, d)
-	}
-	saturating, peak := saturate(sized(s, 384, 6), func(clients int) float64 {
-		f, _ := send(clients, step)
-		return f.rate
-	})
-	if err := t.gateways.resetPeak(); err != nil {
-		return err
-	}
-	restarted, about := make(chan error, 1), kind.about
-	switch s.during {
+	var restart errgroup.Group
+	switch event {
 	case "restart":
-		about += ", during a restart"
-		go func() { restarted <- t.restartNode(ctx) }()
+		restart.Go(func() error { return t.restartNode(ctx) })
 	case "join":
-		about += ", during a join"
-		restarted <- t.join(ctx)
-	default:
-		restarted <- nil
+		if err := t.join(ctx); err != nil {
+			return f, err
+		}
 	}
-	over, outcomes := send(10*saturating, 3*step)
-	if err := <-restarted; err != nil {
-		return err
-	}
-	memory := t.gateways.peak()
-	pause(ctx, step/2)
-	after, _ := send(saturating, step)
-	peak = max(peak, after.rate) // caches may have been cold at first
-
-	own := perSecond(over.rate)
-	own.text += fmt.Sprintf(", p99 %s; %s; gateway %s; afterwards %s", duration(over.p99).text,
-		outcomes.problems(), size(memory).text, perSecond(after.rate).text)
-	if kind.name == "watch" {
-		own.text += "; PUTs: " + writes.problems()
-	}
-	s.compare(fmt.Sprintf("%s, %s clients", about, number(10*saturating)), own,
-		fmt.Sprintf("peak, from %d clients", saturating), perSecond(peak), "≥ 0.8")
-	if s.during != "" || after.rate < peak/4 { // the next kind shall not inherit this one's trouble
-		return t.stop()
-	}
-	return nil
+	f = traffic{to: t.endpoint, clients: clients, warmUp: d / 3,
+		request: func(c *client) error { return o.kind.request(t, c) }}.runInto(ctx, d, into)
+	return f, restart.Wait()
 }
 
-// saturate tries 6, 24, 96 and more clients, until four times as many gain less than a fifth. It
-// returns the number before that step, and the highest rate of all.
-func saturate(most int, rateOf func(clients int) float64) (clients int, peak float64) {
-	clients, peak = 6, rateOf(6)
-	for ; 4*clients <= most; clients *= 4 {
-		next := rateOf(4 * clients)
-		if next <= 1.2*peak {
-			return clients, max(peak, next)
+// saturate tries 6, 24, 96 and more clients, up to most. It returns the lowest number that gets
+// within a fifth of the highest rate, and the number that gets that rate.
+func saturate(most int, rateOf func(clients int) (float64, error)) (saturating, best int, err error) {
+	rates := map[int]float64{}
+	best = 6
+	for clients := 6; clients <= most; clients *= 4 {
+		if rates[clients], err = rateOf(clients); err != nil {
+			return 0, 0, err
 		}
-		peak = next
+		if rates[clients] > rates[best] {
+			best = clients
+		}
 	}
-	return clients, peak
+	for saturating = 6; 1.2*rates[saturating] < rates[best]; {
+		saturating *= 4
+	}
+	return saturating, best, nil
+}
+
+func mean(values []float64) (sum float64) {
+	for _, v := range values {
+		sum += v
+	}
+	return sum / float64(len(values))
 }

@@ -31,7 +31,7 @@ func (s *scale) fleet(ctx context.Context) error {
 		return err
 	}
 	d.servers().settle(ctx)
-	window := sized(s, 3*time.Second, time.Second)
+	window := sized(s, 10*time.Second, time.Second)
 	idle := d.gateways.cores(ctx, window)
 
 	var reads tally

@@ -143,12 +143,20 @@ func (tr traffic) start(ctx context.Context, t *tally) (stop func()) {
 
 // run sends requests for some time after the warm-up. Those under way at the end don't count.
 func (tr traffic) run(ctx context.Context, d time.Duration) (figures, *tally) {
-	t, began := new(tally), time.Now()
+	t := new(tally)
+	return tr.runInto(ctx, d, t), t
+}
+
+// runInto is run with a tally that may have earlier answers. The rate is that of the new ones.
+func (tr traffic) runInto(ctx context.Context, d time.Duration, t *tally) figures {
+	began, earlier := time.Now(), t.answers()
 	stop := tr.start(ctx, t)
 	pause(ctx, time.Until(began.Add(tr.warmUp+d)))
 	took := time.Since(began) - tr.warmUp
 	stop()
-	return t.figures(took), t
+	f := t.figures(took)
+	f.rate -= float64(earlier) / took.Seconds()
+	return f
 }
 
 // pause waits for some time, or until ctx is done.

@@ -17,7 +17,7 @@ const (
 	// However many slots are in flight, on average only one works on a full page. A step with few
 	// keys mostly waits for a sync, which it shares with other slots, so up to syncSharers of those
 	// work at a time.
-	syncSharers = 2
+	syncSharers = 3
 )
 
 // A pace spaces the steps of all slots that are being copied.
