@@ -139,10 +139,11 @@ func (o *operation) changeInTurn(
 	return before, after, err
 }
 
-// endTurn lets the next operation have the key's turn, if this one has it.
+// endTurn lets the next operation have the key's turn, if this one has it. It opens the gate in any
+// case: an operation that has yielded its turn still closes the gate for its later ballots.
 func (o *operation) endTurn() {
+	o.openGate()
 	if o.lane != nil {
-		o.openGate()
 		<-o.lane.turn
 		o.lane = nil
 	}

@@ -440,3 +440,37 @@ func TestAPreemptedBallotWaitsForNoSilentReplica(t *testing.T) {
 		}
 	})
 }
+
+// A lane that outlives its operations has a turn or a gate that is never given back, and every later
+// write of the key would wait for it.
+func TestNoLaneOutlivesItsOperations(t *testing.T) {
+	for name, fault := range map[string]func(*testNode){
+		"all are well":  func(*testNode) {},
+		"one is dead":   func(n *testNode) { n.down = true },
+		"one is frozen": func(n *testNode) { n.deaf = true },
+		"one is slow":   func(n *testNode) { n.delay = 40 * time.Millisecond },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				c.set("c", fault)
+				gateways := []*coordinator.Coordinator{c.connected(1, 0), c.connected(2, 0),
+					c.connected(3, 0)}
+				var clients sync.WaitGroup
+				for i := range 9 {
+					clients.Go(func() {
+						for n := range 60 {
+							do := []use{increment, overwrite, amidPuts}[(i/3+n)%3]
+							do(t.Context(), gateways[i%3], i) // which may fail
+						}
+					})
+				}
+				clients.Wait()
+				for i, co := range gateways {
+					if lanes := co.Lanes(); lanes != 0 {
+						t.Errorf("gateway %d has %d lanes after all operations have ended", i, lanes)
+					}
+				}
+			})
+		})
+	}
+}
