@@ -132,17 +132,21 @@ func (o *overload) run(ctx context.Context) error {
 	}
 	// The peak is measured again, in turns with the overload: the highest of several noisy rates is
 	// too high. The last turn also shows whether the cluster has recovered.
-	turns, about, long := []int{best, 10 * saturating, best, 10 * saturating, best}, "", o.step
+	turns, about := []int{best, 10 * saturating, best, 10 * saturating, best}, ""
+	peakTime, overloadTime := o.step, 3*o.step
 	if o.during != "" {
-		turns, about, long = turns[:2], ", during a "+o.during, 3*o.step
+		turns, about, peakTime = turns[:2], ", during a "+o.during, overloadTime
+	}
+	if o.during == "join" { // requests take seconds then, and most of them must end in the time
+		peakTime, overloadTime = 9*o.step, 9*o.step
 	}
 	var peaks, overloads []float64
 	var outcomes tally
 	var memory float64
 	for i, clients := range turns {
-		into, rates, d := new(tally), &peaks, long
+		into, rates, d := new(tally), &peaks, peakTime
 		if i%2 == 1 {
-			into, rates, d = &outcomes, &overloads, 3*o.step
+			into, rates, d = &outcomes, &overloads, overloadTime
 		}
 		f, err := o.send(ctx, clients, d, o.during, into)
 		if err != nil {
@@ -193,17 +197,20 @@ func (o *overload) send(ctx context.Context, clients int, d time.Duration, event
 			request: func(c *client) error { return c.put(t.key(readFolders+c.id, 0), rand.Uint64()) },
 		}.start(ctx, o.writes)()
 	}
+	load := traffic{to: t.endpoint, clients: clients,
+		request: func(c *client) error { return o.kind.request(t, c) }}
 	var restart errgroup.Group
 	switch event {
 	case "restart":
 		restart.Go(func() error { return t.restartNode(ctx) })
 	case "join":
+		load.run(ctx, 2*o.step) // the cluster may be new, with cold caches and a small heap
 		if err := t.join(ctx); err != nil {
 			return f, err
 		}
 	}
-	f = traffic{to: t.endpoint, clients: clients, warmUp: d / 3,
-		request: func(c *client) error { return o.kind.request(t, c) }}.runInto(ctx, d, into)
+	load.warmUp = min(d/3, o.step)
+	f = load.runInto(ctx, d, into)
 	return f, restart.Wait()
 }
 
