@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
@@ -174,6 +176,14 @@ func TestANodeOutOfDescriptorsRecovers(t *testing.T) {
 	c := NewCluster(t, Options{NodeFiles: 64})
 	l := load.Start(t, c, load.Steady, "g1")
 	l.Fault("take all descriptors of n2")
+	// Connections alone can't take them: the node keeps a share for its store.
+	setFiles := func(files uint64) {
+		limit := unix.Rlimit{Cur: files, Max: 64}
+		if err := unix.Prlimit(c.process(t, "n2").PID(), unix.RLIMIT_NOFILE, &limit, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	setFiles(3)
 	var held []io.Closer
 	for range 100 {
 		conn, err := net.Dial("tcp", c.Address(t, "n2"))
@@ -188,6 +198,7 @@ func TestANodeOutOfDescriptorsRecovers(t *testing.T) {
 			t.Error(err)
 		}
 	}
+	setFiles(64)
 	c.WaitWhole(t)
 	l.Continue(t, load.Rate/2)
 	l.Judge(t, oneInTrouble)
