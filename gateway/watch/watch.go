@@ -89,6 +89,7 @@ type Watcher struct {
 	feeds bool // the Store follows change feeds, and knows when watches aren't enough
 
 	readingKeys, readingFolders *semaphore.Weighted
+	manyTopics                  *limits.Limit
 
 	mu     sync.Mutex // guards what follows, and the topics' clients and idle
 	topics map[target]*topic
@@ -104,6 +105,8 @@ func New(opt Options) *Watcher {
 	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{}, feeds: feeds,
 		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
 		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
+	w.manyTopics = opt.Limits.Declare("watched_names", maxTopics, "watched keys and folders",
+		"spread the watching clients over more gateways")
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -196,6 +199,7 @@ func (w *Watcher) makeRoomLocked() {
 		return
 	}
 	for what, t := range w.unused {
+		w.manyTopics.Reached()
 		t.end()
 		delete(w.topics, what)
 		delete(w.unused, what)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -56,7 +57,8 @@ func newFake(t *testing.T) *fake {
 }
 
 func (f *fake) watcher(t *testing.T) *Watcher {
-	w := New(Options{Store: f, Peers: f, View: func() *placement.View { return f.view }})
+	w := New(Options{Store: f, Peers: f, View: func() *placement.View { return f.view },
+		Limits: limits.New(nil)})
 	t.Cleanup(w.Close)
 	return w
 }
@@ -318,6 +320,9 @@ func TestTopicsAreBounded(t *testing.T) {
 		defer w.mu.Unlock()
 		if len(w.topics) != maxTopics || w.topics[keyTarget("k")] == nil {
 			t.Errorf("%d topics go on, want %d, and k among them", len(w.topics), maxTopics)
+		}
+		if reached := w.opt.Limits.Recent(); len(reached) != 1 || reached[0].Name != "watched_names" {
+			t.Errorf("the limits that were reached are %v, want watched_names", reached)
 		}
 	})
 }

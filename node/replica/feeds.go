@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -29,6 +30,8 @@ const (
 
 // feeds are the change feeds of a node. The zero value has none, and is safe for concurrent use.
 type feeds struct {
+	full *limits.Limit // of maxFeeds
+
 	mu       sync.Mutex // guards the rest, and each feed
 	byPrefix map[string]*feed
 	lengths  map[int]int // how many prefixes there are of each length
@@ -58,6 +61,7 @@ func (fs *feeds) open(prefix string) wire.Cursor {
 			fs.byPrefix, fs.lengths = map[string]*feed{}, map[int]int{}
 		}
 		if len(fs.byPrefix) == maxFeeds {
+			fs.full.Reached()
 			fs.closeLocked(fs.byUse.Back().Value.(*feed))
 		}
 		f = &feed{prefix: prefix, next: wire.Cursor{Feed: rand.Uint64() | 1}}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -64,7 +65,8 @@ func TestFeedsNameWhatIsBeingStored(t *testing.T) {
 }
 
 func TestFeedsAreBounded(t *testing.T) {
-	var fs feeds
+	reached := limits.New(nil)
+	fs := feeds{full: reached.Declare("feeds", maxFeeds, "", "")}
 	quiet, old, unread := fs.open("quiet"), fs.open("old"), fs.open("busy/")
 	fs.store("old1")
 	busy := fs.open("busy")
@@ -84,6 +86,9 @@ func TestFeedsAreBounded(t *testing.T) {
 	}
 	if wantLost(t, &fs, "busy", busy); len(fs.byPrefix) != maxFeeds {
 		t.Errorf("%d feeds, want %d", len(fs.byPrefix), maxFeeds)
+	}
+	if len(reached.Recent()) != 1 {
+		t.Error("the limit isn't reported as reached")
 	}
 }
 

@@ -114,6 +114,8 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		queue: make(chan *item, opt.Queue)}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
+	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
+		"have clients watch fewer different folders")
 	r.lists.turns = make(chan struct{}, listsAtOnce)
 	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",
 		"have clients list less often or watch instead; more nodes add no capacity for lists")
