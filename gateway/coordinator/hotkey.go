@@ -103,6 +103,7 @@ func (o *operation) changeInTurn(
 	if o.lane != nil { // it looks up what became of its own accept
 		return o.change(f, floor)
 	}
+	o.openGate() // after a yielded turn it may be closed, and who has the turn now needs it
 	l := o.c.lanes.join(o.key)
 	defer o.c.lanes.leave(o.key, l)
 	defer o.endTurn()

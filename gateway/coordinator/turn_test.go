@@ -1,0 +1,62 @@
+package coordinator_test
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+)
+
+// preempt has a node promise another gateway's ballot for "k", which is so far ahead.
+func (c *cluster) preempt(id string, ahead time.Duration) {
+	promised := make(chan wire.Response, 1)
+	c.nodes[id].under().Handle(&wire.Request{Op: wire.OpPrepare, Key: "k",
+		ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf("k")), Ballot: versionIn(ahead, 9),
+	}, func(resp wire.Response) { promised <- resp })
+	if resp := <-promised; resp.Status != wire.OK {
+		c.t.Errorf("the other gateway's prepare gets %v from %s", resp.Status, id)
+	}
+}
+
+// wantPromptWrite checks that a conditional write of "k" succeeds without a long wait.
+func wantPromptWrite(t *testing.T, co *coordinator.Coordinator) {
+	t.Helper()
+	began := time.Now()
+	_, err := overwrite(t.Context(), co, 2)
+	if took := time.Since(began); err != nil || took > 200*time.Millisecond { // fake time
+		t.Errorf("the next write ends after %v with %v", took, err)
+	}
+}
+
+// A write yields its turn, since c is slow to reject its accept. Its second accept is in doubt, and it
+// needs the turn to look that up. The write that has the turn by then needs the gate.
+func TestNobodyWaitsForTheTurnWithTheGateClosed(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		inDoubt := make(chan struct{})
+		c.set("c", func(n *testNode) { n.delay = 40 * time.Millisecond })
+		for _, id := range c.ids {
+			var accepts atomic.Int32
+			c.nodes[id].before(wire.OpAccept, func() {
+				switch n := accepts.Add(1); {
+				case n == 1:
+					c.preempt(id, time.Second)
+					c.set(id, func(n *testNode) { n.delay = 0 })
+				case n == 2 && id == "a":
+					close(inDoubt)
+				case n == 2:
+					c.preempt(id, 2*time.Second)
+				}
+			})
+		}
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { _, _ = overwrite(t.Context(), co, 1) })
+		<-inDoubt
+		wantPromptWrite(t, co)
+	})
+}
