@@ -36,6 +36,7 @@ type round struct {
 	pending int                 // replies that are still to come
 	waiting uint64              // a bit for each of o.replicas from which one of them is to come
 	hasty   bool                // something newer can be had: don't wait for slow replicas
+	ended   bool                // a replica has refused an accept since its epoch is over
 
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
 	// replica is asked again only after it has replied: there is always room.
@@ -182,6 +183,7 @@ func (r *round) take(reply *wire.Reply) result {
 		if r.req.Op != wire.OpAccept { // its ballot ends with the epoch, so it needs all replies
 			return o.follow(resp.ReplicaSet)
 		}
+		r.ended = true
 	case wire.Rejected:
 		o.contended = true
 		if !o.prepared.IsZero() {
@@ -262,7 +264,7 @@ func (r *round) missed() result {
 // yieldTurn ends the turn of an accept that one replica has rejected while another one doesn't answer.
 // Such an accept may wait for that one until its deadline, and the key must go on meanwhile.
 func (r *round) yieldTurn() {
-	if r.req.Op == wire.OpAccept && r.o.contended {
+	if r.req.Op == wire.OpAccept && (r.o.contended || r.ended) {
 		r.o.endTurn()
 	}
 }

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -59,4 +60,33 @@ func TestNobodyWaitsForTheTurnWithTheGateClosed(t *testing.T) {
 		<-inDoubt
 		wantPromptWrite(t, co)
 	})
+}
+
+// The key's epoch ends between a prepare and its accept, and c is frozen. The accept waits for c, and
+// the next write doesn't wait for that.
+func TestAnAcceptOfAnEndedEpochHoldsUpNoOther(t *testing.T) {
+	for _, moved := range [][]string{{"a", "b"}, {"b"}} {
+		t.Run(fmt.Sprint(moved), func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				co := c.connected(0, 0)
+				later := *c.view.Load().ReplicaSet(hashring.SlotOf("k"))
+				later.Epoch++
+				c.set("c", func(n *testNode) { n.deaf = true })
+				var first, ended sync.WaitGroup
+				defer first.Wait()
+				for _, id := range moved {
+					ended.Add(1)
+					c.nodes[id].before(wire.OpAccept, sync.OnceFunc(func() {
+						c.nodes[id].promise(&later)
+						ended.Done()
+					}))
+				}
+				first.Go(func() { _, _ = overwrite(t.Context(), co, 1) })
+				ended.Wait()
+				time.Sleep(5 * time.Millisecond) // fake time
+				c.nodes["a"].promise(&later)
+				wantPromptWrite(t, co)
+			})
+		})
+	}
 }
