@@ -255,7 +255,7 @@ func (r *round) missed() result {
 	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w {
 		return gaveUp
 	}
-	if len(r.failed) > 0 {
+	if len(r.failed) > 0 || r.full > 0 {
 		r.yieldTurn()
 	}
 	return r.o.pause()

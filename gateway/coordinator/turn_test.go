@@ -90,3 +90,30 @@ func TestAnAcceptOfAnEndedEpochHoldsUpNoOther(t *testing.T) {
 		})
 	}
 }
+
+// refusing answers every request with one status.
+type refusing wire.Status
+
+// Handle implements wire.Handler.
+func (s refusing) Handle(_ *wire.Request, respond func(wire.Response)) {
+	respond(wire.Response{Status: wire.Status(s)})
+}
+
+// a takes an accept, b has promised a later ballot meanwhile, and the disk of c is full. The accept
+// tries c again and again, and the next write doesn't wait for that.
+func TestAnAcceptThatWaitsForAFullDiskHoldsUpNoOther(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		c.set("c", func(n *testNode) { n.replica = refusing(wire.Full) })
+		preempted := make(chan struct{})
+		c.nodes["b"].before(wire.OpAccept, sync.OnceFunc(func() {
+			c.preempt("b", time.Second)
+			close(preempted)
+		}))
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { _, _ = overwrite(t.Context(), co, 1) })
+		<-preempted
+		wantPromptWrite(t, co)
+	})
+}
