@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 )
@@ -116,4 +117,40 @@ func TestAnAcceptThatWaitsForAFullDiskHoldsUpNoOther(t *testing.T) {
 		<-preempted
 		wantPromptWrite(t, co)
 	})
+}
+
+// a takes what is stored again, b has promised a later ballot meanwhile, and c refuses at once while it
+// still passes its check. Another ballot gets through without c.
+func TestStoringAgainWaitsForNoReplicaThatRefuses(t *testing.T) {
+	for name, fault := range map[string]func(*testNode){
+		"dead":     func(n *testNode) { n.down = true },
+		"starting": func(n *testNode) { n.replica = refusing(wire.NotReady) },
+		"full":     func(n *testNode) { n.replica = refusing(wire.Full) },
+	} {
+		for step, op := range map[string]wire.Op{"repair": wire.OpWriteBack, "ballot": wire.OpAccept} {
+			t.Run(name+", "+step, func(t *testing.T) {
+				inCluster(t, func(t *testing.T, c *cluster) {
+					co, held := c.connected(0, 0), valued("k", "v")
+					held.Version = versionIn(0, 8)
+					c.tell(t, "a", &wire.Request{Op: wire.OpWrite, Key: "k", Record: held,
+						ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf("k"))})
+					c.set("c", fault)
+					c.nodes["b"].before(op, sync.OnceFunc(func() { c.preempt("b", time.Second) }))
+					began := time.Now()
+					var got record.Record
+					var err error
+					if op == wire.OpWriteBack {
+						got, err = co.Get(t.Context(), "k", coordinator.ReadOptions{})
+					} else {
+						got, _, err = co.Change(t.Context(), "k",
+							func(record.Record) *record.Record { return nil })
+					}
+					took := time.Since(began) // fake time
+					if err != nil || string(got.Value) != "v" || took > 200*time.Millisecond {
+						t.Errorf("found %q after %v with %v", got.Value, took, err)
+					}
+				})
+			})
+		}
+	}
 }

@@ -188,6 +188,9 @@ func (a *attempt) collect(r *round) result {
 			}
 			r.failed = nil // only wait for the answers that are under way
 		}
+		if r.hasty && r.pending == 0 && !a.o.overloaded { // the others may go on refusing for long
+			return rejected
+		}
 		reply, res := r.next()
 		if res != answered {
 			return res
