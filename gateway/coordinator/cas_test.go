@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -424,4 +425,61 @@ func (c *cluster) tell(t *testing.T, id string, req *wire.Request) wire.Response
 		t.Fatalf("%s: %v %v (%s)", id, r.Err, r.Response.Status, r.Response.Detail)
 	}
 	return r.Response
+}
+
+// A change of the expiry time alone keeps the version by which clients know the value. Only a takes its
+// accept, and another gateway's ballot completes it. It has been seen, so it must not be made again.
+func TestAChangeThatKeepsItsVersionTakesEffectOnce(t *testing.T) {
+	const ours, theirs = 4_000_000_000, 4_000_000_001
+	for name, row := range map[string]struct {
+		expires int64 // after the other gateway's ballot
+		want    error
+	}{
+		"it is still there": {ours, nil},
+		"it is replaced":    {theirs, coordinator.ErrOutcomeUnknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				co, other := c.connected(0, 0), c.coordinator(2, 0, coordinator.Options{})
+				mustPut(t, co, "k", "v")
+				c.messages.Wait()
+				seen := make(chan struct{})
+				for _, id := range []string{"b", "c"} {
+					var accepts atomic.Int32
+					c.nodes[id].before(wire.OpAccept, func() {
+						if accepts.Add(1) == 1 {
+							<-seen
+						}
+					})
+				}
+				expiring := func(held record.Record, expires int64) *record.Record {
+					return &record.Record{Value: held.Value, Origin: held.Known(), Expires: expires}
+				}
+				go func() {
+					defer close(seen)
+					time.Sleep(10 * time.Millisecond)                                // fake time
+					c.set("c", func(n *testNode) { n.delay = 5 * time.Millisecond }) // so a is heard
+					held, _, err := other.Change(t.Context(), "k", func(held record.Record) *record.Record {
+						return expiring(held, row.expires)
+					})
+					if err != nil || held.Expires != ours {
+						t.Errorf("the other gateway finds the expiry time %d, %v", held.Expires, err)
+					}
+					time.Sleep(20 * time.Millisecond) // fake time; until c has its ballot
+				}()
+				tries := 0
+				_, _, err := co.Change(t.Context(), "k", func(held record.Record) *record.Record {
+					tries++
+					return expiring(held, ours)
+				})
+				if !errors.Is(err, row.want) || tries > 1 {
+					t.Errorf("Change = %v after %d tries, want %v after one", err, tries, row.want)
+				}
+				rec, err := other.Get(t.Context(), "k", coordinator.ReadOptions{})
+				if err != nil || rec.Expires != row.expires {
+					t.Errorf("the expiry time is %d, %v, want %d", rec.Expires, err, row.expires)
+				}
+			})
+		})
+	}
 }

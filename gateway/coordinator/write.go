@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -243,6 +244,12 @@ func (a *attempt) lookUp() result {
 		return unknown
 	case held.Known() == a.rec.Version && a.o.w >= a.needs():
 		return committed
+	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
+		// The key is known by that version with the record and without it: only its contents tell.
+		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
+			bytes.Equal(held.Value, a.rec.Value) && a.o.w >= a.needs() {
+			return committed
+		}
 	case a.rec.Version.After(held.Known()): // and from now on, the record is refused everywhere
 		return rejected
 	}
