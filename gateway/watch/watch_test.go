@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -106,9 +108,9 @@ func (f *fake) List(_ context.Context, prefix, _ string, _ int, opt coordinator.
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.reads++
-	for key, rec := range f.records {
+	for _, key := range slices.Sorted(maps.Keys(f.records)) {
 		if strings.HasPrefix(key, prefix) {
-			page.Keys = append(page.Keys, coordinator.Listed{Key: key, Version: rec.Version})
+			page.Keys = append(page.Keys, coordinator.Listed{Key: key, Version: f.records[key].Version})
 		}
 	}
 	return page, f.asked(opt)
