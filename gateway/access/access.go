@@ -4,7 +4,8 @@
 //	request ──► does it come from -trust? ──► is the answer known? ──► ask Consul
 //
 // Start reading at judge in this file. Then cache.go has what is known, ask.go how questions go to
-// Consul, and consul.go what Consul's answers mean. acls.go watches Consul itself.
+// Consul, and consul.go what Consul's answers mean. acls.go watches Consul itself, and
+// outage.go says what holds while it doesn't answer.
 package access
 
 import (
@@ -19,6 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"ringkv/gateway/limits"
 	"ringkv/gateway/settings"
@@ -45,30 +47,31 @@ type Control struct {
 	tokenless prometheus.Counter
 	madeUp    string // a token that no Consul knows
 
-	acls    atomic.Pointer[bool]   // whether Consul has ACLs; nil until it has said so
-	met     chan struct{}          // closed once acls is set
-	away    atomic.Bool            // Consul doesn't answer now
-	failed  chan struct{}          // wakes Run: Consul didn't answer a question
-	warning atomic.Pointer[string] // see Status
+	acls    atomic.Pointer[bool]      // whether Consul has ACLs; nil until it has said so
+	met     chan struct{}             // closed once acls is set
+	outage  atomic.Pointer[time.Time] // when Consul was found not to answer; nil while it does
+	failed  chan struct{}             // wakes Run: Consul didn't answer a question
+	warning atomic.Pointer[string]    // see Status
 
 	renewing  sync.WaitGroup      // questions for which no client waits long
 	calls     *semaphore.Weighted // those to Consul
 	newcomers *semaphore.Weighted // those for tokens that were never valid
 
 	callLimit, cacheLimit *limits.Limit
+	complaints            rate.Sometimes
 
 	mu        sync.Mutex // guards what follows
 	tokens    map[hash]*token
 	rights    int                // of all tokens
 	strangers map[hash]time.Time // tokens that Consul doesn't know, and when it said so
 	answered  time.Time          // when Consul last answered about a client's token
-	puzzled   time.Time          // when Consul's answer was logged because nobody here knows it
 }
 
 // New returns a Control.
 func New(o Options) *Control {
 	ac := &Control{Options: o, madeUp: rand.Text(), met: make(chan struct{}),
-		failed: make(chan struct{}, 1), tokens: map[hash]*token{}, strangers: map[hash]time.Time{},
+		complaints: rate.Sometimes{Interval: time.Minute},
+		failed:     make(chan struct{}, 1), tokens: map[hash]*token{}, strangers: map[hash]time.Time{},
 		calls: semaphore.NewWeighted(maxCalls), newcomers: semaphore.NewWeighted(maxNewcomers),
 		tokenless: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ringkv_http_requests_without_token_total",

@@ -54,12 +54,15 @@ func (ac *Control) look(ctx context.Context) bool {
 	if ctx.Err() == context.Canceled { // the program ends
 		return false
 	}
-	if ac.away.Store(err != nil); err != nil {
-		if ac.Trust.On() {
-			ac.warn("Consul doesn't answer. Until it does, a token can only do what it did recently")
+	if err != nil {
+		if ac.outage.CompareAndSwap(nil, new(time.Now())) && ac.Trust.On() {
+			ac.complain("Consul gave no answer about tokens", "error", err)
+			ac.warn("Consul doesn't answer. Until it does, a token can only do what Consul allowed it " +
+				"in the two minutes before")
 		}
 		return false
 	}
+	ac.outage.Store(nil)
 	if ac.acls.Swap(&has) == nil {
 		close(ac.met)
 	}

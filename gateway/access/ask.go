@@ -17,7 +17,6 @@ const (
 	maxNewcomers = 2                      // of these. Otherwise made-up tokens would hold up everybody
 	patience     = 2 * time.Second        // for an answer, and as long for a turn to ask
 	grace        = 250 * time.Millisecond // for one that only renews what is known
-	maxAge       = 10 * time.Minute       // of what is known, unless Consul is down
 )
 
 // A set is questions whose answers are remembered together. The hash stands for them.
@@ -37,18 +36,16 @@ type batch struct {
 	err     error
 }
 
-// ask returns the answers to a set of questions, from Consul if they aren't known, or too old. Old
-// answers hold as long as Consul gives no new ones. If it isn't down, that ends after a while: a
-// client could keep it busy on purpose.
+// ask returns the answers to a set of questions, from Consul if they aren't known, or too old. If
+// Consul gives no new ones, the old ones may stand in: see standsIn.
 func (c Client) ask(ctx context.Context, s set) (right, error) {
 	last, fresh := c.control.lookUp(c.id, s.hash)
 	if fresh {
 		return last, nil
 	}
-	holds := time.Since(last.at) < maxAge
 	why := errNotKnown
-	if !c.control.away.Load() {
-		wait := 2 * patience
+	if c.control.outage.Load() == nil {
+		wait, holds := 2*patience, c.control.standsIn(last)
 		if holds {
 			wait = grace
 		}
@@ -72,7 +69,7 @@ func (c Client) ask(ctx context.Context, s set) (right, error) {
 		case <-ctx.Done():
 		}
 	}
-	if holds || !last.at.IsZero() && c.control.away.Load() {
+	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.standsIn(last) {
 		return last, nil
 	}
 	return last, why
@@ -131,7 +128,15 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	if b.err == nil && len(questions) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
-		a, b.err = ac.Consul.Ask(ctx, c.token, questions)
+		if a, b.err = ac.Consul.Ask(ctx, c.token, questions); b.err != nil {
+			ac.complain("Consul gave no answer about a client's token", "error", b.err)
+		} else if !a.Unknown {
+			c.learnExpiry(ctx, t)
+		}
+		if a.Strange != "" {
+			ac.complain("Consul answers in words that are unknown here, which count as a refusal",
+				"answer", a.Strange)
+		}
 	}
 	ac.end(c.id, t, b, a)
 	if b.err != nil && b.err != errBusy {
@@ -140,6 +145,11 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 		default: // Run knows already
 		}
 	}
+}
+
+// complain logs a warning about Consul's answers, once a minute at most.
+func (ac *Control) complain(text string, args ...any) {
+	ac.complaints.Do(func() { ac.Log.Warn(text, args...) })
 }
 
 // noTurn returns the error of a batch that has waited for its turn in vain. That is overload if
@@ -191,11 +201,6 @@ func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
 	}
 	now := time.Now()
 	ac.answered = now
-	if a.Strange != "" && now.Sub(ac.puzzled) > time.Minute {
-		ac.Log.Warn("Consul answers in words that are unknown here, which count as a refusal",
-			"answer", a.Strange)
-		ac.puzzled = now
-	}
 	if a.Unknown {
 		ac.forgetLocked(id, t)
 	} else {
@@ -207,7 +212,7 @@ func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
 	}
 	n := 0
 	for _, s := range b.sets {
-		r := right{at: now, unknown: a.Unknown}
+		r := right{at: now, unknown: a.Unknown, expiryKnown: t.expiryKnown}
 		for i := range s.questions {
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)

@@ -31,6 +31,9 @@ type token struct {
 	name   string // how Consul calls it
 	rights map[hash]right
 
+	expiryKnown bool
+	expires     time.Time // zero if it never does
+
 	turn    *semaphore.Weighted // held while Consul is asked: one question after the other
 	next    *batch              // nil if no question waits
 	asked   map[hash]*batch     // by the sets in them: next, those before it, and the one at Consul
@@ -41,7 +44,9 @@ type token struct {
 type right struct {
 	allowed allowed
 	at      time.Time // when Consul said so; zero for never
-	unknown bool      // Consul doesn't know the token
+	unknown bool      // Consul doesn't know the token, or it has expired
+
+	expiryKnown bool // of its token
 }
 
 // allowed has a bit for each question of a set.
@@ -69,6 +74,9 @@ func (ac *Control) lookUpLocked(id, set hash) (r right, fresh bool) {
 	if at, ok := ac.strangers[id]; ok {
 		r, life = right{at: at, unknown: true}, strangerLife
 	} else if t := ac.tokens[id]; t != nil {
+		if !t.expires.IsZero() && !time.Now().Before(t.expires) {
+			return right{at: t.expires, unknown: true}, true
+		}
 		r = t.rights[set]
 	}
 	return r, !r.at.IsZero() && time.Since(r.at) < life

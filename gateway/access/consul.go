@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 )
@@ -74,10 +76,37 @@ func (a agent) Ask(ctx context.Context, token string, questions []Question) (Ans
 		}
 		return answer, nil
 	}
+	if err != nil && len(questions) > 1 && strings.Contains(err.Error(), "too many operations") {
+		return a.askInHalves(ctx, token, questions)
+	}
 	if err != nil {
 		return Answer{}, err
 	}
 	return answerOf(said.Errors, questions), nil
+}
+
+// askInHalves is for Consul before 1.14, whose transactions have 64 operations at most.
+func (a agent) askInHalves(ctx context.Context, token string, questions []Question) (Answer, error) {
+	half := len(questions) / 2
+	first, err := a.Ask(ctx, token, questions[:half])
+	if err != nil || first.Unknown {
+		return first, err
+	}
+	second, err := a.Ask(ctx, token, questions[half:])
+	if err != nil || second.Unknown {
+		return second, err
+	}
+	return Answer{Allowed: append(first.Allowed, second.Allowed...),
+		Name: cmp.Or(first.Name, second.Name), Strange: cmp.Or(first.Strange, second.Strange)}, nil
+}
+
+// Expiry implements expirer. Every token may read itself.
+func (a agent) Expiry(ctx context.Context, token string) (time.Time, error) {
+	self, _, err := a.client.ACL().TokenReadSelf((&api.QueryOptions{Token: token}).WithContext(ctx))
+	if err != nil || self.ExpirationTime == nil {
+		return time.Time{}, err
+	}
+	return *self.ExpirationTime, nil
 }
 
 // answerOf reads the errors of a transaction. Those that speak of a key's value mean that the token

@@ -1,9 +1,13 @@
 package access
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -85,6 +89,16 @@ func TestWhatARealConsulSays(t *testing.T) {
 			t.Errorf("%s: Consul calls the token %q", tt.name, a.Name)
 		}
 	}
+	brief, _, err := agent.Client.ACL().TokenCreate(&api.ACLToken{ExpirationTTL: time.Hour}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for token, want := range map[string]time.Time{app.SecretID: {},
+		brief.SecretID: *brief.ExpirationTime} {
+		if got, err := consul.(expirer).Expiry(t.Context(), token); err != nil || !got.Equal(want) {
+			t.Errorf("Expiry = %v, %v, want %v", got, err, want)
+		}
+	}
 	agent.Kill()
 	if a, err := consul.Ask(t.Context(), anonymous, []Question{{"a", Read}}); err == nil {
 		t.Errorf("a Consul that is gone says %+v", a)
@@ -96,5 +110,39 @@ func TestARealConsulWithoutACLs(t *testing.T) {
 	a, err := consul.Ask(t.Context(), "made up", []Question{{"a", Read}, {"a", Write}})
 	if err != nil || a.Unknown || !a.Allowed[0] || !a.Allowed[1] {
 		t.Errorf("a token that was made up: %+v, %v, want all allowed", a, err)
+	}
+}
+
+// Before 1.14, Consul refuses a transaction of more than 64 operations in these words.
+func TestAConsulWithSmallTransactions(t *testing.T) {
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var ops api.TxnOps
+		if err := json.NewDecoder(r.Body).Decode(&ops); err != nil || len(ops) > 64 {
+			http.Error(w, fmt.Sprintf("Transaction contains too many operations (%d > 64)", len(ops)),
+				http.StatusRequestEntityTooLarge)
+			return
+		}
+		var said api.TxnResponse
+		for i, op := range ops {
+			if strings.HasSuffix(op.KV.Key, "7") {
+				said.Errors = append(said.Errors, &api.TxnError{OpIndex: i, What: "Permission denied"})
+			}
+		}
+		w.WriteHeader(http.StatusConflict)
+		json.NewEncoder(w).Encode(said)
+	}))
+	defer old.Close()
+	questions := make([]Question, AtOnce)
+	for i := range questions {
+		questions[i] = Question{fmt.Sprint(i), Read}
+	}
+	a, err := connect(t, &consultest.Agent{Addr: old.URL}).Ask(t.Context(), "token", questions)
+	if err != nil || len(a.Allowed) != AtOnce {
+		t.Fatalf("Ask = %+v, %v, want %d answers", a, err, AtOnce)
+	}
+	for i, may := range a.Allowed {
+		if may != (i%10 != 7) {
+			t.Errorf("key %d is allowed: %v", i, may)
+		}
 	}
 }

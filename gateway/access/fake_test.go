@@ -18,11 +18,13 @@ type fake struct {
 
 	mu     sync.Mutex // guards what follows
 	tokens map[string]map[string]Permission
-	down   error    // in place of each answer
-	calls  []string // tokens that it was asked about
-	sizes  []int    // of these calls
-	now    int      // calls under way
-	most   int      // of them at once
+	expiry map[string]time.Time // of some tokens
+	vague  error                // in place of each expiry time
+	down   error                // in place of each answer
+	calls  []string             // tokens that it was asked about
+	sizes  []int                // of these calls
+	now    int                  // calls under way
+	most   int                  // of them at once
 }
 
 func newFake() *fake {
@@ -52,6 +54,9 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 		return Answer{}, err
 	}
 	rules, known := f.tokens[token]
+	if end, ends := f.expiry[token]; ends && !time.Now().Before(end) {
+		known = false
+	}
 	if !known && len(f.tokens) > 0 { // without any, it has no ACLs
 		return Answer{Unknown: true}, nil
 	}
@@ -66,6 +71,12 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 		a.Allowed = append(a.Allowed, len(f.tokens) == 0 || rule == Write || rule == q.Permission)
 	}
 	return a, nil
+}
+
+func (f *fake) Expiry(_ context.Context, token string) (time.Time, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.expiry[token], errors.Join(f.vague, f.down)
 }
 
 // change does something to what the fake knows.
