@@ -1,8 +1,6 @@
 package main
 
 import (
-	consul "github.com/hashicorp/consul/api"
-
 	"ringkv/gateway/backup"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/consulproxy"
@@ -20,7 +18,7 @@ func (g *gateway) speakConsul(router *httpapi.Router, requests *coordinator.Coor
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
 		Readers: new(readers.Readers)}
 	if g.Consul != nil {
-		agent, err := consulproxy.New(consul.DefaultConfig(), int64(g.MaxValue), g.Log)
+		agent, err := consulproxy.New(g.Consul.Config(), int64(g.MaxValue), g.Log)
 		if err != nil {
 			return err
 		}

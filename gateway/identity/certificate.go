@@ -15,9 +15,9 @@ import (
 // lookEvery is how soon after a change the files of a Certificate are read again.
 const lookEvery = time.Second
 
-// A Certificate is for clients that speak HTTPS. It lies in two files with its key, and is read
-// again when a client comes after they have changed. While the new ones can't be used, the old one
-// stays. It is safe for concurrent use.
+// A Certificate is a server's for clients that speak HTTPS, or a client's for Consul. It lies in two
+// files with its key, and is read again for the first connection after they have changed. While the
+// new ones can't be used, the old one stays. It is safe for concurrent use.
 type Certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
@@ -40,17 +40,50 @@ func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
 		if time.Since(c.looked) >= lookEvery {
-			why := ""
-			if err := c.read(); err != nil {
-				why = err.Error()
-			}
-			if why != "" && why != c.why {
-				c.log.Warn("using the old certificate: the new one can't be used", "error", why)
-			}
-			c.why = why
+			c.reloadLocked()
 		}
 	}
 	return c.current.Load(), nil
+}
+
+// ForClient is a tls.Config.GetClientCertificate.
+func (c *Certificate) ForClient(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	cert, err := c.get(nil)
+	if request.SupportsCertificate(cert) != nil { // as package tls does: the server may need none
+		return new(tls.Certificate), nil
+	}
+	return cert, err
+}
+
+// Check reads the files again, and logs a warning if the certificate in use has expired, or has less
+// than a twentieth of its lifetime left. A nil Certificate does nothing.
+func (c *Certificate) Check() {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reloadLocked()
+	leaf := c.current.Load().Leaf
+	switch left := time.Until(leaf.NotAfter); {
+	case left <= 0:
+		c.log.Warn("the certificate has expired: renew it", "file", c.certFile,
+			"valid_until", leaf.NotAfter)
+	case left < leaf.NotAfter.Sub(leaf.NotBefore)/20:
+		c.log.Warn("the certificate expires soon: renew it", "file", c.certFile,
+			"valid_until", leaf.NotAfter)
+	}
+}
+
+func (c *Certificate) reloadLocked() {
+	why := ""
+	if err := c.read(); err != nil {
+		why = err.Error()
+	}
+	if why != "" && why != c.why {
+		c.log.Warn("using the old certificate: the new one can't be used", "error", why)
+	}
+	c.why = why
 }
 
 func (c *Certificate) read() error {

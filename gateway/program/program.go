@@ -11,6 +11,8 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,7 +20,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	consul "github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -63,6 +64,7 @@ type Program struct {
 	FolderCache int64
 
 	certificate *identity.Certificate // for clients; nil without one
+	hangups     chan os.Signal
 	isNode      bool
 
 	keys   sync.Map        // of nodes that were dialled: the last one at each address
@@ -93,6 +95,9 @@ func newProgram(
 	}
 	listener, err := net.Listen("tcp", flags.Addr)
 	if err != nil {
+		if runtime.GOOS == "darwin" && strings.HasSuffix(flags.Addr, ":5000") {
+			err = fmt.Errorf("%w (on macOS, the AirPlay Receiver has port 5000)", err)
+		}
 		return nil, fmt.Errorf("%w: name another address with -addr", err)
 	}
 	for _, warning := range flags.Warnings {
@@ -114,6 +119,7 @@ func newProgram(
 			p.Fail(err)
 		}
 	})
+	p.catchHangups()
 	return p, nil
 }
 
@@ -167,7 +173,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if p.Consul, err = settings.NewConsul(ctx, p.Log, p.Metrics, single); err != nil {
 			return err
 		}
-		if rights.Consul, err = access.NewConsul(consul.DefaultConfig()); err != nil {
+		if rights.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
@@ -219,6 +225,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 			p.Log.Warn("some requests were cut off", "error", err)
 		}
 	})
+	p.Go(p.checkCertificates)
 	forGood := false
 	if p.Registrar != nil {
 		p.Go(p.Consul.Run)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/identity"
 	"ringkv/hashring/poll"
 )
 
@@ -29,6 +31,10 @@ type Consul struct {
 	*api.Client
 	// Host is the address that the agent is known by; empty if it didn't answer at the start.
 	Host string
+	// Certificate is that of CONSUL_CLIENT_CERT; nil without one.
+	Certificate *identity.Certificate
+
+	tls *tls.Config // with Certificate; nil without one
 
 	log       *slog.Logger
 	single    bool
@@ -47,14 +53,17 @@ type Consul struct {
 // that includes a load balancer before several.
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
-	config := api.DefaultConfig()
-	client, err := api.NewClient(config)
+	c := &Consul{log: log, single: single, refused: map[string]string{}}
+	err := c.loadCertificate()
+	config := c.Config()
+	if err == nil {
+		c.Client, err = api.NewClient(config)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
-	c := &Consul{Client: client, log: log, single: single, refused: map[string]string{},
-		transport: config.HttpClient.Transport, idle: config.Transport.CloseIdleConnections,
-		token: config.Token, tokenFile: config.TokenFile}
+	c.transport, c.idle = config.HttpClient.Transport, config.Transport.CloseIdleConnections
+	c.token, c.tokenFile = config.Token, config.TokenFile
 	config.HttpClient.Transport = c
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_consul_refusals",
 		Help: "Kinds of requests that Consul refuses this program's token now."},
@@ -62,6 +71,31 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	return c, c.Run(ctx)
+}
+
+// loadCertificate sets up TLS with a client certificate that follows its files. Consul's own client
+// reads them only once.
+func (c *Consul) loadCertificate() (err error) {
+	files := api.DefaultConfig().TLSConfig
+	if files.CertFile == "" || files.KeyFile == "" {
+		return nil
+	}
+	if c.Certificate, err = identity.LoadCertificate(files.CertFile, files.KeyFile, c.log); err != nil {
+		return err
+	}
+	files.CertFile, files.KeyFile = "", ""
+	if c.tls, err = api.SetupTLSConfig(&files); err != nil {
+		return err
+	}
+	c.tls.GetClientCertificate = c.Certificate.ForClient
+	return nil
+}
+
+// Config returns the configuration for another client of the same agent, with connections of its own.
+func (c *Consul) Config() *api.Config {
+	config := api.DefaultConfig()
+	config.Transport.TLSClientConfig = c.tls.Clone()
+	return config
 }
 
 // Run asks who answers, until somebody does or ctx is done.

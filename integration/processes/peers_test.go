@@ -373,6 +373,17 @@ func (c *Cluster) replaceCertificates(t *testing.T) {
 		t.Errorf("GET in plain from another machine = %v, want 403 that names https", r)
 	}
 	second := writeBoth()
+	for _, name := range []string{"g2", "n1"} { // as the hooks of certificate tools do
+		c.signal(t, name, syscall.SIGHUP)
+		load.Eventually(t, patience, name+" logs the SIGHUP", func() error {
+			text, err := os.ReadFile(c.process(t, name).Log)
+			if err == nil && !strings.Contains(string(text), "SIGHUP") {
+				err = errors.New("it hasn't yet")
+			}
+			return err
+		})
+	}
+	c.WaitWhole(t)
 	expectShown(second)
 	write(certFile, "CERTIFICATE", newCertificate(t).Certificate[0])
 	complaint := regexp.MustCompile(`level=WARN .*` + regexp.QuoteMeta(certFile))
