@@ -10,6 +10,24 @@ import (
 type clock struct {
 	now  func() time.Time
 	last atomic.Int64 // in Unix milliseconds
+
+	started time.Time
+	uptime  func() time.Duration // since started, by the monotonic clock
+}
+
+func newClock(now func() time.Time) *clock {
+	started := now()
+	return &clock{now: now, started: started.Round(0),
+		uptime: func() time.Duration { return now().Sub(started) }}
+}
+
+// steady returns the present without any jump ahead that the system's clock has made since the start.
+func (c *clock) steady() time.Time {
+	now, steady := c.now(), c.started.Add(c.uptime())
+	if now.Before(steady) {
+		return now
+	}
+	return steady
 }
 
 // next returns the present, or a time just after the last one.

@@ -123,7 +123,7 @@ func (c *copies) flush(f *copyFile) error {
 	p.mu.Lock()
 	defer p.unlock()
 	if f.size == 0 && f.at.After(p.since) {
-		p.files = append(p.files, pastFile{name: f.name, at: f.at, made: c.made, seen: p.clock.now()})
+		p.files = append(p.files, pastFile{name: f.name, at: f.at, made: c.made, seen: p.clock.uptime()})
 		slices.SortFunc(p.files, func(a, b pastFile) int { return strings.Compare(a.name, b.name) })
 	}
 	i := slices.IndexFunc(p.files, func(o pastFile) bool { return o.name == f.name })

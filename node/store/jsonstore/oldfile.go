@@ -15,7 +15,9 @@ type pastFile struct {
 	at   time.Time
 	made time.Time // see header
 	size int64
-	seen time.Time // by this process; at is later for years if a clock was once so far ahead
+	// seen is the uptime at which this process found or made the file. It ages a file whose at is
+	// years in the future, since a clock was once so far ahead.
+	seen time.Duration
 }
 
 // pastOf returns the file with that name, if it is one of the past.

@@ -25,7 +25,7 @@ const madeFile = "store.json"
 // Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says.
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
-	s.log, s.clock = s.options.Log, &clock{now: s.options.Now}
+	s.log, s.clock = s.options.Log, newClock(s.options.Now)
 	s.past = newPast(s)
 	s.newest.Store(&record.Version{})
 	s.index = newIndex(s.segments.addLive)

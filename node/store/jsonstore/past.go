@@ -87,7 +87,7 @@ func (p *oldFiles) load(names []string) {
 		if f.inspect(p.disk); f.made.IsZero() {
 			unknown = f.at
 		}
-		f.seen = p.clock.now()
+		f.seen = p.clock.uptime()
 		p.clock.observe(f.at)
 		p.files, p.bytes = append(p.files, f), p.bytes+f.size
 	}
@@ -105,7 +105,7 @@ func (p *oldFiles) add(f pastFile) (before string) {
 		p.bytes -= p.files[i].size
 		p.files = slices.Delete(p.files, i, i+1)
 	}
-	f.seen = p.clock.now()
+	f.seen = p.clock.uptime()
 	p.files, p.bytes = append(p.files, f), p.bytes+f.size
 	return before
 }

@@ -325,6 +325,23 @@ func TestOldFilesGoThoughAClockWasAhead(t *testing.T) {
 	}
 }
 
+func TestAJumpOfTheClockRemovesNoOldFile(t *testing.T) {
+	clock, d, o := newTestClock(), faulty.New(), small()
+	o.Now, o.HistoryBytes = clock.now, 1<<30
+	s, uptime := mustOpen(t, d, o), time.Duration(0)
+	s.clock.uptime = func() time.Duration { return uptime }
+	overwrite(t, s, 100)
+	files := len(pastFiles(d))
+	clock.Time = clock.AddDate(1, 0, 0)
+	for _, days := range []time.Duration{0, 6, 8} {
+		uptime = days * 24 * time.Hour
+		s.past.trim()
+		if left := len(pastFiles(d)); files == 0 || days < 7 && left != files || days > 7 && left > 0 {
+			t.Errorf("%d days after the jump, %d of %d files are left", days, left, files)
+		}
+	}
+}
+
 // Old files give room back that other programs need.
 func TestOldFilesLeaveRoomForOthers(t *testing.T) {
 	d, o := faulty.New(), small()

@@ -13,12 +13,15 @@ const (
 	clockMargin = time.Hour
 )
 
-// trim removes files that are too old, and the oldest ones if all take too much room.
+// trim removes files that are too old, and the oldest ones if all take too much room. A jump of the
+// clock ages no file: the clock may come back, and the files wouldn't.
 func (p *oldFiles) trim() {
 	p.mu.Lock()
 	defer p.unlock()
-	oldest := p.clock.now().Add(-p.history - clockMargin)
-	isOld := func(f pastFile) bool { return f.at.Before(oldest) || f.seen.Before(oldest) }
+	oldest, uptime := p.clock.steady().Add(-p.history-clockMargin), p.clock.uptime()
+	isOld := func(f pastFile) bool {
+		return f.at.Before(oldest) || uptime-f.seen > p.history+clockMargin
+	}
 	n, left, most := 0, p.bytes, p.limitLocked()
 	for ; n < len(p.files) && (left > most || isOld(p.files[n])); n++ {
 		left -= p.files[n].size + p.keys[p.files[n].ident()]
