@@ -1,0 +1,8 @@
+//go:build !linux
+
+package main
+
+import "syscall"
+
+// blockSize returns the unit of a file system's block counts.
+func blockSize(disk *syscall.Statfs_t) int64 { return int64(disk.Bsize) }
