@@ -46,7 +46,9 @@ install: $(if $(shell command -v go 2>/dev/null),programs) ## install the progra
 		$(DESTDIR)$(PREFIX)/share/doc/ringkv
 
 # A version of Debian begins with a digit, and grows. Without a tag, that is the commit's time.
-DEBIAN = $(subst -,+,$(or $(patsubst v%,%,$(filter v%,$(VERSION))),0~$(shell \
+# A tilde sorts before the end of a version, so 1.0.0~rc1 comes before 1.0.0.
+TAGGED = $(subst -rc,~rc,$(subst -beta,~beta,$(subst -alpha,~alpha,$(patsubst v%,%,$(filter v%,$(VERSION))))))
+DEBIAN = $(subst -,+,$(or $(TAGGED),0~$(shell \
 	git log -1 --format=%cd --date=format:%Y%m%d%H%M%S 2>/dev/null || echo 0)+$(VERSION)))
 ARCH ?= $(shell go env GOARCH)
 FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tree PREFIX=

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"ringkv/gateway/settings"
 	"ringkv/node/store/disk"
 )
 
@@ -52,8 +53,8 @@ func (s *storage) rememberLeaving(left bool) error {
 func (s *storage) mayStart(data string) error {
 	note, err := s.leaving()
 	if err == nil && note != nil && note.Left {
-		err = fmt.Errorf("the node of -data %s has left its cluster for good, and the others hold "+
-			"its data: to start a new node here, remove that directory", data)
+		err = &settings.UsageError{Problem: "the node of -data " + data + " has left its cluster for " +
+			"good, and the others hold its data: to start a new node here, remove that directory"}
 	}
 	return err
 }

@@ -12,7 +12,7 @@ description: |
   for those who use them. It starts nothing by itself:
   systemctl enable --now ringkv-node ringkv-gateway
 license: Apache-2.0
-depends: [adduser]
+depends: [adduser, init-system-helpers]
 suggests: [consul]
 
 contents:

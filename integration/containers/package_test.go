@@ -38,6 +38,11 @@ func TestPackage(t *testing.T) {
 	run(`echo '{"key":"a","value":"written"}' >/tmp/keys; ringkv import /tmp/keys`)
 	before, node := key(), run("cat /run/ringkv-node")
 
+	run(`printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
+		dpkg -i /ringkv.deb; rm /usr/sbin/policy-rc.d`)
+	if got := run("cat /run/ringkv-node"); got != node {
+		t.Error("the upgrade has restarted the node, though policy-rc.d forbids that")
+	}
 	run("dpkg -i /ringkv.deb")
 	if got := run("cat /run/ringkv-node"); got == node {
 		t.Error("the upgrade hasn't restarted the node")
@@ -57,6 +62,24 @@ func TestPackage(t *testing.T) {
 	run("dpkg --purge ringkv")
 	if got := run("ls -d /var/lib/ringkv /etc/default/ringkv-* 2>/dev/null || true"); got != "" {
 		t.Errorf("a purge leaves %s", got)
+	}
+}
+
+func TestPackageVersionsGrow(t *testing.T) {
+	if _, err := exec.LookPath("dpkg"); err != nil {
+		cannot(t, "there is no dpkg")
+	}
+	before := "0~20261224000000+3b7a25c"
+	for _, tag := range []string{"v1.0.0-alpha", "v1.0.0-beta.2", "v1.0.0-rc1", "v1.0.0-rc1-3-gabcdef0",
+		"v1.0.0-rc2", "v1.0.0", "v1.0.0-3-gabcdef0-dirty", "v1.0.1"} {
+		show := exec.Command("make", "-s", "--eval=show: ; @echo '$(DEBIAN)'", "show", "VERSION="+tag)
+		show.Dir = root
+		out, err := show.Output()
+		version := strings.TrimSpace(string(out))
+		if err != nil || exec.Command("dpkg", "--compare-versions", before, "lt", version).Run() != nil {
+			t.Errorf("%s becomes %q (%v), which is no upgrade from %s", tag, version, err, before)
+		}
+		before = version
 	}
 }
 
