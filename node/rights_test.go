@@ -17,7 +17,7 @@ func TestStrangersAreRefused(t *testing.T) {
 	defer n.end()
 	n.awaitOK("GET", "/metrics", "")
 	accesstest.RefusesStrangers(t, addr, "/health-check", "/metrics", "/status",
-		"/placement", "/move")
+		"/placement", "/move", "/in-sync")
 }
 
 // TestTokensThatAreDeleted: Consul's agent may not tell any more how two nodes are. One gets a new

@@ -2,6 +2,7 @@
 // what only a node can show or do. Handlers translate; they decide nothing.
 //
 //	GET  /health-check  /status  /metrics    for Consul, people and Prometheus
+//	GET  /in-sync                            for rollouts and drains: whether it has its data
 //	GET  /local/KEY                          what this node itself stores of a key
 //	GET  /placement  /move                   for other nodes and gateways: see package nodeclient
 //	GET  /past/                              what keys were, as this node knows it: see package past
@@ -10,6 +11,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/http"
@@ -46,6 +48,9 @@ type Node struct {
 	Destroy    func()                            // kills the process at once
 	MayDestroy Access
 
+	// OutOfSync says why the node lacks some of its data; empty if it has all. Without it, the node
+	// has no route /in-sync.
+	OutOfSync func() string
 	// Local returns what the node itself stores of a key, and whether that is anything. A tombstone is.
 	Local func(key string) (Local, bool, error)
 	// Past says what keys were, as far as the node itself knows.
@@ -60,6 +65,9 @@ func New(n Node) *httpapi.Router {
 	r.Names, r.Access, r.HTTPS, r.Limits = n.Names, n.Access, n.HTTPS, n.LimitSet
 	httpapi.MountKV(r, n.Coordinator, n.Limits)
 	r.Open.Get("/health-check", httpapi.Health(n.Health))
+	if n.OutOfSync != nil {
+		r.Open.Get("/in-sync", httpapi.Health(n.syncPage))
+	}
 	r.Open.Get("/metrics", httpapi.Metrics(n.Registry))
 	r.Get("/status", func(w http.ResponseWriter, _ *http.Request) error {
 		return httpapi.JSON(w, http.StatusOK, n.Status())
@@ -82,6 +90,18 @@ func New(n Node) *httpapi.Router {
 	here.Handle(http.MethodPost, "/lost", n.lost)
 	r.Mount(http.MethodGet, "/wire", n.Wire)
 	return r
+}
+
+// syncPage is the health page, which is ready only if the node also has its data.
+func (n *Node) syncPage() httpapi.HealthPage {
+	page := n.Health()
+	if page.State != httpapi.Ready {
+		return page
+	}
+	if why := cmp.Or(page.Waits, n.OutOfSync()); why != "" {
+		page.State, page.Reason = httpapi.Starting, why
+	}
+	return page
 }
 
 // isAsked refuses questions for another node. Who names a node must not get another one's answer.

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"ringkv/hashring/placement"
+)
+
+// backfillWait is how long after its start a node holds up rollouts while it copies history. A
+// backfill may never succeed, and must not block them for good.
+const backfillWait = time.Hour
+
+// outOfSync says why a rollout or a drain must not stop another node yet; empty if it may. Only
+// orchestrators ask. Nodes join and catch up whatever the answer is, so waiting can't deadlock.
+func (n *node) outOfSync() string {
+	view := n.Source.View()
+	progress, ok := n.progress()
+	if view == nil || !ok {
+		return "this node has not seen a placement yet"
+	}
+	return syncProblem(view, n.storage.id, n.storage.placementDisk(n.cfg), progress,
+		time.Since(n.Started))
+}
+
+// syncProblem is outOfSync for the node with this id and disk.
+func syncProblem(
+	view *placement.View, id, disk string, progress placement.Progress, uptime time.Duration,
+) string {
+	doc, answering := view.Document(), 0
+	for _, m := range view.Members() {
+		if !m.Silent && doc.Has(m.ID, m.Disk) {
+			answering++
+		}
+	}
+	switch {
+	case !doc.Has(id, disk): // it owns no slots, so none of them is unsettled
+		return "this node is not in the placement: it has yet to join, or is leaving"
+	case 2*answering <= len(doc.Nodes): // the placement that it remembers may be outdated
+		return fmt.Sprintf("only %d of the placement's %d nodes answer: start the others, and "+
+			"check that all have the same -service", answering, len(doc.Nodes))
+	case !progress.CaughtUp(doc):
+		return fmt.Sprintf("this node has yet to catch up with %d of its %d slots",
+			progress.Unsettled, progress.Owned)
+	case progress.CopiesPast && uptime < backfillWait:
+		return "this node has yet to copy history from other nodes"
+	}
+	return ""
+}

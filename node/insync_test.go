@@ -1,0 +1,98 @@
+package main
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/hashring"
+	"ringkv/hashring/membership/consultest"
+	"ringkv/hashring/placement"
+)
+
+func TestSyncProblem(t *testing.T) {
+	var nodes []placement.Node
+	for _, id := range []string{"a", "b", "c"} {
+		nodes = append(nodes, placement.Node{ID: id, Weight: 1, Disk: "d1"})
+	}
+	doc, err := placement.First(nodes, 3, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		disk, silent string
+		progress     placement.Progress
+		uptime       time.Duration
+		want         string
+	}{
+		"in sync":          {disk: "d1"},
+		"one node is down": {disk: "d1", silent: "c"},
+		"no majority":      {disk: "d1", silent: "bc", want: "only 1 of"},
+		"empty volume":     {disk: "d2", want: "not in the placement"},
+		"being filled": {disk: "d1", progress: placement.Progress{Owned: 9, Unsettled: 2},
+			uptime: 2 * backfillWait, want: "2 of its 9 slots"},
+		"backfill": {disk: "d1", progress: placement.Progress{CopiesPast: true}, want: "history"},
+		"endless backfill": {disk: "d1", progress: placement.Progress{CopiesPast: true},
+			uptime: backfillWait},
+	} {
+		var snap placement.Snapshot
+		for _, n := range nodes {
+			snap.Members = append(snap.Members, placement.Member{Disk: n.Disk, Addr: n.ID + ":5000",
+				Member: hashring.Member{ID: n.ID, Weight: 1}, Silent: strings.Contains(c.silent, n.ID)})
+		}
+		view, err := placement.NewView(doc, &snap)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := syncProblem(view, "a", c.disk, c.progress, c.uptime)
+		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// TestRolloutsWaitForData follows a cluster through its first start, a restart of all nodes, a node
+// with an empty volume, and a node that is given the service name of another cluster.
+func TestRolloutsWaitForData(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts Consul and three nodes")
+	}
+	t.Setenv("CONSUL_HTTP_ADDR", consultest.Start(t).Addr)
+	data := map[string]string{"a": t.TempDir(), "b": t.TempDir(), "c": t.TempDir()}
+	nodes := map[string]*operated{}
+	startAll := func() {
+		for id, dir := range data {
+			nodes[id] = operate(t, id, freeAddr(t), dir)
+		}
+		for _, n := range nodes {
+			n.awaitOK("GET", "/in-sync", "")
+		}
+	}
+	endAll := func() {
+		for _, n := range nodes {
+			n.end()
+		}
+	}
+	startAll()
+	nodes["a"].awaitOK("PUT", "/kv/k", "v")
+	endAll()
+	startAll()
+	defer endAll()
+
+	nodes["c"].end()
+	data["c"] = t.TempDir()
+	nodes["c"] = operate(t, "c", freeAddr(t), data["c"])
+	nodes["c"].awaitOK("GET", "/in-sync", "")
+	if code, text := nodes["c"].call("GET", "/local/k", ""); code != http.StatusOK {
+		t.Errorf("key on a node that was empty, and says it is in sync: %d %s", code, text)
+	}
+
+	nodes["c"].end()
+	nodes["c"] = operate(t, "c", freeAddr(t), data["c"], "-service", "other-node")
+	nodes["c"].awaitOK("GET", "/health-check", "")
+	code, text := nodes["c"].call("GET", "/in-sync", "")
+	if code != http.StatusServiceUnavailable || !strings.Contains(text, "-service") {
+		t.Errorf("/in-sync under another service name = %d %q, want 503 and the cause", code, text)
+	}
+}
