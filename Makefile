@@ -154,17 +154,30 @@ lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files,
 	@report=$$(bin/lint/govulncheck ./... 2>&1); case $$? in 0) ;; 3) echo "$$report" >&2; exit 1;; \
 	*) echo "GOVULNCHECK DID NOT RUN: $$(echo "$$report" | tail -1)";; esac
 
+# Images are tagged with their version. With REGISTRY, bin/ also gets the manifests that name them.
+# Only images for this machine's CPU are also tagged dev, which is what `make up` runs.
 # If the image of Consul can't be pulled, one is made from the program in bin/.
-images: consul ## build the images ringkv/node, ringkv/gateway and ringkv/consul
+images: REGISTRY =
+images: TAG = $(subst /,-,$(subst +,-,$(VERSION)))
+images: IMAGE = $(REGISTRY:%=%/)ringkv/$(1):$(TAG)
+images: CROSS = $(filter-out $(shell go env GOHOSTARCH),$(ARCH))
+images: DOCKER_BUILD = docker build -q $(if $(CROSS),--platform linux/$(ARCH),-t ringkv/$(1):dev) \
+	-t $(call IMAGE,$(1)) --label org.opencontainers.image.version=$(VERSION) \
+	--target $(1) -f deploy/Dockerfile bin/image
+images: consul ## build the images ringkv/node, ringkv/gateway and ringkv/consul; takes REGISTRY and ARCH
 	@mkdir -p bin/image/empty
-	GOOS=linux $(SHIP) -o bin/image/kvnode ./node
-	GOOS=linux $(SHIP) -o bin/image/kvgateway ./gateway
-	docker build -q -t ringkv/node:dev --target node -f deploy/Dockerfile bin/image
-	docker build -q -t ringkv/gateway:dev --target gateway -f deploy/Dockerfile bin/image
+	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvnode ./node
+	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvgateway ./gateway
+	$(call DOCKER_BUILD,node)
+	$(call DOCKER_BUILD,gateway)
 	@if docker image inspect $(CONSUL_IMAGE) >/dev/null 2>&1 || docker pull -q $(CONSUL_IMAGE) 2>/dev/null; then \
 		docker tag $(CONSUL_IMAGE) ringkv/consul:dev; \
 	else cp "$$(command -v consul)" bin/image/ && \
 		docker build -q -t ringkv/consul:dev --target consul -f deploy/Dockerfile bin/image; fi
+	@test -z "$(REGISTRY)" || { for file in kubernetes.yaml nomad.hcl; do \
+		sed 's|registry.example/ringkv/\([a-z]*\):VERSION|$(call IMAGE,\1)|' deploy/$$file >bin/$$file || exit; \
+		done; echo "bin/kubernetes.yaml and bin/nomad.hcl name these images. Push them first:"; \
+		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway); }
 
 up: images build ## start three nodes, two gateways and Consul in containers
 	$(COMPOSE) up -d
