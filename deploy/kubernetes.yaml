@@ -1,10 +1,37 @@
 # ringkv on Kubernetes: three nodes, and two gateways at http://ringkv:8001 for your programs.
 #
-#   kubectl apply -f deploy/kubernetes.yaml
+# UPGRADING a cluster whose manifest has no RINGKV_SERVICE: set both values of RINGKV_SERVICE below
+# to ringkv-node, and keep them so. Another name is another cluster. If you forget, the rollout stops
+# at its first pod while the others serve: correct the name, apply again, and delete that pod.
+# Before any upgrade, set the StatefulSet's `replicas` to the number of nodes that you run, and wait
+# until all are ready.
 #
-# `make images` builds the images. Push them to your registry, and name them here as they are there.
-# Each machine needs a Consul agent on port 8500: in Consul's Helm chart, that is client.enabled.
+# Install or upgrade: edit this file, except for the names of the images, and then
+#   make images REGISTRY=registry.example/team    # ARCH=arm64 builds for another CPU
+#   docker push ...                               # both images, as make prints them
+#   kubectl apply -f bin/kubernetes.yaml          # this file, with the names of these images
 # RINGKV_TRUST has the networks whose programs need no Consul token: name those of your pods.
+# Each namespace is a cluster, with the Consul services ringkv-NAMESPACE-node and
+# ringkv-NAMESPACE-gateway. The name of the namespace may have up to 48 characters.
+#
+# Consul: each machine needs an agent. In Consul's Helm chart, that is client.enabled.
+# - The chart fixes leave_on_terminate = true, so a stopped agent takes its machine's pods out of
+#   Consul. They go on serving, and register again when it is back. If that may take five minutes,
+#   drain the machine first: nodes then refuse its gateway.
+# - With TLS, set CONSUL_HTTP_ADDR to https://$(HOST):8501 and CONSUL_CACERT to /consul/ca.pem, for
+#   nodes and gateways. ca.pem is the CA of the agents: with auto-encrypt, that is the Connect CA.
+# - With ACLs, make two tokens with the policies in README.md, for this cluster's service names.
+# - The CA and the tokens go into one Secret. Leave out what you don't need:
+#   kubectl create secret generic ringkv-consul --from-file=ca.pem \
+#     --from-literal=node-token=... --from-literal=gateway-token=...
+#
+# Remove a node: never just lower `replicas`. Take one node at a time, the one with the highest
+# number, and keep three. From five nodes to four:
+#   1. kubectl exec ringkv-node-4 -- /bin/kvnode leave
+#   2. Wait until `kubectl logs ringkv-node-4` says "has left its cluster for good". From then on
+#      the pod fails at each restart, with exit status 2.
+#   3. kubectl scale statefulset ringkv-node --replicas=4     # and set `replicas` below
+#   4. kubectl delete pvc data-ringkv-node-4                  # or a later ringkv-node-4 can't start
 
 apiVersion: apps/v1
 kind: StatefulSet
@@ -12,7 +39,7 @@ metadata: {name: ringkv-node}
 spec:
   serviceName: ringkv-node
   replicas: 3
-  # A node is ready once it knows the others. So they have to start together.
+  # A node is ready only if a majority of the nodes answers. So they have to start together.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector: {matchLabels: {app: ringkv-node}}
@@ -32,24 +59,37 @@ spec:
               labelSelector: {matchLabels: {app: ringkv-node}}
       containers:
         - name: node
-          image: ringkv/node:dev
+          image: registry.example/ringkv/node:VERSION
           env:
             - name: RINGKV_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: RINGKV_SERVICE
+              value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
               value: loopback,10.0.0.0/8
             - name: HOST
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - name: CONSUL_HTTP_ADDR
               value: $(HOST):8500
+            - name: CONSUL_CACERT
+              value: ""
+            - name: CONSUL_HTTP_TOKEN
+              valueFrom: {secretKeyRef: {name: ringkv-consul, key: node-token, optional: true}}
           ports: [{name: http, containerPort: 5000}]
-          readinessProbe: {httpGet: {path: /health-check, port: http}, periodSeconds: 5}
+          # Rollouts and drains wait for this: the node has its data.
+          readinessProbe: {httpGet: {path: /in-sync, port: http}, periodSeconds: 5}
+          # 512Mi are for 600,000 keys on this node: see "Sizing" in README.md.
           resources: {requests: {cpu: 500m, memory: 512Mi}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts: [{name: data, mountPath: /data}]
+          volumeMounts: [{name: data, mountPath: /data}, {name: consul, mountPath: /consul}]
+      volumes:
+        - name: consul
+          secret: {secretName: ringkv-consul, optional: true, items: [{key: ca.pem, path: ca.pem}]}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -69,6 +109,7 @@ kind: Service
 metadata: {name: ringkv-node}
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true # during a rebalance, nodes serve without being ready
   selector: {app: ringkv-node}
   ports: [{name: http, port: 5000}]
 ---
@@ -93,14 +134,22 @@ spec:
           labelSelector: {matchLabels: {app: ringkv-gateway}}
       containers:
         - name: gateway
-          image: ringkv/gateway:dev
+          image: registry.example/ringkv/gateway:VERSION
           env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: RINGKV_SERVICE
+              value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
               value: loopback,10.0.0.0/8
             - name: HOST
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - name: CONSUL_HTTP_ADDR
               value: $(HOST):8500
+            - name: CONSUL_CACERT
+              value: ""
+            - name: CONSUL_HTTP_TOKEN
+              valueFrom: {secretKeyRef: {name: ringkv-consul, key: gateway-token, optional: true}}
           ports: [{name: http, containerPort: 8001}]
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
@@ -109,6 +158,10 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          volumeMounts: [{name: consul, mountPath: /consul}]
+      volumes:
+        - name: consul
+          secret: {secretName: ringkv-consul, optional: true, items: [{key: ca.pem, path: ca.pem}]}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"text/template"
 	"time"
 
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
@@ -31,6 +32,7 @@ func TestKubernetes(t *testing.T) {
 	}
 	pods := map[string]core.PodTemplateSpec{}  // by their label app
 	selected := map[string]map[string]string{} // labels that a pod must have, by who wants them
+	var nodes apps.StatefulSet
 	for _, manifest := range bytes.Split(text, []byte("\n---\n")) {
 		var head struct{ Kind string }
 		if err := yaml.Unmarshal(manifest, &head); err != nil {
@@ -43,10 +45,9 @@ func TestKubernetes(t *testing.T) {
 		}
 		switch head.Kind {
 		case "StatefulSet":
-			var s apps.StatefulSet
-			decode(&s)
-			pods[s.Spec.Template.Labels["app"]] = s.Spec.Template
-			selected[head.Kind+s.Name] = s.Spec.Selector.MatchLabels
+			decode(&nodes)
+			pods[nodes.Spec.Template.Labels["app"]] = nodes.Spec.Template
+			selected[head.Kind+nodes.Name] = nodes.Spec.Selector.MatchLabels
 		case "Deployment":
 			var d apps.Deployment
 			decode(&d)
@@ -60,6 +61,9 @@ func TestKubernetes(t *testing.T) {
 			var s core.Service
 			decode(&s)
 			selected[head.Kind+s.Name] = s.Spec.Selector
+			if s.Name == "ringkv-node" && !s.Spec.PublishNotReadyAddresses {
+				t.Error("nodes vanish from DNS during a rebalance")
+			}
 		default:
 			t.Errorf("unexpected kind %q", head.Kind)
 		}
@@ -68,6 +72,71 @@ func TestKubernetes(t *testing.T) {
 		if _, ok := pods[labels["app"]]; !ok || len(labels) != 1 {
 			t.Errorf("%s selects no pods: %v", name, labels)
 		}
+	}
+	for app, pod := range pods {
+		checkPod(t, app, pod.Spec)
+	}
+	if path := nodes.Spec.Template.Spec.Containers[0].ReadinessProbe.HTTPGet.Path; path != "/in-sync" {
+		t.Errorf("rollouts wait for %s, which passes before a node has its data", path)
+	}
+
+	// Kubernetes refuses to change these fields of a StatefulSet that exists.
+	var released apps.StatefulSetSpec
+	if err := yaml.UnmarshalStrict([]byte(releasedStatefulSet), &released); err != nil {
+		t.Fatal(err)
+	}
+	immutable := nodes.Spec
+	immutable.Replicas, immutable.MinReadySeconds, immutable.Template = nil, 0, core.PodTemplateSpec{}
+	if nodes.Name != "ringkv-node" || !reflect.DeepEqual(immutable, released) {
+		t.Errorf("StatefulSet %s can't be applied over the released one: %+v", nodes.Name, immutable)
+	}
+}
+
+const releasedStatefulSet = `
+serviceName: ringkv-node
+podManagementPolicy: Parallel
+selector: {matchLabels: {app: ringkv-node}}
+volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 20Gi}}}
+`
+
+// checkPod checks what the pods of nodes and gateways have in common.
+func checkPod(t *testing.T, app string, pod core.PodSpec) {
+	container := pod.Containers[0]
+	checkImage(t, container.Name, container.Image)
+	fields := map[string]string{"metadata.namespace": "staging", "status.hostIP": "10.0.0.1"}
+	env := map[string]string{}
+	for _, v := range container.Env {
+		switch from := v.ValueFrom; {
+		case from == nil:
+			for name, value := range env { // only variables that stand above are expanded
+				v.Value = strings.ReplaceAll(v.Value, "$("+name+")", value)
+			}
+			env[v.Name] = v.Value
+		case from.FieldRef != nil:
+			env[v.Name] = fields[from.FieldRef.FieldPath]
+		case from.SecretKeyRef != nil && !isTrue(from.SecretKeyRef.Optional):
+			t.Errorf("%s doesn't start without a Secret for %s", app, v.Name)
+		}
+	}
+	if env["RINGKV_SERVICE"] != "ringkv-staging-node" || env["CONSUL_HTTP_ADDR"] != "10.0.0.1:8500" {
+		t.Errorf("%s in the namespace staging gets %v", app, env)
+	}
+	for _, v := range pod.Volumes {
+		if v.Secret != nil && !isTrue(v.Secret.Optional) {
+			t.Errorf("%s doesn't start without the Secret %s", app, v.Secret.SecretName)
+		}
+	}
+}
+
+func isTrue(b *bool) bool { return b != nil && *b }
+
+// checkImage checks that an image has the name that `make images` replaces. No registry has it.
+func checkImage(t *testing.T, program, image string) {
+	t.Helper()
+	if want := "registry.example/ringkv/" + program + ":VERSION"; image != want {
+		t.Errorf("image %s, want %s", image, want)
 	}
 }
 
@@ -85,18 +154,94 @@ func TestNomad(t *testing.T) {
 			ID string `hcl:",label"`
 			nomad.Job
 		} `hcl:"job,block"`
+		Locals map[string]string `hcl:"locals,block"`
 	}
-	for _, problem := range check(file.Body.(*hclsyntax.Body), reflect.TypeFor[root]()) {
+	body := file.Body.(*hclsyntax.Body)
+	locals := map[string]cty.Value{}
+	for name, attribute := range findBlock(t, body, "locals").Attributes {
+		if locals[name], problems = attribute.Expr.Value(nil); problems.HasErrors() {
+			t.Fatal(problems)
+		}
+	}
+	scope := &hcl.EvalContext{Variables: map[string]cty.Value{"local": cty.ObjectVal(locals)}}
+	for _, problem := range check(body, reflect.TypeFor[root](), scope) {
 		t.Error(problem)
+	}
+
+	// setting returns an attribute of a block of the job.
+	setting := func(path, name string) string {
+		t.Helper()
+		attribute := findBlock(t, body, "ringkv/"+path).Attributes[name]
+		if attribute == nil {
+			t.Fatalf("%s has no %s", path, name)
+		}
+		value, _ := attribute.Expr.Value(scope) // check has reported errors
+		return value.AsString()
+	}
+	for _, program := range []string{"node", "gateway"} {
+		task := program + "s/" + program
+		checkImage(t, program, setting(task+"/config", "image"))
+		for namespace, want := range map[string]string{
+			"default": "RINGKV_SERVICE=ringkv-node", // as released: an upgrade keeps its cluster
+			"staging": "RINGKV_SERVICE=ringkv-staging-node",
+		} {
+			if got := render(t, setting(task+"/template", "data"), namespace); got != want {
+				t.Errorf("%s in the namespace %s gets %q, want %q", program, namespace, got, want)
+			}
+		}
+	}
+	if path := setting("nodes/service/check", "path"); path != "/in-sync" {
+		t.Errorf("updates wait for %s, which passes before a node has its data", path)
+	}
+	deadline := func(path, name string) time.Duration {
+		d, _ := time.ParseDuration(setting("nodes/"+path, name)) // check has reported errors
+		return d
+	}
+	update, drain := deadline("update", "healthy_deadline"), deadline("migrate", "healthy_deadline")
+	if min(update, drain) < time.Hour {
+		t.Errorf("updates wait %v and drains %v: too short to fill a node", update, drain)
+	}
+	if deadline("update", "progress_deadline") <= update {
+		t.Error("Nomad refuses a progress_deadline that isn't above healthy_deadline")
 	}
 }
 
+// findBlock returns the block at a path, whose steps are labels or types of blocks.
+func findBlock(t *testing.T, body *hclsyntax.Body, path string) *hclsyntax.Body {
+	t.Helper()
+	for step := range strings.SplitSeq(path, "/") {
+		i := slices.IndexFunc(body.Blocks, func(b *hclsyntax.Block) bool {
+			return b.Type == step || slices.Contains(b.Labels, step)
+		})
+		if i < 0 {
+			t.Fatalf("there is no block %s", path)
+		}
+		body = body.Blocks[i].Body
+	}
+	return body
+}
+
+// render returns what Nomad makes of a template in a namespace.
+func render(t *testing.T, text, namespace string) string {
+	t.Helper()
+	env := func(name string) string { return map[string]string{"NOMAD_NAMESPACE": namespace}[name] }
+	var out strings.Builder
+	parsed, err := template.New("").Funcs(template.FuncMap{"env": env}).Parse(text)
+	if err == nil {
+		err = parsed.Execute(&out, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(out.String())
+}
+
 // check compares a block with the struct that it is meant for.
-func check(body *hclsyntax.Body, of reflect.Type) (problems []string) {
+func check(body *hclsyntax.Body, of reflect.Type, scope *hcl.EvalContext) (problems []string) {
 	fields := fieldsOf(of)
 	for name, attribute := range body.Attributes {
 		field, ok := fields[name]
-		value, diagnostics := attribute.Expr.Value(nil)
+		value, diagnostics := attribute.Expr.Value(scope)
 		switch {
 		case !ok:
 			problems = append(problems, fmt.Sprintf("%s: there is no %s", attribute.SrcRange, name))
@@ -116,7 +261,7 @@ func check(body *hclsyntax.Body, of reflect.Type) (problems []string) {
 			field = field.Elem()
 		}
 		if field.Kind() == reflect.Struct { // the rest is up to the user, or to Nomad's drivers
-			problems = append(problems, check(block.Body, field)...)
+			problems = append(problems, check(block.Body, field, scope)...)
 		}
 	}
 	return problems
