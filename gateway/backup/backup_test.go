@@ -151,7 +151,7 @@ func (l *listener) Flush() {
 }
 
 func TestImport(t *testing.T) {
-	const a, b = `{"key":"a","value":"new"}` + "\n", `{"key":"b"}`
+	const a, b = `{"key":"a","value":"new"}` + "\n", `{"key":"b","value":""}`
 	long := strings.Repeat("k", 1025)
 	for _, tt := range []struct {
 		name, query, lines string
@@ -164,21 +164,21 @@ func TestImport(t *testing.T) {
 		{"replace", "?replace", a + b, 200, []string{`"stored":2,"kept":0,"expired":0}`}, "new"},
 		{"don't replace", "?replace=false", a, 200, []string{`"stored":0,"kept":1`}, "old"},
 		{"perhaps replace", "?replace=maybe", a, 400, []string{`replace is true or false`}, "old"},
-		{"expired", "", `{"key":"c","expires":7}`, 200,
+		{"expired", "", `{"key":"c","value":"","expires":7}`, 200,
 			[]string{`"stored":0,"kept":0,"expired":1}`},
 			"old"},
 		{"a bad line", "", a + b + "\n{\"key\"\n" + b, 400, []string{`"error":"bad_request"`,
 			`"retryable":false,"line":3,"stored":1,"kept":1,"expired":0}`}, "old"},
-		{"a long key", "", b + "\n" + `{"key":"` + long + `"}`, 414, []string{`1024 bytes`,
+		{"a long key", "", b + "\n" + `{"key":"` + long + `","value":""}`, 414, []string{`1024 bytes`,
 			`"line":2,"stored":1`}, "old"},
-		{"no UTF-8", "", `{"key_base64":"/w=="}`, 400, []string{`UTF-8`}, "old"},
-		{"a bad type", "", `{"key":"c","type":"a\nb"}`, 400, []string{`control`}, "old"},
+		{"no UTF-8", "", `{"key_base64":"/w==","value":""}`, 400, []string{`UTF-8`}, "old"},
+		{"a bad type", "", `{"key":"c","value":"","type":"a\nb"}`, 400, []string{`control`}, "old"},
 		{"a large value", "", `{"key":"c","value":"` + strings.Repeat("v", 1<<20+1) + `"}`, 413,
 			[]string{`the value has 1048577 bytes`}, "old"},
 		{"too much", "", strings.Repeat(" ", 3<<20), 413, []string{`send fewer lines`}, "old"},
-		{"in Consul", "", `{"key":"locks/a"}`, 501, []string{`consul kv import`, `"key":"locks/a"`},
+		{"in Consul", "", `{"key":"locks/a","value":""}`, 501, []string{`consul kv import`, `"key":"locks/a"`},
 			"old"},
-		{"overloaded", "?replace", a + `{"key":"busy"}`, 503, []string{`"retryable":true,"line":2`},
+		{"overloaded", "?replace", a + `{"key":"busy","value":""}`, 503, []string{`"retryable":true,"line":2`},
 			"new"},
 	} {
 		f := newFake(record.Record{Key: "a", Value: []byte("old")})
@@ -210,7 +210,7 @@ func TestImportDoesNotOverwriteAConcurrentWrite(t *testing.T) {
 		return nil
 	}
 	h := newRouter(t, f)
-	ask(h, "POST /import", `{"key":"a"}`+"\n"+`{"key":"b","value":"ours"}`)
+	ask(h, "POST /import", `{"key":"a","value":""}`+"\n"+`{"key":"b","value":"ours"}`)
 	if got := string(f.get("b").Value); got != "theirs" {
 		t.Errorf("b is %q, want theirs", got)
 	}
@@ -284,7 +284,7 @@ func TestWebPagesAreRefused(t *testing.T) {
 	h := newRouter(t, newFake())
 	for _, line := range []string{"GET /export", "POST /import"} {
 		method, path, _ := strings.Cut(line, " ")
-		r := httptest.NewRequest(method, path, strings.NewReader(`{"key":"a"}`))
+		r := httptest.NewRequest(method, path, strings.NewReader(`{"key":"a","value":""}`))
 		r.RemoteAddr, r.Host = "127.0.0.1:1", "evil.example"
 		w := httptest.NewRecorder()
 		if h.ServeHTTP(w, r); w.Code != http.StatusForbidden {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -32,7 +33,8 @@ const (
 // imports stores the keys of some lines. Keys that are there already are left alone, unless the
 // request has the parameter replace. So it does no harm to send the lines again.
 //
-// The first line with an error ends it. All lines before that one are done.
+// The first line with an error ends it. All lines before that one are done, unless the error puts
+// their encoding in doubt. Of a key that is there twice, the last value counts.
 func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 	replace, err := isSet(r.URL.Query(), "replace")
 	if err != nil {
@@ -43,17 +45,11 @@ func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 	body, err := s.values.Read(w, r, most)
 	defer s.values.Give(len(body))
 	if p, ok := err.(*httpapi.Problem); ok && p.Outcome == httpapi.ValueTooLarge {
-		return fail(httpapi.ValueTooLarge, fmt.Sprintf("this is more than %d bytes: send fewer lines "+
-			"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", most))
+		return tooLarge(most)
 	}
 	if err != nil {
 		return err
 	}
-	decoded := min(len(body), int(s.values.MaxInflight)-len(body))
-	if err := s.values.Take(decoded); err != nil {
-		return err
-	}
-	defer s.values.Give(decoded)
 	b := batch{server: s, replace: replace}
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
@@ -62,14 +58,55 @@ func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer s.importing.Leave(1)
-	b.store(r.Context(), body)
-	counts := b.counts()
-	if b.err != nil {
-		p := *httpapi.ProblemOf(b.err)
-		p.Key, p.Members = b.key, fmt.Sprintf(`,"line":%d`, b.line)+counts
-		return &p
+	text, room := body, s.values.MaxInflight-int64(len(body))
+	if !keyfile.IsPlain(body) {
+		if text, err = s.unpack(body, min(most, room)); err != nil {
+			b.fail(parsed{line: 1}, err)
+			return b.problem()
+		}
+		defer s.values.Give(len(text))
+		room -= int64(len(text))
 	}
-	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+counts+"}\n"))
+	decoded := min(len(text), int(room))
+	if err := s.values.Take(decoded); err != nil {
+		return err
+	}
+	defer s.values.Give(decoded)
+	b.store(r.Context(), text)
+	if b.err != nil {
+		return b.problem()
+	}
+	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+"}\n"))
+}
+
+func tooLarge(most int64) error {
+	return fail(httpapi.ValueTooLarge, fmt.Sprintf("this is more than %d bytes: send fewer lines "+
+		"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", most))
+}
+
+// unpack returns the text of a file, if it has at most `most` bytes. The caller gives back the room
+// that it takes. The text is measured first, so that a gzip bomb takes no memory.
+func (s *server) unpack(file []byte, most int64) ([]byte, error) {
+	copyText := func(to io.Writer) (size int64, err error) {
+		in, err := keyfile.Unpack(bytes.NewReader(file))
+		if err == nil {
+			size, err = io.Copy(to, io.LimitReader(in, most+1))
+		}
+		return size, err
+	}
+	size, err := copyText(io.Discard)
+	if err != nil {
+		return nil, fail(httpapi.BadRequest, "read the file: "+err.Error()+
+			" (curl sends a file unchanged with --data-binary, but not with -d)")
+	} else if size > most {
+		return nil, tooLarge(most)
+	}
+	if err := s.values.Take(int(size)); err != nil {
+		return nil, err
+	}
+	text := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	_, _ = copyText(text) // it has worked before
+	return text.Bytes(), nil
 }
 
 // isSet reads a parameter that is true if it stands alone.
@@ -89,20 +126,19 @@ type batch struct {
 	*server
 	client  access.Client
 	replace bool
-	ends    []end       // of each line
+	ends    []end       // of each key in the file
 	met     atomic.Bool // some key had a value already
 
-	mu   sync.Mutex // guards what follows
-	line int        // the first that failed, counted from 1
-	key  string
-	err  error
+	mu    sync.Mutex // guards what follows
+	first parsed     // that failed
+	err   error
 }
 
 // An end is what became of a line.
 type end uint8
 
 const (
-	none    end = iota // it is empty, or not done
+	none    end = iota // it is not done
 	stored             // the key has the line's value
 	kept               // the key had a value already
 	expired            // the value has no more time to live
@@ -111,7 +147,7 @@ const (
 // counts returns JSON for how the lines ended. If one failed, those before it count.
 func (b *batch) counts() string {
 	if b.err != nil {
-		b.ends = b.ends[:b.line-1]
+		b.ends = b.ends[:b.first.index]
 	}
 	var n [expired + 1]int
 	for _, e := range b.ends {
@@ -120,9 +156,25 @@ func (b *batch) counts() string {
 	return fmt.Sprintf(`,"stored":%d,"kept":%d,"expired":%d`, n[stored], n[kept], n[expired])
 }
 
-// store stores the lines, up to the first that has an error.
-func (b *batch) store(ctx context.Context, lines []byte) {
-	b.ends = make([]end, bytes.Count(lines, []byte{'\n'})+1)
+// problem returns the answer to a batch that has failed.
+func (b *batch) problem() error {
+	p := *httpapi.ProblemOf(b.err)
+	p.Key, p.Members = b.first.Key, fmt.Sprintf(`,"line":%d`, b.first.line)+b.counts()
+	return &p
+}
+
+// store stores the keys of a file, up to the first that has an error.
+func (b *batch) store(ctx context.Context, text []byte) {
+	open := func() *keyfile.Reader { return keyfile.NewTextReader(text) }
+	survey := keyfile.NewSurvey(open, b.check)
+	if err := survey.Err; err != nil {
+		if _, refused := err.(*httpapi.Problem); !refused {
+			err = fail(httpapi.BadRequest, err.Error())
+		}
+		b.fail(parsed{index: survey.Keys, line: survey.ErrLine,
+			Record: record.Record{Key: survey.ErrKey}}, err)
+	}
+	b.ends = make([]end, survey.Keys)
 	var writes errgroup.Group
 	writes.SetLimit(atOnce)
 	together := 1 // lines whose keys Consul is asked about at once
@@ -130,23 +182,18 @@ func (b *batch) store(ctx context.Context, lines []byte) {
 		together = access.AtOnce
 	}
 	var ready []parsed
-	n := 0
-	for line := range bytes.Lines(lines) {
-		n++
-		if len(bytes.TrimSpace(line)) == 0 {
-			continue
+	file := open()
+	for i := range survey.Keys {
+		rec, _ := file.Next() // the survey has found no error here
+		_ = b.check(&rec)
+		l := parsed{i, file.Line(), survey.Superseded(i, rec.Key), rec}
+		if (i+1)%goneCheck == 0 && ctx.Err() != nil { // quick writes wouldn't notice
+			b.fail(l, errGone)
 		}
-		rec, err := b.parse(line)
-		if err == nil && n%goneCheck == 0 && ctx.Err() != nil { // quick writes wouldn't notice
-			err = errGone
-		}
-		if err != nil {
-			b.fail(n, rec.Key, err)
-		}
-		if b.failed(n) {
+		if b.failed(l) {
 			break
 		}
-		if ready = append(ready, parsed{n, rec}); len(ready) == together {
+		if ready = append(ready, l); len(ready) == together {
 			b.begin(ctx, &writes, ready)
 			ready = ready[:0]
 		}
@@ -160,7 +207,9 @@ var errGone = fail(httpapi.BadRequest, "the client has closed the connection: ke
 
 // A parsed line waits to be written.
 type parsed struct {
-	line int
+	index      int // among the keys of the file, counted from 0
+	line       int // counted from 1
+	superseded bool
 	record.Record
 }
 
@@ -176,15 +225,21 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			err = b.client.Lacks(access.Write, l.Key)
 		}
 		if err != nil {
-			b.fail(l.line, l.Key, err)
+			b.fail(l, err)
 		}
-		if b.failed(l.line) {
+		if b.failed(l) {
 			return
+		}
+		if l.superseded { // it counts as if it had been written, so that the counts add up to the lines
+			if b.ends[l.index] = kept; b.replace {
+				b.ends[l.index] = stored
+			}
+			continue
 		}
 		writes.Go(func() error {
 			var err error
-			if b.ends[l.line-1], err = b.write(ctx, l.Record); err != nil {
-				b.fail(l.line, l.Key, err)
+			if b.ends[l.index], err = b.write(ctx, l.Record); err != nil {
+				b.fail(l, err)
 			}
 			return nil
 		})
@@ -192,36 +247,36 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 }
 
 // fail notes the error of a line, if it is the first that has one.
-func (b *batch) fail(line int, key string, err error) {
+func (b *batch) fail(l parsed, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err == nil || line < b.line {
-		b.line, b.key, b.err = line, key, err
+	if b.err == nil || l.index < b.first.index {
+		b.first, b.err = l, err
 	}
 }
 
 // failed reports whether a line has failed, if it is this one or comes before it.
-func (b *batch) failed(line int) bool {
+func (b *batch) failed(l parsed) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.err != nil && b.line <= line
+	return b.err != nil && b.first.index <= l.index
 }
 
-// parse returns the record of a line, if it may be stored.
-func (b *batch) parse(line []byte) (rec record.Record, err error) {
-	if rec, err = keyfile.ParseLine(line); err != nil {
-		return rec, fail(httpapi.BadRequest, err.Error())
-	}
+// check makes a record ready to be stored, or says why it can't be. It clears a key that isn't fit
+// to be named in the answer.
+func (b *batch) check(rec *record.Record) (err error) {
 	switch { // /v1/txn takes keys that /kv/ doesn't
 	case len(rec.Key) > httpapi.MaxKey:
-		return record.Record{}, fail(httpapi.KeyTooLong, "a key has at most 1024 bytes")
+		rec.Key = ""
+		return fail(httpapi.KeyTooLong, "a key has at most 1024 bytes")
 	case !utf8.ValidString(rec.Key):
-		return record.Record{}, fail(httpapi.BadKey, "a key is valid UTF-8")
+		rec.Key = ""
+		return fail(httpapi.BadKey, "a key is valid UTF-8")
 	case b.inConsul(rec.Key):
-		return rec, fail(httpapi.NotSupported, "this key is kept in Consul: see -consul-keys. "+
+		return fail(httpapi.NotSupported, "this key is kept in Consul: see -consul-keys. "+
 			"Import it with consul kv import, and leave it out here")
 	case int64(len(rec.Value)) > b.values.MaxValue:
-		return rec, fail(httpapi.ValueTooLarge, fmt.Sprintf(
+		return fail(httpapi.ValueTooLarge, fmt.Sprintf(
 			"the value has %d bytes, and this server takes %d: see -max-value",
 			len(rec.Value), b.values.MaxValue))
 	}
@@ -229,7 +284,7 @@ func (b *batch) parse(line []byte) (rec record.Record, err error) {
 		rec.Type, err = httpapi.ValueType(http.Header{"Content-Type": {rec.Type}})
 	}
 	rec.Version = record.Version{}
-	return rec, err
+	return err
 }
 
 // write stores a record, and says how that ended.

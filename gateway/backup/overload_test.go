@@ -25,8 +25,10 @@ func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
 		`{«"VALUE":"\n",»"key":"k"}`, `{"key":"k","value_base64":[«0,»0]}`,
 		`{"key":"k","value_base64":[«{},»0]}`, `{"key":"k","value":"«\ufffd»"}`,
 		"{\"key\":\"k\",\"value\":\"«\ufffd»\"}", "{\"key\":\"«\xff»\"}", `{"key":"«\t»"}x`,
-		`{"key":"«a»","key_base64":"YQ=="}`, `{"key_base64":"«AAAA»"}x`, `{"key":"k","type":"«a»"}`,
+		`{"key":"«a»","key_base64":"YQ=="}`, `{"key_base64":"«AAAA»"}x`, `{"key":"k","value":"","type":"«a»"}`,
 		`{"key":"k","version":"«a»"}`, `{"key":"k","expires":«1»}`, "{\"«\u0080»\":1}",
+		`{"key":"k","value":"«\n»"}{"key":"a","value":""}`, `{"key":"k","flags":0,"value":"«AAAA»"}`,
+		`[{"key":"k","flags":0,"value":"«AAAA»"}]`, "\ufeff« »", `{"key":"k","value":«{"a":»}`,
 	} {
 		body := allocs.Widen(pattern, 128<<10)
 		allocs.Check(t, pattern, len(body), 0, func() { ask(h, "POST /import", body) })
@@ -53,7 +55,7 @@ func TestExportsAndImportsTakeTurns(t *testing.T) {
 			var clients sync.WaitGroup
 			for range 10 * most {
 				clients.Go(func() {
-					if code, text := ask(h, line, `{"key":"k"}`); code == http.StatusOK {
+					if code, text := ask(h, line, `{"key":"k","value":""}`); code == http.StatusOK {
 						served.Add(1)
 					} else if !strings.Contains(text, `"error":"overloaded"`) {
 						t.Errorf("%s = %d %s", line, code, text)
@@ -91,7 +93,7 @@ func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
 	f.before = func(string, string) error { leave(); return nil }
 	var lines strings.Builder
 	for i := range 5 * goneCheck {
-		fmt.Fprintf(&lines, "{\"key\":\"%d\"}\n", i)
+		fmt.Fprintf(&lines, "{\"key\":\"%d\",\"value\":\"\"}\n", i)
 	}
 	newRouter(t, f).ServeHTTP(httptest.NewRecorder(),
 		httptest.NewRequestWithContext(ctx, "POST", "/import", strings.NewReader(lines.String())))

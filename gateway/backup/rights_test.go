@@ -22,7 +22,7 @@ func TestRightsOfExportAndImport(t *testing.T) {
 	h := newRouter(t, f).(*httpapi.Router)
 	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"all": {"": access.Read}, "app": {"app/": access.Write, "app/secret": ""}}))
-	many := strings.Repeat(`{"key":"app/a"}`+"\n", 200)
+	many := strings.Repeat(`{"key":"app/a","value":""}`+"\n", 200)
 	for _, tt := range []struct {
 		line, body string
 		code       int
@@ -36,13 +36,13 @@ func TestRightsOfExportAndImport(t *testing.T) {
 		{"GET /export?token=app&prefix=none", "", 403, []string{`key_prefix \"none\"`}},
 		{"GET /export", "", 403, []string{"needs a Consul token", "CONSUL_HTTP_TOKEN"}},
 		{"GET /export?token=x", "", 403, []string{"doesn't know this token"}},
-		{"POST /import?token=app", `{"key":"app/a"}` + "\n" + `{"key":"app/b"}`, 200,
+		{"POST /import?token=app", `{"key":"app/a","value":""}` + "\n" + `{"key":"app/b","value":""}`, 200,
 			[]string{`"stored":2`}},
-		{"POST /import?token=app", many + `{"key":"x"}` + "\n?", 403,
+		{"POST /import?token=app", many + `{"key":"x","value":""}` + "\n?", 403,
 			[]string{`"line":201`, `"kept":200`, `key \"x\" { policy = \"write\" }`}},
-		{"POST /import?token=app", `{"key":"app/c"}` + "\n?", 400, []string{`"line":2`, `"stored":1`}},
-		{"POST /import?token=all", `{"key":"app/a"}`, 403, []string{`"line":1`}},
-		{"POST /import", `{"key":"app/a"}`, 403, []string{"needs a Consul token"}},
+		{"POST /import?token=app", `{"key":"app/c","value":""}` + "\n?", 400, []string{`"line":2`, `"stored":1`}},
+		{"POST /import?token=all", `{"key":"app/a","value":""}`, 403, []string{`"line":1`}},
+		{"POST /import", `{"key":"app/a","value":""}`, 403, []string{"needs a Consul token"}},
 	} {
 		code, text := ask(h, tt.line, tt.body)
 		for _, part := range tt.want {

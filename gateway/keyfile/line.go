@@ -7,7 +7,8 @@
 // Here it is broken up. Key and value are always there, and the others only if they say something.
 // Bytes that aren't readable text stand in key_base64, value_base64 and type_base64.
 //
-// Start reading at AppendLine.
+// A Reader also takes the array of `consul kv export`, and a Survey checks a whole file for an
+// import. Start reading at AppendLine.
 package keyfile
 
 import (

@@ -63,9 +63,14 @@ func TestEditedLines(t *testing.T) {
 
 func TestBadLines(t *testing.T) {
 	for line, want := range map[string]string{
-		"":                         `want JSON such as {"key":"a","value":"b"}`,
-		`key,value`:                `want JSON`,
-		`["a"]`:                    `want JSON such as {"key":"a","value":"b"}, and no array`,
+		"":                               `want JSON such as {"key":"a","value":"b"}`,
+		`key,value`:                      `want JSON`,
+		`["a"]`:                          `want JSON such as {"key":"a","value":"b"}, and no array`,
+		`{"key":"a"}`:                    `no "value"`,
+		`{"key":"a","flags":3}`:          `no "value"`,
+		`{"key":"a","value":{"port":1}}`: `can't be an object: a value is text`,
+		`{"key":"a","flags":18446744073709552000,"value":""}`: `jq may round`,
+		`{"LockIndex":0,"Key":"a","Flags":0,"Value":"Yg=="}`:  `keep such entries in an array`,
 		`{}`:                       `no "key"`,
 		`{"value":"a"}`:            `no "key"`,
 		`{"key":"a","value":null}`: `the value is null`,
@@ -98,12 +103,13 @@ func FuzzParseLine(f *testing.F) {
 		f.Add([]byte(tt.line))
 	}
 	f.Add([]byte(" {\"value\" : \"\\u00e9\\\\\", \"key\": \"a\" , \"flags\":100}\r\n"))
+	f.Add([]byte(`{"key":"a","flags":3,"value":"true"}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
 		r, err := ParseLine(line)
 		if err != nil {
 			return
 		}
-		any, err := parseAny(line, false)
+		any, _, err := parseAny(line, false)
 		again, aerr := ParseLine(AppendLine(nil, r))
 		for _, other := range []record.Record{any, again} {
 			if len(r.Value) == 0 {

@@ -7,7 +7,6 @@ import (
 	"unicode/utf8"
 
 	"ringkv/gateway/internal/strictjson"
-	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/record"
 )
 
@@ -19,7 +18,8 @@ func ParseLine(line []byte) (record.Record, error) {
 	if r, ok := parsePlain(line); ok {
 		return r, nil
 	}
-	return parseAny(line, false)
+	r, _, err := parseAny(line, false)
+	return r, err
 }
 
 // parsePlain reads most of what AppendLine writes, and nothing else. It is several times faster
@@ -50,7 +50,7 @@ func parsePlain(line []byte) (r record.Record, ok bool) {
 		}
 		rest, more = bytes.CutPrefix(rest, []byte(`,"`))
 	}
-	return r, r.Key != "" && string(bytes.TrimSpace(rest)) == "}"
+	return r, r.Key != "" && r.Value != nil && string(bytes.TrimSpace(rest)) == "}"
 }
 
 // members are those of a line.
@@ -61,6 +61,10 @@ type members struct {
 	flags                              uint64
 	expires                            int64
 	version                            record.Version
+
+	flagsFirst  bool // flags stand before the value
+	flagsZero   bool // they are there, and 0
+	capitalized bool // the value is named "Value"
 }
 
 var memberNames = []string{"key", "value", "type", "key_base64", "value_base64", "type_base64",
@@ -82,7 +86,9 @@ func (m *members) decode(name string, v strictjson.Value) error {
 	case "type_base64":
 		return v.Bytes(&m.typeBase64)
 	case "flags":
-		return v.Uint(&m.flags)
+		err := v.Uint(&m.flags)
+		m.flagsFirst, m.flagsZero = !v.IsNull() && m.value == nil, !v.IsNull() && m.flags == 0
+		return err
 	case "expires":
 		return v.Int(&m.expires)
 	}
@@ -105,51 +111,86 @@ func replacements(text []byte) int {
 }
 
 // parseAny reads the JSON of a key, either as AppendLine writes it, or as Consul does.
-func parseAny(text []byte, consul bool) (r record.Record, err error) {
+func parseAny(text []byte, inArray bool) (r record.Record, c clue, err error) {
 	object, rest, err := strictjson.First(text)
 	if err == nil && !utf8.Valid(text) {
-		return r, errors.New("this is not UTF-8: save the file as UTF-8")
+		return r, c, errors.New("this is not UTF-8: save the file as UTF-8")
 	}
 	var m members
 	if err == nil {
-		err = object.Members(memberNames, consul, m.decode) // Consul has more members
+		err = object.Members(memberNames, inArray, m.decode) // Consul has more members
 	}
-	if e, ok := errors.AsType[*strictjson.TypeError](err); ok && e.Member != "" {
-		return r, fmt.Errorf("%q can't be a %s", e.Member, e.Found)
-	} else if ok {
-		return r, fmt.Errorf(`want JSON such as {"key":"a","value":"b"}, and no %s`, e.Found)
-	} else if err != nil {
-		return r, fmt.Errorf(`want JSON such as {"key":"a","value":"b"}: %w`, err)
+	if err != nil {
+		return r, c, explain(err, object)
 	}
-	if consul && m.version.IsZero() { // else somebody has put lines into an array
-		var ok bool
-		if m.valueBase64, ok = jsonfield.Decode(m.value, true); !ok {
-			return r, errors.New("want values in base64, as `consul kv export` writes them into " +
-				"an array")
-		}
-		m.value = nil
-	} else if m.null && m.valueBase64 == nil { // as `jq '{key, value}'` makes it
-		return r, errors.New("the value is null: it may have been in value_base64")
-	}
-	r = record.Record{Key: string(m.key) + string(m.keyBase64), Value: m.valueBase64,
-		Type: string(m.contentType) + string(m.typeBase64), Flags: m.flags, Expires: m.expires,
-		Version: m.version}
-	if len(m.value) > 0 {
-		r.Value = m.value
-	}
+	m.capitalized = hasMember(object, `"Value"`)
 	odd := 0
 	for _, s := range [][]byte{m.key, m.contentType, m.value} {
 		odd += bytes.Count(s, []byte("\ufffd"))
 	}
+	key, noValue := string(m.key)+string(m.keyBase64), m.value == nil && m.valueBase64 == nil
 	switch rest = bytes.TrimSpace(rest); {
 	case len(rest) > 0:
 		err = fmt.Errorf("there is more behind the object: %.20q", rest)
 	case odd > 0 && odd > replacements(text):
 		err = errors.New(`there is half a character: \ud800 to \udfff stand in pairs`)
-	case r.Key == "":
+	case key == "":
 		err = errors.New(`it has no "key"`)
 	case len(m.key) > 0 && m.keyBase64 != nil, len(m.value) > 0 && m.valueBase64 != nil:
 		err = errors.New("key or value is there twice, with and without _base64")
+	case noValue && !m.null:
+		err = errors.New(`it has no "value": for an empty one, write "value":""`)
+	case noValue && !(inArray && m.version.IsZero() && m.likeConsul()):
+		// For Consul's API, null is the empty value. Elsewhere, `jq '{key, value}'` has made it.
+		err = errors.New("the value is null: it may have been in value_base64")
+	default:
+		c, err = m.decodeValue(inArray)
 	}
-	return r, err
+	r = record.Record{Key: key, Value: m.valueBase64,
+		Type: string(m.contentType) + string(m.typeBase64), Flags: m.flags, Expires: m.expires,
+		Version: m.version}
+	if len(m.value) > 0 {
+		r.Value = m.value
+	}
+	return r, c, err
+}
+
+// hasMember reports whether an object has a member whose name is written exactly so.
+func hasMember(object strictjson.Value, quoted string) bool {
+	isName := true
+	for item := range object.Items() {
+		if isName && string(item) == quoted {
+			return true
+		}
+		isName = !isName
+	}
+	return false
+}
+
+// explain words an error of the JSON decoder for people who have edited the file. object is nil if
+// the JSON isn't valid.
+func explain(err error, object strictjson.Value) error {
+	const want = `want JSON such as {"key":"a","value":"b"}`
+	e, wrongType := errors.AsType[*strictjson.TypeError](err)
+	switch {
+	case !wrongType && object != nil && hasMember(object, `"LockIndex"`):
+		return errors.New("this is an entry of Consul's API: keep such entries in an array (jq -s)")
+	case !wrongType:
+		return fmt.Errorf("%s: %w", want, err)
+	case e.Member == "":
+		return fmt.Errorf("%s, and no %s", want, e.Found)
+	}
+	article, advice := "a", ""
+	if e.Found == "object" || e.Found == "array" {
+		article = "an"
+	}
+	switch e.Member {
+	case "value":
+		advice = ": a value is text, so write it as a string (jq '.value |= tostring')"
+	case "flags":
+		advice = ": want a whole number below 2^64. jq may round those above 2^53"
+	case "expires":
+		advice = ": want Unix seconds"
+	}
+	return fmt.Errorf("%q can't be %s %s%s", e.Member, article, e.Found, advice)
 }

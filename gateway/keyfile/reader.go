@@ -7,64 +7,111 @@ import (
 	"fmt"
 	"io"
 
-	"golang.org/x/text/encoding/unicode"
-
 	"ringkv/gateway/record"
 )
 
 // A Reader reads keys from a file as people save it: lines, whatever tools have made of their form,
-// or the array of `consul kv export`. A file in UTF-16 is from PowerShell.
+// or the array of `consul kv export`. It takes the files that Unpack does.
+//
+// An error at the end of a file can mean that its values were misread. So make a Survey before you
+// store any.
 type Reader struct {
-	in    *bufio.Scanner
-	array bool // within an array
-	line  int  // where the last object begins, counted from 1
-	next  int  // where the next one begins
+	in   *bufio.Scanner // nil if the text is in memory
+	text []byte         // what is left of it then
+	err  error          // of Unpack
 
-	at     int  // split has looked at so many bytes of the next object
-	quoted bool // and is within a string
+	array    bool // within an array
+	hadArray bool
+	line     int // where the last object begins, counted from 1
+	next     int // where the next one begins
+
+	ofLines, ofArrays doubt
+
+	at       int  // split has looked at so many bytes of the next object
+	quoted   bool // and is within a string
+	depth    int  // and within so many braces
+	previous byte // and this was the last byte outside of strings, other than white space
 }
 
 // NewReader returns a reader of objects that have up to longest bytes.
 func NewReader(in io.Reader, longest int) *Reader {
-	text := bufio.NewReader(in)
-	in = text
-	switch start, _ := text.Peek(3); { // an error comes again
-	case string(start) == "\ufeff": // a byte order mark
-		_, _ = text.Discard(3) // they are there
-	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
-		in = unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(text)
+	text, err := Unpack(in)
+	if err != nil {
+		return &Reader{err: err, next: 1}
 	}
-	r := &Reader{in: bufio.NewScanner(in), next: 1}
+	r := &Reader{in: bufio.NewScanner(text), next: 1}
 	r.in.Buffer(make([]byte, min(64<<10, longest)), longest)
 	r.in.Split(r.split)
 	return r
 }
+
+// NewTextReader returns a reader of text that is unpacked already. It doesn't copy the text, and
+// its values stay valid as long as that does.
+func NewTextReader(text []byte) *Reader { return &Reader{text: text, next: 1} }
 
 // Line returns the number of the line where the last key begins, or where an error is.
 func (r *Reader) Line() int { return r.line }
 
 // Next returns the next key, or io.EOF behind the last one. Its value is valid until the next call.
 func (r *Reader) Next() (rec record.Record, err error) {
-	if r.in.Scan() {
-		if r.array {
-			return parseAny(r.in.Bytes(), true)
+	object := r.scan()
+	if object != nil {
+		if rec, err = r.parse(object); err == nil || r.err == nil { // else it was cut off by r.err
+			return rec, err
 		}
-		return ParseLine(r.in.Bytes())
+	} else {
+		r.line = r.next
 	}
-	r.line = r.next
-	switch err = r.in.Err(); {
-	case errors.Is(err, bufio.ErrTooLong):
-		return rec, errors.New("this line is longer than any key with its value")
-	case err == nil && r.array:
-		return rec, errors.New("the file breaks off: the array has no end")
-	case err == nil:
-		return rec, io.EOF
+	switch {
+	case errors.Is(r.err, bufio.ErrTooLong):
+		err = errors.New("this line is longer than any key with its value")
+	case r.err != nil:
+		err = fmt.Errorf("read the file: %w", r.err)
+	case r.array:
+		err = errors.New("the file breaks off: the array has no end")
+	case r.ofLines.open():
+		r.line, err = r.ofLines.line, errBase64InLines
+	case r.ofArrays.open():
+		r.line, err = r.ofArrays.line, errUnsureArray
+	default:
+		err = io.EOF
 	}
-	return rec, fmt.Errorf("read the file: %w", err)
+	return record.Record{}, err
 }
 
+// scan returns the next object, or nil.
+func (r *Reader) scan() []byte {
+	if r.in == nil {
+		advance, object, _ := r.split(r.text, true) // it has no errors
+		r.text = r.text[advance:]
+		return object
+	}
+	found := r.in.Scan()
+	if r.err = r.in.Err(); !found {
+		return nil
+	}
+	return r.in.Bytes()
+}
+
+func (r *Reader) parse(object []byte) (record.Record, error) {
+	doubt := &r.ofLines
+	if r.array && object[0] == '[' {
+		return record.Record{}, errors.New("this is an array within an array: flatten it (jq add)")
+	} else if r.array {
+		doubt = &r.ofArrays
+	} else if rec, ok := parsePlain(object); ok {
+		return rec, nil
+	}
+	rec, clue, err := parseAny(object, r.array)
+	doubt.add(clue, r.line)
+	return rec, err
+}
+
+// tentative reports whether the values so far are only right if the rest of the file is.
+func (r *Reader) tentative() bool { return r.hadArray || r.ofLines.open() }
+
 // split is a bufio.SplitFunc for objects. What is none ends with its line, and so does an object
-// with a line end within a string.
+// with a line end within a string. One that lacks its closing brace ends where the next begins.
 func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err error) {
 	for r.at == 0 && advance < len(data) && r.isBetween(data[advance]) {
 		advance++
@@ -74,12 +121,21 @@ func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err 
 		switch c := object[r.at]; {
 		case c == '\n' && (r.quoted || object[0] != '{'):
 			return r.end(advance, object[:r.at])
-		case c == '}' && !r.quoted:
-			return r.end(advance, object[:r.at+1])
 		case c == '"':
-			r.quoted = !r.quoted
-		case c == '\\' && r.quoted:
-			r.at++ // the next one is escaped
+			r.quoted, r.previous = !r.quoted, c
+		case r.quoted:
+			if c == '\\' {
+				r.at++ // the next one is escaped
+			}
+		case c == '}' && r.depth <= 1,
+			c == '{' && r.depth > 0 && r.previous != ':' && r.previous != '[' && r.previous != ',':
+			return r.end(advance, object[:r.at+1])
+		case c > ' ':
+			if r.previous = c; c == '{' {
+				r.depth++
+			} else if c == '}' {
+				r.depth--
+			}
 		}
 	}
 	if atEOF && len(object) > 0 {
@@ -97,7 +153,7 @@ func (r *Reader) isBetween(c byte) bool {
 		if r.array == (c == '[') {
 			return false
 		}
-		r.array = c == '['
+		r.array, r.hadArray = c == '[', true
 	case ',':
 		return r.array
 	case ' ', '\t', '\r':
@@ -109,7 +165,7 @@ func (r *Reader) isBetween(c byte) bool {
 
 // end is what split returns for an object, which begins at start.
 func (r *Reader) end(start int, object []byte) (advance int, token []byte, err error) {
-	r.line, r.at, r.quoted = r.next, 0, false
+	r.line, r.at, r.quoted, r.depth = r.next, 0, false, 0
 	r.next += bytes.Count(object, []byte{'\n'})
 	return start + len(object), object, nil
 }

@@ -1,0 +1,77 @@
+package backup
+
+import (
+	"compress/gzip"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"ringkv/gateway/internal/allocs"
+)
+
+func zipped(s string) string {
+	var b strings.Builder
+	w := gzip.NewWriter(&b)
+	_, _ = io.WriteString(w, s)
+	_ = w.Close()
+	return b.String()
+}
+
+// /import takes the same files as `ringkv import`.
+func TestImportOfFiles(t *testing.T) {
+	const line = `{"key":"a","value":"hello"}` + "\n"
+	for _, tt := range []struct {
+		name, file string
+		code       int
+		want       string // in the answer
+		value      string // of a
+	}{
+		{"gzip", zipped(line), 200, `"stored":1`, "hello"},
+		{"a byte order mark", "\ufeff" + line, 200, `"stored":1`, "hello"},
+		{"jq", "{\n  \"key\": \"a\",\n  \"value\": \"hello\"\n}\n", 200, `"stored":1`, "hello"},
+		{"curl -d", `{"key":"b","value":""}` + line, 200, `"stored":2`, "hello"},
+		{"consul kv export", `[{"key":"a","flags":0,"value":"aGVsbG8="}]`, 200, `"stored":1`, "hello"},
+		{"its entries as lines", `{"key":"a","flags":0,"value":"aGVsbG8="}`, 400, "jq -s", ""},
+		{"text in an array", `[{"key":"a","value":"true"},` + "\n" + `{"key":"b","value":"x.y"}]`, 400,
+			`"line":2,"stored":0`, ""},
+		{"no value", line + `{"key":"a"}`, 400, `"line":2,"stored":1`, "hello"},
+		{"an object as a value", `{"key":"a","value":{"port":1}}`, 400, "a value is text", ""},
+		{"cut gzip", zipped(line)[:20], 400, "cut off", ""},
+		{"a gzip bomb", zipped(line + strings.Repeat(" ", 3<<20)), 413, "send fewer lines", ""},
+	} {
+		f := newFake()
+		code, text := ask(newRouter(t, f), "POST /import?replace", tt.file)
+		if got := string(f.get("a").Value); code != tt.code || !strings.Contains(text, tt.want) ||
+			got != tt.value {
+			t.Errorf("%s: %d %s, a is %q, want %d with %s, and %q", tt.name, code, text, got, tt.code,
+				tt.want, tt.value)
+		}
+	}
+}
+
+func TestAGzipBombTakesNoMemory(t *testing.T) {
+	h, bomb := newRouter(t, newFake()), strings.Repeat(zipped(strings.Repeat(" ", 1<<20)), 100)
+	allocs.Check(t, "gzip", len(bomb), 0, func() { ask(h, "POST /import", bomb) })
+}
+
+func TestTheLastValueOfAKeyWins(t *testing.T) {
+	var file strings.Builder
+	for i := range 400 {
+		fmt.Fprintf(&file, `{"key":"%d","value":"%s"}`+"\n", i/2, []string{"first", "last"}[i%2])
+	}
+	for query, want := range map[string]string{
+		"": `"stored":200,"kept":200`, "?replace": `"stored":400,"kept":0`,
+	} {
+		f := newFake()
+		if _, text := ask(newRouter(t, f), "POST /import"+query, file.String()); !strings.Contains(
+			text, want) {
+			t.Errorf("/import%s = %s, want %s", query, text, want)
+		}
+		for i := range 200 {
+			if got := f.get(fmt.Sprint(i)).Value; string(got) != "last" {
+				t.Fatalf("/import%s leaves %q in key %d", query, got, i)
+			}
+		}
+	}
+}

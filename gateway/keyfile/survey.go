@@ -1,0 +1,76 @@
+package keyfile
+
+import (
+	"hash/maphash"
+	"io"
+
+	"ringkv/gateway/record"
+)
+
+// A Survey is what an import has to know of a whole file before it stores the first key.
+type Survey struct {
+	// Keys is how many keys at the beginning of the file may be stored. With an error, it is 0 if the
+	// error puts in doubt how the earlier values are encoded.
+	Keys int
+
+	Err     error // the first one in the file
+	ErrLine int
+	ErrKey  string // empty if it isn't known
+
+	seeds [2]maphash.Seed
+	last  map[[2]uint64]int // by the hash of a key, its last index; nil if no key is there twice
+}
+
+// NewSurvey reads a file up to its first error, or the first record that check refuses. Each call
+// of open returns a reader from the beginning of the file.
+//
+// A file whose keys ascend, as in every export, is read once and in constant memory. Any other is
+// read twice, and takes about 50 bytes for each distinct key, however long that is.
+func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
+	s, ascending, previous := new(Survey), true, ""
+	for file := open(); ; s.Keys++ {
+		rec, err := file.Next()
+		if err == io.EOF {
+			break
+		} else if err == nil {
+			err = check(&rec)
+		}
+		if err != nil {
+			s.Err, s.ErrLine, s.ErrKey = err, file.Line(), rec.Key
+			if file.tentative() {
+				s.Keys = 0
+			}
+			break
+		}
+		ascending, previous = ascending && rec.Key > previous, rec.Key
+	}
+	if !ascending {
+		s.findLast(open())
+	}
+	return s
+}
+
+func (s *Survey) findLast(file *Reader) {
+	s.seeds, s.last = [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, map[[2]uint64]int{}
+	for i := range s.Keys {
+		rec, err := file.Next()
+		if err != nil {
+			s.Keys, s.Err, s.ErrLine, s.ErrKey = 0, err, file.Line(), ""
+			return
+		}
+		s.last[s.hash(rec.Key)] = i
+	}
+	if len(s.last) == s.Keys {
+		s.last = nil
+	}
+}
+
+func (s *Survey) hash(key string) [2]uint64 {
+	return [2]uint64{maphash.String(s.seeds[0], key), maphash.String(s.seeds[1], key)}
+}
+
+// Superseded reports whether the key with that index, counted from 0, comes again later. An import
+// skips it, so that the last value wins in whatever order the writes arrive.
+func (s *Survey) Superseded(index int, key string) bool {
+	return s.last != nil && s.last[s.hash(key)] > index
+}

@@ -1,0 +1,78 @@
+package keyfile
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+const (
+	gzipMagic = "\x1f\x8b"
+	utf8BOM   = "\ufeff"
+	tarMagic  = "ustar"
+	tarOffset = 257
+)
+
+// unsupported has the first bytes of formats that are named in an error, but not read.
+var unsupported = map[string]string{gzipMagic: "gzip a second time", "\x28\xb5\x2f\xfd": "zstd",
+	"\xfd7zXZ": "xz", "BZh": "bzip2", "PK\x03\x04": "zip", "\x04\x22\x4d\x18": "lz4"}
+
+// IsPlain reports whether a file begins as JSON in UTF-8 does, and so needs no Unpack.
+func IsPlain(file []byte) bool {
+	start := file[:min(len(file), 2)]
+	return len(bytes.Trim(start, "[]{}\" \t\r\n")) == 0
+}
+
+// Unpack returns the text of a file in UTF-8, without a byte order mark. The file may be compressed
+// with gzip, and may be in UTF-16, as PowerShell writes it.
+func Unpack(file io.Reader) (io.Reader, error) {
+	in := bufio.NewReader(file)
+	if start, _ := in.Peek(len(gzipMagic)); string(start) == gzipMagic {
+		unzipped, err := gzip.NewReader(in)
+		if err != nil {
+			return nil, gzipError(err)
+		}
+		in = bufio.NewReader(gzipReader{unzipped})
+	}
+	start, err := in.Peek(tarOffset + len(tarMagic))
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	for magic, name := range unsupported {
+		if bytes.HasPrefix(start, []byte(magic)) {
+			return nil, fmt.Errorf("it is compressed with %s: unpack it first", name)
+		}
+	}
+	switch hasNUL := bytes.IndexByte(start, 0) >= 0; {
+	case bytes.HasPrefix(start, []byte(utf8BOM)):
+		_, _ = in.Discard(len(utf8BOM)) // they are there
+	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
+		return unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(in), nil
+	case hasNUL && string(start[min(len(start), tarOffset):]) == tarMagic:
+		return nil, errors.New("it is a tar archive: unpack it first. If it is a snapshot of Consul, " +
+			"restore it there, and use `consul kv export`")
+	case bytes.IndexByte(start[:min(len(start), 2)], 0) >= 0:
+		return nil, errors.New("it is binary, or UTF-16 without a byte order mark: save it as UTF-8")
+	}
+	return in, nil
+}
+
+// A gzipReader has errors that say what they are about.
+type gzipReader struct{ io.Reader }
+
+func (r gzipReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	if err != nil && err != io.EOF {
+		err = gzipError(err)
+	}
+	return n, err
+}
+
+func gzipError(err error) error {
+	return fmt.Errorf("its gzip data is cut off or damaged: %w", err)
+}
