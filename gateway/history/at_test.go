@@ -59,6 +59,12 @@ func TestAt(t *testing.T) {
 		{"GET /at/2025-03-01T13:04:59+01:00/kv/app/a", "", 200, "Ringkv-At: 2025-03-01T12:04:59Z"},
 		{"GET /at/2025-03-01T13:04:59%2B01:00/kv/app/a", "", 200, `"one"`},
 		{"GET /at/2025-03-01T13:04:59%252B01:00/v1/kv/app/a?raw", "", 200, "one"}, // Consul's clients
+		{"GET /at/2025-03-01%2012:04:59%20UTC/kv/app/a", "", 200, `"one"`},
+		{"GET /at/2025-03-01T12:05Z/kv/app/a", "", 200, `"two"`},
+		{"GET /at/2025-03-01T13:04:59+0100/kv/app/a", "", 200, `"one"`},
+		{"GET /log/app/a?since=2025-03-01T13:04:59+0100", "", 200, "Since: 2025-03-01T12:04:59"},
+		{"GET /log/app/a?since=2025-03-01+13:04:59++0100", "", 200, "Since: 2025-03-01T12:04:59"},
+		{"GET /log/app/a?since=2025-03-01+12:04", "", 400, "with its zone"},
 		{"GET /at/1740830699/kv/app/a", "", 200, `"one"`},
 		{"GET /at/1740830700.000/kv/app/a", "", 200, `"two"`},
 		{"GET /at/" + minute(5).String() + "/kv/app/a", "", 200, `"two"`},
@@ -104,7 +110,7 @@ func TestAt(t *testing.T) {
 		{"GET /at/12:04/kv/app/a", "", 400, "this is no time"},
 		{"GET /at/2025-03-01T12:04:59/kv/app/a", "", 400, "with its zone"},
 		{"GET /at/2025-03-01T12:04:59/v1/kv/app/?keys", "", 400, "with its zone"},
-		{"GET /at/1740830640000/kv/app/a", "", 400, "no time"}, // milliseconds
+		{"GET /at/1740830640000/kv/app/a", "", 400, "milliseconds"},
 		{"GET /at/1740830640.0000000001/kv/app/a", "", 400, "no time"},
 		{"GET /at//kv/app/a", "", 400, "no time"},
 		{"GET /at/2999-01-01T00:00:00Z/kv/app/a", "", 400, "hasn't come yet"},

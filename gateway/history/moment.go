@@ -1,24 +1,28 @@
 package history
 
 import (
+	"errors"
 	"net/url"
+	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/moment"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
 
-// parseMoment reads a TIME: one of RFC 3339, Unix seconds, or a version.
+// parseMoment reads a TIME: a date and a time with its zone, Unix seconds, or a version.
 func parseMoment(text string) (record.Version, error) {
 	at, err := record.ParseVersion(text)
 	if err != nil {
-		t, ok := parseTime(text)
-		if !ok {
+		t, err := parseTime(text)
+		if errors.Is(err, moment.ErrSyntax) || errors.Is(err, moment.ErrNoZone) {
 			return at, fail(httpapi.BadRequest, "this is no time: name one with its zone, such as "+
 				"2026-12-24T14:05:00Z or 2026-12-24T15:05:00%2B01:00, Unix seconds, or a version")
+		} else if err != nil {
+			return at, fail(httpapi.BadRequest, err.Error())
 		}
 		at = record.At(t)
 	}
@@ -29,19 +33,16 @@ func parseMoment(text string) (record.Version, error) {
 	return at, nil
 }
 
-func parseTime(text string) (time.Time, bool) {
-	// In a query, a + that isn't encoded stands for a space.
-	t, err := time.Parse(time.RFC3339, strings.ReplaceAll(text, " ", "+"))
-	if err == nil {
-		return t, true
+// lostPlus finds an offset whose + wasn't encoded in a query, and so has become a space.
+var lostPlus = regexp.MustCompile(`(:\d\d(?:[.,]\d+)? ?) (\d\d)`)
+
+func parseTime(text string) (time.Time, error) {
+	// The gateway's own zone says nothing about the client's.
+	t, err := moment.Parse(text, time.Now(), nil)
+	if errors.Is(err, moment.ErrSyntax) {
+		return moment.Parse(lostPlus.ReplaceAllString(text, "$1+$2"), time.Now(), nil)
 	}
-	whole, fraction, _ := strings.Cut(text, ".")
-	seconds, err := strconv.ParseUint(whole, 10, 40)
-	if err != nil || len(fraction) > 9 {
-		return t, false
-	}
-	ns, err := strconv.ParseUint((fraction + "000000000")[:9], 10, 32)
-	return time.Unix(int64(seconds), int64(ns)), err == nil
+	return t, err
 }
 
 // decoded returns a part of a path as it was meant. Consul's clients encode their address once
