@@ -176,10 +176,10 @@ func TestImport(t *testing.T) {
 		{"a large value", "", `{"key":"c","value":"` + strings.Repeat("v", 1<<20+1) + `"}`, 413,
 			[]string{`the value has 1048577 bytes`}, "old"},
 		{"too much", "", strings.Repeat(" ", 3<<20), 413, []string{`send fewer lines`}, "old"},
-		{"in Consul", "", `{"key":"locks/a","value":""}`, 501, []string{`consul kv import`, `"key":"locks/a"`},
-			"old"},
-		{"overloaded", "?replace", a + `{"key":"busy","value":""}`, 503, []string{`"retryable":true,"line":2`},
-			"new"},
+		{"in Consul", "", `{"key":"locks/a","value":""}`, 501,
+			[]string{`consul kv import`, `"key":"locks/a"`}, "old"},
+		{"overloaded", "?replace", a + `{"key":"busy","value":""}`, 503,
+			[]string{`"retryable":true,"line":2`}, "new"},
 	} {
 		f := newFake(record.Record{Key: "a", Value: []byte("old")})
 		f.before = func(_, key string) error {

@@ -36,11 +36,12 @@ func TestRightsOfExportAndImport(t *testing.T) {
 		{"GET /export?token=app&prefix=none", "", 403, []string{`key_prefix \"none\"`}},
 		{"GET /export", "", 403, []string{"needs a Consul token", "CONSUL_HTTP_TOKEN"}},
 		{"GET /export?token=x", "", 403, []string{"doesn't know this token"}},
-		{"POST /import?token=app", `{"key":"app/a","value":""}` + "\n" + `{"key":"app/b","value":""}`, 200,
-			[]string{`"stored":2`}},
+		{"POST /import?token=app", `{"key":"app/a","value":""}` + "\n" +
+			`{"key":"app/b","value":""}`, 200, []string{`"stored":2`}},
 		{"POST /import?token=app", many + `{"key":"x","value":""}` + "\n?", 403,
 			[]string{`"line":201`, `"kept":200`, `key \"x\" { policy = \"write\" }`}},
-		{"POST /import?token=app", `{"key":"app/c","value":""}` + "\n?", 400, []string{`"line":2`, `"stored":1`}},
+		{"POST /import?token=app", `{"key":"app/c","value":""}` + "\n?", 400,
+			[]string{`"line":2`, `"stored":1`}},
 		{"POST /import?token=all", `{"key":"app/a","value":""}`, 403, []string{`"line":1`}},
 		{"POST /import", `{"key":"app/a","value":""}`, 403, []string{"needs a Consul token"}},
 	} {

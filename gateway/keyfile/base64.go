@@ -19,7 +19,8 @@ import (
 var (
 	errBase64InLines = errors.New("this looks like an entry of `consul kv export`, with its value " +
 		`in base64. Keep such entries in an array (jq -s), or rename "value" to "value_base64". ` +
-		`If the value is text, write {"key":…,"value":…,"flags":…} in this order, without flags of 0`)
+		`If the value is text, write {"key":…,"value":…,"flags":…} in this order, and leave ` +
+		"out flags of 0")
 	errTextInArray = errors.New("an array has its values in base64, as `consul kv export` writes " +
 		`them, and this one is text. Write text as lines such as {"key":"a","value":"b"}, or encode ` +
 		`all values`)
@@ -39,7 +40,9 @@ const (
 
 // decodeValue moves the value to valueBase64 if it is encoded.
 func (m *members) decodeValue(inArray bool) (clue, error) {
-	if len(m.value) == 0 || !m.version.IsZero() || !inArray && !m.likeConsul() {
+	if !inArray && !m.likeConsul() {
+		return fitting, nil
+	} else if len(m.value) == 0 || !m.version.IsZero() {
 		return noClue, nil
 	}
 	decoded, valid := jsonfield.Decode(m.value, true)

@@ -100,6 +100,7 @@ func (r *Reader) parse(object []byte) (record.Record, error) {
 	} else if r.array {
 		doubt = &r.ofArrays
 	} else if rec, ok := parsePlain(object); ok {
+		doubt.add(fitting, r.line)
 		return rec, nil
 	}
 	rec, clue, err := parseAny(object, r.array)

@@ -138,6 +138,7 @@ func TestTextOrBase64(t *testing.T) {
 		`[{"key":"a","flags":0,"value":"////"}]`:                                  "1 a=\xff\xff\xff ",
 		`[{"key":"a","value":"////"},{"key":"b","value":"YWJj"}]`:                 "1 a=\xff\xff\xff 1 b=abc ",
 		`{"key":"a","flags":0,"value":"true"}{"key":"b","flags":0,"value":"x.y"}`: "1 a=true 1 b=x.y ",
+		`{"flags":3,"key":"a","value":"true"}{"key":"b","value":"x"}`:             "1 a=true 1 b=x ",
 
 		`{"key":"a","flags":0,"value":"aGVsbG8="}`:                                   inLines,
 		`{"key":"a","flags":3,"value":"YWJj"}`:                                       inLines,

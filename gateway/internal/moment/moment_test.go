@@ -32,17 +32,21 @@ func check(t *testing.T, text string, local *time.Location, want string) {
 func TestTimesThatMeanTheSameEverywhere(t *testing.T) {
 	for _, local := range []*time.Location{nil, zoneOf(t, berlin)} {
 		for _, text := range []string{
-			"2026-12-24T14:05:00Z", "2026-12-24t14:05z", "2026-12-24 14:05:00 UTC", " 2026-12-24  14:05 utc\n",
+			"2026-12-24T14:05:00Z", "2026-12-24t14:05z", "2026-12-24 14:05:00 UTC",
+			" 2026-12-24  14:05 utc\n",
 			"2026-12-24T15:05:00+0100", "2026-12-24T15:05+01", "2026-12-24 08:35:00-05:30",
 			"2026-12-24T15:05:00,000000000+01:00", "2026-12-24 15:05:00 +0100 CET",
 			"2026-12-24 11:05:00 -0300 -03", "Thu Dec 24 14:05:00 UTC 2026", "Thu Dec 24 11:05:00 -03 2026",
-			"Thu Dec 24 02:05:00 PM UTC 2026", "Thu 24 Dec 2026 02:05:00 PM UTC", "Thu 24 Dec 14:05:00 GMT 2026",
+			"Thu Dec 24 02:05:00 PM UTC 2026", "Thu 24 Dec 2026 02:05:00 PM UTC",
+			"Thu 24 Dec 14:05:00 GMT 2026",
 			"Thu, 24 Dec 2026 15:05:00 +0100", "Thu 2026-12-24 14:05:00 UTC", "1798121100", "@1798121100.0",
 		} {
 			check(t, text, local, "2026-12-24T14:05:00Z")
 		}
-		for _, text := range []string{"", "T", "yesterday", "25:00", "2026-02-30T14:05Z", "12/11/2026 14:05",
-			"2026-12-24 14:05 UTC+1", "2026-12-24 14:05 UTC +01:00", "2026-12-24 14:05+1", "2026-12-24+14:05",
+		for _, text := range []string{"", "T", "yesterday", "25:00", "2026-02-30T14:05Z",
+			"12/11/2026 14:05",
+			"2026-12-24 14:05 UTC+1", "2026-12-24 14:05 UTC +01:00", "2026-12-24 14:05+1",
+			"2026-12-24+14:05",
 			"2026-12-24 14:05 +01 PM", "2026-12-24 14:05 01:00", "14:05 2", "-1798121100",
 		} {
 			check(t, text, local, ErrSyntax.Error())
@@ -74,7 +78,8 @@ func TestLocalTimes(t *testing.T) {
 		check(t, text, nil, ErrNoZone.Error())
 	}
 	evening, west := time.Date(2026, 12, 25, 1, 0, 0, 0, time.UTC), time.FixedZone("", -5*3600)
-	if _, err := Parse("00:30 UTC", evening, west); err == nil || !strings.Contains(err.Error(), "ahead") {
+	if _, err := Parse("00:30 UTC", evening, west); err == nil ||
+		!strings.Contains(err.Error(), "ahead") {
 		t.Errorf("with two dates for today: %v, want a refusal", err)
 	}
 	night := time.Date(2026, 10, 25, 0, 45, 0, 0, time.UTC) // between the two
@@ -100,7 +105,8 @@ func TestLocalZone(t *testing.T) {
 
 // FuzzParse reads back what it has read and written, where nobody knows the local zone.
 func FuzzParse(f *testing.F) {
-	for _, text := range []string{"3:05pm", "Thu Dec 24 15:05:00 CET 2026", "2026-12-24T15:05+0100", "1.5"} {
+	for _, text := range []string{"3:05pm", "Thu Dec 24 15:05:00 CET 2026",
+		"2026-12-24T15:05+0100", "1.5"} {
 		f.Add(text)
 	}
 	local, _ := time.LoadLocationFromTZData("", ruleFile(berlin))
