@@ -153,7 +153,7 @@ func (c *Consul) ask(ctx context.Context, path string, answer any) error {
 }
 
 // ClientToken returns the Consul token of a program that somebody calls by hand; empty for none. As
-// for Consul's own programs, a token in a file wins.
+// for Consul's own programs, a token in a file wins, unless the file is empty.
 func ClientToken() (string, error) {
 	token, from := os.Getenv(api.HTTPTokenEnvName), api.HTTPTokenEnvName
 	if file := os.Getenv(api.HTTPTokenFileEnvName); file != "" {
@@ -161,7 +161,9 @@ func ClientToken() (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("read the token that %s names: %w", api.HTTPTokenFileEnvName, err)
 		}
-		token, from = string(text), file
+		if len(bytes.TrimSpace(text)) > 0 {
+			token, from = string(text), file
+		}
 	}
 	if token = strings.TrimSpace(token); strings.ContainsFunc(token, unicode.IsControl) {
 		return "", fmt.Errorf("the token in %s has a line break, or another control character", from)
