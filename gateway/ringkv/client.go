@@ -5,14 +5,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,8 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/record"
 )
@@ -35,33 +31,11 @@ const (
 // A client asks one gateway.
 type client struct {
 	url     url.URL
+	origin  string // of the URL, for people; empty if they know it
 	token   string
 	http    http.Client
 	reached atomic.Bool // it has answered before
 	waits   sync.Once   // says that it does
-}
-
-// newClient returns a client of the gateway at address, with or without http:// before it.
-func newClient(address, token string) (*client, error) {
-	if !strings.Contains(address, "://") {
-		if _, _, err := net.SplitHostPort(address); err != nil {
-			address = net.JoinHostPort(strings.Trim(address, "[]"), "8001")
-		}
-		address = "http://" + address
-	}
-	u, err := url.Parse(address)
-	if err != nil || u.Host == "" {
-		return nil, fmt.Errorf("-gateway %q: want an address such as localhost:8001", address)
-	}
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.ResponseHeaderTimeout = patience
-	transport.MaxIdleConnsPerHost = undosAtOnce
-	if file := os.Getenv(api.HTTPCAFile); file != "" { // as for Consul's own program
-		if transport.TLSClientConfig, err = api.SetupTLSConfig(&api.TLSConfig{CAFile: file}); err != nil {
-			return nil, fmt.Errorf("use the certificates that %s names: %w", api.HTTPCAFile, err)
-		}
-	}
-	return &client{url: *u, token: token, http: http.Client{Transport: transport}}, nil
 }
 
 // A failure is why a gateway didn't do what it was asked for.
@@ -105,7 +79,8 @@ func (c *client) ask(ctx context.Context, r request) (*http.Response, error) {
 	return resp, nil
 }
 
-func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
+// do sends a request, and returns any answer.
+func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
 	to := c.url
 	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.path, ""
 	to.RawQuery = r.query.Encode()
@@ -117,16 +92,15 @@ func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 	if c.token != "" {
 		req.Header.Set("X-Consul-Token", c.token)
 	}
-	resp, err := c.http.Do(req)
+	return c.http.Do(req)
+}
+
+func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
+	resp, err := c.do(ctx, r)
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
-	} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return nil, &failure{answer: answer{Detail: fmt.Sprintf("the certificate of %s isn't trusted "+
-			"here: name the file of its CA in %s (%v)", c.url.Host, api.HTTPCAFile, errors.Unwrap(err))}}
 	} else if err != nil {
-		return nil, &failure{answer: answer{Detail: fmt.Sprintf("no gateway answers at %s: start it, or "+
-			"name another one with -gateway or RINGKV_GATEWAY (%v)", c.url.Host, errors.Unwrap(err))},
-			passing: c.reached.Load()}
+		return nil, c.unreachable(err)
 	}
 	c.reached.Store(true)
 	version, isValue := strings.CutSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw")
@@ -140,7 +114,7 @@ func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // half of an error is none
 	if json.Unmarshal(text, &f.answer) != nil || f.answer.Error == "" || f.answer.Error == "not_found" {
 		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
-			"this program?", c.url.Host, resp.Status, shown(r.path))
+			"this program?", c.url.Host+c.origin, resp.Status, shown(r.path))
 	}
 	f.passing = f.Retryable
 	return nil, f

@@ -35,7 +35,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		if ctx.Err() != nil {
 			return errors.New("stopped before the end, so keys are missing: export them again")
 		}
-		_, err := out.Write(keyfile.AppendLine(out.AvailableBuffer(), rec))
+		_, err := out.Write(escapeJSON(keyfile.AppendLine(out.AvailableBuffer(), rec), c.out))
 		return err
 	})
 	if len(damaged) > 0 {

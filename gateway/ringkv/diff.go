@@ -24,6 +24,7 @@ begin to differ.`,
 		since := momentFlag(flags, "since", "compare with what was there at")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
+				hint("comparing with %s", understood(*since))
 				return diff(ctx, c, *since)
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
@@ -39,7 +40,7 @@ begin to differ.`,
 
 func diff(ctx context.Context, c call, since record.Version) error {
 	const head = "CHANGED\tKEY\tWAS\tIS\n"
-	return c.orHint(rows(ctx, c.out, head, atOnce, func(add func(change) error) error {
+	printed, err := rows(ctx, c.out, head, atOnce, func(add func(change) error) error {
 		return c.changes(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := c.gateway.compare(ctx, ch.Was, ch.Is)
@@ -47,5 +48,6 @@ func diff(ctx context.Context, c call, since record.Version) error {
 			return "", err
 		}
 		return fmt.Sprintf("%s\t%s\t%s\t%s\n", stamp(ch.Is.Version), shown(ch.Is.Key), was, is), nil
-	}))
+	})
+	return c.orUnchanged(ctx, since, printed, err)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"net/url"
 	"strings"
 
@@ -23,7 +24,7 @@ var exportCommand = command{
   ringkv export -data node1,node2,node3 > keys.jsonl
 
 Each key is a line of JSON. ringkv import takes them back. If the exit status
-isn't 0, some keys are missing.
+isn't 0, some keys are missing, or none begins with PREFIX.
 
 The last example reads the data directories of nodes that don't run, also those
 of earlier versions.`,
@@ -56,15 +57,16 @@ of earlier versions.`,
 type exporter struct {
 	gateway *client
 	prefix  string
-	out     *bufio.Writer
+	to      io.Writer
+	out     *bufio.Writer // before to
 	bar     *progressbar.ProgressBar
 	keys    int
 	last    []byte // line that was written
 }
 
 func export(ctx context.Context, c call) error {
-	e := exporter{gateway: c.gateway, prefix: c.arg(), out: bufio.NewWriterSize(c.out, 256<<10),
-		bar: newKeyCount(c.out)}
+	e := exporter{gateway: c.gateway, prefix: c.arg(), to: c.out,
+		out: bufio.NewWriterSize(c.out, 256<<10), bar: newKeyCount(c.out)}
 	err := c.gateway.persist(ctx, func() (bool, error) {
 		before := e.keys
 		err := e.copy(ctx)
@@ -105,7 +107,7 @@ func (e *exporter) copy(ctx context.Context) error {
 			_ = e.bar.Set(e.keys) // a terminal that is gone
 		}
 		e.keys++
-		_, err := e.out.Write(line)
+		_, err := e.out.Write(escapeJSON(line, e.to))
 		return err
 	})
 }

@@ -10,13 +10,15 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
+	"strings"
 	"sync"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 )
 
 var importCommand = command{
@@ -26,9 +28,12 @@ var importCommand = command{
   ringkv import keys.jsonl
   consul kv export app/ | ringkv import
 
+FILE is from ringkv export or consul kv export, and may be compressed with gzip.
+As for consul kv import, - is standard input, and @FILE is FILE. All of it is
+checked before the first key is stored. If it has a key twice, the last one wins.
+
 Keys that are there already are left alone. So an import that broke off can be
-started again. FILE is from ringkv export or consul kv export. If it has a key
-twice, either value may be stored.`,
+started again.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		replace := flags.Bool("replace", false,
 			"also replace the values of keys that are there already")
@@ -42,49 +47,88 @@ const (
 	atOnce    = 4         // requests under way
 )
 
+var errImportStopped = errors.New("stopped before the end: import the file again")
+
 func imports(ctx context.Context, c call, replace bool) error {
-	in, size := os.Stdin, int64(-1)
-	if len(c.args) > 0 {
-		file, err := os.Open(c.args[0])
-		if err != nil {
-			return err
-		}
-		defer func() { _ = file.Close() }() // it was only read
-		in = file
+	hint("importing through the gateway %s", c.gateway)
+	in, err := openInput(ctx, c.args)
+	if err != nil && ctx.Err() != nil {
+		return errImportStopped
+	} else if err != nil {
+		return err
 	}
-	if info, err := in.Stat(); err == nil && info.Mode().IsRegular() {
-		size = info.Size()
+	defer in.close()
+	survey, err := check(ctx, in)
+	if err != nil {
+		return err
 	}
-	if len(c.args) == 0 && isTerminal(in) {
-		hint("type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
-	}
-	bar := newProgress(size, in, progressbar.OptionShowBytes(true))
-	text := progressbar.NewReader(in, bar)
-	lines, feed := io.Pipe()
-	go func() { // Nothing ends a read from a terminal but a line. If none comes, the program ends.
-		_, err := io.Copy(feed, &text)
-		_ = feed.CloseWithError(err) // returns nil
-	}()
-	defer func() { _ = lines.Close() }() // returns nil
-	defer context.AfterFunc(ctx, func() { _ = lines.CloseWithError(ctx.Err()) })()
+	bar := newProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
+	text := progressbar.NewReader(in.reader(ctx), bar)
 	i := importer{gateway: c.gateway, room: semaphore.NewWeighted(maxSent)}
 	if replace {
 		i.query = url.Values{"replace": {""}}
 	}
-	i.send(ctx, keyfile.NewReader(lines, longest))
+	superseded := i.send(ctx, keyfile.NewReader(&text, longest), survey)
 	if i.err != nil && ctx.Err() != nil {
-		i.err = errors.New("stopped before the end: import the file again")
+		i.err = errImportStopped
 	}
 	// That no gateway answers says nothing about the first line.
 	f, refused := errors.AsType[*failure](i.err)
 	if i.err != nil && ctx.Err() == nil && (i.line > 1 || !refused || f.answer.Error != "") {
-		i.err = fmt.Errorf("line %d: %w. All keys before it are stored: put this right, and import the "+
-			"file again", i.line, i.err)
+		but := ""
+		if superseded > 0 {
+			but = ", unless they come again later"
+		}
+		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and import "+
+			"the file again", i.line, i.err, but)
 	}
 	_ = bar.Finish()
-	_, err := fmt.Fprintf(c.out, "%d keys stored, %d left alone since they were there, %d expired\n",
+	if superseded > 0 {
+		hint("skipped %d of the values, since their keys come again later: the last one wins", superseded)
+	}
+	_, err = fmt.Fprintf(c.out, "%d keys stored, %d left alone since they were there, %d expired\n",
 		i.did.Stored, i.did.Kept, i.did.Expired)
 	return errors.Join(i.err, err)
+}
+
+// check reads all of the input, and returns an error unless it can be imported. To store a part
+// would do harm: the next import leaves those keys alone, though the corrected file may mean other
+// values.
+func check(ctx context.Context, in *input) (*keyfile.Survey, error) {
+	slashed, allBase64, padded := "", true, false
+	survey := keyfile.NewSurvey(func() *keyfile.Reader {
+		return keyfile.NewReader(in.reader(ctx), longest)
+	}, func(rec *record.Record) error {
+		if !rec.Version.IsZero() { // ringkv has stored it so
+			return nil
+		}
+		if strings.HasPrefix(rec.Key, "/") {
+			slashed = rec.Key
+		}
+		if allBase64 {
+			_, allBase64 = jsonfield.Decode(rec.Value, true)
+			padded = padded || bytes.HasSuffix(rec.Value, []byte("="))
+		}
+		return nil
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, errImportStopped
+	case survey.Err != nil:
+		return nil, fmt.Errorf("line %d: %w. Nothing was stored", survey.ErrLine, survey.Err)
+	case survey.Keys == 0 && in.piped:
+		return nil, errors.New("the input has no keys: the command before the pipe has failed, or " +
+			"found none")
+	case survey.Keys == 0:
+		hint("the file has no keys")
+	case allBase64 && padded: // as `jq '.[] | {key, value}'` leaves Consul's export
+		hint(`all values look like base64, and are stored as that text. To decode them, rename ` +
+			`"value" to "value_base64", and import again with -replace`)
+	}
+	if slashed != "" {
+		hint("keys such as %s keep their leading slash: consul kv get won't find them", shown(slashed))
+	}
+	return survey, nil
 }
 
 // An importer sends keys to a gateway, in batches.
@@ -106,7 +150,10 @@ type batch struct {
 }
 
 // send sends the keys of a file, up to the first that fails. All before that one are done then.
-func (i *importer) send(ctx context.Context, file *keyfile.Reader) {
+// It returns how many it has skipped, since they come again later.
+func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) (
+	superseded int,
+) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	post := func(b batch) {
@@ -122,21 +169,29 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader) {
 	}
 	var b batch
 	var line []byte
-	for !i.failed() {
+	for n := 0; !i.failed(); n++ {
 		rec, err := file.Next()
+		switch {
+		case err == nil && survey.Superseded(n, rec.Key):
+			superseded++
+			continue
+		case err == io.EOF && n != survey.Keys:
+			err = errors.New("the file has changed during the import")
+		}
 		line = keyfile.AppendLine(line[:0], rec)
 		if len(b.lines) > 0 && (err != nil || len(b.text)+len(line) > batchSize) {
 			post(b)
 			b = batch{}
 		}
 		if err == io.EOF {
-			return
+			break
 		} else if err != nil {
 			i.note(answer{}, file.Line(), err)
-			return
+			break
 		}
 		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
 	}
+	return superseded
 }
 
 // post sends a batch until all of it is done, or a line has failed for good.

@@ -24,6 +24,9 @@ their changes in order of time.`,
 		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
 			"what it was then")
 		return func(ctx context.Context, c call) error {
+			if !since.IsZero() {
+				hint("changes since %s", understood(*since))
+			}
 			if *asJSON {
 				return logJSON(ctx, c, *since)
 			}
@@ -38,12 +41,13 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 		return err
 	}
 	defer resp.Body.Close()
-	out := bufio.NewWriter(c.out)
+	out, printed := bufio.NewWriter(c.out), 0
 	err = eachLine(resp.Body, func(line []byte) error {
-		_, err := out.Write(line)
+		printed++
+		_, err := out.Write(escapeJSON(line, c.out))
 		return err
 	})
-	return cmp.Or(err, out.Flush())
+	return c.orUnchanged(ctx, since, printed, cmp.Or(err, out.Flush()))
 }
 
 func logText(ctx context.Context, c call, since record.Version) error {
@@ -79,9 +83,5 @@ func logText(ctx context.Context, c call, since record.Version) error {
 		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\n",
 			stamp(e.Version), e.Change, e.Size, shown(e.Key), v.text), nil
 	})
-	if since.IsZero() && printed == 0 && err == nil {
-		hint("no changes are known there%s", c.slash())
-		return nil
-	}
-	return c.orHint(printed, err)
+	return c.orUnchanged(ctx, since, printed, err)
 }

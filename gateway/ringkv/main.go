@@ -12,7 +12,9 @@ import (
 	"io"
 	"os"
 	"strings"
+	"time"
 
+	"ringkv/gateway/internal/moment"
 	"ringkv/gateway/settings"
 )
 
@@ -44,7 +46,12 @@ var commands = []command{statusCommand, whereCommand, readersCommand, duCommand,
 // version is set by the linker.
 var version = "dev"
 
-func main() { os.Exit(settings.Main("ringkv", version, os.Args[1:], os.Stdout, os.Stderr, start)) }
+func main() {
+	if zone, err := moment.LocalZone(); err == nil { // else times that depend on it are refused
+		time.Local = zone
+	}
+	os.Exit(settings.Main("ringkv", version, os.Args[1:], os.Stdout, os.Stderr, start))
+}
 
 func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	if len(args) == 0 {
@@ -67,7 +74,7 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
 }
 
-// hint tells people why there is no output. Scripts see that there is none.
+// hint tells people what isn't part of the output, which scripts read.
 func hint(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }
@@ -76,8 +83,9 @@ func hint(format string, args ...any) {
 func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
 	flags := flag.NewFlagSet(c.name, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	address := flags.String("gateway", cmp.Or(os.Getenv("RINGKV_GATEWAY"), "localhost:8001"),
-		"`address` of a gateway. The environment may have it as RINGKV_GATEWAY")
+	address := flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
+		"`address` of a gateway. Without it: RINGKV_GATEWAY, or CONSUL_HTTP_ADDR unless that names a "+
+			"Consul agent, or "+defaultGateway+". Consul's variables for tokens and TLS apply")
 	run, most := c.run, min(len(c.args), 1)
 	if c.prepare != nil {
 		run = c.prepare(flags)
@@ -107,10 +115,12 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	case len(named) > most:
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
-	token, err := settings.ClientToken()
-	if err != nil {
-		return nil, err
+	var gateway *client
+	if !settings.Given(flags)["data"] { // export -data asks none
+		var token string
+		if token, err = settings.ClientToken(); err == nil {
+			gateway, err = chooseGateway(*address, token)
+		}
 	}
-	gateway, err := newClient(*address, token)
 	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
+	"ringkv/gateway/internal/moment"
 	"ringkv/gateway/record"
 )
 
@@ -14,15 +16,20 @@ import (
 func momentFlag(flags *flag.FlagSet, name, about string) *record.Version {
 	at := new(record.Version)
 	flags.Func(name, about+" this `time`: 14:05 (today), 1h (ago), 2026-12-24T14:05, with or "+
-		"without a zone, Unix seconds, or a version", func(text string) (err error) {
-		*at, err = parseMoment(text, time.Now())
+		"without a zone, what date prints, Unix seconds, or a version", func(text string) (err error) {
+		local, unknown := moment.LocalZone()
+		if *at, err = parseMoment(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
+			return fmt.Errorf("%w: correct it, or write the date and the zone, as in %s", unknown,
+				time.Now().Format(time.RFC3339))
+		}
 		return err
 	})
 	return at
 }
 
-// parseMoment reads a time as people write it. now is in their time zone.
-func parseMoment(text string, now time.Time) (record.Version, error) {
+// parseMoment reads a time as people write it. local is their time zone, nil if it isn't known.
+func parseMoment(text string, now time.Time, local *time.Location) (record.Version, error) {
+	text = strings.TrimSpace(text)
 	if v, err := record.ParseVersion(text); err == nil {
 		return v, nil
 	}
@@ -34,31 +41,18 @@ func parseMoment(text string, now time.Time) (record.Version, error) {
 	if ago, err := time.ParseDuration(text); err == nil && text != "0" {
 		return record.At(now.Add(-ago.Abs())), nil
 	}
-	if unix, err := time.ParseDuration(text + "s"); err == nil {
-		// 14.05 and 1405 are meant as times of today.
-		if t := time.Unix(0, 0).Add(unix); t.Year() > 2000 {
-			return record.At(t), nil
-		}
+	t, err := moment.Parse(text, now, local)
+	// 14.05 and 1405 are meant as times of today, and not as Unix seconds.
+	small := err == nil && t.Year() <= 2000 && strings.Trim(text, "0123456789.") == ""
+	if small || errors.Is(err, moment.ErrSyntax) {
+		err = fmt.Errorf("want a time such as 14:05, 1h or %s", now.Format(time.RFC3339))
 	}
-	for _, form := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04",
-		time.DateOnly} {
-		t, err := time.ParseInLocation(form, strings.Replace(text, " ", "T", 1), now.Location())
-		if err == nil {
-			return record.At(t), nil
-		}
-	}
-	for _, form := range []string{"15:04", time.TimeOnly} {
-		t, err := time.ParseInLocation(time.DateOnly+" "+form, now.Format(time.DateOnly)+" "+text,
-			now.Location())
-		if err == nil && t.After(now) {
-			return record.Version{}, fmt.Errorf("it is %s, so this hasn't come yet. For yesterday's, "+
-				"write %s", now.Format("15:04"), t.AddDate(0, 0, -1).Format(time.RFC3339))
-		} else if err == nil {
-			return record.At(t), nil
-		}
-	}
-	return record.Version{}, fmt.Errorf("want a time such as 14:05, 1h or %s",
-		now.Format(time.RFC3339))
+	return record.At(t), err
+}
+
+// understood returns a time that somebody has named, with its zone, so that they can check it.
+func understood(v record.Version) string {
+	return v.Moment().Local().Format(moment.Layout)
 }
 
 // stamp returns the time of a version, which leads back to it. All stamps have one length.

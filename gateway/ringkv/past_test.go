@@ -230,6 +230,8 @@ func TestMoments(t *testing.T) {
 		"2026-12-23 23:59":                  "2026-12-23T22:59:00Z",
 		"2026-12-23T23:59":                  "2026-12-23T22:59:00Z",
 		"2026-12-23":                        "2026-12-22T23:00:00Z",
+		"2026-12-24 13:05:12 UTC":           "2026-12-24T13:05:12Z",
+		"1798121100000":                     "milliseconds",
 		"14.05":                             "want a time such as 14:05",
 		"1405":                              "want a time such as 14:05",
 		"0":                                 "want a time such as 14:05",
@@ -238,7 +240,7 @@ func TestMoments(t *testing.T) {
 		"yesterday":                         "want a time such as",
 		"":                                  "want a time such as",
 	} {
-		v, err := parseMoment(text, now)
+		v, err := parseMoment(text, now, now.Location())
 		got := v.Moment().Format(time.RFC3339Nano)
 		if err != nil {
 			got = err.Error()
@@ -248,7 +250,7 @@ func TestMoments(t *testing.T) {
 		}
 	}
 	inUTC(t)
-	again, err := parseMoment(stamp(ago(1)), now)
+	again, err := parseMoment(stamp(ago(1)), now, nil)
 	if err != nil || ago(1).After(again) || !(record.Version{HLC: ago(1).HLC + 1}).After(again) {
 		t.Errorf("%s leads to %v (%v), want %v", stamp(ago(1)), again, err, ago(1))
 	}
@@ -280,7 +282,6 @@ func TestLogAndDiff(t *testing.T) {
 			"2000-01-01T11:48:00.0000000Z	delete	0	app/short	-\n"},
 		{"JSON", logCommand, "-json food", nil, `{"change":"put","key":"food","size":1,` +
 			`"time":"2000-01-01T11:48:00Z","version":"` + ago(12).String() + "\"}\n"},
-		{"no key", logCommand, "foo", nil, ""},
 		{"an hour", diffCommand, "", nil, "" +
 			"2000-01-01T11:40:00.0000000Z	app/db/host	\"db1.internal\"	-\n" +
 			"2000-01-01T11:42:00.0000000Z	app/db/port	\"5432\"	\"5433\"\n" +

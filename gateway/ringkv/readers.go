@@ -34,6 +34,10 @@ func listReaders(ctx context.Context, c call) error {
 		return err
 	}
 	if len(page.Readers) == 0 && len(page.Silent) == 0 {
+		if c.isMissing(ctx) {
+			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", shown(c.arg()),
+				c.leadingSlash(), c.slash())
+		}
 		hint("nobody waits for changes of %s", shown(c.arg()))
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)

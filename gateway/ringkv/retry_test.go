@@ -72,7 +72,7 @@ func playOver(t *testing.T, gw http.RoundTripper, c command, args ...string) (
 	return out, took, err
 }
 
-func line(n int) string { return fmt.Sprintf("{\"key\":\"%d\"}\n", n) }
+func line(n int) string { return fmt.Sprintf("{\"key\":\"%d\",\"value\":\"\"}\n", n) }
 
 // breakOff is an answer that ends within a line.
 func breakOff(text string) io.Reader {
@@ -202,7 +202,7 @@ func TestImport(t *testing.T) {
 	}{
 		{name: "nothing", file: ""},
 		{name: "all is well", file: all, stored: many},
-		{name: "a bad line", file: all + "\n{\"key\":}\n" + line(many), stored: many,
+		{name: "a bad line", file: all + "\n{\"key\":}\n" + line(many),
 			problem: "line 30002: want JSON such as"},
 		{name: "a refused key", file: all, stored: 20_000, refuse: func(key string, _ int) string {
 			if key != "20000" {
@@ -285,29 +285,5 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	err = imports(ctx, call{gateway, []string{file}, io.Discard}, false)
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
-	}
-}
-
-// A backup of a folder whose name has a typo is empty, and the exit status is 0.
-func TestNoKeyIsListed(t *testing.T) {
-	terminal, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer terminal.Close()
-	defer func(stderr *os.File) { os.Stderr = stderr }(os.Stderr)
-	os.Stderr = terminal
-	for _, c := range []command{exportCommand, duCommand} {
-		_, _, err := play(t, c, []string{"ap/"}, func(*http.Request, string) (int, io.Reader) {
-			return 200, strings.NewReader("")
-		})
-		if err != nil {
-			t.Error(err)
-		}
-	}
-	said, err := os.ReadFile(terminal.Name())
-	want := strings.Repeat("ringkv: there is no key that begins with \"ap/\"\n", 2)
-	if err != nil || string(said) != want {
-		t.Errorf("people see %q (%v), want %q", said, err, want)
 	}
 }

@@ -31,7 +31,7 @@ func status(ctx context.Context, c call, asJSON bool) error {
 	if err != nil {
 		return &settings.Exit{Status: 3, Err: err}
 	}
-	if !asJSON {
+	if text = escapeJSON(text, c.out); !asJSON {
 		text = []byte(s.Text())
 	}
 	if _, err := c.out.Write(text); err != nil {
@@ -60,6 +60,9 @@ func where(ctx context.Context, c call) error {
 		request{path: "/ring/owners", query: url.Values{"key": {c.arg()}}},
 		&key); err != nil {
 		return err
+	}
+	if advice := c.leadingSlash(); advice != "" && c.isMissing(ctx) {
+		return fmt.Errorf("there is no key %s%s", shown(c.arg()), advice)
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	for _, o := range key.Owners {

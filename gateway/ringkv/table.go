@@ -6,8 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"os"
-	"strings"
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
@@ -52,49 +50,14 @@ func rows[T any](ctx context.Context, to io.Writer, head string, atOnce int,
 	return printed, err
 }
 
-// orHint tells people why there are no rows.
-func (c call) orHint(printed int, err error) error {
-	if printed == 0 && err == nil {
-		hint("%s", c.unchanged())
-	}
-	return err
-}
-
-// orNoKey tells people why a list of keys is empty: the prefix may have a typo.
-func (c call) orNoKey(found int, err error) error {
-	if found == 0 && err == nil {
-		hint("there is no key that begins with %q", c.arg())
-	}
-	return err
-}
-
-// unchanged says that nothing has changed since the time that was asked for.
-func (c call) unchanged() string {
-	if c.arg() == "" {
-		return "all keys are what they were then"
-	}
-	return shown(c.arg()) + " is what it was then" + c.slash()
-}
-
-// slash reminds people of the slash that a folder's name ends in, if there is none.
-func (c call) slash() string {
-	if c.arg() == "" || strings.HasSuffix(c.arg(), "/") {
-		return ""
-	}
-	return ". If it is a folder, add a slash: " + shown(c.arg()+"/")
-}
-
 // later calls do with all that fill adds, some at a time, once fill has ended without an error. A
 // file keeps it, since there may be more than memory holds.
 func later[T any](fill func(add func(T) error) error, do func([]T) error) error {
-	file, err := os.CreateTemp("", "ringkv-")
+	file, err := tempFile()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }() // nobody needs it any more
-	if err := os.Remove(file.Name()); err != nil {
-		return err
-	}
 	out, added := bufio.NewWriter(file), 0
 	lines := json.NewEncoder(out)
 	if err := fill(func(one T) error { added++; return lines.Encode(one) }); err != nil {

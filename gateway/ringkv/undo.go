@@ -28,8 +28,8 @@ var undoCommand = command{
 
 A folder ends in a slash. To undo a line of ringkv log, take the time of the one
 before it. You first see what would change. Keys that somebody changes meanwhile
-stay as they are. The exit status is 0 if all keys are what they were. An undo
-can be undone.`,
+stay as they are. The exit status is 0 if all keys are what they were, and 1 if
+not, or if no key is known at KEY. An undo can be undone.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := momentFlag(flags, "to", "bring back what was there at")
 		all := flags.Bool("all", false, "undo changes of all keys, without KEY")
@@ -78,15 +78,22 @@ type step struct {
 func undo(ctx context.Context, c call, to record.Version,
 	confirm func(ctx context.Context, question string) error,
 ) error {
+	what := "all keys"
+	if c.arg() != "" {
+		what = shown(c.arg())
+	}
+	hint("undoing %s to %s, through the gateway %s", what, understood(to), c.gateway)
 	u, sure := &undoing{call: c, to: to}, false
 	_, err := rows(ctx, c.out, "", undosAtOnce, func(add func(step) error) error {
 		u.add = add
 		printed, err := rows(ctx, c.out, "", atOnce, func(add func(change) error) error {
 			return c.changes(ctx, to, add)
 		}, u.plan)
-		err = c.orHint(printed, err)
+		err = c.orUnchanged(ctx, to, printed, err)
 		if err == nil && printed == 0 {
 			hint("to undo a line of ringkv log, take the time of the one before it")
+		} else if err == nil {
+			u.mentionFolder(ctx)
 		}
 		if err == nil && u.todo > 0 {
 			err = confirm(ctx, "Change "+keys(u.todo)+"? [y/N] ")
@@ -111,6 +118,19 @@ func undo(ctx context.Context, c call, to record.Version,
 		return &settings.Exit{Status: 1}
 	}
 	return err
+}
+
+// mentionFolder warns if only one key is undone, while the folder of that name has changed, too:
+// `consul kv delete -recurse app` deletes both.
+func (u *undoing) mentionFolder(ctx context.Context) {
+	if u.slash() == "" {
+		return
+	}
+	folder, found := call{gateway: u.gateway, args: []string{u.arg() + "/"}}, errors.New("found")
+	if folder.changes(ctx, u.to, func(change) error { return found }) == found {
+		hint("this is only the key %s. Keys in %s have changed, too: undo that folder as well",
+			shown(u.arg()), shown(folder.arg()))
+	}
 }
 
 // plan says what is to be done about a change, in a row for people.

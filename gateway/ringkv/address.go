@@ -1,0 +1,168 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+)
+
+// This file is which gateway a command asks, and how Consul's variables apply to it.
+
+// defaultGateway is a variable so that tests can use a port of their own.
+var defaultGateway = "localhost:8001"
+
+// probeTimeout is for the answer that tells a gateway from a Consul agent.
+const probeTimeout = 3 * time.Second
+
+// chooseGateway returns a client of the gateway at address. Without one, it is that in
+// CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is empty
+// or names a Consul agent, it is the default gateway.
+func chooseGateway(address, token string) (*client, error) {
+	if address != "" {
+		return newClient(address, token)
+	}
+	if address = os.Getenv(api.HTTPAddrEnvName); address != "" {
+		if c, err := fromConsulAddress(address, token); c != nil || err != nil {
+			return c, err
+		}
+	}
+	// CONSUL_HTTP_SSL is about the agent then, and the token stays on this machine.
+	return clientOf(&url.URL{Scheme: "http", Host: defaultGateway}, token)
+}
+
+// fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
+func fromConsulAddress(address, token string) (*client, error) {
+	if strings.HasPrefix(address, "unix://") { // gateways don't listen on sockets
+		return nil, nil
+	}
+	u, err := parseAddress(address)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", api.HTTPAddrEnvName, err)
+	}
+	path, at, isPast := strings.Cut(u.Path, "/at/")
+	u.Path = path
+	c, err := clientOf(u, token)
+	isGateway, known := false, false
+	if err == nil {
+		c.origin = " (from " + api.HTTPAddrEnvName + ")"
+		isGateway, known = c.probe()
+	}
+	switch {
+	case known && !isGateway:
+		return nil, nil
+	case !known && isAgentPort(u.Port()): // the gateway is needed most while Consul is down
+		hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
+			"gateway at %s", api.HTTPAddrEnvName, u.Host, defaultGateway)
+		return nil, nil
+	case isPast:
+		hint("ignoring /at/%s in %s: this command works on the present keys", shown(at),
+			api.HTTPAddrEnvName)
+	}
+	return c, err // a gateway that is down is no reason to work on another cluster
+}
+
+func isAgentPort(port string) bool { return port == "8500" || port == "8501" }
+
+// probe finds out whether a gateway or a node answers. Both have /status, and Consul doesn't.
+func (c *client) probe() (isGateway, known bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
+	defer cancel()
+	resp, err := c.do(ctx, request{path: "/status"})
+	if err != nil {
+		return false, false
+	}
+	defer resp.Body.Close()
+	var status struct {
+		Uptime *float64 `json:"uptime_seconds"`
+	}
+	_ = json.NewDecoder(io.LimitReader(resp.Body, 4<<20)).Decode(&status) // Consul sends text
+	isGateway = status.Uptime != nil
+	return isGateway, isGateway || resp.StatusCode == http.StatusNotFound
+}
+
+// newClient returns a client of the gateway at address, with or without a scheme and a port.
+func newClient(address, token string) (*client, error) {
+	if _, _, err := net.SplitHostPort(address); err != nil && !strings.Contains(address, "/") {
+		address = net.JoinHostPort(strings.Trim(address, "[]"), "8001")
+	}
+	u, err := parseAddress(address)
+	if err != nil {
+		return nil, fmt.Errorf("-gateway: %w", err)
+	}
+	return clientOf(u, token)
+}
+
+// parseAddress returns the URL of an address. As for `consul kv`, CONSUL_HTTP_SSL=true makes it one
+// with https, even if it begins with http://.
+func parseAddress(address string) (*url.URL, error) {
+	text := address
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, fmt.Errorf("%q is no address such as localhost:8001 or https://host:8001", address)
+	}
+	secure, err := boolVariable(api.HTTPSSLEnvName, false)
+	if secure {
+		u.Scheme = "https"
+	}
+	return u, err
+}
+
+func boolVariable(name string, unset bool) (bool, error) {
+	value, err := strconv.ParseBool(cmp.Or(os.Getenv(name), strconv.FormatBool(unset)))
+	if err != nil {
+		return false, fmt.Errorf("%s=%s: want true or false", name, os.Getenv(name))
+	}
+	return value, nil
+}
+
+func clientOf(u *url.URL, token string) (c *client, err error) {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.ResponseHeaderTimeout = patience
+	transport.MaxIdleConnsPerHost = undosAtOnce
+	// A plain address may redirect to https. Files that it may never need are no reason to fail.
+	if transport.TLSClientConfig, err = consulTLS(); err != nil && u.Scheme == "https" {
+		return nil, err
+	}
+	if auth := os.Getenv(api.HTTPAuthEnvName); auth != "" && u.User == nil {
+		user, password, _ := strings.Cut(auth, ":")
+		u.User = url.UserPassword(user, password)
+	}
+	return &client{url: *u, token: token, http: http.Client{Transport: transport}}, nil
+}
+
+// consulTLS returns the TLS settings that `consul kv` takes from the environment.
+func consulTLS() (*tls.Config, error) {
+	verify, err := boolVariable(api.HTTPSSLVerifyEnvName, true)
+	if err != nil {
+		return nil, err
+	}
+	config, err := api.SetupTLSConfig(&api.TLSConfig{Address: os.Getenv(api.HTTPTLSServerName),
+		CAFile: os.Getenv(api.HTTPCAFile), CAPath: os.Getenv(api.HTTPCAPath),
+		CertFile: os.Getenv(api.HTTPClientCert), KeyFile: os.Getenv(api.HTTPClientKey),
+		InsecureSkipVerify: !verify})
+	if err != nil {
+		return nil, fmt.Errorf("set up TLS from %s, %s, %s and %s: %w", api.HTTPCAFile, api.HTTPCAPath,
+			api.HTTPClientCert, api.HTTPClientKey, err)
+	}
+	return config, nil
+}
+
+// String names the gateway for people, without a password.
+func (c *client) String() string {
+	return c.url.Scheme + "://" + c.url.Host + strings.TrimSuffix(c.url.Path, "/") + c.origin
+}

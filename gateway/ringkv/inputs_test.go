@@ -1,0 +1,214 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"ringkv/gateway/keyfile"
+)
+
+// hints returns what has been written to os.Stderr since the last call.
+func hints(t *testing.T) func() string {
+	file, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, seen := os.Stderr, 0
+	os.Stderr = file
+	t.Cleanup(func() { os.Stderr, _ = before, file.Close() })
+	return func() string {
+		text, _ := os.ReadFile(file.Name())
+		text, seen = text[seen:], len(text)
+		return string(text)
+	}
+}
+
+// pipeIn makes text the standard input.
+func pipeIn(t *testing.T, text string) {
+	from, to, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := os.Stdin
+	os.Stdin = from
+	t.Cleanup(func() { os.Stdin, _ = before, from.Close() })
+	go func() {
+		_, _ = io.WriteString(to, text)
+		_ = to.Close()
+	}()
+}
+
+func TestImportOfFiles(t *testing.T) {
+	const hello = `{"key":"a","value":"hello"}` + "\n"
+	var zipped bytes.Buffer
+	w := gzip.NewWriter(&zipped)
+	_, _ = io.WriteString(w, hello)
+	_ = w.Close()
+	t.Chdir(t.TempDir())
+	said := hints(t)
+	for _, tt := range []struct {
+		name, arg, file string
+		sent, says      string
+		fails           bool
+	}{
+		{name: "a file", arg: "keys", file: hello, sent: "a=hello ", says: "gateway http://gw:8001"},
+		{name: "@", arg: "@keys", file: hello, sent: "a=hello "},
+		{name: "a pipe", arg: "-", file: hello, sent: "a=hello "},
+		{name: "a long pipe", arg: "-", file: strings.Repeat("\n", pipeInMemory-9) + hello,
+			sent: "a=hello "},
+		{name: "gzip", arg: "keys", file: zipped.String(), sent: "a=hello "},
+		{name: "a key twice", arg: "keys", file: `{"key":"a","value":"first"}` + line(1) + hello,
+			sent: "1= a=hello ", says: "the last one wins"},
+		{name: "a leading slash", arg: "keys", file: `{"key":"/a","value":""}`, sent: "/a= ",
+			says: "leading slash"},
+		{name: "base64 as text", arg: "keys", file: `{"key":"a","value":"Yg=="}`, sent: "a=Yg== ",
+			says: "look like base64"},
+		{name: "an empty file", arg: "keys", says: "no keys"},
+		{name: "an empty pipe", arg: "-", file: "[]", says: "no keys", fails: true},
+		{name: "JSON as the argument", arg: "[]", says: "standard input", fails: true},
+		{name: "a directory", arg: ".", says: "is a directory", fails: true},
+		{name: "no value", arg: "keys", file: hello + `{"key":"b"}`, says: "line 2", fails: true},
+		{name: "text in an array", arg: "-", says: "Nothing was stored", fails: true,
+			file: `[{"key":"a","value":"true"},{"key":"b","value":"db1.internal"}]`},
+	} {
+		if tt.arg == "-" {
+			pipeIn(t, tt.file)
+		} else if err := os.WriteFile("keys", []byte(tt.file), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var mu sync.Mutex
+		sent := ""
+		_, _, err := play(t, importCommand, []string{tt.arg},
+			func(_ *http.Request, body string) (int, io.Reader) {
+				mu.Lock()
+				defer mu.Unlock()
+				for line := range strings.Lines(body) {
+					rec, _ := keyfile.ParseLine([]byte(line))
+					sent += fmt.Sprintf("%s=%s ", rec.Key, rec.Value)
+				}
+				return 200, strings.NewReader("{}")
+			})
+		if says := fmt.Sprint(said(), err); sent != tt.sent || (err != nil) != tt.fails ||
+			!strings.Contains(says, tt.says) {
+			t.Errorf("%s: sends %q and says %s, want %q and %s", tt.name, sent, says, tt.sent, tt.says)
+		}
+	}
+}
+
+// An empty result is a success only if the name exists.
+func TestNamesInTheHistory(t *testing.T) {
+	hints(t)
+	for name, want := range map[string]string{
+		"app/db/": "", "app/still": "", "app/short": "", "ap/": "no key is known at ap/",
+		"/app/": "Leave out the leading slash", "app": "add a slash: app/", "/": "leading slash",
+	} {
+		for flags, c := range map[string]command{"-yes -to 1m": undoCommand, "-since 1m": diffCommand,
+			"": logCommand, "-since 2m": logCommand, "-json": logCommand} {
+			_, _, err := playOver(t, aDay(), c, append(strings.Fields(flags), name)...)
+			if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s %s %s: %v, want %q", c.name, flags, name, err, want)
+			}
+		}
+	}
+}
+
+func TestNamesOfPresentKeys(t *testing.T) {
+	hints(t)
+	gateway := func(r *http.Request, _ string) (int, io.Reader) {
+		if !r.URL.Query().Has("prefix") {
+			return 200, strings.NewReader("{}")
+		}
+		for _, key := range []string{"/odd", "app/a"} {
+			if strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
+				return 200, strings.NewReader(`{"key":"` + key + `","value":""}` + "\n")
+			}
+		}
+		return 200, strings.NewReader("")
+	}
+	for _, tt := range []struct {
+		c          command
+		name, want string
+	}{
+		{exportCommand, "ap/", `no key that begins with "ap/"`},
+		{exportCommand, "/app/", "leading slash"},
+		{duCommand, "ap/", `no key that begins with "ap/"`}, {exportCommand, "/odd", ""},
+		{readersCommand, "app/a", ""}, {readersCommand, "app/", ""}, {readersCommand, "ap", "no key ap"},
+		{readersCommand, "/app/a", "leading slash"},
+		{whereCommand, "new", ""}, {whereCommand, "/odd", ""}, {whereCommand, "/app/a", "leading slash"},
+	} {
+		_, _, err := play(t, tt.c, []string{tt.name}, gateway)
+		if (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("%s %s: %v, want %q", tt.c.name, tt.name, err, tt.want)
+		}
+	}
+	if _, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
+		return 200, strings.NewReader("")
+	}); err != nil {
+		t.Errorf("export of an empty cluster: %v", err)
+	}
+}
+
+func TestUndoSaysWhatItUnderstood(t *testing.T) {
+	inUTC(t)
+	said, p := hints(t), aDay()
+	p.writes = append(p.writes, write{key: "app", version: ago(5), value: "x"})
+	t.Setenv("TZ", "CET-1CEST")
+	if _, _, err := playOver(t, p, undoCommand, "-yes", "-to", "12:30", "app"); err != nil {
+		t.Fatal(err)
+	}
+	says := said()
+	for _, want := range []string{"2000-01-01 11:30:00 +0000 UTC", "http://gw:8001",
+		"Keys in app/ have"} {
+		if !strings.Contains(says, want) {
+			t.Errorf("undo says %s, want %s", says, want)
+		}
+	}
+	t.Setenv("TZ", "Europe/Berln")
+	for to, want := range map[string]string{"11:30": "TZ=Europe/Berln is no", "1m": "<nil>"} {
+		_, _, err := playOver(t, aDay(), undoCommand, "-to", to, "food")
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("-to %s in an unknown zone: %v, want %s", to, err, want)
+		}
+	}
+}
+
+func TestJSONIsSafeForTerminals(t *testing.T) {
+	const raw = "{\"key\":\"é\u202e\",\"value\":\"\\\\\u009b\x7f\U000e0041😀\"}\n"
+	const want = `{"key":"é\u202e","value":"\\\u009b\u007f\udb40\udc41😀"}` + "\n"
+	for flags, c := range map[string]command{"": exportCommand, "-json": logCommand,
+		" -json": statusCommand} {
+		out, _, err := play(t, c, strings.Fields(flags), func(*http.Request, string) (int, io.Reader) {
+			return 200, strings.NewReader(raw)
+		})
+		if err != nil || out != want {
+			t.Errorf("%s prints %q (%v), want %q", c.name, out, err, want)
+		}
+	}
+	large := []byte(`"` + strings.Repeat("\x7f", 1<<20) + `"`)
+	if got := escapeJSON(large, io.Discard); len(got) > len(large)+maxEscapes {
+		t.Errorf("a line of %d bytes has %d in a file, too many for an import", len(large), len(got))
+	}
+}
+
+func FuzzEscapeJSON(f *testing.F) {
+	f.Add("\\\u009b\U000e0041")
+	f.Fuzz(func(t *testing.T, s string) {
+		text, _ := json.Marshal(s)
+		var want, got string
+		_ = json.Unmarshal(text, &want)
+		if err := json.Unmarshal(escapeJSON(text, io.Discard), &got); err != nil || got != want {
+			t.Fatalf("%q comes back as %q (%v)", want, got, err)
+		}
+	})
+}
