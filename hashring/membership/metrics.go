@@ -23,6 +23,9 @@ func (s *Source) register(metrics promauto.Factory) {
 		func(v *placement.View) float64 { return float64(len(v.Nodes())) })
 	gauge("ringkv_ring_down_nodes", "Nodes of the placement that don't pass their checks.",
 		func(v *placement.View) float64 { return float64(len(v.Down())) })
+	gauge("ringkv_ring_evicted_nodes",
+		"Nodes that were taken out of the placement for being down, and are neither back nor given up.",
+		func(v *placement.View) float64 { return float64(len(v.Evicted())) })
 	gauge("ringkv_ring_joining_nodes", "Passing nodes that aren't in the placement yet.",
 		func(v *placement.View) float64 { return float64(len(v.Joining())) })
 	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas differ.",
