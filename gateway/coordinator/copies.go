@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"ringkv/gateway/wire"
@@ -13,64 +15,129 @@ type Copies struct {
 	// Of each slot, so many nodes hold everything. In a cluster that is well, all slots have as many
 	// as there are replicas.
 	Slots [hashring.Slots]int
-	// Silent slots have too few replicas that answer: their keys can be neither read nor written.
+	// Silent is the number of slots whose keys can be neither read nor written: too few of their
+	// replicas answer, or those that do can't complete a handoff.
 	Silent int
 	// Spare is how many nodes may fail, whichever they are, until a slot is silent.
 	Spare int
-	// Answered has the nodes of the placement that answered, by id.
+	// Answered has the nodes that answered, by id. A node of the placement counts only with the disk
+	// that the placement names.
 	Answered map[string]bool
+	// Awaited has the identities of the earlier replicas that blocked handoffs wait for, sorted.
+	Awaited []string
 }
 
-// Copies asks all nodes of the placement what they hold, those that fail their checks included. It
-// waits no longer than patience for their answers.
+// Copies asks the nodes what they hold: all of the placement, also if they fail their checks, and
+// others that may still hold slots. It waits no longer than patience for their answers.
 func (c *Coordinator) Copies(view *placement.View, patience time.Duration) Copies {
-	s := newStretch(view, c)
-	nodes := append(view.Nodes(), view.Down()...)
-	replies := make(chan wire.Reply, len(nodes))
+	doc, addrs := view.Document(), map[string]string{}
+	var ids []string
+	ask := func(id, addr string) {
+		if addr != "" && addrs[id] == "" {
+			ids, addrs[id] = append(ids, id), addr
+		}
+	}
+	for _, n := range append(view.Nodes(), view.Down()...) {
+		ask(n.ID, n.Addr)
+	}
+	unwell := map[string]bool{}
+	for _, m := range view.Members() {
+		identity := placement.Identity(m.ID, m.Disk)
+		unwell[identity] = m.Silent
+		if !m.Silent && !doc.IsLost(identity) && slices.Contains(doc.Identities(m.ID), identity) {
+			ask(m.ID, m.Addr)
+		}
+	}
+	replies := make(chan wire.Reply, len(ids))
 	deadline := time.Now().Add(patience)
-	asked := 0 // each gives a reply, soon after the deadline at the latest
-	for _, n := range nodes {
-		if n.Addr != "" {
-			asked++
-			c.peers.Send(n.ID, n.Addr, &wire.Request{Op: wire.OpList, Limit: 1, HeadOnly: true,
-				Generation: view.Generation()}, deadline, replies)
+	for _, id := range ids {
+		c.peers.Send(id, addrs[id], &wire.Request{Op: wire.OpList, Limit: 1, HeadOnly: true,
+			Generation: view.Generation()}, deadline, replies)
+	}
+	s, answered := newStretch(view, c), map[string]bool{}
+	for range ids { // each gives a reply, soon after the deadline at the latest
+		reply := <-replies
+		report := reply.Response.Report
+		if reply.Err != nil || report == nil {
+			continue
+		}
+		if known := doc.Identities(reply.Node); len(known) > 0 && known[0] == report.Node {
+			answered[reply.Node] = true
+		}
+		if !unwell[report.Node] { // a node whose disk has failed still lists keys from memory
+			s.add(report)
 		}
 	}
-	for range asked {
-		if reply := <-replies; reply.Err == nil && reply.Response.Report != nil {
-			s.add(reply.Response.Report)
-		}
-	}
-	return s.copies()
+	out := s.copies()
+	out.Answered = answered
+	return out
 }
 
 // copies counts the nodes that hold each slot. While a slot moves, those that it leaves count as well:
 // they keep it until the new ones have all of it.
 func (s *stretch) copies() Copies {
-	out := Copies{Answered: map[string]bool{}, Spare: len(s.view.Replicas(0))}
-	for _, n := range s.view.Document().Nodes {
-		if s.parts[placement.Identity(n.ID, n.Disk)] != nil {
-			out.Answered[n.ID] = true
-		}
-	}
+	out, awaited := Copies{Spare: len(s.view.Replicas(0))}, map[string]bool{}
 	for slot := range hashring.Slots {
-		set, up := s.view.ReplicaSet(slot), 0
-		for _, identity := range set.Nodes {
-			if s.parts[identity] != nil {
-				up++
+		if !s.c.opt.Only(slot) {
+			continue
+		}
+		set := s.view.ReplicaSet(slot)
+		whole, base := 0, uint64(0)
+		for _, a := range s.answers {
+			if h, ok := a.hold(slot, set); ok && h.Whole {
+				whole, base = whole+1, max(base, h.Since)
 			}
 		}
-		for identity := range s.parts {
-			if h, ok := s.hold(identity, slot, set); ok && h.Whole {
-				out.Slots[slot]++
-			}
+		out.Slots[slot] = min(whole, len(set.Nodes))
+		up, need := s.answering(set), max(s.c.quorum(len(set.Nodes)), s.c.opt.WriteQuorum)
+		blocked, missing := s.handoffBlocked(slot, base, whole > 0)
+		for _, identity := range missing {
+			awaited[identity] = true
 		}
-		out.Slots[slot] = min(out.Slots[slot], len(set.Nodes))
-		spare := min(up, out.Slots[slot]) - s.c.quorum(len(set.Nodes))
-		if spare < 0 {
+		if blocked || up < need {
 			out.Silent++
+			up = 0
 		}
-		out.Spare = max(min(out.Spare, spare), 0)
+		out.Spare = max(min(out.Spare, min(up, whole)-need), 0)
 	}
+	out.Awaited = slices.Sorted(maps.Keys(awaited))
 	return out
+}
+
+// answering returns how many members of a replica set have answered.
+func (s *stretch) answering(set *placement.ReplicaSet) (n int) {
+	for _, identity := range set.Nodes {
+		if s.parts[identity] != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// handoffBlocked reports whether replicas that aren't in sync are unable to fetch the slot's keys,
+// and which earlier replicas they wait for. If they are able to, they serve requests meanwhile.
+//
+// It follows survey.complete in package handoff. base is the latest epoch in which an answering
+// node was in sync, if any was. Each earlier replica set from there on needs a majority, or all of
+// its members that weren't given up. A slot that nobody holds begins empty once somebody was given
+// up and all others answer.
+func (s *stretch) handoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
+	history, givenUp := s.view.History(slot), false
+	for i, set := range history {
+		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {
+			continue
+		}
+		var silent []string
+		for _, identity := range set.Nodes {
+			if s.view.Document().IsLost(identity) {
+				givenUp = true
+			} else if s.parts[identity] == nil {
+				silent = append(silent, identity)
+			}
+		}
+		if !held || s.answering(set) < majority(len(set.Nodes)) {
+			missing = append(missing, silent...)
+		}
+	}
+	return len(missing) > 0 || !held && !givenUp, missing
 }
