@@ -1,7 +1,7 @@
 // Package cluster says how a ringkv cluster is: first in one sentence, then node by node, and then
 // what to do about it.
 //
-//	placement, answers of the nodes ──► Judge ──► Status ──► JSON, text
+//	placement, answers of the nodes ──► Judge ──► Status ──► JSON, text, page, metrics
 //
 // Judge only looks at what it is given. Package main of the gateway asks the nodes.
 package cluster
@@ -42,6 +42,10 @@ type Status struct {
 	Todo     []Todo  `json:"todo"` // the most urgent first
 	// Limits are those that nodes or the gateway asked have reached recently. Todo has them, too.
 	Limits []Limit `json:"limits"`
+	// Unavailable is the number of slots, of 4,096, whose keys can be neither read nor written.
+	Unavailable int `json:"unavailable_slots"`
+	// Awaited has the ids of the nodes without whose data a move can't end.
+	Awaited []string `json:"awaited"`
 }
 
 // A Node is one row of the table.
@@ -52,7 +56,9 @@ type Node struct {
 	Zone    string `json:"zone"`  // empty for none
 	Weight  int    `json:"weight"`
 	Slots   int    `json:"slots"` // of 4,096 that it should hold a copy of
-	*Report        // null members if it doesn't answer
+	// Evicted says that it was taken out of the placement for being down, and wasn't given up.
+	Evicted bool `json:"evicted,omitempty"`
+	*Report      // null members if it doesn't answer
 }
 
 // A Report is what a node says of itself. Older nodes leave out some of it.
@@ -106,18 +112,25 @@ type Facts struct {
 // Unknown is the status while no nodes are known. why says what stands in the way.
 func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
-		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}}
+		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}, Unavailable: hashring.Slots,
+		Awaited: []string{}}
 }
 
 // Judge says how the cluster is.
 func Judge(f Facts) Status {
 	doc := f.View.Document()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
-		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{}}
-	short := 0
+		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
+		Unavailable: f.Copies.Silent, Awaited: []string{}}
+	short := 0 // slots that lack copies, and have the fewest
 	for slot, copies := range f.Copies.Slots {
-		if copies < len(f.View.ReplicaSet(slot).Nodes) {
+		if copies == s.Copies && copies < len(f.View.ReplicaSet(slot).Nodes) {
 			short++
+		}
+	}
+	for _, identity := range f.Copies.Awaited {
+		if id := placement.NodeID(identity); s.Move != nil && !slices.Contains(s.Awaited, id) {
+			s.Awaited = append(s.Awaited, id)
 		}
 	}
 	switch {
@@ -146,6 +159,10 @@ func (s *Status) sentence(short, silent int) string {
 		return "No key can be read or written now: too few nodes answer."
 	case silent > 0:
 		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
+	case s.Copies == 0: // all of their replicas were given up
+		return fmt.Sprintf("%s no whole copy. %s", have(short), other)
+	case short > 0 && s.Copies == 1: // the other replicas fetch each key that is asked for
+		return fmt.Sprintf("%s only one whole copy. %s", have(short), other)
 	case short > 0 && s.MayFail > 0:
 		return fmt.Sprintf("%s only %s. %s may still fail.", have(short), copies(s.Copies), nodes(s.MayFail))
 	case short > 0:
@@ -187,12 +204,19 @@ func nodes(n int) string {
 	return string(text[0]-'a'+'A') + text[1:]
 }
 
-// addNodes adds the nodes of the placement, and those that are about to join.
+// addNodes adds the nodes of the placement, those that it has evicted, and those about to join.
 func (f *Facts) addNodes(s *Status) {
 	for _, n := range append(f.View.Nodes(), f.View.Down()...) {
 		row := Node{ID: n.ID, Address: n.Addr, State: "down", Zone: n.Zone, Weight: n.Weight,
 			Slots: n.Slots, Report: f.Reports[n.ID]}
 		if f.Copies.Answered[n.ID] || slices.Contains(f.Refusing, n.ID) {
+			row.State = "up"
+		}
+		s.Nodes = append(s.Nodes, row)
+	}
+	for _, n := range f.View.Evicted() {
+		row := Node{ID: n.ID, State: "down", Zone: n.Zone, Weight: n.Weight, Evicted: true}
+		if f.Copies.Answered[n.ID] {
 			row.State = "up"
 		}
 		s.Nodes = append(s.Nodes, row)
@@ -211,15 +235,7 @@ func (f *Facts) advise(s *Status) {
 	add := func(do, trouble string, args ...any) {
 		s.Todo = append(s.Todo, Todo{fmt.Sprintf(trouble, args...), do})
 	}
-	for _, n := range f.View.Down() {
-		switch {
-		case !f.Copies.Answered[n.ID]:
-			add("start it. If its disk is lost, start it without its data", "%s is down since %s", n.ID,
-				n.Since.UTC().Format(time.DateTime+" UTC"))
-		default:
-			add("see the output of its checks in Consul", "%s answers, and fails a check", n.ID)
-		}
-	}
+	f.adviseOnDown(s)
 	for _, n := range f.View.Nodes() {
 		switch {
 		case slices.Contains(f.Refusing, n.ID):
@@ -258,7 +274,7 @@ func (f *Facts) advise(s *Status) {
 
 // Left returns about how long a move still takes, 0 if that isn't known.
 func (s *Status) Left() time.Duration {
-	if s.Move == nil {
+	if s.Move == nil || s.State == Down {
 		return 0
 	}
 	var bytes, slots, rate float64

@@ -40,13 +40,21 @@ func (s *Status) Text() string {
 			text := units.HumanDuration(max(left.Round(time.Second), time.Second))
 			fmt.Fprintf(b, ", about %s left", strings.TrimPrefix(text, "About "))
 		}
+		if len(s.Awaited) > 0 {
+			fmt.Fprintf(b, ".\nThe move is blocked: it needs the data of %s",
+				strings.Join(s.Awaited, ", "))
+		}
 		fmt.Fprintln(b, ".")
 	}
 	for i, todo := range s.Todo {
 		if i == 0 {
 			fmt.Fprintln(b, "\nTo do:")
 		}
-		fmt.Fprintf(b, "  %s:\n    %s.\n", todo.Trouble, todo.Do)
+		do := "    " + todo.Do + "."
+		if len(do) > 80 {
+			do = strings.ReplaceAll(do, ". ", ".\n    ")
+		}
+		fmt.Fprintf(b, "  %s:\n%s\n", todo.Trouble, do)
 	}
 	return b.String()
 }

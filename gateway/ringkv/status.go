@@ -15,7 +15,8 @@ var statusCommand = command{
 	name: "status", about: "says whether all keys are safe, and shows the nodes",
 	more: `
 The exit status is 0 if all is well, 1 if some keys lack copies, 2 if some can't
-be read or written, and 3 if no gateway answers.`,
+be read or written, and 3 if no gateway answers. A node that is down stays listed
+until it is started or given up, also once the others have replaced its copies.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		asJSON := flags.Bool("json", false, "print JSON, for scripts")
 		return func(ctx context.Context, c call) error { return status(ctx, c, *asJSON) }

@@ -41,13 +41,15 @@ function showCluster(cluster) {
   drawRing(cluster);
 }
 
-function showMove({ move, move_left_seconds: left }) {
+function showMove({ move, move_left_seconds: left, awaited }) {
   find('#move').hidden = !move;
   if (move) {
     const time = left >= 90 ? `, about ${whole.format(left / 60)} minutes left`
       : left > 0 ? `, about ${whole.format(left)} seconds left` : '';
+    const blocked = awaited?.length
+      ? ` The move is blocked: it needs the data of ${awaited.join(', ')}.` : '';
     find('#move').textContent =
-      `Data moves, as ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.`;
+      `Data moves, as ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.${blocked}`;
   }
 }
 

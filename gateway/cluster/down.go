@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/hashring/placement"
+)
+
+// adviseOnDown adds a Todo for each node that is down or fails a check, and for each earlier disk
+// that a handoff waits for.
+func (f *Facts) adviseOnDown(s *Status) {
+	var todo []Todo
+	var gone []string // ids for kvnode remove
+	down := func(n placement.Node, trouble, do string) {
+		if f.Copies.Answered[n.ID] {
+			s.Todo = append(s.Todo,
+				Todo{n.ID + " answers, and fails a check", "see the output of its checks in Consul"})
+			return
+		}
+		todo, gone = append(todo, Todo{trouble, do}), append(gone, n.ID)
+	}
+	const replaced = "%s runs without the data of its earlier disk"
+	const restore = "start it with that disk"
+	for _, n := range f.View.Down() {
+		if s.State == Down && slices.ContainsFunc(f.View.Joining(),
+			func(m placement.Member) bool { return m.ID == n.ID }) {
+			down(n.Node, fmt.Sprintf(replaced, n.ID), restore)
+			continue
+		}
+		do := "start it. If its disk is lost, start it without its data"
+		if s.State == Down { // an empty node would bring no key back
+			do = "start it"
+		}
+		down(n.Node, n.ID+" is down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
+	}
+	for _, n := range f.View.Evicted() {
+		down(n, n.ID+" is down, and was taken out of the placement", "start it")
+	}
+	for _, identity := range f.Copies.Awaited {
+		switch id := placement.NodeID(identity); {
+		case slices.Contains(gone, id):
+		case f.View.Document().HasLeft(identity):
+			todo = append(todo, Todo{id + " stopped before it had handed over its data", "start it"})
+			gone = append(gone, id)
+		case f.isReplaced(identity):
+			todo, gone = append(todo, Todo{fmt.Sprintf(replaced, id), restore}), append(gone, id)
+		}
+	}
+	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
+		for i := range todo {
+			names := gone[i]
+			if s.State == Down { // they may be refused one by one
+				names = strings.Join(gone, " ")
+			}
+			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node"
+		}
+	}
+	s.Todo = append(todo, s.Todo...)
+}
+
+// isReplaced reports whether the node of this identity runs with another disk now.
+func (f *Facts) isReplaced(identity string) bool {
+	return slices.ContainsFunc(f.View.Members(), func(m placement.Member) bool {
+		return m.ID == placement.NodeID(identity) && placement.Identity(m.ID, m.Disk) != identity
+	})
+}
