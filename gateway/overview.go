@@ -24,6 +24,15 @@ type overview struct {
 	nodes  *nodeclient.Client
 	copies func(*placement.View, time.Duration) coordinator.Copies
 	last   shared[*cluster.Status]
+
+	exported statusMetrics
+}
+
+func newOverview(g *gateway, nodes *nodeclient.Client, requests *coordinator.Coordinator) *overview {
+	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies,
+		last: newShared[*cluster.Status]()}
+	o.exported.observe, o.exported.judge = o.observe, o.judge
+	return o
 }
 
 // status returns how the cluster is, nil if nobody waits for it any more.
@@ -35,7 +44,9 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 	return o.last.get(ctx, view, func(ctx context.Context) *cluster.Status {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent()}
+		var about situation
 		var asking sync.WaitGroup
+		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
 		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
@@ -47,6 +58,9 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		}
 		asking.Wait()
 		status := cluster.Judge(facts)
+		if about.view == view {
+			o.exported.note(about, &status)
+		}
 		return &status
 	})
 }
