@@ -54,7 +54,8 @@ func (w *world) run() (o *outcome) {
 	for _, waiter := range w.waiters {
 		w.lives.Go(func() { waiter.run(waiting) })
 	}
-	w.lives.Go(func() { w.usePast(waiting.Done()) })
+	var pastReader sync.WaitGroup
+	pastReader.Go(func() { w.usePast(waiting.Done()) })
 	if !w.plan.early {
 		w.converge(false)
 	}
@@ -71,6 +72,10 @@ func (w *world) run() (o *outcome) {
 		o = w.conclude()
 	}
 	stopWaiting()
+	pastReader.Wait()
+	if len(w.failures) == 0 {
+		w.checkStatus()
+	}
 	w.mu.Lock()
 	w.ended = true
 	w.mu.Unlock()

@@ -116,6 +116,7 @@ type effort struct {
 	never, accepted                          int // rejections that say so
 	lists, told, compacted                   int // see world
 	past, refused                            int // questions about the past
+	served, unserved                         int // statuses that reads confirmed
 }
 
 func (e *effort) add(w *world) {
@@ -133,6 +134,7 @@ func (e *effort) add(w *world) {
 	e.compacted += w.compacted
 	e.past += len(w.past.asked)
 	e.refused += w.past.refused
+	e.served, e.unserved = e.served+w.compared[0], e.unserved+w.compared[1]
 }
 
 // counted returns what the coordinators of a run have counted under that name.
@@ -155,10 +157,10 @@ func (e *effort) String() string {
 		"writes: %d fast, %d in two phases, %d retried; "+
 		"rejections: %d say never held, %d accepted; "+
 		"%d complete lists, waiting clients were told of %d changes; %d compactions; "+
-		"of the past: %d answers, %d refusals",
+		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.told, e.compacted,
-		e.past, e.refused)
+		e.past, e.refused, e.served, e.unserved)
 }
 
 // TestRepeats runs each of some seeds until it has made the same trace twice: what can't be

@@ -34,6 +34,7 @@ type world struct {
 	tables   sync.Map             // *placement.Document -> []*placement.ReplicaSet
 	lives    sync.WaitGroup       // of processes
 	faults   sync.WaitGroup       // under way
+	compared [2]int               // statuses that reads confirmed: all keys served, and not
 
 	mu        sync.Mutex // guards the rest
 	failures  []string
