@@ -6,8 +6,8 @@ groups:
       - alert: RingkvRequestsFail
         expr: >-
           sum by (outcome) (rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn",
-          outcome=~"internal|no_ring|not_ready|outcome_unknown|overloaded|quorum_unavailable"}[2m]))
-          / scalar(sum(rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn"}[2m]))) > 0.001
+          outcome=~"internal|no_ring|not_ready|outcome_unknown|overloaded|quorum_unavailable"}[3m]))
+          / scalar(sum(rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn"}[3m]))) > 0.001
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -15,8 +15,30 @@ groups:
           page: deploy/README.md#when-something-is-wrong
           line: '`{{ $labels.outcome }}`'
 
+      - alert: RingkvKeysUnavailable
+        expr: max(ringkv_cluster_unavailable_slots) / 4096 > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the keys can be neither read nor written'
+          page: deploy/README.md#when-something-is-wrong
+          line: Keys can't be read or written
+
+      # Only nodes have ringkv_replica_slots, so the other programs are gateways.
+      - alert: RingkvNoGateway
+        expr: >-
+          count(ringkv_replica_slots)
+          unless count(ringkv_ring_passing_nodes unless on (instance) ringkv_replica_slots)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No gateway shows metrics, though {{ $value }} nodes do'
+          page: deploy/README.md#when-something-is-wrong
+          line: Nothing answers
+
+      # An estimate in place of RingkvKeysUnavailable, while gateways are too old for that, or gone.
       - alert: RingkvNodesDown
-        expr: max(ringkv_ring_down_nodes) > 1
+        expr: max(ringkv_ring_down_nodes) > 1 unless count(ringkv_cluster_unavailable_slots)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -34,11 +56,11 @@ groups:
           line: Nothing answers
 
       - alert: RingkvNodeDown
-        expr: max(ringkv_ring_down_nodes) == 1
-        for: 10m
+        expr: max(ringkv_ring_down_nodes + ringkv_ring_evicted_nodes or ringkv_ring_down_nodes) > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'A node is down. If another one follows, some keys fail'
+          summary: 'Nodes that are down: {{ $value }}. Start them, or give them up'
           page: deploy/README.md#when-something-is-wrong
           line: A node is down, or critical in Consul
 

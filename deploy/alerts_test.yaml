@@ -7,6 +7,10 @@ tests:
     input_series:
       - {series: 'ringkv_ring_passing_nodes{instance="a"}', values: '3x120'}
       - {series: 'ringkv_ring_down_nodes{instance="a"}', values: '0x30 1x3 0x87'} # a restart
+      - {series: 'ringkv_ring_evicted_nodes{instance="a"}', values: '0x120'}
+      - {series: 'ringkv_replica_slots{instance="a"}', values: '4096x120'}
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x50 stale 3x68'} # a restart
+      - {series: 'ringkv_cluster_unavailable_slots{instance="g"}', values: '0x50 stale 4096 0x67'}
       - {series: 'ringkv_ring_age_seconds{instance="a"}', values: '5x120'}
       - {series: 'ringkv_consul_refusals{instance="a"}', values: '0x120'}
       - {series: 'ringkv_store_damaged{instance="a"}', values: '2x120'}
@@ -28,6 +32,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'ringkv_ring_down_nodes{instance="a"}', values: '1x60 2x60'}
+      - {series: 'ringkv_replica_slots{instance="a"}', values: '4096x120'}
+      - {series: 'ringkv_cluster_unavailable_slots{instance="g"}', values: '9x60 stale'}
       - {series: 'ringkv_ring_age_seconds{instance="a"}', values: '0+60x120'}
       - {series: 'ringkv_consul_refusals{instance="a"}', values: '1x120'}
       - {series: 'ringkv_store_damaged{instance="a"}', values: '0x90 1x30'}
@@ -53,4 +59,81 @@ tests:
     promql_expr_test: # each of the alarms has fired
       - expr: 'count(count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h])))'
         eval_time: 2h
-        exp_samples: [{labels: '{}', value: 13}]
+        exp_samples: [{labels: '{}', value: 15}]
+
+  - name: two of five nodes are evicted without traffic, and started later
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x30'}
+      - {series: 'ringkv_ring_down_nodes{instance="g"}', values: '2 0x29'}
+      - {series: 'ringkv_ring_evicted_nodes{instance="g"}', values: '0 2x19 0x9'}
+      - {series: 'ringkv_cluster_unavailable_slots{instance="g"}', values: '1200x20 0x9'}
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="RingkvKeysUnavailable",severity="critical"}', value: 1}
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RingkvKeysUnavailable",severity="critical"}', value: 1}
+          - {labels: '{alertname="RingkvNodeDown",severity="warning"}', value: 1}
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 22m
+        exp_samples: []
+
+  - name: one of four nodes is evicted, and given up later
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x30'}
+      - {series: 'ringkv_ring_down_nodes{instance="g"}', values: '1 0x29'}
+      - {series: 'ringkv_ring_evicted_nodes{instance="g"}', values: '0 1x19 0x9'}
+      - {series: 'ringkv_cluster_unavailable_slots{instance="g"}', values: '0x30'}
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RingkvNodeDown",severity="warning"}', value: 1}
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 22m
+        exp_samples: []
+
+  - name: two nodes are down, and all keys are served
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x30'}
+      - {series: 'ringkv_ring_down_nodes{instance="g"}', values: '2x30'}
+      - {series: 'ringkv_ring_evicted_nodes{instance="g"}', values: '0x30'}
+      - {series: 'ringkv_cluster_unavailable_slots{instance="g"}', values: '0x30'}
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RingkvNodeDown",severity="warning"}', value: 1}
+
+  - name: two nodes are down, and the gateway is too old to judge
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x30'}
+      - {series: 'ringkv_ring_down_nodes{instance="g"}', values: '2x30'}
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RingkvNodesDown",severity="critical"}', value: 1}
+          - {labels: '{alertname="RingkvNodeDown",severity="warning"}', value: 1}
+
+  - name: the only gateway is gone for a while
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="a"}', values: '3x30'}
+      - {series: 'ringkv_replica_slots{instance="a"}', values: '4096x30'}
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x4 stale _x10 3x14'}
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RingkvNoGateway",severity="critical"}', value: 1}
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: []

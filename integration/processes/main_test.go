@@ -17,6 +17,7 @@
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
 //	folders_test.go   clients list and watch a folder meanwhile
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
+//	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
 //	past_test.go      old values are what clients were told, and an undo brings them back
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without

@@ -29,8 +29,9 @@ func (f facts) serves(t *testing.T, dir string) {
 				t.Fatal(err)
 			}
 			for _, name := range metric.FindAllString(string(text), -1) {
-				if f["kvnode "+series.ReplaceAllString(name, "")] == nil {
-					t.Errorf("%s has the metric %s, and nodes don't", file, name)
+				name = series.ReplaceAllString(name, "")
+				if f["kvnode "+name] == nil && f["kvgateway "+name] == nil {
+					t.Errorf("%s has the metric %s, and no program does", file, name)
 				}
 			}
 			for _, name := range variable.FindAllString(string(text), -1) {
