@@ -55,7 +55,8 @@ func (s *state) mayCopy(id string) (ids []string) {
 func (s *state) busy() bool { return s.progress != nil && !s.stalled && len(s.catchingUp()) > 0 }
 
 // trimmed returns the stored placement without the part of its log that nobody needs any more. Once
-// all nodes have caught up, that is everything before the oldest epoch of a replica set.
+// all nodes have caught up, that is everything before the oldest epoch of a replica set. But the log
+// is also the only record of evicted nodes, which the status lists until they are given up.
 func (s *state) trimmed() *placement.Document {
 	if len(s.missing(s.stored))+len(s.catchingUp()) > 0 {
 		return s.stored
@@ -63,6 +64,18 @@ func (s *state) trimmed() *placement.Document {
 	oldest := s.stored.Generation
 	for _, set := range s.stored.ReplicaSets() {
 		oldest = min(oldest, set.Epoch)
+	}
+	seen := map[string]bool{}
+	for _, n := range s.stored.Nodes {
+		seen[n.ID] = true
+	}
+	for _, e := range s.stored.Log { // newest first
+		for _, n := range e.Nodes {
+			if !seen[n.ID] && !s.stored.Departed(placement.Identity(n.ID, n.Disk)) {
+				oldest = min(oldest, e.Generation)
+			}
+			seen[n.ID] = true
+		}
 	}
 	return s.stored.Trim(oldest)
 }

@@ -104,16 +104,26 @@ func TestWhoJoinsWaitsForThePast(t *testing.T) {
 
 func TestTheLogIsTrimmedOnceAllHaveCaughtUp(t *testing.T) {
 	// Every slot gets other replicas. Only the last generation is needed once they have caught up.
-	moved := doc(t, "a b c", "d e f", "g h i")
 	for _, tt := range []struct {
 		progress map[string]placement.Progress
+		evicted  string // the other earlier nodes have left
 		want     []uint64
 	}{
-		{reached(2, "g h i"), []uint64{2}},
-		{reached(2, "g h i-1"), []uint64{2, 1, 0}},
-		{reached(2, "g h"), []uint64{2, 1, 0}}, // i may be down, and copies from d, e, f later
-		{nil, []uint64{2, 1, 0}},
+		{reached(2, "g h i"), "", []uint64{2}},
+		{reached(2, "g h i"), "e", []uint64{2, 1}},
+		{reached(2, "g h i"), "a", []uint64{2, 1, 0}},
+		{reached(2, "g h i-1"), "", []uint64{2, 1, 0}},
+		{reached(2, "g h"), "", []uint64{2, 1, 0}}, // i may be down, and copies from d, e, f later
+		{nil, "", []uint64{2, 1, 0}},
 	} {
+		moved := doc(t, "a b c", "d e f", "g h i")
+		for _, e := range moved.Log {
+			for _, n := range e.Nodes {
+				if n.ID != tt.evicted {
+					moved.Left = append(moved.Left, placement.Identity(n.ID, n.Disk))
+				}
+			}
+		}
 		s := seen(t, moved, "g h i j")
 		s.progress, s.stalled = tt.progress, true
 		d, why := propose(s)
