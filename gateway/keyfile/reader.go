@@ -17,7 +17,7 @@ import (
 // store any.
 type Reader struct {
 	in   *bufio.Scanner // nil if the text is in memory
-	text []byte         // what is left of it then
+	text *bytes.Buffer  // what is left of it then
 	err  error          // of Unpack
 
 	array    bool // within an array
@@ -37,7 +37,7 @@ type Reader struct {
 func NewReader(in io.Reader, longest int) *Reader {
 	text, err := Unpack(in)
 	if err != nil {
-		return &Reader{err: err, next: 1}
+		return &Reader{text: new(bytes.Buffer), err: err, next: 1}
 	}
 	r := &Reader{in: bufio.NewScanner(text), next: 1}
 	r.in.Buffer(make([]byte, min(64<<10, longest)), longest)
@@ -47,7 +47,7 @@ func NewReader(in io.Reader, longest int) *Reader {
 
 // NewTextReader returns a reader of text that is unpacked already. It doesn't copy the text, and
 // its values stay valid as long as that does.
-func NewTextReader(text []byte) *Reader { return &Reader{text: text, next: 1} }
+func NewTextReader(text []byte) *Reader { return &Reader{text: bytes.NewBuffer(text), next: 1} }
 
 // Line returns the number of the line where the last key begins, or where an error is.
 func (r *Reader) Line() int { return r.line }
@@ -82,8 +82,8 @@ func (r *Reader) Next() (rec record.Record, err error) {
 // scan returns the next object, or nil.
 func (r *Reader) scan() []byte {
 	if r.in == nil {
-		advance, object, _ := r.split(r.text, true) // it has no errors
-		r.text = r.text[advance:]
+		advance, object, _ := r.split(r.text.Bytes(), true) // it has no errors
+		r.text.Next(advance)
 		return object
 	}
 	found := r.in.Scan()
