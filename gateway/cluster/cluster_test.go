@@ -72,6 +72,15 @@ func TestTheFirstSentence(t *testing.T) {
 	}
 }
 
+// The page and scripts iterate over the lists, also when they are empty.
+func TestEmptyListsAreNotNull(t *testing.T) {
+	for _, s := range []Status{Judge(factsOf(t, 3)), *Unknown("no nodes")} {
+		if s.Nodes == nil || s.Todo == nil || s.Limits == nil || s.Awaited == nil {
+			t.Errorf("a list of %+v would be null in JSON", s)
+		}
+	}
+}
+
 func TestText(t *testing.T) {
 	f := factsOf(t, 3)
 	f.Reports["b"].Damaged, *f.Reports["b"].Free = 2, 9<<30

@@ -58,7 +58,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node"
 		}
 	}
-	s.Todo = append(todo, s.Todo...)
+	s.Todo = slices.Insert(s.Todo, 0, todo...)
 }
 
 // isReplaced reports whether the node of this identity runs with another disk now.

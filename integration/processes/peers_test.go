@@ -54,7 +54,7 @@ func newCertificate(t *testing.T, names ...string) *tls.Certificate {
 func certify(t *testing.T, key *ecdsa.PrivateKey, names ...string) *tls.Certificate {
 	t.Helper()
 	about := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: names,
-		NotAfter: time.Now().Add(time.Hour)}
+		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, about, about, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
