@@ -39,11 +39,17 @@ programs:
 
 # Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
 PREFIX ?= /usr/local
+DOCS = $(DESTDIR)$(PREFIX)/share/doc/ringkv
+# The manual links to these. They are installed below pages/, in the layout of the repository.
+PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
+	$(wildcard deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service deploy/bench/*.svg)
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
-	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/share/doc/ringkv
+	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
 	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
-	install -m 644 LICENSE $(addprefix deploy/,README.md alerts.yaml dashboard.json) \
-		$(DESTDIR)$(PREFIX)/share/doc/ringkv
+	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
+	@for page in $(PAGES); do install -m 644 $$page $(DOCS)/pages/$$page || exit; done
+	sed 's|](\([^#):][^):]*\))|](pages/deploy/\1)|g' deploy/README.md >$(DOCS)/README.md
+	chmod 644 $(DOCS)/README.md
 
 # A version of Debian begins with a digit, and grows. Without a tag, that is the commit's time.
 # A tilde sorts before the end of a version, so 1.0.0~rc1 comes before 1.0.0.

@@ -97,6 +97,17 @@ func TestInstall(t *testing.T) {
 			t.Errorf("%s -version: %q, %v", program, out, err)
 		}
 	}
+	docs := filepath.Join(dir, "opt/kv/share/doc/ringkv")
+	manual, err := os.ReadFile(filepath.Join(docs, "README.md"))
+	links := regexp.MustCompile(`\]\(([^#):]+)[#)]`).FindAllSubmatch(manual, -1)
+	if err != nil || len(links) == 0 {
+		t.Fatalf("the installed manual has %d links to files: %v", len(links), err)
+	}
+	for _, link := range links {
+		if _, err := os.Stat(filepath.Join(docs, string(link[1]))); err != nil {
+			t.Errorf("a link of the installed manual leads nowhere: %v", err)
+		}
+	}
 }
 
 // debian starts a container with Debian and the package, and returns what runs a command there.
