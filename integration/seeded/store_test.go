@@ -115,7 +115,7 @@ var storeBugs = []bug{
 	{"old values removed without a note", "jsonstore/note.go",
 		"p.since = upTo", "_ = upTo"},
 	{"old values removed as soon as nobody may ask for them", "jsonstore/trim.go",
-		"-p.history - clockMargin", "-p.history"},
+		"p.history + clockMargin", "p.history"},
 	{"newest old values removed first", "jsonstore/trim.go",
 		"f := p.files[0]", "f := p.files[n-1]"},
 	{"write refused while there are old values", "jsonstore/room.go",

@@ -18,10 +18,9 @@ const (
 func (p *oldFiles) trim() {
 	p.mu.Lock()
 	defer p.unlock()
-	oldest, uptime := p.clock.steady().Add(-p.history-clockMargin), p.clock.uptime()
-	isOld := func(f pastFile) bool {
-		return f.at.Before(oldest) || uptime-f.seen > p.history+clockMargin
-	}
+	kept := p.history + clockMargin
+	oldest, uptime := p.clock.steady().Add(-kept), p.clock.uptime()
+	isOld := func(f pastFile) bool { return f.at.Before(oldest) || uptime-f.seen > kept }
 	n, left, most := 0, p.bytes, p.limitLocked()
 	for ; n < len(p.files) && (left > most || isOld(p.files[n])); n++ {
 		left -= p.files[n].size + p.keys[p.files[n].ident()]
