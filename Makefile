@@ -87,6 +87,10 @@ HOURS := TestNothingComesBack|TestCollectionDeletesNoKey|TestNothingIsCollected|
 # These unpack 240 MB of data directories, which is slow with the race detector.
 LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 
+# With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
+# It finds races by the missing order between goroutines, so one thread will do.
+RACE := go test -timeout 40m -race -cpu 1
+
 # All that `make test` runs after `packages` is also part of `make verify`. .ci/run relies on that.
 test: packages ## prove what the README promises: 10 minutes on two cores
 	go test ./integration/simulation -skip TestRepeats -seeds $(SEEDS) -fewslots
@@ -98,10 +102,8 @@ packages: consul
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
 	go test -timeout 40m ./integration/simulation -seeds 600
 	go test -timeout 40m ./integration/model -runs 200000
-	go test -timeout 40m -race -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator\|replica')
-	@# With many timers on several threads, the race detector itself may crash: https://go.dev/issue/78156
-	go test -timeout 40m -race -cpu 1 -skip '$(HOURS)' ./node/replica
-	go test -timeout 40m -race ./gateway/coordinator -seeds 20
+	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator')
+	$(RACE) ./gateway/coordinator -seeds 20
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
 integration: consul ## run all tests with real containers and processes: 18 minutes

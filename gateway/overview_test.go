@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,8 +16,9 @@ import (
 )
 
 func TestAskConsul(t *testing.T) {
-	answer := `"10.0.0.1:8300"`
+	var next atomic.Pointer[string]
 	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		answer := *next.Load()
 		if answer == "" { // it hangs
 			<-r.Context().Done()
 		}
@@ -29,7 +31,7 @@ func TestAskConsul(t *testing.T) {
 	}
 	o := &overview{gateway: &gateway{Program: &program.Program{Consul: &settings.Consul{Client: client}}}}
 	for text, well := range map[string]bool{`"10.0.0.1:8300"`: true, `""`: false, "": false} {
-		answer = text
+		next.Store(&text)
 		patience := 10 * time.Second
 		if text == "" {
 			patience = 50 * time.Millisecond

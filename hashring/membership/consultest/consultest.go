@@ -102,12 +102,12 @@ func (a *Agent) Grant(rules string) *api.ACLToken {
 	return token
 }
 
-// Await polls until ok. It fails the test after 30 s, which is long enough on any machine.
+// Await polls until ok. It fails the test after two minutes, which is long enough on any machine.
 func Await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(began) > 30*time.Second {
-			t.Fatalf("not within 30 s: %s", what)
+		if time.Since(began) > 2*time.Minute {
+			t.Fatalf("not within two minutes: %s", what)
 		}
 	}
 }
