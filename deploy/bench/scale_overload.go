@@ -110,10 +110,10 @@ func (s *scale) overloadAll(ctx context.Context, tokens bool) error {
 type overload struct {
 	*scale
 	tokens bool
-	step   time.Duration // of a short measurement
+	step   time.Duration // duration of the shortest measurement
 	kind   requestKind
 	target *target // nil before the first measurement
-	writes *tally  // that change the watched folders
+	writes *tally  // outcomes of the PUTs that change the watched folders
 }
 
 // run finds how many clients saturate the cluster, and compares ten times as many with the number

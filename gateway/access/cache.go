@@ -46,7 +46,7 @@ type right struct {
 	at      time.Time // when Consul said so; zero for never
 	unknown bool      // Consul doesn't know the token, or it has expired
 
-	expiryKnown bool // of its token
+	expiryKnown bool // the token's expiry time was known when Consul gave this answer
 }
 
 // allowed has a bit for each question of a set.

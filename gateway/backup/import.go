@@ -126,11 +126,11 @@ type batch struct {
 	*server
 	client  access.Client
 	replace bool
-	ends    []end       // of each key in the file
+	ends    []end       // the result for each key in the file, by index
 	met     atomic.Bool // some key had a value already
 
 	mu    sync.Mutex // guards what follows
-	first parsed     // that failed
+	first parsed     // the earliest line that failed; valid if err is set
 	err   error
 }
 

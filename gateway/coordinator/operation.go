@@ -34,10 +34,10 @@ type operation struct {
 	down       []string // replicas that don't pass, and are dead or broken: once is enough
 	notes      []note   // what went wrong last, by replica
 
-	lane       *lane         // of the key, while this operation has its turn: see hotkey.go
-	gated      *lane         // of the key, while this operation keeps its gate closed
+	lane       *lane         // the key's lane while this operation has the turn: see hotkey.go
+	gated      *lane         // the key's lane while this operation holds its gate closed
 	prepared   time.Time     // when its latest ballot began
-	ballotTime time.Duration // from the prepare of a ballot to its rejection; 0 if none was rejected
+	ballotTime time.Duration // how long the last rejected ballot had run; 0 if none was rejected
 }
 
 // begin starts an operation on key.

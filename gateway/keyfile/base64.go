@@ -77,7 +77,7 @@ func isReadable(b []byte) bool {
 
 // A doubt sums up the clues of all objects of one form.
 type doubt struct {
-	line    int // of the first doubtful object; 0 if there is none
+	line    int // line number of the first doubtful object; 0 if there is none
 	settled bool
 }
 

@@ -18,7 +18,7 @@ import (
 type Reader struct {
 	in   *bufio.Scanner // nil if the text is in memory
 	text *bytes.Buffer  // what is left of it then
-	err  error          // of Unpack
+	err  error          // the error from unpacking or reading the file
 
 	array    bool // within an array
 	hadArray bool
@@ -28,9 +28,9 @@ type Reader struct {
 	ofLines, ofArrays doubt
 
 	at       int  // split has looked at so many bytes of the next object
-	quoted   bool // and is within a string
-	depth    int  // and within so many braces
-	previous byte // and this was the last byte outside of strings, other than white space
+	quoted   bool // split is inside a string
+	depth    int  // how many braces split is inside
+	previous byte // the last byte that split saw outside of strings, other than white space
 }
 
 // NewReader returns a reader of objects that have up to longest bytes.

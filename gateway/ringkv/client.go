@@ -31,7 +31,7 @@ const (
 // A client asks one gateway.
 type client struct {
 	url     url.URL
-	origin  string // of the URL, for people; empty if they know it
+	origin  string // where the URL came from, for messages; empty if the user gave it
 	token   string
 	http    http.Client
 	reached atomic.Bool // it has answered before

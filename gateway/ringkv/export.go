@@ -58,7 +58,7 @@ type exporter struct {
 	gateway *client
 	prefix  string
 	to      io.Writer
-	out     *bufio.Writer // before to
+	out     *bufio.Writer // buffers the writes to the destination
 	bar     *progressbar.ProgressBar
 	keys    int
 	last    []byte // line that was written

@@ -18,7 +18,7 @@ const pipeInMemory = 32 << 20
 type input struct {
 	*io.SectionReader
 	piped bool
-	files []*os.File // to be closed
+	files []*os.File // the files that close has to close
 }
 
 // openInput opens what the arguments name: standard input for none or "-", else a file. As for

@@ -34,7 +34,7 @@ type Consul struct {
 	// Certificate is that of CONSUL_CLIENT_CERT; nil without one.
 	Certificate *identity.Certificate
 
-	tls *tls.Config // with Certificate; nil without one
+	tls *tls.Config // TLS settings that present Certificate; nil without one
 
 	log       *slog.Logger
 	single    bool

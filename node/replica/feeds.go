@@ -30,7 +30,7 @@ const (
 
 // feeds are the change feeds of a node. The zero value has none, and is safe for concurrent use.
 type feeds struct {
-	full *limits.Limit // of maxFeeds
+	full *limits.Limit // reports that maxFeeds was reached
 
 	mu       sync.Mutex // guards the rest, and each feed
 	byPrefix map[string]*feed

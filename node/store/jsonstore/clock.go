@@ -12,7 +12,7 @@ type clock struct {
 	last atomic.Int64 // in Unix milliseconds
 
 	started time.Time
-	uptime  func() time.Duration // since started, by the monotonic clock
+	uptime  func() time.Duration // returns the time since started, by the monotonic clock
 }
 
 func newClock(now func() time.Time) *clock {
