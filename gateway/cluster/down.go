@@ -51,11 +51,12 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
 		for i := range todo {
-			names := gone[i]
-			if s.State == Down { // they may be refused one by one
-				names = strings.Join(gone, " ")
+			names, warning := gone[i], ""
+			if s.Unavailable > 0 { // they may be refused one by one
+				names, warning = strings.Join(gone, " "), ". That can lose acknowledged writes"
 			}
-			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node"
+			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node" +
+				warning
 		}
 	}
 	s.Todo = slices.Insert(s.Todo, 0, todo...)

@@ -178,6 +178,10 @@ func TestJudgement(t *testing.T) {
 				t.Errorf("%s with %d slots unavailable, and a move that ends in %v s", s.State,
 					s.Unavailable, s.MoveLeft)
 			}
+			offers := strings.Contains(s.Text(), "kvnode remove")
+			if warns := strings.Contains(s.Text(), "can lose"); warns != (offers && s.State == Down) {
+				t.Errorf("warns of lost writes: %v, in the state %s:\n%s", warns, s.State, s.Text())
+			}
 			for _, part := range tt.says {
 				if !strings.Contains(s.Text(), part) {
 					t.Errorf("the text lacks %q:\n%s", part, s.Text())
