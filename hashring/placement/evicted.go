@@ -2,24 +2,36 @@ package placement
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 )
 
-// Evicted returns the nodes that were taken out of the placement because they were down, and that
-// don't pass their checks again, sorted by id. Nodes that have left or were given up aren't among
-// them. They follow from the document's log, so a program that starts later finds the same ones.
-func (v *View) Evicted() (evicted []Node) {
-	doc, seen := v.tables.doc, map[string]bool{}
-	for _, e := range doc.Log { // newest first, so a node's latest disk decides
-		for _, n := range e.Nodes {
-			if _, placed := v.peers[n.ID]; placed || seen[n.ID] {
-				continue
-			}
+// Evicted yields the nodes that were taken out of the placement because they were down, each with
+// the last generation in the log that has it. Nodes that have left or were removed by force aren't
+// among them.
+func (d *Document) Evicted() iter.Seq2[Node, uint64] {
+	return func(yield func(Node, uint64) bool) {
+		seen := map[string]bool{}
+		for _, n := range d.Nodes {
 			seen[n.ID] = true
-			if m := v.snap.Member(n.ID); (m == nil || !m.Passing()) &&
-				!doc.Departed(Identity(n.ID, n.Disk)) {
-				evicted = append(evicted, n)
+		}
+		for _, e := range d.Log { // newest first, so a node's latest disk decides
+			for _, n := range e.Nodes {
+				if !seen[n.ID] && !d.Departed(Identity(n.ID, n.Disk)) && !yield(n, e.Generation) {
+					return
+				}
+				seen[n.ID] = true
 			}
+		}
+	}
+}
+
+// Evicted returns the document's evicted nodes that don't pass their checks again, sorted by id.
+// They follow from its log, so a program that starts later finds the same ones.
+func (v *View) Evicted() (evicted []Node) {
+	for n := range v.tables.doc.Evicted() {
+		if m := v.snap.Member(n.ID); m == nil || !m.Passing() {
+			evicted = append(evicted, n)
 		}
 	}
 	slices.SortFunc(evicted, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })

@@ -65,17 +65,8 @@ func (s *state) trimmed() *placement.Document {
 	for _, set := range s.stored.ReplicaSets() {
 		oldest = min(oldest, set.Epoch)
 	}
-	seen := map[string]bool{}
-	for _, n := range s.stored.Nodes {
-		seen[n.ID] = true
-	}
-	for _, e := range s.stored.Log { // newest first
-		for _, n := range e.Nodes {
-			if !seen[n.ID] && !s.stored.Departed(placement.Identity(n.ID, n.Disk)) {
-				oldest = min(oldest, e.Generation)
-			}
-			seen[n.ID] = true
-		}
+	for _, generation := range s.stored.Evicted() {
+		oldest = min(oldest, generation)
 	}
 	return s.stored.Trim(oldest)
 }
@@ -86,8 +77,8 @@ const stallAfter = 30 * time.Second
 // A pace knows since when nodes make no progress with a generation.
 type pace struct {
 	generation uint64
-	unsettled  int   // fewest so far
-	fetched    int64 // most so far
+	unsettled  int   // the fewest unsettled slots seen so far
+	fetched    int64 // the most fetched bytes seen so far
 	since      time.Time
 }
 
