@@ -10,8 +10,8 @@ const limitPercent = 105
 // evenly as the zones have members. Example: with 5 copies, three zones store 2, 2 and 1.
 type zones struct {
 	of      []int   // the zone of each member
-	members [][]int // of each zone
-	most    int     // copies of a slot in one zone
+	members [][]int // the members of each zone
+	most    int     // the most copies of a slot that one zone may store
 	largest int     // how many zones may store so many; the others store one less
 }
 

@@ -55,7 +55,7 @@ type Member struct {
 type Ring struct {
 	replicas [Slots][]string
 	counts   map[string]int // slots of each member
-	total    int            // of counts
+	total    int            // the sum of counts
 }
 
 // SlotOf returns the slot of a key, from 0 to Slots-1: the top bits of its xxHash64.

@@ -36,14 +36,14 @@ func startWatchers(ctx context.Context, all ...*watched) (*watchers, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var clients sync.WaitGroup
 	w := &watchers{stop: func() { cancel(); clients.Wait() }, delivered: make(chan struct{}, 1)}
-	patience, done := context.WithTimeout(ctx, time.Minute)
+	timeout, done := context.WithTimeout(ctx, time.Minute)
 	defer done()
 	starting, started := make(chan struct{}, 4), 0
 	admit := func() error {
 		select {
 		case starting <- struct{}{}:
 			return nil
-		case <-patience.Done():
+		case <-timeout.Done():
 			return fmt.Errorf("only about %d clients got their first answer: %s", started, w.problems())
 		}
 	}

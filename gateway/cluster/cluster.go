@@ -1,5 +1,5 @@
-// Package cluster says how a ringkv cluster is: first in one sentence, then node by node, and then
-// what to do about it.
+// Package cluster computes the cluster status: a one-sentence summary, the state of each node, and
+// what the operator should do.
 //
 //	placement, answers of the nodes ──► Judge ──► Status ──► JSON, text, page, metrics
 //
@@ -31,10 +31,10 @@ const (
 // A Status is what people see of a cluster.
 type Status struct {
 	State   Level  `json:"state"`
-	Summary string `json:"summary"`  // the sentence that matters
-	Copies  int    `json:"copies"`   // that the key with the fewest has now
-	Wanted  int    `json:"replicas"` // that each key should have
-	MayFail int    `json:"may_fail"` // nodes, whichever they are, until a key can't be served
+	Summary string `json:"summary"`  // one sentence on how safe the keys are
+	Copies  int    `json:"copies"`   // the fewest copies that any key has now
+	Wanted  int    `json:"replicas"` // the replication factor
+	MayFail int    `json:"may_fail"` // how many more nodes can fail without an outage
 	Nodes   []Node `json:"nodes"`
 	Move    *Move  `json:"move"` // null if no data moves
 	// MoveLeft is about how long the move still takes, in seconds; 0 if that isn't known.
@@ -55,7 +55,7 @@ type Node struct {
 	State   string `json:"state"` // up or down
 	Zone    string `json:"zone"`  // empty for none
 	Weight  int    `json:"weight"`
-	Slots   int    `json:"slots"` // of 4,096 that it should hold a copy of
+	Slots   int    `json:"slots"` // how many slots the node is a replica of
 	// Evicted says that it was taken out of the placement for being down, and wasn't given up.
 	Evicted bool `json:"evicted,omitempty"`
 	*Report      // null members if it doesn't answer
@@ -65,15 +65,15 @@ type Node struct {
 type Report struct {
 	Version  string `json:"version"`
 	Keys     int64  `json:"keys"`
-	Bytes    int64  `json:"bytes"`                     // of its newest records
-	Free     *int64 `json:"disk_free_bytes,omitempty"` // on its disk
+	Bytes    int64  `json:"bytes"`                     // size of its current records
+	Free     *int64 `json:"disk_free_bytes,omitempty"` // free bytes on its disk
 	Size     int64  `json:"disk_size_bytes,omitempty"`
-	MoveRate int64  `json:"move_rate,omitempty"`       // bytes a second that it copies at most
+	MoveRate int64  `json:"move_rate,omitempty"`       // rebalance limit, in bytes a second
 	Damaged  int    `json:"damaged"`                   // records found damaged since its start
-	Copying  bool   `json:"history_copying,omitempty"` // old values that other nodes have
+	Copying  bool   `json:"history_copying,omitempty"` // history backfill is in progress
 	// While data moves, a node takes over one slot after the other.
-	Owned     int `json:"slots_owned"`     // that it has taken over so far
-	Unsettled int `json:"slots_unsettled"` // of those: it hasn't all keys yet
+	Owned     int `json:"slots_owned"`     // slots taken over so far
+	Unsettled int `json:"slots_unsettled"` // owned slots that are not in sync yet
 }
 
 // A Move is the way from one generation of the placement into another, as the nodes say how far
@@ -83,8 +83,8 @@ type Move struct {
 	To       uint64   `json:"to"`
 	Why      string   `json:"why,omitempty"`
 	Slots    int      `json:"slots"`    // copies of slots that move to other passing nodes
-	Settled  int      `json:"settled"`  // of those: the node holds everything
-	Progress float64  `json:"progress"` // the same as a part, 0 to 1
+	Settled  int      `json:"settled"`  // moving copies that are in sync
+	Progress float64  `json:"progress"` // Settled as a fraction of Slots
 	Waiting  []string `json:"waiting"`  // passing nodes that lack something, or didn't say
 }
 
@@ -267,7 +267,7 @@ func (f *Facts) advise(s *Status) {
 		}
 	}
 	if f.Trouble != nil {
-		add("repair it in peace: requests go on with the nodes known last",
+		add("repair it. Meanwhile, requests go on with the last known nodes",
 			"Consul gives no usable answer (%v)", f.Trouble)
 	}
 }

@@ -2,11 +2,11 @@ package placement
 
 // A Progress is how far a node has come with what the placement gives it. It is what /move answers.
 type Progress struct {
-	Generation uint64 `json:"generation"`       // of the placement that it goes by
+	Generation uint64 `json:"generation"`       // generation of the node's placement
 	Owned      int    `json:"slots_owned"`      // slots that it should hold a copy of
-	Unsettled  int    `json:"slots_unsettled"`  // of those, how many it has not caught up with
+	Unsettled  int    `json:"slots_unsettled"`  // owned slots that are not in sync yet
 	Oldest     uint64 `json:"oldest_unsettled"` // epoch that it catches up with; else Generation
-	Fetched    int64  `json:"bytes_fetched"`    // copied from others since it started
+	Fetched    int64  `json:"bytes_fetched"`    // bytes copied from others since its start
 	// Promised is the highest epoch that any slot has promised. It is Generation+1 if a slot has
 	// promised what the placement rules out: a generation that Consul lost, and that was written
 	// once more. Such a slot stands still until there is a placement above Promised.

@@ -49,9 +49,9 @@ func NodeID(identity string) string {
 type tables struct {
 	doc     *Document
 	gens    []Entry         // the known generations, oldest first; the last one is doc's own
-	history [][]*ReplicaSet // of each slot, oldest first
-	ring    *hashring.Ring  // of the present generation
-	places  [][]int         // in doc.Nodes, of the replicas of each slot
+	history [][]*ReplicaSet // the replica sets of each slot, oldest first
+	ring    *hashring.Ring  // the ring of the current generation
+	places  [][]int         // each slot's replicas, as indexes into doc.Nodes
 }
 
 // newTables computes the tables of doc. prev may be nil. With the tables of the document before,

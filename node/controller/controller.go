@@ -70,8 +70,8 @@ type Key interface {
 
 // Options are what a Controller is made from. All are required but LastOutage and Metrics.
 type Options struct {
-	ID, Disk string // of this node
-	Replicas int    // of each key, as this program was started
+	ID, Disk string // this node's identity
+	Replicas int    // the replication factor that this node was started with
 	Key      Key
 	Members  *poll.Latest[placement.Snapshot] // which nodes there are
 
@@ -130,7 +130,7 @@ type Controller struct {
 	asked   time.Time // when the nodes were last asked
 	behind  bool      // Consul's placement was then older than what they know
 
-	leavingSince time.Time // of leaveStep
+	leavingSince time.Time // when the current leaveStep began
 }
 
 // New returns a Controller.
@@ -229,7 +229,7 @@ func (c *Controller) proposeNext(ctx context.Context, snap *placement.Snapshot) 
 			return c.Status().Waiting, nil // what nodes said a moment ago may not hold any more
 		}
 		c.asked = s.now
-		c.ask(ctx, snap, s)
+		c.pollNodes(ctx, snap, s)
 	}
 	next, why := propose(s)
 	c.behind = next == nil && s.behind()

@@ -19,9 +19,9 @@ const (
 // placement. Then it goes on serving the nodes that take over its data, until all of them have it.
 type Leaving struct {
 	State      string   `json:"state"`                // "asked", "handing over" or "left"
-	Generation uint64   `json:"generation,omitempty"` // of the placement that is without it
+	Generation uint64   `json:"generation,omitempty"` // the first generation without this node
 	Waiting    []string `json:"waiting"`              // nodes that have to catch up first
-	Detail     string   `json:"detail"`               // the same as a sentence
+	Detail     string   `json:"detail"`               // the state as a sentence
 }
 
 var askedToLeave = Leaving{

@@ -15,7 +15,7 @@ const callTimeout = 5 * time.Second // one call to Consul
 
 // A Refusal says why a change isn't made.
 type Refusal struct {
-	Reason string // and what to do
+	Reason string // the cause, and what to do
 	Later  bool   // the same request may succeed later, without any action
 }
 
@@ -78,8 +78,8 @@ func (c *Controller) noteOutage(err error) time.Time {
 	return outage
 }
 
-// ask asks nodes which placement they remember, and how far they have come with it.
-func (c *Controller) ask(ctx context.Context, snap *placement.Snapshot, s *state) {
+// pollNodes asks nodes which placement they remember, and how far they have come with it.
+func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s *state) {
 	nodes := snap.Answering()
 	s.remembered = nodeclient.AskAll(ctx, nodes, c.o.Remembered)
 	s.progress = nodeclient.AskAll(ctx, nodes, c.o.Progress)
@@ -125,7 +125,7 @@ func (c *Controller) gather(ctx context.Context) (*state, error) {
 	}
 	s, err := c.observe(ctx, snap)
 	if err == nil {
-		c.ask(ctx, snap, s)
+		c.pollNodes(ctx, snap, s)
 	}
 	return s, err
 }
@@ -154,9 +154,9 @@ func (c *Controller) change(
 
 // A tracker knows since when nodes answer, and since when they don't any more.
 type tracker struct {
-	present []candidate          // those that answer, sorted by id
+	present []candidate          // nodes that respond, sorted by id
 	changed time.Time            // when a node came or went
-	gone    map[string]time.Time // by identity, since when nodes of a placement don't
+	gone    map[string]time.Time // since when each placed node is silent, by identity
 }
 
 // update notes which nodes answer at now. The time of a node starts over if it comes back, comes

@@ -15,20 +15,20 @@ import (
 
 // A Load is what a node says of its disk.
 type Load struct {
-	Bytes int64  `json:"bytes"`           // of what it stores
-	Slots int    `json:"slots_owned"`     // that it should hold a copy of
+	Bytes int64  `json:"bytes"`           // size of its current records
+	Slots int    `json:"slots_owned"`     // how many slots it is a replica of
 	Free  *int64 `json:"disk_free_bytes"` // nil if it doesn't say
 	Rate  int64  `json:"move_rate"`       // bytes a second that it copies at most; 0 if it doesn't say
-	Past  bool   `json:"history_copying"` // it still copies old values
+	Past  bool   `json:"history_copying"` // history backfill is in progress
 }
 
 // A Plan says what it would take for a node to leave.
 type Plan struct {
-	Bytes   int64   `json:"bytes"`   // that other nodes would copy
-	Seconds int64   `json:"seconds"` // that it would take, about
-	Room    bool    `json:"room"`    // all of them have room for it
+	Bytes   int64   `json:"bytes"`   // bytes that other nodes would copy
+	Seconds int64   `json:"seconds"` // estimated duration
+	Room    bool    `json:"room"`    // the other nodes have enough disk space
 	Nodes   []Taker `json:"nodes"`
-	Detail  string  `json:"detail"` // the same as a sentence
+	Detail  string  `json:"detail"` // the plan as a sentence
 }
 
 // A Taker is a node that would take over a part of the data.

@@ -42,7 +42,7 @@ type state struct {
 	outage         time.Time            // when Consul was last out of reach; zero if never
 
 	stored   *placement.Document // what Consul holds; nil if the key does not exist
-	modified uint64              // index at which that was written
+	modified uint64              // Consul's ModifyIndex of the stored placement
 	own      *placement.Document // what this node remembers; nil if nothing
 
 	// By id of the present nodes that have answered:
@@ -145,7 +145,7 @@ func (s *state) target() target {
 		nodes[n.ID] = n
 	}
 	var joined, wiped, altered []string
-	var first *candidate // of those that join
+	var first *candidate // the joining node that has waited longest
 	early, late := false, false
 	for _, c := range s.present {
 		n, known := nodes[c.ID]

@@ -13,11 +13,11 @@ import (
 // A Loss is what removing nodes by force comes to.
 type Loss struct {
 	Lost       []string         `json:"lost"`       // identities of the removed nodes
-	Generation uint64           `json:"generation"` // of the placement without them
-	Nodes      int              `json:"nodes"`      // that are left in it
+	Generation uint64           `json:"generation"` // the first generation without them
+	Nodes      int              `json:"nodes"`      // how many nodes remain
 	Settled    bool             `json:"settled"`    // the others had caught up; if not, at worst
 	Slots      placement.Losses `json:"slots"`
-	Detail     string           `json:"detail"` // the same as a sentence
+	Detail     string           `json:"detail"` // the result as a sentence
 	Written    bool             `json:"written"`
 }
 

@@ -99,7 +99,7 @@ func requests(
 				case "cas":
 					err = increment(ctx, c, subjects[0])
 				default:
-					err = ask(ctx, c, i, len(times[i]))
+					err = request(ctx, c, i, len(times[i]))
 				}
 				times[i] = append(times[i], time.Since(sent))
 			}
@@ -110,8 +110,8 @@ func requests(
 	return slices.Concat(times...), time.Since(start), err
 }
 
-// ask sends one request for a key at random. Each write has another value.
-func ask(ctx context.Context, c *clientv3.Client, client, count int) (err error) {
+// request sends one request for a key at random. Each write has another value.
+func request(ctx context.Context, c *clientv3.Client, client, count int) (err error) {
 	key := fmt.Sprintf("%d-%09d", *size, 1+rand.IntN(*keys))
 	if writes, _ := strconv.Atoi(*what); rand.IntN(100) < writes {
 		_, err = c.Put(ctx, key, fmt.Sprintf("%03d%09d", client, count)+strings.Repeat("v", *size-12))
