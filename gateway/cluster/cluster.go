@@ -259,7 +259,7 @@ func (f *Facts) advise(s *Status) {
 				bytes(*free))
 		}
 		if n.Copying {
-			add("replace no other node before that, or they may be lost", "%s still copies old values", n.ID)
+			add("replace no other node until it is done, or history may be lost", "%s is backfilling history", n.ID)
 		}
 		if n.Damaged > 0 {
 			add("replace its disk soon. The other nodes repair the data",

@@ -103,10 +103,10 @@ To do:
     give it a larger disk, or add a node.
   b has found 2 damaged records:
     replace its disk soon. The other nodes repair the data.
-  d still copies old values:
-    replace no other node before that, or they may be lost.
+  d is backfilling history:
+    replace no other node until it is done, or history may be lost.
   Consul gives no usable answer (No cluster leader):
-    repair it in peace: requests go on with the nodes known last.
+    repair it. Meanwhile, requests go on with the last known nodes.
 `
 	if got := s.Text(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

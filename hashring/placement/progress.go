@@ -14,7 +14,7 @@ type Progress struct {
 	// Silent lists some nodes of the placement that give this node no answer, first those that
 	// Consul calls passing.
 	Silent []string `json:"silent,omitempty"`
-	// CopiesPast says that other nodes may know more old values of its slots.
+	// CopiesPast says that other nodes may have more history of its slots: backfill is not done.
 	CopiesPast bool `json:"history_copying,omitempty"`
 }
 

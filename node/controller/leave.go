@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	leaveEvery = time.Second // how often a node that leaves looks how far the others have come
-	pastWait   = time.Hour   // how long changes wait at most until nodes have copied old values
+	leaveEvery   = time.Second // how often a node that leaves looks how far the others have come
+	backfillWait = time.Hour   // how long changes wait at most for backfills of history
 )
 
 // Leaving is how far a node has come in leaving the cluster for good. First it is taken out of the
@@ -95,8 +95,8 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 			c.leavingSince = time.Now()
 		}
 		leave := func(s *state) (*placement.Document, error) {
-			if ids := s.mayCopy(c.o.ID); len(ids) > 0 && s.now.Sub(c.leavingSince) < pastWait {
-				return nil, later("these nodes have to copy old values first: %s", names(ids))
+			if ids := s.mayCopy(c.o.ID); len(ids) > 0 && s.now.Sub(c.leavingSince) < backfillWait {
+				return nil, later("these nodes have to backfill history first: %s", names(ids))
 			}
 			return s.leave(c.o.ID, c.o.Disk)
 		}

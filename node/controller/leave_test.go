@@ -169,7 +169,7 @@ func TestLeavingTakesItsTime(t *testing.T) {
 	})
 }
 
-// Others copy old values from this node, which waits for them, but not for ever. Whether it copies
+// Others copy history from this node, which waits for them, but not for ever. Whether it copies
 // some itself doesn't matter.
 func TestLeavingWaitsForThePast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -177,12 +177,12 @@ func TestLeavingWaitsForThePast(t *testing.T) {
 		f.settle("a b c d")
 		f.copies = map[string]bool{"b": true, "d": true}
 		f.step("asked")
-		f.wantDetail("copy old values first: b")
+		f.wantDetail("backfill history first: b")
 		f.settle("a c d") // b restarts
 		f.step("asked")
-		f.wantDetail("copy old values first: b")
+		f.wantDetail("backfill history first: b")
 		f.settle("a b c d")
-		time.Sleep(pastWait - time.Second)
+		time.Sleep(backfillWait - time.Second)
 		f.step("asked")
 		time.Sleep(time.Second)
 		f.step("asked")

@@ -104,8 +104,8 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 			": add a node, or free some space first"
 	}
 	if len(copying) > 0 {
-		p.Detail += ". Wait until old values are copied to " + strings.Join(copying, ", ") +
-			", or they may be lost"
+		p.Detail += ". Wait until history is backfilled on " + strings.Join(copying, ", ") +
+			", or it may be lost"
 	}
 	return p
 }

@@ -26,7 +26,7 @@ func (s *state) catchingUp() (ids []string) {
 	return ids
 }
 
-// copying returns the nodes of the placement that copy old values, or may do so once they are back.
+// copying returns the nodes of the placement that copy history, or may do so once they are back.
 // If slots move meanwhile from replicas that have them, too few may know them.
 func (s *state) copying() (ids []string) {
 	for _, n := range s.stored.Nodes {
@@ -38,7 +38,7 @@ func (s *state) copying() (ids []string) {
 	return ids
 }
 
-// mayCopy returns the nodes of the placement other than id that copy old values, or don't say.
+// mayCopy returns the nodes of the placement other than id that copy history, or don't say.
 func (s *state) mayCopy(id string) (ids []string) {
 	if s.stored == nil {
 		return nil

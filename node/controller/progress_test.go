@@ -86,19 +86,19 @@ func TestWhoJoinsWaitsForThePast(t *testing.T) {
 	d := s.progress["d"]
 	d.CopiesPast = true
 	s.progress["d"] = d
-	s.changed = s.now.Add(time.Second - pastWait)
-	if d, why := propose(s); d != nil || !strings.Contains(why, "copy old values: d") {
-		t.Errorf("propose = %s, %q, want that d copies old values", line(d), why)
+	s.changed = s.now.Add(time.Second - backfillWait)
+	if d, why := propose(s); d != nil || !strings.Contains(why, "backfill history: d") {
+		t.Errorf("propose = %s, %q, want that d copies history", line(d), why)
 	}
-	s.changed = s.now.Add(-pastWait)
+	s.changed = s.now.Add(-backfillWait)
 	if d, why := propose(s); line(d) != "2: a b c d e" {
 		t.Errorf("after an hour, propose = %s, %q, want that e joins", line(d), why)
 	}
 	s = seen(t, doc(t, "a b c", "a b c d"), "a b c e")
 	s.progress, s.changed, s.rebalanceAfter = reached(1, "a b c"), s.now, time.Minute
 	s.down = map[string]time.Time{"d": s.now}
-	if d, why := propose(s); d != nil || !strings.Contains(why, "copy old values: d") {
-		t.Errorf("while d restarts, propose = %s, %q, want that d copies old values", line(d), why)
+	if d, why := propose(s); d != nil || !strings.Contains(why, "backfill history: d") {
+		t.Errorf("while d restarts, propose = %s, %q, want that d copies history", line(d), why)
 	}
 }
 

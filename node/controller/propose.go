@@ -117,8 +117,8 @@ func (s *state) change() (*placement.Document, string, error) {
 		return nil, fmt.Sprintf("%s; first these nodes have to catch up with generation %d: %s",
 			t.why, s.stored.Generation, names(s.catchingUp())), nil
 	}
-	if ids := s.copying(); !t.urgent && len(ids) > 0 && s.now.Sub(s.changed) < pastWait {
-		return nil, fmt.Sprintf("%s; first these nodes have to copy old values: %s", t.why,
+	if ids := s.copying(); !t.urgent && len(ids) > 0 && s.now.Sub(s.changed) < backfillWait {
+		return nil, fmt.Sprintf("%s; first these nodes have to backfill history: %s", t.why,
 			names(ids)), nil
 	}
 	next, err := placement.Next(s.trimmed(), t.nodes, t.why)
@@ -135,7 +135,7 @@ type target struct {
 // target returns the nodes that the stored placement should list. A node counts once it has passed
 // for 2 s. It waits for others that are younger, but not for longer than 10 s: so nodes that start
 // together come in together. Nodes that have waited for longer come in one by one, the oldest first.
-// Then each slot gets one new replica at a time, which copies old values from the others.
+// Then each slot gets one new replica at a time, which copies history from the others.
 func (s *state) target() target {
 	if s.stored == nil {
 		return target{}
