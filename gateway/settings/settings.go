@@ -56,13 +56,13 @@ func (l *List) Set(text string) error {
 	return nil
 }
 
-const aboutFlags = "Each flag has a variable: -max-value is RINGKV_MAX_VALUE. The flag wins.\n" +
-	"Consul's own variables count, too: CONSUL_HTTP_ADDR (127.0.0.1:8500 without it), " +
-	"CONSUL_HTTP_TOKEN, and others.\n" +
-	"-version alone prints the version."
+const aboutFlags = `Every flag can also be set in the environment: -max-value as RINGKV_MAX_VALUE.
+The flag takes precedence. Consul's own variables apply too: CONSUL_HTTP_ADDR
+(default 127.0.0.1:8500), CONSUL_HTTP_TOKEN and others.
+-version, as the only argument, prints the version.`
 
-// Parse reads args, and for each flag that they lack its twin RINGKV_<FLAG> from the environment.
-// Asked for help it writes about, and the flags, to out, and returns flag.ErrHelp. Every other
+// Parse sets the flags of fs from args, and those that args lacks from the environment variables
+// RINGKV_<FLAG>. For -h it writes about and the flags to out, and returns flag.ErrHelp. Every other
 // error is one line for the user.
 func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	fs.SetOutput(io.Discard)
@@ -72,6 +72,7 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 		if _, err := fmt.Fprintf(out, "%s\n\n%s\n\nFlags:\n", about, aboutFlags); err != nil {
 			return err
 		}
+		fs.VisitAll(func(f *flag.Flag) { f.Usage = wrap(f.Usage) })
 		fs.SetOutput(out)
 		fs.PrintDefaults()
 		return flag.ErrHelp
@@ -84,8 +85,22 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	return nil
 }
 
-// explain returns what was wrong with a flag, with what the flag takes in place of package flag's
-// "parse error".
+// wrap breaks a flag's help into lines that fit 80 columns once package flag has indented them.
+func wrap(help string) string {
+	const width = 72
+	var lines []string
+	for _, word := range strings.Fields(help) {
+		if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, word)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// explain rewrites an error message of package flag, so that it says which values the flag accepts
+// instead of "parse error".
 func explain(fs *flag.FlagSet, what string) string {
 	if before, _, found := strings.Cut(what, "slog: "); found {
 		return before + "want debug, info, warn or error"
@@ -187,29 +202,37 @@ type Flags struct {
 // Add adds the flags to fs. addr is where the program listens by default.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	f.MaxValue = 8 << 20
-	fs.StringVar(&f.Addr, "addr", addr, "HTTP listen `address`")
+	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
 	fs.StringVar(&f.Advertise, "advertise", "",
-		"`host:port` for Consul and the nodes. Found from -addr and the host if empty")
-	fs.IntVar(&f.Replicas, "replicas", 3, "`copies` of each key, the same on all programs. "+
-		"Each one costs disk space, and a write for each PUT")
-	fs.Var(&f.Nodes, "nodes", "`host:port,...` of all nodes: a fixed ring without Consul")
+		"`host:port` that is registered in Consul, and at which others reach this program. "+
+			"If empty, it is derived from -addr and the host's addresses")
+	fs.IntVar(&f.Replicas, "replicas", 3,
+		"replication factor: the `number` of nodes that store each key. It must be the same on all "+
+			"nodes and gateways. Each replica costs disk space, and one more write for each PUT")
+	fs.Var(&f.Nodes, "nodes",
+		"static membership: the `host:port,...` of all nodes, for a fixed ring without Consul")
 	fs.StringVar(&f.Service, "service", "ringkv-node",
-		"`name` of the nodes' service in Consul. It names the cluster")
-	fs.Var(&f.MaxValue, "max-value", "`bytes` of the largest value, the same on all programs. "+
-		"Larger ones take more memory. "+
-		"Never lower it below what is stored: that can't be read any more")
-	fs.Var(&f.Trust, "trust", "`who` needs no Consul token: any (the default), loopback, networks "+
-		"such as loopback,10.0.0.0/8, or none. With any, everybody who reaches this program can read "+
-		"and write all keys")
-	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true, "false if a proxy on this machine hands "+
-		"on requests. Then no request counts as one from this machine")
-	fs.StringVar(&f.CertFile, "tls-cert-file", "", "`file` with the certificate for clients that "+
-		"speak HTTPS, in PEM. It is read again once it has changed")
-	fs.StringVar(&f.KeyFile, "tls-key-file", "", "`file` with the certificate's key, in PEM")
+		"Consul service `name` of the nodes, which also identifies the cluster")
+	fs.Var(&f.MaxValue, "max-value",
+		"maximum `size` of a value. It must be the same on all nodes and gateways. Larger values "+
+			"take more memory. Never lower it below the size of a stored value, which would "+
+			"become unreadable")
+	fs.Var(&f.Trust, "trust",
+		"`clients` that are exempt from authentication: any, none, loopback, or a list with "+
+			"networks such as loopback,10.0.0.0/8. Every setting but any requires a Consul ACL "+
+			"token of all other clients, and enables mutual TLS between nodes and gateways that "+
+			"use Consul. With any, everyone who can reach this program can read and write all "+
+			"keys (default any)") // package flag doesn't print a default that is the zero value
+	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true,
+		"treat requests from loopback addresses as local. Set it to false behind a reverse proxy "+
+			"on the same machine, so that the proxy's clients don't count as local")
+	fs.StringVar(&f.CertFile, "tls-cert-file", "",
+		"PEM `file` with the TLS certificate that is served to HTTPS clients. It is reloaded when "+
+			"it changes")
+	fs.StringVar(&f.KeyFile, "tls-key-file", "", "PEM `file` with the private key of -tls-cert-file")
 	fs.TextVar(&f.LogLevel, "log-level", slog.LevelInfo,
-		"`level` from which on is logged: debug, info, warn or error")
-	fs.StringVar(&f.LogFormat, "log-format", "text",
-		"`format` of the log: text, or json for machines")
+		"minimum log `level`: debug, info, warn or error")
+	fs.StringVar(&f.LogFormat, "log-format", "text", "log `format`: text or json")
 }
 
 // HTTPS reports whether the program has a certificate for its clients.

@@ -73,6 +73,21 @@ func TestHelpNamesEachFlagAndDefault(t *testing.T) {
 	}
 }
 
+func TestHelpWrapsLongLines(t *testing.T) {
+	fs, help := flag.NewFlagSet("prog", flag.ContinueOnError), strings.Repeat("many words ", 30)
+	fs.Bool("long", false, help)
+	var out strings.Builder
+	_ = settings.Parse(fs, []string{"-h"}, &out, "") // flag.ErrHelp
+	for line := range strings.SplitSeq(strings.ReplaceAll(out.String(), "\t", "    "), "\n") {
+		if len(line) > 80 {
+			t.Errorf("a line has %d columns, want at most 80: %s", len(line), line)
+		}
+	}
+	if !strings.Contains(strings.Join(strings.Fields(out.String()), " ")+" ", help) {
+		t.Errorf("words of the help are missing:\n%s", &out)
+	}
+}
+
 func TestAdvertise(t *testing.T) {
 	for _, tt := range []struct{ name, given, listen, agent, want string }{
 		{"given", "h:1", ":0", "", "h:1"},
