@@ -1,4 +1,4 @@
-# Alarms for Prometheus. Get up for those that are critical. The others can wait until morning.
+# Prometheus alerting rules. Page on severity critical; warnings can wait until morning.
 # `page` and `line` lead to what to do. The Debian package has the page in /usr/share/doc/ringkv.
 groups:
   - name: ringkv
@@ -11,7 +11,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of requests for keys end with {{ $labels.outcome }}'
+          summary: '{{ $value | humanizePercentage }} of KV requests fail with {{ $labels.outcome }}'
           page: deploy/README.md#when-something-is-wrong
           line: '`{{ $labels.outcome }}`'
 
@@ -20,7 +20,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the keys can be neither read nor written'
+          summary: '{{ $value | humanizePercentage }} of the keys are unavailable for reads and writes'
           page: deploy/README.md#when-something-is-wrong
           line: Keys can't be read or written
 
@@ -32,7 +32,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: 'No gateway shows metrics, though {{ $value }} nodes do'
+          summary: 'No gateway is being scraped, although {{ $value }} nodes are'
           page: deploy/README.md#when-something-is-wrong
           line: Nothing answers
 
@@ -42,7 +42,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value }} nodes are down. Keys that have two of their three copies there fail'
+          summary: '{{ $value }} nodes are down. Keys with two of their three replicas on them have lost their quorum'
           page: deploy/README.md#when-something-is-wrong
           line: A node is down, or critical in Consul
 
@@ -51,7 +51,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'No node and no gateway shows metrics'
+          summary: 'No ringkv node or gateway is being scraped'
           page: deploy/README.md#when-something-is-wrong
           line: Nothing answers
 
@@ -60,7 +60,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Nodes that are down: {{ $value }}. Start them, or give them up'
+          summary: 'Nodes down or evicted: {{ $value }}. Start them, or remove them with kvnode remove'
           page: deploy/README.md#when-something-is-wrong
           line: A node is down, or critical in Consul
 
@@ -69,7 +69,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left'
+          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space'
           page: deploy/README.md#when-something-is-wrong
           line: A disk is nearly full
 
@@ -77,7 +77,7 @@ groups:
         expr: increase(ringkv_replica_commit_failures_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} refuses writes'
+          summary: 'Disk writes are failing on {{ $labels.instance }}'
           page: deploy/README.md#when-something-is-wrong
           line: '"the disk does not work"'
 
@@ -85,7 +85,7 @@ groups:
         expr: delta(ringkv_store_damaged[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} has damaged {{ $value }} values. Others had them, too'
+          summary: '{{ $labels.instance }} found {{ $value }} corrupt records on its disk, to be repaired from other replicas'
           page: deploy/README.md#when-something-is-wrong
           line: '`ringkv_store_damaged` grows'
 
@@ -96,7 +96,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} lacks data of {{ $value }} slots, and gets no more of it'
+          summary: 'Rebalance stalled: {{ $value }} slots on {{ $labels.instance }} are not in sync and make no progress'
           page: deploy/README.md#when-something-is-wrong
           line: A rebalance doesn't end
 
@@ -107,7 +107,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'One {{ $labels.op }} in a hundred takes longer than {{ $value | humanizeDuration }}'
+          summary: 'p99 quorum {{ $labels.op }} latency is {{ $value | humanizeDuration }}'
           page: deploy/README.md#when-something-is-wrong
           line: Slow requests
 
@@ -116,7 +116,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Consul has not answered for {{ $value | humanizeDuration }}'
+          summary: 'Consul has been unreachable for {{ $value | humanizeDuration }}'
           page: deploy/README.md#when-something-is-wrong
           line: Consul is down
 
@@ -125,7 +125,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Consul refuses the token of {{ $labels.instance }}'
+          summary: 'Consul denies the ACL token of {{ $labels.instance }}'
           page: deploy/README.md#when-something-is-wrong
           line: Consul refuses a token
 
@@ -133,7 +133,7 @@ groups:
         expr: increase(ringkv_replica_too_far_ahead_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refuses writes, as another clock is far ahead of its own'
+          summary: 'Clock skew: {{ $labels.instance }} rejects writes from a clock that is too far ahead of its own'
           page: deploy/README.md#when-something-is-wrong
           line: '"the version too far ahead"'
 
@@ -142,6 +142,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} keeps reaching its limit {{ $labels.limit }}'
+          summary: '{{ $labels.instance }} keeps reaching the capacity limit {{ $labels.limit }}'
           page: deploy/README.md#when-something-is-wrong
           line: '"reached the limit"'

@@ -53,7 +53,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, outcome: quorum_unavailable}
             exp_annotations:
-              summary: '1% of requests for keys end with quorum_unavailable'
+              summary: '1% of KV requests fail with quorum_unavailable'
               page: deploy/README.md#when-something-is-wrong
               line: '`quorum_unavailable`'
     promql_expr_test: # each of the alarms has fired

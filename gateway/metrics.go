@@ -16,10 +16,11 @@ const maxStatusAge = 5 * time.Minute
 
 var (
 	stateDesc = prometheus.NewDesc("ringkv_cluster_state",
-		"1 for the state that ringkv status reports through this gateway: well, short or down.",
+		"1 for the cluster's state as ringkv status reports it through this gateway: well, "+
+			"short (under-replicated) or down (keys are unavailable).",
 		[]string{"state"}, nil)
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
-		"Slots, of 4096, whose keys this gateway can neither read nor write.", nil, nil)
+		"Slots, out of 4096, whose keys this gateway can neither read nor write.", nil, nil)
 )
 
 // A situation is what a gateway knows of the cluster without asking the nodes. A node that dies,

@@ -75,7 +75,7 @@ func New(o Options) *Control {
 		calls: semaphore.NewWeighted(maxCalls), newcomers: semaphore.NewWeighted(maxNewcomers),
 		tokenless: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ringkv_http_requests_without_token_total",
-			Help: "Requests that had no Consul token, and need one if -trust is set so."})}
+			Help: "Requests without a Consul ACL token, which a stricter -trust may reject."})}
 	o.Metrics.MustRegister(ac.tokenless)
 	const advice = "add a gateway, or add clients that read many keys to -trust"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)

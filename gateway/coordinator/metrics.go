@@ -21,7 +21,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	factory := promauto.With(reg)
 	quorum := factory.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "ringkv_coordinator_quorum_seconds",
-		Help:    "Time until a quorum had answered a read, or accepted a write.",
+		Help:    "Quorum latency: time until a quorum answered a read or accepted a write.",
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 15),
 	}, []string{"op"})
 	counter := func(name, help string) prometheus.Counter {
@@ -31,14 +31,14 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return &Metrics{
 		read:    quorum.WithLabelValues("read"),
 		write:   quorum.WithLabelValues("write"),
-		hedges:  counter("hedges", "Reads that asked more replicas, as some were slow."),
-		repairs: counter("read_repairs", "Reads that brought the newest value to replicas."),
-		ballots: counter("ballots", "Ballots of conditional writes and difficult reads."),
+		hedges:  counter("hedges", "Hedged reads, which asked further replicas as one was slow."),
+		repairs: counter("read_repairs", "Read repairs: reads that updated stale replicas."),
+		ballots: counter("ballots", "Ballots started by conditional writes and contended reads."),
 
-		fast: counter("fast_writes", "PUTs that were sent at once, in one round trip."),
+		fast: counter("fast_writes", "PUTs on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",
-			"PUTs that read versions first, as a replica was unwell."),
-		retried: counter("retried_writes", "Writes sent again with a higher version."),
+			"PUTs that read the current version first, because a replica was unhealthy."),
+		retried: counter("retried_writes", "Writes retried with a higher version."),
 	}
 }
 

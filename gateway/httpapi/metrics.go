@@ -34,16 +34,17 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 	m := &metrics{
 		registry: reg,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ringkv_http_requests_total", Help: "Requests answered, by how they ended.",
+			Name: "ringkv_http_requests_total",
+			Help: "Completed HTTP requests. The outcome is ok, or a name such as not_found.",
 		}, []string{"route", "method", "outcome"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "ringkv_http_request_duration_seconds",
-			Help: "Time from the headers to the end of the answer.",
+			Help: "HTTP request latency, from the request's headers to the end of the response.",
 			Buckets: []float64{.00025, .0005, .001, .0025, .005, .01, .025,
 				.05, .1, .25, .5, 1, 2.5, 5},
 		}, []string{"route", "method"}),
 		inflight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "ringkv_http_inflight_requests", Help: "Requests under way.",
+			Name: "ringkv_http_inflight_requests", Help: "HTTP requests in flight.",
 		}),
 		of: map[[2]string]*series{},
 	}
@@ -89,11 +90,11 @@ func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) {
 func (m *metrics) watchInflight(v *Values) {
 	m.registry.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ringkv_http_inflight_bytes", Help: "Bytes of the values of requests under way.",
+			Name: "ringkv_http_inflight_bytes", Help: "Size of the values of in-flight requests.",
 		}, func() float64 { return float64(v.used.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "ringkv_http_inflight_limit_bytes",
-			Help: "Bytes above which requests are refused.",
+			Help: "Limit on ringkv_http_inflight_bytes. Requests beyond it get 503 overloaded.",
 		}, func() float64 { return float64(v.MaxInflight) }))
 }
 

@@ -38,7 +38,8 @@ func withOldNames(g prometheus.Gatherer) prometheus.GathererFunc {
 		for old, name := range oldNames {
 			if f := now[name]; f != nil {
 				families = append(families, &dto.MetricFamily{Name: &old, Type: f.Type,
-					Metric: f.Metric, Help: new("Old name of " + cmp.Or(name, "nothing: stays 0") + ".")})
+					Metric: f.Metric, Help: new("Deprecated name of " +
+						cmp.Or(name, "a removed metric; always 0") + ".")})
 			}
 		}
 		slices.SortFunc(families, func(a, b *dto.MetricFamily) int {

@@ -19,10 +19,10 @@ func TestMetricsHaveTheirOldNames(t *testing.T) {
 # HELP ringkv_controller_proposals_total Proposals.
 # TYPE ringkv_controller_proposals_total counter
 ringkv_controller_proposals_total{outcome="written"} 3
-# HELP ringkv_keeper_proposals_total Old name of ringkv_controller_proposals_total.
+# HELP ringkv_keeper_proposals_total Deprecated name of ringkv_controller_proposals_total.
 # TYPE ringkv_keeper_proposals_total counter
 ringkv_keeper_proposals_total{outcome="written"} 3
-# HELP ringkv_placement_index_resets_total Old name of nothing: stays 0.
+# HELP ringkv_placement_index_resets_total Deprecated name of a removed metric; always 0.
 # TYPE ringkv_placement_index_resets_total counter
 ringkv_placement_index_resets_total 0
 `), "ringkv_controller_proposals_total", "ringkv_keeper_proposals_total",

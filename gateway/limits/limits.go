@@ -72,7 +72,7 @@ func (s *Set) Declare(name string, value int, what, do string) *Limit {
 	s.limits[name] = l
 	labels := prometheus.Labels{"limit": name}
 	s.metrics.NewGauge(prometheus.GaugeOpts{Name: "ringkv_limit", ConstLabels: labels,
-		Help: "The value of a capacity limit."}).Set(float64(value))
+		Help: "Configured value of a capacity limit."}).Set(float64(value))
 	s.metrics.NewCounterFunc(prometheus.CounterOpts{Name: "ringkv_limit_reached_total",
 		ConstLabels: labels, Help: "Times that a capacity limit was reached."},
 		func() float64 { return float64(l.count.Load()) })

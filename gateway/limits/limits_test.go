@@ -29,7 +29,7 @@ func TestALimitIsReportedForTenMinutes(t *testing.T) {
 			t.Errorf("after %v: %v", shownFor, got)
 		}
 		if err := testutil.GatherAndCompare(reg, strings.NewReader(`
-# HELP ringkv_limit The value of a capacity limit.
+# HELP ringkv_limit Configured value of a capacity limit.
 # TYPE ringkv_limit gauge
 ringkv_limit{limit="seats"} 3
 ringkv_limit{limit="unused"} 5

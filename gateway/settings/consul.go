@@ -66,7 +66,7 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	c.token, c.tokenFile = config.Token, config.TokenFile
 	config.HttpClient.Transport = c
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_consul_refusals",
-		Help: "Kinds of requests that Consul refuses this program's token now."},
+		Help: "Distinct ACL errors with which Consul currently denies this program's token."},
 		func() float64 { return float64(len(c.Refusals())) }))
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -39,15 +39,17 @@ func (m maker) counter(name, help string) prometheus.Counter {
 }
 
 func (m maker) common() common {
-	return common{m.NewGauge(prometheus.GaugeOpts{Name: "connections", Help: "Open connections."}),
-		m.counter("writes_total", "Write calls, each of a batch."),
-		m.counter("written_bytes_total", "Bytes written.")}
+	return common{m.NewGauge(prometheus.GaugeOpts{Name: "connections",
+		Help: "Open wire protocol connections."}),
+		m.counter("writes_total", "Socket writes, each of which sends a batch of frames."),
+		m.counter("written_bytes_total", "Bytes sent on wire protocol connections.")}
 }
 
 func newServerMetrics(r prometheus.Registerer) *serverMetrics {
 	m := newMaker(r, "server")
-	return &serverMetrics{m.common(), m.counter("refused_total", "Handshakes refused."),
-		m.counter("overloaded_total", "Requests refused because too much waited.")}
+	return &serverMetrics{m.common(),
+		m.counter("refused_total", "Handshakes of gateways and nodes that this node refused."),
+		m.counter("overloaded_total", "Requests rejected by backpressure: too much was in flight.")}
 }
 
 func newPoolMetrics(r prometheus.Registerer) *poolMetrics {
@@ -55,9 +57,11 @@ func newPoolMetrics(r prometheus.Registerer) *poolMetrics {
 	return &poolMetrics{
 		common: m.common(),
 		dials: m.NewCounterVec(prometheus.CounterOpts{
-			Name: "dials_total", Help: "Attempts to connect to a node."}, []string{"outcome"}),
-		silent:   m.counter("silences_total", "Times that a node turned silent."),
-		notSent:  m.counter("not_sent_total", "Requests that never left."),
-		noAnswer: m.counter("no_answer_total", "Requests that left and got no answer."),
+			Name: "dials_total",
+			Help: "Connection attempts to nodes, by outcome: ok, unreachable, refused or failed.",
+		}, []string{"outcome"}),
+		silent:   m.counter("silences_total", "Times that a node was marked as unresponsive."),
+		notSent:  m.counter("not_sent_total", "Requests to nodes that failed before being sent."),
+		noAnswer: m.counter("no_answer_total", "Requests sent to nodes that got no response."),
 	}
 }

@@ -46,9 +46,9 @@ func newDocuments(o Options) (*Documents, error) {
 		return promauto.With(o.Metrics).NewCounter(prometheus.CounterOpts{
 			Name: "ringkv_placement_" + name + "_total", Help: help})
 	}
-	w.unanswered = counter("errors", "Questions to Consul about the placement without an answer.")
-	w.refused = counter("refused_documents", "Placements in Consul that couldn't be used.")
-	w.unsavable = counter("save_errors", "Attempts to save the placement that failed.")
+	w.unanswered = counter("errors", "Failed Consul queries for the placement.")
+	w.refused = counter("refused_documents", "Placements in Consul that were rejected as unusable.")
+	w.unsavable = counter("save_errors", "Failed attempts to save the placement to disk.")
 	if o.Memory == nil {
 		return w, nil
 	}

@@ -19,20 +19,20 @@ func (s *Source) register(metrics promauto.Factory) {
 	}
 	gauge("ringkv_ring_generation", "Generation of the placement in use.",
 		func(v *placement.View) float64 { return float64(v.Generation()) })
-	gauge("ringkv_ring_passing_nodes", "Nodes of the placement that pass their checks.",
+	gauge("ringkv_ring_passing_nodes", "Nodes in the placement that pass their health checks.",
 		func(v *placement.View) float64 { return float64(len(v.Nodes())) })
-	gauge("ringkv_ring_down_nodes", "Nodes of the placement that don't pass their checks.",
+	gauge("ringkv_ring_down_nodes", "Nodes in the placement that fail their health checks.",
 		func(v *placement.View) float64 { return float64(len(v.Down())) })
 	gauge("ringkv_ring_evicted_nodes",
-		"Nodes that were taken out of the placement for being down, and are neither back nor given up.",
+		"Nodes evicted from the placement for being down, until they return or are removed.",
 		func(v *placement.View) float64 { return float64(len(v.Evicted())) })
-	gauge("ringkv_ring_joining_nodes", "Passing nodes that aren't in the placement yet.",
+	gauge("ringkv_ring_joining_nodes", "Healthy nodes that are not in the placement yet.",
 		func(v *placement.View) float64 { return float64(len(v.Joining())) })
-	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas differ.",
+	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas setting differs.",
 		func(v *placement.View) float64 { return float64(len(v.Refused())) })
-	gauge("ringkv_ring_age_seconds", "Time since Consul last confirmed the ring.",
+	gauge("ringkv_ring_age_seconds", "Staleness of the ring: time since Consul last confirmed it.",
 		func(*placement.View) float64 { return s.Age().Seconds() })
-	gauge("ringkv_membership_members", "Passing nodes, be they in the placement or not.",
+	gauge("ringkv_membership_members", "Healthy nodes, whether in the placement or not.",
 		func(v *placement.View) float64 { return float64(len(v.Nodes()) + len(v.Joining())) })
 }
 
@@ -42,7 +42,7 @@ func (s *Source) registerConsul(metrics promauto.Factory, nodes *Nodes) {
 		metrics.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "ringkv_membership_" + name, Help: help, ConstLabels: labels}, value)
 	}
-	gauge("skipped_entries", "Registrations of nodes in Consul that make no sense.", nil,
+	gauge("skipped_entries", "Node registrations in Consul that are ignored as invalid.", nil,
 		func() float64 { return float64(nodes.skipped.Load()) })
 	now := func() string {
 		switch {
@@ -54,7 +54,8 @@ func (s *Source) registerConsul(metrics promauto.Factory, nodes *Nodes) {
 		return "live"
 	}
 	for _, state := range []string{"cold", "live", "blind"} {
-		gauge("state", "1 for what is true: no nodes are known yet, Consul answers, or it doesn't.",
+		gauge("state", "1 for the state of service discovery: cold (no nodes are known yet), "+
+			"live (Consul answers) or blind (it doesn't).",
 			prometheus.Labels{"state": state}, func() float64 {
 				if now() == state {
 					return 1

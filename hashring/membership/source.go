@@ -67,7 +67,8 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	o Options) (*Source, error) {
 	o.errors = promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "ringkv_consul_errors_total",
-		Help: "Questions to Consul without a usable answer, by kind.",
+		Help: "Failed Consul queries, by kind of error. The kinds placement and filtered count " +
+			"some of them a second time.",
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
 	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/askEvery)), o.Lag

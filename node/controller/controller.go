@@ -141,11 +141,11 @@ func New(o Options) *Controller {
 		asking: make(chan struct{}, 1), left: make(chan struct{}),
 		active: metrics.NewGauge(prometheus.GaugeOpts{
 			Name: "ringkv_controller_active",
-			Help: "1 while it is this node's turn to propose placements.",
+			Help: "1 while this node is the active controller, which proposes placements.",
 		}),
 		proposals: metrics.NewCounterVec(prometheus.CounterOpts{
 			Name: "ringkv_controller_proposals_total",
-			Help: "Placements proposed, by outcome: written, outdated or failed.",
+			Help: "Placement proposals, by outcome: written, outdated or failed.",
 		}, []string{"outcome"}),
 	}
 	c.turn = c.myTurn

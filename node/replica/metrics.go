@@ -25,25 +25,26 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "ringkv_replica_" + name, Help: help})
 	}
 	m := &Metrics{
-		records:  counter("records_total", "Records made durable."),
-		commits:  counter("commits_total", "Batches made durable, each with one sync."),
-		failures: counter("commit_failures_total", "Batches that the disk refused."),
+		records:  counter("records_total", "Records committed to disk."),
+		commits:  counter("commits_total", "Group commits: batches written with one fsync each."),
+		failures: counter("commit_failures_total", "Group commits that failed with a disk error."),
 		skewed: counter("too_far_ahead_total",
-			"Writes refused: their version was too far ahead of the clock."),
+			"Writes rejected for clock skew: their version was beyond -max-clock-skew."),
 		dropped: counter("dropped_slots_total",
-			"Slots freed here, since other nodes own and hold them."),
+			"Slots deleted from this node after their handoff to other nodes."),
 		collected: counter("tombstones_collected_total",
-			"Tombstones given up, since all replicas had them."),
+			"Tombstones garbage-collected after all replicas had them."),
 		repaired: metrics.NewCounterVec(prometheus.CounterOpts{
 			Name: "ringkv_replica_repaired_records_total",
-			Help: "Records that a replica lacked: fetched, pushed to another, or damaged here.",
+			Help: "Repaired records: fetched from or pushed to another replica by anti-entropy, " +
+				"or replaced after damage on this node's disk.",
 		}, []string{"how"}),
 		behind: metrics.NewGauge(prometheus.GaugeOpts{Name: "ringkv_replica_slots_behind",
-			Help: "Slots in which replicas differed at the last comparison."}),
+			Help: "Slots whose replicas differed in the last anti-entropy round."}),
 	}
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "ringkv_replica_comparison_age_seconds",
-		Help: "Time since this node last compared its slots with other nodes; -1 for never.",
+		Help: "Time since this node's last anti-entropy round; -1 before the first.",
 	}, m.age)
 	for _, how := range []string{"fetched", "pushed", "damage"} {
 		m.repaired.WithLabelValues(how)

@@ -88,10 +88,11 @@ func New(store Store, maxBytes int64, reg prometheus.Registerer, set *limits.Set
 		"raise -folder-cache on gateways, or watch smaller folders: one may take half of it")
 	metrics := promauto.With(reg)
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_folder_cache_bytes",
-		Help: "Memory taken by the folders that clients watch or list repeatedly."},
+		Help: "Size of the cache of folders that clients watch or list repeatedly."},
 		func() float64 { return float64(c.used.Load()) })
 	reads := metrics.NewCounterVec(prometheus.CounterOpts{Name: "ringkv_folder_reads_total",
-		Help: "Refreshes of cached folders: of their changes only, or of all keys."}, []string{"kind"})
+		Help: "Refreshes of cached folders, by kind: changes (incremental) or full."},
+		[]string{"kind"})
 	c.scans, c.updates = reads.WithLabelValues("full"), reads.WithLabelValues("changes")
 	return c
 }
