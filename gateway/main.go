@@ -1,5 +1,5 @@
-// Kvgateway is the gateway of ringkv: it takes requests for all keys over HTTP, and carries them
-// out on the nodes.
+// Kvgateway is the stateless front end of ringkv. It serves the HTTP API for all keys, and
+// coordinates quorum reads and writes on the nodes. Start reading at run.
 package main
 
 import (

@@ -10,13 +10,14 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// spendMemory has the garbage collector run less often: a gateway's heap is small, and collecting
-// would take a tenth of its CPU. Near the memory limit it runs as often as it has to. GOGC and
-// GOMEMLIMIT win (https://go.dev/doc/gc-guide).
+// spendMemory tunes the garbage collector to trade memory for CPU: a gateway's heap is small, so at
+// the default GOGC, collection would take a tenth of its CPU. Near the soft memory limit, the
+// collector still runs as often as it must. GOGC and GOMEMLIMIT in the environment take precedence
+// (https://go.dev/doc/gc-guide).
 //
-// What is in use must fit below the limit: otherwise the collector takes most of a core, without an
-// end. Tens of thousands of clients need more than usual, so the limit follows them. spendMemory
-// returns nil when ctx is done.
+// Live memory must fit below the limit, or the collector takes most of a core indefinitely. Tens of
+// thousands of clients need more than the usual limit, so it is adjusted to live memory every
+// second. spendMemory returns nil when ctx is done.
 func spendMemory(ctx context.Context, usual int64) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
@@ -34,5 +35,6 @@ func spendMemory(ctx context.Context, usual int64) error {
 	return nil
 }
 
-// memoryLimit leaves room for garbage: half as much as is in use, and some for the runtime itself.
+// memoryLimit returns the soft memory limit for used live bytes. It adds 50% for garbage and 32 MiB
+// for the runtime, and is never below usual.
 func memoryLimit(usual, used int64) int64 { return max(usual, used+used/2+32<<20) }

@@ -1,5 +1,5 @@
-// Kvnode is a node of ringkv: it keeps its share of the keys, and answers requests for all of them
-// over HTTP.
+// Kvnode is a storage node of ringkv. It holds replicas of a share of the keys and, like a gateway,
+// serves requests for all keys over HTTP. Start reading at run.
 package main
 
 import (

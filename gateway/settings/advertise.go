@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// Advertise returns the host:port under which others reach a program. The program listens at
-// listen, and its port turned out to be port. Advertise takes the first of these:
-//   - given, from the flag
-//   - the host in listen, if it is one address
-//   - the address that the Consul agent is known by, if the agent runs on this host
+// Advertise returns the host:port at which others reach a program that was told to listen at
+// listen, and is bound to port. It takes the first of these:
+//   - given, the value of -advertise
+//   - the host in listen, unless that is a wildcard address
+//   - agent, the Consul agent's advertised address, if the agent runs on this host
 //   - the host's own address
 func Advertise(given, listen, port, agent string) (string, error) {
 	if given != "" {
@@ -48,11 +48,11 @@ func ownAddresses() ([]string, error) {
 	return own, nil
 }
 
-// hostIP picks the address that the default route leaves by, else one that isn't loopback, else
-// loopback.
+// hostIP returns the source address of the default route. Without one, it returns the first global
+// unicast address in own, and loopback as a last resort.
 func hostIP(own []string) string {
 	// Connecting a UDP socket sends nothing; it only makes the kernel choose a source address.
-	// 192.0.2.1 is for documents (RFC 5737).
+	// 192.0.2.1 is reserved for documentation (RFC 5737).
 	if conn, err := net.Dial("udp4", "192.0.2.1:9"); err == nil {
 		defer conn.Close()
 		return conn.LocalAddr().(*net.UDPAddr).IP.String()
@@ -65,11 +65,11 @@ func hostIP(own []string) string {
 	return "127.0.0.1"
 }
 
-// Names returns the names by which clients know a program on this host: the host's own, and the one
-// that it advertises.
+// Names returns the host names under which clients may address a program: this machine's name, and
+// the host of the advertised address.
 func Names(advertise string) []string {
 	var names []string
-	if name, err := os.Hostname(); err == nil { // else clients use another one, or the address
+	if name, err := os.Hostname(); err == nil { // otherwise clients use another name, or an IP
 		names = append(names, name)
 	}
 	if host, _, err := net.SplitHostPort(advertise); err == nil {
@@ -78,8 +78,9 @@ func Names(advertise string) []string {
 	return names
 }
 
-// InList returns the entry of a fixed list that stands for a program on this host listening on the
-// given port.
+// InList returns the entry of -nodes that refers to this node: given, the value of -advertise, or
+// else the only entry with one of this host's addresses and with port. If there is no such entry,
+// the error is a UsageError.
 func InList(list []string, given, port string) (string, error) {
 	if given != "" {
 		if slices.Contains(list, given) {

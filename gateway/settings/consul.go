@@ -25,32 +25,33 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// A Consul is a client of the Consul agent that a program uses. CONSUL_HTTP_ADDR and Consul's other
-// variables name it. Run it as long as the program runs. It is safe for concurrent use.
+// A Consul is a program's client of its Consul agent, configured by CONSUL_HTTP_ADDR and Consul's
+// other variables. Unlike Consul's own client, it reloads the token and the client certificate, and
+// records ACL denials. Keep Run going while the program runs. It is safe for concurrent use.
 type Consul struct {
 	*api.Client
-	// Host is the address that the agent is known by; empty if it didn't answer at the start.
+	// Host is the agent's advertised address; empty if the agent didn't answer at start-up.
 	Host string
-	// Certificate is that of CONSUL_CLIENT_CERT; nil without one.
+	// Certificate is the client certificate in CONSUL_CLIENT_CERT; nil without one.
 	Certificate *identity.Certificate
 
 	tls *tls.Config // TLS settings that present Certificate; nil without one
 
 	log       *slog.Logger
-	single    bool
-	met       bool
+	single    bool // several agents behind one address are an error, not a warning
+	verified  bool // a Consul agent has answered at the address
 	transport http.RoundTripper
-	idle      func() // closes the connections that nobody uses
+	closeIdle func() // closes idle connections
 	tokenFile string // empty if the token doesn't come from a file
 
-	mu      sync.Mutex // guards both
+	mu      sync.Mutex // guards token and refused
 	token   string
-	refused map[string]string // by path: why Consul refuses such requests
+	refused map[string]string // Consul's reason for denying requests, by URL path
 }
 
-// NewConsul returns the agent. One that was started at the same moment gets a second to answer. The
-// error is a UsageError if whoever answers can't be used. For a program that needs a single agent,
-// that includes a load balancer before several.
+// NewConsul returns a client, after waiting up to a second for an agent that may still be starting.
+// It returns a UsageError if the address leads to ringkv itself or, if single is set, to a load
+// balancer in front of several agents.
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
 	c := &Consul{log: log, single: single, refused: map[string]string{}}
@@ -62,7 +63,7 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
-	c.transport, c.idle = config.HttpClient.Transport, config.Transport.CloseIdleConnections
+	c.transport, c.closeIdle = config.HttpClient.Transport, config.Transport.CloseIdleConnections
 	c.token, c.tokenFile = config.Token, config.TokenFile
 	config.HttpClient.Transport = c
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_consul_refusals",
@@ -73,8 +74,8 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	return c, c.Run(ctx)
 }
 
-// loadCertificate sets up TLS with a client certificate that follows its files. Consul's own client
-// reads them only once.
+// loadCertificate sets up TLS with a client certificate that is reloaded when its files change.
+// Consul's own client reads them only once.
 func (c *Consul) loadCertificate() (err error) {
 	files := api.DefaultConfig().TLSConfig
 	if files.CertFile == "" || files.KeyFile == "" {
@@ -98,10 +99,10 @@ func (c *Consul) Config() *api.Config {
 	return config
 }
 
-// Run asks who answers, until somebody does or ctx is done.
+// Run polls the address until it has verified the agent or ctx is done. Errors are as for NewConsul.
 func (c *Consul) Run(ctx context.Context) error {
-	for !c.met && ctx.Err() == nil {
-		if err := c.meet(ctx); err != nil || c.met {
+	for !c.verified && ctx.Err() == nil {
+		if err := c.verifyAgent(ctx); err != nil || c.verified {
 			return err
 		}
 		poll.Pause(ctx, 100*time.Millisecond)
@@ -109,23 +110,25 @@ func (c *Consul) Run(ctx context.Context) error {
 	return nil
 }
 
-// meet returns an error if it is no Consul agent that answers, or more than one.
-func (c *Consul) meet(ctx context.Context) error {
+// verifyAgent checks that the address leads to one Consul agent, and sets verified if it is usable.
+// Getting no answer is not an error.
+func (c *Consul) verifyAgent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	// Gateways and nodes of all versions answer this, and Consul doesn't.
 	var ringkv struct {
 		Uptime float64 `json:"uptime_seconds"`
 	}
-	if err := c.ask(ctx, "/status", &ringkv); err == nil && ringkv.Uptime > 0 {
+	if err := c.getJSON(ctx, "/status", &ringkv); err == nil && ringkv.Uptime > 0 {
 		return &UsageError{"CONSUL_HTTP_ADDR leads to a gateway or a node of ringkv, as its " +
 			"clients need it. Give this program the address of a Consul agent"}
 	}
-	c.Host = ""   // of an earlier try: the agent may have another address since
-	for range 8 { // connections, each of which a load balancer may send elsewhere
+	c.Host = "" // the agent's address may have changed since an earlier attempt
+	// Each query takes a new connection, which a load balancer may route to another agent.
+	for range 8 {
 		var self struct{ Member struct{ Addr string } }
-		c.idle()
-		err, status := c.ask(ctx, "/v1/agent/self", &self), api.StatusError{}
+		c.closeIdle()
+		err, status := c.getJSON(ctx, "/v1/agent/self", &self), api.StatusError{}
 		if errors.As(err, &status) && status.Code == http.StatusForbidden {
 			break // the token lacks agent:read, which this program can do without
 		}
@@ -143,17 +146,18 @@ func (c *Consul) meet(ctx context.Context) error {
 			break
 		}
 	}
-	c.met = true
+	c.verified = true
 	return nil
 }
 
-func (c *Consul) ask(ctx context.Context, path string, answer any) error {
+func (c *Consul) getJSON(ctx context.Context, path string, answer any) error {
 	_, err := c.Raw().Query(path, answer, (&api.QueryOptions{}).WithContext(ctx))
 	return err
 }
 
-// ClientToken returns the Consul token of a program that somebody calls by hand; empty for none. As
-// for Consul's own programs, a token in a file wins, unless the file is empty.
+// ClientToken returns the Consul ACL token for a command-line client; empty if there is none. As in
+// Consul's CLI, CONSUL_HTTP_TOKEN_FILE takes precedence over CONSUL_HTTP_TOKEN, unless the file is
+// empty.
 func ClientToken() (string, error) {
 	token, from := os.Getenv(api.HTTPTokenEnvName), api.HTTPTokenEnvName
 	if file := os.Getenv(api.HTTPTokenFileEnvName); file != "" {
@@ -171,8 +175,8 @@ func ClientToken() (string, error) {
 	return token, nil
 }
 
-// Token returns the token that requests have now. It is read from its file each time, since tokens
-// expire. While there is none in the file, the last one counts.
+// Token returns the current ACL token. A token file is read on every call, so that tokens can be
+// rotated before they expire. While the file is missing or empty, the last token stays in use.
 func (c *Consul) Token() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -185,8 +189,8 @@ func (c *Consul) Token() string {
 	return c.token
 }
 
-// RoundTrip implements http.RoundTripper for the client. It notes what Consul refuses; whoever
-// asked logs it.
+// RoundTrip implements http.RoundTripper. It adds the current token to the request, and records ACL
+// denials for Refusals. Logging them is up to the caller.
 func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 	if token := c.Token(); token != "" {
 		r = r.Clone(r.Context())
@@ -199,7 +203,7 @@ func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 	why := ""
 	_, service, _ := strings.Cut(r.URL.Path, "/v1/health/service/")
 	switch {
-	case strings.HasSuffix(r.URL.Path, "/v1/agent/self"): // this program can do without
+	case strings.HasSuffix(r.URL.Path, "/v1/agent/self"): // agent:read is optional
 		return resp, nil
 	case resp.StatusCode == http.StatusForbidden:
 		text, err := io.ReadAll(resp.Body)
@@ -210,7 +214,8 @@ func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 		why = strings.TrimPrefix(strings.TrimSpace(string(text)), "rpc error making call: ")
 	case service != "" && resp.Header.Get("X-Consul-Results-Filtered-By-ACLs") != "":
 		why = "the token doesn't see all of " + service + ": it needs service:read on it, and node:read"
-	case service != "" && r.URL.Query().Has("index"): // an answer to a wait doesn't say whether it is whole
+	case service != "" && r.URL.Query().Has("index"):
+		// The response to a blocking query doesn't reliably say whether ACLs have filtered it.
 		return resp, nil
 	}
 	c.mu.Lock()
@@ -221,10 +226,11 @@ func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// Refusals says why Consul refuses this program's token now; empty if it doesn't.
+// Refusals returns the distinct reasons for which Consul currently denies this program's token,
+// sorted. The result is never nil.
 func (c *Consul) Refusals() []string {
 	all := []string{}
-	if c == nil { // a fixed list of nodes
+	if c == nil { // with -nodes, there is no Consul
 		return all
 	}
 	c.mu.Lock()

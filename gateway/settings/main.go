@@ -13,8 +13,8 @@ import (
 	"syscall"
 )
 
-// An Exit ends a program with a status that says something to scripts. Err may be nil: then nothing
-// is printed.
+// An Exit is an error that makes Main exit with a specific status, for scripts. If Err is nil,
+// nothing is printed.
 type Exit struct {
 	Status int
 	Err    error
@@ -24,11 +24,14 @@ func (e *Exit) Error() string { return fmt.Sprint("exit status ", e.Status) }
 
 func (e *Exit) Unwrap() error { return e.Err }
 
-// Main runs a program until it ends, or until SIGINT or SIGTERM stops it. If it hangs, a second
-// Ctrl-C kills it. Main returns the exit status: that of an Exit, 2 if the flags are wrong or don't
-// fit the machine, 1 for any other error. An error is one line on stderr. start reads args, writes
-// help to out, and returns what to run. Main itself answers -version: a flag would have a twin in
-// the environment, and there RINGKV_VERSION may be the user's own.
+// Main runs a program until it ends or SIGINT or SIGTERM stops it. A second Ctrl-C kills a program
+// that hangs. start parses args, writes any help to out, and returns the function to run.
+//
+// Main prints an error as one line on errs, and returns the exit status: that of an Exit, 2 if the
+// flags are invalid or don't fit the machine, and 1 for any other error.
+//
+// Main handles -version itself. As a flag, it would also be read from RINGKV_VERSION, which users
+// may have set for their own purposes.
 func Main(name, version string, args []string, out, errs io.Writer,
 	start func(args []string, out io.Writer) (run func(context.Context) error, err error)) int {
 	if len(args) > 0 && (args[0] == "-version" || args[0] == "--version") {
@@ -42,7 +45,7 @@ func Main(name, version string, args []string, out, errs io.Writer,
 	case errors.Is(err, flag.ErrHelp):
 		return 0
 	case err != nil:
-		complain(errs, name, err)
+		printError(errs, name, err)
 		return 2
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -54,7 +57,7 @@ func Main(name, version string, args []string, out, errs io.Writer,
 		err = exit.Err
 	}
 	if err != nil {
-		complain(errs, name, err)
+		printError(errs, name, err)
 	}
 	switch {
 	case chosen:
@@ -68,7 +71,7 @@ func Main(name, version string, args []string, out, errs io.Writer,
 	return 1
 }
 
-func complain(errs io.Writer, name string, err error) {
-	// A stderr that can't be written to leaves the exit status to tell.
+func printError(errs io.Writer, name string, err error) {
+	// If stderr can't be written to, the exit status still reports the failure.
 	_, _ = fmt.Fprintf(errs, "%s: %s\n", name, strings.ReplaceAll(err.Error(), "\n", "; "))
 }

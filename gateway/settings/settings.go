@@ -1,5 +1,6 @@
-// Package settings has what both programs share at their start: flags that can be set in the
-// environment, the logger, the address to advertise, and the exit status. Start reading at Main.
+// Package settings is the configuration and start-up code that ringkv's programs share: flags and
+// their environment variables, the logger, the advertised address, the Consul client and the exit
+// status. Flags of a single program are in that program's config.go. Start reading at Main.
 package settings
 
 import (
@@ -20,7 +21,7 @@ import (
 	"github.com/peterbourgon/ff/v3"
 )
 
-// Bytes is a number of bytes, given as 1MiB, 512KiB or plainly.
+// Bytes is a flag value for a size, written as 1MiB, 512KiB or a plain number of bytes.
 type Bytes int64
 
 // String implements flag.Value.
@@ -36,7 +37,7 @@ func (b *Bytes) Set(text string) error {
 	return nil
 }
 
-// List is a flag's values with commas between them, none for an empty text.
+// List is a flag value for a comma-separated list. An empty string is an empty list.
 type List []string
 
 // String implements flag.Value.
@@ -77,7 +78,7 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 		fs.PrintDefaults()
 		return flag.ErrHelp
 	case err != nil:
-		// ff has wrapped the error in where it comes from, which says nothing to the user.
+		// ff wraps the error with the parsing stage that failed, which is of no use to the user.
 		return errors.New(explain(fs, errors.Unwrap(err).Error()))
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
@@ -125,28 +126,28 @@ func explain(fs *flag.FlagSet, what string) string {
 	return what
 }
 
-// A UsageError says that flags contradict each other, or the machine they are given on: nothing was
-// tried.
+// A UsageError is a configuration error: the flags contradict each other or don't fit this machine,
+// and no work was attempted. Main exits with status 2 for it.
 type UsageError struct{ Problem string }
 
 func (e *UsageError) Error() string { return e.Problem }
 
 var nameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 
-// CheckListen says what is wrong with a listen address.
+// CheckListen validates a listen address. The error names the flag -addr.
 func CheckListen(addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fmt.Errorf("-addr %q: want host:port or :port", addr)
 	}
+	// An empty port is rejected because net.Listen would take it for 0.
 	if _, err := net.LookupPort("tcp", port); err != nil || port == "" {
-		// which net.Listen takes for 0
 		return fmt.Errorf("-addr %q: want a port from 1 to 65535, or 0 for any that is free", addr)
 	}
 	return nil
 }
 
-// hostForm is what a name looks like that can be dialled.
+// hostForm matches the host names that can be dialled.
 var hostForm = regexp.MustCompile(`^[\pL\pN._-]+$`)
 
 func isPort(text string) bool {
@@ -154,11 +155,11 @@ func isPort(text string) bool {
 	return err == nil && n > 0
 }
 
-// maxAddr bounds an address, which with a fixed list is a node's id as well, and travels with each
-// request.
+// maxAddr limits the length of an address. With -nodes, a node's address is also its id, which is
+// sent with every request.
 const maxAddr = 100
 
-// checkDial says what is wrong with addresses that others are to dial.
+// checkDial validates the addresses of a flag that other programs will dial.
 func checkDial(flag string, addrs ...string) error {
 	for i, addr := range addrs {
 		if slices.Contains(addrs[:i], addr) {
@@ -170,7 +171,7 @@ func checkDial(flag string, addrs ...string) error {
 		host, port, err := net.SplitHostPort(addr)
 		ip, noIP := netip.ParseAddr(host)
 		valid := hostForm.MatchString(host)
-		if noIP == nil { // a zone may have any characters
+		if noIP == nil { // netip accepts any characters in an IPv6 zone
 			valid = ip.Zone() == "" || hostForm.MatchString(ip.Zone())
 		}
 		if err != nil || !valid || !isPort(port) {
@@ -184,22 +185,22 @@ func checkDial(flag string, addrs ...string) error {
 	return nil
 }
 
-// Flags are those that nodes and gateways have in common.
+// Flags holds the settings that nodes and gateways have in common.
 type Flags struct {
 	Addr, Advertise, Service string
 	Replicas                 int
-	Nodes                    List // a fixed ring in place of Consul
+	Nodes                    List // static membership; empty if Consul is used
 	MaxValue                 Bytes
 	Trust                    Trust
 	TrustLoopback            bool
-	CertFile, KeyFile        string // for clients that speak HTTPS
+	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
 	LogLevel                 slog.Level
 	LogFormat                string
 
-	Warnings []string // of flags that have no effect
+	Warnings []string // messages about flags that have no effect, logged at start-up
 }
 
-// Add adds the flags to fs. addr is where the program listens by default.
+// Add defines the flags in fs. addr is the default listen address.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	f.MaxValue = 8 << 20
 	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
@@ -238,7 +239,7 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 // HTTPS reports whether the program has a certificate for its clients.
 func (f *Flags) HTTPS() bool { return f.CertFile != "" }
 
-// Check says what is wrong with the flags.
+// Check validates the flags, and returns all problems joined in one error.
 func (f *Flags) Check() error {
 	var errs []error
 	if f.Replicas < 1 || f.Replicas > 16 {
@@ -273,7 +274,7 @@ func (f *Flags) Logger(out io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(out, opt))
 }
 
-// Given returns the flags of fs that were set, be it in the environment.
+// Given returns the names of the flags that were set, on the command line or in the environment.
 func Given(fs *flag.FlagSet) map[string]bool {
 	given := map[string]bool{}
 	fs.Visit(func(f *flag.Flag) { given[f.Name] = true })

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// Trust says who needs no token. The zero value is any: everybody may do everything, and nothing is
-// encrypted. With all other values, access is controlled.
+// Trust is the value of -trust: the clients that are exempt from authentication. The zero value is
+// "any", under which every client may do everything and traffic between programs is not encrypted.
+// Every other value enables access control.
 type Trust struct {
 	on   bool
-	text string // as it was given
+	text string // the flag as the user wrote it
 	nets []netip.Prefix
 }
 
@@ -48,7 +49,7 @@ func (t *Trust) Set(text string) error {
 			return fmt.Errorf("%s stands alone: leave out the rest", part)
 		case err != nil:
 			return errors.New("want any, none, or loopback and networks such as loopback,10.0.0.0/8")
-		case network.Addr().Is4In6(): // callers are compared as IPv4
+		case network.Addr().Is4In6(): // Has unmaps client addresses, so this could never match
 			return fmt.Errorf("write %s as IPv4", part)
 		}
 		next.nets = append(next.nets, network)
@@ -57,10 +58,10 @@ func (t *Trust) Set(text string) error {
 	return nil
 }
 
-// On reports whether access is controlled.
+// On reports whether access control is enabled.
 func (t *Trust) On() bool { return t.on }
 
-// Has reports whether a caller from that address, which may have a port, needs no token.
+// Has reports whether a client at the IP address from, which may include a port, needs no token.
 func (t *Trust) Has(from string) bool {
 	if !t.on {
 		return true
