@@ -3,7 +3,11 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22
 export CONSUL_IMAGE
-VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+# The version is the number in the source with the commit, such as 0.4.0-dev+b74dc93, as after a plain
+# `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
+NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
+COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)
+VERSION := $(shell git describe --tags --dirty --match 'v[0-9]*' 2>/dev/null || echo $(NUMBER)$(COMMIT:%=+%))
 
 LINK := -s -w -X main.version=$(VERSION)
 # nomsgpack leaves out a codec of gin that nobody here uses: a tenth of the program.
@@ -51,11 +55,13 @@ install: $(if $(shell command -v go 2>/dev/null),programs) ## install the progra
 	sed 's|](\([^#):][^):]*\))|](pages/deploy/\1)|g' deploy/README.md >$(DOCS)/README.md
 	chmod 644 $(DOCS)/README.md
 
-# A version of Debian begins with a digit, and grows. Without a tag, that is the commit's time.
-# A tilde sorts before the end of a version, so 1.0.0~rc1 comes before 1.0.0.
-TAGGED = $(subst -rc,~rc,$(subst -beta,~beta,$(subst -alpha,~alpha,$(patsubst v%,%,$(filter v%,$(VERSION))))))
-DEBIAN = $(subst -,+,$(or $(TAGGED),0~$(shell \
-	git log -1 --format=%cd --date=format:%Y%m%d%H%M%S 2>/dev/null || echo 0)+$(VERSION)))
+# A Debian version must begin with a digit, and grow from build to build. A VERSION that is a number of
+# its own, as from a tag, is used as it is. Any other gets NUMBER and the commit's time in front.
+# A tilde sorts before the end of a version: 1.0.0~~dev < 1.0.0~alpha < 1.0.0~rc1 < 1.0.0.
+TAGGED = $(shell echo '$(filter-out $(NUMBER)+%,$(VERSION))' | grep -E '^(v[0-9]|[0-9]+\.)' | sed 's/^v//')
+DATED = $(NUMBER)+$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null \
+	|| echo 0)+$(VERSION:$(NUMBER)+%=%)
+DEBIAN = $(shell echo '$(or $(TAGGED),$(DATED))' | sed -E 's/-dev/~~dev/; s/-(alpha|beta|rc)/~\1/; s/-/+/g')
 ARCH ?= $(shell go env GOARCH)
 FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tree PREFIX=
 

@@ -10,10 +10,11 @@ import (
 	"ringkv/gateway/settings"
 )
 
-// version is set by the linker.
+// version is set by the linker, or else by main.
 var version = "dev"
 
 func main() {
+	version = settings.Version(version)
 	os.Exit(settings.Main("kvgateway", version, os.Args[1:], os.Stdout, os.Stderr, start))
 }
 

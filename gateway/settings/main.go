@@ -30,13 +30,13 @@ func (e *Exit) Unwrap() error { return e.Err }
 // Main prints an error as one line on errs, and returns the exit status: that of an Exit, 2 if the
 // flags are invalid or don't fit the machine, and 1 for any other error.
 //
-// Main handles -version itself. As a flag, it would also be read from RINGKV_VERSION, which users
-// may have set for their own purposes.
+// Main handles -version itself, and prints Version(version). As a flag, it would also be read from
+// RINGKV_VERSION, which users may have set for their own purposes.
 func Main(name, version string, args []string, out, errs io.Writer,
 	start func(args []string, out io.Writer) (run func(context.Context) error, err error)) int {
 	if len(args) > 0 && (args[0] == "-version" || args[0] == "--version") {
 		start = func([]string, io.Writer) (func(context.Context) error, error) {
-			_, err := fmt.Fprintln(out, name, version)
+			_, err := fmt.Fprintln(out, name, Version(version))
 			return nil, cmp.Or(err, flag.ErrHelp)
 		}
 	}

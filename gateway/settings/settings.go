@@ -1,6 +1,7 @@
 // Package settings is the configuration and start-up code that ringkv's programs share: flags and
-// their environment variables, the logger, the advertised address, the Consul client and the exit
-// status. Flags of a single program are in that program's config.go. Start reading at Main.
+// their environment variables, the logger, the advertised address, the Consul client, the version
+// number and the exit status. Flags of a single program are in that program's config.go. Start
+// reading at Main.
 package settings
 
 import (
@@ -211,7 +212,8 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 		"replication factor: the `number` of nodes that store each key. It must be the same on all "+
 			"nodes and gateways. Each replica costs disk space, and one more write for each PUT")
 	fs.Var(&f.Nodes, "nodes",
-		"static membership: the `host:port,...` of all nodes, for a fixed ring without Consul")
+		"static membership: the `addresses` of all nodes as host:port, separated by commas, for a "+
+			"fixed ring without Consul")
 	fs.StringVar(&f.Service, "service", "ringkv-node",
 		"Consul service `name` of the nodes, which also identifies the cluster")
 	fs.Var(&f.MaxValue, "max-value",
