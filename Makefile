@@ -23,7 +23,7 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 export PATH := $(PATH):$(CURDIR)/bin
 
 .PHONY: help run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
-	etcd packages apidiff process unit modules vulnerabilities
+	etcd packages apidiff reference process unit modules vulnerabilities
 .NOTPARALLEL:
 
 help: ## list the targets
@@ -140,6 +140,9 @@ bench: build consul etcd ## measure beside Consul's KV and etcd: 20 minutes; TRY
 scale: build consul ## measure watches, lists and overload at fleet size
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench -scale $(ARGS)
+
+reference: ## regenerate deploy/docs/reference.md from the programs' help and metrics
+	go test -count=1 ./integration -run TestReferenceIsUpToDate -update
 
 # deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
 # apidiff exits with status 0 whatever it finds, so its output decides.
