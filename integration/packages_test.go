@@ -1,0 +1,118 @@
+package integration
+
+import (
+	"go/parser"
+	"go/token"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A sourcePackage sums up the Go files of one directory, whatever their build tags.
+type sourcePackage struct {
+	lines       int      // not counting tests
+	imports     []string // directories of the packages of this module that it imports
+	testImports []string // the same for its _test files
+}
+
+// sourcePackages returns the packages of the main module by their directory, such as gateway/wire.
+func sourcePackages(t *testing.T) map[string]*sourcePackage {
+	t.Helper()
+	all := map[string]*sourcePackage{}
+	modules := repositoryFiles(t, ".mod")
+	for _, file := range repositoryFiles(t, ".go") {
+		dir := path.Dir(strings.TrimPrefix(file, root+"/"))
+		if strings.Contains(file, "/testdata/") || slices.ContainsFunc(modules, func(mod string) bool {
+			return path.Dir(mod) != root && strings.HasPrefix(file, path.Dir(mod)+"/")
+		}) {
+			continue
+		}
+		text := read(t, file)
+		parsed, err := parser.ParseFile(token.NewFileSet(), file, text, parser.ImportsOnly)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all[dir] == nil {
+			all[dir] = &sourcePackage{}
+		}
+		imports := &all[dir].testImports
+		if !strings.HasSuffix(file, "_test.go") {
+			imports = &all[dir].imports
+			all[dir].lines += strings.Count(text, "\n")
+		}
+		for _, spec := range parsed.Imports {
+			if imported, ok := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "ringkv/"); ok {
+				*imports = append(*imports, imported)
+			}
+		}
+	}
+	if node := all["node"]; node == nil || node.lines == 0 || len(node.imports) == 0 {
+		t.Fatalf("found %d packages, and nothing of node", len(all))
+	}
+	return all
+}
+
+func topFolder(dir string) string {
+	top, _, _ := strings.Cut(dir, "/")
+	return top
+}
+
+// The layers are hashring, gateway and node, from the bottom. None depends on one above it, neither
+// directly nor through another folder. That includes tests, with one exception: the coordinator is
+// tested against real replicas, since a fake would have to repeat the protocol's other half.
+func TestImportsPointDown(t *testing.T) {
+	above := map[string][]string{"hashring": {"gateway", "node"}, "gateway": {"node"}}
+	all := sourcePackages(t)
+	for dir, p := range all {
+		seen := map[string]bool{}
+		var follow func(chain string, imports []string)
+		follow = func(chain string, imports []string) {
+			for _, next := range imports {
+				if seen[next] || all[next] == nil {
+					continue
+				}
+				seen[next] = true
+				if slices.Contains(above[topFolder(dir)], topFolder(next)) {
+					t.Errorf("%s imports %s, which is in a higher layer", chain, next)
+				} else {
+					follow(chain+" imports "+next+", which", all[next].imports)
+				}
+			}
+		}
+		follow(dir, p.imports)
+		if dir != "gateway/coordinator" {
+			follow("a test of "+dir, p.testImports)
+		}
+	}
+}
+
+func TestNoPackageIsTooLarge(t *testing.T) {
+	const maxLines = 3500
+	for dir, p := range sourcePackages(t) {
+		if p.lines > maxLines {
+			t.Errorf("%s has %d lines without its tests, want at most %d: split it",
+				dir, p.lines, maxLines)
+		}
+	}
+}
+
+// The architecture page links to each package, except those that only serve tests: the ones under
+// integration, and those whose name ends in "test".
+func TestArchitectureNamesEveryPackage(t *testing.T) {
+	const page = root + "/deploy/docs/architecture.md"
+	isLinked := map[string]bool{}
+	for _, target := range linkTargets(read(t, page)) {
+		isLinked[filepath.Join(filepath.Dir(page), target)] = true
+	}
+	all := sourcePackages(t)
+	for _, dir := range slices.Sorted(maps.Keys(all)) {
+		forTests := all[dir].lines == 0 || topFolder(dir) == "integration" ||
+			strings.HasSuffix(dir, "test")
+		if !forTests && !isLinked[filepath.Join(root, dir)] {
+			t.Errorf("%s lacks the link [%s](../../%[2]s)", page, dir)
+		}
+	}
+}
