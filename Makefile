@@ -23,7 +23,7 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 export PATH := $(PATH):$(CURDIR)/bin
 
 .PHONY: help run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
-	etcd packages apidiff reference process unit modules vulnerabilities
+	etcd packages apidiff process unit modules vulnerabilities
 .NOTPARALLEL:
 
 help: ## list the targets
@@ -141,6 +141,7 @@ scale: build consul ## measure watches, lists and overload at fleet size
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench -scale $(ARGS)
 
+.PHONY: reference
 reference: ## regenerate deploy/docs/reference.md from the programs' help and metrics
 	go test -count=1 ./integration -run TestReferenceIsUpToDate -update
 
