@@ -1,5 +1,5 @@
-// Kvgateway is the gateway of ringkv: it takes requests for all keys over HTTP, and carries them
-// out on the nodes.
+// Kvgateway is the stateless front end of ringkv. It serves the HTTP API for all keys, and
+// coordinates quorum reads and writes on the nodes. Start reading at run.
 package main
 
 import (
@@ -10,10 +10,11 @@ import (
 	"ringkv/gateway/settings"
 )
 
-// version is set by the linker.
+// version is set by the linker, or else by main.
 var version = "dev"
 
 func main() {
+	version = settings.Version(version)
 	os.Exit(settings.Main("kvgateway", version, os.Args[1:], os.Stdout, os.Stderr, start))
 }
 

@@ -1,5 +1,5 @@
-// Kvnode is a node of ringkv: it keeps its share of the keys, and answers requests for all of them
-// over HTTP.
+// Kvnode is a storage node of ringkv. It holds replicas of a share of the keys and, like a gateway,
+// serves requests for all keys over HTTP. Start reading at run.
 package main
 
 import (
@@ -11,10 +11,11 @@ import (
 	"ringkv/gateway/settings"
 )
 
-// version is set by the linker.
+// version is set by the linker, or else by main.
 var version = "dev"
 
 func main() {
+	version = settings.Version(version)
 	os.Exit(settings.Main("kvnode", version, os.Args[1:], os.Stdout, os.Stderr, start))
 }
 

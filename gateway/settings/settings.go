@@ -1,5 +1,7 @@
-// Package settings has what both programs share at their start: flags that can be set in the
-// environment, the logger, the address to advertise, and the exit status. Start reading at Main.
+// Package settings is the configuration and start-up code that ringkv's programs share: flags and
+// their environment variables, the logger, the advertised address, the Consul client, the version
+// number and the exit status. Flags of a single program are in that program's config.go. Start
+// reading at Main.
 package settings
 
 import (
@@ -20,7 +22,7 @@ import (
 	"github.com/peterbourgon/ff/v3"
 )
 
-// Bytes is a number of bytes, given as 1MiB, 512KiB or plainly.
+// Bytes is a flag value for a size, written as 1MiB, 512KiB or a plain number of bytes.
 type Bytes int64
 
 // String implements flag.Value.
@@ -36,7 +38,7 @@ func (b *Bytes) Set(text string) error {
 	return nil
 }
 
-// List is a flag's values with commas between them, none for an empty text.
+// List is a flag value for a comma-separated list. An empty string is an empty list.
 type List []string
 
 // String implements flag.Value.
@@ -56,13 +58,13 @@ func (l *List) Set(text string) error {
 	return nil
 }
 
-const aboutFlags = "Each flag has a variable: -max-value is RINGKV_MAX_VALUE. The flag wins.\n" +
-	"Consul's own variables count, too: CONSUL_HTTP_ADDR (127.0.0.1:8500 without it), " +
-	"CONSUL_HTTP_TOKEN, and others.\n" +
-	"-version alone prints the version."
+const aboutFlags = `Every flag can also be set in the environment: -max-value as RINGKV_MAX_VALUE.
+The flag takes precedence. Consul's own variables apply too: CONSUL_HTTP_ADDR
+(default 127.0.0.1:8500), CONSUL_HTTP_TOKEN and others.
+-version, as the only argument, prints the version.`
 
-// Parse reads args, and for each flag that they lack its twin RINGKV_<FLAG> from the environment.
-// Asked for help it writes about, and the flags, to out, and returns flag.ErrHelp. Every other
+// Parse sets the flags of fs from args, and those that args lacks from the environment variables
+// RINGKV_<FLAG>. For -h it writes about and the flags to out, and returns flag.ErrHelp. Every other
 // error is one line for the user.
 func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	fs.SetOutput(io.Discard)
@@ -72,11 +74,12 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 		if _, err := fmt.Fprintf(out, "%s\n\n%s\n\nFlags:\n", about, aboutFlags); err != nil {
 			return err
 		}
+		fs.VisitAll(func(f *flag.Flag) { f.Usage = wrap(f.Usage) })
 		fs.SetOutput(out)
 		fs.PrintDefaults()
 		return flag.ErrHelp
 	case err != nil:
-		// ff has wrapped the error in where it comes from, which says nothing to the user.
+		// ff wraps the error with the parsing stage that failed, which is of no use to the user.
 		return errors.New(explain(fs, errors.Unwrap(err).Error()))
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
@@ -84,8 +87,22 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	return nil
 }
 
-// explain returns what was wrong with a flag, with what the flag takes in place of package flag's
-// "parse error".
+// wrap breaks a flag's help into lines that fit 80 columns once package flag has indented them.
+func wrap(help string) string {
+	const width = 72
+	var lines []string
+	for _, word := range strings.Fields(help) {
+		if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, word)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// explain rewrites an error message of package flag, so that it says which values the flag accepts
+// instead of "parse error".
 func explain(fs *flag.FlagSet, what string) string {
 	if before, _, found := strings.Cut(what, "slog: "); found {
 		return before + "want debug, info, warn or error"
@@ -110,28 +127,28 @@ func explain(fs *flag.FlagSet, what string) string {
 	return what
 }
 
-// A UsageError says that flags contradict each other, or the machine they are given on: nothing was
-// tried.
+// A UsageError is a configuration error: the flags contradict each other or don't fit this machine,
+// and no work was attempted. Main exits with status 2 for it.
 type UsageError struct{ Problem string }
 
 func (e *UsageError) Error() string { return e.Problem }
 
 var nameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 
-// CheckListen says what is wrong with a listen address.
+// CheckListen validates a listen address. The error names the flag -addr.
 func CheckListen(addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fmt.Errorf("-addr %q: want host:port or :port", addr)
 	}
+	// An empty port is rejected because net.Listen would take it for 0.
 	if _, err := net.LookupPort("tcp", port); err != nil || port == "" {
-		// which net.Listen takes for 0
 		return fmt.Errorf("-addr %q: want a port from 1 to 65535, or 0 for any that is free", addr)
 	}
 	return nil
 }
 
-// hostForm is what a name looks like that can be dialled.
+// hostForm matches the host names that can be dialled.
 var hostForm = regexp.MustCompile(`^[\pL\pN._-]+$`)
 
 func isPort(text string) bool {
@@ -139,11 +156,11 @@ func isPort(text string) bool {
 	return err == nil && n > 0
 }
 
-// maxAddr bounds an address, which with a fixed list is a node's id as well, and travels with each
-// request.
+// maxAddr limits the length of an address. With -nodes, a node's address is also its id, which is
+// sent with every request.
 const maxAddr = 100
 
-// checkDial says what is wrong with addresses that others are to dial.
+// checkDial validates the addresses of a flag that other programs will dial.
 func checkDial(flag string, addrs ...string) error {
 	for i, addr := range addrs {
 		if slices.Contains(addrs[:i], addr) {
@@ -155,7 +172,7 @@ func checkDial(flag string, addrs ...string) error {
 		host, port, err := net.SplitHostPort(addr)
 		ip, noIP := netip.ParseAddr(host)
 		valid := hostForm.MatchString(host)
-		if noIP == nil { // a zone may have any characters
+		if noIP == nil { // netip accepts any characters in an IPv6 zone
 			valid = ip.Zone() == "" || hostForm.MatchString(ip.Zone())
 		}
 		if err != nil || !valid || !isPort(port) {
@@ -169,53 +186,62 @@ func checkDial(flag string, addrs ...string) error {
 	return nil
 }
 
-// Flags are those that nodes and gateways have in common.
+// Flags holds the settings that nodes and gateways have in common.
 type Flags struct {
 	Addr, Advertise, Service string
 	Replicas                 int
-	Nodes                    List // a fixed ring in place of Consul
+	Nodes                    List // static membership; empty if Consul is used
 	MaxValue                 Bytes
 	Trust                    Trust
 	TrustLoopback            bool
-	CertFile, KeyFile        string // for clients that speak HTTPS
+	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
 	LogLevel                 slog.Level
 	LogFormat                string
 
-	Warnings []string // of flags that have no effect
+	Warnings []string // messages about flags that have no effect, logged at start-up
 }
 
-// Add adds the flags to fs. addr is where the program listens by default.
+// Add defines the flags in fs. addr is the default listen address.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	f.MaxValue = 8 << 20
-	fs.StringVar(&f.Addr, "addr", addr, "HTTP listen `address`")
+	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
 	fs.StringVar(&f.Advertise, "advertise", "",
-		"`host:port` for Consul and the nodes. Found from -addr and the host if empty")
-	fs.IntVar(&f.Replicas, "replicas", 3, "`copies` of each key, the same on all programs. "+
-		"Each one costs disk space, and a write for each PUT")
-	fs.Var(&f.Nodes, "nodes", "`host:port,...` of all nodes: a fixed ring without Consul")
+		"`host:port` that is registered in Consul, and at which others reach this program. "+
+			"If empty, it is derived from -addr and the host's addresses")
+	fs.IntVar(&f.Replicas, "replicas", 3,
+		"replication factor: the `number` of nodes that store each key. It must be the same on all "+
+			"nodes and gateways. Each replica costs disk space, and one more write for each PUT")
+	fs.Var(&f.Nodes, "nodes",
+		"static membership: the `addresses` of all nodes as host:port, separated by commas, for a "+
+			"fixed ring without Consul")
 	fs.StringVar(&f.Service, "service", "ringkv-node",
-		"`name` of the nodes' service in Consul. It names the cluster")
-	fs.Var(&f.MaxValue, "max-value", "`bytes` of the largest value, the same on all programs. "+
-		"Larger ones take more memory. "+
-		"Never lower it below what is stored: that can't be read any more")
-	fs.Var(&f.Trust, "trust", "`who` needs no Consul token: any (the default), loopback, networks "+
-		"such as loopback,10.0.0.0/8, or none. With any, everybody who reaches this program can read "+
-		"and write all keys")
-	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true, "false if a proxy on this machine hands "+
-		"on requests. Then no request counts as one from this machine")
-	fs.StringVar(&f.CertFile, "tls-cert-file", "", "`file` with the certificate for clients that "+
-		"speak HTTPS, in PEM. It is read again once it has changed")
-	fs.StringVar(&f.KeyFile, "tls-key-file", "", "`file` with the certificate's key, in PEM")
+		"Consul service `name` of the nodes, which also identifies the cluster")
+	fs.Var(&f.MaxValue, "max-value",
+		"maximum `size` of a value. It must be the same on all nodes and gateways. Larger values "+
+			"take more memory. Never lower it below the size of a stored value, which would "+
+			"become unreadable")
+	fs.Var(&f.Trust, "trust",
+		"`clients` that are exempt from authentication: any, none, loopback, or a list with "+
+			"networks such as loopback,10.0.0.0/8. Every setting but any requires a Consul ACL "+
+			"token of all other clients, and enables mutual TLS between nodes and gateways that "+
+			"use Consul. With any, everyone who can reach this program can read and write all "+
+			"keys (default any)") // package flag doesn't print a default that is the zero value
+	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true,
+		"treat requests from loopback addresses as local. Set it to false behind a reverse proxy "+
+			"on the same machine, so that the proxy's clients don't count as local")
+	fs.StringVar(&f.CertFile, "tls-cert-file", "",
+		"PEM `file` with the TLS certificate that is served to HTTPS clients. It is reloaded when "+
+			"it changes")
+	fs.StringVar(&f.KeyFile, "tls-key-file", "", "PEM `file` with the private key of -tls-cert-file")
 	fs.TextVar(&f.LogLevel, "log-level", slog.LevelInfo,
-		"`level` from which on is logged: debug, info, warn or error")
-	fs.StringVar(&f.LogFormat, "log-format", "text",
-		"`format` of the log: text, or json for machines")
+		"minimum log `level`: debug, info, warn or error")
+	fs.StringVar(&f.LogFormat, "log-format", "text", "log `format`: text or json")
 }
 
 // HTTPS reports whether the program has a certificate for its clients.
 func (f *Flags) HTTPS() bool { return f.CertFile != "" }
 
-// Check says what is wrong with the flags.
+// Check validates the flags, and returns all problems joined in one error.
 func (f *Flags) Check() error {
 	var errs []error
 	if f.Replicas < 1 || f.Replicas > 16 {
@@ -250,7 +276,7 @@ func (f *Flags) Logger(out io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(out, opt))
 }
 
-// Given returns the flags of fs that were set, be it in the environment.
+// Given returns the names of the flags that were set, on the command line or in the environment.
 func Given(fs *flag.FlagSet) map[string]bool {
 	given := map[string]bool{}
 	fs.Visit(func(f *flag.Flag) { given[f.Name] = true })
