@@ -1,156 +1,322 @@
 package consulkv
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
-	"io"
+	"math"
 	"net/http"
-	"unicode/utf8"
+	"slices"
+	"strconv"
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/httpapi"
+	"ringkv/gateway/access"
 	"ringkv/gateway/record"
 )
 
-const maxOperations = 128 // of one transaction, as in Consul
-
-// txn serves /v1/txn: operations on one key, which happen in one step or not at all, or reads of many
-// keys at one moment.
-func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
-	q, err := parse(w, r, "PUT")
-	if err != nil {
-		return err
-	}
-	most := s.values.MaxValue*4/3 + 64<<10 // a value in base64, and what is around it
-	body, err := s.readBody(w, r, most)
-	if err != nil {
-		return err
-	}
-	defer s.values.Give(len(body))
-	decoded := len(body)
-	if !utf8.Valid(body) { // each bad byte becomes the three of U+FFFD
-		decoded *= 3
-	}
-	decoded = min(decoded, int(s.values.MaxInflight)-len(body)) // the largest must get through, alone
-	if err := s.values.Take(decoded); err != nil {
-		return err
-	}
-	defer s.values.Give(decoded)
-	ops, err := s.decodeTxn(body)
-	if err != nil {
-		return err
-	}
-	switch here, err := s.isHere(ops); {
-	case err != nil:
-		return err
-	case !here:
-		r = r.Clone(r.Context())
-		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-		r.TransferEncoding = nil
-		return s.toConsul(w, r)
-	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}}
-	defer func() { s.values.Give(t.room) }()
-	for _, op := range ops {
-		if len(op.KV.Key) > httpapi.MaxKey { // before Consul is asked about it, or an error repeats it
-			return checkLimits(op.KV.Key)
-		}
-	}
-	if t.reads() {
-		if err := q.parseRead(); err != nil {
-			return err
-		}
-	}
-	if err := s.checkDatacenter(q); err != nil {
-		return err
-	}
-	t.check()
-	if q.client, err = s.router.Client(r); err == nil {
-		err = t.judge(r.Context(), q.client)
-	}
-	if err != nil {
-		return err
-	}
-	if len(t.failed) == 0 && len(ops) > 0 {
-		if err := s.run(r.Context(), t); err != nil {
-			return err
-		}
-	}
-	if t.reads() {
-		w.Header().Set("X-Consul-KnownLeader", fmt.Sprint(!t.invalid))
-		w.Header().Set("X-Consul-LastContact", "0")
-	}
-	if len(t.failed) == 0 {
-		return t.send(w, q)
-	}
-	w.Header().Set("Content-Type", "application/json; charset=utf-8")
-	return answerJSON(w, q, http.StatusConflict, t.answer())
+// A transaction is a list of operations, and what came of them. If one of them writes, all are on one
+// key.
+type transaction struct {
+	ops     consul.TxnOps // each has KV
+	results []result
+	failed  []failedOp
+	invalid bool         // Consul wouldn't even begin with some operation
+	hidden  map[int]bool // operations that read what the client may not see
+	tells   bool         // the client learns that there are some
+	room    int          // that the values in results take of -max-inflight
 }
 
-// decodeTxn returns the operations in a body. Those that are empty are left out, as in Consul.
-func (s *server) decodeTxn(body []byte) (consul.TxnOps, error) {
-	ops, n, err := operations(body)
-	if err != nil {
-		return nil, badRequest("Failed to parse body: " + err.Error())
-	}
-	if n > maxOperations {
-		return nil, tooLarge("Transaction contains too many operations (%d > %d)", n, maxOperations)
-	}
-	for _, op := range ops {
-		if op.KV != nil && int64(len(op.KV.Value)) > s.values.MaxValue {
-			return nil, tooLarge("Value for key %.1024q is too large (%d > %d bytes)",
-				op.KV.Key, len(op.KV.Value), s.values.MaxValue)
-		}
-	}
-	return ops, nil
+// A result is what the key held after an operation, and its index.
+type result struct {
+	record.Record
+	index uint64
 }
 
-func tooLarge(format string, args ...any) error {
-	return fail(httpapi.ValueTooLarge, http.StatusRequestEntityTooLarge,
-		fmt.Sprintf(format, args...))
+type failedOp struct {
+	OpIndex int
+	What    string
 }
 
-// isHere reports whether ringkv carries out the operations, and not Consul. All of them have to be
-// in one place.
-func (s *server) isHere(ops consul.TxnOps) (bool, error) {
-	here := 0
-	for _, op := range ops {
-		if op.KV != nil && !s.InConsul(op.KV.Key) {
-			here++
-		}
-	}
-	if here > 0 && here < len(ops) {
-		return false, notSupported("a transaction is either about keys in ringkv, or about what " +
-			"is kept in Consul: send two")
-	}
-	return here == len(ops), nil
+func (t *transaction) fail(index int, format string, args ...any) {
+	t.failed = append(t.failed, failedOp{index, fmt.Sprintf(format, args...)})
 }
 
-// run carries out the operations.
-func (s *server) run(ctx context.Context, t *transaction) error {
-	if err := t.checkSupported(); err != nil {
-		return err
-	}
-	if t.reads() {
-		now, err := s.snapshot(ctx, t.keys())
-		if t.room = now.room; err == nil {
-			t.look(now.held)
-		}
-		return err
-	}
-	_, after, err := s.Store.Change(ctx, t.ops[0].KV.Key, func(held record.Record) *record.Record {
-		next, changed := t.apply(held)
-		if !changed || len(t.failed) > 0 {
-			return nil
-		}
-		return &next
+// A value that the transaction itself writes has no version yet. Until then it has these.
+var (
+	noVersion = record.Version{HLC: math.MaxUint64}
+	notYet    = uint64(math.MaxUint64) // its index
+)
+
+// writes has all verbs, and whether they write.
+var writes = map[consul.KVOp]bool{
+	consul.KVSet: true, consul.KVCAS: true, consul.KVDelete: true, consul.KVDeleteCAS: true,
+	consul.KVDeleteTree: true, consul.KVLock: true, consul.KVUnlock: true,
+	consul.KVGet: false, consul.KVGetOrEmpty: false, consul.KVGetTree: false,
+	consul.KVCheckIndex: false, consul.KVCheckNotExists: false, consul.KVCheckSession: false,
+}
+
+// reads reports whether no operation writes. Consul answers such transactions like a read.
+func (t *transaction) reads() bool {
+	return !slices.ContainsFunc(t.ops, func(op *consul.TxnOp) bool {
+		return writes[op.KV.Verb]
 	})
-	for i := range t.results {
-		if r := &t.results[i]; r.index == notYet {
-			r.index, r.Version, r.Origin = after.Known().Index(), after.Version, after.Origin
+}
+
+// check finds operations that are not valid.
+func (t *transaction) check() {
+	for i, op := range t.ops {
+		switch _, known := writes[op.KV.Verb]; {
+		case op.KV.Key == "" && op.KV.Verb != consul.KVDeleteTree:
+			t.fail(i, "Must provide key")
+		case !known:
+			t.fail(i, "unknown KV operation: %.1024s", op.KV.Verb)
 		}
 	}
-	return err
+	t.invalid = len(t.failed) > 0
+}
+
+// judge finds operations that the client may not carry out. As in Consul, those that only read are
+// left out of the results, and the others fail.
+func (t *transaction) judge(ctx context.Context, client access.Client) error {
+	t.tells = !client.Anonymous() // as in Consul
+	for _, p := range []access.Permission{access.Read, access.Write} {
+		var keys []string
+		var indexes []int
+		for i, op := range t.ops {
+			isWrite, known := writes[op.KV.Verb]
+			isWrite = isWrite || op.KV.Verb == consul.KVCheckNotExists
+			if known && op.KV.Key != "" && isWrite == (p == access.Write) {
+				keys, indexes = append(keys, op.KV.Key), append(indexes, i)
+			}
+		}
+		may, err := client.Which(ctx, p, keys)
+		if err != nil {
+			return err
+		}
+		for n, i := range indexes {
+			switch verb := t.ops[i].KV.Verb; {
+			case may.Has(n):
+			case verb == consul.KVGet, verb == consul.KVGetOrEmpty:
+				t.hidden[i] = true
+			default:
+				t.invalid = true
+				t.fail(i, "%s", client.Lacks(p, keys[n]).Consul)
+			}
+		}
+	}
+	slices.SortFunc(t.failed, func(a, b failedOp) int { return a.OpIndex - b.OpIndex })
+	return nil
+}
+
+// checkSupported refuses what ringkv can't do in one step.
+func (t *transaction) checkSupported() error {
+	reads := t.reads()
+	for _, op := range t.ops {
+		switch verb := op.KV.Verb; {
+		case verb == consul.KVLock, verb == consul.KVUnlock, verb == consul.KVCheckSession:
+			return notSupported(locksInConsul)
+		case verb == consul.KVGetTree:
+			return notSupported("ringkv can't read a whole tree at one moment: name the keys, or ask " +
+				"for a list with ?recurse")
+		case verb == consul.KVDeleteTree, !reads && op.KV.Key != t.ops[0].KV.Key:
+			return notSupported("ringkv changes one key at a time: send a request for each key, or " +
+				"keep what belongs together in one value, such as a JSON object")
+		}
+		if err := checkLimits(op.KV.Key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keys returns the keys that the operations name, each once.
+func (t *transaction) keys() (keys []string) {
+	for _, op := range t.ops {
+		keys = append(keys, op.KV.Key)
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+// look carries out operations that only read.
+func (t *transaction) look(held map[string]record.Record) {
+	for i, op := range t.ops {
+		if t.hidden[i] {
+			continue
+		}
+		now, index := held[op.KV.Key], uint64(0)
+		if now.Exists() {
+			index = now.Known().Index()
+		}
+		if _, what := step(now, index, op.KV); what != "" {
+			t.fail(i, "%s", what)
+		} else {
+			t.show(op.KV, now, index)
+		}
+	}
+}
+
+// apply carries out the operations on what the key holds, one after the other. It returns what the
+// key holds afterwards, and whether any of them changed it. It may be called again.
+func (t *transaction) apply(held record.Record) (now record.Record, changed bool) {
+	t.results, t.failed = nil, nil
+	now = held
+	for i, op := range t.ops {
+		kv := op.KV
+		index := uint64(0)
+		switch {
+		case now.Exists() && changed:
+			index = notYet
+		case now.Exists():
+			index = now.Known().Index()
+		}
+		next, what := step(now, index, kv)
+		if what != "" {
+			t.fail(i, "%s", what)
+			continue
+		}
+		if next != nil {
+			now, changed, index = *next, true, notYet
+			now.Version = noVersion
+		}
+		t.show(kv, now, index)
+	}
+	return now, changed
+}
+
+// step returns what an operation puts in place of now, nil for no change, or why it fails. index is
+// that of now, 0 if there is no value.
+func step(now record.Record, index uint64, op *consul.KVTxnOp) (next *record.Record, what string) {
+	set := record.Record{Key: op.Key, Value: op.Value, Flags: op.Flags}
+	switch stale := index != op.Index; op.Verb {
+	case consul.KVCAS:
+		if stale {
+			return nil, fmt.Sprintf("failed to set key %q, index is stale", op.Key)
+		}
+		return replacement(now, set), ""
+	case consul.KVSet:
+		return replacement(now, set), ""
+	case consul.KVDeleteCAS:
+		if stale && index != 0 {
+			return nil, fmt.Sprintf("failed to delete key %q, index is stale", op.Key)
+		}
+		fallthrough
+	case consul.KVDelete:
+		if index != 0 {
+			return &record.Record{Key: op.Key, Deleted: true}, ""
+		}
+	case consul.KVGet:
+		if index == 0 {
+			return nil, fmt.Sprintf("key %q doesn't exist", op.Key)
+		}
+	case consul.KVCheckIndex:
+		if index == 0 {
+			return nil, fmt.Sprintf("failed to check index, key %q doesn't exist", op.Key)
+		}
+		if index == notYet {
+			return nil, fmt.Sprintf("failed index check for key %q, this transaction writes it",
+				op.Key)
+		}
+		if stale {
+			return nil, fmt.Sprintf("failed index check for key %q, current modify index %d != %d",
+				op.Key, index, op.Index)
+		}
+	case consul.KVCheckNotExists:
+		if index != 0 {
+			return nil, fmt.Sprintf("key %q exists", op.Key)
+		}
+	}
+	return nil, ""
+}
+
+// show adds a result: what an operation shows of what the key holds after it, if anything.
+func (t *transaction) show(op *consul.KVTxnOp, now record.Record, index uint64) {
+	now.Key = op.Key
+	switch op.Verb {
+	case consul.KVGetOrEmpty, consul.KVGet:
+		if index == 0 {
+			now, index = record.Record{Key: op.Key, Flags: op.Flags}, op.Index // as Consul does
+		}
+	case consul.KVSet, consul.KVCAS, consul.KVCheckIndex:
+		now.Value = nil
+	default:
+		return
+	}
+	t.results = append(t.results, result{now, index})
+}
+
+// send answers a transaction that has succeeded. The values go out piece by piece: 128 operations
+// may all read the same large one.
+func (t *transaction) send(w http.ResponseWriter, q *query) error {
+	frame, member := t.answer(), `"Value":`
+	if q.has("pretty") {
+		var lines bytes.Buffer
+		if err := json.Indent(&lines, frame, "", indent); err != nil {
+			return err
+		}
+		frame, member = append(lines.Bytes(), '\n'), member+" "
+	}
+	const null = len("null")
+	size := len(frame)
+	for _, r := range t.results {
+		if len(r.Value) > 0 {
+			size += len(`""`) + base64.StdEncoding.EncodedLen(len(r.Value)) - null
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(size))
+	out := bufio.NewWriterSize(w, min(size, 64<<10)) // it keeps an error for Flush
+	for _, r := range t.results {
+		at := bytes.Index(frame, []byte(member)) + len(member) // within a key, quotes are escaped
+		_, _ = out.Write(frame[:at])
+		if frame = frame[at:]; len(r.Value) > 0 {
+			_ = out.WriteByte('"')
+			encoder := base64.NewEncoder(base64.StdEncoding, out)
+			_, _ = encoder.Write(r.Value)
+			_ = encoder.Close()
+			_ = out.WriteByte('"')
+			frame = frame[null:]
+		}
+	}
+	_, _ = out.Write(frame)
+	_ = out.Flush() // if this fails, the client is gone
+	return nil
+}
+
+// answer returns the body of the answer, with null in place of each value.
+func (t *transaction) answer() []byte {
+	b := []byte(`{"Results":`)
+	if len(t.failed) > 0 {
+		failed, _ := json.Marshal(t.failed) // never fails
+		b = append(append(b, `null,"Errors":`...), failed...)
+	} else {
+		b = append(b, '[')
+		for i, r := range t.results {
+			if i > 0 {
+				b = append(b, ',')
+			}
+			b, r.Value = append(b, `{"KV":`...), nil
+			b = append(appendEntry(b, r.Record, r.index), '}')
+		}
+		b = append(b, `],"Errors":null`...)
+	}
+	if t.reads() {
+		b = append(b, t.meta()...)
+	}
+	return append(b, '}')
+}
+
+// meta returns what Consul adds to the answer of a read.
+func (t *transaction) meta() string {
+	index := 1
+	if t.invalid {
+		index = 0
+	}
+	return fmt.Sprintf(`,"Index":%d,"LastContact":0,"KnownLeader":%v,"ConsistencyLevel":"",`+
+		`"NotModified":false,"Backend":0,"ResultsFilteredByACLs":%v`, index, !t.invalid,
+		t.tells && len(t.hidden) > 0)
 }

@@ -1,0 +1,156 @@
+package consulkv
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"unicode/utf8"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+const maxOperations = 128 // of one transaction, as in Consul
+
+// txn serves /v1/txn: operations on one key, which happen in one step or not at all, or reads of many
+// keys at one moment.
+func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
+	q, err := parse(w, r, "PUT")
+	if err != nil {
+		return err
+	}
+	most := s.values.MaxValue*4/3 + 64<<10 // a value in base64, and what is around it
+	body, err := s.readBody(w, r, most)
+	if err != nil {
+		return err
+	}
+	defer s.values.Give(len(body))
+	decoded := len(body)
+	if !utf8.Valid(body) { // each bad byte becomes the three of U+FFFD
+		decoded *= 3
+	}
+	decoded = min(decoded, int(s.values.MaxInflight)-len(body)) // the largest must get through, alone
+	if err := s.values.Take(decoded); err != nil {
+		return err
+	}
+	defer s.values.Give(decoded)
+	ops, err := s.decodeTxn(body)
+	if err != nil {
+		return err
+	}
+	switch here, err := s.isHere(ops); {
+	case err != nil:
+		return err
+	case !here:
+		r = r.Clone(r.Context())
+		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+		r.TransferEncoding = nil
+		return s.toConsul(w, r)
+	}
+	t := &transaction{ops: ops, hidden: map[int]bool{}}
+	defer func() { s.values.Give(t.room) }()
+	for _, op := range ops {
+		if len(op.KV.Key) > httpapi.MaxKey { // before Consul is asked about it, or an error repeats it
+			return checkLimits(op.KV.Key)
+		}
+	}
+	if t.reads() {
+		if err := q.parseRead(); err != nil {
+			return err
+		}
+	}
+	if err := s.checkDatacenter(q); err != nil {
+		return err
+	}
+	t.check()
+	if q.client, err = s.router.Client(r); err == nil {
+		err = t.judge(r.Context(), q.client)
+	}
+	if err != nil {
+		return err
+	}
+	if len(t.failed) == 0 && len(ops) > 0 {
+		if err := s.run(r.Context(), t); err != nil {
+			return err
+		}
+	}
+	if t.reads() {
+		w.Header().Set("X-Consul-KnownLeader", fmt.Sprint(!t.invalid))
+		w.Header().Set("X-Consul-LastContact", "0")
+	}
+	if len(t.failed) == 0 {
+		return t.send(w, q)
+	}
+	w.Header().Set("Content-Type", "application/json; charset=utf-8")
+	return answerJSON(w, q, http.StatusConflict, t.answer())
+}
+
+// decodeTxn returns the operations in a body. Those that are empty are left out, as in Consul.
+func (s *server) decodeTxn(body []byte) (consul.TxnOps, error) {
+	ops, n, err := operations(body)
+	if err != nil {
+		return nil, badRequest("Failed to parse body: " + err.Error())
+	}
+	if n > maxOperations {
+		return nil, tooLarge("Transaction contains too many operations (%d > %d)", n, maxOperations)
+	}
+	for _, op := range ops {
+		if op.KV != nil && int64(len(op.KV.Value)) > s.values.MaxValue {
+			return nil, tooLarge("Value for key %.1024q is too large (%d > %d bytes)",
+				op.KV.Key, len(op.KV.Value), s.values.MaxValue)
+		}
+	}
+	return ops, nil
+}
+
+func tooLarge(format string, args ...any) error {
+	return fail(httpapi.ValueTooLarge, http.StatusRequestEntityTooLarge,
+		fmt.Sprintf(format, args...))
+}
+
+// isHere reports whether ringkv carries out the operations, and not Consul. All of them have to be
+// in one place.
+func (s *server) isHere(ops consul.TxnOps) (bool, error) {
+	here := 0
+	for _, op := range ops {
+		if op.KV != nil && !s.InConsul(op.KV.Key) {
+			here++
+		}
+	}
+	if here > 0 && here < len(ops) {
+		return false, notSupported("a transaction is either about keys in ringkv, or about what " +
+			"is kept in Consul: send two")
+	}
+	return here == len(ops), nil
+}
+
+// run carries out the operations.
+func (s *server) run(ctx context.Context, t *transaction) error {
+	if err := t.checkSupported(); err != nil {
+		return err
+	}
+	if t.reads() {
+		now, err := s.snapshot(ctx, t.keys())
+		if t.room = now.room; err == nil {
+			t.look(now.held)
+		}
+		return err
+	}
+	_, after, err := s.Store.Change(ctx, t.ops[0].KV.Key, func(held record.Record) *record.Record {
+		next, changed := t.apply(held)
+		if !changed || len(t.failed) > 0 {
+			return nil
+		}
+		return &next
+	})
+	for i := range t.results {
+		if r := &t.results[i]; r.index == notYet {
+			r.index, r.Version, r.Origin = after.Known().Index(), after.Version, after.Origin
+		}
+	}
+	return err
+}
