@@ -1,11 +1,16 @@
-// Package access says what the client of a request may do with keys. It has no users and no roles:
-// clients send a token of Consul, and the key rules of its policies hold for ringkv's keys.
+// Package access implements authentication and authorization of clients with Consul ACL tokens.
+// ringkv has no users or roles: a client sends its token, and the key rules of that token's
+// policies apply to ringkv's keys.
 //
-//	request ──► does it come from -trust? ──► is the answer known? ──► ask Consul
+//	request ──► from a -trust network? ──► decision cached? ──► ask Consul's servers
 //
-// Start reading at judge in this file. Then cache.go has what is known, ask.go how questions go to
-// Consul, and consul.go what Consul's answers mean. acls.go watches Consul itself, and
-// outage.go says what holds while it doesn't answer.
+// The package does not parse HTTP (see auth.go in package httpapi), and does not authenticate nodes
+// and gateways to each other (see packages identity and callers).
+//
+// Start reading at classify in this file, then at Client.May. cache.go caches decisions,
+// authorize.go batches the calls to Consul, and consul.go interprets its responses. probe.go
+// detects whether Consul is up and has ACLs, and outage.go decides what a token may do during a
+// Consul outage.
 package access
 
 import (
@@ -26,98 +31,101 @@ import (
 	"ringkv/gateway/settings"
 )
 
-// Options are what a Control rests on.
+// Options configure a Control.
 type Options struct {
-	Trust   settings.Trust // who needs no token
-	Consul  Consul         // nil without one
-	Addr    string         // that the program listens on
+	Trust   settings.Trust // the networks whose clients need no token
+	Consul  Consul         // nil if the program runs without Consul
+	Addr    string         // the program's listen address
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
 	Limits  *limits.Set // may be nil
 
-	// Placement is the key in Consul's KV that has the placement. Whoever may write it can wreck the
-	// cluster anyway, and so may operate it.
+	// Placement is the key in Consul's KV that holds the placement. Write permission on it authorizes
+	// operator commands: whoever has that can wreck the cluster anyway.
 	Placement string
 }
 
-// A Control says what clients may do. Run it as long as the program runs. It is safe for concurrent
-// use.
+// A Control authenticates clients and authorizes their requests. Run must be running as long as the
+// program serves. It is safe for concurrent use.
 type Control struct {
 	Options
-	tokenless prometheus.Counter
-	madeUp    string // a token that no Consul knows
+	tokenless  prometheus.Counter
+	probeToken string // a random token that no Consul knows
 
-	acls    atomic.Pointer[bool]      // whether Consul has ACLs; nil until it has said so
-	met     chan struct{}             // closed once acls is set
-	outage  atomic.Pointer[time.Time] // when Consul was found not to answer; nil while it does
-	failed  chan struct{}             // wakes Run: Consul didn't answer a question
-	warning atomic.Pointer[string]    // see Status
+	acls    atomic.Pointer[bool]      // whether Consul has ACLs; nil before the first probe
+	probed  chan struct{}             // closed once acls is set
+	outage  atomic.Pointer[time.Time] // start of the current Consul outage; nil if there is none
+	failed  chan struct{}             // makes Run probe Consul after a failed call
+	warning atomic.Pointer[string]    // the current Status.Warning
 
-	renewing  sync.WaitGroup      // questions for which no client waits long
-	calls     *semaphore.Weighted // those to Consul
-	newcomers *semaphore.Weighted // those for tokens that were never valid
+	renewing        sync.WaitGroup      // background renewals of expired decisions
+	calls           *semaphore.Weighted // bounds concurrent calls to Consul
+	unverifiedCalls *semaphore.Weighted // bounds the calls about tokens never seen valid
 
 	callLimit, cacheLimit *limits.Limit
-	complaints            rate.Sometimes
+	lastWarned            rate.Sometimes // throttles warnings about Consul's responses
 
-	mu        sync.Mutex // guards what follows
-	tokens    map[hash]*token
-	rights    int                // of all tokens
-	strangers map[hash]time.Time // tokens that Consul doesn't know, and when it said so
-	answered  time.Time          // when Consul last answered about a client's token
+	mu            sync.Mutex // guards what follows
+	tokens        map[hash]*token
+	decisions     int                // number of cached decisions, over all tokens
+	unknownTokens map[hash]time.Time // negative cache: when Consul rejected each token
+	answered      time.Time          // when Consul last answered about a client's token
 }
 
 // New returns a Control.
 func New(o Options) *Control {
-	ac := &Control{Options: o, madeUp: rand.Text(), met: make(chan struct{}),
-		complaints: rate.Sometimes{Interval: time.Minute},
-		failed:     make(chan struct{}, 1), tokens: map[hash]*token{}, strangers: map[hash]time.Time{},
-		calls: semaphore.NewWeighted(maxCalls), newcomers: semaphore.NewWeighted(maxNewcomers),
+	ac := &Control{Options: o, probeToken: rand.Text(), probed: make(chan struct{}),
+		lastWarned: rate.Sometimes{Interval: time.Minute},
+		failed:     make(chan struct{}, 1), tokens: map[hash]*token{}, unknownTokens: map[hash]time.Time{},
+		calls: semaphore.NewWeighted(maxCalls), unverifiedCalls: semaphore.NewWeighted(maxUnverifiedCalls),
 		tokenless: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests that had no Consul token, and need one if -trust is set so."})}
 	o.Metrics.MustRegister(ac.tokenless)
 	const advice = "add a gateway, or add clients that read many keys to -trust"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)
-	ac.cacheLimit = o.Limits.Declare("acl_cache", maxRights, "cached answers about tokens", advice)
+	ac.cacheLimit = o.Limits.Declare("acl_cache", maxDecisions, "cached answers about tokens", advice)
 	return ac
 }
 
-// A Request is what counts of a request, besides the keys that it is about.
+// A Request holds the credentials and the origin of a client's request.
 type Request struct {
-	Token   string // of Consul; empty for none
-	Trusted bool   // it comes from Options.Trust, and that is certain
-	Doubt   string // if it isn't certain: why
-	Plain   bool   // others may have read the token on its way: it should have come by TLS
+	Token   string // the Consul ACL token; empty for none
+	Trusted bool   // the request is certain to come from a network in Options.Trust
+	Doubt   string // why the request is not trusted although its source address is
+	Plain   bool   // the request should have used TLS: its token may have been overheard
 }
 
-// A Client is whoever sent a request. The zero Client may do everything.
+// A Client is the sender of a request, whose permissions can be checked. The zero Client is
+// unrestricted.
 type Client struct {
 	control *Control
-	token   string // never empty if there is a control
-	id      hash   // of the token
-	doubt   string // see Request
+	token   string // never empty unless control is nil
+	id      hash   // hash of the token
+	doubt   string // Request.Doubt, for error messages
 }
 
-// Client returns who sent a request, or an *Error.
+// Client identifies the sender of a request, or returns an *Error if it can't be served at all. The
+// token is validated with Consul only when a permission is checked.
 func (ac *Control) Client(ctx context.Context, r Request) (Client, error) {
 	if r.Token == "" {
 		ac.tokenless.Inc()
 	}
 	if ac.Trust.On() && !r.Trusted && ac.Consul != nil && ac.acls.Load() == nil {
-		ac.meet(ctx)
+		ac.awaitProbe(ctx)
 	}
-	return ac.judge(r, ac.acls.Load())
+	return ac.classify(r, ac.acls.Load())
 }
 
-// anonymous is the token of those who have none. Consul's agent must never get a request without a
-// token: it would put in its own, which may do everything.
+// anonymous is Consul's token for clients that sent none. The Consul agent must never get a request
+// without a token: it would substitute its default token, which may allow everything.
 const anonymous = "anonymous"
 
-// judge says whether a client needs no token, can't be served at all, or has to be asked about. It
-// has no side effects. acls says whether Consul has ACLs, and is nil if that isn't known.
-func (ac *Control) judge(r Request, acls *bool) (Client, error) {
-	token := strings.TrimSpace(r.Token) // headers lose their spaces on the way
+// classify decides whether a request needs no token, is rejected outright, or has to be authorized
+// by Consul. It has no side effects. acls says whether Consul has ACLs enabled, and is nil while
+// that is unknown.
+func (ac *Control) classify(r Request, acls *bool) (Client, error) {
+	token := strings.TrimSpace(r.Token) // as HTTP does to header values
 	switch {
 	case !ac.Trust.On(), r.Trusted:
 		return Client{}, nil
@@ -138,7 +146,8 @@ func (ac *Control) judge(r Request, acls *bool) (Client, error) {
 	return Client{ac, token, hashOf(token), r.Doubt}, nil
 }
 
-// onlyTrusted says who is served without Consul's help, and what to do about it.
+// onlyTrusted returns the end of an error message for when tokens can't be checked: who is served
+// then, and what to do about it.
 func (ac *Control) onlyTrusted(r Request) string {
 	text := ", so only callers from -trust are served (now " + ac.Trust.String() + ")"
 	if r.Doubt != "" {

@@ -54,7 +54,7 @@ func TestWhoIsJudgedHow(t *testing.T) {
 		if err := ac.Trust.Set(tt.trust); err != nil {
 			t.Fatal(err)
 		}
-		c, err := ac.judge(tt.r, tt.acls)
+		c, err := ac.classify(tt.r, tt.acls)
 		got := c.token
 		if err != nil {
 			got = err.Error()
@@ -68,7 +68,7 @@ func TestWhoIsJudgedHow(t *testing.T) {
 }
 
 // rights says what a client may do with a key, in a word.
-func rights(c Client, key string) string {
+func decisions(c Client, key string) string {
 	var words []string
 	for _, p := range []Permission{Read, Write} {
 		if err := c.May(context.Background(), p, key); err == nil {
@@ -82,7 +82,7 @@ func rights(c Client, key string) string {
 
 func want(t *testing.T, c Client, key, rule string) {
 	t.Helper()
-	if got := rights(c, key); got != rule {
+	if got := decisions(c, key); got != rule {
 		t.Errorf("%s on %q = %q, want %q", c.token, key, got, rule)
 	}
 }
@@ -104,7 +104,7 @@ func TestRightsAreThoseOfTheToken(t *testing.T) {
 			`AccessorID 'app' lacks permission 'key:write' on "doc/x"` {
 			t.Errorf("the error is %+v", err)
 		}
-		if err := with(t, ac, "made up").May(t.Context(), Read, "a"); err != error(errStranger) {
+		if err := with(t, ac, "made up").May(t.Context(), Read, "a"); err != error(errUnknownToken) {
 			t.Errorf("a token that was made up: %v", err)
 		}
 	})
@@ -170,9 +170,9 @@ func TestMadeUpTokens(t *testing.T) {
 		want(t, good, "app/0", "read write")
 		f.most = 0
 		var bad sync.WaitGroup
-		for i := range maxStrangers + 1000 {
+		for i := range maxUnknownTokens + 1000 {
 			bad.Go(func() {
-				if r := rights(with(t, ac, fmt.Sprint("made up ", i)), "app/a"); r != "" && r != "not known" {
+				if r := decisions(with(t, ac, fmt.Sprint("made up ", i)), "app/a"); r != "" && r != "not known" {
 					t.Errorf("a token that was made up may %s", r)
 				}
 			})
@@ -188,8 +188,8 @@ func TestMadeUpTokens(t *testing.T) {
 		if f.most > maxCalls {
 			t.Errorf("Consul had %d calls at once, want %d at most", f.most, maxCalls)
 		}
-		if len(ac.strangers) > maxStrangers || len(ac.tokens) > 1 {
-			t.Errorf("%d strangers and %d tokens are remembered", len(ac.strangers), len(ac.tokens))
+		if len(ac.unknownTokens) > maxUnknownTokens || len(ac.tokens) > 1 {
+			t.Errorf("%d strangers and %d tokens are remembered", len(ac.unknownTokens), len(ac.tokens))
 		}
 	})
 }
@@ -203,15 +203,15 @@ func TestMemoryIsBounded(t *testing.T) {
 			f.tokens[fmt.Sprint(i)] = map[string]Permission{"": Write}
 		}
 		ac := start(t, f, "none")
-		for i := range maxRights + 1000 {
+		for i := range maxDecisions + 1000 {
 			want(t, with(t, ac, fmt.Sprint(i%100)), fmt.Sprint(i), "read write")
 		}
 		kept := 0
 		for _, token := range ac.tokens {
-			kept += len(token.rights)
+			kept += len(token.decisions)
 		}
-		if kept != ac.rights || kept != maxRights {
-			t.Errorf("%d rights are kept, and %d counted, want %d", kept, ac.rights, maxRights)
+		if kept != ac.decisions || kept != maxDecisions {
+			t.Errorf("%d rights are kept, and %d counted, want %d", kept, ac.decisions, maxDecisions)
 		}
 	})
 }
@@ -235,7 +235,7 @@ func TestConsulIsSilent(t *testing.T) {
 				})
 				time.Sleep(time.Minute)
 				began := time.Now()
-				if err := c.May(t.Context(), Read, "app/a"); err != nil || time.Since(began) > grace {
+				if err := c.May(t.Context(), Read, "app/a"); err != nil || time.Since(began) > renewTimeout {
 					t.Errorf("the first request waited %v: %v", time.Since(began), err)
 				}
 				time.Sleep(time.Hour) // by now it is known that Consul is silent
@@ -252,7 +252,7 @@ func TestConsulIsSilent(t *testing.T) {
 					t.Errorf("while Consul is silent, the warning is %q", s.Warning)
 				}
 				f.change(func() { f.took, f.down = time.Millisecond, nil })
-				time.Sleep(2 * patience)
+				time.Sleep(2 * consulTimeout)
 				want(t, c, "app/b", "read write")
 				if s := ac.Status(); s.Warning != "" {
 					t.Errorf("Consul answers again, and the warning is %q", s.Warning)
@@ -288,13 +288,13 @@ func TestAConsulWithoutACLs(t *testing.T) {
 			t.Errorf("Consul has no ACLs, and a client gets %v", err)
 		}
 		f.change(func() { f.tokens = newFake().tokens })
-		time.Sleep(lookEvery + 2*time.Second)
+		time.Sleep(probeInterval + 2*time.Second)
 		want(t, with(t, ac, "app"), "app/a", "read write")
 		if s := ac.Status(); !s.On || s.Warning != "" {
 			t.Errorf("status %+v, want no warning", s)
 		}
 		f.change(func() { f.tokens[anonymous] = map[string]Permission{"": Write} })
-		time.Sleep(lookEvery + 2*time.Second)
+		time.Sleep(probeInterval + 2*time.Second)
 		if s := ac.Status(); !strings.Contains(s.Warning, "everybody") {
 			t.Errorf("everybody may write Consul's keys, and the warning is %q", s.Warning)
 		}

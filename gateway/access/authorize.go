@@ -8,52 +8,60 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// AtOnce is how many questions go to Consul in one call: so many operations has a transaction.
+// AtOnce is the maximum number of questions in one call to Consul, which is Consul's limit of
+// operations in a transaction.
 const AtOnce = 128
 
 const (
-	maxNames     = 64 << 10               // bytes of the keys in them: Consul takes 512 KiB of JSON
-	maxCalls     = 4                      // to Consul at a time
-	maxNewcomers = 2                      // of these. Otherwise made-up tokens would hold up everybody
-	patience     = 2 * time.Second        // for an answer, and as long for a turn to ask
-	grace        = 250 * time.Millisecond // for one that only renews what is known
+	// maxKeyBytes bounds the total length of the keys in a set: Consul accepts 512 KiB of JSON.
+	maxKeyBytes = 64 << 10
+	// maxCalls bounds concurrent calls to Consul.
+	maxCalls = 4
+	// maxUnverifiedCalls is how many of those may be about tokens never seen valid, so that a flood
+	// of random tokens can't starve other clients.
+	maxUnverifiedCalls = 2
+	// consulTimeout bounds a call to Consul and, separately, the time that it is queued.
+	consulTimeout = 2 * time.Second
+	// renewTimeout is how long a request waits for the renewal of an expired decision before it uses
+	// the stale one.
+	renewTimeout = 250 * time.Millisecond
 )
 
-// A set is questions whose answers are remembered together. The hash stands for them.
+// A set is a group of questions whose answers are cached as one decision, under the hash.
 type set struct {
 	hash
 	questions []Question
 }
 
-// A batch is questions about one token that go to Consul together. While it is asked, others gather
-// in the next batch.
+// A batch holds sets about one token that go to Consul in one call. While it is in flight, further
+// sets accumulate in the next batch.
 type batch struct {
 	sets []set
-	size int // questions in them
+	size int // number of questions in sets
 
-	done    chan struct{} // closed once what follows is set
-	answers map[hash]right
+	done    chan struct{} // closed once answers and err are set
+	answers map[hash]decision
 	err     error
 }
 
-// ask returns the answers to a set of questions, from Consul if they aren't known, or too old. If
-// Consul gives no new ones, the old ones may stand in: see standsIn.
-func (c Client) ask(ctx context.Context, s set) (right, error) {
+// authorize returns the decision on a set of questions: from the cache if it is fresh, otherwise
+// from Consul. If Consul is down or slow, it may fall back to a stale decision: see usableStale.
+func (c Client) authorize(ctx context.Context, s set) (decision, error) {
 	last, fresh := c.control.lookUp(c.id, s.hash)
 	if fresh {
 		return last, nil
 	}
 	why := errNotKnown
 	if c.control.outage.Load() == nil {
-		wait, holds := 2*patience, c.control.standsIn(last)
-		if holds {
-			wait = grace
+		wait, hasStale := 2*consulTimeout, c.control.usableStale(last)
+		if hasStale {
+			wait = renewTimeout
 		}
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		t, b, first := c.control.join(c.id, s)
+		t, b, first := c.control.enqueue(c.id, s)
 		switch {
-		case first && holds:
+		case first && hasStale:
 			c.control.renewing.Go(func() { c.send(ctx, t, b) })
 		case first:
 			c.send(ctx, t, b)
@@ -69,103 +77,105 @@ func (c Client) ask(ctx context.Context, s set) (right, error) {
 		case <-ctx.Done():
 		}
 	}
-	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.standsIn(last) {
+	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.usableStale(last) {
 		return last, nil
 	}
 	return last, why
 }
 
-// join returns the batch that asks about a set. If there is none, it adds the set to the batch that
-// goes to Consul next. Whoever is first in one has to send it.
-func (ac *Control) join(id hash, s set) (t *token, b *batch, first bool) {
+// enqueue returns the pending batch that contains a set, adding the set to the token's next batch
+// if there is none. If first is true, the batch is new and the caller has to send it.
+func (ac *Control) enqueue(id hash, s set) (t *token, b *batch, first bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	if t = ac.tokens[id]; t == nil {
-		t = &token{rights: map[hash]right{}, turn: semaphore.NewWeighted(1)}
+		t = &token{decisions: map[hash]decision{}, turn: semaphore.NewWeighted(1)}
 		ac.tokens[id] = t
 	}
-	if b = t.asked[s.hash]; b != nil {
+	if b = t.pending[s.hash]; b != nil {
 		return t, b, false
 	}
 	b = t.next
 	if first = b == nil || b.size+len(s.questions) > AtOnce; first {
-		b = &batch{done: make(chan struct{}), answers: map[hash]right{}}
+		b = &batch{done: make(chan struct{}), answers: map[hash]decision{}}
 		t.next = b
 		t.batches++
 	}
-	if t.asked == nil {
-		t.asked = map[hash]*batch{}
+	if t.pending == nil {
+		t.pending = map[hash]*batch{}
 	}
-	t.asked[s.hash] = b
+	t.pending[s.hash] = b
 	b.sets, b.size = append(b.sets, s), b.size+len(s.questions)
 	return t, b, first
 }
 
-// send asks Consul the questions of a batch. Others wait for the answer: it goes on without the
-// client.
+// send makes the call to Consul for a batch. It ignores the cancellation of ctx, because other
+// requests wait for the same batch.
 //
-// The call has its own time. If it shared that with the wait for a turn, each call behind a long
-// queue would begin at the last moment and be cut off, and no question would be answered at all.
+// The call has its own timeout. If it shared one with the time in the queue, every call behind a
+// long queue would start at the last moment and be cut off, and no question would be answered at
+// all.
 func (c Client) send(ctx context.Context, t *token, b *batch) {
 	ac := c.control
 	ctx = context.WithoutCancel(ctx)
 	defer close(b.done)
 	turns := []*semaphore.Weighted{t.turn, ac.calls}
 	if !ac.isValid(t) {
-		turns = []*semaphore.Weighted{t.turn, ac.newcomers, ac.calls}
+		turns = []*semaphore.Weighted{t.turn, ac.unverifiedCalls, ac.calls}
 	}
-	waiting, cancel := context.WithTimeout(ctx, patience)
+	waiting, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	for _, turn := range turns {
 		if turn.Acquire(waiting, 1) != nil {
-			b.err = ac.noTurn()
+			b.err = ac.queueTimeoutError()
 			break
 		}
 		defer turn.Release(1)
 	}
-	questions := ac.begin(c.id, t, b)
+	questions := ac.sealBatch(c.id, t, b)
 	var a Answer
 	if b.err == nil && len(questions) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 		defer cancel()
 		if a, b.err = ac.Consul.Ask(ctx, c.token, questions); b.err != nil {
-			ac.complain("Consul gave no answer about a client's token", "error", b.err)
+			ac.warnThrottled("can't authorize a client's ACL token: the call to Consul failed", "error", b.err)
 		} else if !a.Unknown {
-			c.learnExpiry(ctx, t)
+			c.fetchExpiry(ctx, t)
 		}
 		if a.Strange != "" {
-			ac.complain("Consul answers in words that are unknown here, which count as a refusal",
+			ac.warnThrottled("unrecognized ACL response from Consul, treated as a denial",
 				"answer", a.Strange)
 		}
 	}
-	ac.end(c.id, t, b, a)
+	ac.finishBatch(c.id, t, b, a)
 	if b.err != nil && b.err != errBusy {
 		select {
 		case ac.failed <- struct{}{}:
-		default: // Run knows already
+		default: // a probe is already pending
 		}
 	}
 }
 
-// complain logs a warning about Consul's answers, once a minute at most.
-func (ac *Control) complain(text string, args ...any) {
-	ac.complaints.Do(func() { ac.Log.Warn(text, args...) })
+// warnThrottled logs a warning about Consul's responses, at most once a minute.
+func (ac *Control) warnThrottled(text string, args ...any) {
+	ac.lastWarned.Do(func() { ac.Log.Warn(text, args...) })
 }
 
-// noTurn returns the error of a batch that has waited for its turn in vain. That is overload if
-// Consul has answered others meanwhile.
-func (ac *Control) noTurn() error {
+// queueTimeoutError returns the error of a batch that timed out in the queue: overload if Consul
+// has answered other calls meanwhile, otherwise an outage.
+func (ac *Control) queueTimeoutError() error {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	if time.Since(ac.answered) >= patience {
+	if time.Since(ac.answered) >= consulTimeout {
 		return errNotKnown
 	}
 	ac.callLimit.Reached()
 	return errBusy
 }
 
-// begin closes a batch, and returns its questions. Some may have been answered since they were put.
-func (ac *Control) begin(id hash, t *token, b *batch) (questions []Question) {
+// sealBatch closes a batch to further sets, and returns its questions. It leaves out the sets that
+// were answered while the batch was queued.
+func (ac *Control) sealBatch(id hash, t *token, b *batch) (questions []Question) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	if t.next == b {
@@ -175,7 +185,7 @@ func (ac *Control) begin(id hash, t *token, b *batch) (questions []Question) {
 		r, fresh := ac.lookUpLocked(id, s.hash)
 		if fresh {
 			b.answers[s.hash] = r
-			delete(t.asked, s.hash)
+			delete(t.pending, s.hash)
 		}
 		return fresh
 	})
@@ -185,16 +195,16 @@ func (ac *Control) begin(id hash, t *token, b *batch) (questions []Question) {
 	return questions
 }
 
-// end keeps the answers to what begin returned.
-func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
+// finishBatch caches Consul's answer to the questions that sealBatch returned.
+func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	defer ac.releaseLocked(id, t)
 	for _, s := range b.sets {
-		delete(t.asked, s.hash)
+		delete(t.pending, s.hash)
 	}
 	if t.batches--; t.batches == 0 {
-		t.asked = nil // a map never shrinks
+		t.pending = nil // frees the memory, which an emptied map would keep
 	}
 	if b.err != nil || len(b.sets) == 0 {
 		return
@@ -202,17 +212,17 @@ func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
 	now := time.Now()
 	ac.answered = now
 	if a.Unknown {
-		ac.forgetLocked(id, t)
+		ac.markUnknownLocked(id, t)
 	} else {
 		t.valid = true
-		delete(ac.strangers, id)
+		delete(ac.unknownTokens, id)
 	}
 	if a.Name != "" {
 		t.name = a.Name
 	}
 	n := 0
 	for _, s := range b.sets {
-		r := right{at: now, unknown: a.Unknown, expiryKnown: t.expiryKnown}
+		r := decision{at: now, unknown: a.Unknown, expiryKnown: t.expiryKnown}
 		for i := range s.questions {
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)
@@ -220,7 +230,7 @@ func (ac *Control) end(id hash, t *token, b *batch, a Answer) {
 			n++
 		}
 		if b.answers[s.hash] = r; !a.Unknown {
-			ac.keepLocked(t, s.hash, r)
+			ac.cacheLocked(t, s.hash, r)
 		}
 	}
 }

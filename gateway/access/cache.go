@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	rightLife    = 30 * time.Second // of an answer, like Consul's own acl.token_ttl
-	strangerLife = 10 * time.Second // of the answer that there is no such token
-	maxRights    = 65_536
-	maxStrangers = 4096
+	decisionTTL      = 30 * time.Second // how long a decision is fresh, like Consul's acl.token_ttl
+	unknownTokenTTL  = 10 * time.Second // how long an unknown token is cached
+	maxDecisions     = 65_536
+	maxUnknownTokens = 4096
 )
 
-// A hash stands for a token, or for a set of questions about keys. So what is remembered takes the
-// same little memory whatever clients send, and no token is kept. At 128 bits, two never meet.
+// A hash is the cache key of a token, or of a set of questions. Cache entries thus have a small
+// fixed size whatever clients send, and hold no secrets. At 128 bits, collisions are negligible.
 type hash [2]uint64
 
 var seeds = [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
@@ -25,31 +25,31 @@ func hashOf(s string) hash {
 	return hash{maphash.String(seeds[0], s), maphash.String(seeds[1], s)}
 }
 
-// A token is one that was valid, or that Consul is asked about.
+// A token is the cache entry of an ACL token that was valid, or that has a call to Consul pending.
 type token struct {
-	valid  bool   // Consul has known it
-	name   string // how Consul calls it
-	rights map[hash]right
+	valid     bool   // Consul has accepted the token
+	name      string // how Consul refers to the token in denials
+	decisions map[hash]decision
 
 	expiryKnown bool
-	expires     time.Time // zero if it never does
+	expires     time.Time // zero if the token never expires
 
-	turn    *semaphore.Weighted // held while Consul is asked: one question after the other
-	next    *batch              // nil if no question waits
-	asked   map[hash]*batch     // by the sets in them: next, those before it, and the one at Consul
-	batches int                 // that aren't answered yet
+	turn    *semaphore.Weighted // serializes the calls to Consul about this token
+	next    *batch              // the batch that accepts more sets; nil if there is none
+	pending map[hash]*batch     // all queued and in-flight batches, by the hashes of their sets
+	batches int                 // number of queued and in-flight batches
 }
 
-// A right is the answer to a set of questions.
-type right struct {
+// A decision is Consul's answer to a set of questions.
+type decision struct {
 	allowed allowed
-	at      time.Time // when Consul said so; zero for never
+	at      time.Time // when Consul gave the answer; zero if there is none
 	unknown bool      // Consul doesn't know the token, or it has expired
 
 	expiryKnown bool // the token's expiry time was known when Consul gave this answer
 }
 
-// allowed has a bit for each question of a set.
+// allowed is a bit set of the questions in a set that Consul allowed.
 type allowed [AtOnce / 64]uint64
 
 func (a *allowed) set(i int)      { a[i/64] |= 1 << (i % 64) }
@@ -62,34 +62,35 @@ func (a *allowed) count() (n int) {
 	return n
 }
 
-// lookUp returns what was last known about a set of questions, and whether that is new enough.
-func (ac *Control) lookUp(id, set hash) (r right, fresh bool) {
+// lookUp returns the cached decision on a set of questions, and whether it is within its TTL. A
+// token past its expiry time counts as unknown, whatever is cached.
+func (ac *Control) lookUp(id, set hash) (r decision, fresh bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	return ac.lookUpLocked(id, set)
 }
 
-func (ac *Control) lookUpLocked(id, set hash) (r right, fresh bool) {
-	life := rightLife
-	if at, ok := ac.strangers[id]; ok {
-		r, life = right{at: at, unknown: true}, strangerLife
+func (ac *Control) lookUpLocked(id, set hash) (r decision, fresh bool) {
+	ttl := decisionTTL
+	if at, ok := ac.unknownTokens[id]; ok {
+		r, ttl = decision{at: at, unknown: true}, unknownTokenTTL
 	} else if t := ac.tokens[id]; t != nil {
 		if !t.expires.IsZero() && !time.Now().Before(t.expires) {
-			return right{at: t.expires, unknown: true}, true
+			return decision{at: t.expires, unknown: true}, true
 		}
-		r = t.rights[set]
+		r = t.decisions[set]
 	}
-	return r, !r.at.IsZero() && time.Since(r.at) < life
+	return r, !r.at.IsZero() && time.Since(r.at) < ttl
 }
 
-// isValid reports whether Consul has known a token.
+// isValid reports whether Consul has accepted a token before.
 func (ac *Control) isValid(t *token) bool {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	return t.valid
 }
 
-// name returns how Consul calls a token.
+// name returns how Consul refers to a token in denials.
 func (ac *Control) name(id hash) string {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
@@ -99,46 +100,47 @@ func (ac *Control) name(id hash) string {
 	return "provided token"
 }
 
-// keepLocked remembers a right. If there are too many, any other one goes.
-func (ac *Control) keepLocked(t *token, set hash, r right) {
-	if _, there := t.rights[set]; !there {
-		if ac.rights >= maxRights {
+// cacheLocked caches a decision. If the cache is full, it evicts an arbitrary one.
+func (ac *Control) cacheLocked(t *token, set hash, r decision) {
+	if _, there := t.decisions[set]; !there {
+		if ac.decisions >= maxDecisions {
 			ac.cacheLimit.Reached()
-			ac.dropLocked()
+			ac.evictLocked()
 		}
-		ac.rights++
+		ac.decisions++
 	}
-	t.rights[set] = r
+	t.decisions[set] = r
 }
 
-func (ac *Control) dropLocked() {
+func (ac *Control) evictLocked() {
 	for id, t := range ac.tokens {
-		for set := range t.rights {
-			delete(t.rights, set)
-			ac.rights--
+		for set := range t.decisions {
+			delete(t.decisions, set)
+			ac.decisions--
 			ac.releaseLocked(id, t)
 			return
 		}
 	}
 }
 
-// forgetLocked notes that Consul doesn't know a token, or not any more.
-func (ac *Control) forgetLocked(id hash, t *token) {
-	ac.rights -= len(t.rights)
-	clear(t.rights)
+// markUnknownLocked drops the decisions of a token that Consul doesn't know, and adds the token to
+// the negative cache.
+func (ac *Control) markUnknownLocked(id hash, t *token) {
+	ac.decisions -= len(t.decisions)
+	clear(t.decisions)
 	t.valid = false
-	if len(ac.strangers) >= maxStrangers {
-		for any := range ac.strangers {
-			delete(ac.strangers, any)
+	if len(ac.unknownTokens) >= maxUnknownTokens {
+		for victim := range ac.unknownTokens {
+			delete(ac.unknownTokens, victim)
 			break
 		}
 	}
-	ac.strangers[id] = time.Now()
+	ac.unknownTokens[id] = time.Now()
 }
 
-// releaseLocked drops a token about which nothing is known, unless Consul is asked about it.
+// releaseLocked drops the entry of a token that has no decisions and no pending batch.
 func (ac *Control) releaseLocked(id hash, t *token) {
-	if len(t.rights) == 0 && t.batches == 0 {
+	if len(t.decisions) == 0 && t.batches == 0 {
 		delete(ac.tokens, id)
 	}
 }

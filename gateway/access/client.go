@@ -7,13 +7,14 @@ import (
 	"slices"
 )
 
-// Free reports whether the client may do everything.
+// Free reports whether the client is unrestricted: authentication is off, or the client is trusted.
 func (c Client) Free() bool { return c.control == nil }
 
-// Anonymous reports whether the client has no token, and needs one.
+// Anonymous reports whether the client is subject to ACLs and sent no token.
 func (c Client) Anonymous() bool { return c.token == anonymous }
 
-// May returns nil if the client has a permission on a key, and an *Error if not.
+// May authorizes access to one key. It returns nil if the client has the permission, and an *Error
+// otherwise.
 func (c Client) May(ctx context.Context, p Permission, key string) error {
 	if c.Free() {
 		return nil
@@ -22,14 +23,14 @@ func (c Client) May(ctx context.Context, p Permission, key string) error {
 	r, fresh := c.control.lookUp(c.id, of)
 	if !fresh {
 		var err error
-		// Both at once: a program that reads a key may soon write it.
-		if r, err = c.ask(ctx, set{of, []Question{{key, Read}, {key, Write}}}); err != nil {
+		// Both permissions are fetched in one call: a client that reads a key may soon write it.
+		if r, err = c.authorize(ctx, set{of, []Question{{key, Read}, {key, Write}}}); err != nil {
 			return err
 		}
 	}
 	switch {
 	case r.unknown:
-		return errStranger
+		return errUnknownToken
 	case r.allowed.has(1), p == Read && r.allowed.has(0):
 		return nil
 	}
@@ -39,45 +40,46 @@ func (c Client) May(ctx context.Context, p Permission, key string) error {
 // MayAll returns nil if the client has a permission on all keys that begin with prefix. It asks one
 // question, and so finds no rules about some of these keys.
 func (c Client) MayAll(ctx context.Context, p Permission, prefix string) error {
-	may, err := c.Which(ctx, p, []string{cmp.Or(prefix, unheardOf)})
+	may, err := c.Which(ctx, p, []string{cmp.Or(prefix, unmatchedKey)})
 	if err == nil && !may.Has(0) {
 		return c.LacksAll(p, prefix)
 	}
 	return err
 }
 
-// unheardOf is a key that no rule is about, except for one about all keys.
-const unheardOf = "\U0010ffff"
+// unmatchedKey is a key that no ACL rule matches, except for a rule about all keys.
+const unmatchedKey = "\U0010ffff"
 
-// Verdicts say which of some keys a client has a permission for. Nil stands for all.
+// Verdicts say for each key of a list whether the client is authorized. Nil means that it is for
+// all.
 type Verdicts []bool
 
 // Has reports whether the client has the permission for key i.
 func (v Verdicts) Has(i int) bool { return v == nil || v[i] }
 
-// Which says for which keys the client has a permission, and returns nil if that is all of them. The
-// error is an *Error, as a token that Consul doesn't know has one.
+// Which authorizes a list of keys. It returns nil Verdicts if the client has the permission on all
+// of them. The error is an *Error, for example for a token that Consul doesn't know.
 //
-// If the answers are cached, it takes two hashes of each key, and a lookup for each hundred. It then
-// allocates nothing but the Verdicts.
+// With a warm cache it costs two hashes per key and one lookup per hundred keys, and allocates
+// nothing but the Verdicts.
 func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
 	if c.Free() {
 		return nil, nil
 	}
 	for done := 0; done < len(keys); {
-		n, of := cut(p, keys[done:])
+		n, of := nextSet(p, keys[done:])
 		r, fresh := c.control.lookUp(c.id, of)
 		if !fresh {
 			s := set{of, make([]Question, n)}
 			for i := range n {
 				s.questions[i] = Question{keys[done+i], p}
 			}
-			if r, err = c.ask(ctx, s); err != nil {
+			if r, err = c.authorize(ctx, s); err != nil {
 				return nil, err
 			}
 		}
 		if r.unknown {
-			return nil, errStranger
+			return nil, errUnknownToken
 		}
 		if r.allowed.count() < n {
 			if may == nil {
@@ -92,19 +94,20 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 	return may, nil
 }
 
-// Valid returns an *Error if Consul doesn't know the client's token.
+// Valid authenticates the client: it returns an *Error if Consul doesn't know its token.
 func (c Client) Valid(ctx context.Context) error {
-	_, err := c.Which(ctx, Read, []string{unheardOf})
+	_, err := c.Which(ctx, Read, []string{unmatchedKey})
 	return err
 }
 
-// cut returns how many of the first keys of a list make a set, and the hash of that. It has AtOnce
-// keys, or fewer if the hash of a key says so. Behind such a key, a list that got one more key is cut
-// as before: those sets are known.
-func cut(p Permission, keys []string) (n int, of hash) {
+// nextSet returns how many of the first keys form a set, and the hash of that set. A set has at
+// most AtOnce keys, and ends early at a key whose hash marks a boundary (content-defined chunking).
+// After a key is inserted into a list, the sets behind the next boundary are thus unchanged, and
+// still cached.
+func nextSet(p Permission, keys []string) (n int, of hash) {
 	var hashes [1 + AtOnce]hash
 	hashes[0] = hashOf(string(p))
-	for bytes := 0; n < min(len(keys), AtOnce) && bytes < maxNames; {
+	for bytes := 0; n < min(len(keys), AtOnce) && bytes < maxKeyBytes; {
 		bytes += len(keys[n])
 		hashes[n+1] = hashOf(keys[n])
 		if n++; hashes[n][0]%(4*AtOnce) == 0 {

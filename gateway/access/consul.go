@@ -14,65 +14,65 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// A Permission is what a policy of Consul can allow for a key.
+// A Permission is a level of access that a Consul ACL policy grants on a key.
 type Permission string
 
-// The permissions. Whoever may write a key may read it.
+// The permissions. Write implies Read.
 const (
 	Read  Permission = "read"
 	Write Permission = "write"
 )
 
-// A Question is whether a token has a permission.
+// A Question is one authorization check: whether a token has a permission on a key.
 type Question struct {
 	Key string
 	Permission
 }
 
-// An Answer is what Consul says to the questions about one token.
+// An Answer is Consul's response to the questions about one token.
 type Answer struct {
-	Unknown bool   // there is no such token, or none any more: nothing is allowed
-	Allowed []bool // by question
-	Name    string // how Consul calls the token if it denies something
-	Strange string // what Consul said, if that is none of its known answers
+	Unknown bool   // the token doesn't exist, was deleted or has expired: nothing is allowed
+	Allowed []bool // one result per question
+	Name    string // how Consul refers to the token; set only if something is denied
+	Strange string // the text of a response that wasn't recognized, and counts as a denial
 }
 
-// A Consul says what tokens may do.
+// A Consul evaluates the ACL policies of tokens.
 type Consul interface {
-	// Ask asks AtOnce questions at most, about a token that isn't empty.
+	// Ask evaluates at most AtOnce questions about a token, which must not be empty.
 	Ask(ctx context.Context, token string, questions []Question) (Answer, error)
 }
 
 type agent struct{ client *api.Client }
 
-// NewConsul returns the Consul that config describes. The token in config isn't used.
+// NewConsul returns a Consul that calls the agent in config. It doesn't use the token in config.
 func NewConsul(config *api.Config) (Consul, error) {
 	config.Transport.MaxIdleConnsPerHost = maxCalls
 	client, err := api.NewClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
-	config.HttpClient.Transport = refusals{config.HttpClient.Transport}
+	config.HttpClient.Transport = forbiddenTransport{config.HttpClient.Transport}
 	return agent{client}, nil
 }
 
-// Ask asks by a transaction that only reads. Consul checks the token's rights before all else:
-// check-index needs key:read, and check-not-exists key:write. It doesn't matter whether Consul has
-// the keys.
+// Ask sends a read-only transaction with the client's token. Consul checks ACLs before anything
+// else: check-index needs key:read, and check-not-exists needs key:write. It doesn't matter whether
+// the keys exist in Consul.
 //
-// With ?stale, all servers could answer. But some don't know a token yet that was just made, and a
-// server that starts may know none at all.
+// The transaction goes to the leader. ?stale would spread the load over all servers, but a follower
+// may not know a new token yet, and a server that is starting may know none at all.
 func (a agent) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
 	verbs := map[Permission]api.KVOp{Read: api.KVCheckIndex, Write: api.KVCheckNotExists}
 	ops := make(api.TxnOps, len(questions))
 	for i, q := range questions {
 		ops[i] = &api.TxnOp{KV: &api.KVTxnOp{Verb: verbs[q.Permission], Key: q.Key}}
 	}
-	_, said, _, err := a.client.Txn().Txn(ops, (&api.QueryOptions{Token: token}).WithContext(ctx))
-	if refusal := refusal(""); errors.As(err, &refusal) {
+	_, resp, _, err := a.client.Txn().Txn(ops, (&api.QueryOptions{Token: token}).WithContext(ctx))
+	if forbidden := forbiddenError(""); errors.As(err, &forbidden) {
 		answer := Answer{Unknown: true}
-		if !strings.Contains(string(refusal), errStranger.Consul) {
-			answer.Strange = string(refusal)
+		if !strings.Contains(string(forbidden), errUnknownToken.Consul) {
+			answer.Strange = string(forbidden)
 		}
 		return answer, nil
 	}
@@ -82,7 +82,7 @@ func (a agent) Ask(ctx context.Context, token string, questions []Question) (Ans
 	if err != nil {
 		return Answer{}, err
 	}
-	return answerOf(said.Errors, questions), nil
+	return parseTxnErrors(resp.Errors, questions), nil
 }
 
 // askInHalves is for Consul before 1.14, whose transactions have 64 operations at most.
@@ -109,9 +109,9 @@ func (a agent) Expiry(ctx context.Context, token string) (time.Time, error) {
 	return *self.ExpirationTime, nil
 }
 
-// answerOf reads the errors of a transaction. Those that speak of a key's value mean that the token
-// may ask.
-func answerOf(all api.TxnErrors, questions []Question) (a Answer) {
+// parseTxnErrors derives an Answer from the errors of a transaction. An error about a key's
+// existence or index means that the ACL check passed.
+func parseTxnErrors(all api.TxnErrors, questions []Question) (a Answer) {
 	a.Allowed = make([]bool, len(questions))
 	for i := range a.Allowed {
 		a.Allowed[i] = true
@@ -120,7 +120,7 @@ func answerOf(all api.TxnErrors, questions []Question) (a Answer) {
 		if e.OpIndex < 0 || e.OpIndex >= len(questions) {
 			return Answer{Allowed: make([]bool, len(questions)), Strange: e.What}
 		}
-		// A key may have any name.
+		// The key is removed first, so that its name can't be mistaken for part of the message.
 		what := strings.Replace(e.What, strconv.Quote(questions[e.OpIndex].Key), "", 1)
 		name, isDenial := strings.CutPrefix(what, "Permission denied")
 		switch {
@@ -136,16 +136,17 @@ func answerOf(all api.TxnErrors, questions []Question) (a Answer) {
 	return a
 }
 
-// A refusal is the text of a 403.
-type refusal string
+// A forbiddenError is the body of a 403 response.
+type forbiddenError string
 
-func (r refusal) Error() string { return string(r) }
+func (r forbiddenError) Error() string { return string(r) }
 
-// refusals makes errors of answers that are a 403: those of Consul's client don't tell the status.
-type refusals struct{ http.RoundTripper }
+// forbiddenTransport turns a 403 response into a forbiddenError, because the errors of Consul's
+// client don't expose the status.
+type forbiddenTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t refusals) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t forbiddenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.RoundTripper.RoundTrip(r)
 	if err != nil || resp.StatusCode != http.StatusForbidden {
 		return resp, err
@@ -155,5 +156,5 @@ func (t refusals) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, refusal(text)
+	return nil, forbiddenError(text)
 }

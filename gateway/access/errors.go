@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// The kinds of errors.
+// The kinds of Error: permission denied, Consul unavailable, a malformed token, and a full queue of
+// calls to Consul.
 var (
 	ErrDenied     = errors.New("the client may not do this")
 	ErrNotKnown   = errors.New("nobody knows now what the client may do")
@@ -13,11 +14,11 @@ var (
 	ErrOverloaded = errors.New("too many questions wait for Consul")
 )
 
-// An Error is why a client isn't served.
+// An Error is a failure of authentication or authorization.
 type Error struct {
-	Err    error  // one of the above
-	Detail string // what to do about it, for people
-	Consul string // the same as Consul says it; empty if Consul has no such error
+	Err    error  // ErrDenied, ErrNotKnown, ErrBadToken or ErrOverloaded
+	Detail string // the message for people, with what to do about it
+	Consul string // the message in Consul's wording; empty if Consul has no such error
 }
 
 func (e *Error) Error() string { return e.Detail }
@@ -32,11 +33,11 @@ var (
 		"token may do: try again"}
 	errBusy = &Error{Err: ErrOverloaded, Detail: "Consul has to say what this token may do, and too " +
 		"many other requests wait for the same: try again in a moment"}
-	errStranger = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+
+	errUnknownToken = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+
 		"typo. Send another one", "ACL not found")
 )
 
-// Lacks returns the *Error of a client that lacks a permission on a key.
+// Lacks returns the "permission denied" error for a key.
 func (c Client) Lacks(p Permission, key string) *Error {
 	return c.lacks(p, "this key", fmt.Sprintf("key %q", key), key)
 }

@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// This file decides what a token may do while Consul doesn't answer. Nobody can revoke a token then,
-// so the rights that were in use go on. But an answer that is merely still in the cache may be of a
-// token that was deleted long ago:
+// This file decides what a token may do during a Consul outage. No token can be revoked then, so
+// the decisions that were in use stay valid until the outage ends. But a decision that merely
+// lingers in the cache may belong to a token that was deleted long ago:
 //
 //	10:00 Consul allows it     10:05 it is deleted     10:20 Consul stops     10:21 refused
 //	10:19 Consul allows it                             10:20 Consul stops     12:00 allowed
 
-// maxAge is how old an answer may be when an outage begins, or when Consul is too slow to renew it.
-// Rights in use are renewed after rightLife, and an outage is noticed within lookEvery.
-const maxAge = 2 * time.Minute
+// maxStaleAge is how old a decision may be when an outage begins, or when Consul is too slow to
+// renew it. It covers all decisions in use: those are renewed after decisionTTL, and an outage is
+// detected within probeInterval.
+const maxStaleAge = 2 * time.Minute
 
-// standsIn reports whether an answer that is due for renewal holds in place of a new one.
-func (ac *Control) standsIn(r right) bool {
+// usableStale reports whether a decision past its TTL may be used in place of a fresh one.
+func (ac *Control) usableStale(r decision) bool {
 	until := time.Now()
 	if began := ac.outage.Load(); began != nil {
 		until = *began
 	}
-	return !r.at.IsZero() && until.Sub(r.at) < maxAge && (r.unknown || r.expiryKnown)
+	return !r.at.IsZero() && until.Sub(r.at) < maxStaleAge && (r.unknown || r.expiryKnown)
 }
 
 // An expirer is a Consul whose tokens may expire.
@@ -31,9 +32,9 @@ type expirer interface {
 	Expiry(ctx context.Context, token string) (time.Time, error)
 }
 
-// learnExpiry asks when a valid token expires, unless that is known: it never changes. As long as it
-// is unknown, the token's rights don't outlast their time in the cache. The caller has t's turn.
-func (c Client) learnExpiry(ctx context.Context, t *token) {
+// fetchExpiry asks Consul for the expiry time of a valid token, once: it never changes. While it is
+// unknown, the token's decisions are not used past their TTL. The caller holds t.turn.
+func (c Client) fetchExpiry(ctx context.Context, t *token) {
 	if t.expiryKnown {
 		return
 	}
@@ -41,8 +42,8 @@ func (c Client) learnExpiry(ctx context.Context, t *token) {
 	if consul, ok := c.control.Consul.(expirer); ok && !c.Anonymous() {
 		var err error
 		if expires, err = consul.Expiry(ctx, c.token); err != nil {
-			c.control.complain("Consul doesn't say when a client's token expires, so that token won't "+
-				"work during an outage of Consul", "error", err)
+			c.control.warnThrottled("can't read the expiry time of a client's ACL token, so that token "+
+				"won't work during a Consul outage", "error", err)
 			return
 		}
 	}

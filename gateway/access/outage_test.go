@@ -27,7 +27,7 @@ func inOutages(t *testing.T, test func(t *testing.T, f *fake, begin func())) {
 
 // The gateway can't know that the token was deleted, since nobody has used it since.
 func TestOldRightsDoNotComeBackInAnOutage(t *testing.T) {
-	for _, age := range []time.Duration{maxAge, 5 * time.Minute, 15 * time.Minute} {
+	for _, age := range []time.Duration{maxStaleAge, 5 * time.Minute, 15 * time.Minute} {
 		t.Run(fmt.Sprint(age), func(t *testing.T) {
 			inOutages(t, func(t *testing.T, f *fake, begin func()) {
 				c := with(t, start(t, f, "none"), "app")
@@ -61,12 +61,12 @@ func TestEachRightIsConfirmedByItself(t *testing.T) {
 
 // The worst case: the last renewal is as old as it gets, and the outage is noticed late.
 func TestRightsInUseOutlastAnOutage(t *testing.T) {
-	for phase := time.Duration(0); phase <= lookEvery; phase += 10 * time.Second {
+	for phase := time.Duration(0); phase <= probeInterval; phase += 10 * time.Second {
 		inOutages(t, func(t *testing.T, f *fake, begin func()) {
 			c := with(t, start(t, f, "none"), "app")
 			time.Sleep(phase)
 			want(t, c, "app/a", "read write")
-			time.Sleep(rightLife - time.Second)
+			time.Sleep(decisionTTL - time.Second)
 			begin()
 			time.Sleep(15 * time.Minute)
 			want(t, c, "app/a", "read write")
@@ -85,7 +85,7 @@ func TestNoTokenOutlastsItsExpiry(t *testing.T) {
 			time.Sleep(time.Until(end) - time.Second)
 			want(t, c, "app/a", "read write")
 			time.Sleep(time.Until(end))
-			if err := c.May(t.Context(), Read, "app/a"); err != error(errStranger) {
+			if err := c.May(t.Context(), Read, "app/a"); err != error(errUnknownToken) {
 				t.Errorf("a token that has expired gets %v", err)
 			}
 		})
@@ -98,7 +98,7 @@ func TestATokenOfUnknownExpiryWorksOnlyWithConsul(t *testing.T) {
 		c := with(t, start(t, f, "none"), "app")
 		want(t, c, "app/a", "read write")
 		begin()
-		time.Sleep(rightLife)
+		time.Sleep(decisionTTL)
 		want(t, c, "app/a", "not known")
 	})
 }

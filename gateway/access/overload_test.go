@@ -27,8 +27,8 @@ func TestMoreQuestionsThanConsulAnswers(t *testing.T) {
 				want(t, with(t, ac, fmt.Sprint(i)), "first", "read write")
 			}
 			var all sync.WaitGroup
-			from := time.Now().Add(2 * patience)
-			end := from.Add(2 * patience)
+			from := time.Now().Add(2 * consulTimeout)
+			end := from.Add(2 * consulTimeout)
 			for i := range clients {
 				all.Go(func() {
 					time.Sleep(time.Duration(i) * 7 * time.Millisecond) // fake time
@@ -68,7 +68,7 @@ func TestClientsShareTheQuestionsOfAList(t *testing.T) {
 		c, keys := with(t, start(t, f, "none"), "app"), someKeys(2000)
 		sets := 0
 		for rest := keys; len(rest) > 0; sets++ {
-			n, _ := cut(Read, rest)
+			n, _ := nextSet(Read, rest)
 			rest = rest[n:]
 		}
 		var clients sync.WaitGroup

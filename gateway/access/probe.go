@@ -9,19 +9,20 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// lookEvery is how often Consul is asked whether it has ACLs. While it doesn't answer, it is asked
-// every second.
-const lookEvery = time.Minute
+// probeInterval is how often Consul is probed for whether it has ACLs. During an outage it is
+// probed every second.
+const probeInterval = time.Minute
 
-// Run finds out what Consul is like, until ctx is done. No request may come after that.
+// Run probes Consul for ACL support and outages until ctx is done. The Control must get no request
+// after that.
 func (ac *Control) Run(ctx context.Context) error {
 	defer ac.renewing.Wait()
 	if !ac.Trust.On() && !ac.onLoopback() {
-		ac.warnOff()
+		ac.warnAuthOff()
 		return nil
 	}
 	for ac.Consul != nil && ctx.Err() == nil {
-		answers := ac.look(ctx)
+		answers := ac.probe(ctx)
 		poll.Pause(ctx, time.Second)
 		if !answers {
 			continue
@@ -30,7 +31,7 @@ func (ac *Control) Run(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(probeInterval):
 		case <-ac.failed:
 		case <-ctx.Done():
 		}
@@ -38,81 +39,83 @@ func (ac *Control) Run(ctx context.Context) error {
 	return nil
 }
 
-// look asks Consul whether it has ACLs, and reports whether it answers. Without them, any token may
-// do everything, even one that was made up. Consul logs an error for such a token, so it is sent only
-// if everybody may do everything.
-func (ac *Control) look(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// probe finds out whether Consul has ACLs enabled, records the start or end of an outage, and
+// reports whether Consul responded. Without ACLs, Consul allows everything even to a random token.
+// With them it logs an error for such a token, so probeToken is sent only if the anonymous token
+// may write.
+func (ac *Control) probe(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	question := []Question{{ac.Placement, Write}}
 	a, err := ac.Consul.Ask(ctx, anonymous, question)
 	has, open := true, err == nil && !a.Unknown && a.Allowed[0]
 	if open {
-		a, err = ac.Consul.Ask(ctx, ac.madeUp, question)
+		a, err = ac.Consul.Ask(ctx, ac.probeToken, question)
 		has = a.Unknown
 	}
-	if ctx.Err() == context.Canceled { // the program ends
+	if ctx.Err() == context.Canceled { // the program is shutting down
 		return false
 	}
 	if err != nil {
 		if ac.outage.CompareAndSwap(nil, new(time.Now())) && ac.Trust.On() {
-			ac.complain("Consul gave no answer about tokens", "error", err)
-			ac.warn("Consul doesn't answer. Until it does, a token can only do what Consul allowed it " +
-				"in the two minutes before")
+			ac.warnThrottled("can't reach Consul to check ACL tokens", "error", err)
+			ac.warn("Consul doesn't answer. During the outage, an ACL token can only do what Consul " +
+				"authorized for it in the two minutes before")
 		}
 		return false
 	}
 	ac.outage.Store(nil)
 	if ac.acls.Swap(&has) == nil {
-		close(ac.met)
+		close(ac.probed)
 	}
 	switch {
 	case has && !ac.Trust.On():
-		ac.warnOff()
+		ac.warnAuthOff()
 	case has && open:
-		ac.warn("Consul allows everybody to write its keys, so everybody can write ringkv's as well: " +
-			`set default_policy = "deny" in Consul's acl block, or take rights from its anonymous token`)
+		ac.warn("Consul's ACLs allow anonymous writes, so everybody can write ringkv's keys as well: " +
+			`set default_policy = "deny" in Consul's acl block, or restrict its anonymous token`)
 	default:
 		ac.warn("")
 	}
 	return true
 }
 
-// meet waits until Consul has said whether it has ACLs, though not for long.
-func (ac *Control) meet(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// awaitProbe waits for the first successful probe, for consulTimeout at most.
+func (ac *Control) awaitProbe(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	select {
-	case <-ac.met:
+	case <-ac.probed:
 	case <-ctx.Done():
 	}
 }
 
-func (ac *Control) warnOff() {
-	ac.warn("everybody who reaches " + ac.Addr + " can read and write all keys: see -trust")
+func (ac *Control) warnAuthOff() {
+	ac.warn("authentication is off, so everybody who reaches " + ac.Addr +
+		" can read and write all keys: see -trust")
 }
 
-// warn logs a warning once, and keeps it for Status.
+// warn sets the warning that Status shows, and logs it if it is new. An empty text clears it.
 func (ac *Control) warn(text string) {
 	if before := ac.warning.Swap(&text); text != "" && (before == nil || *before != text) {
 		ac.Log.Warn(text)
 	}
 }
 
-// onLoopback reports whether only programs on this machine reach this one.
+// onLoopback reports whether the program listens on a loopback address only.
 func (ac *Control) onLoopback() bool {
 	host, _, _ := net.SplitHostPort(ac.Addr)
 	ip, err := netip.ParseAddr(host)
 	return err == nil && ip.IsLoopback()
 }
 
-// A Status is what /status shows as access.
+// A Status is the part of the member "access" in /status that is about clients.
 type Status struct {
-	On      bool   `json:"on"`                // clients need rights
-	Warning string `json:"warning,omitempty"` // what is dangerous
+	On      bool   `json:"on"`                // authentication is enabled
+	Warning string `json:"warning,omitempty"` // an unsafe configuration, or a Consul outage
 }
 
-// Status returns what /status shows.
+// Status returns the current Status. A nil Control has the zero Status.
 func (ac *Control) Status() Status {
 	if ac == nil {
 		return Status{}

@@ -1,4 +1,8 @@
-// Package accesstest asks a program for all that it has.
+// Package accesstest helps to test authorization: it has a fake of Consul's ACLs, and a check that
+// no route of a program lacks access control. It is not for tests against a real Consul: see
+// package consultest.
+//
+// Start reading at Start and RefusesStrangers.
 package accesstest
 
 import (
@@ -14,11 +18,11 @@ import (
 var routeForm = regexp.MustCompile(
 	`http_request_duration_seconds_count\{method="(\w+)",route="(/[^"]*)"\}`)
 
-// RefusesStrangers asks the program at addr once for each route that its metrics know. All but the
-// open ones must refuse a client that has no rights at all.
+// RefusesStrangers sends the program at addr an unauthenticated request for each route that its
+// metrics list. All routes but the open ones must refuse it.
 func RefusesStrangers(t *testing.T, addr string, open ...string) {
 	t.Helper()
-	_, metrics := ask(t, addr, "GET", "/metrics", "")
+	_, metrics := send(t, addr, "GET", "/metrics", "")
 	routes := routeForm.FindAllStringSubmatch(metrics, -1)
 	if len(routes) < len(open) {
 		t.Fatalf("/metrics names %d routes", len(routes))
@@ -29,13 +33,13 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 		if route == "/v1/txn" {
 			body = `[{"KV":{"Verb":"set","Key":"a"}}]`
 		}
-		status, text := ask(t, addr, method, route, body)
-		if status == http.StatusNotFound || status == http.StatusTemporaryRedirect { // it has keys
-			status, text = ask(t, addr, method, route+"/a", body)
+		status, text := send(t, addr, method, route, body)
+		if status == http.StatusNotFound || status == http.StatusTemporaryRedirect { // the route needs a key
+			status, text = send(t, addr, method, route+"/a", body)
 		}
 		isOpen := slices.Contains(open, route)
 		if status != refusal && !isOpen && status != http.StatusMethodNotAllowed {
-			t.Errorf("%s %s serves a stranger: %d %s", method, route, status, text)
+			t.Errorf("%s %s serves an unauthenticated client: %d %s", method, route, status, text)
 		}
 		if status == refusal && isOpen {
 			t.Errorf("%s %s is open, and answers %d %s", method, route, status, text)
@@ -43,7 +47,7 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 	}
 }
 
-func ask(t *testing.T, addr, method, path, body string) (int, string) {
+func send(t *testing.T, addr, method, path, body string) (int, string) {
 	t.Helper()
 	// Some routes take the key from the query.
 	req, err := http.NewRequestWithContext(context.Background(), method, "http://"+addr+path+"?key=a",

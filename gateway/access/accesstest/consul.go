@@ -13,17 +13,17 @@ import (
 	"ringkv/gateway/access"
 )
 
-// Rules say what a token may do with the keys that begin with a prefix. The longest prefix counts.
+// Rules are the key_prefix rules of a token's policy. The longest matching prefix applies.
 type Rules map[string]access.Permission
 
-// A Consul says what tokens may do.
+// A Consul is an in-memory fake of Consul's ACLs.
 type Consul struct {
-	mu    sync.Mutex // guards both
+	mu    sync.Mutex // guards rules and down
 	rules map[string]Rules
 	down  bool
 }
 
-// NewConsul returns a Consul that knows some tokens.
+// NewConsul returns a Consul that knows the tokens which are the keys of rules.
 func NewConsul(rules map[string]Rules) *Consul { return &Consul{rules: rules} }
 
 // Forget deletes a token.
@@ -33,7 +33,7 @@ func (c *Consul) Forget(token string) {
 	delete(c.rules, token)
 }
 
-// End has it answer no more.
+// End starts an outage: all later calls fail.
 func (c *Consul) End() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,7 +63,7 @@ func (c *Consul) Ask(_ context.Context, token string, questions []access.Questio
 	return a, nil
 }
 
-// Start returns a Control with that -trust, which runs until the test ends.
+// Start returns a Control for that value of -trust, which runs until the test ends.
 func Start(t testing.TB, trust string, c access.Consul) *access.Control {
 	t.Helper()
 	o := access.Options{Consul: c, Placement: "ringkv/placement", Addr: "127.0.0.1:1",
