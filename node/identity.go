@@ -10,15 +10,17 @@ import (
 	"ringkv/node/store/disk"
 )
 
-// Files of the data directory by which nodes and gateways know each other after a restart.
+// The files in the data directory that let mutual TLS survive a restart, even without Consul.
 const (
-	keyName     = "tls.key"      // this node's own
-	callersName = "callers.json" // those of the others
-	callersMax  = 8 << 20        // bytes, for 130,000 keys: a gateway has a new one after each restart
+	keyName     = "tls.key"      // this node's private key
+	callersName = "callers.json" // the allowlist of peers' key hashes
+	// callersMax is the size limit of that file in bytes. It fits 130,000 keys: a gateway has a new
+	// key after each restart.
+	callersMax = 8 << 20
 )
 
-// identify gives this node the key of its data directory. That gets one if access is controlled for
-// the first time.
+// identify enables mutual TLS with the key in the data directory, and generates that key the first
+// time that -trust enables authentication.
 func (n *node) identify() error {
 	if !n.Trust.On() || n.storage.dir == nil {
 		return n.Identify(nil, nil)

@@ -14,18 +14,19 @@ import (
 // coordinator asks the other replicas instead.
 const maxOwnReads = 1024
 
-// peers carries the requests that this node coordinates: to other nodes over the wire, to itself by
-// a call.
+// peers is the transport of the requests that this node coordinates: to other nodes by the wire
+// protocol, to its own replica by a function call. For the authentication of peers, see
+// identity.go.
 type peers struct {
 	self    string
 	replica wire.Handler
-	watches *wire.Watches // of the same replica
+	watches *wire.Watches // the watches on the local replica
 	pool    *wire.Pool
 
-	reads   atomic.Int64  // of its own disk that are under way
-	limit   *limits.Limit // of reads
+	reads   atomic.Int64  // number of local reads in flight
+	limit   *limits.Limit // reports when reads reaches maxOwnReads
 	reading sync.WaitGroup
-	large   chan struct{} // full while a large value is read: many at once would take much memory
+	large   chan struct{} // serializes reads of large values, to bound their memory
 }
 
 func newPeers(self string, replica wire.Handler, watcher wire.Watcher, pool *wire.Pool) *peers {
@@ -64,12 +65,13 @@ func (p *peers) Send(
 		to <- wire.Reply{Node: node, Err: err}
 		return
 	}
-	p.reading.Go(func() { // the disk may be slow, and the coordinator has others to ask meanwhile
+	// The read is asynchronous, so that the coordinator can hedge if the disk is slow.
+	p.reading.Go(func() {
 		defer p.reads.Add(-1)
 		brief := *req
 		brief.Brief = true
 		p.replica.Handle(&brief, func(resp wire.Response) {
-			if resp.Status == wire.Large { // the replica says that before all else, in this goroutine
+			if resp.Status == wire.Large { // reported synchronously, before the value is read
 				p.large <- struct{}{}
 				defer func() { <-p.large }()
 				p.replica.Handle(req, respond)

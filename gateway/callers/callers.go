@@ -1,13 +1,18 @@
-// Package callers knows who may speak to a node as a gateway or as another node: the programs that
-// Consul lists, each by the hash of its key. See package identity.
+// Package callers authenticates the peers of a node: it keeps the allowlist of public keys that may
+// connect by mutual TLS as a gateway or as another node. The allowlist consists of the key hashes
+// in the registrations that Consul lists.
 //
 //	Consul: registrations of nodes and gateways ──► Callers ──► Admit, for each connection
 //
-// Programs without a key are old, or have -trust any. They speak plain HTTP, and have the empty hash.
-// So as long as one of them is listed, everybody may call. Nothing else depends on what the others
-// do, and programs can be upgraded in any order.
+// A program without a key is of an old release, or runs with -trust any. It speaks plain HTTP, and
+// its hash is the empty string. So as long as one of them is registered, unauthenticated peers are
+// admitted. Nothing else depends on how the others are configured, and programs can be upgraded in
+// any order.
 //
-// Start reading at Callers.
+// The package does not do the TLS handshake (see package identity), and is not for clients (see
+// package access).
+//
+// Start reading at Callers.Admit, then at applyLocked, which adds and revokes keys.
 package callers
 
 import (
@@ -29,95 +34,103 @@ import (
 )
 
 const (
-	lookEvery = 15 * time.Second // how often Consul is asked, as long as nothing is missing
-	lookTime  = 5 * time.Second  // for its answer
-	lookRate  = 10               // answers a second at most, however many unknown callers come
-	lookRest  = 2                // times as long as a look took, until the next one
-	plainTime = time.Minute      // a program without a key counts for so long after it last passed
-	// A key counts for so long after Consul last listed it. If Consul's servers lose a registration,
-	// the agent restores it within two minutes, and later in large clusters.
-	keyTime = 5 * time.Minute
-	// how long an unknown caller waits for the next list; it gives up after 300 ms itself
-	patience = 200 * time.Millisecond
+	// pollInterval is how often the allowlist is fetched while no unknown peer connects.
+	pollInterval = 15 * time.Second
+	// consulTimeout bounds one call to Consul.
+	consulTimeout = 5 * time.Second
+	// maxPollRate bounds the calls per second, however many unknown peers connect.
+	maxPollRate = 10
+	// pollPauseFactor is the pause after a poll, as a multiple of the time that the poll took.
+	pollPauseFactor = 2
+	// keylessTTL is how long plain HTTP stays allowed after the last program without a key has
+	// passed its health checks.
+	keylessTTL = time.Minute
+	// keyTTL is how long a key stays valid after Consul last listed it. If Consul's servers lose a
+	// registration, the agent restores it within two minutes, and later in large clusters.
+	keyTTL = 5 * time.Minute
+	// admitTimeout is how long an unknown peer waits for the next poll. The peer itself gives up
+	// after 300 ms.
+	admitTimeout = 200 * time.Millisecond
 )
 
-// An Entry is a program that is registered in Consul.
+// An Entry is the registration of a node or gateway in Consul.
 type Entry struct {
-	ID      string // of the registration
-	Key     string // its hash; empty if the program has none
-	Gateway bool   // it is no node
-	Passing bool   // all of its checks do
+	ID      string // the service ID
+	Key     string // hash of the public key; empty if the program has none
+	Gateway bool   // the program is a gateway, not a node
+	Passing bool   // all of its health checks pass
 }
 
-// Options say whom a program is called by.
+// Options configure Callers.
 type Options struct {
-	Own string // the hash of this program's own key
-	// List returns who is registered, nodes last: who is both may do what nodes do. whole is false if
-	// Consul hides some from this program.
+	Own string // the hash of this program's own public key
+	// List returns all registrations, nodes last, so that a key registered as both gets the role of a
+	// node. whole is false if Consul's ACLs hide some from this program.
 	List func(context.Context) (all []Entry, whole bool, err error)
-	// Find, if set, reports whether a gateway is registered with a key. Then the list is read only
-	// for Refresh, and Admit refuses everybody.
+	// Find is set on gateways, and reports whether a gateway is registered with a key. With it, the
+	// list is fetched only for Refresh, and Admit refuses everybody.
 	Find   func(ctx context.Context, key string) (bool, error)
-	Memory Memory // nil: nothing is remembered over a restart
+	Memory Memory // persists the allowlist across restarts; may be nil
 	Log    *slog.Logger
 }
 
-// Callers follows Consul. Run it once. Everything else is safe for concurrent use at any time.
+// Callers is the allowlist, kept up to date from Consul. Call Run once. All other methods are safe
+// for concurrent use at any time.
 //
-// A list counts only if it is whole and names this program: a Consul that was emptied names nobody.
-// Until the first one, everybody may call.
+// A list from Consul is authoritative only if it is complete and includes this program: a Consul
+// that has lost its data lists nobody. Until the first authoritative list, every peer is admitted.
 //
-// A list without any gateway may look whole only because there is none yet. If Consul hides the first
-// one later, that list didn't count either.
+// A list without gateways may look complete only because none is registered yet. If Consul's ACLs
+// later hide the first gateway, that earlier list stops being authoritative, too.
 type Callers struct {
-	opt     Options
-	wanted  chan struct{} // holds a wish for a list now
-	own     chan struct{} // closed once Consul has listed this program's own key
-	lookups *rate.Limiter // of single keys
+	opt       Options
+	pollNow   chan struct{} // holds a request for an immediate poll
+	ownListed chan struct{} // closed once Consul has listed this program's own key
+	lookups   *rate.Limiter // limits the calls of Options.Find
 
-	// Both are Run's own.
-	met     bool // Consul has listed this program since it began
-	unsaved bool // Memory should hold something else, and has failed
+	// Only Run uses these two.
+	registered bool // Consul has listed this program since it started
+	unsaved    bool // the last attempt to save the allowlist failed
 
-	mu       sync.Mutex // guards the rest
-	known    map[string]*caller
-	counted  bool                 // a list has counted, if only in an earlier run
-	proven   bool                 // one of those had a gateway, so this program may see them
-	passed   map[string]time.Time // when programs without a key last passed, by registration
-	looked   chan struct{}        // closed with the next look at a list
-	lookedAt time.Time            // of the last one
-	found    map[string]time.Time // when Find last found these keys
-	why      string               // the last one doesn't count
+	mu            sync.Mutex // guards the rest
+	known         map[string]*caller
+	authoritative bool                 // there was an authoritative list, possibly in an earlier run
+	seesGateways  bool                 // such a list had a gateway, so ACLs don't hide gateways
+	passed        map[string]time.Time // when each program without a key was last healthy, by ID
+	polled        chan struct{}        // closed when the next poll ends
+	polledAt      time.Time            // when the last poll ended
+	found         map[string]time.Time // when Options.Find last found each key
+	lastProblem   string               // why the last list wasn't authoritative; empty if it was
 }
 
-// A caller is all connections of one key.
+// A caller is an entry of the allowlist, shared by all connections with that key.
 type caller struct {
 	gateway bool
-	seen    time.Time // in the last list that has it
-	gone    context.Context
-	end     context.CancelFunc
+	seen    time.Time       // when Consul last listed the key
+	gone    context.Context // done once the key is revoked
+	revoke  context.CancelFunc
 }
 
-// New returns Callers that knows what Memory holds.
+// New returns Callers with the allowlist that Options.Memory holds.
 func New(o Options) *Callers {
-	c := &Callers{opt: o, wanted: make(chan struct{}, 1), own: make(chan struct{}),
-		known: map[string]*caller{}, passed: map[string]time.Time{}, looked: make(chan struct{}),
-		found: map[string]time.Time{}, lookups: rate.NewLimiter(lookRate, lookRate)}
+	c := &Callers{opt: o, pollNow: make(chan struct{}, 1), ownListed: make(chan struct{}),
+		known: map[string]*caller{}, passed: map[string]time.Time{}, polled: make(chan struct{}),
+		found: map[string]time.Time{}, lookups: rate.NewLimiter(maxPollRate, maxPollRate)}
 	if o.Memory != nil {
-		c.recall()
+		c.load()
 	}
-	if !c.counted {
-		c.see("", false, time.Time{}) // everybody may call, until the first list
+	if !c.authoritative {
+		c.allow("", false, time.Time{}) // admit every peer until the first authoritative list
 	}
 	return c
 }
 
-// see notes that a key was listed.
-func (c *Callers) see(key string, gateway bool, at time.Time) {
+// allow adds a key to the allowlist, or renews it. at is when Consul listed it.
+func (c *Callers) allow(key string, gateway bool, at time.Time) {
 	k := c.known[key]
 	if k == nil {
 		k = &caller{}
-		k.gone, k.end = context.WithCancel(context.Background())
+		k.gone, k.revoke = context.WithCancel(context.Background())
 		c.known[key] = k
 	}
 	k.gateway = gateway
@@ -126,186 +139,194 @@ func (c *Callers) see(key string, gateway bool, at time.Time) {
 	}
 }
 
-// Run follows Consul until ctx is done, and returns nil then.
+// Run polls Consul until ctx is done, and then returns nil.
 func (c *Callers) Run(ctx context.Context) error {
-	soon := poll.Backoff{First: 20 * time.Millisecond, Last: time.Second, Random: rand.Float64}
+	backoff := poll.Backoff{First: 20 * time.Millisecond, Last: time.Second, Random: rand.Float64}
 	if c.opt.Find != nil {
 		for ctx.Err() == nil && !c.isListedKey(ctx, c.opt.Own) {
-			poll.Pause(ctx, soon.Next())
+			poll.Pause(ctx, backoff.Next())
 		}
 		if ctx.Err() == nil {
-			close(c.own)
-			c.lookOnDemand(ctx)
+			close(c.ownListed)
+			c.fetchOnDemand(ctx)
 		}
 		return nil
 	}
-	for c.look(ctx); !c.IsListed() && ctx.Err() == nil; c.look(ctx) { // it is about to be
-		poll.Pause(ctx, soon.Next())
+	// Poll quickly until this program's own registration appears.
+	for c.fetch(ctx); !c.IsListed() && ctx.Err() == nil; c.fetch(ctx) {
+		poll.Pause(ctx, backoff.Next())
 	}
-	limit := rate.NewLimiter(lookRate, 1)
-	poll.Every(ctx, lookEvery, c.wanted, func(ctx context.Context) {
+	limit := rate.NewLimiter(maxPollRate, 1)
+	poll.Every(ctx, pollInterval, c.pollNow, func(ctx context.Context) {
 		if limit.Wait(ctx) != nil {
 			return
 		}
-		// With thousands of gateways, a look keeps Consul and this node busy for long. Resting
-		// bounds their share of time while many gateways start.
-		if began := time.Now(); c.look(ctx) {
-			poll.Pause(ctx, min(lookRest*time.Since(began), lookEvery))
+		// With thousands of gateways, a poll keeps Consul and this node busy for long. The pause bounds
+		// the share of their time that polls take while many gateways start.
+		if began := time.Now(); c.fetch(ctx) {
+			poll.Pause(ctx, min(pollPauseFactor*time.Since(began), pollInterval))
 		}
 	})
 	return nil
 }
 
-// IsListed reports whether others can know this program's key.
+// IsListed reports whether Consul has published this program's key, so that peers can authenticate
+// it.
 func (c *Callers) IsListed() bool {
 	select {
-	case <-c.own:
+	case <-c.ownListed:
 		return true
 	default:
 		return false
 	}
 }
 
-// AwaitOwn waits until others can know this program's key. Before, they would refuse it.
+// AwaitOwn waits until IsListed is true. Peers would refuse this program before that.
 func (c *Callers) AwaitOwn(ctx context.Context) error {
 	select {
-	case <-c.own:
+	case <-c.ownListed:
 		return nil
 	case <-ctx.Done():
 		return errors.New("Consul doesn't list this program's key yet")
 	}
 }
 
-// look asks Consul for the list once, and reports whether it has answered.
-func (c *Callers) look(ctx context.Context) (answered bool) {
-	asking, cancel := context.WithTimeout(ctx, lookTime)
+// fetch polls Consul once, updates and saves the allowlist, and reports whether Consul responded.
+func (c *Callers) fetch(ctx context.Context) (answered bool) {
+	callCtx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
-	all, whole, err := c.opt.List(asking)
+	all, whole, err := c.opt.List(callCtx)
 	if ctx.Err() != nil {
 		return false
 	}
 	answered = err == nil
 	listed := slices.ContainsFunc(all, func(e Entry) bool { return e.Key == c.opt.Own })
-	if c.met = c.met || listed; listed && !c.IsListed() {
-		close(c.own)
+	if c.registered = c.registered || listed; listed && !c.IsListed() {
+		close(c.ownListed)
 	}
 	why := ""
 	switch {
 	case err != nil:
-		why = "Consul gives no answer"
+		why = "the call to Consul failed"
 	case !whole:
-		why = "the token doesn't see all of them: it needs service:read on both services, and node:read"
+		why = "ACLs filter the list: the token needs service:read on both services, and node:read"
 	case !listed:
-		why = "it doesn't name this program"
+		why = "Consul's list doesn't name this program"
 	}
 	c.mu.Lock()
-	if err == nil && !whole && !c.proven {
-		c.counted = false
-		c.see("", false, time.Time{})
+	if err == nil && !whole && !c.seesGateways {
+		c.authoritative = false
+		c.allow("", false, time.Time{})
 	}
 	c.reportLocked(why)
-	changed := why == "" && c.takeLocked(all, time.Now())
-	close(c.looked)
-	c.looked, c.lookedAt = make(chan struct{}), time.Now()
+	changed := why == "" && c.applyLocked(all, time.Now())
+	close(c.polled)
+	c.polled, c.polledAt = make(chan struct{}), time.Now()
 	c.mu.Unlock()
 	if c.opt.Memory == nil || !changed && !c.unsaved {
 		return answered
 	}
-	err = c.remember()
+	err = c.save()
 	if err != nil && !c.unsaved {
-		c.opt.Log.Error("can't save which programs may ask this node; trying again", "error", err)
+		c.opt.Log.Error("can't save the allowlist of peer keys; will retry", "error", err)
 	}
 	c.unsaved = err != nil
 	return answered
 }
 
-// reportLocked says once why a list doesn't count.
+// reportLocked logs why a list isn't authoritative, once for each change of the reason.
 func (c *Callers) reportLocked(why string) {
-	if !c.met { // it has just begun
+	if !c.registered { // the program has just started, and isn't registered yet
 		return
 	}
-	if why != "" && why != c.why {
-		text := "using the last list of nodes and gateways"
-		if !c.counted {
-			text = "everybody may speak as a gateway or a node, until Consul lists them"
+	if why != "" && why != c.lastProblem {
+		text := "can't update the allowlist of peer keys: using the last list of nodes and gateways"
+		if !c.authoritative {
+			text = "peers are not authenticated: everybody may connect as a gateway or a node, " +
+				"until Consul lists them"
 		}
 		c.opt.Log.Warn(text, "reason", why)
 	}
-	c.why = why
+	c.lastProblem = why
 }
 
-// takeLocked takes in a list that counts, and reports whether other keys are known now.
-func (c *Callers) takeLocked(all []Entry, now time.Time) (changed bool) {
-	changed, before := !c.counted, len(c.known)
-	c.counted = true
+// applyLocked updates the allowlist from an authoritative list, revokes the keys whose TTL has
+// passed, and reports whether the set of keys changed.
+func (c *Callers) applyLocked(all []Entry, now time.Time) (changed bool) {
+	changed, before := !c.authoritative, len(c.known)
+	c.authoritative = true
 	passed := map[string]time.Time{}
 	for _, e := range all {
-		c.proven = c.proven || e.Gateway
+		c.seesGateways = c.seesGateways || e.Gateway
 		at := now
-		if e.Key == "" { // Consul lists it for long after its end
+		if e.Key == "" { // Consul lists a dead program for long, so its health decides
 			if was, known := c.passed[e.ID]; known && !e.Passing {
 				at = was
 			}
 			passed[e.ID] = at
 		}
-		if e.Key != "" || now.Sub(at) < plainTime {
+		if e.Key != "" || now.Sub(at) < keylessTTL {
 			changed = changed || c.known[e.Key] == nil
-			c.see(e.Key, e.Gateway && e.Key != "", at) // without a key, nobody can tell who it is
+			// A peer without a key can't be identified, so it can't be limited to a gateway's role.
+			c.allow(e.Key, e.Gateway && e.Key != "", at)
 		}
 	}
 	c.passed = passed
 	for key, k := range c.known {
-		if missing := now.Sub(k.seen); missing >= keyTime || key == "" && missing >= plainTime {
-			k.end()
+		if missing := now.Sub(k.seen); missing >= keyTTL || key == "" && missing >= keylessTTL {
+			k.revoke()
 			delete(c.known, key)
 			if key == "" && !k.seen.IsZero() {
-				c.opt.Log.Info("all gateways and nodes have a key now: nodes refuse programs without one")
+				c.opt.Log.Info("all gateways and nodes have a key: mutual TLS is required from now on")
 			}
 		}
 	}
 	return changed || len(c.known) != before
 }
 
-// Look has Run ask Consul soon, since somebody new may be there. It doesn't wait.
+// Look makes Run poll Consul soon, because a new peer may have registered. It doesn't wait.
 func (c *Callers) Look() {
 	select {
-	case c.wanted <- struct{}{}:
-	default: // somebody wishes for a list already
+	case c.pollNow <- struct{}{}:
+	default: // a poll is already pending
 	}
 }
 
-// Admit judges who asks for a connection: see wire.ServerOptions.
+// Admit authenticates a peer that opens a connection to this node: the key of its TLS client
+// certificate must be in the allowlist. An unknown key triggers a poll, for which Admit waits
+// briefly. See wire.ServerOptions.
 func (c *Callers) Admit(r *http.Request) (wire.Caller, error) {
 	if c.opt.Find != nil {
-		return wire.Caller{}, errors.New("this program is no node")
+		return wire.Caller{}, errors.New("this program is a gateway, not a node")
 	}
 	return c.admit(r.Context(), identity.KeyOf(r.TLS))
 }
 
 func (c *Callers) admit(ctx context.Context, key string) (wire.Caller, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	for {
-		caller, looked := c.find(key, ctx.Err() != nil)
+		caller, polled := c.find(key, ctx.Err() != nil)
 		switch {
 		case caller.Gone != nil:
 			return caller, nil
 		case ctx.Err() != nil && key == "":
-			return wire.Caller{}, errors.New("all programs that Consul lists have a key, and the asker " +
-				"shows none: start it with the same -trust as this node")
+			return wire.Caller{}, errors.New("mutual TLS is required, since all programs that Consul " +
+				"lists have a key, and the caller has none: start it with the same -trust as this node")
 		case ctx.Err() != nil:
-			return wire.Caller{}, fmt.Errorf("Consul lists no node and no gateway with the asker's key "+
+			return wire.Caller{}, fmt.Errorf("Consul lists no node and no gateway with the caller's key "+
 				"%s", key)
 		}
 		c.Look()
 		select {
-		case <-looked:
+		case <-polled:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// Knows reports whether a request is from a program that has shown a key, and is listed with it.
+// Knows reports whether a request comes from an authenticated peer: one that presented a key which
+// is in the allowlist. Unlike Admit, it never accepts a peer without a key.
 func (c *Callers) Knows(r *http.Request) bool {
 	key := identity.KeyOf(r.TLS)
 	if key == "" {
@@ -314,42 +335,43 @@ func (c *Callers) Knows(r *http.Request) bool {
 	if c.opt.Find != nil {
 		return c.knowsByLookup(r.Context(), key)
 	}
-	_, _ = c.admit(r.Context(), key) // which asks Consul about a new one
+	_, _ = c.admit(r.Context(), key) // polls Consul if the key is new
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.known[key] != nil
 }
 
-// find returns the caller with a key, the zero Caller if there is none, and a channel that is closed
-// with the next look at a list. last says that no further list is awaited.
+// find returns the caller with a key, or the zero Caller if there is none, and a channel that is
+// closed when the next poll ends. last says that no further poll will be awaited.
 func (c *Callers) find(key string, last bool) (wire.Caller, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := c.known[key]
-	if k == nil && (last || !c.counted) { // it could as well speak plain HTTP
+	if k == nil && (last || !c.authoritative) { // the peer would be admitted over plain HTTP anyway
 		k = c.known[""]
 	}
 	if k == nil {
-		return wire.Caller{}, c.looked
+		return wire.Caller{}, c.polled
 	}
-	return wire.Caller{Gateway: k.gateway, Gone: k.gone}, c.looked
+	return wire.Caller{Gateway: k.gateway, Gone: k.gone}, c.polled
 }
 
-// A Report is what /status shows.
+// A Report is the part of the member "access" in /status that is about peers.
 type Report struct {
-	// WithoutKey names the registrations without a key. While there are any, everybody may call.
+	// WithoutKey lists the registrations without a key. While there are any, unauthenticated peers
+	// are admitted.
 	WithoutKey []string `json:"without_key"`
-	// Everybody may call, since no list has counted yet.
+	// Everybody is true while every peer is admitted, because no list has been authoritative yet.
 	Everybody bool `json:"everybody"`
 }
 
-// Report returns what is known now.
+// Report returns the current state of peer authentication.
 func (c *Callers) Report() Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := Report{WithoutKey: []string{}, Everybody: !c.counted}
+	s := Report{WithoutKey: []string{}, Everybody: !c.authoritative}
 	for id, at := range c.passed {
-		if time.Since(at) < plainTime {
+		if time.Since(at) < keylessTTL {
 			s.WithoutKey = append(s.WithoutKey, id)
 		}
 	}

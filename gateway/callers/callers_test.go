@@ -123,11 +123,11 @@ func TestProgramsAreTurnedOn(t *testing.T) {
 			t.Fatal(err)
 		}
 		consul.set(func() { consul.all[1].Passing = false }) // it was killed; Consul lists it on
-		pass(plainTime - lookEvery)
+		pass(keylessTTL - pollInterval)
 		if expect(t, c, "just after its end", mixed); plain.Gone.Err() != nil {
 			t.Error("the connection of the old program ends within a minute")
 		}
-		pass(2 * lookEvery)
+		pass(2 * pollInterval)
 		if expect(t, c, "a minute later", allHave); plain.Gone.Err() == nil {
 			t.Error("the connection of a program that is gone doesn't end")
 		}
@@ -146,11 +146,11 @@ func TestANewKeyIsLookedUp(t *testing.T) {
 		c := run(t, consul, &file{text: []byte(`{"nodes":["self"]}`)})
 		pass(time.Hour)
 		go func() {
-			time.Sleep(patience / 4)
+			time.Sleep(admitTimeout / 4)
 			consul.set(func() { consul.all = []Entry{gateway, node, self} })
 		}()
 		began, before := time.Now(), consul.asked
-		if got := may(t, c, "node"); got != "all" || time.Since(began) > patience {
+		if got := may(t, c, "node"); got != "all" || time.Since(began) > admitTimeout {
 			t.Errorf("a key that is listed a moment later may ask for %s after %v, want all", got,
 				time.Since(began))
 		}
@@ -158,7 +158,7 @@ func TestANewKeyIsLookedUp(t *testing.T) {
 			go func() { _, _ = c.admit(t.Context(), "unknown") }()
 		}
 		pass(10 * time.Second)
-		most := before + lookRate*11
+		most := before + maxPollRate*11
 		if consul.asked > most {
 			t.Errorf("Consul was asked %d times, want %d at most", consul.asked, most)
 		}
@@ -197,14 +197,14 @@ func TestAKeyThatIsMissing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, missing := range []time.Duration{keyTime / 2, keyTime + lookEvery} {
+		for _, missing := range []time.Duration{keyTTL / 2, keyTTL + pollInterval} {
 			consul.set(func() { consul.all = []Entry{self} })
 			pass(missing)
-			if gone := caller.Gone.Err() != nil; gone != (missing > keyTime) {
+			if gone := caller.Gone.Err() != nil; gone != (missing > keyTTL) {
 				t.Errorf("after %v without its key, the gateway's connection has ended: %v", missing, gone)
 			}
 			consul.set(func() { consul.all = []Entry{gateway, self} })
-			pass(lookEvery)
+			pass(pollInterval)
 			if got := may(t, c, "gateway"); got != "some" {
 				t.Errorf("once it is back, the gateway may ask for %s", got)
 			}
@@ -258,7 +258,7 @@ func TestTheFirstGatewayIsHidden(t *testing.T) {
 		pass(time.Hour)
 		expect(t, c, "without a gateway", map[string]string{"node": "all", "": "none", "unknown": "none"})
 		consul.set(func() { consul.partial = true })
-		pass(lookEvery)
+		pass(pollInterval)
 		expect(t, c, "with a hidden one", everybody)
 		if s := c.Report(); !s.Everybody {
 			t.Errorf("status %+v, want that everybody may call", s)

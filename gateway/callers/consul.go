@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// FromConsul returns an Options.List that asks Consul for two services.
+// FromConsul returns an Options.List that reads the gateways' and the nodes' service from Consul.
 func FromConsul(
 	client *api.Client, gateways, nodes string,
 ) func(context.Context) ([]Entry, bool, error) {
@@ -32,7 +32,7 @@ func FromConsul(
 	}
 }
 
-// FindInConsul returns an Options.Find that asks Consul for the gateways with one key.
+// FindInConsul returns an Options.Find that queries Consul's catalog for a gateway with one key.
 func FindInConsul(client *api.Client, gateways string) func(context.Context, string) (bool, error) {
 	return func(ctx context.Context, key string) (bool, error) {
 		query := &api.QueryOptions{Filter: "ServiceMeta.key == " + strconv.Quote(key)}

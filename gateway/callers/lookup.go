@@ -5,28 +5,29 @@ import (
 	"time"
 )
 
-// This file is for gateways, which don't follow the list: if each of them read all entries again
-// and again, Consul's work would grow with the square of their number. A gateway looks up single
-// keys: its own until it is listed, and that of another gateway that asks for /readers. It reads
-// the list only when somebody asks for its /status.
+// This file is for gateways, which don't poll the allowlist: if each of them fetched all entries
+// repeatedly, Consul's load would grow with the square of their number. A gateway looks up single
+// keys: its own until it is listed, and that of another gateway that requests /readers. It fetches
+// the list only to answer /status.
 
-// isListedKey asks Consul for one key.
+// isListedKey looks up one key in Consul. An error counts as not listed.
 func (c *Callers) isListedKey(ctx context.Context, key string) bool {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	found, err := c.opt.Find(ctx, key)
 	return err == nil && found
 }
 
-// knowsByLookup is Knows without a list. An answer counts for as long as a node's list does.
+// knowsByLookup is Knows on a gateway. A key that was found is cached for pollInterval, like a
+// node's list.
 func (c *Callers) knowsByLookup(ctx context.Context, key string) bool {
 	c.mu.Lock()
 	at, found := c.found[key]
 	c.mu.Unlock()
-	if found && time.Since(at) < lookEvery {
+	if found && time.Since(at) < pollInterval {
 		return true
 	}
-	turn, cancel := context.WithTimeout(ctx, patience)
+	turn, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	if c.lookups.Wait(turn) != nil || !c.isListedKey(ctx, key) {
 		return false
@@ -34,7 +35,7 @@ func (c *Callers) knowsByLookup(ctx context.Context, key string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for other, at := range c.found {
-		if time.Since(at) >= lookEvery {
+		if time.Since(at) >= pollInterval {
 			delete(c.found, other)
 		}
 	}
@@ -42,38 +43,38 @@ func (c *Callers) knowsByLookup(ctx context.Context, key string) bool {
 	return true
 }
 
-// reportTime is how long Refresh waits for Consul.
-const reportTime = 500 * time.Millisecond
+// refreshTimeout is how long Refresh waits for Consul.
+const refreshTimeout = 500 * time.Millisecond
 
-// Refresh brings Report up to date where Options.Find is set. It asks Consul every 15 s at most. If
-// the answer is slow, it returns early, and a later Report has it.
+// Refresh updates Report on a gateway, where Options.Find is set. It calls Consul at most every 15
+// s. If Consul is slow, it returns early, and a later Report has the result.
 func (c *Callers) Refresh(ctx context.Context) {
 	c.mu.Lock()
-	looked, fresh := c.looked, time.Since(c.lookedAt) < lookEvery
+	polled, fresh := c.polled, time.Since(c.polledAt) < pollInterval
 	c.mu.Unlock()
 	if c.opt.Find == nil || fresh || !c.IsListed() {
 		return
 	}
 	c.Look()
-	ctx, cancel := context.WithTimeout(ctx, reportTime)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	select {
-	case <-looked:
+	case <-polled:
 	case <-ctx.Done():
 	}
 }
 
-// lookOnDemand reads the list whenever Refresh asks for it, until ctx is done.
-func (c *Callers) lookOnDemand(ctx context.Context) {
+// fetchOnDemand fetches the list whenever Refresh requests it, until ctx is done.
+func (c *Callers) fetchOnDemand(ctx context.Context) {
 	for {
 		select {
-		case <-c.wanted:
-			c.look(ctx)
+		case <-c.pollNow:
+			c.fetch(ctx)
 		case <-ctx.Done():
 			return
 		}
 		select {
-		case <-c.wanted: // of a Refresh that this look has served
+		case <-c.pollNow: // drop a request that this fetch has already served
 		default:
 		}
 	}

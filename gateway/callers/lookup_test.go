@@ -41,7 +41,7 @@ func TestAGatewayDoesNotFollowTheList(t *testing.T) {
 			t.Errorf("it should know the listed gateway alone, by 2 lookups: %d", lookups.Load())
 		}
 		consul.set(func() { consul.all = []Entry{self, node, old} })
-		if pass(lookEvery); knows("gateway") {
+		if pass(pollInterval); knows("gateway") {
 			t.Error("it still knows a gateway that has left")
 		}
 		if _, err := c.Admit(httptest.NewRequest("GET", "/wire", nil)); err == nil {

@@ -8,56 +8,57 @@ import (
 	"time"
 )
 
-// A Memory outlives the process. With it, nodes that were all killed know each other again, even
-// without Consul.
+// A Memory persists the allowlist, so that nodes that were all killed can authenticate each other
+// after the restart even while Consul is down.
 type Memory interface {
 	// Load returns what was saved last, nil if nothing ever was.
 	Load() ([]byte, error)
-	// Save makes text durable in place of the one before.
+	// Save durably replaces what was saved before.
 	Save(text []byte) error
 }
 
-// remembered is what Memory holds.
-type remembered struct {
+// savedAllowlist is the JSON document that Memory holds.
+type savedAllowlist struct {
 	Nodes      []string `json:"nodes"`
 	Gateways   []string `json:"gateways"`
-	WithoutKey bool     `json:"without_key"` // there are programs without one, too
+	WithoutKey bool     `json:"without_key"` // some registered program has no key
 }
 
-// recall reads what an earlier run has saved. Without that, the next list from Consul has to do.
-func (c *Callers) recall() {
+// load restores the allowlist of an earlier run. If that fails, the next list from Consul replaces
+// it.
+func (c *Callers) load() {
 	text, err := c.opt.Memory.Load()
 	if err == nil && text == nil {
 		return
 	}
-	var r remembered
+	var r savedAllowlist
 	if err == nil {
 		err = json.Unmarshal(text, &r)
 	}
 	if err != nil {
-		c.opt.Log.Warn("can't read which programs may ask this node; Consul has to name them",
+		c.opt.Log.Warn("can't read the saved allowlist of peer keys; waiting for Consul's list",
 			"error", err)
 		return
 	}
 	now := time.Now()
 	for _, key := range r.Gateways {
-		c.see(key, true, now)
+		c.allow(key, true, now)
 	}
 	for _, key := range r.Nodes {
-		c.see(key, false, now)
+		c.allow(key, false, now)
 	}
 	if r.WithoutKey {
-		c.see("", false, now)
+		c.allow("", false, now)
 	}
-	c.counted, c.proven = true, len(r.Gateways) > 0
+	c.authoritative, c.seesGateways = true, len(r.Gateways) > 0
 	if c.known[c.opt.Own] != nil {
-		close(c.own)
+		close(c.ownListed)
 	}
 }
 
-// remember saves what is known.
-func (c *Callers) remember() error {
-	r := remembered{Nodes: []string{}, Gateways: []string{}}
+// save writes the allowlist to Memory.
+func (c *Callers) save() error {
+	r := savedAllowlist{Nodes: []string{}, Gateways: []string{}}
 	c.mu.Lock()
 	for _, key := range slices.Sorted(maps.Keys(c.known)) {
 		switch {
@@ -72,7 +73,7 @@ func (c *Callers) remember() error {
 	c.mu.Unlock()
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		return fmt.Errorf("encode the keys of the programs that may ask this node: %w", err)
+		return fmt.Errorf("encode the allowlist of peer keys: %w", err)
 	}
 	return c.opt.Memory.Save(append(text, '\n'))
 }

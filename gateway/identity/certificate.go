@@ -12,34 +12,35 @@ import (
 	"time"
 )
 
-// lookEvery is how soon after a change the files of a Certificate are read again.
-const lookEvery = time.Second
+// reloadInterval is the minimum time between two reads of a Certificate's files for handshakes.
+const reloadInterval = time.Second
 
-// A Certificate is a server's for clients that speak HTTPS, or a client's for Consul. It lies in two
-// files with its key, and is read again for the first connection after they have changed. While the
-// new ones can't be used, the old one stays. It is safe for concurrent use.
+// A Certificate is a TLS certificate with hot reloading: the server certificate for HTTPS clients,
+// or the client certificate for Consul. It and its key are read from two files, and read again for
+// the first connection after they have changed. While the new files are unusable, the old
+// certificate stays in use. It is safe for concurrent use.
 type Certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
 	current           atomic.Pointer[tls.Certificate]
 
-	mu     sync.Mutex // guards the rest, and is held while the files are read
-	looked time.Time  // at the files
-	text   []byte     // of both, when they were last read
-	why    string     // they can't be used
+	mu        sync.Mutex // guards the rest, and is held while the files are read
+	readAt    time.Time  // when the files were last read
+	text      []byte     // the contents of both files at the last successful load
+	lastError string     // why the last reload failed; empty if it didn't
 }
 
-// LoadCertificate reads both files, which are in PEM.
+// LoadCertificate reads a certificate and its private key from PEM files.
 func LoadCertificate(certFile, keyFile string, log *slog.Logger) (*Certificate, error) {
 	c := &Certificate{certFile: certFile, keyFile: keyFile, log: log}
 	return c, c.read()
 }
 
-// get returns the certificate. Nobody waits for files that somebody else reads.
+// get is a tls.Config.GetCertificate. A handshake doesn't wait for a reload that another one does.
 func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
-		if time.Since(c.looked) >= lookEvery {
+		if time.Since(c.readAt) >= reloadInterval {
 			c.reloadLocked()
 		}
 	}
@@ -49,7 +50,8 @@ func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 // ForClient is a tls.Config.GetClientCertificate.
 func (c *Certificate) ForClient(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	cert, err := c.get(nil)
-	if request.SupportsCertificate(cert) != nil { // as package tls does: the server may need none
+	// Like package tls, send no certificate then: the server may not require one.
+	if request.SupportsCertificate(cert) != nil {
 		return new(tls.Certificate), nil
 	}
 	return cert, err
@@ -80,14 +82,14 @@ func (c *Certificate) reloadLocked() {
 	if err := c.read(); err != nil {
 		why = err.Error()
 	}
-	if why != "" && why != c.why {
-		c.log.Warn("using the old certificate: the new one can't be used", "error", why)
+	if why != "" && why != c.lastError {
+		c.log.Warn("can't reload the TLS certificate: keeping the old one", "error", why)
 	}
-	c.why = why
+	c.lastError = why
 }
 
 func (c *Certificate) read() error {
-	c.looked = time.Now()
+	c.readAt = time.Now()
 	cert, err := os.ReadFile(c.certFile)
 	key, more := os.ReadFile(c.keyFile)
 	if err := errors.Join(err, more); err != nil {
@@ -102,7 +104,7 @@ func (c *Certificate) read() error {
 		return fmt.Errorf("%s with the key in %s: %w", c.certFile, c.keyFile, err)
 	}
 	if c.text != nil {
-		c.log.Info("using a new certificate", "file", c.certFile, "valid_until", pair.Leaf.NotAfter)
+		c.log.Info("reloaded the TLS certificate", "file", c.certFile, "valid_until", pair.Leaf.NotAfter)
 	}
 	c.text = text
 	c.current.Store(&pair)

@@ -73,7 +73,7 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 		check := func(when string, want *Identity, lines int) {
 			t.Helper()
 			for range 3 {
-				time.Sleep(lookEvery)
+				time.Sleep(reloadInterval)
 				if got := shown(t, config, "localhost"); got != want.Hash {
 					t.Errorf("%s: clients see %s, want %s", when, got, want.Hash)
 				}

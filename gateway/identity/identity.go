@@ -1,10 +1,15 @@
-// Package identity is how nodes and gateways know each other. Each has a key, and registers its hash
-// in Consul. So two programs that speak TLS know who the other one is, without any authority that
-// signs certificates.
+// Package identity authenticates nodes and gateways to each other by mutual TLS (mTLS), with public
+// keys pinned in Consul. Each program has a key and a self-signed certificate, and publishes the
+// hash of the public key in its registration. There is no certificate authority, and nothing
+// expires.
 //
 //	gateway ── I am sha256//p0…, are you sha256//Xk…? ──► node: yes. Does Consul list sha256//p0…?
 //
-// Start reading at Identity. Callers is who may ask a node.
+// The package does not decide which keys a node accepts (see package callers), and does not
+// authenticate clients (see package access).
+//
+// Start reading at Identity.Secure, the dialing side, and at Server, the accepting side.
+// certificate.go reloads the certificate files for HTTPS clients.
 package identity
 
 import (
@@ -24,45 +29,46 @@ import (
 	"time"
 )
 
-// serverName is what programs ask each other for in TLS. Others are not asked for a certificate:
-// browsers would bother their users.
+// serverName is the TLS server name (SNI) by which a peer asks for mutual TLS. No client
+// certificate is requested on other connections, because browsers would prompt their users for one.
 const serverName = "peer.ringkv"
 
-// An Identity is the key of a program, and the certificate that carries it.
+// An Identity is the private key of a program, and its self-signed certificate.
 type Identity struct {
-	Hash string // of the public key, as Consul has it
+	Hash string // the pin: hash of the public key, as published in Consul
 
 	key  *ecdsa.PrivateKey
 	cert tls.Certificate
 }
 
-// New makes a key.
+// New generates an Identity with an ECDSA P-256 key.
 func New() (*Identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	return with(key)
+	return selfSign(key)
 }
 
 // Parse reads a key that Encode has written.
 func Parse(text []byte) (*Identity, error) {
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, errors.New("it is no PEM file")
+		return nil, errors.New("not a PEM file")
 	}
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, err
 	}
 	if key, ok := key.(*ecdsa.PrivateKey); ok {
-		return with(key)
+		return selfSign(key)
 	}
-	return nil, errors.New("its key is not for ECDSA")
+	return nil, errors.New("not an ECDSA key")
 }
 
-// with signs the certificate. It has no name, and no clock makes it invalid: only the key counts.
-func with(key *ecdsa.PrivateKey) (*Identity, error) {
+// selfSign returns the Identity of a key. The certificate has no name and is valid at any time, so
+// that a wrong clock can't break it: only the key is checked.
+func selfSign(key *ecdsa.PrivateKey) (*Identity, error) {
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0),
 		NotAfter: time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -77,7 +83,7 @@ func with(key *ecdsa.PrivateKey) (*Identity, error) {
 		cert: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: key, Leaf: leaf}}, nil
 }
 
-// Encode returns the key as a PEM file.
+// Encode returns the private key as PKCS #8 in PEM.
 func (i *Identity) Encode() ([]byte, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(i.key)
 	if err != nil {
@@ -86,14 +92,14 @@ func (i *Identity) Encode() ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), nil
 }
 
-// hashOf returns the hash of a certificate's key, in the form of `curl --pinnedpubkey`.
+// hashOf returns the hash of a certificate's public key, in the form of `curl --pinnedpubkey`.
 func hashOf(cert *x509.Certificate) string {
 	sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
 	return "sha256//" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// KeyOf returns the hash of the key that the other side of a connection has shown. It is empty over
-// plain HTTP, or without a certificate.
+// KeyOf returns the hash of the public key that the remote side of a connection presented. It is
+// empty over plain HTTP, or without a certificate.
 func KeyOf(state *tls.ConnectionState) string {
 	if state == nil || len(state.PeerCertificates) == 0 {
 		return ""
@@ -101,9 +107,9 @@ func KeyOf(state *tls.ConnectionState) string {
 	return hashOf(state.PeerCertificates[0])
 }
 
-// Server returns the configuration of a server: for nodes and gateways, if it has a key of its own,
-// and for clients that speak HTTPS. Without a certificate, those see the program's own. Either may be
-// nil; if both are, the server takes no TLS.
+// Server returns the TLS configuration of a listener: mutual TLS for peers if own is set, and HTTPS
+// for clients. Clients get cert, or the self-signed certificate of own if cert is nil. If both are
+// nil, the result is nil, and the listener accepts no TLS.
 func Server(own *Identity, cert *Certificate) *tls.Config {
 	clients := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
 		DynamicRecordSizingDisabled: true}
@@ -118,31 +124,33 @@ func Server(own *Identity, cert *Certificate) *tls.Config {
 	if own == nil {
 		return clients
 	}
-	programs := own.config()
-	programs.ClientAuth = tls.RequestClientCert // TLS proves that the key is the caller's
-	programs.SessionTicketsDisabled = true      // connections last
+	peers := own.config()
+	// The handshake proves that the peer owns the key. Package callers checks it against the
+	// allowlist.
+	peers.ClientAuth = tls.RequestClientCert
+	peers.SessionTicketsDisabled = true // peer connections are long-lived
 	clients.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if hello.ServerName == serverName {
-			return programs, nil
+			return peers, nil
 		}
-		return nil, nil // clients itself
+		return nil, nil // keep the configuration for clients
 	}
 	return clients
 }
 
-// config is what both programs have in common. Records are always as long as they may be: many short
-// ones would cost more than they save.
+// config returns the settings common to both sides of mutual TLS. Records always have the maximum
+// size: many short ones would cost more than they save.
 func (i *Identity) config() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{i.cert},
 		DynamicRecordSizingDisabled: true}
 }
 
-// Secure begins TLS with the program that listens at addr, and closes conn if that has another key
-// than want.
+// Secure performs the mutual TLS handshake on conn, a connection to the peer at addr. It closes
+// conn if the handshake fails, or the peer's key is not the pinned key want.
 func (i *Identity) Secure(ctx context.Context, conn net.Conn, addr, want string) (net.Conn, error) {
 	config := i.config()
 	config.ServerName = serverName
-	config.InsecureSkipVerify = true // VerifyConnection does it
+	config.InsecureSkipVerify = true // VerifyConnection checks the pin instead of a chain
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if got := KeyOf(&state); got != want {
 			return fmt.Errorf("the node at %s shows the key %s, Consul names %s", addr, got, want)
@@ -151,7 +159,7 @@ func (i *Identity) Secure(ctx context.Context, conn net.Conn, addr, want string)
 	}
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		_ = conn.Close() // it is of no use any more
+		_ = conn.Close() // the handshake's error is the one to report
 		return nil, fmt.Errorf("begin TLS with %s: %w", addr, err)
 	}
 	return secure, nil

@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// checkEvery is how often certificates are checked for their expiry.
-const checkEvery = time.Hour
+// expiryCheckInterval is how often TLS certificates are checked for expiry.
+const expiryCheckInterval = time.Hour
 
-// catchHangups keeps SIGHUP from ending the program. Hooks send it after they have renewed a
-// certificate, and systemd would take that end for a clean one. It stays caught until the process
-// exits, since a hook may come while the program stops.
+// catchHangups keeps SIGHUP from terminating the program. Renewal hooks send it after replacing a
+// certificate, and systemd would take the resulting exit for a clean one. It stays caught until the
+// process exits, since a hook may run during shutdown.
 func (p *Program) catchHangups() {
 	p.hangups = make(chan os.Signal, 1)
 	signal.Notify(p.hangups, syscall.SIGHUP)
 }
 
-// checkCertificates reloads the certificates and logs what is wrong with them: at the start, after
-// each SIGHUP, and from time to time.
+// checkCertificates reloads the TLS certificates and logs their problems: at startup, after each
+// SIGHUP, and every expiryCheckInterval.
 func (p *Program) checkCertificates(ctx context.Context) error {
 	for {
 		p.certificate.Check()
@@ -30,7 +30,7 @@ func (p *Program) checkCertificates(ctx context.Context) error {
 		select {
 		case <-p.hangups:
 			p.Log.Info("SIGHUP: reloading certificates, if there are any. Other settings need a restart")
-		case <-time.After(checkEvery):
+		case <-time.After(expiryCheckInterval):
 		case <-ctx.Done():
 			return nil
 		}

@@ -2,12 +2,12 @@ package program
 
 import "ringkv/gateway/limits"
 
-// Each connection takes a file descriptor. These shares, in percent of the files that the process
-// may open, keep some free for the store, for Consul and for connections to nodes.
+// Each connection takes a file descriptor. These shares, in percent of the process's limit of open
+// files, leave some free for the store, for Consul and for connections to nodes.
 const (
 	gatewayClientShare = 90
 	nodeClientShare    = 25
-	nodeGatewayShare   = 30 // twice: a gateway may have a second connection for large values
+	nodeGatewayShare   = 30 // counts twice: a gateway may open a second connection for large values
 )
 
 func fileShare(percent int64) int { return int(int64(limits.MaxFiles()) * percent / 100) }

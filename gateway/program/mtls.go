@@ -16,17 +16,19 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file is how programs know each other: by keys, if Consul can name them.
+// This file sets up mutual TLS between nodes and gateways. It connects the program's own key
+// (package identity), the allowlist of peers' keys (package callers), and the dialer.
 
-// Identify gives the program its key. It has none with -trust any, nor with a fixed list of nodes. If
-// own is nil, the key is a new one. For memory, see callers.Options.
+// Identify enables mutual TLS with the key own, or with a new key if own is nil. It does nothing
+// with -trust any, or with a fixed list of nodes, where no Consul could publish the key. For
+// memory, see callers.Options.
 func (p *Program) Identify(own *identity.Identity, memory callers.Memory) (err error) {
 	if !p.Trust.On() || p.Consul == nil {
 		return nil
 	}
 	if own == nil {
 		if own, err = identity.New(); err != nil {
-			return fmt.Errorf("make a key for TLS: %w", err)
+			return fmt.Errorf("generate a key for mutual TLS: %w", err)
 		}
 	}
 	p.Identity = own
@@ -38,10 +40,12 @@ func (p *Program) Identify(own *identity.Identity, memory callers.Memory) (err e
 	}
 	p.Callers = callers.New(opt)
 	p.Go(p.Callers.Run)
-	if isGateway { // no node calls it
+	if isGateway { // nodes never connect to a gateway
 		return nil
 	}
-	p.Go(func(ctx context.Context) error { // a new node may call soon, and Consul may be gone by then
+	// Update the allowlist whenever the membership changes: a new node may connect soon, and Consul
+	// may be down by then.
+	p.Go(func(ctx context.Context) error {
 		for changed := p.Source.Members.Subscribe(); ; p.Callers.Look() {
 			select {
 			case <-changed:
@@ -58,7 +62,7 @@ func GatewayService(nodes string) string {
 	return strings.TrimSuffix(nodes, "-node") + "-gateway"
 }
 
-// Dial connects to the node that listens at addr, by TLS if both programs have a key.
+// Dial connects to the node that listens at addr, by mutual TLS if both programs have a key.
 func (p *Program) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if p.Identity == nil {
 		return wire.Dial(ctx, addr)
@@ -69,21 +73,22 @@ func (p *Program) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	at := -1
 	for i, m := range members.Members {
-		if m.Addr == addr && (at < 0 || !m.Silent) { // a node that was replaced here is silent
+		if m.Addr == addr && (at < 0 || !m.Silent) { // prefer a live node to one that it replaced
 			at = i
 		}
 	}
 	if at >= 0 {
-		p.keys.Store(addr, members.Members[at].Key)
+		p.pinnedKeys.Store(addr, members.Members[at].Key)
 	}
-	key, known := p.keys.Load(addr) // Consul may have lost a node that still serves
+	key, known := p.pinnedKeys.Load(addr) // Consul may have lost the registration of a live node
 	if !known {
 		return nil, fmt.Errorf("no node is registered at %s", addr)
 	}
 	return p.DialKey(ctx, addr, key.(string))
 }
 
-// DialKey connects to a program that has registered a key, or none.
+// DialKey connects to a peer by mutual TLS, and verifies that it has the pinned key. It connects in
+// plaintext if key is empty, or this program has none.
 func (p *Program) DialKey(ctx context.Context, addr, key string) (net.Conn, error) {
 	if key == "" || p.Identity == nil {
 		return wire.Dial(ctx, addr)
@@ -98,7 +103,8 @@ func (p *Program) DialKey(ctx context.Context, addr, key string) (net.Conn, erro
 	return p.Identity.Secure(ctx, conn, addr, key)
 }
 
-// IsUnknown reports whether all nodes refuse this program, since Consul doesn't list its key yet.
+// IsUnknown reports whether all nodes would refuse this program, because they require mutual TLS
+// and Consul doesn't list its key yet.
 func (p *Program) IsUnknown() bool {
 	if p.Callers == nil || p.Callers.IsListed() {
 		return false
@@ -108,7 +114,8 @@ func (p *Program) IsUnknown() bool {
 		func(m placement.Member) bool { return m.Key == "" })
 }
 
-// Admit judges who may connect to a node: see wire.ServerOptions.
+// Admit authenticates a peer that connects to this node: by its TLS key, or, if this node has no
+// key, by whether its address is in -trust. See wire.ServerOptions.
 func (p *Program) Admit(r *http.Request) (wire.Caller, error) {
 	switch {
 	case p.Callers != nil:
@@ -116,11 +123,11 @@ func (p *Program) Admit(r *http.Request) (wire.Caller, error) {
 	case p.Trust.Has(r.RemoteAddr):
 		return wire.Caller{}, nil
 	}
-	return wire.Caller{}, fmt.Errorf("with -nodes, only callers from -trust may ask this node, now %s: "+
-		"add the asker's network", &p.Trust)
+	return wire.Caller{}, fmt.Errorf("with -nodes, only callers from -trust may connect to this node, "+
+		"now %s: add the caller's network", &p.Trust)
 }
 
-// ShowAccess returns what /status shows of who may do what.
+// ShowAccess returns the member "access" of /status: the state of client and peer authentication.
 func (p *Program) ShowAccess() any {
 	programs := callers.Report{WithoutKey: []string{}, Everybody: !p.Trust.On()}
 	if p.Callers != nil {

@@ -1,7 +1,11 @@
-// Package program is what kvgateway and kvnode are both made of. A program listens, follows the
-// nodes, coordinates requests, and serves. Whatever was begun ends in the opposite order.
+// Package program is the process lifecycle that kvgateway and kvnode share: startup, the wiring of
+// common components, and graceful shutdown. A program listens, discovers the nodes, coordinates
+// requests, and serves. Components stop in the reverse order of their start.
 //
-// Start reading at run in gateway/run.go, which calls it all.
+// The package does not parse flags (see package settings) and defines no routes.
+//
+// Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
+// TLS.
 package program
 
 import (
@@ -38,10 +42,11 @@ import (
 	"ringkv/hashring/registry"
 )
 
-// endTime is for how long a program that stops waits for what is under way.
-const endTime = 15 * time.Second
+// shutdownTimeout is how long a graceful shutdown waits for requests in flight.
+const shutdownTimeout = 15 * time.Second
 
-// A Program listens, and knows the nodes. The fields of Consul are nil with a fixed list of nodes.
+// A Program holds the components of a running node or gateway. Consul, Registrar and Datacenter are
+// nil with a fixed list of nodes.
 type Program struct {
 	settings.Flags
 	Log        *slog.Logger
@@ -49,31 +54,32 @@ type Program struct {
 	Limits     *limits.Set // where the parts declare their capacity limits
 	Started    time.Time
 	Listener   net.Listener
-	Port       string      // that it listens on
-	Draining   atomic.Bool // it is about to end
+	Port       string      // the port of Listener
+	Draining   atomic.Bool // shutdown has begun
 	Pool       *wire.Pool  // carries requests to nodes
 	Source     *membership.Source
 	Consul     *settings.Consul
 	Registrar  *registry.Registrar
-	Datacenter func() string      // Consul's
-	Access     *access.Control    // of clients
-	Identity   *identity.Identity // nil if the program has no key
-	Callers    *callers.Callers   // nil without Identity
+	Datacenter func() string      // returns the name of Consul's datacenter
+	Access     *access.Control    // authenticates and authorizes clients
+	Identity   *identity.Identity // the key for mutual TLS; nil if the program has none
+	Callers    *callers.Callers   // the allowlist of peers; nil without Identity
 
 	// FolderCache is watch.Options.CacheBytes for Coordinate.
 	FolderCache int64
 
-	certificate *identity.Certificate // for clients; nil without one
+	certificate *identity.Certificate // the HTTPS certificate; nil without one
 	hangups     chan os.Signal
 	isNode      bool
 
-	keys   sync.Map        // of nodes that were dialled: the last one at each address
-	failed context.Context // done once a part has failed
-	fail   context.CancelCauseFunc
-	ends   []func(context.Context)
+	pinnedKeys    sync.Map        // the last pinned key of each node address that was dialed
+	failed        context.Context // done once a component has failed
+	fail          context.CancelCauseFunc
+	shutdownHooks []func(context.Context)
 }
 
-// New listens. Nothing is likelier to be wrong than the port.
+// New returns the Program of a gateway. It binds the port first, since that is the likeliest thing
+// to fail.
 func New(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program, error) {
 	return newProgram(ctx, flags, log, false)
 }
@@ -115,7 +121,7 @@ func newProgram(
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.AtEnd(func(context.Context) {
 		p.Pool.Close()
-		if err := listener.Close(); !errors.Is(err, net.ErrClosed) { // by the HTTP server
+		if err := listener.Close(); !errors.Is(err, net.ErrClosed) { // the HTTP server may have closed it
 			p.Fail(err)
 		}
 	})
@@ -123,18 +129,19 @@ func newProgram(
 	return p, nil
 }
 
-// Fail ends the program with an error, unless err is nil.
+// Fail shuts the program down with an error, unless err is nil.
 func (p *Program) Fail(err error) {
 	if err != nil {
 		p.fail(err)
 	}
 }
 
-// AtEnd adds something to do once all that begins later has ended. Its context is done when the
-// program should be gone.
-func (p *Program) AtEnd(end func(context.Context)) { p.ends = append(p.ends, end) }
+// AtEnd registers a shutdown hook. Hooks run in the reverse order of registration, with a context
+// that is done at the shutdown deadline.
+func (p *Program) AtEnd(end func(context.Context)) { p.shutdownHooks = append(p.shutdownHooks, end) }
 
-// Go runs a part of the program, and ends it once all that begins later has ended.
+// Go runs a component in a goroutine, and stops it after everything that was started later. An
+// error of the component shuts the program down.
 func (p *Program) Go(part func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(p.failed))
 	ended := make(chan struct{})
@@ -145,27 +152,27 @@ func (p *Program) Go(part func(context.Context) error) {
 	p.AtEnd(func(context.Context) { cancel(); <-ended })
 }
 
-// End ends what has begun, the latest first, and adds to err what went wrong. Defer it after New.
+// End runs the shutdown hooks, and joins the cause of a failure to *err. Defer it after New.
 func (p *Program) End(err *error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.failed), endTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.failed), shutdownTimeout)
 	defer cancel()
-	for _, end := range slices.Backward(p.ends) {
+	for _, end := range slices.Backward(p.shutdownHooks) {
 		end(ctx)
 	}
 	*err = errors.Join(*err, context.Cause(p.failed))
 	p.fail(nil)
 }
 
-// Follow finds the nodes, in Consul or in the fixed list. memory may be nil. For single, see
-// settings.NewConsul.
+// Follow sets up the discovery of nodes, from Consul or from the fixed list, and the access control
+// of clients. memory may be nil. For single, see settings.NewConsul.
 func (p *Program) Follow(ctx context.Context, memory membership.Memory, single bool) (err error) {
 	opt := membership.Options{Service: p.Service, Replicas: p.Replicas, Memory: memory,
 		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent, Lag: p.Pool.Lag}
 	if !p.isNode {
 		opt.RoutineEvery = 15 * time.Second
 	}
-	rights := access.Options{Trust: p.Trust, Log: p.Log,
-		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // as people write it
+	accessOpt := access.Options{Trust: p.Trust, Log: p.Log,
+		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // ":8001", not "[::]:8001"
 		Metrics: p.Metrics, Limits: p.Limits, Placement: membership.Key(p.Service)}
 	if len(p.Nodes) > 0 {
 		p.Source, err = membership.FromList(p.Nodes, opt)
@@ -173,19 +180,19 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if p.Consul, err = settings.NewConsul(ctx, p.Log, p.Metrics, single); err != nil {
 			return err
 		}
-		if rights.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
+		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 	}
-	p.Access = access.New(rights)
+	p.Access = access.New(accessOpt)
 	p.Go(p.Access.Run)
 	return err
 }
 
-// Register has Serve register the program in Consul. It sets the address and the key of self. For
-// seen, see registry.Options.
+// Register prepares the registration in Consul, which Serve then maintains. It sets the address of
+// self, and the hash of the key for mutual TLS. For seen, see registry.Options.
 func (p *Program) Register(self *registry.Desired, seen func() bool) (err error) {
 	if p.Identity != nil {
 		self.Meta["key"] = p.Identity.Hash
@@ -199,7 +206,7 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 	return err
 }
 
-// Coordinate returns what carries out requests for keys, and what waits for their changes.
+// Coordinate returns the coordinator of reads and writes, and the watcher for blocking queries.
 func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 	opt coordinator.Options) (*coordinator.Coordinator, *watch.Watcher, error) {
 	opt.Replicas, opt.Metrics, opt.Limits = p.Replicas, coordinator.NewMetrics(p.Metrics), p.Limits
@@ -213,8 +220,8 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 	return requests, changes, nil
 }
 
-// Serve takes requests for h until ctx is done, a part has failed, or the program has left the
-// cluster for good. left may be nil.
+// Serve serves HTTP with h until ctx is done, a component has failed, or left is closed because the
+// node has left the cluster permanently. left may be nil.
 func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left <-chan struct{}) {
 	server := httpapi.NewServer(httpapi.TrustLoopback(h, p.TrustLoopback), p.Log)
 	server.TLSConfig = identity.Server(p.Identity, p.certificate)
@@ -222,17 +229,18 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
 		if err := server.Shutdown(ctx); err != nil {
-			p.Log.Warn("some requests were cut off", "error", err)
+			p.Log.Warn("graceful shutdown failed: some requests were cut off", "error", err)
 		}
 	})
 	p.Go(p.checkCertificates)
-	forGood := false
+	permanent := false
 	if p.Registrar != nil {
 		p.Go(p.Consul.Run)
 		p.Go(p.Registrar.Run)
 		p.AtEnd(func(ctx context.Context) {
-			if err := p.Registrar.Drain(ctx, forGood); err != nil {
-				p.Log.Warn("Consul may list this program until its check has failed", "error", err)
+			if err := p.Registrar.Drain(ctx, permanent); err != nil {
+				p.Log.Warn("can't deregister: Consul may list this program until its health check fails",
+					"error", err)
 			}
 		})
 	}
@@ -240,10 +248,11 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	case <-ctx.Done():
 		p.Log.Info("stopping")
 	case <-left:
-		forGood = true
+		permanent = true
 		p.Log.Info("this node has left the cluster for good")
-	case <-p.failed.Done(): // End says why
+	case <-p.failed.Done(): // End returns the cause
 	}
-	// The program leaves Consul while it still serves, so that others stop asking.
+	// Drain: the program deregisters from Consul while it still serves, so that others stop sending
+	// requests first.
 	p.Draining.Store(true)
 }
