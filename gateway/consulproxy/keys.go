@@ -21,7 +21,7 @@ func (k Keys) Has(key string) bool {
 	return false
 }
 
-// Check says what is wrong with an entry.
+// Check returns an error for the first invalid entry.
 func (k Keys) Check() error {
 	for _, entry := range k {
 		if entry == "" || entry == "*" || strings.Contains(entry[1:], "*") {

@@ -1,14 +1,15 @@
-// Package consulproxy hands requests on to the Consul agent that the gateway uses. So a client of
-// Consul needs one address: ringkv's gateway has the keys, and Consul has all else.
+// Package consulproxy is a reverse proxy to the gateway's Consul agent, so that a Consul client
+// needs only one address: the gateway serves the keys, and forwards everything else.
 //
 //	/v1/kv/app/a               ringkv, see consulkv
 //	/v1/kv/locks/a             Consul, with -consul-keys locks/
 //	/v1/health/…, /ui/, …      Consul
 //
-// An agent's API can register services and run checks. So only programs on the gateway's own machine
-// may use it. Their tokens are passed on, and never the gateway's.
+// It is not for remote clients. An agent's API can register services and run checks, so the proxy
+// serves only local requests: see httpapi.FromLoopback. It forwards the client's ACL token, never
+// the gateway's.
 //
-// Start reading at Proxy.
+// Start reading at Proxy.ServeHTTP. routes.go decides which paths are forwarded.
 package consulproxy
 
 import (
@@ -30,40 +31,43 @@ import (
 )
 
 const (
-	// An agent takes 200 connections from one address. Other programs on this machine need some.
+	// maxRequests bounds concurrent requests. An agent accepts 200 connections from one address, and
+	// other programs on this machine need some.
 	maxRequests = 128
-	// Consul answers a blocking query after 10 minutes and a sixteenth of that, at the latest.
+	// maxWait bounds the wait for a response. Consul answers a blocking query after at most 10
+	// minutes, plus a sixteenth of that as jitter.
 	maxWait = 11 * time.Minute
 )
 
-// A Proxy hands on every request that it gets. Mount chooses which those are.
+// A Proxy forwards the requests that it gets to the Consul agent. Mount chooses which those are.
 type Proxy struct {
-	agent   string        // its address, for error texts
-	turns   chan struct{} // holds one element for each request under way
-	limit   *limits.Limit // of turns
-	maxBody int64
-	reverse httputil.ReverseProxy
+	agent    string        // the agent's address, for error messages
+	inflight chan struct{} // semaphore with one element per request in flight
+	limit    *limits.Limit // reports when inflight is full
+	maxBody  int64
+	reverse  httputil.ReverseProxy
 }
 
 // New returns a proxy to an agent. Bodies of requests may have up to maxBody bytes.
 func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error) {
 	address := config.Address
-	// NewClient takes the address apart, and sets up TLS or the unix socket, all in config.
+	// NewClient is called for its effect on config: it parses the address, and sets up TLS or the
+	// unix socket.
 	if _, err := consul.NewClient(config); err != nil {
 		return nil, fmt.Errorf("set up the proxy to Consul from CONSUL_ variables: %w", err)
 	}
 	transport := config.HttpClient.Transport.(*http.Transport).Clone()
-	transport.DisableCompression = true // the client and Consul agree on that
+	transport.DisableCompression = true // the client and Consul negotiate compression themselves
 	transport.ResponseHeaderTimeout = maxWait
 	agent := &url.URL{Scheme: config.Scheme, Host: config.Address, Path: config.PathPrefix}
-	if strings.HasPrefix(config.Address, "/") { // a unix socket, which needs no name
+	if strings.HasPrefix(config.Address, "/") { // a unix socket, for which any host name will do
 		agent.Host = "localhost"
 	}
-	p := &Proxy{agent: address, turns: make(chan struct{}, maxRequests), maxBody: maxBody}
+	p := &Proxy{agent: address, inflight: make(chan struct{}, maxRequests), maxBody: maxBody}
 	p.reverse = httputil.ReverseProxy{
 		Transport:    transport,
 		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, agent) },
-		ErrorHandler: p.failed,
+		ErrorHandler: p.handleError,
 		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	return p, nil
@@ -75,19 +79,19 @@ func (p *Proxy) DeclareLimits(set *limits.Set) {
 		"have clients ask a Consul agent for everything but keys")
 }
 
-// rewrite directs a request to the agent. An agent that gets no token uses its own default token,
-// which may allow more than the client has. So the client's token is sent, or "anonymous". Consul
-// prefers a token in the query, which is passed on as it is.
+// rewrite directs a request to the agent. An agent that gets no ACL token uses its own default
+// token, which may allow more than the client has. So the client's token is sent, or "anonymous".
+// Consul prefers a token in the query, which is forwarded unchanged.
 func rewrite(r *httputil.ProxyRequest, agent *url.URL) {
 	r.SetURL(agent)
-	r.Out.URL.RawQuery = r.In.URL.RawQuery // even if it isn't valid: that is for Consul to say
+	r.Out.URL.RawQuery = r.In.URL.RawQuery // even if invalid: Consul reports that
 	r.Out.Header.Set("X-Consul-Token", cmp.Or(httpapi.HeaderToken(r.Out.Header), "anonymous"))
-	r.Out.Header.Del("Expect") // the gateway itself says 100 Continue
+	r.Out.Header.Del("Expect") // the gateway itself sends 100 Continue
 }
 
-// ServeHTTP hands a request on, and streams the answer.
+// ServeHTTP forwards a local request, and streams the response.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if httpapi.CleanPath(r.URL.Path) == "/v1/snapshot" { // which would pass for a backup
+	if httpapi.CleanPath(r.URL.Path) == "/v1/snapshot" { // a snapshot would be mistaken for a backup
 		refuse(w, r, http.StatusNotImplemented, "a snapshot of Consul has none of ringkv's keys: "+
 			"save those with ringkv export, and restore them with ringkv import. For a "+
 			"snapshot of Consul itself, set CONSUL_HTTP_ADDR to its agent: here that is "+p.agent)
@@ -99,8 +103,8 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	select {
-	case p.turns <- struct{}{}:
-		defer func() { <-p.turns }()
+	case p.inflight <- struct{}{}:
+		defer func() { <-p.inflight }()
 	default:
 		p.limit.Reached()
 		refuse(w, r, http.StatusInternalServerError,
@@ -122,14 +126,15 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// failed answers if Consul didn't. Consul's clients try again after a 500 alone.
-func (p *Proxy) failed(w http.ResponseWriter, r *http.Request, err error) {
+// handleError responds when Consul didn't. It uses status 500, the only one on which Consul's
+// clients retry.
+func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		refuse(w, r, http.StatusRequestEntityTooLarge, fmt.Sprintf(
 			"the body is too large: %d bytes at most, or ask a Consul agent", tooLarge.Limit))
-	case errors.Is(err, context.Canceled): // else the client is gone, and doesn't read this
+	case errors.Is(err, context.Canceled): // shutdown, or the client is gone and won't read this
 		refuse(w, r, http.StatusInternalServerError, "this gateway is stopping: try again")
 	default:
 		refuse(w, r, http.StatusInternalServerError, fmt.Sprintf("the Consul agent at %s doesn't "+
@@ -137,7 +142,7 @@ func (p *Proxy) failed(w http.ResponseWriter, r *http.Request, err error) {
 	}
 }
 
-// refuse answers in plain text, as Consul does.
+// refuse sends an error in plain text, as Consul does.
 func refuse(w http.ResponseWriter, r *http.Request, status int, text string) {
 	httpapi.FailText(w, r, status, text+"\n")
 }

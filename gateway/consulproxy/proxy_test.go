@@ -42,7 +42,7 @@ func mounted(h http.Handler) *httpapi.Router {
 	return r
 }
 
-func ask(h http.Handler, line, body string, header ...string) *httptest.ResponseRecorder {
+func send(h http.Handler, line, body string, header ...string) *httptest.ResponseRecorder {
 	method, path, _ := strings.Cut(line, " ")
 	ctx, cancel := context.WithCancel(context.Background()) // as a server does
 	defer cancel()
@@ -76,7 +76,7 @@ func TestTokens(t *testing.T) {
 		{"Connection", "X-Consul-Token", "anonymous"}, // names a header that a proxy leaves out
 	} {
 		got = nil
-		ask(h, "GET /v1/agent/self", "", tt.header, tt.value)
+		send(h, "GET /v1/agent/self", "", tt.header, tt.value)
 		if token := got.Get("X-Consul-Token"); token != tt.want {
 			t.Errorf("with %s: %s, Consul gets the token %q, want %q",
 				tt.header, tt.value, token, tt.want)
@@ -99,7 +99,7 @@ func TestNothingSlipsIntoConsulsKV(t *testing.T) {
 		"//v1/kv/a": 307, "/v1//kv/a": 307, "/v1/agent/../kv/a": 307, "/ui/../v1/kv/a": 307,
 		"/": 404, "/uis": 404, "/v1": 404, "/kv/a": 404, "/v1/../ring": 404,
 	} {
-		w := ask(h, "PUT http://localhost"+path, "value")
+		w := send(h, "PUT http://localhost"+path, "value")
 		if w.Code != want {
 			t.Errorf("PUT %s = %d %s, want %d", path, w.Code, w.Body, want)
 		}
@@ -122,33 +122,33 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s = %d %s %q, want %d %q", what, w.Code, kind, w.Body, code, text)
 		}
 	}
-	want("a PUT", ask(h, "PUT /v1/x", strings.Repeat("v", maxBody)), 200, "")
-	want("a large PUT", ask(h, "PUT /v1/x", strings.Repeat("v", maxBody+1)), 413, "too large")
+	want("a PUT", send(h, "PUT /v1/x", strings.Repeat("v", maxBody)), 200, "")
+	want("a large PUT", send(h, "PUT /v1/x", strings.Repeat("v", maxBody+1)), 413, "too large")
 	r := httptest.NewRequest("GET", "/v1/agent/self", nil)
 	r.RemoteAddr = "10.0.0.7:1234"
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	want("a request from elsewhere", w, 403, "ask a Consul agent")
-	want("a request through a proxy", ask(h, "GET /v1/x", "", "X-Forwarded-For", "10.0.0.7"), 403,
+	want("a request through a proxy", send(h, "GET /v1/x", "", "X-Forwarded-For", "10.0.0.7"), 403,
 		"ask a Consul agent")
-	if w := ask(h, "PUT /v1/x", "", "Origin", "http://evil.example"); w.Code != 403 {
+	if w := send(h, "PUT /v1/x", "", "Origin", "http://evil.example"); w.Code != 403 {
 		t.Errorf("a web page of another site gets %d, want 403", w.Code)
 	}
 	for _, line := range []string{
 		"GET /v1/snapshot?stale", "PUT /v1/snapshot", "GET /v1/%73napshot",
 	} {
-		want(line, ask(h, line, ""), 501, "ringkv export")
-		want(line, ask(h, line, ""), 501, agent.URL)
+		want(line, send(h, line, ""), 501, "ringkv export")
+		want(line, send(h, line, ""), 501, agent.URL)
 	}
-	want("without Consul", ask(mounted(nil), "GET /ui/", ""), 501, "-nodes")
+	want("without Consul", send(mounted(nil), "GET /ui/", ""), 501, "-nodes")
 	agent.Close()
-	want("with a dead agent", ask(h, "GET /v1/x", ""), 500, "set CONSUL_HTTP_ADDR")
+	want("with a dead agent", send(h, "GET /v1/x", ""), 500, "set CONSUL_HTTP_ADDR")
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	p := &Proxy{turns: make(chan struct{}, 1)}
-	p.turns <- struct{}{}
-	if w := ask(mounted(p), "GET /v1/x", ""); w.Code != 500 ||
+	p := &Proxy{inflight: make(chan struct{}, 1)}
+	p.inflight <- struct{}{}
+	if w := send(mounted(p), "GET /v1/x", ""); w.Code != 500 ||
 		!strings.Contains(w.Body.String(), "too many") {
 		t.Errorf("one more than may be under way = %d %s, want 500", w.Code, w.Body)
 	}
@@ -173,7 +173,7 @@ func TestAgentAtAUnixSocketOrBehindAPrefix(t *testing.T) {
 		"unix://" + socket:    "/v1/a%2Fb?c;d",
 		plain.URL + "/consul": "/consul/v1/a%2Fb?c;d",
 	} {
-		if w := ask(through(t, address), "GET /v1/a%2Fb?c;d", ""); w.Body.String() != want {
+		if w := send(through(t, address), "GET /v1/a%2Fb?c;d", ""); w.Body.String() != want {
 			t.Errorf("the agent at %s sees %q, want %q", address, w.Body, want)
 		}
 	}
@@ -215,15 +215,15 @@ func TestTimeForAnswersBeginsWithThem(t *testing.T) {
 func TestRealConsul(t *testing.T) {
 	agent := consultest.StartACL(t)
 	h := through(t, agent.Addr)
-	w := ask(h, "GET /ui/", "")
+	w := send(h, "GET /ui/", "")
 	if w.Code != 200 || !strings.Contains(w.Body.String(), "<title>Consul") {
 		t.Errorf("GET /ui/ = %d %.100q, want Consul's UI", w.Code, w.Body)
 	}
-	if w := ask(h, "GET /ui", ""); w.Code/100 != 3 || w.Header().Get("Location") != "/ui/" {
+	if w := send(h, "GET /ui", ""); w.Code/100 != 3 || w.Header().Get("Location") != "/ui/" {
 		t.Errorf("GET /ui = %d %v, want a redirect to /ui/", w.Code, w.Header())
 	}
 	for token, want := range map[string]int{"": 403, consultest.Root: 200} {
-		w := ask(h, "GET /v1/agent/self", "", "X-Consul-Token", token)
+		w := send(h, "GET /v1/agent/self", "", "X-Consul-Token", token)
 		if w.Code != want {
 			t.Errorf("GET /v1/agent/self with token %q = %d %.100q, want %d",
 				token, w.Code, w.Body, want)

@@ -8,10 +8,10 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// Mount has consul serve all paths below /v1/ and /ui/ that r has no route for. If consul is nil,
-// the answer is 501.
+// Mount forwards to consul all paths below /v1/ and /ui/ for which r has no route. If consul is
+// nil, the response is 501.
 func Mount(r *httpapi.Router, consul http.Handler) {
-	r.Rest("consul", isConsuls, func(w http.ResponseWriter, req *http.Request) error {
+	r.Rest("consul", isConsulPath, func(w http.ResponseWriter, req *http.Request) error {
 		sent := req.URL.EscapedPath()
 		switch clean := httpapi.CleanPath(sent); {
 		case clean != sent:
@@ -33,17 +33,17 @@ func Mount(r *httpapi.Router, consul http.Handler) {
 	})
 }
 
-func isConsuls(r *http.Request) bool {
-	if strings.HasPrefix(r.URL.EscapedPath(), "/kv/") { // all below are keys, /kv/../v1/a as well
+func isConsulPath(r *http.Request) bool {
+	if strings.HasPrefix(r.URL.EscapedPath(), "/kv/") { // always a key, even /kv/../v1/a
 		return false
 	}
 	p := httpapi.CleanPath(r.URL.Path)
 	return strings.HasPrefix(p, "/v1/") || p == "/ui" || strings.HasPrefix(p, "/ui/")
 }
 
-// isKV reports whether Consul may take a path for one of its KV store, such as /v1/%6Bv/a. A value
-// that is written there ends up in Consul, where ringkv's users don't find it. Old agents decode a
-// path before they clean it, and new ones clean it first. So isKV tries both.
+// isKV reports whether Consul may route a path to its own KV store, such as /v1/%6Bv/a. A value
+// written there would end up in Consul, where ringkv's users don't find it. Old agents decode a
+// path before they clean it, and new ones clean it first, so isKV tries both orders.
 func isKV(u *url.URL) bool {
 	after, err := url.PathUnescape(httpapi.CleanPath(u.EscapedPath()))
 	if err != nil {

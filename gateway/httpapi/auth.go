@@ -8,8 +8,12 @@ import (
 	"ringkv/gateway/access"
 )
 
-// Keys are routes for the keys behind prefix. To read a key, a client needs key:read on it. All
-// else needs key:write.
+// This file authenticates and authorizes HTTP requests. It extracts the Consul ACL token, decides
+// whether -trust exempts a request, and provides the middleware that checks permissions. The
+// decisions themselves come from package access.
+
+// Keys returns routes that authorize access to the key behind prefix: GET and HEAD need key:read on
+// it, all other methods key:write.
 func (r *Router) Keys(prefix string) Routes {
 	return r.With(func(_ http.ResponseWriter, req *http.Request) error {
 		client, err := r.Client(req)
@@ -18,7 +22,7 @@ func (r *Router) Keys(prefix string) Routes {
 		}
 		key, bad := PathKey(req, prefix)
 		if bad != nil {
-			return err // the handler has more to say about the key
+			return err // the handler reports the invalid key
 		}
 		permission := access.Write
 		if req.Method == http.MethodGet || req.Method == http.MethodHead {
@@ -27,11 +31,12 @@ func (r *Router) Keys(prefix string) Routes {
 		if err == nil {
 			err = client.May(req.Context(), permission, key)
 		}
-		return about(key, err)
+		return withKey(key, err)
 	})
 }
 
-// Operators are routes for those who may change the cluster itself.
+// Operators returns routes for commands that change the cluster itself. They need key:write on the
+// key of the placement.
 func (r *Router) Operators() Routes {
 	return r.With(func(_ http.ResponseWriter, req *http.Request) error {
 		client, err := r.Client(req)
@@ -50,8 +55,8 @@ func (r *Router) Operators() Routes {
 	})
 }
 
-// about returns err with the key that it is about.
-func about(key string, err error) error {
+// withKey adds the key to the problem that err becomes. It returns nil for nil.
+func withKey(key string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -60,8 +65,8 @@ func about(key string, err error) error {
 	return &p
 }
 
-// Client returns who sent a request. Handlers ask it for rights if the path alone doesn't name the
-// key.
+// Client identifies the sender of a request. A handler uses it for authorization when the path
+// alone doesn't name the key.
 func (r *Router) Client(req *http.Request) (access.Client, error) {
 	if r.Access == nil {
 		return access.Client{}, nil
@@ -69,28 +74,29 @@ func (r *Router) Client(req *http.Request) (access.Client, error) {
 	from := access.Request{Token: tokenOf(req)}
 	if r.Access.Trust.On() {
 		from.Trusted, from.Doubt = r.trusts(req)
-		from.Plain = r.HTTPS && !OverTLS(req) && isOutside(req)
+		from.Plain = r.HTTPS && !OverTLS(req) && isRemote(req)
 	}
 	return r.Access.Client(req.Context(), from)
 }
 
-// trusts reports whether a request is from somebody who needs no token. If its address says so, and
-// something else speaks against it, that is the doubt.
+// trusts reports whether -trust exempts a request from authentication. If the source address is
+// trusted, but the request came through a local reverse proxy or may be a DNS rebinding attack, it
+// is not exempt, and doubt says why.
 func (r *Router) trusts(req *http.Request) (sure bool, doubt string) {
 	switch {
 	case !r.Access.Trust.Has(req.RemoteAddr):
 		return false, ""
 	case overLoopback(req) && !FromLoopback(req):
 		return false, "This came through a proxy on the server's machine, or with HTTP/1.0 as from one"
-	case mayBeBrowser(req) && !r.knows(hostOf(req.Host)):
+	case mayBeBrowser(req) && !r.isSafeHost(hostOf(req.Host)):
 		return false, "A web page may have sent this: it has Accept-Language, and the server doesn't " +
 			"know the name in Host. Ask for its address, or start it with that name in -advertise"
 	}
 	return true, ""
 }
 
-// tokenOf returns the token of Consul that came with a request, empty for none. It looks where
-// Consul does, in the same order.
+// tokenOf returns the Consul ACL token of a request, empty for none. Like Consul, it looks at
+// ?token=, then at X-Consul-Token, then at Authorization: Bearer.
 func tokenOf(r *http.Request) string {
 	if r.URL.RawQuery != "" {
 		if token, _ := parameter(r, "token"); token != "" {
@@ -100,7 +106,8 @@ func tokenOf(r *http.Request) string {
 	return HeaderToken(r.Header)
 }
 
-// HeaderToken returns the token of Consul in the headers of a request, empty for none.
+// HeaderToken returns the Consul ACL token in X-Consul-Token or Authorization: Bearer, empty for
+// none.
 func HeaderToken(h http.Header) string {
 	if token := h.Get("X-Consul-Token"); token != "" {
 		return token

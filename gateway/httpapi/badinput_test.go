@@ -59,7 +59,7 @@ func TestBadInput(t *testing.T) {
 // for half a second where it closes on a client that is still sending.
 func noGoroutineLeft(t *testing.T, there goleak.Option) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	err := goleak.Find(there)
 	for err != nil && time.Now().Before(deadline) {
 		err = goleak.Find(there)

@@ -5,29 +5,30 @@ import (
 	"net/http"
 )
 
-// maxWaiting is how many requests may wait for a change at once. Each holds a connection, and 23 to
-// 40 KB. The limit is lower where a process may open few files.
+// maxWaiting limits concurrent blocking queries. Each holds a connection, and 23 to 40 KB. The
+// limit is lower if the process may open few files.
 const maxWaiting = 32768
 
-// Wait calls wait, which waits for a change on behalf of a client, for minutes if need be:
+// Wait runs a blocking query (long poll). It calls wait, which may block for minutes, or returns
+// false if too many queries are blocking already:
 //
 //	if !httpapi.Wait(c.Request, func(ctx context.Context) { record = changed(ctx, key) }) {
 //		// Too many wait already: answer at once, as if the time were up.
 //	}
 //
-// Meanwhile its connection doesn't count for NewListener's limit.
-// The context ends if the client goes away or the server stops. In both cases, answer with what is
-// there. Read the request's body before.
+// Meanwhile the connection doesn't count against NewListener's limit. The context is done when the
+// client disconnects or the server stops. In both cases, respond with the current state. Read the
+// request's body before calling Wait.
 func Wait(r *http.Request, wait func(context.Context)) bool {
 	c := connOf(r)
 	if c == nil { // a test without a listener
 		wait(r.Context())
 		return true
 	}
-	if !c.of.setAside(c) {
+	if !c.of.park(c) {
 		return false
 	}
-	defer c.of.takeBack(c)
+	defer c.of.unpark(c)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.of.open, cancel)()
@@ -35,8 +36,8 @@ func Wait(r *http.Request, wait func(context.Context)) bool {
 	return true
 }
 
-// setAside counts c among those that wait, and reports whether there is room.
-func (l *listener) setAside(c *conn) bool {
+// park moves c to the connections in blocking queries, and reports whether their limit allows that.
+func (l *listener) park(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.waiting) >= l.maxWaiting {
@@ -49,8 +50,8 @@ func (l *listener) setAside(c *conn) bool {
 	return true
 }
 
-// takeBack ends setAside. A connection that was closed meanwhile stays out.
-func (l *listener) takeBack(c *conn) {
+// unpark undoes park, unless the connection was closed meanwhile.
+func (l *listener) unpark(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, waits := l.waiting[c]; waits {

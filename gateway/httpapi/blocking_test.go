@@ -63,7 +63,7 @@ func inFakeTime(t *testing.T, maxConns, maxWaiting int, f func(*waitingTest)) {
 }
 
 // ask sends a request over a new connection. The answer's body comes later, empty if there is none.
-func (w *waitingTest) ask(path string) (client net.Conn, body <-chan string) {
+func (w *waitingTest) request(path string) (client net.Conn, body <-chan string) {
 	client, server := net.Pipe()
 	answer := make(chan string, 1)
 	go func() {
@@ -105,14 +105,14 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 	inFakeTime(t, room, most, func(w *waitingTest) {
 		var waiting []<-chan string
 		for range most {
-			_, answer := w.ask("/wait")
+			_, answer := w.request("/wait")
 			waiting = append(waiting, answer)
 		}
 		for range 2 * room {
-			_, now := w.ask("/now")
+			_, now := w.request("/now")
 			w.want("a client that doesn't wait", now, "time up")
 		}
-		_, tooMany := w.ask("/wait")
+		_, tooMany := w.request("/wait")
 		w.want("one more than may wait", tooMany, "time up")
 		close(w.change)
 		for _, answer := range waiting {
@@ -120,7 +120,7 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 		}
 		// More than room are idle now. One of them makes room for each newcomer, the others stay.
 		before := len(w.listener.conns)
-		_, now := w.ask("/now")
+		_, now := w.request("/now")
 		w.want("a newcomer", now, "time up")
 		if after := len(w.listener.conns); before <= room || after != before {
 			t.Errorf("%d connections after a newcomer, %d before, want the same, above %d",
@@ -132,7 +132,7 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 // The server's deadlines are for those that are slow, and not for those that wait.
 func TestWaitingOutlastsDeadlines(t *testing.T) {
 	inFakeTime(t, 1, 1, func(w *waitingTest) {
-		_, answer := w.ask("/wait")
+		_, answer := w.request("/wait")
 		time.Sleep(10 * max(readTimeout, writeTimeout))
 		w.want("a client whose time isn't up", answer, "")
 		close(w.change)
@@ -142,7 +142,7 @@ func TestWaitingOutlastsDeadlines(t *testing.T) {
 
 func TestWaitingEndsWithTheServer(t *testing.T) {
 	inFakeTime(t, 1, 1, func(w *waitingTest) {
-		_, answer := w.ask("/wait")
+		_, answer := w.request("/wait")
 		if err := w.server.Shutdown(w.t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -152,7 +152,7 @@ func TestWaitingEndsWithTheServer(t *testing.T) {
 
 func TestWaitingEndsWithTheClient(t *testing.T) {
 	inFakeTime(t, 1, 1, func(w *waitingTest) {
-		client, _ := w.ask("/wait")
+		client, _ := w.request("/wait")
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -17,19 +17,19 @@ import (
 	"ringkv/gateway/limits"
 )
 
-// Each piece of a body, 24 KiB, has pieceTime to come in. So a client may be slow. But whoever
-// stops, or trickles bytes, doesn't go on holding memory that others need.
+// Each piece of a body, 24 KiB, must arrive within pieceTime. So a client may be slow, but one that
+// stalls or trickles bytes (slowloris) can't keep holding memory that others need.
 //
-// While memory is short, a body may take no more than an answer with a large value: bodyGrace, and
-// the time that its length takes at bodyRate.
+// Under memory pressure the whole body has a deadline as well, the same as a response with a large
+// value: bodyGrace, plus the time that its length takes at bodyRate.
 const (
 	pieceTime = 15 * time.Second
 	bodyGrace = 5 * time.Second
 	bodyRate  = 128 << 10 // bytes a second
 )
 
-// bodySize returns how many bytes a body may turn out to have: its length where that is given, the
-// cap where it comes in chunks. It reads nothing.
+// bodySize returns the maximum size of a body without reading it: its Content-Length, or maxValue
+// if it is chunked.
 func bodySize(r *http.Request, maxValue int64) (int64, error) {
 	if r.ContentLength > maxValue {
 		return 0, tooLarge(maxValue)
@@ -37,8 +37,8 @@ func bodySize(r *http.Request, maxValue int64) (int64, error) {
 	if r.ContentLength < 0 {
 		return maxValue, nil
 	}
-	// net/http takes a request with neither length nor chunks for an empty one. An empty value has
-	// to be meant.
+	// net/http treats a request with neither a length nor chunks as empty. Storing an empty value has
+	// to be explicit.
 	if r.ContentLength == 0 && len(r.Header["Content-Length"]) == 0 {
 		return 0, newProblem(LengthRequired,
 			"send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. curl does with -d ''")
@@ -51,25 +51,25 @@ func tooLarge(most int64) error {
 		fmt.Sprintf("the value has more than the %d bytes that this server takes: see -max-value", most))
 }
 
-// readBody reads the whole body, of size bytes at most as bodySize said. What it returns is nobody
-// else's.
+// readBody reads the whole body, of at most size bytes as returned by bodySize. The caller owns the
+// result.
 func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([]byte, error) {
 	if size == 0 {
 		return nil, nil
 	}
 	began, control := time.Now(), http.NewResponseController(w)
 	value := make([]byte, 0, max(r.ContentLength, 0))
-	for left := 0; ; { // bytes of the present piece
+	for left := 0; ; { // left counts the bytes still due of the current piece
 		if left <= 0 {
 			left = piece
 			until := time.Since(began) + v.pieceTime
 			if v.used.Load() > v.MaxInflight/4*3 {
-				until = min(until, bodyGrace+transfer(size))
+				until = min(until, bodyGrace+transferTime(size))
 			}
-			// Where the connection knows no deadlines, the server's own have to do.
+			// If the connection doesn't support this, the server's own timeouts apply.
 			_ = control.SetReadDeadline(began.Add(until))
 		}
-		if len(value) == cap(value) { // a body in chunks
+		if len(value) == cap(value) { // only a chunked body outgrows its buffer
 			value = slices.Grow(value, bytes.MinRead)
 		}
 		n, err := r.Body.Read(value[len(value):cap(value)])
@@ -78,9 +78,9 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([
 		case int64(len(value)) > size:
 			return nil, tooLarge(size)
 		case int64(len(value)) == r.ContentLength, r.ContentLength < 0 && err == io.EOF:
-			// From here on the deadline would cancel the request in the coordinator's hands.
+			// Left in place, the deadline would cancel the request while the coordinator runs it.
 			_ = control.SetReadDeadline(time.Time{})
-			r.Body = http.NoBody // says to sendError that nothing is left to come
+			r.Body = http.NoBody // tells sendError that the body was consumed
 			return value, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return nil, newProblem(BodyTimeout, "the body stopped coming, or came too slowly. "+
@@ -92,7 +92,7 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([
 	}
 }
 
-func transfer(size int64) time.Duration {
+func transferTime(size int64) time.Duration {
 	return time.Duration(float64(size) / bodyRate * float64(time.Second))
 }
 
@@ -101,18 +101,19 @@ func bodyPending(r *http.Request) bool {
 	return r.ContentLength != 0 && r.Body != http.NoBody
 }
 
-// Values bounds what the values of requests take in memory at once. All routes of a router share
-// it.
+// Values is the in-flight memory budget (-max-inflight) that all routes of a router share. It
+// applies backpressure: a request that doesn't fit is refused at once as overloaded, and not
+// queued.
 type Values struct {
 	Limits
 	pieceTime time.Duration
-	used      atomic.Int64  // bytes
-	heads     atomic.Int64  // of these, bytes for large heads: see head.go
-	limit     *limits.Limit // of MaxInflight
+	used      atomic.Int64  // bytes reserved
+	heads     atomic.Int64  // the part of used that is for large headers: see headerlimits.go
+	limit     *limits.Limit // reports when MaxInflight is reached
 }
 
-// Read returns the body of a request, if it has at most `most` bytes. The caller gives back the
-// room that it takes.
+// Read returns the body of a request, if it has at most `most` bytes. It reserves len(body) bytes,
+// which the caller releases with Give.
 func (v *Values) Read(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
 	size, err := bodySize(r, most)
 	if err != nil {
@@ -122,11 +123,11 @@ func (v *Values) Read(w http.ResponseWriter, r *http.Request, most int64) ([]byt
 		return nil, err
 	}
 	body, err := v.readBody(w, r, size)
-	v.Give(int(size) - len(body)) // one in chunks may be shorter than it could be
+	v.Give(int(size) - len(body)) // a chunked body may be shorter than its reservation
 	return body, err
 }
 
-// ReadDecoded is Read for a value that a client may have zipped for the way.
+// ReadDecoded is Read for a value that may have Content-Encoding: gzip.
 func (v *Values) ReadDecoded(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	coding := strings.ToLower(strings.Join(r.Header["Content-Encoding"], ","))
 	zipped := coding == "gzip" || coding == "x-gzip"
@@ -142,8 +143,8 @@ func (v *Values) ReadDecoded(w http.ResponseWriter, r *http.Request) ([]byte, er
 	return v.unzip(body)
 }
 
-// unzip returns what is in a gzip file. Its last bytes say how much that is (RFC 1952, 2.3.1), so
-// that it takes no more memory than it may.
+// unzip decompresses a gzip file. It reserves the size in the trailer (RFC 1952, 2.3.1) and reads
+// no more than that, so a decompression bomb can't exceed the budget.
 func (v *Values) unzip(file []byte) ([]byte, error) {
 	bad := newProblem(BadRequest, "the body is not one valid gzip file, as Content-Encoding says")
 	in, err := gzip.NewReader(bytes.NewReader(file))
@@ -166,7 +167,7 @@ func (v *Values) unzip(file []byte) ([]byte, error) {
 	return value.Bytes(), nil
 }
 
-// Take makes room for n bytes, and says at once if there is none. Give gives the room back.
+// Take reserves n bytes, or fails at once if the budget is exhausted. Give releases them.
 func (v *Values) Take(n int) error {
 	if v.used.Add(int64(n)) > v.MaxInflight {
 		v.Give(n)
@@ -177,5 +178,5 @@ func (v *Values) Take(n int) error {
 	return nil
 }
 
-// Give gives back room for n bytes.
+// Give releases n bytes that Take or Read reserved.
 func (v *Values) Give(n int) { v.used.Add(-int64(n)) }

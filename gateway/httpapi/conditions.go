@@ -11,10 +11,10 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A tagList is what an If-Match or If-None-Match header names.
+// A tagList is the entity tags (ETags) of an If-Match or If-None-Match header.
 type tagList struct {
-	any  bool     // "*": whatever is there
-	tags []string // as they were sent
+	any  bool     // "*", which matches any existing value
+	tags []string // as sent, with quotes and W/
 }
 
 // firstTag returns the entity tag that s begins with, empty if there is none.
@@ -27,9 +27,9 @@ func firstTag(s string) string {
 	return s[:len(s)-len(inside)+end+1]
 }
 
-// names reports whether the list names what is there, in one of these forms. A weak tag never names
-// it strongly.
-func (l *tagList) names(r *record.Record, weakly bool, forms ...string) bool {
+// matches reports whether the list has the ETag of r in one of these forms. A weak tag matches only
+// if weakly is set (RFC 9110, 8.8.3.2).
+func (l *tagList) matches(r *record.Record, weakly bool, forms ...string) bool {
 	if !r.Exists() || l.any {
 		return r.Exists()
 	}
@@ -39,8 +39,8 @@ func (l *tagList) names(r *record.Record, weakly bool, forms ...string) bool {
 	})
 }
 
-// A value has one version, and two forms with a tag each: one URL may show both, and a cache must
-// not take one for the other (RFC 9110, 8.8.3.3). A write may name either.
+// A value has one version, and two representations with an ETag each: one URL may serve both, and a
+// cache must not confuse them (RFC 9110, 8.8.3.3). A conditional write may use either.
 const (
 	asJSON = "" // the version alone, as in the answer to a PUT
 	asRaw  = "-raw"
@@ -66,20 +66,21 @@ func Precondition(r *http.Request) (coordinator.Condition, error) {
 		return nil, nil
 	}
 	return func(present record.Record) bool {
-		return (match == nil || match.names(&present, false, asJSON, asRaw)) &&
-			(unless == nil || !unless.names(&present, true, asJSON, asRaw))
+		return (match == nil || match.matches(&present, false, asJSON, asRaw)) &&
+			(unless == nil || !unless.matches(&present, true, asJSON, asRaw))
 	}, nil
 }
 
-// tagsIn reads all headers of one name as one list, nil if there is none. If something in it isn't
-// valid, the list ends there.
+// tagsIn parses all header lines of one name as one list, nil if there is none. The list ends at
+// the first invalid element.
 func tagsIn(lines []string) (list *tagList, valid bool) {
 	if lines == nil {
 		return nil, true
 	}
 	list = new(tagList)
 	rest := strings.Join(lines, ",")
-	list.tags = make([]string, 0, strings.Count(rest, `",`)+1) // to grow it would take 5 times that
+	// Preallocate: growing by append would allocate five times as much.
+	list.tags = make([]string, 0, strings.Count(rest, `",`)+1)
 	for {
 		if rest = strings.TrimLeft(rest, " \t,"); rest == "" {
 			return list, list.any != (len(list.tags) > 0)
@@ -100,14 +101,14 @@ func tagsIn(lines []string) (list *tagList, valid bool) {
 	}
 }
 
-// consulOnly are the parameters of Consul's KV that /kv/ doesn't have. To ignore one would do
-// something else than the client asked for. The rest, such as ?consistent or ?pretty, is harmless.
+// consulOnly are the parameters of Consul's KV API that /kv/ refuses, because ignoring one would
+// change what the request means. The others, such as ?consistent or ?pretty, are harmless.
 var consulOnly = []string{"acquire", "cas", "datacenter", "dc", "flags", "index", "keys", "ns",
 	"partition", "recurse", "release", "separator", "wait"}
 
 // checkParameters refuses parameters that have no effect on /kv/.
 func checkParameters(r *http.Request) error {
-	if r.URL.RawQuery == "" { // as almost always
+	if r.URL.RawQuery == "" { // the common case
 		return nil
 	}
 	if hasParameter(r, "ttl") && r.Method != http.MethodPut {
@@ -129,16 +130,15 @@ func hasParameter(r *http.Request, name string) bool {
 	return given
 }
 
-// parameter returns the first value of that name in the query that can be decoded, and whether the
-// name is there at all. A name that is percent-encoded is the same name: else ?%63as would be
-// ignored. A semicolon is part of a value, as it is of a key in the path. net/url would leave out
-// the parameter.
+// parameter returns the first decodable value of a query parameter, and whether the parameter is
+// present. Names are compared after percent-decoding, or ?%63as would be ignored. A semicolon is
+// part of a value, as it is of a key in the path; net/url would drop such a parameter.
 func parameter(r *http.Request, name string) (_ string, given bool) {
 	for rest := r.URL.RawQuery; rest != ""; {
 		var p string
 		p, rest, _ = strings.Cut(rest, "&")
 		p, encoded, _ := strings.Cut(p, "=")
-		if !spells(p, name) {
+		if !decodesTo(p, name) {
 			continue
 		}
 		given = true
@@ -149,13 +149,13 @@ func parameter(r *http.Request, name string) (_ string, given bool) {
 	return "", given
 }
 
-// spells reports whether encoded stands for name, which has no spaces. It allocates nothing, since a
-// query may have thousands of names, and is searched many times.
-func spells(encoded, name string) bool {
+// decodesTo reports whether encoded is a percent-encoding of name, which has no spaces. It doesn't
+// allocate, since a query may have thousands of names, and is searched many times.
+func decodesTo(encoded, name string) bool {
 	for _, want := range []byte(name) {
 		var got [1]byte
 		if len(encoded) >= 3 && encoded[0] == '%' {
-			_, _ = hex.Decode(got[:], []byte(encoded[1:3])) // else it stays 0, which is in no name
+			_, _ = hex.Decode(got[:], []byte(encoded[1:3])) // on error got stays 0, which no name has
 			encoded = encoded[3:]
 		} else {
 			encoded = encoded[copy(got[:], encoded):]

@@ -15,9 +15,10 @@ import (
 	"ringkv/gateway/coordinator"
 )
 
-// An Outcome is how a request ended. A Handler that has answered returns it as an error.
+// An Outcome is the class of a response: its status, and its name in error bodies and metrics. A
+// Handler that has already responded returns it as an error.
 type Outcome struct {
-	Status    int    // of the answer
+	Status    int    // the HTTP status code
 	name      string // `error` in its body, and the label in the metrics
 	title     string
 	retryable bool // the same request may succeed later
@@ -48,34 +49,35 @@ var (
 	QuorumUnavailable   = &Outcome{503, "quorum_unavailable", "Too few replicas can answer", true}
 	Overloaded          = &Outcome{503, "overloaded", "Too much is waiting already", true}
 	NotReady            = &Outcome{503, "not_ready", "Not ready", true}
-	RightsNotKnown      = &Outcome{503, "not_ready", "Not ready", true} // and soon will be
+	RightsNotKnown      = &Outcome{503, "not_ready", "Not ready", true} // with Retry-After
 	OutcomeUnknown      = &Outcome{504, "outcome_unknown", "The write may have happened", true}
 )
 
 // Error implements error.
 func (o *Outcome) Error() string { return o.name }
 
-// answerWith answers with the error of a handler, and returns how the request ended.
-func answerWith(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
+// respondError sends the response for a handler's error, if there is one, and returns the Outcome
+// of the request.
+func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 	if err == nil {
 		return OK
 	}
 	if o, answered := err.(*Outcome); answered {
 		return o
 	}
-	if w.Written() { // nobody may take half of an answer for the whole
+	if w.Written() { // abort, so that a truncated response can't pass for a whole one
 		panic(http.ErrAbortHandler)
 	}
 	p := ProblemOf(err)
 	if strings.HasPrefix(r.URL.Path, "/v1/") { // Consul's API
 		status, text := cmp.Or(p.Status, p.Outcome.Status), cmp.Or(p.Consul, p.Detail)
-		if status > http.StatusNotImplemented { // its clients try again after a 500 alone
+		if status > http.StatusNotImplemented { // Consul's clients retry only on 500
 			status = http.StatusInternalServerError
 		}
 		if p.Unknown {
 			text += "; a write may have happened"
 		}
-		if p.Outcome.Status >= 500 && p.Outcome.retryable { // by the name, operators find what to do
+		if p.Outcome.Status >= 500 && p.Outcome.retryable { // operators look errors up by name
 			text += " (" + p.Outcome.name + ")"
 		}
 		FailText(w, r, status, text)
@@ -92,8 +94,8 @@ func answerWith(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 	return p.Outcome
 }
 
-// ProblemOf says what a client sees of an error. The coordinator's say whether they had an effect.
-// Don't change the Problem: others may have it.
+// ProblemOf maps an error to what the client sees. An error of the coordinator says whether the
+// request had an effect. The Problem may be shared: copy it before changing it.
 func ProblemOf(err error) *Problem {
 	if p, ok := errors.AsType[*Problem](err); ok {
 		return p
@@ -124,19 +126,19 @@ func ProblemOf(err error) *Problem {
 }
 
 const (
-	maxProblem = 1023 // bytes of an error body, whatever the key and the detail
-	maxDetail  = 400  // bytes of the detail in it
+	maxProblem = 1023 // maximum bytes of an error body, whatever the key and the detail
+	maxDetail  = 400  // maximum bytes of the detail in it
 )
 
-// A Problem is an error as a client sees it: problem details of RFC 9457 that are an envelope of
-// this API at the same time. It repeats nothing of the request but the key.
+// A Problem is an error as a client sees it: problem details (RFC 9457) that also have the members
+// of this API's envelope. It echoes nothing of the request but the key.
 type Problem struct {
 	Outcome *Outcome
 	Key     string // empty where the request is not about a key, or the key is not valid
 	Detail  string // a sentence for people
 	Unknown bool   // the request may have changed something
-	Status  int    // for clients of Consul's API; 0 for that of the Outcome
-	Consul  string // the detail as Consul says it; empty if it doesn't
+	Status  int    // the status under /v1/; 0 for that of the Outcome
+	Consul  string // the detail in Consul's wording, for /v1/; may be empty
 	Members string // more of the JSON object: ,"line":3 for example
 }
 
@@ -145,19 +147,19 @@ func (p *Problem) Error() string { return p.Detail }
 
 func newProblem(o *Outcome, detail string) *Problem { return &Problem{Outcome: o, Detail: detail} }
 
-// FailText answers clients of another API, who know the status and want plain text.
+// FailText sends an error as plain text, as Consul's clients expect.
 func FailText(w http.ResponseWriter, r *http.Request, status int, text string) {
 	w.Header()["Content-Type"] = textType
 	sendError(w, r, status, []byte(text))
 }
 
-// sendError sends an error. A connection on which a body is still to come is closed, since waiting
-// for the rest of it would put the answer off.
+// sendError sends an error response. If the request body is still unread, the connection is closed,
+// since reading the rest would delay the response.
 func sendError(w http.ResponseWriter, r *http.Request, status int, body []byte) {
 	if bodyPending(r) {
 		h := w.Header()
 		h["Connection"] = connectionClose
-		// part sends the answer before the handler ends, so that net/http can't find its length.
+		// drainRefused flushes before the handler ends, so net/http can't set the length.
 		h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	}
 	send(w, status, body)
@@ -184,8 +186,7 @@ func (p Problem) body() []byte {
 	return []byte(start + key + rest)
 }
 
-// clip returns s, or as much of its beginning as takes no more than room bytes within a JSON
-// string, and … behind that.
+// clip truncates s to room bytes, measured with JSON's escapes, and marks a truncation with ….
 func clip(s string, room int) string {
 	s = strings.ToValidUTF8(s, "?")
 	for i, r := range s {

@@ -8,24 +8,24 @@ import (
 	"sync/atomic"
 )
 
-// This file bounds what the head of a request takes in memory: its path, query and headers. It has
-// 16 KiB at most, but a header or parameter of three bytes becomes a hundred in a map.
+// This file bounds the memory for the head of a request: its path, query and headers. A head has at
+// most 16 KiB, but a header or parameter of three bytes takes a hundred once parsed into a map.
 
 const (
-	maxHeaders    = 128 // lines
-	maxParameters = 128 // of a query
+	maxHeaders    = 128 // header lines in a request
+	maxParameters = 128 // parameters in a query
 
-	// A head up to this size is part of what each connection takes. Larger ones count against
-	// MaxInflight, with headCost times their size: as they came, and decoded.
+	// A head of up to smallHead bytes is part of the fixed cost of a connection. A larger one counts
+	// against MaxInflight with headCost times its size: once raw, and once decoded.
 	smallHead = 4 << 10
 	headCost  = 2
 )
 
-// A headMeter measures the head of a request while net/http reads it, so that it can end a head with
-// too many lines before they are parsed. What net/http has read ahead along with the request before
-// escapes it, which is 4 KiB at most.
+// A headMeter measures the head of a request while net/http reads it, so that a head with too many
+// lines is cut off before it is parsed. It misses what net/http read ahead with the previous
+// request, which is at most 4 KiB.
 type headMeter struct {
-	on atomic.Bool // a head is being read; only the reader uses the rest
+	on atomic.Bool // a head is being read; only the reading goroutine uses the other fields
 
 	size, lines int
 	column      int // bytes of the present line so far
@@ -39,11 +39,10 @@ func (m *headMeter) begin() {
 	m.on.Store(true)
 }
 
-// tooMany reports whether the head was ended for its number of lines, of which the first is no
-// header.
+// tooMany reports whether the head has too many lines. The request line doesn't count.
 func (m *headMeter) tooMany() bool { return m.lines > 1+maxHeaders }
 
-// measure counts what a Read has returned, and returns what it should return instead.
+// measure counts the bytes that a Read returned, and returns the result that Read should pass on.
 func (m *headMeter) measure(b []byte, err error) (int, error) {
 	if !m.on.Load() {
 		return len(b), err
@@ -69,8 +68,8 @@ func (m *headMeter) measure(b []byte, err error) (int, error) {
 
 var errTooManyParameters = newProblem(BadRequest, "a query has at most 128 parameters")
 
-// admitHead refuses a request whose head is too costly, and returns the room that it takes.
-// releaseHead gives that back.
+// admitHead refuses a request whose head is too costly. Otherwise it returns the bytes that it
+// reserved, which releaseHead releases.
 func (r *Router) admitHead(req *http.Request) (room int, err error) {
 	// The routes of /kv/ search their query in place. Others decode it into a map.
 	if strings.Count(req.URL.RawQuery, "&") >= maxParameters &&

@@ -89,7 +89,7 @@ func TestLargeHeadsCountAgainstMaxInflight(t *testing.T) {
 		return nil
 	})
 	addr := serve(t, r, 10, nil)
-	ask := func(c net.Conn, path string, size, want int) {
+	request := func(c net.Conn, path string, size, want int) {
 		resp, err := exchange(c, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nX: "+
 			strings.Repeat("x", size)+"\r\n\r\n")
 		if err != nil || resp.StatusCode != want {
@@ -97,14 +97,14 @@ func TestLargeHeadsCountAgainstMaxInflight(t *testing.T) {
 		}
 	}
 	waiting, other, answered := dial(t, addr), dial(t, addr), make(chan struct{})
-	go func() { defer close(answered); ask(waiting, "/query", 10_000, http.StatusOK) }()
+	go func() { defer close(answered); request(waiting, "/query", 10_000, http.StatusOK) }()
 	<-entered
 	if used := r.values.used.Load(); used < 20_000 {
 		t.Errorf("a head of 10,000 bytes counts as %d", used)
 	}
-	ask(other, "/kv/k", 10_000, http.StatusServiceUnavailable)
-	ask(other, "/kv/k", 100, http.StatusNotFound)
+	request(other, "/kv/k", 10_000, http.StatusServiceUnavailable)
+	request(other, "/kv/k", 100, http.StatusNotFound)
 	close(release)
 	<-answered
-	ask(other, "/kv/k", 10_000, http.StatusNotFound)
+	request(other, "/kv/k", 10_000, http.StatusNotFound)
 }

@@ -7,7 +7,7 @@ import (
 	"unicode"
 )
 
-// A State is what a program says of itself to Consul.
+// A State is the readiness that a program reports in its health check.
 type State string
 
 // The states. Only one that is ready gets a 200.
@@ -22,19 +22,20 @@ const (
 // of what is longer.
 const maxHealth = 1000
 
-// A HealthPage is the body of /health-check, as Consul's UI shows it. Nothing in it may change
-// while nothing happens: each difference wakes everyone who watches the service.
+// A HealthPage is the body of /health-check, as Consul's UI shows it. It must stay the same while
+// the state does: every difference wakes all blocking queries on the service.
 type HealthPage struct {
 	ID     string // the id that ?node= has to name
 	State  State
-	Reason string   // one line; why it isn't ready
-	Waits  string   // one line; why it serves no requests yet, though its check passes
-	Lines  []string // what else there is to know, line by line
+	Reason string   // why the program isn't ready, in one line
+	Waits  string   // why it serves no requests yet although its check passes, in one line
+	Lines  []string // further details
 }
 
-// Health serves a page: 200 while it is ready, else 503 with the reason in the first line. Other
-// statuses mean something else to Consul. ?node= names the node that is meant, since an address may
-// belong to another one by now. Without it the page isn't ready while it Waits.
+// Health serves a health check: 200 while the program is ready, otherwise 503 with the reason in
+// the first line. Other statuses have other meanings to Consul. ?node= names the expected node,
+// since an address may have passed to another one. Without ?node=, a page with Waits set is not
+// ready.
 func Health(page func() HealthPage) Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		p := page()

@@ -15,12 +15,12 @@ const MaxKey = 1024
 // once. The router has matched the prefix against the path as it was sent. A key that isn't valid
 // comes back as a problem.
 func PathKey(r *http.Request, prefix string) (string, error) {
-	// URL.Path is the path as it was sent, decoded once, and never cleaned. The prefix holds
-	// nothing to be decoded, so that it is as long here as it was there.
+	// URL.Path is the path as it was sent, decoded once, and never cleaned. The prefix has no
+	// escapes, so it has the same length in both forms.
 	return checkKey(r.URL.Path[len(prefix):])
 }
 
-// checkKey returns key if it may be one: 1 to MaxKey bytes of UTF-8 without control characters, of
+// checkKey returns key if it is valid: 1 to MaxKey bytes of UTF-8 without control characters, in
 // which no segment between slashes is "." or "..".
 func checkKey(key string) (string, error) {
 	switch {

@@ -11,8 +11,8 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Coordinator carries out what /kv/ is asked for, each in a time that it bounds by itself. It is
-// safe for concurrent use. Its errors are *coordinator.Error.
+// A Coordinator executes the requests of /kv/, and applies its own timeout to each. It is safe for
+// concurrent use. Its errors are *coordinator.Error.
 type Coordinator interface {
 	Reader
 	Put(ctx context.Context, rec record.Record) (record.Version, error)
@@ -23,7 +23,7 @@ type Coordinator interface {
 		condition coordinator.Condition) (v record.Version, deleted bool, err error)
 }
 
-// Limits bound what requests may cost.
+// Limits bound the memory that requests may take.
 type Limits struct {
 	MaxValue    int64 // bytes of the largest value
 	MaxInflight int64 // bytes of all values in memory at once: MaxValue at least
@@ -49,8 +49,8 @@ func MountKV(r *Router, c Coordinator, limits Limits) {
 	keys.Handle(http.MethodDelete, kvPrefix, Keyed(kvPrefix, k.delete))
 }
 
-// Keyed has h serve requests that name a valid key behind prefix. An error of h gets the key, and if
-// a condition doesn't hold, the version that is there.
+// Keyed returns a Handler that validates the key behind prefix, and calls h with it. It adds the
+// key to an error of h, and the current ETag if a precondition failed.
 func Keyed(
 	prefix string, h func(w http.ResponseWriter, r *http.Request, key string) error,
 ) Handler {
@@ -104,16 +104,16 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	return Stored(w, key, version)
 }
 
-// Stored answers that a key has a new value.
+// Stored sends the response to a successful write.
 func Stored(w http.ResponseWriter, key string, v record.Version) error {
 	w.Header()["Etag"] = []string{entityTag(v, asJSON)}
 	return RawJSON(w, http.StatusOK, putBody(key, v))
 }
 
-// minTTL is far above what replicas take to delete a key, and by which clocks may differ.
+// minTTL is far above both the time that replicas take to delete a key and the clock skew.
 const minTTL = 10 * time.Second
 
-// ExpiryTime returns the Unix second from which on the value of a PUT may go, 0 for never.
+// ExpiryTime returns the Unix second at which the value of a PUT expires, 0 for never.
 func ExpiryTime(r *http.Request) (int64, error) {
 	ttl, given := parameter(r, "ttl")
 	if !given {
@@ -123,7 +123,7 @@ func ExpiryTime(r *http.Request) (int64, error) {
 	if err != nil || long < minTTL {
 		return 0, newProblem(BadRequest, "ttl is a time of at least 10s, such as ?ttl=30s")
 	}
-	return time.Now().Add(long).Add(time.Second - 1).Unix(), nil // both at once may overflow
+	return time.Now().Add(long).Add(time.Second - 1).Unix(), nil // the sum of both might overflow
 }
 
 func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
@@ -146,7 +146,7 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
 	return Deleted(w, key, deleted)
 }
 
-// Deleted answers that a key has no value any more, and whether it had one.
+// Deleted sends the response to a successful delete. deleted says whether the key had a value.
 func Deleted(w http.ResponseWriter, key string, deleted bool) error {
 	return RawJSON(w, http.StatusOK, deleteBody(key, deleted))
 }

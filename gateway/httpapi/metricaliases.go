@@ -8,8 +8,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// oldNames has the names that earlier versions gave to metrics. Alarms and dashboards may still go
-// by them. A metric without a name of today counted what doesn't matter any more, and stays 0.
+// oldNames maps the deprecated names of metrics to the current ones, since alerts and dashboards
+// may still use them. A metric without a current name is obsolete, and stays 0.
 var oldNames = map[string]string{
 	"ringkv_coordinator_careful_writes_total":      "ringkv_coordinator_two_phase_writes_total",
 	"ringkv_coordinator_repairs_total":             "ringkv_coordinator_read_repairs_total",
@@ -26,7 +26,7 @@ var oldNames = map[string]string{
 	"ringkv_ring_away_nodes":                       "ringkv_ring_down_nodes",
 }
 
-// withOldNames gathers metrics, and adds those that have an old name under that one.
+// withOldNames gathers metrics, and adds each one that has a deprecated name under that name, too.
 func withOldNames(g prometheus.Gatherer) prometheus.GathererFunc {
 	return func() ([]*dto.MetricFamily, error) {
 		families, err := g.Gather()

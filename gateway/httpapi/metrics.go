@@ -11,21 +11,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// metrics are the golden signals of the HTTP edge: how much, how long, how it ended, and how full
-// it is.
+// metrics are the golden signals of the HTTP layer: traffic, latency, errors and saturation.
 type metrics struct {
-	registry *prometheus.Registry
-	requests *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
-	inflight prometheus.Gauge
-	above    string                // begins the label of each route: see Below
-	of       map[[2]string]*series // by route and method; complete before the first request
+	registry    *prometheus.Registry
+	requests    *prometheus.CounterVec
+	seconds     *prometheus.HistogramVec
+	inflight    prometheus.Gauge
+	routePrefix string                // prefix of the route label in a subrouter: see Below
+	of          map[[2]string]*series // by route and method; complete before the first request
 }
 
-// A series is what counts the requests of one route and method. To look for it among all labels
-// would cost more than the rest of counting.
+// A series holds the metrics of one route and method, resolved in advance: a lookup by labels would
+// cost more than the rest of the counting.
 type series struct {
-	ok      prometheus.Counter // most requests end like this
+	ok      prometheus.Counter // the common outcome, which needs no lookup
 	others  *prometheus.CounterVec
 	seconds prometheus.Observer
 }
@@ -48,31 +47,32 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 		of: map[[2]string]*series{},
 	}
 	reg.MustRegister(m.requests, m.seconds, m.inflight)
-	m.show("none", "any")
+	m.initRoute("none", "any")
 	return m
 }
 
-// show has the metrics of a route begin at zero, and not with the first request.
-func (m *metrics) show(route, method string) {
-	of := prometheus.Labels{"route": m.above + route, "method": method}
+// initRoute creates the metrics of a route, so that they start at zero and not with the first
+// request.
+func (m *metrics) initRoute(route, method string) {
+	of := prometheus.Labels{"route": m.routePrefix + route, "method": method}
 	requests := m.requests.MustCurryWith(of)
 	m.of[[2]string{route, method}] = &series{ok: requests.WithLabelValues(OK.Error()),
 		others: requests, seconds: m.seconds.With(of)}
 }
 
-// below returns the same metrics, for routes below a path.
+// below returns the same metrics for a subrouter at path.
 func (m *metrics) below(path string) *metrics {
 	in, none := *m, [2]string{"none", "any"}
-	in.above, in.of = path, map[[2]string]*series{none: m.of[none]}
+	in.routePrefix, in.of = path, map[[2]string]*series{none: m.of[none]}
 	return &in
 }
 
-// routeLabel is where a gin.Context has the label of a request that has no route.
+// routeLabel is the gin.Context key for the label of a request that a fallback serves.
 const routeLabel = "route"
 
 // count counts a request that has ended.
 func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) {
-	route, method := strings.TrimSuffix(c.FullPath(), behind), c.Request.Method
+	route, method := strings.TrimSuffix(c.FullPath(), wildcard), c.Request.Method
 	if route == "" {
 		route, method = cmp.Or(c.GetString(routeLabel), "none"), "any"
 	}
@@ -85,7 +85,7 @@ func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) {
 	s.seconds.Observe(took.Seconds())
 }
 
-// watchInflight shows the bytes that values take, and how many they may.
+// watchInflight exports the usage and the limit of the in-flight memory budget.
 func (m *metrics) watchInflight(v *Values) {
 	m.registry.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -97,18 +97,18 @@ func (m *metrics) watchInflight(v *Values) {
 		}, func() float64 { return float64(v.MaxInflight) }))
 }
 
-// How many may scrape at once: collecting costs more than any other request.
+// maxScrapes bounds concurrent scrapes: gathering metrics costs more than any other request.
 const maxScrapes = 4
 
 // Metrics serves what reg holds, in Prometheus' format.
 func Metrics(reg *prometheus.Registry) Handler {
 	h := promhttp.HandlerFor(withOldNames(reg),
 		promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	turns := make(chan struct{}, maxScrapes)
+	scrapes := make(chan struct{}, maxScrapes)
 	return func(w http.ResponseWriter, r *http.Request) error {
 		select {
-		case turns <- struct{}{}:
-			defer func() { <-turns }()
+		case scrapes <- struct{}{}:
+			defer func() { <-scrapes }()
 			h.ServeHTTP(w, r)
 			return nil
 		default:

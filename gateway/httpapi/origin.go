@@ -8,26 +8,27 @@ import (
 	"strings"
 )
 
-// A web page can make the browser that shows it send requests to any address, such as this
-// machine's loopback, which only trusted programs reach otherwise. Two kinds of requests give such
-// a page away:
+// This file classifies where a request comes from: a local program, a reverse proxy on this
+// machine, another machine, or a browser.
 //
-//   - One that changes something and comes from another site. The browser names that site in
-//     Sec-Fetch-Site or Origin.
-//   - One to this machine by a name of the page's own. The owner of evil.example can have that name
-//     point to 127.0.0.1. Then the browser takes this program for a part of the page ("DNS
-//     rebinding"). Host still has the name.
+// A web page can make a browser send requests to any address, including this machine's loopback
+// interface, which otherwise only trusted programs reach. Two attacks are refused:
+//
+//   - Cross-site request forgery (CSRF): a state-changing request from another site. The browser
+//     reveals it in Sec-Fetch-Site or Origin.
+//   - DNS rebinding: the owner of evil.example points that name to 127.0.0.1, so that the browser
+//     treats this program as the page's own origin. The Host header still has the name.
 
-// crossOrigin is the first kind: https://pkg.go.dev/net/http#CrossOriginProtection.
+// crossOrigin detects CSRF: https://pkg.go.dev/net/http#CrossOriginProtection.
 var crossOrigin http.CrossOriginProtection
 
-// notFromPages refuses requests that a web page may have sent.
-func (r *Router) notFromPages(_ http.ResponseWriter, req *http.Request) error {
+// checkOrigin is the middleware that refuses CSRF and DNS rebinding.
+func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
 	if err := crossOrigin.Check(req); err != nil && !fromOwnPage(req) {
 		return newProblem(Forbidden, "a web page of another site sent this request, or a proxy in "+
 			"between has changed Host: "+err.Error())
 	}
-	if overLoopback(req) && !r.knows(hostOf(req.Host)) {
+	if overLoopback(req) && !r.isSafeHost(hostOf(req.Host)) {
 		return newProblem(Forbidden, "this came over the loopback interface of the server's machine, "+
 			"with an unknown Host, which a web page could have made up. If a proxy there handed it "+
 			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost")
@@ -35,16 +36,17 @@ func (r *Router) notFromPages(_ http.ResponseWriter, req *http.Request) error {
 	return nil
 }
 
-// fromOwnPage reports whether the gateway's own page sent a request. Behind a proxy that changes Host,
-// Origin alone doesn't say so. Browsers let no page add a header to requests for another site, unless
-// that site allows it, and none of ours does. Where the browser names the site, that counts.
+// fromOwnPage reports whether the gateway's own web page sent a request. Behind a reverse proxy
+// that rewrites Host, Origin alone can't show that, so the page adds a custom header. Browsers
+// allow one on a cross-origin request only if the server permits it by CORS, which ringkv never
+// does. If the browser sends Sec-Fetch-Site, that takes precedence.
 func fromOwnPage(r *http.Request) bool {
 	return r.Header.Get("Ringkv-Page") != "" && r.Header.Get("Sec-Fetch-Site") == ""
 }
 
-// knows reports whether nobody else can have a name point here: it is an address, a name that no
-// public server resolves, or this program's own.
-func (r *Router) knows(host string) bool {
+// isSafeHost reports whether a Host is immune to DNS rebinding: an IP address, a name that public
+// DNS doesn't resolve (one without a dot, or below .consul), or one of this program's own names.
+func (r *Router) isSafeHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || !strings.Contains(host, ".") {
 		return true
 	}
@@ -54,9 +56,9 @@ func (r *Router) knows(host string) bool {
 			func(name string) bool { return strings.EqualFold(name, host) })
 }
 
-// mayBeBrowser reports whether a request could come from a browser. Those always send
-// Accept-Language. A page can change it, but can't leave it out. Few other programs have it, and in
-// private networks these use names that only their own servers resolve, such as ringkv.prod.
+// mayBeBrowser reports whether a request could come from a browser. Browsers always send
+// Accept-Language: a page can change it, but can't remove it. Few other clients send it, and those
+// must stay free to use private DNS names such as ringkv.prod.
 func mayBeBrowser(r *http.Request) bool { return r.Header["Accept-Language"] != nil }
 
 // hostOf returns the host in a Host header, which may have a port.
@@ -67,15 +69,16 @@ func hostOf(header string) string {
 	return strings.Trim(header, "[]")
 }
 
-// FromLoopback reports whether a program on this machine sent a request. If a proxy on this machine
-// handed it on, the client may be anywhere. Headers can only take trust away, and never give it.
+// FromLoopback reports whether a request is local: sent over loopback by a program on this machine,
+// and not forwarded by a reverse proxy there, whose client may be anywhere. Headers can be spoofed,
+// so they can only take trust away, and never grant it.
 func FromLoopback(r *http.Request) bool {
 	for name := range r.Header {
 		if name == "Via" || strings.Contains(name, "Forwarded") || strings.HasSuffix(name, "-Ip") {
 			return false
 		}
 	}
-	// nginx adds no header by itself, but speaks HTTP/1.0. Clients have given that up.
+	// By default nginx adds no forwarding header, but it speaks HTTP/1.0, which clients no longer do.
 	return overLoopback(r) && r.ProtoAtLeast(1, 1)
 }
 
@@ -84,19 +87,21 @@ func overLoopback(r *http.Request) bool {
 	return err == nil && from.Addr().Unmap().IsLoopback()
 }
 
-// isOutside reports whether a request came from another machine, and from no proxy on this one.
-func isOutside(r *http.Request) bool {
-	from, err := netip.ParseAddrPort(r.RemoteAddr) // see TrustLoopback
+// isRemote reports whether a connection came from another machine. One from a reverse proxy on this
+// machine did not.
+func isRemote(r *http.Request) bool {
+	from, err := netip.ParseAddrPort(r.RemoteAddr) // fails for an address that TrustLoopback marked
 	return err == nil && !from.Addr().Unmap().IsLoopback()
 }
 
-// CommandIP is the address from which `kvnode leave` asks. Proxies connect from 127.0.0.1, and
-// their clients can't choose another address. Linux has all of 127.0.0.0/8 on each machine.
+// CommandIP is the source address of `kvnode leave` and `kvnode remove`. A reverse proxy connects
+// from 127.0.0.1, and its clients can't choose another address. On Linux, all of 127.0.0.0/8 is
+// loopback.
 var CommandIP = net.IPv4(127, 82, 75, 86)
 
-// TrustLoopback returns h. If trusted is false, no request to it counts as one from this machine,
-// except from CommandIP. That is for a program behind a proxy that can't be recognized, such as one
-// for plain TCP.
+// TrustLoopback implements -trust-loopback. If trusted is false, it wraps h so that no request
+// counts as local, except from CommandIP. That is for a program behind a reverse proxy that can't
+// be detected, such as a TCP proxy.
 func TrustLoopback(h http.Handler, trusted bool) http.Handler {
 	if trusted {
 		return h
@@ -104,15 +109,16 @@ func TrustLoopback(h http.Handler, trusted bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		if overLoopback(r) && host != CommandIP.String() {
-			r = r.WithContext(r.Context()) // a copy
+			r = r.WithContext(r.Context()) // a shallow copy, whose RemoteAddr may be changed
 			r.RemoteAddr = "proxy or " + r.RemoteAddr
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// TypedByHand reports whether a GET comes from a tool such as curl on this machine, and not from a
-// browser. It is for the one route that changes something by GET.
+// TypedByHand reports whether a GET comes from a tool such as curl that addresses localhost, and
+// not from a browser. It is the CSRF check of /destroy, the only route on which a GET changes
+// state.
 func TypedByHand(r *http.Request) bool {
 	for _, header := range []string{"Sec-Fetch-Site", "Origin", "Referer"} {
 		if r.Header.Get(header) != "" {

@@ -11,28 +11,28 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Reader reads keys. A *coordinator.Coordinator is one, and has the comments.
+// A Reader reads keys. *coordinator.Coordinator implements it, and documents the method.
 type Reader interface {
 	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
 }
 
-// getter serves those requests to /kv/ that change nothing.
+// getter serves GET and HEAD of /kv/.
 type getter struct {
 	from    Reader
-	now     func(*http.Request) time.Time // by which a value with a ttl has some time left
+	now     func(*http.Request) time.Time // the time against which the remaining TTL is computed
 	values  *Values
-	typical atomic.Int64 // bytes of a value that was read, on a moving average
+	typical atomic.Int64 // moving average of the size of the values read
 }
 
-// MountReads adds those routes of /kv/ that change nothing. It is for a router below another one,
-// whose limits it shares. now says which time it is for a client.
+// MountReads adds the read-only routes of /kv/. It is for a subrouter, which shares the limits of
+// its parent. now returns the time as of which a request reads.
 func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
 	g := &getter{from: from, now: now, values: r.values}
 	r.Keys(kvPrefix).Get(kvPrefix, Keyed(kvPrefix, g.read))
 }
 
-// minRead is the least that a read takes of the room in memory. How much its value takes isn't
-// known before it is there; until then the read takes as much as others turned out to need.
+// minRead is the least that a read reserves of the in-flight memory budget. The size of its value
+// isn't known in advance, so it reserves the typical size until the value arrives.
 const minRead = 4 << 10
 
 func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error {
@@ -52,27 +52,27 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 	case !rec.Exists():
 		return newProblem(NotFound, "no value is stored under this key")
 	}
-	g.learn(int64(len(rec.Value)))
+	g.observeSize(int64(len(rec.Value)))
 	if more := len(rec.Value) - taken; more > 0 {
 		if err := g.values.Take(more); err != nil {
 			return err
 		}
 		taken += more
 	}
-	return g.answer(w, r, key, &rec)
+	return g.respond(w, r, key, &rec)
 }
 
-// learn moves the typical size towards that of one more value. That an update is lost now and then
-// does no harm.
-func (g *getter) learn(size int64) {
+// observeSize updates the moving average of value sizes. Concurrent updates may be lost, which does
+// no harm.
+func (g *getter) observeSize(size int64) {
 	typical := g.typical.Load()
 	if step := (size - typical) / 16; step != 0 {
 		g.typical.Store(typical + step)
 	}
 }
 
-// answer shows rec, as the headers of the request want it.
-func (g *getter) answer(
+// respond sends rec, after content negotiation and the checks of If-Match and If-None-Match.
+func (g *getter) respond(
 	w http.ResponseWriter, r *http.Request, key string, rec *record.Record,
 ) error {
 	// The answer has the first of these forms. If-None-Match may name any.
@@ -87,17 +87,17 @@ func (g *getter) answer(
 	h["Etag"] = []string{entityTag(rec.Known(), forms[0])}
 	h["Cache-Control"] = noCache
 	h["Vary"] = varyAccept
-	if rec.Flags != 0 { // which a PUT here would lose
+	if rec.Flags != 0 { // shown because a PUT to /kv/ would drop them
 		h["Ringkv-Flags"] = []string{strconv.FormatUint(rec.Flags, 10)}
 	}
 	if rec.Expires != 0 {
 		left := max(rec.Expires-g.now(r).Unix(), 0)
 		h["Ringkv-Ttl"] = []string{strconv.FormatInt(left, 10) + "s"}
 	}
-	if list, _ := tagsIn(in["If-Match"]); list != nil && !list.names(rec, false, asJSON, asRaw) {
+	if list, _ := tagsIn(in["If-Match"]); list != nil && !list.matches(rec, false, asJSON, asRaw) {
 		return newProblem(PreconditionFailed, "the value has another version: see ETag")
 	}
-	if list, _ := tagsIn(in["If-None-Match"]); list != nil && list.names(rec, true, forms...) {
+	if list, _ := tagsIn(in["If-None-Match"]); list != nil && list.matches(rec, true, forms...) {
 		w.WriteHeader(http.StatusNotModified)
 		return NotModified
 	}
@@ -121,8 +121,9 @@ func (g *getter) answer(
 	return nil
 }
 
-// Raw answers with a value as it is. Its headers keep a browser from taking anything in it for a
-// page of this origin. The caller has set Content-Type. For a HEAD, net/http leaves out the value.
+// Raw responds with a value as it is. Its headers prevent MIME sniffing and sandbox the content, so
+// that a stored value can't run as a page of this origin (XSS). The caller has set Content-Type.
+// For a HEAD, net/http leaves out the value.
 func Raw(w http.ResponseWriter, value []byte) {
 	h := w.Header()
 	h["X-Content-Type-Options"] = nosniff

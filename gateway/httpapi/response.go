@@ -16,13 +16,13 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Header values that are always the same are shared by all answers. Nothing changes them.
+// Constant header values are shared by all responses, to save allocations. Never modify them.
 var (
 	jsonType        = []string{"application/json"}
 	problemType     = []string{"application/problem+json"}
 	textType        = []string{"text/plain; charset=utf-8"}
 	octetStream     = []string{"application/octet-stream"}
-	noCache         = []string{"no-cache"} // a cache may keep it, and must ask before use
+	noCache         = []string{"no-cache"} // a cache may store it, but must revalidate
 	noStore         = []string{"no-store"}
 	nosniff         = []string{"nosniff"}
 	sandbox         = []string{"sandbox"}
@@ -32,51 +32,53 @@ var (
 	staleAnswer     = []string{"true"}
 )
 
-// An answer gives the client time to take it, from its first byte on. If the length is known, the
-// time is for the whole: whoever trickles bytes would hold memory that others need. If not, each
-// piece has a time of its own. So a stream may last for hours.
-type answer struct {
+// A deadlineWriter sets the write deadline of a response, from its first byte on. If the length is
+// known, one deadline covers the whole body, because a slow reader would hold memory that others
+// need. Otherwise each write has its own deadline, so that a stream may last for hours.
+type deadlineWriter struct {
 	gin.ResponseWriter
-	asked time.Time // when the request came
+	arrived time.Time // when the request arrived
 }
 
-const streamTime = 30 * time.Second // for a piece, besides what its length takes
+// streamTime is the deadline for one write of a stream, on top of its transferTime.
+const streamTime = 30 * time.Second
 
-func (a *answer) Write(b []byte) (int, error) {
+func (a *deadlineWriter) Write(b []byte) (int, error) {
 	if length, known := a.Header()["Content-Length"]; !known {
 		// For a short answer to a new request, the server's own deadline will do.
-		if a.Written() || len(b) >= lengthFrom || time.Since(a.asked) > time.Second {
-			a.allow(streamTime, len(b))
+		if a.Written() || len(b) >= lengthFrom || time.Since(a.arrived) > time.Second {
+			a.setDeadline(streamTime, len(b))
 		}
 	} else if !a.Written() {
 		size, _ := strconv.Atoi(length[0])
-		a.allow(bodyGrace, size)
+		a.setDeadline(bodyGrace, size)
 	}
 	return a.ResponseWriter.Write(b)
 }
 
-// allow sets the deadline. It may fail only if the connection is closed. Then the next Write fails,
-// too.
-func (a *answer) allow(grace time.Duration, size int) {
-	deadline := time.Now().Add(grace + transfer(int64(size)))
+// setDeadline sets the write deadline. That can fail only if the connection is closed, and then the
+// next Write fails, too.
+func (a *deadlineWriter) setDeadline(grace time.Duration, size int) {
+	deadline := time.Now().Add(grace + transferTime(int64(size)))
 	_ = http.NewResponseController(a.ResponseWriter).SetWriteDeadline(deadline)
 }
 
 // WriteString takes the place of gin's, which would not set a deadline. io.WriteString calls it.
-func (a *answer) WriteString(s string) (int, error) { return a.Write([]byte(s)) }
+func (a *deadlineWriter) WriteString(s string) (int, error) { return a.Write([]byte(s)) }
 
 // Unwrap is for http.ResponseController.
-func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *deadlineWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// Begun reports whether a part of the answer is out, so that its headers can't change any more. A
-// Handler got w.
+// Begun reports whether a part of the response was written, so that its headers can't change any
+// more. w must be the writer that a Handler got.
 func Begun(w http.ResponseWriter) bool { return w.(gin.ResponseWriter).Written() }
 
-// net/http finds the length of shorter bodies by itself.
+// lengthFrom is the body size from which Content-Length is set explicitly. net/http sets it for
+// shorter bodies.
 const lengthFrom = 2048
 
-// send writes the head and the body of an answer. If the client is gone, that is no error of ours,
-// and nobody is left to hear of it.
+// send writes the status and the body of a response. It ignores write errors: they mean that the
+// client is gone.
 func send(w http.ResponseWriter, status int, body []byte) {
 	if len(body) >= lengthFrom {
 		w.Header()["Content-Length"] = []string{strconv.Itoa(len(body))}
@@ -85,7 +87,7 @@ func send(w http.ResponseWriter, status int, body []byte) {
 	_, _ = w.Write(body)
 }
 
-// Text answers with lines for people.
+// Text responds with plain text.
 func Text(w http.ResponseWriter, status int, body string) {
 	h := w.Header()
 	h["Content-Type"] = textType
@@ -112,10 +114,10 @@ func RawJSON(w http.ResponseWriter, status int, body []byte) error {
 	return nil
 }
 
-// The bodies of the successful answers are put together by hand: they are all that a busy gateway
-// ever writes.
+// The bodies of successful responses are encoded by hand, because they are the hot path of a
+// gateway.
 
-// appendStart appends the beginning that they share.
+// appendStart appends the members that all those bodies begin with.
 func appendStart(b []byte, key string) []byte {
 	return AppendString(append(b, `{"success":true,"key":`...), key)
 }
@@ -134,7 +136,7 @@ func appendGet(b []byte, key string, r *record.Record) []byte {
 	return append(r.Known().AppendText(b), `"}`...)
 }
 
-// buffers of answers with values are used again: they would be most of the garbage.
+// buffers pools the buffers of responses with values, which would otherwise be most of the garbage.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // AppendValue appends the members of an object that show a value: ,"value":"…" as text if it is
@@ -144,8 +146,8 @@ func AppendValue(b, value []byte) []byte {
 	return append(encode(append(b, `,"value":"`...), value), after...)
 }
 
-// encodingOf returns what puts a value into a JSON string, how many bytes that makes of it, and
-// what comes behind them.
+// encodingOf returns the function that encodes a value within a JSON string, the encoded size, and
+// the text that follows the value.
 func encodingOf(value []byte) (encode func(b, value []byte) []byte, size int, after string) {
 	if utf8.Valid(value) {
 		return appendEscaped[[]byte], escapedLen(value), `"`
@@ -154,9 +156,8 @@ func encodingOf(value []byte) (encode func(b, value []byte) []byte, size int, af
 		`","encoding":"base64"`
 }
 
-// piece is how much of a large value is put into JSON at a time, a multiple of 3 as base64 wants
-// it. As JSON a value takes up to six times its size; so that this doesn't stand in memory, it is
-// written piece by piece.
+// piece is how many bytes of a large value are encoded at a time, a multiple of 3 as base64
+// requires. As JSON a value takes up to six times its size, so it is streamed instead of buffered.
 const piece = 24 << 10
 
 // streamGet answers with what appendGet appends.
@@ -186,7 +187,7 @@ func AppendString[S string | []byte](b []byte, s S) []byte {
 	return append(appendEscaped(append(b, '"'), s), '"')
 }
 
-// escapes are what stands in a JSON string for bytes that can't. All others stand for themselves.
+// escapes has the JSON escape sequence of each byte that needs one.
 var escapes = func() (t [256]string) {
 	for c := range ' ' {
 		t[c] = fmt.Sprintf(`\u%04x`, c)
@@ -223,9 +224,9 @@ func escapedLen(s []byte) int {
 	return n
 }
 
-// wantsRaw reports whether an Accept without JSON asks for the bytes of the value without the
-// envelope. Accept: */* alone, as curl sends it, asks for nothing. What has q=0 is refused
-// (RFC 9110, 12.4.2).
+// wantsRaw does content negotiation: it reports whether Accept asks for the raw value instead of
+// the JSON envelope, by naming other types but not JSON. Accept: */* alone, as curl sends it,
+// states no preference. A type with q=0 is not acceptable (RFC 9110, 12.4.2).
 func wantsRaw(r *http.Request) bool {
 	asked := false
 	for _, list := range r.Header["Accept"] {
@@ -239,7 +240,7 @@ func wantsRaw(r *http.Request) bool {
 			case one == "*/*", !strings.Contains(one, "/"): // the latter is no media type
 			case json && !refused:
 				return false
-			case json == refused: // bytes are wanted, or JSON isn't
+			case json == refused: // another type is accepted, or JSON is refused
 				asked = true
 			}
 		}
@@ -268,8 +269,8 @@ func isJSON(mediaType string) bool {
 
 const maxType = 256 // bytes of a Content-Type
 
-// ValueType returns the type to store with a value, empty if none was given. What curl -d sends of
-// itself counts as none.
+// ValueType returns the Content-Type to store with a value, empty if none was given. The default of
+// curl -d counts as none.
 func ValueType(h http.Header) (string, error) {
 	given := h["Content-Type"]
 	switch {

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-const patience = 10 * time.Second
+const testTimeout = 10 * time.Second
 
 // serve serves h as the programs do until the test ends, and returns its address. change, if given,
 // changes the server's limits before.
@@ -57,7 +57,7 @@ func dial(t testing.TB, addr string) net.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
@@ -144,17 +144,17 @@ func TestBusyConnectionsStay(t *testing.T) {
 	})
 	addr := serve(t, blocking, room, nil)
 	answers := make(chan error, room+1)
-	ask := func(c net.Conn) {
+	request := func(c net.Conn) {
 		_, err := exchange(c, getA)
 		answers <- err
 	}
 	for range room {
-		go ask(dial(t, addr))
+		go request(dial(t, addr))
 	}
 	for range room {
 		<-arrived
 	}
-	go ask(dial(t, addr))
+	go request(dial(t, addr))
 	close(gate)
 	<-arrived
 	for range room + 1 {
@@ -194,7 +194,7 @@ func TestOutOfDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The answer comes a moment before the connection is idle.
-	for deadline := time.Now().Add(patience); l.(*listener).oldestIdle() == nil; {
+	for deadline := time.Now().Add(testTimeout); l.(*listener).oldestIdle() == nil; {
 		if time.Now().After(deadline) {
 			t.Fatal("the connection does not become idle")
 		}

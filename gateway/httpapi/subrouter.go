@@ -9,36 +9,37 @@ import (
 	"github.com/gin-gonic/gin"
 )
 
-// Below returns a router for paths behind a prefix and one more part, which each request chooses:
+// Below returns a subrouter for the paths behind a prefix and one variable path segment:
 //
 //	GET /at/1766585107/kv/a    with Below("/at/", "TIME"): /kv/a, and Base is /at/1766585107
 //
-// It serves the same clients under the same limits, which MountKV has set. The name stands for the
-// part in metrics.
+// The subrouter shares the access control and the limits of r, so call MountKV first. name stands
+// for the variable segment in metrics.
 func (r *Router) Below(prefix, name string) *Router {
 	in := &Router{Whom: r.Whom, metrics: r.metrics.below(prefix + name),
 		values: r.values, log: r.log}
 	in.build()
-	r.bare.Any(prefix+behind[1:], func(c *gin.Context) {
-		in.ServeHTTP(c.Writer, below(c.Request, prefix))
+	r.bare.Any(prefix+wildcard[1:], func(c *gin.Context) {
+		in.ServeHTTP(c.Writer, stripBase(c.Request, prefix))
 	})
 	return in
 }
 
 type baseKey struct{}
 
-// below returns the request as the router below prefix gets it.
-func below(r *http.Request, prefix string) *http.Request {
+// stripBase returns the request as the subrouter sees it: without prefix and the next path segment.
+func stripBase(r *http.Request, prefix string) *http.Request {
 	part, rest, _ := strings.Cut(r.URL.EscapedPath()[len(prefix):], "/")
 	in := r.WithContext(context.WithValue(r.Context(), baseKey{}, prefix+part))
 	path := *r.URL
 	path.RawPath = "/" + rest
-	path.Path, _ = url.PathUnescape(path.RawPath) // a part of what was valid
+	path.Path, _ = url.PathUnescape(path.RawPath) // can't fail: the whole path was valid
 	in.URL = &path
 	return in
 }
 
-// Base returns what Below took away from the path, as it was sent. It is empty for other requests.
+// Base returns the part of the path that a subrouter stripped, as it was sent. It is empty for
+// other requests.
 func Base(ctx context.Context) string {
 	base, _ := ctx.Value(baseKey{}).(string)
 	return base

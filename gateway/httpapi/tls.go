@@ -11,24 +11,26 @@ import (
 	"time"
 )
 
-// One port takes both plain HTTP and TLS: the first byte of a connection tells them apart. The server
-// looks at it when it reads the first request. So a client that is slow to shake hands holds up
-// nobody, and has headerTimeout for it. A server without a TLSConfig takes plain HTTP only.
+// One port serves both plain HTTP and TLS (HTTPS for clients, mutual TLS for peers): the first byte
+// of a connection tells them apart. It is sniffed in the first Read and not in Accept, so a slow
+// handshake blocks nobody else, and headerTimeout bounds it. A server without a TLSConfig accepts
+// plain HTTP only.
 
-// firstOfTLS begins each TLS connection, and no request: it is the type of a handshake's record.
-const firstOfTLS = 0x16
+// tlsHandshakeByte is the record type of a TLS handshake. Every TLS connection begins with it, and
+// no HTTP request does.
+const tlsHandshakeByte = 0x16
 
 // OverTLS reports whether a request came over TLS. If so, r.TLS has the client's certificate.
 func OverTLS(r *http.Request) bool { return r.TLS != nil }
 
-// noteTLS sets r.TLS, since net/http doesn't know what conn does.
-func (c *conn) noteTLS(r *http.Request) {
+// setRequestTLS sets r.TLS, since net/http doesn't see that conn terminates TLS.
+func (c *conn) setRequestTLS(r *http.Request) {
 	if secure := c.secure.Load(); secure != nil {
 		r.TLS = new(secure.ConnectionState())
 	}
 }
 
-// Read reads what the client says. It is for one goroutine at a time.
+// Read returns the client's bytes, decrypted if it speaks TLS. It is for one goroutine at a time.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.read(b)
 	return c.head.measure(b[:n], err)
@@ -44,15 +46,15 @@ func (c *conn) read(b []byte) (int, error) {
 	}
 	config := c.tls
 	c.tls = nil // the first byte decides
-	if b[0] != firstOfTLS {
+	if b[0] != tlsHandshakeByte {
 		return n, err
 	}
-	secure := tls.Server(&carrier{Conn: c.Conn, first: bytes.Clone(b[:n])}, config)
+	secure := tls.Server(&tlsTransport{Conn: c.Conn, first: bytes.Clone(b[:n])}, config)
 	c.secure.Store(secure)
 	return secure.Read(b)
 }
 
-// inner returns the connection without what this package adds.
+// inner returns the *tls.Conn if the client speaks TLS, and the TCP connection otherwise.
 func (c *conn) inner() net.Conn {
 	if secure := c.secure.Load(); secure != nil {
 		return secure
@@ -60,21 +62,20 @@ func (c *conn) inner() net.Conn {
 	return c.Conn
 }
 
-// Bare returns the connection without what this package adds, for one who has taken this one over
-// from net/http: net.Buffers go out in one call through a *net.TCPConn only. If the client speaks
-// TLS, it is a *tls.Conn, whose writes have deadlines of their own: see carrier. This one has to be
-// closed all the same, so that the listener knows.
+// Bare returns the underlying connection to a handler that has hijacked c, because net.Buffers uses
+// writev only on a *net.TCPConn. If the client speaks TLS, it is a *tls.Conn, whose writes set
+// their own deadlines: see tlsTransport. The caller must still close c, so that the listener knows.
 func (c *conn) Bare() net.Conn {
 	inner := c.inner()
 	if secure, ok := inner.(*tls.Conn); ok {
-		secure.NetConn().(*carrier).patient.Store(true)
+		secure.NetConn().(*tlsTransport).hijacked.Store(true)
 	}
 	return inner
 }
 
-// farewellTime is how long a TLS connection that ends tries to tell the client so. Who closes it may
-// hold up others.
-const farewellTime = 10 * time.Millisecond
+// closeNotifyTimeout bounds sending the TLS close_notify alert. It is short because the goroutine
+// that closes a connection may be blocking others.
+const closeNotifyTimeout = 10 * time.Millisecond
 
 // close closes the connection.
 func (c *conn) close() error {
@@ -82,24 +83,24 @@ func (c *conn) close() error {
 	if secure == nil {
 		return c.Conn.Close()
 	}
-	secure.NetConn().(*carrier).patient.Store(false)
-	_ = c.Conn.SetWriteDeadline(time.Now().Add(farewellTime)) // it fails if the connection is gone
+	secure.NetConn().(*tlsTransport).hijacked.Store(false)
+	_ = c.Conn.SetWriteDeadline(time.Now().Add(closeNotifyTimeout)) // fails only if already closed
 	return secure.Close()
 }
 
-// A carrier is the connection under TLS. After a write that failed, if only for lack of time, TLS
-// can't go on. So if the connection is to outlast a request, the client has all the time that it
-// needs, as long as it takes some bytes every recordTime.
-type carrier struct {
+// A tlsTransport is the TCP connection underneath TLS. Any failed write, even a timeout, breaks a
+// TLS connection permanently. So on a hijacked connection, which must outlive any one request, a
+// write may take as long as it needs, provided that it makes progress every stallTimeout.
+type tlsTransport struct {
 	net.Conn
-	first   []byte      // was read before it was known that this is TLS
-	patient atomic.Bool // the connection is to outlast a request
+	first    []byte      // the bytes that were read to detect TLS
+	hijacked atomic.Bool // set by Bare: writes time out only if they stall
 }
 
-const recordTime = 5 * time.Second
+const stallTimeout = 5 * time.Second
 
 // Read implements net.Conn.
-func (c *carrier) Read(b []byte) (int, error) {
+func (c *tlsTransport) Read(b []byte) (int, error) {
 	if len(c.first) > 0 {
 		n := copy(b, c.first)
 		c.first = c.first[n:]
@@ -109,12 +110,12 @@ func (c *carrier) Read(b []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (c *carrier) Write(b []byte) (n int, err error) {
-	if !c.patient.Load() {
+func (c *tlsTransport) Write(b []byte) (n int, err error) {
+	if !c.hijacked.Load() {
 		return c.Conn.Write(b)
 	}
 	for {
-		if err := c.Conn.SetWriteDeadline(time.Now().Add(recordTime)); err != nil {
+		if err := c.Conn.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
 			return n, err
 		}
 		more, err := c.Conn.Write(b[n:])
@@ -126,8 +127,8 @@ func (c *carrier) Write(b []byte) (n int, err error) {
 }
 
 // SetDeadline implements net.Conn. See SetWriteDeadline.
-func (c *carrier) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
+func (c *tlsTransport) SetDeadline(t time.Time) error { return c.SetReadDeadline(t) }
 
-// SetWriteDeadline does nothing, since package tls calls it, and whoever has called Bare. The
-// deadlines of net/http go to the connection itself.
-func (c *carrier) SetWriteDeadline(time.Time) error { return nil }
+// SetWriteDeadline ignores the deadlines of package tls and of the caller of Bare. net/http sets
+// its own directly on the TCP connection.
+func (c *tlsTransport) SetWriteDeadline(time.Time) error { return nil }

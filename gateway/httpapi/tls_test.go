@@ -85,7 +85,7 @@ func TestHalfAHandshake(t *testing.T) {
 		s.ReadHeaderTimeout = 200 * time.Millisecond
 	})
 	half := dial(t, addr)
-	if _, err := half.Write([]byte{firstOfTLS, 3, 1}); err != nil {
+	if _, err := half.Write([]byte{tlsHandshakeByte, 3, 1}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := exchange(dialTLS(t, addr, same), getA); err != nil {
@@ -172,10 +172,10 @@ func TestAnAskerThatReadsSlowlyOverTLS(t *testing.T) {
 		p.Send("n", "n:1", &wire.Request{Op: wire.OpRead, Key: "k",
 			ReplicaSet: &placement.ReplicaSet{Nodes: []string{"n"}}}, time.Now().Add(time.Hour), to)
 		got := <-to
-		if took := time.Since(began); got.Err != nil || took < 2*recordTime ||
+		if took := time.Since(began); got.Err != nil || took < 2*stallTimeout ||
 			!bytes.Equal(got.Response.Record.Value, value) {
 			t.Errorf("%v, %d bytes after %v, want %d after more than %v", got.Err,
-				len(got.Response.Record.Value), took, len(value), 2*recordTime)
+				len(got.Response.Record.Value), took, len(value), 2*stallTimeout)
 		}
 	})
 }
@@ -205,13 +205,13 @@ func TestPatienceWithClients(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			here, there := net.Pipe()
 			defer there.Close()
-			c := &carrier{Conn: here}
-			c.patient.Store(true)
+			c := &tlsTransport{Conn: here}
+			c.hijacked.Store(true)
 			go func() {
 				defer here.Close()
 				began := time.Now()
 				n, err := c.Write(make([]byte, 16<<10))
-				if took := time.Since(began); !errors.Is(err, tt.want) || took < recordTime {
+				if took := time.Since(began); !errors.Is(err, tt.want) || took < stallTimeout {
 					t.Errorf("with %d bytes a second: %d written, %v after %v, want %v", tt.reads, n,
 						err, took, tt.want)
 				}
@@ -219,7 +219,7 @@ func TestPatienceWithClients(t *testing.T) {
 			for err := error(nil); err == nil; {
 				time.Sleep(time.Second)
 				if _, err = there.Read(make([]byte, tt.reads)); tt.reads == 0 {
-					time.Sleep(2 * recordTime)
+					time.Sleep(2 * stallTimeout)
 					break
 				}
 			}
