@@ -12,8 +12,9 @@ import (
 	"ringkv/gateway/watch"
 )
 
-// speakConsul adds what clients of Consul ask for. Keys are ringkv's, and all else is Consul's.
-func (g *gateway) speakConsul(router *httpapi.Router, requests *coordinator.Coordinator,
+// mountConsulAPI adds Consul's API: ringkv serves the keys, and a reverse proxy forwards the rest
+// to the Consul agent. It also adds /readers, and the routes of package backup.
+func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher) error {
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
 		Readers: new(readers.Readers)}
@@ -26,7 +27,7 @@ func (g *gateway) speakConsul(router *httpapi.Router, requests *coordinator.Coor
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
 	}
 	consulkv.Mount(router, keys)
-	router.Get("/readers", (&readership{g, router, keys.Readers, keys.IsNewest}).show)
+	router.Get("/readers", (&readersHandler{g, router, keys.Readers, keys.IsNewest}).show)
 	backup.MountWithUsage(router, requests, keys.InConsul,
 		usage.NewNodes(g.Source.View, nodeclient.New(g.Dial).Usage))
 	consulproxy.Mount(router, keys.Consul)

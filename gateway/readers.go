@@ -25,41 +25,42 @@ import (
 // A readersPage is what /readers shows of a key.
 type readersPage struct {
 	Key     string   `json:"key"`
-	Readers []reader `json:"readers"` // the one that reads for longest comes first
-	Silent  []string `json:"silent"`  // other gateways that don't answer, and why
+	Readers []reader `json:"readers"` // oldest first
+	Silent  []string `json:"silent"`  // other gateways that didn't respond, each with the reason
 }
 
-// A reader is a client that reads the key again and again, or a folder with it.
+// A reader is a client that watches the key, or a prefix of it, by blocking queries.
 type reader struct {
-	Client  string    `json:"client"`  // its address
-	Gateway string    `json:"gateway"` // that it asks
-	Key     string    `json:"key"`     // or prefix
-	Prefix  bool      `json:"prefix"`  // key is one
+	Client  string    `json:"client"`  // the client's address
+	Gateway string    `json:"gateway"` // the gateway that serves the client
+	Key     string    `json:"key"`     // the watched key or prefix
+	Prefix  bool      `json:"prefix"`  // Key is a prefix
 	Since   time.Time `json:"since"`
-	Newest  bool      `json:"newest"` // it has what is stored now
-	Waits   bool      `json:"waits"`  // for the next change; else it was answered within the last minute
+	Newest  bool      `json:"newest"` // the client has the current value
+	// Waits is true during a blocking query. Otherwise one returned within the last minute.
+	Waits bool `json:"waits"`
 }
 
-// A readership is what /readers rests on.
-type readership struct {
+// A readersHandler serves /readers.
+type readersHandler struct {
 	*gateway
 	router   *httpapi.Router
-	readers  *readers.Readers // of this gateway
+	readers  *readers.Readers // the readers that this gateway serves
 	isNewest func(context.Context, readers.Reader) (bool, error)
 }
 
 const (
-	gatewayTime = 2 * time.Second // for the answer of another gateway
-	gatewayPage = 8 << 20         // bytes of it; a reader takes 200 and its key
+	peerTimeout     = 2 * time.Second // timeout for collecting the readers of other gateways
+	maxPeerResponse = 8 << 20         // byte limit of one response; a reader takes 200 plus its key
 )
 
 // show answers with the readers of all gateways, or with ?here=true of this one.
-func (g *readership) show(w http.ResponseWriter, r *http.Request) error {
+func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 	key, err := httpapi.QueryKey(r)
 	if err != nil {
 		return err
 	}
-	if g.Callers == nil || !g.Callers.Knows(r) { // another gateway has asked its client for the right
+	if g.Callers == nil || !g.Callers.Knows(r) { // an authenticated peer has authorized its client
 		client, err := g.router.Client(r)
 		if err == nil {
 			err = client.May(r.Context(), access.Read, key)
@@ -80,12 +81,12 @@ func (g *readership) show(w http.ResponseWriter, r *http.Request) error {
 }
 
 // here returns the readers that this gateway knows.
-func (g *readership) here(ctx context.Context, key string) ([]reader, error) {
+func (g *readersHandler) here(ctx context.Context, key string) ([]reader, error) {
 	type have struct {
 		key   string
 		index uint64
 	}
-	found, newest := []reader{}, map[have]bool{} // most have the same
+	found, newest := []reader{}, map[have]bool{} // cached: most readers have the same index
 	for _, r := range g.readers.Of(key) {
 		is, known := newest[have{r.Key, r.Index}]
 		if !known {
@@ -101,8 +102,8 @@ func (g *readership) here(ctx context.Context, key string) ([]reader, error) {
 }
 
 // addOthers adds what the other gateways know.
-func (g *readership) addOthers(ctx context.Context, page *readersPage) {
-	ctx, cancel := context.WithTimeout(ctx, gatewayTime)
+func (g *readersHandler) addOthers(ctx context.Context, page *readersPage) {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	all, _, err := g.Consul.Client.Health().Service(program.GatewayService(g.Service), "", true,
 		new(api.QueryOptions).WithContext(ctx))
@@ -121,7 +122,7 @@ func (g *readership) addOthers(ctx context.Context, page *readersPage) {
 		turns <- struct{}{}
 		asking.Go(func() {
 			defer func() { <-turns }()
-			theirs, err := g.ask(ctx, e.Service, page.Key)
+			theirs, err := g.fetchReaders(ctx, e.Service, page.Key)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -134,8 +135,10 @@ func (g *readership) addOthers(ctx context.Context, page *readersPage) {
 	slices.Sort(page.Silent)
 }
 
-// ask asks another gateway for its readers.
-func (g *readership) ask(ctx context.Context, other *api.AgentService, key string) ([]reader, error) {
+// fetchReaders requests the readers of another gateway, by mutual TLS if both have a key.
+func (g *readersHandler) fetchReaders(
+	ctx context.Context, other *api.AgentService, key string,
+) ([]reader, error) {
 	addr := net.JoinHostPort(other.Address, strconv.Itoa(other.Port))
 	query := url.Values{"key": {key}, "here": {"true"}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readers?"+query.Encode(),
@@ -154,9 +157,9 @@ func (g *readership) ask(ctx context.Context, other *api.AgentService, key strin
 	defer resp.Body.Close()
 	var page struct {
 		readersPage
-		Detail string // of an error
+		Detail string // set in an error response
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, gatewayPage)).Decode(&page); err != nil ||
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxPeerResponse)).Decode(&page); err != nil ||
 		resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("it answers %s: %s", resp.Status, page.Detail)
 	}

@@ -23,7 +23,7 @@ import (
 
 func TestReadersPage(t *testing.T) {
 	asked := 0
-	g := &readership{gateway: &gateway{Program: &program.Program{}, id: "gw-1"},
+	g := &readersHandler{gateway: &gateway{Program: &program.Program{}, id: "gw-1"},
 		router:  httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler)),
 		readers: new(readers.Readers),
 		isNewest: func(_ context.Context, r readers.Reader) (bool, error) {
@@ -58,8 +58,8 @@ func TestReadersPage(t *testing.T) {
 // A key's readers are those of all gateways. One that doesn't answer is named.
 func TestReadersOfAllGateways(t *testing.T) {
 	newest := func(context.Context, readers.Reader) (bool, error) { return true, nil }
-	newReadership := func(id string) *readership {
-		g := &readership{gateway: &gateway{id: id, Program: &program.Program{}},
+	newReadership := func(id string) *readersHandler {
+		g := &readersHandler{gateway: &gateway{id: id, Program: &program.Program{}},
 			router:  httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler)),
 			readers: new(readers.Readers), isNewest: newest}
 		g.Service = "ringkv-node"

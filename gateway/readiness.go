@@ -11,7 +11,8 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file finds out whether nodes refuse this gateway because they serve as many as they can.
+// This file decides whether the gateway is ready. It is not while too many nodes refuse it because
+// they have reached their limit of gateways.
 
 // connectTime bounds the wait for first connections. Consul gives a check 500 ms.
 const connectTime = 350 * time.Millisecond

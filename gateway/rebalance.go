@@ -11,25 +11,24 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// moves knows the move under way. Only the nodes do, so they are asked, when somebody wants to
-// know.
+// moves reports the progress of a rebalance. Only the nodes know it, so they are queried on demand.
 type moves struct {
-	ask  func(context.Context, placement.Member) (placement.Progress, error)
-	last shared[*cluster.Move]
+	progress func(context.Context, placement.Member) (placement.Progress, error)
+	last     shared[*cluster.Move]
 }
 
-func newMoves(ask func(context.Context, placement.Member) (placement.Progress, error)) *moves {
-	return &moves{ask, newShared[*cluster.Move]()}
+func newMoves(progress func(context.Context, placement.Member) (placement.Progress, error)) *moves {
+	return &moves{progress, newShared[*cluster.Move]()}
 }
 
-// of returns the move into the placement of view, nil if there is none. A placement that never
-// changed needs none.
+// of returns the rebalance towards the placement of view, nil if there is none. A placement that
+// never changed needs none.
 func (m *moves) of(ctx context.Context, view *placement.View) *cluster.Move {
 	if len(view.Document().Log) == 0 {
 		return nil
 	}
 	return m.last.get(ctx, view, func(ctx context.Context) *cluster.Move {
-		return moveOf(view, nodeclient.AskAll(ctx, members(view.Nodes()), m.ask))
+		return moveOf(view, nodeclient.AskAll(ctx, members(view.Nodes()), m.progress))
 	})
 }
 
@@ -42,8 +41,8 @@ func members(nodes []placement.RingNode) []placement.Member {
 	return all
 }
 
-// moveOf returns the move into the placement of view as the nodes tell of it, nil if all that pass
-// hold everything.
+// moveOf sums up the nodes' progress towards the placement of view. It returns nil if all passing
+// nodes are in sync.
 func moveOf(view *placement.View, progress map[string]placement.Progress) *cluster.Move {
 	doc := view.Document()
 	move := &cluster.Move{To: doc.Generation, Why: doc.Why, Waiting: []string{}}
@@ -55,7 +54,7 @@ func moveOf(view *placement.View, progress map[string]placement.Progress) *clust
 		}
 		move.Waiting = append(move.Waiting, n.ID)
 		if answered {
-			if s.Unsettled == 0 { // it hasn't seen the later generations yet
+			if s.Unsettled == 0 { // the node hasn't seen the later generations yet
 				s.Oldest = s.Generation + 1
 			}
 			oldest = min(oldest, s.Oldest)
@@ -65,7 +64,7 @@ func moveOf(view *placement.View, progress map[string]placement.Progress) *clust
 		return nil
 	}
 	move.From = max(oldest, 1) - 1
-	copies := map[string]int{} // by node: of slots whose replica sets changed since
+	copies := map[string]int{} // per node, its replicas of slots that changed since oldest
 	for slot := range doc.Slots {
 		if view.ReplicaSet(slot).Epoch < oldest {
 			continue

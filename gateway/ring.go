@@ -8,18 +8,18 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// A ringPage is what /ring shows: who holds what, and who of them can be asked. An empty list is
-// shown as such: null is nothing that a script expects.
+// A ringPage is the response of /ring: the placement, and the health of its nodes. An empty list is
+// [], since scripts don't expect null.
 type ringPage struct {
-	Generation uint64        `json:"generation"`  // of the placement
-	Age        float64       `json:"age_seconds"` // since its source last confirmed it
+	Generation uint64        `json:"generation"`  // generation of the placement
+	Age        float64       `json:"age_seconds"` // seconds since the placement was last confirmed
 	Replicas   int           `json:"replicas"`    // copies of each key
-	Slots      int           `json:"slots"`       // that the circle is cut into
-	Nodes      []ringNode    `json:"nodes"`       // of the placement, and passing
-	Away       []awayNode    `json:"away"`        // of the placement, and not passing
-	Joining    []ringNode    `json:"joining"`     // passing, and not in the placement yet
-	Lost       []string      `json:"lost"`        // given up for good
-	Move       *cluster.Move `json:"move"`        // null if all passing nodes hold what they should
+	Slots      int           `json:"slots"`       // number of slots in the ring
+	Nodes      []ringNode    `json:"nodes"`       // passing nodes of the placement
+	Away       []awayNode    `json:"away"`        // nodes of the placement that aren't passing
+	Joining    []ringNode    `json:"joining"`     // passing nodes that aren't in the placement yet
+	Lost       []string      `json:"lost"`        // nodes that were removed permanently
+	Move       *cluster.Move `json:"move"`        // the rebalance in progress; null if there is none
 }
 
 // A ringNode is a node that passes its checks.
@@ -28,11 +28,11 @@ type ringNode struct {
 	Address string  `json:"address"`
 	Zone    string  `json:"zone"` // empty for none
 	Weight  int     `json:"weight"`
-	Slots   int     `json:"slots"` // that it holds a copy of
-	Share   float64 `json:"share"` // of all copies, 0 to 1
+	Slots   int     `json:"slots"` // number of slots of which the node is a replica
+	Share   float64 `json:"share"` // the node's fraction of all replicas, 0 to 1
 }
 
-// An awayNode is a node that should hold something, and isn't passing.
+// An awayNode is a node of the placement that isn't passing.
 type awayNode struct {
 	ID     string `json:"id"`
 	Zone   string `json:"zone"`
@@ -45,14 +45,14 @@ type awayNode struct {
 type ownersPage struct {
 	Key        string  `json:"key"`
 	Slot       int     `json:"slot"`
-	Generation uint64  `json:"generation"` // at which the replica set last changed
+	Generation uint64  `json:"generation"` // epoch of the slot's replica set
 	Owners     []owner `json:"owners"`     // in the order of the ring
 }
 
 // An owner is a node that should hold the key.
 type owner struct {
 	ID      string `json:"id"`
-	Address string `json:"address,omitempty"` // empty where it isn't passing
+	Address string `json:"address,omitempty"` // empty if the node isn't passing
 	Passing bool   `json:"passing"`
 }
 

@@ -6,26 +6,26 @@ import (
 )
 
 const (
-	sharedFresh  = time.Second            // for so long, all get the same answer
-	nodesTimeout = 500 * time.Millisecond // for the answers of all nodes
+	sharedFresh  = time.Second            // how long a result is reused
+	nodesTimeout = 500 * time.Millisecond // timeout for querying all nodes
 )
 
-// A shared answer takes questions to all nodes. So one request finds it, and others that come in the
-// meantime, or soon after, get the same.
+// A shared value is the result of querying all nodes, computed in single flight and cached briefly:
+// one request computes it, and those that come meanwhile or soon after get the same.
 type shared[T any] struct {
-	turn  chan struct{} // held by who finds it; guards the rest
-	about any           // what last is about
-	at    time.Time     // of last
+	turn  chan struct{} // held while computing; guards the other fields
+	about any           // the cache key of last
+	at    time.Time     // when last was computed
 	last  T
 }
 
 func newShared[T any]() shared[T] { return shared[T]{turn: make(chan struct{}, 1)} }
 
-// get returns what find returns, or what it returned a moment ago about the same thing. The answer is
-// zero if nobody waits for it any more.
+// get returns the result of find, or a fresh cached result for the same key about. It returns the
+// zero value if ctx is done while it waits for another caller.
 func (s *shared[T]) get(ctx context.Context, about any, find func(context.Context) T) (answer T) {
 	select {
-	case s.turn <- struct{}{}: // soon: who holds it waits for nodesTimeout at most
+	case s.turn <- struct{}{}: // the holder takes nodesTimeout at most
 	case <-ctx.Done():
 		return answer
 	}

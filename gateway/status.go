@@ -13,7 +13,7 @@ import (
 	"ringkv/hashring"
 )
 
-// gateway is what the routes show of this program.
+// gateway holds the state that the status and health routes report.
 type gateway struct {
 	*program.Program
 	cfg   config
@@ -21,7 +21,7 @@ type gateway struct {
 	moves *moves
 }
 
-// mount adds the routes that show this program.
+// mount adds the routes for status, health checks and the ring.
 func (g *gateway) mount(r *httpapi.Router) {
 	r.Get("/ring", g.ring)
 	r.Get("/ring/owners", g.owners)
@@ -44,7 +44,7 @@ func (g *gateway) ready(w http.ResponseWriter, r *http.Request) error {
 	return live(w, r)
 }
 
-// waits says what stands in the way of serving, if anything.
+// waits returns why the gateway can't serve, or the empty string if it can.
 func (g *gateway) waits() string {
 	if g.Draining.Load() {
 		return "this gateway is shutting down"
@@ -89,13 +89,13 @@ func (g *gateway) status(w http.ResponseWriter, r *http.Request) error {
 		Version     string     `json:"version"`
 		Uptime      float64    `json:"uptime_seconds"`
 		Ring        *ring      `json:"ring"`
-		LastContact *time.Time `json:"last_contact"` // with Consul or the nodes of a fixed list
+		LastContact *time.Time `json:"last_contact"` // with Consul, or with the nodes of -nodes
 		Replicas    int        `json:"replicas"`
 		WriteQuorum int        `json:"write_quorum"`
 		ReadQuorum  int        `json:"read_quorum"`
 
 		Access any             `json:"access"`
-		Limits []limits.Report `json:"limits"` // that were reached recently
+		Limits []limits.Report `json:"limits"` // the limits that were reached recently
 	}{
 		ID: g.id, Version: version, Uptime: time.Since(g.Started).Seconds(),
 		Replicas: g.Replicas, WriteQuorum: cmp.Or(g.cfg.writeQuorum, g.Replicas/2+1),

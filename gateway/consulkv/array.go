@@ -17,7 +17,7 @@ type array struct {
 	w      http.ResponseWriter
 	pretty bool
 	out    *bufio.Writer
-	n      int // elements
+	n      int // number of elements so far
 }
 
 // buffers has the *bufio.Writer of arrays that have ended.
@@ -37,7 +37,7 @@ func (a *array) Write(b []byte) (int, error) {
 	return a.w.Write(b)
 }
 
-func (a *array) write(s string) { _, _ = a.out.WriteString(s) } // an error comes again with Flush
+func (a *array) write(s string) { _, _ = a.out.WriteString(s) } // Flush reports any error
 
 // add adds an element, which is JSON.
 func (a *array) add(element []byte) error {

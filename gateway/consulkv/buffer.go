@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	headBytes   = 4 << 20 // of a list that the first pass keeps, so that they aren't read twice
+	headBytes   = 4 << 20 // bytes that the first pass keeps, to avoid reading them twice
 	listedBytes = 40      // size of a coordinator.Listed
 	recordBytes = 144     // size of a record.Record
 )
@@ -25,9 +25,9 @@ type buffer struct {
 	of *server
 
 	head       []coordinator.Listed // the keys to send next
-	nameBytes  int                  // taken for head
-	valueBytes int
-	headSpare  int // of those, the optional bytes
+	nameBytes  int                  // bytes reserved for the names in head
+	valueBytes int                  // bytes reserved for the values in head
+	headSpare  int                  // the optional part of both: see takeSpare
 
 	hasTail   bool
 	tailAfter string // the tail begins behind this key
@@ -38,8 +38,8 @@ type buffer struct {
 
 // fingerprints stand for the names of one page.
 type fingerprints struct {
-	last   string   // name
-	sorted []uint32 // one for each name
+	last   string   // the last name of the page
+	sorted []uint32 // one fingerprint for each name
 }
 
 var fingerprintSeed = maphash.MakeSeed()

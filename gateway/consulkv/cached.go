@@ -28,10 +28,10 @@ var (
 type visibleFolder struct {
 	snapshot *folders.Snapshot
 	may      []access.Verdicts // by chunk; nil for a chunk of which the client may read all
-	size     int               // bytes of the encoded keys that it may read
+	size     int               // bytes of the encoded keys that the client may read
 
-	hidden         bool // it may not read some key
-	hidesSubfolder bool // one of those stands for a subfolder
+	hidden         bool // the client may not read some key
+	hidesSubfolder bool // a hidden key stands for a subfolder
 }
 
 // filter finds out which keys of a snapshot the client may read now.

@@ -1,10 +1,12 @@
-// Package consulkv serves the API of Consul's KV store, /v1/kv/ and /v1/txn, with ringkv's data.
-// Clients of Consul's KV change their address, and nothing else.
+// Package consulkv implements Consul's KV HTTP API, /v1/kv/ and /v1/txn, on ringkv's data, with
+// blocking queries and check-and-set. Clients of Consul's KV change their address, and nothing
+// else.
 //
 //	GET /v1/kv/app/a -> path -> parameters -> key -> wait for a change? -> store -> JSON
 //
-// A real Consul is the judge of every answer: see kvtest. README.md says where ringkv differs.
-// Sessions and locks aren't served here: their keys stay in Consul.
+// Its responses are tested against a real Consul: see kvtest. README.md says where ringkv differs.
+// It doesn't implement sessions and locks, whose keys stay in Consul, or the rest of Consul's API
+// (see package consulproxy).
 //
 // Start reading at kv in this file, then at get in onekey.go.
 package consulkv
@@ -27,7 +29,7 @@ import (
 	"ringkv/gateway/watch"
 )
 
-// A Store reads and writes keys. *coordinator.Coordinator is one, and has the comments.
+// A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
 type Store interface {
 	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
 	Replace(ctx context.Context, rec record.Record,
@@ -41,13 +43,13 @@ type Store interface {
 		opt coordinator.ReadOptions) (coordinator.Page, error)
 }
 
-// A Watcher waits for changes. *watch.Watcher is one, and has the comments.
+// A Watcher serves blocking queries. *watch.Watcher implements it, and documents the methods.
 type Watcher interface {
 	Key(ctx context.Context, key string, done func(record.Record) bool) (record.Record, error)
 	List(ctx context.Context, prefix string, done func(watch.Summary) bool) (watch.Summary, error)
 }
 
-// Options are what the routes rest on.
+// Options configure the routes.
 type Options struct {
 	Store   Store
 	Watcher Watcher
@@ -58,7 +60,7 @@ type Options struct {
 	// checks. Without it those are answered 501.
 	Consul   http.Handler
 	InConsul func(key string) bool
-	Readers  *readers.Readers // learns who waits for changes; may be nil
+	Readers  *readers.Readers // records the clients of blocking queries; may be nil
 	// ReadOnly, if it isn't empty, leaves out everything that writes, and /v1/txn. It tells clients
 	// why. Of a Store, Get and List are enough.
 	ReadOnly string
@@ -68,12 +70,12 @@ type server struct {
 	Options
 	router  *httpapi.Router
 	values  *httpapi.Values
-	methods []string // of /v1/kv/
+	methods []string // the HTTP methods that /v1/kv/ allows
 
 	spare    atomic.Int64        // bytes that streamed lists hold beyond their first page
-	deleting *semaphore.Weighted // keys that recursive deletes are deleting
+	deleting *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
 
-	snapshots *admission.Queue // of transactions that read several keys
+	snapshots *admission.Queue // admits transactions that read several keys
 }
 
 const kvPath = "/v1/kv/"
@@ -130,7 +132,7 @@ func (s *server) kv(w http.ResponseWriter, r *http.Request) error {
 	if q.client, err = s.router.Client(r); err != nil {
 		return err
 	}
-	defer s.note(w, r, q)()
+	defer s.trackReader(w, r, q)()
 	switch {
 	case r.Method == http.MethodPut:
 		return s.put(w, r, q)

@@ -51,7 +51,7 @@ func appendString(b []byte, s string) []byte {
 		strings.IndexByte(s, '&') < 0 {
 		return append(append(append(b, '"'), s...), '"')
 	}
-	text, _ := json.Marshal(s) // never fails
+	text, _ := json.Marshal(s) // never fails for a string
 	return append(b, text...)
 }
 

@@ -30,7 +30,7 @@ func newFake() *fake {
 		records: map[string]record.Record{}, changed: make(chan struct{})}
 }
 
-func (f *fake) ask(op, key string) error {
+func (f *fake) call(op, key string) error {
 	if f.before == nil {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (f *fake) ask(op, key string) error {
 func (f *fake) Get(
 	_ context.Context, key string, _ coordinator.ReadOptions,
 ) (record.Record, error) {
-	if err := f.ask("get", key); err != nil {
+	if err := f.call("get", key); err != nil {
 		return record.Record{}, err
 	}
 	r, _ := f.now(key)
@@ -57,7 +57,7 @@ func (f *fake) now(key string) (record.Record, chan struct{}) {
 func (f *fake) Change(
 	_ context.Context, key string, change func(held record.Record) *record.Record,
 ) (before, after record.Record, err error) {
-	if err := f.ask("change", key); err != nil {
+	if err := f.call("change", key); err != nil {
 		return before, after, err
 	}
 	f.mu.Lock()
@@ -124,7 +124,7 @@ func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condi
 
 func (f *fake) List(_ context.Context, prefix, after string, limit int,
 	opt coordinator.ReadOptions) (coordinator.Page, error) {
-	if err := f.ask("list", prefix); err != nil {
+	if err := f.call("list", prefix); err != nil {
 		return coordinator.Page{}, err
 	}
 	keys, _ := f.list(prefix)

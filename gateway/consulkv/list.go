@@ -41,7 +41,7 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if q.has("per_page") || q.has("next_token") || !ok && q.index == 0 {
 		return s.newLister(r, q, separator != "", nil).stream(w)
 	}
-	if !ok { // such a Watcher counts all keys
+	if !ok { // without a folder cache, the index covers all keys
 		var err error
 		q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
 		if err != nil {
@@ -129,7 +129,7 @@ func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *quer
 // setListMeta sets the headers of a list. hidden says that the client may not read some of its keys.
 func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden bool) {
 	setMeta(w, listIndex(q.index, list))
-	if hidden && !q.client.Anonymous() { // Consul keeps it from those, too
+	if hidden && !q.client.Anonymous() { // Consul hides this from anonymous clients, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}
 	}
 }

@@ -33,7 +33,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	rec, err := s.read(r, q)
-	if err == nil && q.index != 0 { // the client may have lost its rights while it waited
+	if err == nil && q.index != 0 { // the token may have been revoked during the wait
 		err = q.client.May(r.Context(), access.Read, q.key)
 	}
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		httpapi.Raw(w, rec.Value)
 		return nil
 	}
-	body := make([]byte, 0, 256+len(rec.Key)+len(rec.Value)*4/3) // it is in base64
+	body := make([]byte, 0, 256+len(rec.Key)+len(rec.Value)*4/3) // the value is sent as base64
 	body = appendEntry(append(body, '['), rec, rec.Known().Index())
 	return answerJSON(w, q, http.StatusOK, append(body, ']'))
 }
@@ -128,7 +128,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if !inOneStep {
 		_, err = s.Store.Replace(ctx, rec, func(present record.Record) bool {
 			next := replacement(present, rec)
-			inOneStep = next != nil && !next.Origin.IsZero() // only the expiry time goes
+			inOneStep = next != nil && !next.Origin.IsZero() // the write only removes the expiry time
 			return next == nil || inOneStep
 		})
 	}
@@ -168,7 +168,7 @@ func checkPut(r *http.Request, q *query) (rec record.Record, err error) {
 // readBody returns the body of a request, if it has at most `most` bytes. The caller gives back the
 // room that it takes. Terraform looks for "too large".
 func (s *server) readBody(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
-	if r.ContentLength == 0 { // for Consul, no length is one
+	if r.ContentLength == 0 { // Consul takes a missing length for an empty body
 		return nil, nil
 	}
 	body, err := s.values.Read(w, r, most)

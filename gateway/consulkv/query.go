@@ -21,11 +21,11 @@ import (
 type query struct {
 	url.Values
 	header http.Header
-	client access.Client // who asks
+	client access.Client // the sender, for authorization
 	key    string
 
-	index uint64        // the client waits for a change since then; 0 if it doesn't wait
-	wait  time.Duration // at most
+	index uint64        // the index of a blocking query; 0 if the request doesn't block
+	wait  time.Duration // how long a blocking query waits at most
 }
 
 // has reports whether the parameter is there. Its value doesn't matter: ?recurse=false recurses.
@@ -129,7 +129,7 @@ func (q *query) checkConflicts(names ...string) error {
 		}
 	}
 	if given > 1 {
-		q.Del("token") // clients log errors
+		q.Del("token") // keep the token out of the error, which clients log
 		return badRequest("Conflicting flags: " + q.Encode() + "\n")
 	}
 	return nil

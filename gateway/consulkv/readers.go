@@ -9,15 +9,15 @@ import (
 	"ringkv/gateway/watch"
 )
 
-// note lets Readers know of a client that waits for a change. Call the result once it is answered.
-// A client that waits for the names of subfolders isn't a reader of the keys in them.
-func (s *server) note(w http.ResponseWriter, r *http.Request, q *query) func() {
+// trackReader records the client of a blocking query in Readers. Call the result after the
+// response. A client that waits for the names of subfolders isn't a reader of the keys in them.
+func (s *server) trackReader(w http.ResponseWriter, r *http.Request, q *query) func() {
 	if s.Readers == nil || q.index == 0 || r.Method != http.MethodGet || q.separator() != "" {
 		return func() {}
 	}
 	answered := s.Readers.Wait(r.RemoteAddr, q.key, q.has("keys") || q.has("recurse"), q.index)
 	return func() {
-		index, _ := strconv.ParseUint(w.Header().Get("X-Consul-Index"), 10, 64) // 0 with an error
+		index, _ := strconv.ParseUint(w.Header().Get("X-Consul-Index"), 10, 64) // 0 after an error
 		answered(index)
 	}
 }

@@ -29,13 +29,13 @@ type lister struct {
 	separator string
 	firstOnly bool // only the first key of each subfolder is read
 	paged     bool
-	most      int               // names in the answer
-	snapshot  *folders.Snapshot // has the keys in place of the store, unless it is nil or oversized
+	most      int               // maximum number of names in the response
+	snapshot  *folders.Snapshot // replaces the store, unless it is nil or oversized
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
-	names   int    // found so far
-	last    string // the last of those
+	names   int    // number of names found so far
+	last    string // the last name found
 	more    bool   // there are names beyond most
 
 	buffer
@@ -80,7 +80,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 		return err
 	}
 	if a.n == 0 && q.emptyIsNotFound() {
-		if l.names > 0 { // they have been deleted since they were found
+		if l.names > 0 { // the keys were deleted after the first pass
 			setMeta(w, q.index|1)
 		}
 		return notFound(w)
@@ -92,7 +92,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 func (l *lister) count(after string) error {
 	for {
 		limit := pageSize
-		if l.q.client.Free() { // otherwise the client may see few of them
+		if l.q.client.Free() { // with ACLs, most keys of a page may be filtered out
 			limit = min(limit, l.most-l.names)
 		}
 		page, err := l.page(after, limit, !l.q.has("keys") && l.wantsHead())
@@ -134,7 +134,7 @@ func (l *lister) page(after string, limit int, values bool) (coordinator.Page, e
 		opt.Separator = l.separator
 	}
 	page, err := l.Store.List(l.ctx, l.q.key, after, limit, opt)
-	if l.firstOnly { // the store of the past knows no separator
+	if l.firstOnly { // point-in-time reads ignore the separator
 		page.Keys = slices.CompactFunc(page.Keys,
 			func(a, b coordinator.Listed) bool { return l.name(a.Key) == l.name(b.Key) })
 	}
@@ -210,7 +210,7 @@ func (l *lister) send(a *array) error {
 		if err == nil {
 			keys, err = l.visible(page.Keys, sent)
 		}
-		if errors.Is(err, errHiddenSubfolder) { // since the first pass
+		if errors.Is(err, errHiddenSubfolder) { // the keys or the ACLs changed since the first pass
 			l.firstOnly = false
 			continue
 		}

@@ -18,16 +18,16 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A transaction is a list of operations, and what came of them. If one of them writes, all are on one
-// key.
+// A transaction is a list of operations, and their results. If one of them writes, all are on one
+// key. txn_http.go has the HTTP handler.
 type transaction struct {
-	ops     consul.TxnOps // each has KV
-	results []result
-	failed  []failedOp
-	invalid bool         // Consul wouldn't even begin with some operation
-	hidden  map[int]bool // operations that read what the client may not see
-	tells   bool         // the client learns that there are some
-	room    int          // that the values in results take of -max-inflight
+	ops             consul.TxnOps // every operation has KV set
+	results         []result
+	failed          []failedOp
+	invalid         bool         // an operation failed validation or authorization, so none ran
+	hidden          map[int]bool // operations that read what the client may not see
+	reportsFiltered bool         // the response says that ACLs filtered some results
+	room            int          // bytes of -max-inflight reserved for the values in results
 }
 
 // A result is what the key held after an operation, and its index.
@@ -48,7 +48,7 @@ func (t *transaction) fail(index int, format string, args ...any) {
 // A value that the transaction itself writes has no version yet. Until then it has these.
 var (
 	noVersion = record.Version{HLC: math.MaxUint64}
-	notYet    = uint64(math.MaxUint64) // its index
+	notYet    = uint64(math.MaxUint64) // the placeholder for its index
 )
 
 // writes has all verbs, and whether they write.
@@ -79,10 +79,10 @@ func (t *transaction) check() {
 	t.invalid = len(t.failed) > 0
 }
 
-// judge finds operations that the client may not carry out. As in Consul, those that only read are
-// left out of the results, and the others fail.
-func (t *transaction) judge(ctx context.Context, client access.Client) error {
-	t.tells = !client.Anonymous() // as in Consul
+// authorize checks the client's permission for each operation. As in Consul, a denied get is left
+// out of the results, and any other denied operation fails.
+func (t *transaction) authorize(ctx context.Context, client access.Client) error {
+	t.reportsFiltered = !client.Anonymous() // as in Consul
 	for _, p := range []access.Permission{access.Read, access.Write} {
 		var keys []string
 		var indexes []int
@@ -142,8 +142,8 @@ func (t *transaction) keys() (keys []string) {
 	return slices.Compact(keys)
 }
 
-// look carries out operations that only read.
-func (t *transaction) look(held map[string]record.Record) {
+// applyReads carries out a read-only transaction on a snapshot.
+func (t *transaction) applyReads(held map[string]record.Record) {
 	for i, op := range t.ops {
 		if t.hidden[i] {
 			continue
@@ -155,7 +155,7 @@ func (t *transaction) look(held map[string]record.Record) {
 		if _, what := step(now, index, op.KV); what != "" {
 			t.fail(i, "%s", what)
 		} else {
-			t.show(op.KV, now, index)
+			t.addResult(op.KV, now, index)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (t *transaction) apply(held record.Record) (now record.Record, changed bool
 			now, changed, index = *next, true, notYet
 			now.Version = noVersion
 		}
-		t.show(kv, now, index)
+		t.addResult(kv, now, index)
 	}
 	return now, changed
 }
@@ -233,8 +233,9 @@ func step(now record.Record, index uint64, op *consul.KVTxnOp) (next *record.Rec
 	return nil, ""
 }
 
-// show adds a result: what an operation shows of what the key holds after it, if anything.
-func (t *transaction) show(op *consul.KVTxnOp, now record.Record, index uint64) {
+// addResult adds the result of an operation, if its verb has one. now is what the key holds after
+// it.
+func (t *transaction) addResult(op *consul.KVTxnOp, now record.Record, index uint64) {
 	now.Key = op.Key
 	switch op.Verb {
 	case consul.KVGetOrEmpty, consul.KVGet:
@@ -269,7 +270,7 @@ func (t *transaction) send(w http.ResponseWriter, q *query) error {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(size))
-	out := bufio.NewWriterSize(w, min(size, 64<<10)) // it keeps an error for Flush
+	out := bufio.NewWriterSize(w, min(size, 64<<10)) // write errors are kept until Flush
 	for _, r := range t.results {
 		at := bytes.Index(frame, []byte(member)) + len(member) // within a key, quotes are escaped
 		_, _ = out.Write(frame[:at])
@@ -291,7 +292,7 @@ func (t *transaction) send(w http.ResponseWriter, q *query) error {
 func (t *transaction) answer() []byte {
 	b := []byte(`{"Results":`)
 	if len(t.failed) > 0 {
-		failed, _ := json.Marshal(t.failed) // never fails
+		failed, _ := json.Marshal(t.failed) // never fails for this type
 		b = append(append(b, `null,"Errors":`...), failed...)
 	} else {
 		b = append(b, '[')
@@ -318,5 +319,5 @@ func (t *transaction) meta() string {
 	}
 	return fmt.Sprintf(`,"Index":%d,"LastContact":0,"KnownLeader":%v,"ConsistencyLevel":"",`+
 		`"NotModified":false,"Backend":0,"ResultsFilteredByACLs":%v`, index, !t.invalid,
-		t.tells && len(t.hidden) > 0)
+		t.reportsFiltered && len(t.hidden) > 0)
 }

@@ -84,7 +84,9 @@ func decodeKV(object strictjson.Value, kv *consul.KVTxnOp) error {
 		case "Index":
 			return v.Uint(&kv.Index)
 		}
-		return v.Want('"') // sessions are refused by their verbs, and the rest is Consul Enterprise's
+		// Session, Namespace and Partition are only type-checked: session verbs are refused later, and
+		// the other two belong to Consul Enterprise.
+		return v.Want('"')
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-const maxOperations = 128 // of one transaction, as in Consul
+const maxOperations = 128 // limit of operations in a transaction, as in Consul
 
 // txn serves /v1/txn: operations on one key, which happen in one step or not at all, or reads of many
 // keys at one moment.
@@ -23,7 +23,7 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	most := s.values.MaxValue*4/3 + 64<<10 // a value in base64, and what is around it
+	most := s.values.MaxValue*4/3 + 64<<10 // the largest value in base64, and the JSON around it
 	body, err := s.readBody(w, r, most)
 	if err != nil {
 		return err
@@ -33,7 +33,8 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if !utf8.Valid(body) { // each bad byte becomes the three of U+FFFD
 		decoded *= 3
 	}
-	decoded = min(decoded, int(s.values.MaxInflight)-len(body)) // the largest must get through, alone
+	// The largest transaction must still fit when it is the only request.
+	decoded = min(decoded, int(s.values.MaxInflight)-len(body))
 	if err := s.values.Take(decoded); err != nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	t := &transaction{ops: ops, hidden: map[int]bool{}}
 	defer func() { s.values.Give(t.room) }()
 	for _, op := range ops {
-		if len(op.KV.Key) > httpapi.MaxKey { // before Consul is asked about it, or an error repeats it
+		if len(op.KV.Key) > httpapi.MaxKey { // before the key goes to Consul or into an error
 			return checkLimits(op.KV.Key)
 		}
 	}
@@ -68,7 +69,7 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	}
 	t.check()
 	if q.client, err = s.router.Client(r); err == nil {
-		err = t.judge(r.Context(), q.client)
+		err = t.authorize(r.Context(), q.client)
 	}
 	if err != nil {
 		return err
@@ -136,7 +137,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 	if t.reads() {
 		now, err := s.snapshot(ctx, t.keys())
 		if t.room = now.room; err == nil {
-			t.look(now.held)
+			t.applyReads(now.held)
 		}
 		return err
 	}

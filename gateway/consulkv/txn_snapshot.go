@@ -47,7 +47,7 @@ func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) 
 		if err != nil || len(keys) == 1 || maps.Equal(versions, before) {
 			return now, err
 		}
-		s.values.Give(now.room) // of the two readings, only the last one's values are kept
+		s.values.Give(now.room) // only the values of the last pass are kept
 		before = versions
 	}
 	return snapshot{}, notNow(httpapi.Overloaded, "these keys change all the time, so nobody can "+
@@ -75,7 +75,7 @@ func (s *server) readAll(ctx context.Context, keys []string) (now snapshot, err 
 			return nil
 		})
 	}
-	err = reads.Wait() // before that, now isn't complete
+	err = reads.Wait() // now is complete only after Wait
 	return now, err
 }
 

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxReads  = 64      // values that a list reads at a time
-	readAhead = 8 << 20 // bytes that those take, about
+	readAhead = 8 << 20 // approximate bound on the bytes of those values
 )
 
 // A reader shows the records of a streamed list, in order. Small values come with the pages of the
@@ -19,8 +19,8 @@ const (
 type reader struct {
 	*lister
 	show func(record.Record) error
-	most int // reads at a time
-	size int // of the last value: the next ones may be like it
+	most int // maximum number of concurrent reads
+	size int // size of the last value, as an estimate for the next ones
 }
 
 // showAll calls show with what the keys hold. Keys without a value are left out.

@@ -1,10 +1,13 @@
-// Package nodeclient asks nodes what only they know. Requests for keys go by package wire.
+// Package nodeclient is the HTTP client for the routes of a node that other nodes and gateways
+// call. It is not for reads and writes of keys, which go by package wire.
 //
-//	GET /move       how far a node has come with the placement
-//	GET /placement  which placement it remembers
-//	GET /status     how it is
-//	GET /past/      what keys were
-//	GET /usage      how large folders are
+//	GET /move       the node's progress in a rebalance
+//	GET /placement  the placement that it has stored
+//	GET /status     its status
+//	GET /past/      the history of keys
+//	GET /usage      the sizes of folders
+//
+// Start reading at Client.get, which all requests go through.
 package nodeclient
 
 import (
@@ -27,15 +30,15 @@ import (
 )
 
 const (
-	timeout    = time.Second // for one node's answer
-	atOnce     = 16          // nodes asked at a time
-	keptConns  = 4           // to each node
-	keepTime   = 5 * time.Second
-	maxHeaders = 16 << 10 // bytes
-	maxMove    = 4 << 10  // bytes of an answer about progress
-	maxStatus  = 64 << 10 // bytes of what a node says of itself
-	maxUsage   = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
-	maxPast    = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
+	timeout         = time.Second // timeout for one node's response in AskAll
+	atOnce          = 16          // concurrent requests in AskAll
+	maxIdleConns    = 4           // idle connections kept to each node
+	idleConnTimeout = 5 * time.Second
+	maxHeaders      = 16 << 10 // bytes of the headers of a response
+	maxMove         = 4 << 10  // bytes of a response to /move
+	maxStatus       = 64 << 10 // bytes of a response to /status
+	maxUsage        = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
+	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
 )
 
 // A Client asks nodes over HTTP. It uses no proxy and follows no redirect. It keeps connections for
@@ -46,7 +49,7 @@ type Client struct{ http *http.Client }
 func New(dial func(ctx context.Context, addr string) (net.Conn, error)) *Client {
 	return &Client{&http.Client{
 		Transport: &http.Transport{
-			IdleConnTimeout: keepTime, MaxIdleConnsPerHost: keptConns,
+			IdleConnTimeout: idleConnTimeout, MaxIdleConnsPerHost: maxIdleConns,
 			DisableCompression: true, MaxResponseHeaderBytes: maxHeaders,
 			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 				return dial(ctx, addr)
@@ -104,7 +107,7 @@ func (c *Client) decode(ctx context.Context, m placement.Member, path string, qu
 	return json.Unmarshal(body, v)
 }
 
-// Remembered asks node m which placement it remembers. It returns nil only if that very node says
+// Remembered asks node m the placement that it has stored. It returns nil only if that very node says
 // that it remembers none: where all nodes say so, the cluster begins empty.
 func (c *Client) Remembered(ctx context.Context, m placement.Member) (*placement.Document, error) {
 	status, body, err := c.get(ctx, m, "/placement", nil, placement.MaxBytes)
@@ -135,8 +138,8 @@ func (c *Client) get(
 ) (status int, body []byte, err error) {
 	query := url.Values{"node": {m.ID}, "disk": {m.Disk}}
 	maps.Copy(query, more)
-	ask := url.URL{Scheme: "http", Host: m.Addr, Path: path, RawQuery: query.Encode()}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, ask.String(), nil)
+	target := url.URL{Scheme: "http", Host: m.Addr, Path: path, RawQuery: query.Encode()}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -156,7 +159,7 @@ func (c *Client) get(
 // those that failed are missing.
 func AskAll[T any](
 	ctx context.Context, nodes []placement.Member,
-	ask func(context.Context, placement.Member) (T, error),
+	request func(context.Context, placement.Member) (T, error),
 ) map[string]T {
 	var mu sync.Mutex // guards answers
 	answers := make(map[string]T, len(nodes))
@@ -168,7 +171,7 @@ func AskAll[T any](
 			defer func() { <-turns }()
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			if answer, err := ask(ctx, m); err == nil {
+			if answer, err := request(ctx, m); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				answers[m.ID] = answer

@@ -1,9 +1,12 @@
-// Package readers knows which clients read a key again and again, and whether they have its newest
-// value. Clients of Consul's KV wait for the next change, and come back as soon as they have it. So
-// a gateway knows all that it serves, and the gateways ask each other.
+// Package readers tracks the clients of blocking queries, so that /readers can show who watches a
+// key and whether they have its newest value. A client of Consul's KV waits for the next change,
+// and comes back as soon as it has it. So a gateway knows all watchers that it serves.
 //
 //	client waits ──► answered ──► it comes back within Linger: the same reader
 //	                         └──► it doesn't: forgotten
+//
+// The package only keeps the records of one gateway. It doesn't wait for changes (see package
+// watch), and doesn't collect the readers of other gateways (see gateway/readers.go).
 //
 // Start reading at Wait.
 package readers
@@ -19,16 +22,16 @@ import (
 const (
 	// Linger is how long a reader is remembered that was answered and doesn't wait again.
 	Linger  = time.Minute
-	maxIdle = 8192 // of those
+	maxIdle = 8192 // maximum number of such idle readers
 )
 
 // A Reader is a client that waits for changes of a key, or of all keys with a prefix.
 type Reader struct {
 	Client string    // host:port
-	Key    string    // or prefix
-	Prefix bool      // Key is one
+	Key    string    // the watched key or prefix
+	Prefix bool      // Key is a prefix
 	Since  time.Time // when it first waited
-	Index  uint64    // that it was last sent, or had already
+	Index  uint64    // the index that the client was last sent, or already had
 	Waits  bool      // false if it was answered, and hasn't asked again yet
 
 	answered time.Time
@@ -45,9 +48,9 @@ type place struct {
 type Readers struct {
 	mu    sync.Mutex // guards the rest, readers included
 	waits map[*Reader]struct{}
-	idle  map[place][]*Reader // the last one answered is the last
+	idle  map[place][]*Reader // readers between two queries, the most recently answered last
 	idles int
-	swept time.Time // when those that didn't come back were last forgotten
+	swept time.Time // when expired idle readers were last removed
 }
 
 // Wait notes that a client waits until key has another index. Call the result with the index that the

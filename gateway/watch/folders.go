@@ -46,7 +46,7 @@ func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summa
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // "no change" needs a quorum, too
 		called = f.Now()
 	} else if last, known, _ := f.Peek(); known && !done(Summary(last)) {
-		return f.Read(context.WithoutCancel(ctx), 0) // the client is gone, or gets what it has
+		return f.Read(context.WithoutCancel(ctx), 0) // the client is gone, or gets what it already has
 	}
 	return f.Read(context.WithoutCancel(ctx), called)
 }

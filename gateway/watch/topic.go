@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	restTime  = time.Second          // until a node that couldn't watch is asked again
-	longPause = 2 * time.Second      // between two reads that fail, at most
-	moment    = 4 * time.Millisecond // in which mostly all replicas store a write
-	watchTime = time.Minute          // until a node must have got the watch
-	pollEvery = time.Second          // between two reads of a folder that watches don't cover
+	restTime  = time.Second          // delay before a node that couldn't watch is asked again
+	longPause = 2 * time.Second      // maximum backoff between two failed reads
+	moment    = 4 * time.Millisecond // time within which all replicas usually store a write
+	watchTime = time.Minute          // deadline for delivering a watch to a node
+	pollEvery = time.Second          // poll interval of a folder that watches don't cover
 )
 
 // A topic is a key or a prefix that clients wait for. One goroutine runs it. Nodes that have a
@@ -27,20 +27,20 @@ const (
 type topic struct {
 	w *Watcher
 	target
-	end context.CancelFunc // of run
+	end context.CancelFunc // stops run
 
 	// guarded by w.mu
 	clients int
-	idle    time.Time // since then there are none
+	idle    time.Time // when the last client left
 
-	// of run alone
+	// used only by run
 	replies chan wire.Reply      // reports of changes, with room for one from each armed node
 	armed   map[string]bool      // by node id
 	resting map[string]time.Time // nodes that couldn't watch, and until when they aren't asked
 	changed bool                 // some node has reported since the last read began
 	cached  *folders.Folder      // nil for a key
 
-	last atomic.Pointer[state] // of a key, what was read last; it began at no time if nothing was
+	last atomic.Pointer[state] // the last read of a key; its began is zero if there was none
 }
 
 func newTopic(w *Watcher, what target) *topic {

@@ -1,4 +1,5 @@
-// Package watch waits for changes of a key, or of all keys with a prefix.
+// Package watch implements the watches behind blocking queries: it waits for changes of a key, or
+// of all keys with a prefix. It is not an event stream, and keeps no history of changes.
 //
 //	client ──┐
 //	client ──┼─► topic "app/a" ──► 1. ask its replicas to report the next change (wire.OpWatch)
@@ -55,10 +56,10 @@ type Store interface {
 		opt coordinator.ReadOptions) (coordinator.Page, error)
 }
 
-// Options are what a Watcher rests on.
+// Options configure a Watcher.
 type Options struct {
 	Store Store
-	View  func() *placement.View // who stores what, nil while nobody knows
+	View  func() *placement.View // returns the current view; nil until one is known
 	Peers coordinator.Peers      // carries wire.OpWatch
 
 	// CacheBytes bounds the memory of cached folders; 32 MiB if 0. A folder that doesn't fit is
@@ -70,8 +71,8 @@ type Options struct {
 
 const (
 	readEvery = 50 * time.Millisecond // the least time between two reads of a topic
-	linger    = 5 * time.Second       // for which a topic goes on without clients: most come back
-	maxTopics = 16384                 // that go on, unless more have clients
+	linger    = 5 * time.Second       // how long a topic outlives its last client: most come back
+	maxTopics = 16384                 // above this number, topics without clients are evicted
 
 	// maxReading bounds the topics of keys that read at a time, and those of folders. When a node
 	// restarts, all of them want to, and they must leave room on the connections for clients' requests.
@@ -83,7 +84,7 @@ type Watcher struct {
 	opt    Options
 	ctx    context.Context
 	cancel context.CancelFunc
-	parts  sync.WaitGroup // its topics
+	parts  sync.WaitGroup // the goroutines of the topics
 
 	cache *folders.Cache
 	feeds bool // the Store follows change feeds, and knows when watches aren't enough
@@ -93,7 +94,7 @@ type Watcher struct {
 
 	mu     sync.Mutex // guards what follows, and the topics' clients and idle
 	topics map[target]*topic
-	unused map[target]*topic // those of them that have no client
+	unused map[target]*topic // the topics without clients
 }
 
 // New returns a Watcher, which must be closed.
@@ -223,7 +224,7 @@ func (w *Watcher) ended(t *topic) bool {
 	if t.clients > 0 || time.Since(t.idle) < linger {
 		return false
 	}
-	if w.topics[t.target] == t { // else clients have come back since it ended
+	if w.topics[t.target] == t { // otherwise a new topic has replaced t
 		delete(w.topics, t.target)
 		delete(w.unused, t.target)
 	}

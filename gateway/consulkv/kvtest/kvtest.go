@@ -47,7 +47,7 @@ func compare(t *testing.T, consul, ringkv *client, i int) {
 		b.body != "" || want == got {
 		return
 	}
-	same := 0 // bytes, of which only the last ones help
+	same := 0 // length of the common prefix, of which only the end is shown
 	for same < min(len(want), len(got)) && want[same] == got[same] {
 		same++
 	}
@@ -82,7 +82,7 @@ type client struct {
 	addr    string
 	answers []answer
 	indexes map[string]uint64 // ModifyIndex by key, as last seen
-	seen    []uint64          // each ModifyIndex
+	seen    []uint64          // every ModifyIndex seen so far
 }
 
 type answer struct {
@@ -126,7 +126,7 @@ func (c *client) send(r row) {
 		c.t.Fatalf("%s: %v", clip(r.line), err)
 	}
 	text, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close() // it has been read to its end
+	_ = resp.Body.Close() // the body was read to its end
 	if err != nil {
 		c.t.Fatalf("%s: %v", clip(r.line), err)
 	}
@@ -162,7 +162,7 @@ var compared = []string{"Allow", "Content-Security-Policy", "Content-Type", "Loc
 
 var (
 	ownFields  = regexp.MustCompile(`,\s*"(Modify|Expire)Time": ?"[^"]*"`)
-	createdAt  = regexp.MustCompile(`"CreateIndex": ?\d+`) // ringkv has no other than ModifyIndex
+	createdAt  = regexp.MustCompile(`"CreateIndex": ?\d+`) // in ringkv, it equals ModifyIndex
 	modifiedAt = regexp.MustCompile(`(?:"ModifyIndex": ?|current modify index )\d+`)
 )
 

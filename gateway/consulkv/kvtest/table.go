@@ -1,8 +1,11 @@
-// Package kvtest compares ringkv's API for Consul's clients with a real Consul. Both get the same
-// requests, those of requests.txt, and must answer alike. It deletes all keys of both.
+// Package kvtest is a differential test of ringkv's Consul-compatible API against a real Consul.
+// Both get the same requests, those of requests.txt, and must respond alike. It is not for a
+// cluster in use: it deletes all keys of both.
 //
 // Both are in the datacenter dc1. ringkv takes values up to 1 MiB, and Consul has a data directory:
 // with -dev it would answer in another form.
+//
+// Start reading at Run, then at requests.txt.
 package kvtest
 
 import (
@@ -25,7 +28,7 @@ type block struct {
 
 // A row is one request.
 type row struct {
-	line    string // of the table
+	line    string // the row as written in the table
 	method  string
 	target  string // path and query, as they are sent
 	body    string
@@ -36,7 +39,7 @@ type row struct {
 // A difference is how ringkv answers otherwise on purpose.
 type difference struct {
 	status int
-	body   string // a part of it
+	body   string // a substring of the expected body
 	why    string
 }
 
@@ -46,7 +49,7 @@ var (
 )
 
 func parse(t *testing.T, table string) (blocks []block) {
-	table = strings.ReplaceAll(table, "\n    ", "") // a line goes on
+	table = strings.ReplaceAll(table, "\n    ", "") // join continuation lines
 	for line := range strings.SplitSeq(table, "\n") {
 		b := len(blocks) - 1
 		switch {
@@ -58,7 +61,7 @@ func parse(t *testing.T, table string) (blocks []block) {
 			if m == nil {
 				t.Fatalf("%s\nin requests.txt: want a status, a text in quotes, and why", line)
 			}
-			status, _ := strconv.Atoi(m[1]) // digits
+			status, _ := strconv.Atoi(m[1]) // the pattern matches only digits
 			blocks[b].rows[len(blocks[b].rows)-1].differs = &difference{status, m[2], m[3]}
 		default:
 			m := rowForm.FindStringSubmatch(line)
@@ -88,7 +91,7 @@ var (
 func expand(s string, indexes map[string]uint64) string {
 	s = repeated.ReplaceAllStringFunc(s, func(form string) string {
 		m := repeated.FindStringSubmatch(form)
-		n, _ := strconv.Atoi(m[2]) // digits
+		n, _ := strconv.Atoi(m[2]) // the pattern matches only digits
 		return strings.Repeat(m[1], n)
 	})
 	return indexOf.ReplaceAllStringFunc(s, func(form string) string {

@@ -1,8 +1,11 @@
-// Package admission bounds requests that fan out into many operations, such as imports and exports.
+// Package admission is admission control for requests that fan out into many operations, such as
+// imports and exports. It is not for requests about one key, which httpapi.Values bounds.
 //
 // Without a bound, a few hundred of them fill the queues to the nodes. Then each fails halfway, and
 // the work that it has done is lost. Here they wait before they begin, in the order of their arrival,
 // and are refused before they have cost anything.
+//
+// Start reading at Queue.Enter.
 package admission
 
 import (

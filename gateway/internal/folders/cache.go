@@ -68,15 +68,15 @@ const (
 type Cache struct {
 	store    Store
 	maxBytes int64
-	used     atomic.Int64 // bytes, also of old snapshots that are still being sent
+	used     atomic.Int64 // bytes in use, including old snapshots that are still being sent
 	full     *limits.Limit
-	reading  *semaphore.Weighted // of values that are read one by one
+	reading  *semaphore.Weighted // bounds the concurrent reads of single values
 
 	scans, updates prometheus.Counter
 
 	mu      sync.Mutex // guards what follows, and the folders' fields that say so
 	folders map[Spec]*Folder
-	idle    list.List          // of *Folder that nobody has open, the longest idle first
+	idle    list.List          // LRU list of the *Folder that nobody has open, longest idle first
 	listed  map[Spec]time.Time // lists that were asked for once, and when
 }
 

@@ -32,7 +32,7 @@ type Folder struct {
 	begun    Mark          // number of reads that have begun
 	read     Mark          // the read that found last
 	failed   Mark          // the latest read that failed although it could ask any node
-	err      error         // of that read
+	err      error         // the error of the read in failed
 	uncached time.Time     // until then only the Summary is read
 }
 

@@ -38,7 +38,7 @@ type Snapshot struct {
 	Oversized bool
 
 	cache *Cache
-	bytes int64 // of all chunks
+	bytes int64 // total size of Chunks
 	refs  atomic.Int32
 }
 
@@ -50,7 +50,7 @@ type Chunk struct {
 	entries []entry // one for each key
 	hash    uint32
 	bytes   int64
-	refs    atomic.Int32 // snapshots that have it
+	refs    atomic.Int32 // number of snapshots that share the chunk
 }
 
 type entry struct {
@@ -63,7 +63,7 @@ const (
 	// chunkBytes is the memory at which a chunk is split. With more, a change copies more; with
 	// less, an answer takes more system calls.
 	chunkBytes = 192 << 10
-	entryBytes = 72 // for each key besides its name and its encoding, with the allocator's slack
+	entryBytes = 72 // overhead per key, including the allocator's slack
 )
 
 // At returns the encoding of key i.

@@ -55,7 +55,7 @@ func number[T any](v Value, into *T, parse func(string) (T, error)) error {
 	if v[0] != '-' && (v[0] < '0' || v[0] > '9') {
 		return v.wrong()
 	}
-	n, err := parse(string(clip(v))) // what is clipped is out of range anyway
+	n, err := parse(string(clip(v))) // a number long enough to be clipped is out of range anyway
 	if err != nil {
 		return &TypeError{Found: "number " + string(clip(v))}
 	}
@@ -70,7 +70,7 @@ func (v Value) Bytes(into *[]byte) (err error) {
 		*into = nil
 	case '"':
 		text := v[1 : len(v)-1]
-		if utf8.Valid(text) { // else it is no base64 in any case
+		if utf8.Valid(text) { // invalid UTF-8 can't be base64 anyway
 			text = unquote(v)
 		}
 		*into, err = base64.StdEncoding.AppendDecode([]byte{}, text)

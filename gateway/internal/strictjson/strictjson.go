@@ -1,12 +1,13 @@
-// Package strictjson decodes JSON from clients with allocations of at most three times its size.
+// Package strictjson is a JSON decoder for untrusted input, which allocates at most three times the
+// size of that input.
 //
 // It reads what encoding/json reads, to the same values: names match in any case, the last of
 // several members wins, null leaves a field as it is, and bytes are base64 or an array of numbers.
 // But encoding/json goes on behind the first wrong member, and allocates an error for each. A body
 // of `"a":1,` repeated costs it dozens of times its size. This package stops at the first.
 //
-// It is for objects with a few known members, and uses no reflection. Start reading at First, whose
-// result all other functions take.
+// It is for objects with a few known members, not for arbitrary types: it uses no reflection. Start
+// reading at First, whose result all other functions take.
 package strictjson
 
 import (
@@ -153,7 +154,7 @@ func clip(b []byte) []byte { return b[:min(len(b), 100)] }
 
 // A TypeError says that a value is of the wrong kind, or out of range.
 type TypeError struct {
-	Member string // whose value it is; empty if it is in no object
+	Member string // the member with the wrong value; empty if the value is in no object
 	Found  string // such as "array" or "number -1"
 }
 
