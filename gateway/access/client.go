@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"hash/maphash"
 	"slices"
@@ -35,16 +34,6 @@ func (c Client) May(ctx context.Context, p Permission, key string) error {
 		return nil
 	}
 	return c.Lacks(p, key)
-}
-
-// MayAll returns nil if the client has a permission on all keys that begin with prefix. It asks one
-// question, and so finds no rules about some of these keys.
-func (c Client) MayAll(ctx context.Context, p Permission, prefix string) error {
-	may, err := c.Which(ctx, p, []string{cmp.Or(prefix, unmatchedKey)})
-	if err == nil && !may.Has(0) {
-		return c.LacksAll(p, prefix)
-	}
-	return err
 }
 
 // unmatchedKey is a key that no ACL rule matches, except for a rule about all keys.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -61,10 +60,10 @@ func (s *server) all(w http.ResponseWriter, r *http.Request, add func(record.Rec
 		return err
 	}
 	prefix, after, ctx := q.Get("prefix"), q.Get("after"), r.Context()
+	if e.checkKeys, err = e.client.AuthorizePrefix(ctx, access.Read, prefix, errHidden); err != nil {
+		return err
+	}
 	if !e.client.Free() { // a backup that lacks keys would be worse than none
-		if err := e.client.MayAll(ctx, access.Read, prefix); err != nil {
-			return err
-		}
 		nothing := func(context.Context, []coordinator.Listed) error { return nil }
 		if err := e.each(ctx, prefix, after, coordinator.ReadOptions{}, nothing); err != nil {
 			return err
@@ -81,7 +80,7 @@ func (e *exporter) each(ctx context.Context, prefix, after string, opt coordinat
 	for {
 		page, err := e.keys.List(ctx, prefix, after, pageSize, opt)
 		if err == nil {
-			err = e.mayRead(ctx, page.Keys)
+			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
 		}
 		if err == nil {
 			err = do(ctx, page.Keys)
@@ -96,23 +95,12 @@ func (e *exporter) each(ctx context.Context, prefix, after string, opt coordinat
 var errHidden = fail(httpapi.Forbidden, "this token can't read all of these keys, and a part of them "+
 	"could pass for the whole: send one that can, or name a prefix below which this one can")
 
-// mayRead returns an error if there is a key that the client may not read.
-func (e *exporter) mayRead(ctx context.Context, keys []coordinator.Listed) error {
-	if e.client.Free() {
-		return nil
-	}
-	may, err := e.client.Which(ctx, access.Read, coordinator.Keys(keys))
-	if slices.Contains(may, false) {
-		return errHidden
-	}
-	return err
-}
-
 type exporter struct {
 	*server
-	client access.Client
-	add    func(record.Record) error
-	reads  int // values to read at a time, so that they take readAhead or less
+	client    access.Client
+	checkKeys access.KeyCheck
+	add       func(record.Record) error
+	reads     int // values to read at a time, so that they take readAhead or less
 }
 
 // page writes the keys of one page.

@@ -3,7 +3,6 @@ package consulkv
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,15 +17,17 @@ const maxDeletes = 512
 // deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
 // one of them.
 func (s *server) deleteAll(ctx context.Context, q *query) error {
-	if err := q.client.MayAll(ctx, access.Write, q.key); err != nil {
+	check, err := q.client.AuthorizePrefix(ctx, access.Write, q.key, nil)
+	if err != nil {
 		return err
 	}
 	if !q.client.Free() {
-		if err := s.eachPage(ctx, q, func([]coordinator.Listed) error { return nil }); err != nil {
+		dryRun := func([]coordinator.Listed) error { return nil }
+		if err := s.eachPage(ctx, q, check, dryRun); err != nil {
 			return err
 		}
 	}
-	return s.eachPage(ctx, q, func(keys []coordinator.Listed) error {
+	return s.eachPage(ctx, q, check, func(keys []coordinator.Listed) error {
 		group, ctx := errgroup.WithContext(ctx)
 		for _, k := range keys {
 			if err := s.deleting.Acquire(ctx, 1); err != nil {
@@ -42,19 +43,15 @@ func (s *server) deleteAll(ctx context.Context, q *query) error {
 	})
 }
 
-// eachPage calls do with all keys that have a common prefix, if the client may write them.
-func (s *server) eachPage(ctx context.Context, q *query,
+// eachPage calls do with each page of the keys that have a common prefix, if it passes check.
+func (s *server) eachPage(ctx context.Context, q *query, check access.KeyCheck,
 	do func([]coordinator.Listed) error) error {
 	for after := ""; ; {
 		page, err := s.Store.List(ctx, q.key, after, pageSize, consistent)
 		if err != nil {
 			return err
 		}
-		may, err := q.client.Which(ctx, access.Write, coordinator.Keys(page.Keys))
-		if err == nil && slices.Contains(may, false) {
-			err = q.client.LacksAll(access.Write, q.key) // as Consul says it: the key itself is a secret
-		}
-		if err == nil {
+		if err = check(ctx, coordinator.Keys(page.Keys)); err == nil {
 			err = do(page.Keys)
 		}
 		if after = page.Next; err != nil || after == "" {

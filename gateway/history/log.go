@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,9 +46,10 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		return err
 	}
 	ctx, q := r.Context(), past.Query{Key: name, Most: pageSize}
+	var checkKeys access.KeyCheck
 	if name == "" || strings.HasSuffix(name, "/") {
 		q.Key, q.Prefix = "", name
-		err = client.MayAll(ctx, access.Read, name)
+		checkKeys, err = client.AuthorizePrefix(ctx, access.Read, name, errHidden)
 	} else {
 		err = client.May(ctx, access.Read, name)
 	}
@@ -72,7 +72,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if q.Key != "" || client.Free() {
 		return s.send(ctx, w, q, func([]past.Line) error { return nil })
 	}
-	check := func(lines []past.Line) error { return mayRead(ctx, client, lines) }
+	check := func(lines []past.Line) error { return checkKeys(ctx, keysOf(lines)) }
 	if err := s.eachPage(ctx, q, check); err != nil { // a log that lacks keys is worse than none
 		return err
 	}
@@ -153,21 +153,19 @@ func (s *server) begin(r *http.Request, q past.Query) (record.Version, error) {
 	return q.From, err
 }
 
-// mayRead returns an error if there is a key that the client may not read. It names none: Consul,
-// too, keeps the names from those who can't read them.
-func mayRead(ctx context.Context, client access.Client, lines []past.Line) error {
+// errHidden names no key: Consul, too, keeps the names from those who can't read them.
+var errHidden = fail(httpapi.Forbidden, "this token can't read all of these keys, and a part of them "+
+	"could pass for the whole: send one that can, or name a folder in which this one can")
+
+// keysOf returns the keys of sorted lines, each once.
+func keysOf(lines []past.Line) []string {
 	var keys []string
 	for _, l := range lines {
 		if len(keys) == 0 || keys[len(keys)-1] != l.Key {
 			keys = append(keys, l.Key)
 		}
 	}
-	may, err := client.Which(ctx, access.Read, keys)
-	if slices.Contains(may, false) {
-		return fail(httpapi.Forbidden, "this token can't read all of these keys, and a part of them "+
-			"could pass for the whole: send one that can, or name a folder in which this one can")
-	}
-	return err
+	return keys
 }
 
 // changes makes changes of lines, which come in order.

@@ -51,7 +51,8 @@ func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return fail(httpapi.BadRequest, err.Error())
 	}
-	if err := mayAsk(r.Context(), client, q); err != nil {
+	checkKeys, err := authorize(r.Context(), client, q)
+	if err != nil {
 		return err
 	}
 	waiting, cancel := context.WithTimeout(r.Context(), pastTurn)
@@ -66,8 +67,8 @@ func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
 		return fail(httpapi.Overloaded, "others read old values here: try again in a moment")
 	}
 	answer, err := a.read(r, q)
-	if err == nil {
-		err = mayRead(r.Context(), client, q, answer)
+	if err == nil && !client.Free() {
+		err = checkKeys(r.Context(), keysOf(answer))
 	}
 	if err != nil {
 		return err
@@ -97,18 +98,17 @@ func (a *archive) read(r *http.Request, q past.Query) (answer *past.Answer, err 
 	return answer, nil
 }
 
-func mayAsk(ctx context.Context, client access.Client, q past.Query) error {
-	if q.Key != "" {
-		return client.May(ctx, access.Read, q.Key)
+// authorize authorizes a query, and returns the check for the keys of its answer.
+func authorize(ctx context.Context, client access.Client, q past.Query) (access.KeyCheck, error) {
+	if q.Key == "" {
+		return client.AuthorizePrefix(ctx, access.Read, q.Prefix, nil)
 	}
-	return client.MayAll(ctx, access.Read, q.Prefix)
+	check := func(ctx context.Context, _ []string) error { return client.May(ctx, access.Read, q.Key) }
+	return check, check(ctx, nil)
 }
 
-// mayRead finds the keys that MayAll has passed over: rules may be about some keys of a folder.
-func mayRead(ctx context.Context, client access.Client, q past.Query, a *past.Answer) error {
-	if client.Free() {
-		return nil
-	}
+// keysOf returns the keys that an answer reveals.
+func keysOf(a *past.Answer) []string {
 	var keys []string
 	for _, l := range a.Lines {
 		keys = append(keys, l.Key)
@@ -116,9 +116,5 @@ func mayRead(ctx context.Context, client access.Client, q past.Query, a *past.An
 	if a.Next != nil {
 		keys = append(keys, a.Next.Key)
 	}
-	may, err := client.Which(ctx, access.Read, slices.Compact(keys))
-	if slices.Contains(may, false) {
-		return client.LacksAll(access.Read, q.Prefix)
-	}
-	return err
+	return slices.Compact(keys)
 }
