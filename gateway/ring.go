@@ -105,5 +105,5 @@ func (g *gateway) owners(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, page)
 }
 
-var errNoRing = &httpapi.Problem{Outcome: httpapi.NoRing,
-	Detail: "no ring is known yet: are nodes registered and passing, and is Consul reachable?"}
+var errNoRing = httpapi.NoRing.WithDetail(
+	"no ring is known yet: are nodes registered and passing, and is Consul reachable?")

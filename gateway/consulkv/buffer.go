@@ -53,7 +53,7 @@ func (b *buffer) wantsHead() bool { return !b.hasTail && b.nameBytes+b.valueByte
 func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key string) string) error {
 	if len(b.head) == 0 {
 		if !b.hold(keys) {
-			return notNow(httpapi.Overloaded,
+			return status500(httpapi.Overloaded,
 				"the requests under way hold all the memory they may: try again in a moment")
 		}
 		return nil

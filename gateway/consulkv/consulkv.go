@@ -148,14 +148,13 @@ func (s *server) kv(w http.ResponseWriter, r *http.Request) error {
 func parse(w http.ResponseWriter, r *http.Request, methods ...string) (*query, error) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, fail(httpapi.BadRequest, http.StatusInternalServerError,
+		return nil, status500(httpapi.BadRequest,
 			"the query is not valid: "+err.Error())
 	}
 	if method := r.Method; !slices.Contains(methods, method) {
 		w.Header().Set("Allow", "OPTIONS,"+strings.Join(methods, ","))
 		if method != http.MethodOptions {
-			return nil, fail(httpapi.MethodNotAllowed, http.StatusMethodNotAllowed,
-				"method "+method+" not allowed")
+			return nil, httpapi.MethodNotAllowed.WithDetail("method " + method + " not allowed")
 		}
 		w.Header().Set("Content-Type", "application/json; charset=utf-8")
 		w.WriteHeader(http.StatusOK)
@@ -164,23 +163,21 @@ func parse(w http.ResponseWriter, r *http.Request, methods ...string) (*query, e
 	return &query{Values: values, header: r.Header}, nil
 }
 
-// fail returns an error with the status that Consul has for it.
-func fail(o *httpapi.Outcome, status int, text string) error {
-	return &httpapi.Problem{Outcome: o, Status: status, Detail: text}
-}
-
 func badRequest(text string) error {
-	return fail(httpapi.BadRequest, http.StatusBadRequest, text)
+	return httpapi.BadRequest.WithDetail(text)
 }
 
-// notNow is an error that passes by itself. Consul's clients try again after a 500 alone.
-func notNow(o *httpapi.Outcome, text string) error {
-	return fail(o, http.StatusInternalServerError, text)
+// status500 returns an error that is sent with status 500: one for which Consul has that status, or a
+// temporary one, since Consul's clients retry only on 500.
+func status500(o *httpapi.Outcome, text string) error {
+	p := o.WithDetail(text)
+	p.Status = http.StatusInternalServerError
+	return p
 }
 
-// notSupported is an error that never passes. The text says what to do instead.
+// notSupported returns a permanent error. The text says what to do instead.
 func notSupported(text string) error {
-	return fail(httpapi.NotSupported, http.StatusNotImplemented, text)
+	return httpapi.NotSupported.WithDetail(text)
 }
 
 // notFound answers 404 with an empty body.

@@ -3,7 +3,6 @@ package consulkv
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"strings"
 	"unicode"
@@ -34,7 +33,7 @@ func keyOf(path string) (string, error) {
 	}
 	key := httpapi.CleanPath(path)
 	if err := checkKey(key); err != nil {
-		return "", fail(httpapi.BadKey, http.StatusInternalServerError,
+		return "", status500(httpapi.BadKey,
 			"invalid key name, "+err.Error())
 	}
 	return key, checkLimits(key)
@@ -71,7 +70,7 @@ func checkKey(key string) error {
 func checkPrintable(path string) error {
 	for _, r := range path {
 		if !unicode.IsPrint(r) {
-			return fail(httpapi.BadKey, http.StatusBadRequest, fmt.Sprintf("the key has the "+
+			return httpapi.BadKey.WithDetail(fmt.Sprintf("the key has the "+
 				"character %U, which can't be seen or looks like a space: type the key again", r))
 		}
 	}

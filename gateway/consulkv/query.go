@@ -41,7 +41,7 @@ func (q *query) number(name string) (n uint64, given bool, err error) {
 	}
 	n, err = strconv.ParseUint(q.Get(name), 10, 64)
 	if err != nil {
-		err = fail(httpapi.BadRequest, http.StatusInternalServerError, err.Error())
+		err = status500(httpapi.BadRequest, err.Error())
 	}
 	return n, true, err
 }
@@ -178,10 +178,10 @@ func (s *server) checkDatacenter(q *query) error {
 	case asked:
 		return nil
 	case "":
-		return notNow(httpapi.NotReady, "this gateway doesn't know its datacenter: leave out dc, "+
+		return status500(httpapi.NotReady, "this gateway doesn't know its datacenter: leave out dc, "+
 			"or try again when Consul answers")
 	}
-	return notNow(httpapi.BadRequest, "No path to datacenter")
+	return status500(httpapi.BadRequest, "No path to datacenter")
 }
 
 // DatacenterOf returns a func for Options.Datacenter, which asks a Consul agent until it has

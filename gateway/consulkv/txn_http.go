@@ -109,8 +109,7 @@ func (s *server) decodeTxn(body []byte) (consul.TxnOps, error) {
 }
 
 func tooLarge(format string, args ...any) error {
-	return fail(httpapi.ValueTooLarge, http.StatusRequestEntityTooLarge,
-		fmt.Sprintf(format, args...))
+	return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf(format, args...))
 }
 
 // isHere reports whether ringkv carries out the operations, and not Consul. All of them have to be

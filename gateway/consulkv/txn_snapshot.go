@@ -50,7 +50,7 @@ func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) 
 		s.values.Give(now.room) // only the values of the last pass are kept
 		before = versions
 	}
-	return snapshot{}, notNow(httpapi.Overloaded, "these keys change all the time, so nobody can "+
+	return snapshot{}, status500(httpapi.Overloaded, "these keys change all the time, so nobody can "+
 		"say what they hold at one moment: try again, or read fewer")
 }
 

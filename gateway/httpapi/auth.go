@@ -48,8 +48,8 @@ func (r *Router) Operators() Routes {
 		}
 		key := r.Access.Placement
 		if err = client.May(req.Context(), access.Write, key); errors.Is(err, access.ErrDenied) {
-			return newProblem(Forbidden, "this is for operators: it needs a Consul token with key:write "+
-				"on "+key+". kvnode sends the one in CONSUL_HTTP_TOKEN")
+			return Forbidden.WithDetail("this is for operators: it needs a Consul token with key:write " +
+				"on " + key + ". kvnode sends the one in CONSUL_HTTP_TOKEN")
 		}
 		return err
 	})

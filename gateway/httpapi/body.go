@@ -40,14 +40,14 @@ func bodySize(r *http.Request, maxValue int64) (int64, error) {
 	// net/http treats a request with neither a length nor chunks as empty. Storing an empty value has
 	// to be explicit.
 	if r.ContentLength == 0 && len(r.Header["Content-Length"]) == 0 {
-		return 0, newProblem(LengthRequired,
+		return 0, LengthRequired.WithDetail(
 			"send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. curl does with -d ''")
 	}
 	return r.ContentLength, nil
 }
 
 func tooLarge(most int64) error {
-	return newProblem(ValueTooLarge,
+	return ValueTooLarge.WithDetail(
 		fmt.Sprintf("the value has more than the %d bytes that this server takes: see -max-value", most))
 }
 
@@ -83,10 +83,10 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([
 			r.Body = http.NoBody // tells sendError that the body was consumed
 			return value, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return nil, newProblem(BodyTimeout, "the body stopped coming, or came too slowly. "+
+			return nil, BodyTimeout.WithDetail("the body stopped coming, or came too slowly. " +
 				"Nothing was stored: send it again, at least 24 KiB in each 15 seconds")
 		case err != nil:
-			return nil, newProblem(BadRequest,
+			return nil, BadRequest.WithDetail(
 				"the body was cut short or is invalid; nothing was stored")
 		}
 	}
@@ -132,7 +132,7 @@ func (v *Values) ReadDecoded(w http.ResponseWriter, r *http.Request) ([]byte, er
 	coding := strings.ToLower(strings.Join(r.Header["Content-Encoding"], ","))
 	zipped := coding == "gzip" || coding == "x-gzip"
 	if !zipped && coding != "" && coding != "identity" {
-		return nil, newProblem(NotSupported, "the only Content-Encoding that is known here is gzip: "+
+		return nil, NotSupported.WithDetail("the only Content-Encoding that is known here is gzip: " +
 			"to store the bytes as they are, leave it out")
 	}
 	body, err := v.Read(w, r, v.MaxValue)
@@ -146,7 +146,7 @@ func (v *Values) ReadDecoded(w http.ResponseWriter, r *http.Request) ([]byte, er
 // unzip decompresses a gzip file. It reserves the size in the trailer (RFC 1952, 2.3.1) and reads
 // no more than that, so a decompression bomb can't exceed the budget.
 func (v *Values) unzip(file []byte) ([]byte, error) {
-	bad := newProblem(BadRequest, "the body is not one valid gzip file, as Content-Encoding says")
+	bad := BadRequest.WithDetail("the body is not one valid gzip file, as Content-Encoding says")
 	in, err := gzip.NewReader(bytes.NewReader(file))
 	if err != nil {
 		return nil, bad
@@ -172,7 +172,7 @@ func (v *Values) Take(n int) error {
 	if v.used.Add(int64(n)) > v.MaxInflight {
 		v.Give(n)
 		v.limit.Reached()
-		return newProblem(Overloaded,
+		return Overloaded.WithDetail(
 			"the requests under way hold all the memory they may: try again in a moment")
 	}
 	return nil

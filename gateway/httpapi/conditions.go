@@ -57,10 +57,10 @@ func Precondition(r *http.Request) (coordinator.Condition, error) {
 	unless, alsoValid := tagsIn(r.Header["If-None-Match"])
 	switch {
 	case match == nil && r.Header["If-Unmodified-Since"] != nil: // RFC 9110, 13.1.4
-		return nil, newProblem(NotSupported, "If-Unmodified-Since is not supported: send the ETag "+
+		return nil, NotSupported.WithDetail("If-Unmodified-Since is not supported: send the ETag " +
 			"that you have seen as If-Match")
 	case !valid || !alsoValid:
-		return nil, newProblem(BadRequest, "If-Match and If-None-Match want versions in quotes "+
+		return nil, BadRequest.WithDetail("If-Match and If-None-Match want versions in quotes " +
 			"as in ETag, with commas between, or * alone")
 	case match == nil && unless == nil:
 		return nil, nil
@@ -112,12 +112,12 @@ func checkParameters(r *http.Request) error {
 		return nil
 	}
 	if hasParameter(r, "ttl") && r.Method != http.MethodPut {
-		return newProblem(BadRequest, "ttl goes with a PUT: it says when the new value expires")
+		return BadRequest.WithDetail("ttl goes with a PUT: it says when the new value expires")
 	}
 	for _, name := range consulOnly {
 		if hasParameter(r, name) {
-			return newProblem(NotSupported, "?"+name+" is for Consul's API, which is at /v1/kv/. If "+
-				"a tool of Consul sent this, CONSUL_HTTP_ADDR must not end in a slash. For writes "+
+			return NotSupported.WithDetail("?" + name + " is for Consul's API, which is at /v1/kv/. If " +
+				"a tool of Consul sent this, CONSUL_HTTP_ADDR must not end in a slash. For writes " +
 				"with a condition, /kv/ has If-Match, and If-None-Match: *")
 		}
 	}
@@ -171,7 +171,7 @@ func decodesTo(encoded, name string) bool {
 func QueryKey(r *http.Request) (string, error) {
 	key, _ := parameter(r, "key")
 	if key == "" {
-		return "", newProblem(BadKey, "name a key: "+r.URL.Path+"?key=mykey1")
+		return "", BadKey.WithDetail("name a key: " + r.URL.Path + "?key=mykey1")
 	}
 	return checkKey(key)
 }

@@ -145,7 +145,8 @@ type Problem struct {
 // Error implements error.
 func (p *Problem) Error() string { return p.Detail }
 
-func newProblem(o *Outcome, detail string) *Problem { return &Problem{Outcome: o, Detail: detail} }
+// WithDetail returns the Problem of this Outcome with a message for people.
+func (o *Outcome) WithDetail(detail string) *Problem { return &Problem{Outcome: o, Detail: detail} }
 
 // FailText sends an error as plain text, as Consul's clients expect.
 func FailText(w http.ResponseWriter, r *http.Request, status int, text string) {

@@ -66,7 +66,7 @@ func (m *headMeter) measure(b []byte, err error) (int, error) {
 	return len(b) - len(rest), nil // net/http answers only if it has begun to parse
 }
 
-var errTooManyParameters = newProblem(BadRequest, "a query has at most 128 parameters")
+var errTooManyParameters = BadRequest.WithDetail("a query has at most 128 parameters")
 
 // admitHead refuses a request whose head is too costly. Otherwise it returns the bytes that it
 // reserved, which releaseHead releases.
@@ -84,7 +84,7 @@ func (r *Router) admitHead(req *http.Request) (room int, err error) {
 	room = headCost * c.head.size
 	if r.values.heads.Add(int64(room)) > r.values.MaxInflight/2 {
 		r.values.limit.Reached()
-		err = newProblem(Overloaded, "requests with more than 4 KiB of path and headers hold all the "+
+		err = Overloaded.WithDetail("requests with more than 4 KiB of path and headers hold all the " +
 			"memory they may: try again in a moment, or send less")
 	} else if err = r.values.Take(room); err == nil {
 		return room, nil

@@ -25,13 +25,13 @@ func PathKey(r *http.Request, prefix string) (string, error) {
 func checkKey(key string) (string, error) {
 	switch {
 	case key == "":
-		return "", newProblem(BadKey, "the key is empty: name one behind /kv/. /v1/kv/?keys lists all")
+		return "", BadKey.WithDetail("the key is empty: name one behind /kv/. /v1/kv/?keys lists all")
 	case len(key) > MaxKey:
-		return "", newProblem(KeyTooLong, "a key has at most 1024 bytes")
+		return "", KeyTooLong.WithDetail("a key has at most 1024 bytes")
 	case !plainText(key):
-		return "", newProblem(BadKey, "a key is UTF-8 without control characters")
+		return "", BadKey.WithDetail("a key is UTF-8 without control characters")
 	case hasDotSegment(key):
-		return "", newProblem(BadKey, "a key has no path segment \".\" or \"..\"")
+		return "", BadKey.WithDetail("a key has no path segment \".\" or \"..\"")
 	}
 	return key, nil
 }

@@ -78,7 +78,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 		return err
 	}
 	if r.Header["Content-Range"] != nil {
-		return newProblem(NotSupported,
+		return NotSupported.WithDetail(
 			"a part of a value can't be written: send the whole, without Content-Range")
 	}
 	rec := record.Record{Key: key}
@@ -121,7 +121,7 @@ func ExpiryTime(r *http.Request) (int64, error) {
 	}
 	long, err := time.ParseDuration(ttl)
 	if err != nil || long < minTTL {
-		return 0, newProblem(BadRequest, "ttl is a time of at least 10s, such as ?ttl=30s")
+		return 0, BadRequest.WithDetail("ttl is a time of at least 10s, such as ?ttl=30s")
 	}
 	return time.Now().Add(long).Add(time.Second - 1).Unix(), nil // the sum of both might overflow
 }
@@ -132,7 +132,7 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
 		return err
 	}
 	if bodyPending(r) {
-		return newProblem(BadRequest, "a DELETE has no body")
+		return BadRequest.WithDetail("a DELETE has no body")
 	}
 	var deleted bool
 	if condition == nil {

@@ -112,7 +112,7 @@ func Metrics(reg *prometheus.Registry) Handler {
 			h.ServeHTTP(w, r)
 			return nil
 		default:
-			return newProblem(Overloaded, "enough scrapes are under way already")
+			return Overloaded.WithDetail("enough scrapes are under way already")
 		}
 	}
 }

@@ -25,12 +25,12 @@ var crossOrigin http.CrossOriginProtection
 // checkOrigin is the middleware that refuses CSRF and DNS rebinding.
 func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
 	if err := crossOrigin.Check(req); err != nil && !fromOwnPage(req) {
-		return newProblem(Forbidden, "a web page of another site sent this request, or a proxy in "+
-			"between has changed Host: "+err.Error())
+		return Forbidden.WithDetail("a web page of another site sent this request, or a proxy in " +
+			"between has changed Host: " + err.Error())
 	}
 	if overLoopback(req) && !r.isSafeHost(hostOf(req.Host)) {
-		return newProblem(Forbidden, "this came over the loopback interface of the server's machine, "+
-			"with an unknown Host, which a web page could have made up. If a proxy there handed it "+
+		return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +
+			"with an unknown Host, which a web page could have made up. If a proxy there handed it " +
 			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost")
 	}
 	return nil

@@ -50,7 +50,7 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 	case err != nil:
 		return err
 	case !rec.Exists():
-		return newProblem(NotFound, "no value is stored under this key")
+		return NotFound.WithDetail("no value is stored under this key")
 	}
 	g.observeSize(int64(len(rec.Value)))
 	if more := len(rec.Value) - taken; more > 0 {
@@ -95,7 +95,7 @@ func (g *getter) respond(
 		h["Ringkv-Ttl"] = []string{strconv.FormatInt(left, 10) + "s"}
 	}
 	if list, _ := tagsIn(in["If-Match"]); list != nil && !list.matches(rec, false, asJSON, asRaw) {
-		return newProblem(PreconditionFailed, "the value has another version: see ETag")
+		return PreconditionFailed.WithDetail("the value has another version: see ETag")
 	}
 	if list, _ := tagsIn(in["If-None-Match"]); list != nil && list.matches(rec, true, forms...) {
 		w.WriteHeader(http.StatusNotModified)

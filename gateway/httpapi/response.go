@@ -100,7 +100,7 @@ func Text(w http.ResponseWriter, status int, body string) {
 func JSON(w http.ResponseWriter, status int, v any) error {
 	body, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
-		return newProblem(Internal, "the answer can't be shown as JSON")
+		return Internal.WithDetail("the answer can't be shown as JSON")
 	}
 	return RawJSON(w, status, append(body, '\n'))
 }
@@ -277,11 +277,11 @@ func ValueType(h http.Header) (string, error) {
 	case len(given) == 0:
 		return "", nil
 	case len(given) > 1:
-		return "", newProblem(BadRequest, "more than one Content-Type: send one, or none")
+		return "", BadRequest.WithDetail("more than one Content-Type: send one, or none")
 	case len(given[0]) > maxType:
-		return "", newProblem(BadRequest, "a Content-Type has at most 256 bytes")
+		return "", BadRequest.WithDetail("a Content-Type has at most 256 bytes")
 	case !plainText(given[0]):
-		return "", newProblem(BadRequest, "a Content-Type is text without control characters")
+		return "", BadRequest.WithDetail("a Content-Type is text without control characters")
 	}
 	essence, _, _ := strings.Cut(given[0], ";")
 	if strings.EqualFold(strings.TrimSpace(essence), "application/x-www-form-urlencoded") {

@@ -253,12 +253,12 @@ var protocolBugs = []testedBug{
 		"./gateway/coordinator -run LeavesTheOutcomeUnknown|LeaveTheOutcomeUnknown"},
 	{bug{"body cut short stored as a value", "gateway/httpapi/body.go",
 		`case err != nil:
-			return nil, newProblem(BadRequest,
+			return nil, BadRequest.WithDetail(
 				"the body was`,
 		`case err != nil && len(value) > 0:
 			return value, nil
 		case err != nil:
-			return nil, newProblem(BadRequest,
+			return nil, BadRequest.WithDetail(
 				"the body was`},
 		"./gateway/httpapi -run TestBadInput|TestAbortedWrites"},
 

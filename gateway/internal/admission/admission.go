@@ -42,8 +42,8 @@ func (q *Queue) Enter(ctx context.Context, weight int) error {
 	ctx, cancel := context.WithTimeout(ctx, MaxWait)
 	defer cancel()
 	if q.room.Acquire(ctx, int64(weight)) != nil {
-		return &httpapi.Problem{Outcome: httpapi.Overloaded,
-			Detail: "too many " + q.what + " are under way here: try again in a moment"}
+		return httpapi.Overloaded.WithDetail(
+			"too many " + q.what + " are under way here: try again in a moment")
 	}
 	return nil
 }
