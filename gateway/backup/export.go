@@ -51,9 +51,8 @@ func (s *server) all(w http.ResponseWriter, r *http.Request, add func(record.Rec
 	if err != nil {
 		return fail(httpapi.BadRequest, "the query is not valid: "+err.Error())
 	}
-	if !r.ProtoAtLeast(1, 1) {
-		return fail(httpapi.VersionNotSupported, "speak HTTP/1.1: with HTTP/1.0, a list that "+
-			"breaks off looks like a whole one")
+	if err := httpapi.RequireHTTP11(r); err != nil {
+		return err
 	}
 	e := &exporter{server: s, add: add, reads: 1}
 	if e.client, err = s.router.Client(r); err != nil {

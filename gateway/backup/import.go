@@ -153,13 +153,14 @@ func (b *batch) counts() string {
 	for _, e := range b.ends {
 		n[e]++
 	}
-	return fmt.Sprintf(`,"stored":%d,"kept":%d,"expired":%d`, n[stored], n[kept], n[expired])
+	return httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]) +
+		httpapi.JSONMember("expired", n[expired])
 }
 
 // problem returns the answer to a batch that has failed.
 func (b *batch) problem() error {
 	p := *httpapi.ProblemOf(b.err)
-	p.Key, p.Members = b.first.Key, fmt.Sprintf(`,"line":%d`, b.first.line)+b.counts()
+	p.Key, p.Members = b.first.Key, httpapi.JSONMember("line", b.first.line)+b.counts()
 	return &p
 }
 

@@ -169,7 +169,7 @@ func explain(err error) error {
 	if old, ok := errors.AsType[*TooOld](err); ok {
 		p := httpapi.Problem{Outcome: httpapi.Gone, Detail: old.Error()}
 		if !old.Since.IsZero() {
-			p.Members = `,"since":"` + old.Since.UTC().Format(time.RFC3339Nano) + `"`
+			p.Members = httpapi.JSONMember("since", old.Since.UTC().Format(time.RFC3339Nano))
 		}
 		return &p
 	}

@@ -37,9 +37,8 @@ func (s *server) mountLog() {
 // log answers with a line for each change of a key. If the name ends in a slash, or is empty, it is
 // a folder, and all keys in it are meant.
 func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error {
-	if !r.ProtoAtLeast(1, 1) {
-		return fail(httpapi.VersionNotSupported, "speak HTTP/1.1: with HTTP/1.0, a list that "+
-			"breaks off looks like a whole one")
+	if err := httpapi.RequireHTTP11(r); err != nil {
+		return err
 	}
 	client, err := s.router.Client(r)
 	if err != nil {

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -139,7 +138,7 @@ type Problem struct {
 	Unknown bool   // the request may have changed something
 	Status  int    // the status under /v1/; 0 for that of the Outcome
 	Consul  string // the detail in Consul's wording, for /v1/; may be empty
-	Members string // more of the JSON object: ,"line":3 for example
+	Members string // further members of the JSON object, made by JSONMember
 }
 
 // Error implements error.
@@ -174,12 +173,12 @@ func (p Problem) body() []byte {
 		outcome = "unknown"
 	}
 	const start = `{"success":false`
-	rest := fmt.Sprintf(`,"error":"%s","title":"%s","status":%d,"detail":%s,"outcome":"%s",`+
-		`"retryable":%t%s}`, p.Outcome.name, p.Outcome.title, p.Outcome.Status,
-		AppendString(nil, clip(p.Detail, maxDetail)), outcome, p.Outcome.retryable, p.Members)
+	rest := JSONMember("error", p.Outcome.name) + JSONMember("title", p.Outcome.title) +
+		JSONMember("status", p.Outcome.Status) + JSONMember("detail", clip(p.Detail, maxDetail)) +
+		JSONMember("outcome", outcome) + JSONMember("retryable", p.Outcome.retryable) + p.Members + "}"
 	key := ""
 	if p.Key != "" && len(p.Key) < maxProblem {
-		key = string(AppendString([]byte(`,"key":`), p.Key))
+		key = JSONMember("key", p.Key)
 	}
 	if len(start)+len(key)+len(rest) > maxProblem {
 		key = ""

@@ -69,6 +69,16 @@ func (a *deadlineWriter) WriteString(s string) (int, error) { return a.Write([]b
 // Unwrap is for http.ResponseController.
 func (a *deadlineWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
+// RequireHTTP11 refuses HTTP/1.0 on a route that streams its response. Without chunked encoding, a
+// client can't tell a truncated response from a complete one.
+func RequireHTTP11(r *http.Request) error {
+	if r.ProtoAtLeast(1, 1) {
+		return nil
+	}
+	return VersionNotSupported.WithDetail(
+		"speak HTTP/1.1: with HTTP/1.0, a list that breaks off looks like a whole one")
+}
+
 // Begun reports whether a part of the response was written, so that its headers can't change any
 // more. w must be the writer that a Handler got.
 func Begun(w http.ResponseWriter) bool { return w.(gin.ResponseWriter).Written() }
@@ -185,6 +195,16 @@ func streamGet(w http.ResponseWriter, key string, r *record.Record) {
 // are escaped, and nothing else. s is UTF-8.
 func AppendString[S string | []byte](b []byte, s S) []byte {
 	return append(appendEscaped(append(b, '"'), s), '"')
+}
+
+// JSONMember returns a member of a JSON object with a leading comma, such as ,"line":3. Unlike
+// encoding/json, it escapes strings as AppendString does, on which the size limit of a Problem relies.
+func JSONMember[V string | int | bool](name string, value V) string {
+	b := append(AppendString([]byte{','}, name), ':')
+	if text, ok := any(value).(string); ok {
+		return string(AppendString(b, text))
+	}
+	return string(fmt.Append(b, value))
 }
 
 // escapes has the JSON escape sequence of each byte that needs one.
