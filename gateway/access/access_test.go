@@ -172,7 +172,8 @@ func TestMadeUpTokens(t *testing.T) {
 		var bad sync.WaitGroup
 		for i := range maxUnknownTokens + 1000 {
 			bad.Go(func() {
-				if r := decisions(with(t, ac, fmt.Sprint("made up ", i)), "app/a"); r != "" && r != "not known" {
+				c := with(t, ac, fmt.Sprint("made up ", i))
+				if r := decisions(c, "app/a"); r != "" && r != "not known" {
 					t.Errorf("a token that was made up may %s", r)
 				}
 			})
@@ -189,7 +190,7 @@ func TestMadeUpTokens(t *testing.T) {
 			t.Errorf("Consul had %d calls at once, want %d at most", f.most, maxCalls)
 		}
 		if len(ac.unknownTokens) > maxUnknownTokens || len(ac.tokens) > 1 {
-			t.Errorf("%d strangers and %d tokens are remembered", len(ac.unknownTokens), len(ac.tokens))
+			t.Errorf("%d unknown and %d known tokens are cached", len(ac.unknownTokens), len(ac.tokens))
 		}
 	})
 }

@@ -138,7 +138,7 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 		ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 		defer cancel()
 		if a, b.err = ac.Consul.Ask(ctx, c.token, questions); b.err != nil {
-			ac.warnThrottled("can't authorize a client's ACL token: the call to Consul failed", "error", b.err)
+			ac.warnThrottled("can't reach Consul to authorize a client's ACL token", "error", b.err)
 		} else if !a.Unknown {
 			c.fetchExpiry(ctx, t)
 		}

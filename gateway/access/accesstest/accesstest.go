@@ -34,7 +34,8 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 			body = `[{"KV":{"Verb":"set","Key":"a"}}]`
 		}
 		status, text := send(t, addr, method, route, body)
-		if status == http.StatusNotFound || status == http.StatusTemporaryRedirect { // the route needs a key
+		// The route may need a key in its path.
+		if status == http.StatusNotFound || status == http.StatusTemporaryRedirect {
 			status, text = send(t, addr, method, route+"/a", body)
 		}
 		isOpen := slices.Contains(open, route)
