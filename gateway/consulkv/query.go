@@ -21,11 +21,11 @@ import (
 type query struct {
 	url.Values
 	header http.Header
-	client access.Client // who asks
+	client access.Client // the sender, for authorization
 	key    string
 
-	index uint64        // the client waits for a change since then; 0 if it doesn't wait
-	wait  time.Duration // at most
+	index uint64        // the index of a blocking query; 0 if the request doesn't block
+	wait  time.Duration // how long a blocking query waits at most
 }
 
 // has reports whether the parameter is there. Its value doesn't matter: ?recurse=false recurses.
@@ -41,7 +41,7 @@ func (q *query) number(name string) (n uint64, given bool, err error) {
 	}
 	n, err = strconv.ParseUint(q.Get(name), 10, 64)
 	if err != nil {
-		err = fail(httpapi.BadRequest, http.StatusInternalServerError, err.Error())
+		err = status500(httpapi.BadRequest, err.Error())
 	}
 	return n, true, err
 }
@@ -129,7 +129,7 @@ func (q *query) checkConflicts(names ...string) error {
 		}
 	}
 	if given > 1 {
-		q.Del("token") // clients log errors
+		q.Del("token") // keep the token out of the error, which clients log
 		return badRequest("Conflicting flags: " + q.Encode() + "\n")
 	}
 	return nil
@@ -178,10 +178,10 @@ func (s *server) checkDatacenter(q *query) error {
 	case asked:
 		return nil
 	case "":
-		return notNow(httpapi.NotReady, "this gateway doesn't know its datacenter: leave out dc, "+
+		return status500(httpapi.NotReady, "this gateway doesn't know its datacenter: leave out dc, "+
 			"or try again when Consul answers")
 	}
-	return notNow(httpapi.BadRequest, "No path to datacenter")
+	return status500(httpapi.BadRequest, "No path to datacenter")
 }
 
 // DatacenterOf returns a func for Options.Datacenter, which asks a Consul agent until it has

@@ -1,0 +1,131 @@
+package httpapi
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// This file classifies where a request comes from: a local program, a reverse proxy on this
+// machine, another machine, or a browser.
+//
+// A web page can make a browser send requests to any address, including this machine's loopback
+// interface, which otherwise only trusted programs reach. Two attacks are refused:
+//
+//   - Cross-site request forgery (CSRF): a state-changing request from another site. The browser
+//     reveals it in Sec-Fetch-Site or Origin.
+//   - DNS rebinding: the owner of evil.example points that name to 127.0.0.1, so that the browser
+//     treats this program as the page's own origin. The Host header still has the name.
+
+// crossOrigin detects CSRF: https://pkg.go.dev/net/http#CrossOriginProtection.
+var crossOrigin http.CrossOriginProtection
+
+// checkOrigin is the middleware that refuses CSRF and DNS rebinding.
+func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
+	if err := crossOrigin.Check(req); err != nil && !fromOwnPage(req) {
+		return Forbidden.WithDetail("a web page of another site sent this request, or a proxy in " +
+			"between has changed Host: " + err.Error())
+	}
+	if overLoopback(req) && !r.isSafeHost(hostOf(req.Host)) {
+		return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +
+			"with an unknown Host, which a web page could have made up. If a proxy there handed it " +
+			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost")
+	}
+	return nil
+}
+
+// fromOwnPage reports whether the gateway's own web page sent a request. Behind a reverse proxy
+// that rewrites Host, Origin alone can't show that, so the page adds a custom header. Browsers
+// allow one on a cross-origin request only if the server permits it by CORS, which ringkv never
+// does. If the browser sends Sec-Fetch-Site, that takes precedence.
+func fromOwnPage(r *http.Request) bool {
+	return r.Header.Get("Ringkv-Page") != "" && r.Header.Get("Sec-Fetch-Site") == ""
+}
+
+// isSafeHost reports whether a Host is immune to DNS rebinding: an IP address, a name that public
+// DNS doesn't resolve (one without a dot, or below .consul), or one of this program's own names.
+func (r *Router) isSafeHost(host string) bool {
+	if _, err := netip.ParseAddr(host); err == nil || !strings.Contains(host, ".") {
+		return true
+	}
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	return strings.HasSuffix(host, ".consul") ||
+		slices.ContainsFunc(r.Names,
+			func(name string) bool { return strings.EqualFold(name, host) })
+}
+
+// mayBeBrowser reports whether a request could come from a browser. Browsers always send
+// Accept-Language: a page can change it, but can't remove it. Few other clients send it, and those
+// must stay free to use private DNS names such as ringkv.prod.
+func mayBeBrowser(r *http.Request) bool { return r.Header["Accept-Language"] != nil }
+
+// hostOf returns the host in a Host header, which may have a port.
+func hostOf(header string) string {
+	if host, _, err := net.SplitHostPort(header); err == nil {
+		return host
+	}
+	return strings.Trim(header, "[]")
+}
+
+// FromLoopback reports whether a request is local: sent over loopback by a program on this machine,
+// and not forwarded by a reverse proxy there, whose client may be anywhere. Headers can be spoofed,
+// so they can only take trust away, and never grant it.
+func FromLoopback(r *http.Request) bool {
+	for name := range r.Header {
+		if name == "Via" || strings.Contains(name, "Forwarded") || strings.HasSuffix(name, "-Ip") {
+			return false
+		}
+	}
+	// By default nginx adds no forwarding header, but it speaks HTTP/1.0, which clients no longer do.
+	return overLoopback(r) && r.ProtoAtLeast(1, 1)
+}
+
+func overLoopback(r *http.Request) bool {
+	from, err := netip.ParseAddrPort(r.RemoteAddr)
+	return err == nil && from.Addr().Unmap().IsLoopback()
+}
+
+// isRemote reports whether a connection came from another machine. One from a reverse proxy on this
+// machine did not.
+func isRemote(r *http.Request) bool {
+	from, err := netip.ParseAddrPort(r.RemoteAddr) // fails for an address that TrustLoopback marked
+	return err == nil && !from.Addr().Unmap().IsLoopback()
+}
+
+// CommandIP is the source address of `kvnode leave` and `kvnode remove`. A reverse proxy connects
+// from 127.0.0.1, and its clients can't choose another address. On Linux, all of 127.0.0.0/8 is
+// loopback.
+var CommandIP = net.IPv4(127, 82, 75, 86)
+
+// TrustLoopback implements -trust-loopback. If trusted is false, it wraps h so that no request
+// counts as local, except from CommandIP. That is for a program behind a reverse proxy that can't
+// be detected, such as a TCP proxy.
+func TrustLoopback(h http.Handler, trusted bool) http.Handler {
+	if trusted {
+		return h
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		host, _, _ := net.SplitHostPort(r.RemoteAddr)
+		if overLoopback(r) && host != CommandIP.String() {
+			r = r.WithContext(r.Context()) // a shallow copy, whose RemoteAddr may be changed
+			r.RemoteAddr = "proxy or " + r.RemoteAddr
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// TypedByHand reports whether a GET comes from a tool such as curl that addresses localhost, and
+// not from a browser. It is the CSRF check of /destroy, the only route on which a GET changes
+// state.
+func TypedByHand(r *http.Request) bool {
+	for _, header := range []string{"Sec-Fetch-Site", "Origin", "Referer"} {
+		if r.Header.Get(header) != "" {
+			return false
+		}
+	}
+	host := hostOf(r.Host)
+	ip, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
+}
