@@ -35,7 +35,7 @@ INTO := bin
 programs:
 	$(SHIP) -o $(INTO)/kvnode ./node
 	$(SHIP) -o $(INTO)/kvgateway ./gateway
-	$(BUILD) -o $(INTO)/ringkv ./gateway/ringkv
+	$(BUILD) -o $(INTO)/ringkv ./deploy/ringkv
 
 # Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
 PREFIX ?= /usr/local

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/moment"
+	"ringkv/gateway/moment"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )

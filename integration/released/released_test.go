@@ -122,7 +122,7 @@ func build(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, of := range map[string]string{
-		"kvnode": "./node", "kvgateway": "./gateway", "ringkv": "./gateway/ringkv",
+		"kvnode": "./node", "kvgateway": "./gateway", "ringkv": "./deploy/ringkv",
 	} {
 		cmd := exec.Command("go", "build", "-o", filepath.Join(dir, name), of)
 		cmd.Dir = "../.."

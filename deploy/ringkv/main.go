@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/internal/moment"
+	"ringkv/gateway/moment"
 	"ringkv/gateway/settings"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/internal/moment"
+	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 )
 
