@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"ringkv/gateway/backup"
+	"ringkv/gateway/usage"
 )
 
 var duCommand = command{
@@ -29,7 +29,7 @@ func du(ctx context.Context, c call) error {
 	defer resp.Body.Close()
 	folders := 0
 	err = eachLine(resp.Body, func(line []byte) error {
-		var f backup.Folder
+		var f usage.Folder
 		if err := decode(line, &f); err != nil {
 			return err
 		}

@@ -16,12 +16,10 @@ import (
 	"ringkv/gateway/usage"
 )
 
-// A Folder is all keys whose names go on alike up to the next slash.
-type Folder struct {
-	Name  string `json:"name"`
-	Keys  int64  `json:"keys"`
-	Bytes int64  `json:"bytes"` // of their values
-}
+// Folder is a line of /du.
+//
+// Deprecated: Use usage.Folder, which a client can import without linking the HTTP server.
+type Folder = usage.Folder
 
 const (
 	// quiet is for how long a client hears nothing, about. Some give up after two minutes.
@@ -39,7 +37,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer s.exporting.Leave(1)
 	prefix := r.URL.Query().Get("prefix")
-	t := &totals{w: w, out: json.NewEncoder(w), own: Folder{Name: prefix}, heard: time.Now()}
+	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix}, heard: time.Now()}
 	var err error
 	if s.maySum(r) {
 		err = s.sum(w, r, t)
@@ -114,9 +112,9 @@ func (s *server) addSlowly(w http.ResponseWriter, r *http.Request, t *totals, af
 type totals struct {
 	w     http.ResponseWriter
 	out   *json.Encoder
-	own   Folder    // the keys that lie in the prefix itself
-	at    Folder    // the folder that isn't complete yet
-	heard time.Time // when the client last got a space
+	own   usage.Folder // the keys that lie in the prefix itself
+	at    usage.Folder // the folder that isn't complete yet
+	heard time.Time    // when the client last got a space
 }
 
 func (t *totals) addRecord(rec record.Record) error {
@@ -125,32 +123,32 @@ func (t *totals) addRecord(rec record.Record) error {
 	if slash := strings.IndexByte(rec.Key[len(name):], '/'); slash >= 0 {
 		name = rec.Key[:len(name)+slash+1]
 	}
-	return t.add(Folder{name, 1, int64(len(rec.Value))})
+	return t.add(usage.Folder{Name: name, Keys: 1, Bytes: int64(len(rec.Value))})
 }
 
 func (t *totals) addSums(folders []usage.Folder) error {
 	t.keepAlive()
 	for _, f := range folders {
-		if err := t.add(Folder(f)); err != nil {
+		if err := t.add(f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *totals) add(f Folder) (err error) {
+func (t *totals) add(f usage.Folder) (err error) {
 	sum := &t.at
 	if f.Name == t.own.Name {
 		sum = &t.own
 	} else if f.Name != t.at.Name {
-		err, t.at = t.write(t.at), Folder{Name: f.Name}
+		err, t.at = t.write(t.at), usage.Folder{Name: f.Name}
 	}
 	sum.Keys += f.Keys
 	sum.Bytes += f.Bytes
 	return err
 }
 
-func (t *totals) write(f Folder) error {
+func (t *totals) write(f usage.Folder) error {
 	if f.Keys == 0 {
 		return nil
 	}
