@@ -18,17 +18,17 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// This file is which gateway a command asks, and how Consul's variables apply to it.
+// This file chooses the gateway of a command, and applies Consul's environment variables to it.
 
 // defaultGateway is a variable so that tests can use a port of their own.
 var defaultGateway = "localhost:8001"
 
-// probeTimeout is for the answer that tells a gateway from a Consul agent.
+// probeTimeout limits the request that tells a gateway from a Consul agent.
 const probeTimeout = 3 * time.Second
 
-// chooseGateway returns a client of the gateway at address. Without one, it is that in
+// chooseGateway returns a client of the gateway at address. If address is empty, it uses
 // CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is empty
-// or names a Consul agent, it is the default gateway.
+// or names a Consul agent, it uses the default gateway.
 func chooseGateway(address, token string) (*client, error) {
 	if address != "" {
 		return newClient(address, token)
@@ -38,7 +38,8 @@ func chooseGateway(address, token string) (*client, error) {
 			return c, err
 		}
 	}
-	// CONSUL_HTTP_SSL is about the agent then, and the token stays on this machine.
+	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
+	// the default gateway is on this machine.
 	return clientOf(&url.URL{Scheme: "http", Host: defaultGateway}, token)
 }
 
@@ -67,7 +68,7 @@ func fromConsulAddress(address, token string) (*client, error) {
 			"gateway at %s", api.HTTPAddrEnvName, u.Host, defaultGateway)
 		return nil, nil
 	case isPast:
-		hint("ignoring /at/%s in %s: this command works on the present keys", shown(at),
+		hint("ignoring /at/%s in %s: this command works on the present keys", printable(at),
 			api.HTTPAddrEnvName)
 	}
 	return c, err // a gateway that is down is no reason to work on another cluster
@@ -104,8 +105,8 @@ func newClient(address, token string) (*client, error) {
 	return clientOf(u, token)
 }
 
-// parseAddress returns the URL of an address. As for `consul kv`, CONSUL_HTTP_SSL=true makes it one
-// with https, even if it begins with http://.
+// parseAddress returns the URL of an address. As for `consul kv`, CONSUL_HTTP_SSL=true selects
+// https, even if the address begins with http://.
 func parseAddress(address string) (*url.URL, error) {
 	text := address
 	if !strings.Contains(text, "://") {
@@ -132,9 +133,10 @@ func boolVariable(name string, unset bool) (bool, error) {
 
 func clientOf(u *url.URL, token string) (c *client, err error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.ResponseHeaderTimeout = patience
-	transport.MaxIdleConnsPerHost = undosAtOnce
-	// A plain address may redirect to https. Files that it may never need are no reason to fail.
+	transport.ResponseHeaderTimeout = idleTimeout
+	transport.MaxIdleConnsPerHost = undoConcurrency
+	// An http:// address may redirect to https, so it gets the TLS settings too. It may never need
+	// them, so an error in them is ignored.
 	if transport.TLSClientConfig, err = consulTLS(); err != nil && u.Scheme == "https" {
 		return nil, err
 	}

@@ -17,49 +17,49 @@ type event struct {
 	Change  string // put, delete or expire
 	Size    int64
 	Version record.Version
-	At      record.Version // when it can be seen: /log/ may begin with what is older
+	At      record.Version // a time at which /at/ has the value: Version may precede the retention
 
-	// These come with small values.
+	// The gateway sends these only with small values.
 	Value       *string
 	ValueBase64 []byte `json:"value_base64"`
 	Type        string
 	Flags       uint64
 	Expires     int64
-	Known       record.Version // in the ETag; zero if that is Version
+	Known       record.Version // the version in the ETag; zero if that is Version
 
-	Over bool // its ttl is
+	Expired bool // the value's TTL has run out
 }
 
 func (e event) put() bool { return e.Change == "put" }
 
-// log asks for the events of a key, or of all keys in a folder. If since is zero, it asks for all
-// that are known.
+// log requests the events of a key, or of all keys in a folder. If since is zero, it requests the
+// whole retained history.
 func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 	*http.Response, error,
 ) {
 	if !since.IsZero() {
 		query.Set("since", since.String())
 	}
-	resp, err := c.gateway.insist(ctx, request{path: "/log/" + c.arg(), query: query})
+	resp, err := c.gateway.fetchWithRetry(ctx, request{path: "/log/" + c.arg(), query: query})
 	if f, ok := errors.AsType[*failure](err); ok && !f.Since.IsZero() {
-		err = &tooOld{f.Since}
+		err = &tooOldError{f.Since}
 	}
 	return resp, err
 }
 
-// A tooOld says that not all changes since some time are known any more.
-type tooOld struct {
-	known time.Time // from when on they are
+// A tooOldError says that the requested time lies before the retained history.
+type tooOldError struct {
+	known time.Time // where the retained history begins
 }
 
-func (e *tooOld) Error() string {
+func (e *tooOldError) Error() string {
 	return "the past of these keys isn't known that far back: name " + e.next() + " or a later time"
 }
 
-// next returns the first full second of what is known, as people can type it.
-func (e *tooOld) next() string {
+// next returns the first full second of the retained history, in a form that -since and -to take.
+func (e *tooOldError) next() string {
 	second := e.known.Add(time.Second - 1).Truncate(time.Second)
-	return strings.Replace(clock(second), " ", "T", 1)
+	return strings.Replace(shortTime(second), " ", "T", 1)
 }
 
 // events calls do with each event. Those of a key come together, the oldest first. That one may be
@@ -88,22 +88,22 @@ func (c call) events(ctx context.Context, since record.Version, do func(event) e
 			return err
 		}
 		e.At = record.Later(e.Version, since)
-		e.Over = isOver(e.Expires, resp)
+		e.Expired = hasExpired(e.Expires, resp)
 		return do(e)
 	})
 }
 
-// isOver reports whether a ttl is over, by the clock of the gateway that answers.
-func isOver(expires int64, resp *http.Response) bool {
+// hasExpired reports whether an expiry time has passed, by the clock of the gateway that responded.
+func hasExpired(expires int64, resp *http.Response) bool {
 	now, err := http.ParseTime(resp.Header.Get("Date"))
 	return err == nil && expires != 0 && expires <= now.Unix()
 }
 
-// A change is what has become of a key since some time.
+// A change sums up the events of one key since a point in time.
 type change struct {
-	Was   event // at that time; if there was no value, it has the key only
-	First event // after it
-	Is    event // the last one
+	Was   event // the state at that time; only Key is set if there was no value
+	First event // the first event after that time
+	Is    event // the latest event
 }
 
 // changes calls add with each key that has changed since then.

@@ -23,41 +23,43 @@ import (
 )
 
 const (
-	patience  = 2 * time.Minute  // for a sign of life from a gateway that has a request
-	firstWait = time.Second      // before a request is repeated; then twice as long each time
-	lastWait  = 16 * time.Second // before it is repeated for the last time
+	// idleTimeout limits the wait for the header of a response, and for each read of its body.
+	idleTimeout = 2 * time.Minute
+	// The pause before a retry doubles from minBackoff. The retry after maxBackoff is the last.
+	minBackoff = time.Second
+	maxBackoff = 16 * time.Second
 )
 
-// A client asks one gateway.
+// A client sends HTTP requests to one gateway.
 type client struct {
-	url     url.URL
-	origin  string // where the URL came from, for messages; empty if the user gave it
-	token   string
-	http    http.Client
-	reached atomic.Bool // it has answered before
-	waits   sync.Once   // says that it does
+	url      url.URL
+	origin   string // where the URL came from, for messages; empty if the user gave it
+	token    string
+	http     http.Client
+	reached  atomic.Bool // the gateway has responded before, so its address is right
+	announce sync.Once   // prints the notice about retries
 }
 
-// A failure is why a gateway didn't do what it was asked for.
+// A failure is an error response of a gateway, or the lack of a response.
 type failure struct {
 	answer
-	passing bool           // it may pass by itself
-	present record.Version // of the value that a condition has met; zero if there is none
+	transient bool           // a retry may succeed
+	present   record.Version // the key's current version after a failed precondition, or zero
 }
 
 func (f *failure) Error() string { return f.Detail }
 
-// An answer is what a gateway says in JSON.
+// An answer is the JSON body of an error response, or of a response to /import.
 type answer struct {
-	Error, Detail string // of an error
+	Error, Detail string // the error's name, and its text for people
 	Retryable     bool
-	Since         time.Time // from when on the past is known, if that isn't enough
+	Since         time.Time // where the retained history begins, if the request went further back
 
-	Stored, Kept, Expired int // of /import
-	Line                  int // that has the error
+	Stored, Kept, Expired int // the counts of an import
+	Line                  int // the line of an import that failed
 }
 
-// A request is what a gateway is asked for.
+// A request is an HTTP request to a gateway, without the address and credentials.
 type request struct {
 	method string // empty for GET
 	path   string // not encoded; a key in it may have any form, such as a//b
@@ -66,20 +68,20 @@ type request struct {
 	body   []byte
 }
 
-// ask sends a request. If it isn't done, the error is a *failure. While the answer is read, it may
-// pause, but not go silent.
-func (c *client) ask(ctx context.Context, r request) (*http.Response, error) {
+// fetch sends a request once, and returns a successful response, whose body is subject to
+// idleTimeout. Unless ctx has ended, the error is a *failure.
+func (c *client) fetch(ctx context.Context, r request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	resp, err := c.send(ctx, r)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &alert{resp.Body, ctx, cancel}
+	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel}
 	return resp, nil
 }
 
-// do sends a request, and returns any answer.
+// do sends a request, and returns the response whatever its status.
 func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
 	to := c.url
 	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.path, ""
@@ -95,6 +97,7 @@ func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
 	return c.http.Do(req)
 }
 
+// send is do, but turns anything other than a successful response into an error.
 func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 	resp, err := c.do(ctx, r)
 	if err != nil && ctx.Err() != nil {
@@ -110,37 +113,37 @@ func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 	}
 	defer resp.Body.Close()
 	f := new(failure)
-	f.present, _ = record.ParseVersion(version)              // mostly, there is none
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // half of an error is none
+	f.present, _ = record.ParseVersion(version)              // most errors have no ETag
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
 	if json.Unmarshal(text, &f.answer) != nil || f.answer.Error == "" || f.answer.Error == "not_found" {
 		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
-			"this program?", c.url.Host+c.origin, resp.Status, shown(r.path))
+			"this program?", c.url.Host+c.origin, resp.Status, printable(r.path))
 	}
-	f.passing = f.Retryable
+	f.transient = f.Retryable
 	return nil, f
 }
 
-// An alert is a body that ends with an error when the gateway goes silent. Only the time within
-// Read counts.
-type alert struct {
+// An idleTimeoutBody is a response body that fails when the gateway sends nothing for idleTimeout.
+// Only the time within Read counts, so a slow consumer never triggers it.
+type idleTimeoutBody struct {
 	io.ReadCloser
-	ctx    context.Context // of the request
+	ctx    context.Context // the request's context, which cancel ends
 	cancel context.CancelCauseFunc
 }
 
-func (a *alert) Read(b []byte) (int, error) {
-	silence := time.AfterFunc(patience, func() { a.cancel(errors.New("the gateway went silent")) })
+func (b *idleTimeoutBody) Read(p []byte) (int, error) {
+	silence := time.AfterFunc(idleTimeout, func() { b.cancel(errors.New("the gateway went silent")) })
 	defer silence.Stop()
-	n, err := a.ReadCloser.Read(b)
+	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
-		err = cmp.Or(context.Cause(a.ctx), err)
+		err = cmp.Or(context.Cause(b.ctx), err)
 	}
 	return n, err
 }
 
-func (a *alert) Close() error {
-	defer a.cancel(nil)
-	return a.ReadCloser.Close()
+func (b *idleTimeoutBody) Close() error {
+	defer b.cancel(nil)
+	return b.ReadCloser.Close()
 }
 
 func decode(text []byte, into any) error {
@@ -150,37 +153,40 @@ func decode(text []byte, into any) error {
 	return nil
 }
 
-func brokenOff(err error) error {
-	return &failure{answer: answer{Detail: "the answer breaks off: " + err.Error()}, passing: true}
+// truncated returns the error for a response body that ended early. A retry may succeed.
+func truncated(err error) error {
+	return &failure{answer: answer{Detail: "the answer breaks off: " + err.Error()}, transient: true}
 }
 
-// get decodes an answer, and returns its text.
-func (c *client) get(ctx context.Context, r request, into any) ([]byte, error) {
-	resp, err := c.ask(ctx, r)
+// fetchJSON decodes the body of a response, and also returns it as it came.
+func (c *client) fetchJSON(ctx context.Context, r request, into any) ([]byte, error) {
+	resp, err := c.fetch(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20)) // a row of a node takes 400 bytes
+	text, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20)) // /cluster takes 400 bytes per node
 	if err != nil {
-		return nil, brokenOff(err)
+		return nil, truncated(err)
 	}
 	return text, decode(text, into)
 }
 
-// longest is how many bytes a line may have: twice those of the largest value of any gateway.
-const longest = 2*64<<20 + 64<<10
+// maxLine is the length limit of a line of JSON: twice the largest value that any gateway takes,
+// and room for the other members.
+const maxLine = 2*64<<20 + 64<<10
 
-// eachLine calls do with each line of a list, which is whole if there is no error.
+// eachLine calls do with each line of a streamed response. If it returns nil, the stream was
+// complete.
 func eachLine(list io.Reader, do func(line []byte) error) error {
 	limited := &io.LimitedReader{R: list}
 	for in := bufio.NewReaderSize(limited, 256<<10); ; {
-		limited.N = longest
+		limited.N = maxLine
 		line, err := in.ReadBytes('\n')
 		if err == io.EOF && len(line) == 0 {
 			return nil
 		} else if err != nil {
-			return brokenOff(err)
+			return truncated(err)
 		}
 		if err := do(line); err != nil {
 			return err
@@ -188,31 +194,32 @@ func eachLine(list io.Reader, do func(line []byte) error) error {
 	}
 }
 
-// insist is ask, until it is done, or has failed for good.
-func (c *client) insist(ctx context.Context, r request) (resp *http.Response, err error) {
-	err = c.persist(ctx, func() (bool, error) {
-		resp, err = c.ask(ctx, r)
+// fetchWithRetry is fetch with retries after transient failures.
+func (c *client) fetchWithRetry(ctx context.Context, r request) (resp *http.Response, err error) {
+	err = c.retry(ctx, func() (bool, error) {
+		resp, err = c.fetch(ctx, r)
 		return false, err
 	})
 	return resp, err
 }
 
-// persist calls try until it is done, has failed for good, or has failed too often without getting
-// any further. It tells people why they wait.
-func (c *client) persist(ctx context.Context, try func() (further bool, err error)) error {
-	for wait := firstWait; ; wait *= 2 {
-		further, err := try()
+// retry calls try, with exponential backoff and jitter, until it succeeds, fails permanently, or
+// has failed too often in a row without making progress. The first retry is announced on standard
+// error.
+func (c *client) retry(ctx context.Context, try func() (progressed bool, err error)) error {
+	for wait := minBackoff; ; wait *= 2 {
+		progressed, err := try()
 		f, failed := errors.AsType[*failure](err)
-		if !failed || !f.passing || ctx.Err() != nil {
+		if !failed || !f.transient || ctx.Err() != nil {
 			return err
 		}
-		if further {
-			wait = firstWait
+		if progressed {
+			wait = minBackoff
 		}
-		if wait > lastWait {
+		if wait > maxBackoff {
 			return err
 		}
-		c.waits.Do(func() { fmt.Fprintf(os.Stderr, "ringkv: trying again for a minute: %v\n", err) })
+		c.announce.Do(func() { fmt.Fprintf(os.Stderr, "ringkv: trying again for a minute: %v\n", err) })
 		select {
 		case <-time.After(wait/2 + rand.N(wait)):
 		case <-ctx.Done():

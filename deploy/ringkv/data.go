@@ -14,7 +14,7 @@ import (
 	"ringkv/node/stopped"
 )
 
-// exportData is export for a cluster that doesn't run. It reads the data directories of its nodes.
+// exportData is the offline export: it reads the data directories of stopped nodes.
 func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (err error) {
 	cluster, err := stopped.Open(dirs)
 	if err != nil {
@@ -27,10 +27,10 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 			"without, add -incomplete",
 			max(1, 100*slots/hashring.Slots), strings.Join(nodes, ", "))
 	}
-	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), newKeyCount(c.out), 0
+	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), newKeyCounter(c.out), 0
 	damaged, err := cluster.Each(c.arg(), func(rec record.Record) error {
 		if keys++; keys%1000 == 0 {
-			_ = bar.Set(keys) // a terminal that is gone
+			_ = bar.Set(keys) // fails only if the terminal is gone
 		}
 		if ctx.Err() != nil {
 			return errors.New("stopped before the end, so keys are missing: export them again")
@@ -47,5 +47,5 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 			"comma before it", c.arg())
 	}
 	_ = bar.Finish()
-	return errors.Join(c.orNoKey(keys, err), flush(out, err))
+	return errors.Join(c.explainEmptyList(keys, err), flush(out, err))
 }

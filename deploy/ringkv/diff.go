@@ -12,25 +12,26 @@ import (
 
 var diffCommand = command{
 	name: "diff", args: "[KEY]",
-	about: "shows what KEY was and is, or all keys in a folder",
+	about: "compares KEY, or all keys in a folder, with a point in time",
 	more: `
   ringkv diff -since 1h app/
   ringkv diff -since 14:05
 
-A folder ends in a slash. Without KEY, you see all keys. Without -since, you see
-the last hour, or as much of it as is known. Of long values, you see where they
-begin to differ.`,
+A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one
+hour ago, or to the start of the retained history if that is later. Each line has the
+time of the last change, the key, and the old and the current value. Long values are
+shown from where they begin to differ.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		since := momentFlag(flags, "since", "compare with what was there at")
+		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("comparing with %s", understood(*since))
+				hint("comparing with %s", timeWithZone(*since))
 				return diff(ctx, c, *since)
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
-			if old, ok := errors.AsType[*tooOld](err); ok {
+			if old, ok := errors.AsType[*tooOldError](err); ok {
 				hint("the past of these keys is known since %s: this begins there",
-					clock(old.known))
+					shortTime(old.known))
 				err = diff(ctx, c, record.At(old.known))
 			}
 			return err
@@ -40,14 +41,14 @@ begin to differ.`,
 
 func diff(ctx context.Context, c call, since record.Version) error {
 	const head = "CHANGED\tKEY\tWAS\tIS\n"
-	printed, err := rows(ctx, c.out, head, atOnce, func(add func(change) error) error {
+	printed, err := printRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := c.gateway.compare(ctx, ch.Was, ch.Is)
 		if err != nil || same {
 			return "", err
 		}
-		return fmt.Sprintf("%s\t%s\t%s\t%s\n", stamp(ch.Is.Version), shown(ch.Is.Key), was, is), nil
+		return fmt.Sprintf("%s\t%s\t%s\t%s\n", timestamp(ch.Is.Version), printable(ch.Is.Key), was, is), nil
 	})
-	return c.orUnchanged(ctx, since, printed, err)
+	return c.explainEmptyHistory(ctx, since, printed, err)
 }

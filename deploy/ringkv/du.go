@@ -11,18 +11,18 @@ import (
 
 var duCommand = command{
 	name: "du", args: "[PREFIX]", run: du,
-	about: "shows how many keys and bytes the folders below PREFIX have",
+	about: "shows the number of keys and bytes in each folder below PREFIX",
 	more: `
   ringkv du
   ringkv du app/
 
-Keys that lie in PREFIX itself are on the last line. The nodes add up the sizes
-from their index. With a token, or during a rebalance, all values are read, which
-takes as long as an export.`,
+The columns are keys, bytes of their values, and folder. Keys directly in PREFIX are
+counted on the last line. The nodes add up the sizes from their indexes. With an ACL
+token, or during a rebalance, all values are read, which takes as long as an export.`,
 }
 
 func du(ctx context.Context, c call) error {
-	resp, err := c.gateway.ask(ctx, request{path: "/du", query: url.Values{"prefix": {c.arg()}}})
+	resp, err := c.gateway.fetch(ctx, request{path: "/du", query: url.Values{"prefix": {c.arg()}}})
 	if err != nil {
 		return err
 	}
@@ -34,14 +34,15 @@ func du(ctx context.Context, c call) error {
 			return err
 		}
 		folders++
-		_, err := fmt.Fprintf(c.out, "%9d %14d  %s\n", f.Keys, f.Bytes, shown(f.Name))
+		_, err := fmt.Fprintf(c.out, "%9d %14d  %s\n", f.Keys, f.Bytes, printable(f.Name))
 		return err
 	})
-	return c.orNoKey(folders, err)
+	return c.explainEmptyList(folders, err)
 }
 
-// shown returns a name as a terminal can show it.
-func shown(name string) string {
+// printable returns a name in a form that is safe for a terminal: quoted if it has special
+// characters, and a dot if it is empty.
+func printable(name string) string {
 	if name == "" {
 		return "."
 	}

@@ -23,15 +23,17 @@ var exportCommand = command{
   ringkv export app/ > app.jsonl
   ringkv export -data node1,node2,node3 > keys.jsonl
 
-Each key is a line of JSON. ringkv import takes them back. If the exit status
-isn't 0, some keys are missing, or none begins with PREFIX.
+Each key is one line of JSON, which ringkv import restores. A non-zero exit status
+means that the export is incomplete, or that no key begins with PREFIX. The export
+is not a snapshot: each key is read at some moment while it runs. Keys that
+-consul-keys keeps in Consul are not included.
 
-The last example reads the data directories of nodes that don't run, also those
-of earlier versions.`,
+With -data, it reads the data directories of stopped nodes, including those of
+earlier versions, and needs no gateway.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var dirs []string
-		flags.Func("data", "read these data `directories` of nodes that have stopped, "+
-			"with commas between them, and ask no gateway", func(list string) error {
+		flags.Func("data", "comma-separated data `directories` of stopped nodes, to read "+
+			"instead of a gateway", func(list string) error {
 			for dir := range strings.SplitSeq(list, ",") {
 				if dir = strings.TrimSpace(dir); dir != "" {
 					dirs = append(dirs, dir)
@@ -43,7 +45,7 @@ of earlier versions.`,
 			return nil
 		})
 		incomplete := flags.Bool("incomplete", false,
-			"with -data: go on, though the data of too many nodes is missing")
+			"with -data: export even if too few directories are given, so keys may be missing or stale")
 		return func(ctx context.Context, c call) error {
 			if len(dirs) == 0 {
 				return export(ctx, c)
@@ -53,7 +55,7 @@ of earlier versions.`,
 	},
 }
 
-// An exporter copies lines from a gateway to out, and only whole ones.
+// An exporter copies complete lines from a gateway to out.
 type exporter struct {
 	gateway *client
 	prefix  string
@@ -61,25 +63,25 @@ type exporter struct {
 	out     *bufio.Writer // buffers the writes to the destination
 	bar     *progressbar.ProgressBar
 	keys    int
-	last    []byte // line that was written
+	last    []byte // the last line written, after which a retry resumes
 }
 
 func export(ctx context.Context, c call) error {
 	e := exporter{gateway: c.gateway, prefix: c.arg(), to: c.out,
-		out: bufio.NewWriterSize(c.out, 256<<10), bar: newKeyCount(c.out)}
-	err := c.gateway.persist(ctx, func() (bool, error) {
+		out: bufio.NewWriterSize(c.out, 256<<10), bar: newKeyCounter(c.out)}
+	err := c.gateway.retry(ctx, func() (bool, error) {
 		before := e.keys
 		err := e.copy(ctx)
 		return e.keys > before, err
 	})
-	if err = c.orNoKey(e.keys, err); err != nil && e.keys > 0 {
+	if err = c.explainEmptyList(e.keys, err); err != nil && e.keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.keys, err)
 	}
 	_ = e.bar.Finish()
 	return errors.Join(err, flush(e.out, err))
 }
 
-// flush returns no error that is known already.
+// flush flushes out. It returns nil if that fails with the known error, to avoid reporting it twice.
 func flush(out *bufio.Writer, known error) error {
 	if err := out.Flush(); !errors.Is(known, err) {
 		return err
@@ -87,7 +89,7 @@ func flush(out *bufio.Writer, known error) error {
 	return nil
 }
 
-// copy copies the lines behind the last one.
+// copy requests the lines after the last one written, and writes them.
 func (e *exporter) copy(ctx context.Context) error {
 	query := url.Values{"prefix": {e.prefix}}
 	if e.last != nil {
@@ -97,14 +99,14 @@ func (e *exporter) copy(ctx context.Context) error {
 		}
 		query.Set("after", last.Key)
 	}
-	resp, err := e.gateway.ask(ctx, request{path: "/export", query: query})
+	resp, err := e.gateway.fetch(ctx, request{path: "/export", query: query})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	return eachLine(resp.Body, func(line []byte) error {
 		if e.last = line; e.keys%1000 == 0 {
-			_ = e.bar.Set(e.keys) // a terminal that is gone
+			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
 		}
 		e.keys++
 		_, err := e.out.Write(escapeJSON(line, e.to))

@@ -28,28 +28,28 @@ var importCommand = command{
   ringkv import keys.jsonl
   consul kv export app/ | ringkv import
 
-FILE is from ringkv export or consul kv export, and may be compressed with gzip.
-As for consul kv import, - is standard input, and @FILE is FILE. All of it is
-checked before the first key is stored. If it has a key twice, the last one wins.
+FILE is the output of ringkv export or consul kv export, and may be compressed with
+gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
+input is validated before the first key is stored. If a key occurs twice, the last
+value wins.
 
-Keys that are there already are left alone. So an import that broke off can be
-started again.`,
+Existing keys are skipped unless -replace is given, so an interrupted import can
+be repeated.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		replace := flags.Bool("replace", false,
-			"also replace the values of keys that are there already")
-		return func(ctx context.Context, c call) error { return imports(ctx, c, *replace) }
+		replace := flags.Bool("replace", false, "overwrite the values of existing keys")
+		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace) }
 	},
 }
 
 const (
-	batchSize = 256 << 10 // bytes of lines that are sent at once; or one line, if that has more
-	maxSent   = 16 << 20  // bytes of lines under way, about
-	atOnce    = 4         // requests under way
+	batchSize          = 256 << 10 // bytes per request; a longer line is sent alone
+	maxInflight        = 16 << 20  // approximate limit on the bytes of all requests in flight
+	requestConcurrency = 4         // requests in flight
 )
 
 var errImportStopped = errors.New("stopped before the end: import the file again")
 
-func imports(ctx context.Context, c call, replace bool) error {
+func runImport(ctx context.Context, c call, replace bool) error {
 	hint("importing through the gateway %s", c.gateway)
 	in, err := openInput(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
@@ -58,21 +58,21 @@ func imports(ctx context.Context, c call, replace bool) error {
 		return err
 	}
 	defer in.close()
-	survey, err := check(ctx, in)
+	survey, err := validate(ctx, in)
 	if err != nil {
 		return err
 	}
 	bar := newProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	text := progressbar.NewReader(in.reader(ctx), bar)
-	i := importer{gateway: c.gateway, room: semaphore.NewWeighted(maxSent)}
+	i := importer{gateway: c.gateway, inflight: semaphore.NewWeighted(maxInflight)}
 	if replace {
 		i.query = url.Values{"replace": {""}}
 	}
-	superseded := i.send(ctx, keyfile.NewReader(&text, longest), survey)
+	superseded := i.send(ctx, keyfile.NewReader(&text, maxLine), survey)
 	if i.err != nil && ctx.Err() != nil {
 		i.err = errImportStopped
 	}
-	// That no gateway answers says nothing about the first line.
+	// If no gateway answers at all, the error isn't about the first line.
 	f, refused := errors.AsType[*failure](i.err)
 	if i.err != nil && ctx.Err() == nil && (i.line > 1 || !refused || f.answer.Error != "") {
 		but := ""
@@ -87,19 +87,19 @@ func imports(ctx context.Context, c call, replace bool) error {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", superseded)
 	}
 	_, err = fmt.Fprintf(c.out, "%d keys stored, %d left alone since they were there, %d expired\n",
-		i.did.Stored, i.did.Kept, i.did.Expired)
+		i.counts.Stored, i.counts.Kept, i.counts.Expired)
 	return errors.Join(i.err, err)
 }
 
-// check reads all of the input, and returns an error unless it can be imported. To store a part
-// would do harm: the next import leaves those keys alone, though the corrected file may mean other
-// values.
-func check(ctx context.Context, in *input) (*keyfile.Survey, error) {
+// validate reads the whole input, and returns an error unless it can be imported. A partial import
+// would do harm: the next import skips those keys, though the corrected file may have other values
+// for them.
+func validate(ctx context.Context, in *input) (*keyfile.Survey, error) {
 	slashed, allBase64, padded := "", true, false
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
-		return keyfile.NewReader(in.reader(ctx), longest)
+		return keyfile.NewReader(in.reader(ctx), maxLine)
 	}, func(rec *record.Record) error {
-		if !rec.Version.IsZero() { // ringkv has stored it so
+		if !rec.Version.IsZero() { // the line is from ringkv's own export
 			return nil
 		}
 		if strings.HasPrefix(rec.Key, "/") {
@@ -126,44 +126,44 @@ func check(ctx context.Context, in *input) (*keyfile.Survey, error) {
 			`"value" to "value_base64", and import again with -replace`)
 	}
 	if slashed != "" {
-		hint("keys such as %s keep their leading slash: consul kv get won't find them", shown(slashed))
+		hint("keys such as %s keep their leading slash: consul kv get won't find them", printable(slashed))
 	}
 	return survey, nil
 }
 
 // An importer sends keys to a gateway, in batches.
 type importer struct {
-	gateway *client
-	query   url.Values
-	room    *semaphore.Weighted // for what is under way
+	gateway  *client
+	query    url.Values
+	inflight *semaphore.Weighted // limits the bytes in flight
 
-	mu   sync.Mutex // guards what follows
-	did  answer     // the sum of all
-	line int        // the first that failed
-	err  error
+	mu     sync.Mutex // guards what follows
+	counts answer     // the counts of all batches
+	line   int        // the earliest line that failed, with err
+	err    error
 }
 
-// A batch is some lines, as a gateway takes them.
+// A batch is the body of one request to /import.
 type batch struct {
 	text  []byte
-	lines []int // their numbers in the file
+	lines []int // the number of each line in the file
 }
 
-// send sends the keys of a file, up to the first that fails. All before that one are done then.
-// It returns how many it has skipped, since they come again later.
+// send sends the keys of a file, up to the first that fails. All keys before that one are stored
+// when it returns. It returns how many values it has skipped because their keys occur again later.
 func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) (
 	superseded int,
 ) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	post := func(b batch) {
-		room := int64(min(max(len(b.text), maxSent/atOnce), maxSent))
-		if err := i.room.Acquire(ctx, room); err != nil {
-			i.note(answer{}, b.lines[0], err)
+		weight := int64(min(max(len(b.text), maxInflight/requestConcurrency), maxInflight))
+		if err := i.inflight.Acquire(ctx, weight); err != nil {
+			i.tally(answer{}, b.lines[0], err)
 			return
 		}
 		sending.Go(func() {
-			defer i.room.Release(room)
+			defer i.inflight.Release(weight)
 			i.post(ctx, b)
 		})
 	}
@@ -186,7 +186,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			i.note(answer{}, file.Line(), err)
+			i.tally(answer{}, file.Line(), err)
 			break
 		}
 		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
@@ -194,43 +194,43 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 	return superseded
 }
 
-// post sends a batch until all of it is done, or a line has failed for good.
+// post sends a batch, and retries the rest of it after a transient failure.
 func (i *importer) post(ctx context.Context, b batch) {
-	err := i.gateway.persist(ctx, func() (further bool, err error) {
-		did, err := i.try(ctx, b.text)
-		i.note(did, 0, nil)
-		for range did.Line - 1 {
+	err := i.gateway.retry(ctx, func() (progressed bool, err error) {
+		counts, err := i.try(ctx, b.text)
+		i.tally(counts, 0, nil)
+		for range counts.Line - 1 {
 			b.text, b.lines = b.text[bytes.IndexByte(b.text, '\n')+1:], b.lines[1:]
 		}
-		return did.Line > 1, err
+		return counts.Line > 1, err
 	})
 	if err != nil {
-		i.note(answer{}, b.lines[0], err)
+		i.tally(answer{}, b.lines[0], err)
 	}
 }
 
-func (i *importer) try(ctx context.Context, lines []byte) (did answer, err error) {
-	resp, err := i.gateway.ask(ctx, request{method: http.MethodPost, path: "/import", query: i.query,
+func (i *importer) try(ctx context.Context, lines []byte) (counts answer, err error) {
+	resp, err := i.gateway.fetch(ctx, request{method: http.MethodPost, path: "/import", query: i.query,
 		body: lines})
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f.answer, err
 	} else if err != nil {
-		return did, err
+		return counts, err
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&did); err != nil {
-		return did, brokenOff(err)
+	if err := json.NewDecoder(resp.Body).Decode(&counts); err != nil {
+		return counts, truncated(err)
 	}
-	return did, nil
+	return counts, nil
 }
 
-// note adds up what was done, and keeps the error of the first line that has one.
-func (i *importer) note(did answer, line int, err error) {
+// tally adds up the counts, and keeps the error of the earliest line that has one.
+func (i *importer) tally(counts answer, line int, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.did.Stored += did.Stored
-	i.did.Kept += did.Kept
-	i.did.Expired += did.Expired
+	i.counts.Stored += counts.Stored
+	i.counts.Kept += counts.Kept
+	i.counts.Expired += counts.Expired
 	if err != nil && (i.err == nil || line < i.line) {
 		i.line, i.err = line, err
 	}

@@ -47,17 +47,17 @@ func openInput(ctx context.Context, args []string) (*input, error) {
 	if isTerminal(file) {
 		hint("type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
 	}
-	if err := in.spool(ctx, file); err != nil {
+	if err := in.copyFrom(ctx, file); err != nil {
 		in.close()
 		return nil, err
 	}
 	return in, nil
 }
 
-// spool copies all that comes from a pipe or a terminal.
-func (in *input) spool(ctx context.Context, from io.Reader) error {
+// copyFrom buffers everything that comes from a pipe or a terminal.
+func (in *input) copyFrom(ctx context.Context, from io.Reader) error {
 	pipe, feed := io.Pipe()
-	go func() { // Nothing ends a read from a terminal but a line. If none comes, the program ends.
+	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
 		_, err := io.Copy(feed, from)
 		_ = feed.CloseWithError(err) // returns nil
 	}()
@@ -82,21 +82,21 @@ func (in *input) spool(ctx context.Context, from io.Reader) error {
 
 // reader reads the input from its beginning, until ctx is done.
 func (in *input) reader(ctx context.Context) io.Reader {
-	return stoppable{ctx, io.NewSectionReader(in, 0, in.Size())}
+	return contextReader{ctx, io.NewSectionReader(in, 0, in.Size())}
 }
 
 func (in *input) close() {
 	for _, file := range in.files {
-		_ = file.Close() // nobody needs it any more
+		_ = file.Close() // nothing is read from it afterwards
 	}
 }
 
-type stoppable struct {
+type contextReader struct {
 	ctx context.Context
 	in  io.Reader
 }
 
-func (s stoppable) Read(b []byte) (int, error) {
+func (s contextReader) Read(b []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err
 	}

@@ -12,20 +12,21 @@ import (
 )
 
 var logCommand = command{
-	name: "log", args: "[KEY]", about: "shows how KEY has changed, or all keys in a folder",
+	name: "log", args: "[KEY]", about: "shows the history of KEY, or of all keys in a folder",
 	more: `
   ringkv log app/db/host
   ringkv log -since 1h app/ | sort
 
-A folder ends in a slash. Its keys come one after the other. sort puts all of
-their changes in order of time.`,
+A folder ends in a slash. Without KEY, all keys are shown. Each line has the time,
+the kind of change, the size, the key and the beginning of the value. Lines are
+grouped by key, oldest first: pipe them through sort for chronological order.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		since := momentFlag(flags, "since", "only show what came after")
+		since := timeFlag(flags, "since", "show only changes after")
 		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
-			"what it was then")
+			"its state at that time")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("changes since %s", understood(*since))
+				hint("changes since %s", timeWithZone(*since))
 			}
 			if *asJSON {
 				return logJSON(ctx, c, *since)
@@ -47,12 +48,12 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 		_, err := out.Write(escapeJSON(line, c.out))
 		return err
 	})
-	return c.orUnchanged(ctx, since, printed, cmp.Or(err, out.Flush()))
+	return c.explainEmptyHistory(ctx, since, printed, cmp.Or(err, out.Flush()))
 }
 
 func logText(ctx context.Context, c call, since record.Version) error {
 	const head = "TIME\tCHANGE\tSIZE\tKEY\tVALUE\n"
-	printed, err := rows(ctx, c.out, head, atOnce, func(add func(change) error) error {
+	printed, err := printRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		var last event
 		return c.events(ctx, since, func(e event) error {
 			ch := change{Is: e}
@@ -77,11 +78,11 @@ func logText(ctx context.Context, c call, since record.Version) error {
 				return "", err
 			}
 			if v.text == was.text {
-				v.text += v.unlike(was)
+				v.text += v.metadataDiff(was)
 			}
 		}
 		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\n",
-			stamp(e.Version), e.Change, e.Size, shown(e.Key), v.text), nil
+			timestamp(e.Version), e.Change, e.Size, printable(e.Key), v.text), nil
 	})
-	return c.orUnchanged(ctx, since, printed, err)
+	return c.explainEmptyHistory(ctx, since, printed, err)
 }

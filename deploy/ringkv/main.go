@@ -1,6 +1,11 @@
-// Ringkv is the program for people who use ringkv. It asks a gateway.
+// Ringkv is the command-line client of a ringkv cluster. It talks to a gateway over HTTP, except
+// for `export -data`, which reads the data directories of stopped nodes.
 //
-// Each command has a file of its own, and is listed in commands.
+// Results go to standard output, for scripts, and remarks to standard error. Exit status 0 means
+// that the job is done, on the cluster and the keys that the user meant.
+//
+// Start reading at the table commands. Each command has a file of its own, and client.go has the
+// HTTP client that they share.
 package main
 
 import (
@@ -18,19 +23,19 @@ import (
 	"ringkv/gateway/settings"
 )
 
-// A command is one of the things that ringkv does.
+// A command is a subcommand of ringkv, with its help text.
 type command struct {
 	name  string
-	args  string // as -h shows it: none, one, or one in brackets that may be missing
-	about string // one line
-	more  string // what the command's own -h says besides
+	args  string // the positional arguments as -h shows them; those in brackets are optional
+	about string // a one-line summary that continues the name
+	more  string // the rest of the command's own help text
 
 	run func(ctx context.Context, c call) error
-	// prepare adds flags, and returns what to run once they are read. It takes the place of run.
+	// prepare defines flags, and returns the function to run once they are parsed. It replaces run.
 	prepare func(*flag.FlagSet) func(ctx context.Context, c call) error
 }
 
-// A call is what a command has to do with.
+// A call is one invocation of a command.
 type call struct {
 	gateway *client
 	args    []string
@@ -47,7 +52,7 @@ var commands = []command{statusCommand, whereCommand, readersCommand, duCommand,
 var version = "dev"
 
 func main() {
-	if zone, err := moment.LocalZone(); err == nil { // else times that depend on it are refused
+	if zone, err := moment.LocalZone(); err == nil { // on an error, timeFlag refuses local times
 		time.Local = zone
 	}
 	os.Exit(settings.Main("ringkv", version, os.Args[1:], os.Stdout, os.Stderr, start))
@@ -64,28 +69,30 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	}
 	switch args[0] {
 	case "-h", "-help", "--help", "help":
-		text := "ringkv works with the keys of a ringkv cluster.\n\n"
+		text := "ringkv is the command-line client of a ringkv cluster.\n\n"
 		for _, c := range commands {
 			text += fmt.Sprintf("  ringkv %-18s%s\n", c.name+" "+c.args, c.about)
 		}
-		_, err := fmt.Fprint(out, text+"\nringkv COMMAND -h says more. ringkv -version prints the version.\n")
+		_, err := fmt.Fprint(out, text+
+			"\nringkv COMMAND -h describes a command. ringkv -version prints the version.\n")
 		return nil, cmp.Or(err, flag.ErrHelp)
 	}
 	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
 }
 
-// hint tells people what isn't part of the output, which scripts read.
+// hint prints a remark to standard error, so that it stays out of the output that scripts read.
 func hint(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }
 
-// start reads the arguments. Flags may stand behind others.
+// start parses the arguments of a command, and returns the function that runs it.
 func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
 	flags := flag.NewFlagSet(c.name, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	address := flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
-		"`address` of a gateway. Without it: RINGKV_GATEWAY, or CONSUL_HTTP_ADDR unless that names a "+
-			"Consul agent, or "+defaultGateway+". Consul's variables for tokens and TLS apply")
+		"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
+			"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
+			"environment variables for ACL tokens and TLS apply")
 	run, most := c.run, min(len(c.args), 1)
 	if c.prepare != nil {
 		run = c.prepare(flags)
@@ -116,7 +123,7 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
 	var gateway *client
-	if !settings.Given(flags)["data"] { // export -data asks none
+	if !settings.Given(flags)["data"] { // export -data needs no gateway
 		var token string
 		if token, err = settings.ClientToken(); err == nil {
 			gateway, err = chooseGateway(*address, token)

@@ -240,7 +240,7 @@ func TestMoments(t *testing.T) {
 		"yesterday":                         "want a time such as",
 		"":                                  "want a time such as",
 	} {
-		v, err := parseMoment(text, now, now.Location())
+		v, err := parseTime(text, now, now.Location())
 		got := v.Moment().Format(time.RFC3339Nano)
 		if err != nil {
 			got = err.Error()
@@ -250,9 +250,9 @@ func TestMoments(t *testing.T) {
 		}
 	}
 	inUTC(t)
-	again, err := parseMoment(stamp(ago(1)), now, nil)
+	again, err := parseTime(timestamp(ago(1)), now, nil)
 	if err != nil || ago(1).After(again) || !(record.Version{HLC: ago(1).HLC + 1}).After(again) {
-		t.Errorf("%s leads to %v (%v), want %v", stamp(ago(1)), again, err, ago(1))
+		t.Errorf("%s leads to %v (%v), want %v", timestamp(ago(1)), again, err, ago(1))
 	}
 }
 
@@ -592,7 +592,7 @@ func TestUndoInTrouble(t *testing.T) {
 			t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
 		}
 		n := p.holding("old") - 500
-		if n < tt.changed || n >= tt.changed+undosAtOnce { // others were under way
+		if n < tt.changed || n >= tt.changed+undoConcurrency { // others were under way
 			t.Errorf("%s: %d keys were changed, want %d", tt.name, n, tt.changed)
 		}
 		says := fmt.Sprintf("%d of 500 keys", n)

@@ -9,15 +9,15 @@ import (
 	"golang.org/x/term"
 )
 
-// isTerminal reports whether a person reads or types what is in f.
+// isTerminal reports whether f is a file that is connected to a terminal.
 func isTerminal(f any) bool {
 	file, ok := f.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// newProgress shows on a terminal how far a command is, and nothing elsewhere, nor where the keys
-// themselves can be seen. total is -1 if nobody knows. Ignore the errors of a bar: it has some if the
-// terminal is gone, or total is 0.
+// newProgress returns a progress bar on standard error. It is visible only on a terminal, and not
+// if the keys are written to one as well. total is -1 if it is unknown. The bar's errors can be
+// ignored: they mean that the terminal is gone, or that total is 0.
 func newProgress(total int64, keys any, options ...progressbar.Option) *progressbar.ProgressBar {
 	return progressbar.NewOptions64(total, append(options,
 		progressbar.OptionSetWriter(os.Stderr),
@@ -27,8 +27,8 @@ func newProgress(total int64, keys any, options ...progressbar.Option) *progress
 		progressbar.OptionClearOnFinish())...)
 }
 
-// newKeyCount counts keys that are written to out. Nobody knows how many there are.
-func newKeyCount(out io.Writer) *progressbar.ProgressBar {
+// newKeyCounter returns a progress bar for an unknown number of keys that are written to out.
+func newKeyCounter(out io.Writer) *progressbar.ProgressBar {
 	return newProgress(-1, out, progressbar.OptionShowCount(),
 		progressbar.OptionSetItsString("keys"),
 		progressbar.OptionShowIts())

@@ -13,11 +13,11 @@ import (
 
 var readersCommand = command{
 	name: "readers", args: "KEY", run: listReaders,
-	about: "lists the clients that wait for changes of KEY, or of a folder with it",
+	about: "lists the clients that watch KEY, or a prefix of it",
 	more: `
-Each line has the client's address, what it waits for, since when, and whether
-it has the newest value. Clients that were answered within the last minute, and
-haven't asked again, are listed as well.`,
+Clients watch with blocking queries. Each line has the client's address, the key or
+prefix that it watches, for how long, and whether it has the newest value. Clients
+that got a response within the last minute and have sent no new query are listed too.`,
 }
 
 func listReaders(ctx context.Context, c call) error {
@@ -29,16 +29,16 @@ func listReaders(ctx context.Context, c call) error {
 		}
 		Silent []string
 	}
-	if _, err := c.gateway.get(ctx, request{path: "/readers", query: url.Values{"key": {c.arg()}}},
+	if _, err := c.gateway.fetchJSON(ctx, request{path: "/readers", query: url.Values{"key": {c.arg()}}},
 		&page); err != nil {
 		return err
 	}
 	if len(page.Readers) == 0 && len(page.Silent) == 0 {
 		if c.isMissing(ctx) {
-			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", shown(c.arg()),
-				c.leadingSlash(), c.slash())
+			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice())
 		}
-		hint("nobody waits for changes of %s", shown(c.arg()))
+		hint("nobody waits for changes of %s", printable(c.arg()))
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	for _, r := range page.Readers {
@@ -49,7 +49,7 @@ func listReaders(ctx context.Context, c call) error {
 		case !r.Newest:
 			value = "has an older value, and hasn't asked again"
 		}
-		if _, err := fmt.Fprintf(table, "%s\t%s\tfor %s\t%s\n", r.Client, shown(r.Key),
+		if _, err := fmt.Fprintf(table, "%s\t%s\tfor %s\t%s\n", r.Client, printable(r.Key),
 			strings.ToLower(units.HumanDuration(time.Since(r.Since))), value); err != nil {
 			return err
 		}

@@ -146,7 +146,7 @@ func TestASilentGateway(t *testing.T) {
 	_, took, err := play(t, duCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
 		return 200, silence{r.Context()}
 	})
-	if took != patience || err == nil || !strings.Contains(err.Error(), "the gateway went silent") {
+	if took != idleTimeout || err == nil || !strings.Contains(err.Error(), "the gateway went silent") {
 		t.Errorf("after %v: %v", took, err)
 	}
 }
@@ -266,7 +266,7 @@ func TestAnImportEndsWhileItWaitsForLines(t *testing.T) {
 	defer giveUp.Stop()
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
-	if err := imports(ctx, call{out: io.Discard}, false); err == nil {
+	if err := runImport(ctx, call{out: io.Discard}, false); err == nil {
 		t.Error("an import goes on until its lines end")
 	}
 }
@@ -282,7 +282,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = imports(ctx, call{gateway, []string{file}, io.Discard}, false)
+	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, false)
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
 	}

@@ -12,23 +12,24 @@ import (
 )
 
 var statusCommand = command{
-	name: "status", about: "says whether all keys are safe, and shows the nodes",
+	name: "status", about: "reports the health of the cluster, and lists its nodes",
 	more: `
-The exit status is 0 if all is well, 1 if some keys lack copies, 2 if some can't
-be read or written, and 3 if no gateway answers. A node that is down stays listed
-until it is started or given up, also once the others have replaced its copies.`,
+The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated,
+2 if some can't be read or written, and 3 if no gateway answers. A node that is down
+stays listed until it is restarted or removed with kvnode remove, even after the
+other nodes have replaced its replicas.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		asJSON := flags.Bool("json", false, "print JSON, for scripts")
 		return func(ctx context.Context, c call) error { return status(ctx, c, *asJSON) }
 	},
 }
 
-// statusOf has the exit status of each level.
-var statusOf = map[cluster.Level]int{cluster.Well: 0, cluster.Short: 1, cluster.Down: 2}
+// exitStatusOf maps the health of a cluster to the exit status.
+var exitStatusOf = map[cluster.Level]int{cluster.Well: 0, cluster.Short: 1, cluster.Down: 2}
 
 func status(ctx context.Context, c call, asJSON bool) error {
 	var s cluster.Status
-	text, err := c.gateway.get(ctx, request{path: "/cluster"}, &s)
+	text, err := c.gateway.fetchJSON(ctx, request{path: "/cluster"}, &s)
 	if err != nil {
 		return &settings.Exit{Status: 3, Err: err}
 	}
@@ -38,16 +39,17 @@ func status(ctx context.Context, c call, asJSON bool) error {
 	if _, err := c.out.Write(text); err != nil {
 		return err
 	}
-	if status := statusOf[s.State]; status != 0 {
+	if status := exitStatusOf[s.State]; status != 0 {
 		return &settings.Exit{Status: status}
 	}
 	return nil
 }
 
 var whereCommand = command{
-	name: "where", args: "KEY", about: "names the nodes that store KEY", run: where,
+	name: "where", args: "KEY", about: "lists the nodes that hold the replicas of KEY", run: where,
 	more: `
-They are the same whether KEY has a value or not.`,
+Each line has a node's ID, whether it is up, and its address. The replica set
+depends only on the name, so KEY need not exist.`,
 }
 
 func where(ctx context.Context, c call) error {
@@ -57,13 +59,13 @@ func where(ctx context.Context, c call) error {
 			Passing     bool
 		}
 	}
-	if _, err := c.gateway.get(ctx,
+	if _, err := c.gateway.fetchJSON(ctx,
 		request{path: "/ring/owners", query: url.Values{"key": {c.arg()}}},
 		&key); err != nil {
 		return err
 	}
-	if advice := c.leadingSlash(); advice != "" && c.isMissing(ctx) {
-		return fmt.Errorf("there is no key %s%s", shown(c.arg()), advice)
+	if advice := c.leadingSlashAdvice(); advice != "" && c.isMissing(ctx) {
+		return fmt.Errorf("there is no key %s%s", printable(c.arg()), advice)
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	for _, o := range key.Owners {

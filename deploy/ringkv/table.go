@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// rows prints a row for each thing that fill adds, once fill has ended without an error. Since a
-// row may take requests, so many are made at a time. Empty ones don't count. On a terminal, there
-// is a head, and the columns are straight. Elsewhere, there are tabs between them.
-func rows[T any](ctx context.Context, to io.Writer, head string, atOnce int,
+// printRows prints a row for each item that fill adds, once fill has ended without an error. Making
+// a row may take requests, so up to concurrency rows are made at a time. Empty rows aren't counted.
+// A terminal gets a header and aligned columns, and other outputs get tab-separated columns.
+func printRows[T any](ctx context.Context, to io.Writer, header string, concurrency int,
 	fill func(add func(T) error) error, row func(context.Context, T) (string, error),
 ) (printed int, err error) {
 	var out interface {
@@ -23,21 +23,21 @@ func rows[T any](ctx context.Context, to io.Writer, head string, atOnce int,
 	} = bufio.NewWriter(to)
 	if isTerminal(to) {
 		out = tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-		_, _ = io.WriteString(out, head) // an error comes again
+		_, _ = io.WriteString(out, header) // Flush reports a failure
 	}
-	err = later(fill, func(things []T) error {
-		lines := make([]string, len(things))
+	err = spool(fill, func(items []T) error {
+		lines := make([]string, len(items))
 		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(atOnce)
-		for i, thing := range things {
+		group.SetLimit(concurrency)
+		for i, item := range items {
 			group.Go(func() (err error) {
 				if err = context.Cause(ctx); err == nil {
-					lines[i], err = row(ctx, thing)
+					lines[i], err = row(ctx, item)
 				}
 				return err
 			})
 		}
-		err := group.Wait() // the other lines may still tell something
+		err := group.Wait() // the rows that succeeded are printed all the same
 		for _, line := range lines {
 			if line != "" {
 				printed++
@@ -50,17 +50,17 @@ func rows[T any](ctx context.Context, to io.Writer, head string, atOnce int,
 	return printed, err
 }
 
-// later calls do with all that fill adds, some at a time, once fill has ended without an error. A
-// file keeps it, since there may be more than memory holds.
-func later[T any](fill func(add func(T) error) error, do func([]T) error) error {
+// spool collects the items that fill adds in a temporary file, since they may not fit in memory. If
+// fill succeeds, spool passes them to do in batches.
+func spool[T any](fill func(add func(T) error) error, do func([]T) error) error {
 	file, err := tempFile()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = file.Close() }() // nobody needs it any more
+	defer func() { _ = file.Close() }() // nothing is read from it afterwards
 	out, added := bufio.NewWriter(file), 0
 	lines := json.NewEncoder(out)
-	if err := fill(func(one T) error { added++; return lines.Encode(one) }); err != nil {
+	if err := fill(func(item T) error { added++; return lines.Encode(item) }); err != nil {
 		return err
 	}
 	if err := out.Flush(); err != nil {
@@ -70,16 +70,16 @@ func later[T any](fill func(add func(T) error) error, do func([]T) error) error 
 		return err
 	}
 	for in := json.NewDecoder(file); added > 0; {
-		some := make([]T, min(added, 100))
-		for i := range some {
-			if err := in.Decode(&some[i]); err != nil {
+		batch := make([]T, min(added, 100))
+		for i := range batch {
+			if err := in.Decode(&batch[i]); err != nil {
 				return err
 			}
 		}
-		if err := do(some); err != nil {
+		if err := do(batch); err != nil {
 			return err
 		}
-		added -= len(some)
+		added -= len(batch)
 	}
 	return nil
 }

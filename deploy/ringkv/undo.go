@@ -20,31 +20,32 @@ import (
 )
 
 var undoCommand = command{
-	name: "undo", args: "[KEY]", about: "makes KEY what it was, or all keys in a folder",
+	name: "undo", args: "[KEY]", about: "restores KEY, or all keys in a folder, to a point in time",
 	more: `
   ringkv undo -to 14:05 app/db/host
   ringkv undo -to 14:05 app/
   ringkv undo -all -to 14:05
 
-A folder ends in a slash. To undo a line of ringkv log, take the time of the one
-before it. You first see what would change. Keys that somebody changes meanwhile
-stay as they are. The exit status is 0 if all keys are what they were, and 1 if
-not, or if no key is known at KEY. An undo can be undone.`,
+A folder ends in a slash. To revert a line of ringkv log, use the time of the line
+before it. The plan is printed first, and needs confirmation. Keys that someone else
+changes in the meantime are left alone. The exit status is 0 if all keys were
+restored, and 1 if not, or if no key is known at KEY. An undo is an ordinary write,
+so it can be undone too.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		to := momentFlag(flags, "to", "bring back what was there at")
-		all := flags.Bool("all", false, "undo changes of all keys, without KEY")
-		yes := flags.Bool("yes", false, "don't ask")
+		to := timeFlag(flags, "to", "restore the state at")
+		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
+		yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
 		return func(ctx context.Context, c call) error {
 			switch {
 			case to.IsZero():
 				return &settings.UsageError{Problem: "say when, as in ringkv undo -to 14:05 app/"}
 			case *all && len(c.args) > 0:
 				return &settings.UsageError{Problem: "-all means all keys: leave out KEY, or -all"}
-			case !*all && c.arg() == "": // a variable of a script may be empty
+			case !*all && c.arg() == "": // an unset variable in a script must not mean all keys
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			confirm := askPerson
+			confirm := confirmOnTerminal
 			if *yes {
 				confirm = func(context.Context, string) error { return nil }
 			}
@@ -53,26 +54,27 @@ not, or if no key is known at KEY. An undo can be undone.`,
 	},
 }
 
-// undosAtOnce are under way. Each waits for disks, which can do many in one sync.
-const undosAtOnce = 64
+// undoConcurrency is the number of writes in flight. It is high because each waits for an fsync,
+// which group commit shares among them.
+const undoConcurrency = 64
 
-// An undoing is an undo under way.
-type undoing struct {
+// An undoRun is the state of an undo in progress.
+type undoRun struct {
 	call
 	to  record.Version
-	add func(step) error         // to the plan
-	bar *progressbar.ProgressBar // of the steps; nil before the first
+	add func(step) error         // appends a step to the plan
+	bar *progressbar.ProgressBar // counts the steps done; nil until the plan is made
 
-	mu   sync.Mutex // guards what follows, and add
-	todo int        // steps in the plan
-	done int        // keys that were changed
-	left int        // keys that were left alone
+	mu      sync.Mutex // guards what follows, and add
+	todo    int        // steps in the plan
+	done    int        // keys that were changed
+	skipped int        // keys that were left alone
 }
 
 // A step is a key that is to be changed.
 type step struct {
 	Was event
-	Tag string // of the value that it has now; empty if there is none
+	Tag string // the ETag of the key's current value; empty if it has none
 }
 
 func undo(ctx context.Context, c call, to record.Version,
@@ -80,41 +82,41 @@ func undo(ctx context.Context, c call, to record.Version,
 ) error {
 	what := "all keys"
 	if c.arg() != "" {
-		what = shown(c.arg())
+		what = printable(c.arg())
 	}
-	hint("undoing %s to %s, through the gateway %s", what, understood(to), c.gateway)
-	u, sure := &undoing{call: c, to: to}, false
-	_, err := rows(ctx, c.out, "", undosAtOnce, func(add func(step) error) error {
+	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
+	u, confirmed := &undoRun{call: c, to: to}, false
+	_, err := printRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
 		u.add = add
-		printed, err := rows(ctx, c.out, "", atOnce, func(add func(change) error) error {
+		printed, err := printRows(ctx, c.out, "", requestConcurrency, func(add func(change) error) error {
 			return c.changes(ctx, to, add)
 		}, u.plan)
-		err = c.orUnchanged(ctx, to, printed, err)
+		err = c.explainEmptyHistory(ctx, to, printed, err)
 		if err == nil && printed == 0 {
 			hint("to undo a line of ringkv log, take the time of the one before it")
 		} else if err == nil {
 			u.mentionFolder(ctx)
 		}
 		if err == nil && u.todo > 0 {
-			err = confirm(ctx, "Change "+keys(u.todo)+"? [y/N] ")
+			err = confirm(ctx, "Change "+countKeys(u.todo)+"? [y/N] ")
 		}
-		sure = err == nil
+		confirmed = err == nil
 		u.bar = newProgress(int64(u.todo), nil, progressbar.OptionShowCount())
 		return err
 	}, u.do)
-	if sure {
+	if confirmed {
 		_ = u.bar.Finish()
 	}
 	switch {
-	case err != nil && !sure:
+	case err != nil && !confirmed:
 		return fmt.Errorf("nothing was changed: %w", err)
 	case err != nil:
 		return fmt.Errorf("stopped when %d of %s were changed: %w. Undo again to go on",
-			u.done, keys(u.todo), err)
+			u.done, countKeys(u.todo), err)
 	case u.todo > 0:
-		_, err = fmt.Fprintf(c.out, "%d of %s changed\n", u.done, keys(u.todo))
+		_, err = fmt.Fprintf(c.out, "%d of %s changed\n", u.done, countKeys(u.todo))
 	}
-	if err == nil && u.left > 0 {
+	if err == nil && u.skipped > 0 {
 		return &settings.Exit{Status: 1}
 	}
 	return err
@@ -122,52 +124,53 @@ func undo(ctx context.Context, c call, to record.Version,
 
 // mentionFolder warns if only one key is undone, while the folder of that name has changed, too:
 // `consul kv delete -recurse app` deletes both.
-func (u *undoing) mentionFolder(ctx context.Context) {
-	if u.slash() == "" {
+func (u *undoRun) mentionFolder(ctx context.Context) {
+	if u.folderAdvice() == "" {
 		return
 	}
 	folder, found := call{gateway: u.gateway, args: []string{u.arg() + "/"}}, errors.New("found")
 	if folder.changes(ctx, u.to, func(change) error { return found }) == found {
 		hint("this is only the key %s. Keys in %s have changed, too: undo that folder as well",
-			shown(u.arg()), shown(folder.arg()))
+			printable(u.arg()), printable(folder.arg()))
 	}
 }
 
-// plan says what is to be done about a change, in a row for people.
-func (u *undoing) plan(ctx context.Context, ch change) (row string, err error) {
+// plan adds the step that reverts a change, if one is needed and possible, and returns its row for
+// the user.
+func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	was, is, same, err := u.gateway.compare(ctx, ch.Was, ch.Is)
 	if err != nil || same {
 		return "", err
 	}
-	at := clock(ch.Is.Version.Time())
+	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
 	switch {
-	case was.over:
+	case was.expired:
 		do, why, text = "leave alone", "its ttl is over", was.String()
 	case is.tag == "":
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
-		do, why, text = "delete", "created "+clock(ch.First.Version.Time()), is.String()
+		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if was.over {
-		u.left++
+	if was.expired {
+		u.skipped++
 	} else {
 		u.todo++
 		err = u.add(step{ch.Was, is.tag})
 	}
-	return fmt.Sprintf("%s\t%s\t%s\t%s\n", shown(ch.Is.Key), do, why, text), err
+	return fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(ch.Is.Key), do, why, text), err
 }
 
-// askPerson returns an error unless a person agrees.
-func askPerson(ctx context.Context, question string) error {
+// confirmOnTerminal prompts the user, and returns an error unless the answer is yes.
+func confirmOnTerminal(ctx context.Context, question string) error {
 	if !isTerminal(os.Stdin) {
 		return errors.New("there is no terminal to ask at. Add -yes if you are sure")
 	}
 	fmt.Fprint(os.Stderr, question)
 	answer := make(chan string, 1)
-	go func() { // Only an answer ends this. If none comes, the program ends.
+	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
 		line, _ := bufio.NewReader(os.Stdin).ReadString('\n')
 		answer <- line
 	}()
@@ -185,39 +188,40 @@ func askPerson(ctx context.Context, question string) error {
 	return cmp.Or(context.Cause(ctx), errors.New("the answer was no"))
 }
 
-// do changes a key if it still holds what the plan says. Else it returns a line that says why not.
-func (u *undoing) do(ctx context.Context, s step) (line string, err error) {
+// do restores a key if it still has the value that the plan saw. Otherwise it returns a line that
+// says why the key was skipped.
+func (u *undoRun) do(ctx context.Context, s step) (line string, err error) {
 	r := request{method: http.MethodPost, path: "/undo/" + s.Was.Key,
 		query: url.Values{"to": {u.to.String()}}, header: http.Header{"If-Match": {s.Tag}}}
 	if s.Tag == "" {
 		r.header = http.Header{"If-None-Match": {"*"}}
 	}
-	err = u.gateway.persist(ctx, func() (bool, error) {
-		_, err := u.gateway.get(context.WithoutCancel(ctx), r, new(answer))
+	err = u.gateway.retry(ctx, func() (bool, error) {
+		_, err := u.gateway.fetchJSON(context.WithoutCancel(ctx), r, new(answer))
 		return false, err
 	})
 	why := ""
 	if f, ok := errors.AsType[*failure](err); ok && f.answer.Error == "precondition_failed" {
-		why = u.overtaken(ctx, s, f.present)
+		why = u.explainConflict(ctx, s, f.present)
 	} else if ok && f.answer.Error == "conflict" {
 		why = "its ttl is over"
 	} else if err != nil {
-		return "", fmt.Errorf("%s: %w", shown(s.Was.Key), err)
+		return "", fmt.Errorf("%s: %w", printable(s.Was.Key), err)
 	}
-	_ = u.bar.Add(1) // a terminal that is gone
+	_ = u.bar.Add(1) // fails only if the terminal is gone
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if why == "" {
 		u.done++
 		return "", nil
 	}
-	u.left++
-	return shown(s.Was.Key) + " stays: " + why + "\n", nil
+	u.skipped++
+	return printable(s.Was.Key) + " stays: " + why + "\n", nil
 }
 
-// overtaken says why a key doesn't hold what the plan says. It returns nothing if the key is what
-// it was: an answer to this undo may have been lost.
-func (u *undoing) overtaken(ctx context.Context, s step, now record.Version) string {
+// explainConflict says why a key no longer has the value that the plan saw. It returns the empty
+// string if the key is already restored: the response to an earlier attempt may have been lost.
+func (u *undoRun) explainConflict(ctx context.Context, s step, now record.Version) string {
 	if now.IsZero() {
 		return "somebody deleted it"
 	}
@@ -225,10 +229,10 @@ func (u *undoing) overtaken(ctx context.Context, s step, now record.Version) str
 	if err == nil && same {
 		return ""
 	}
-	return "somebody changed it at " + clock(now.Time())
+	return "somebody changed it at " + shortTime(now.Time())
 }
 
-func keys(n int) string {
+func countKeys(n int) string {
 	if n == 1 {
 		return "1 key"
 	}

@@ -33,10 +33,10 @@ func (c *client) unreachable(err error) *failure {
 	case isOp && op.Op == "remote error": // a TLS alert
 		format = "%s refuses the TLS connection. If it wants a client certificate, name one in " +
 			api.HTTPClientCert + " and " + api.HTTPClientKey
-		f.passing = c.reached.Load()
+		f.transient = c.reached.Load()
 	default:
 		format = "no gateway answers at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
-		f.passing = c.reached.Load()
+		f.transient = c.reached.Load()
 	}
 	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))
 	return f

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	piece = 64 << 10 // bytes of a value that are read at a time
-	width = 40       // of what people see of it, about
+	chunkSize    = 64 << 10 // bytes of a value that are read at a time
+	previewWidth = 40       // approximate length of the preview of a value
 )
 
 // A value is what a key held at some time.
 type value struct {
-	tag   string    // its ETag; empty if there was none
-	about [3]string // its type, flags and ttl; empty if there was no value
-	over  bool      // its ttl is
-	size  int64
-	body  io.ReadCloser
-	text  string // the value, or a part of it, quoted
-	part  bool   // it is a part, or not for people
+	tag      string    // the ETag; empty if there was no value
+	metadata [3]string // type, flags and TTL as text; empty if there was no value
+	expired  bool      // the TTL has run out
+	size     int64
+	body     io.ReadCloser
+	text     string // the preview: the value or a part of it, quoted
+	part     bool   // the preview is partial, or the value is binary
 }
 
-// String returns the text, with the size if people can't see it.
+// String returns the preview, after the size if the preview doesn't show the whole value as text.
 func (v *value) String() string {
 	if v.part {
 		return units.CustomSize("%.3g %s ", float64(v.size), 1024, []string{"B", "KiB", "MiB"}) + v.text
@@ -40,10 +40,10 @@ func (v *value) String() string {
 	return v.text
 }
 
-// compare returns what a key held at two events, and whether that is the same. The texts of long
-// values begin a little before the difference.
+// compare returns what a key held at two events, and whether that is the same. The previews of long
+// values begin a little before the first difference.
 func (c *client) compare(ctx context.Context, was, is event) (v, w *value, same bool, err error) {
-	err = c.persist(ctx, func() (_ bool, err error) {
+	err = c.retry(ctx, func() (_ bool, err error) {
 		if v, err = c.open(ctx, was); err != nil {
 			return false, err
 		}
@@ -52,11 +52,11 @@ func (c *client) compare(ctx context.Context, was, is event) (v, w *value, same 
 			return false, err
 		}
 		defer w.body.Close()
-		same, err = differ(v, w)
+		same, err = compareBodies(v, w)
 		return false, err
 	})
 	if err != nil {
-		err = fmt.Errorf("%s: %w", shown(cmp.Or(was.Key, is.Key)), err)
+		err = fmt.Errorf("%s: %w", printable(cmp.Or(was.Key, is.Key)), err)
 	}
 	return v, w, same, err
 }
@@ -72,7 +72,7 @@ func (c *client) open(ctx context.Context, e event) (*value, error) {
 	case e.ValueBase64 != nil:
 		v.body = io.NopCloser(bytes.NewReader(e.ValueBase64))
 	default:
-		resp, err := c.ask(ctx, request{path: "/at/" + e.At.String() + "/kv/" + e.Key,
+		resp, err := c.fetch(ctx, request{path: "/at/" + e.At.String() + "/kv/" + e.Key,
 			query: url.Values{"raw": {""}}})
 		if err != nil {
 			return nil, err
@@ -80,57 +80,58 @@ func (c *client) open(ctx context.Context, e event) (*value, error) {
 		h := resp.Header
 		v.body, v.tag, e.Type = resp.Body, h.Get("ETag"), h.Get("Content-Type")
 		v.size = max(v.size, resp.ContentLength)                      // /log/ may not have said it
-		e.Flags, _ = strconv.ParseUint(h.Get("Ringkv-Flags"), 10, 64) // there may be none
+		e.Flags, _ = strconv.ParseUint(h.Get("Ringkv-Flags"), 10, 64) // the header is absent for 0
 		if ttl, err := time.ParseDuration(h.Get("Ringkv-Ttl")); err == nil {
-			e.Expires = e.At.Time().Unix() + int64(ttl.Seconds()) // what it had left at that moment
+			e.Expires = e.At.Time().Unix() + int64(ttl.Seconds()) // the header counts from At
 		}
-		e.Over = isOver(e.Expires, resp)
+		e.Expired = hasExpired(e.Expires, resp)
 	}
 	if v.tag == "" {
 		v.tag = `"` + cmp.Or(e.Known, e.Version).String() + `"`
 	}
-	v.over = e.Over
-	v.about = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
+	v.expired = e.Expired
+	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
 		"no ttl"}
 	if e.Expires != 0 {
-		v.about[2] = "until " + clock(time.Unix(e.Expires, 0))
+		v.metadata[2] = "until " + shortTime(time.Unix(e.Expires, 0))
 	}
 	return v, nil
 }
 
-// differ reads two values up to where they differ.
-func differ(v, w *value) (same bool, err error) {
-	for from := int64(0); ; from += piece {
-		a, err := io.ReadAll(io.LimitReader(v.body, piece))
+// compareBodies reads two values up to their first difference, and sets their previews.
+func compareBodies(v, w *value) (same bool, err error) {
+	for from := int64(0); ; from += chunkSize {
+		a, err := io.ReadAll(io.LimitReader(v.body, chunkSize))
 		if err != nil {
-			return false, brokenOff(err)
+			return false, truncated(err)
 		}
-		b, err := io.ReadAll(io.LimitReader(w.body, piece))
+		b, err := io.ReadAll(io.LimitReader(w.body, chunkSize))
 		if err != nil {
-			return false, brokenOff(err)
+			return false, truncated(err)
 		}
-		if equal := bytes.Equal(a, b); !equal || len(a) < piece {
-			alike := 0
-			for alike < min(len(a), len(b)) && a[alike] == b[alike] {
-				alike++
+		if equal := bytes.Equal(a, b); !equal || len(a) < chunkSize {
+			common := 0
+			for common < min(len(a), len(b)) && a[common] == b[common] {
+				common++
 			}
-			v.quote(a, from, alike)
-			w.quote(b, from, alike)
+			v.quote(a, from, common)
+			w.quote(b, from, common)
 			if equal && v.tag != "" && w.tag != "" {
-				v.text += v.unlike(w)
-				w.text += w.unlike(v)
+				v.text += v.metadataDiff(w)
+				w.text += w.metadataDiff(v)
 			}
-			return equal && v.about == w.about, nil // every value has a type
+			return equal && v.metadata == w.metadata, nil // every value has a type
 		}
 	}
 }
 
-// unlike returns what is stored with v, and not with w, in brackets. It is empty if all is alike.
-func (v *value) unlike(w *value) string {
+// metadataDiff returns the metadata of v that differs from w's, in parentheses, or the empty
+// string.
+func (v *value) metadataDiff(w *value) string {
 	var words []string
-	for i, word := range v.about {
-		if word != w.about[i] {
-			words = append(words, shown(word))
+	for i, word := range v.metadata {
+		if word != w.metadata[i] {
+			words = append(words, printable(word))
 		}
 	}
 	if len(words) == 0 {
@@ -139,32 +140,33 @@ func (v *value) unlike(w *value) string {
 	return " (" + strings.Join(words, ", ") + ")"
 }
 
-// quote makes the text from a part of the value, of which the first bytes are alike elsewhere.
-func (v *value) quote(part []byte, from int64, alike int) {
+// quote sets the preview from the part of the value that begins at offset from. The first common
+// bytes of the part are the same in the value that v is compared with.
+func (v *value) quote(part []byte, from int64, common int) {
 	if v.tag == "" {
 		v.text = "-"
 		return
 	}
-	if len(part) > width && alike > width/2 {
-		alike -= width / 4
+	if len(part) > previewWidth && common > previewWidth/2 {
+		common -= previewWidth / 4
 		for range utf8.UTFMax - 1 {
-			if !utf8.RuneStart(part[alike]) {
-				alike++
+			if !utf8.RuneStart(part[common]) {
+				common++
 			}
 		}
-		part, from = part[alike:], from+int64(alike)
+		part, from = part[common:], from+int64(common)
 	}
-	shown := 0
-	for v.text = `""`; shown < len(part) && len(v.text) < width; {
-		_, n := utf8.DecodeRune(part[shown:])
-		shown += n
-		v.text = strconv.Quote(string(part[:shown]))
+	end := 0
+	for v.text = `""`; end < len(part) && len(v.text) < previewWidth; {
+		_, n := utf8.DecodeRune(part[end:])
+		end += n
+		v.text = strconv.Quote(string(part[:end]))
 	}
-	v.part = int64(shown) < v.size || !utf8.Valid(part)
+	v.part = int64(end) < v.size || !utf8.Valid(part)
 	if from > 0 {
 		v.text = "…" + v.text
 	}
-	if from+int64(shown) < v.size {
+	if from+int64(end) < v.size {
 		v.text += "…"
 	}
 }

@@ -1,11 +1,11 @@
-// Package backup serves all keys as lines of JSON, and takes them back:
+// Package backup serves the routes for backup and restore, and for the sizes of folders:
 //
 //	GET /export?prefix=app/        the keys below app/, in order
-//	POST /import                   stores the keys that aren't there yet
-//	GET /du?prefix=app/            how much the folders below app/ hold
+//	POST /import                   stores the keys that don't exist yet
+//	GET /du?prefix=app/            keys and bytes of each folder below app/
 //
-// Package keyfile describes the lines. Gateways and nodes serve both routes alike. The program
-// ringkv is made for them, and curl will do.
+// Package keyfile defines the format, JSON Lines. Gateways and nodes serve the routes alike. Their
+// usual client is the program ringkv, but curl works too.
 //
 // Start reading at export in export.go.
 package backup
@@ -21,7 +21,7 @@ import (
 	"ringkv/gateway/usage"
 )
 
-// A Store reads and writes keys. *coordinator.Coordinator is one, and has the comments.
+// A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
 type Store interface {
 	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
 	Put(ctx context.Context, rec record.Record) (record.Version, error)
@@ -36,18 +36,18 @@ type server struct {
 	keys     Store
 	values   *httpapi.Values
 	inConsul func(key string) bool
-	usage    *usage.Nodes // nil: /du reads all values
+	usage    *usage.Nodes // if nil, /du reads all values
 
 	exporting, importing *admission.Queue
 }
 
-// Requests that are served at a time. A few of them keep the nodes busy already.
+// Limits on concurrent requests. They are low, since a few such requests saturate the nodes.
 const (
 	maxExports = 16
 	maxImports = 16
 )
 
-// Mount adds the routes to r. The routes of /kv/ must be there already: all share their limits.
+// Mount adds the routes to r. The routes of /kv/ must be mounted first: all share their limits.
 // inConsul says which keys are kept in Consul; nil for none.
 func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 	MountWithUsage(r, store, inConsul, nil)
@@ -65,7 +65,7 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 		importing: admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,
 			"import requests at a time", "run fewer imports at once"))}
 	r.Handle(http.MethodGet, "/export", s.export)
-	r.Handle(http.MethodPost, "/import", s.imports)
+	r.Handle(http.MethodPost, "/import", s.serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
 

@@ -33,15 +33,15 @@ func newRouter(t *testing.T, f *fake) http.Handler {
 	Mount(r, f, func(key string) bool { return strings.HasPrefix(key, "locks/") })
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	t.Cleanup(func() {
-		if _, text := ask(r, "GET /metrics", ""); !strings.Contains(text, "inflight_bytes 0\n") {
+		if _, text := serve(r, "GET /metrics", ""); !strings.Contains(text, "inflight_bytes 0\n") {
 			t.Error("some room for values was not given back")
 		}
 	})
 	return r
 }
 
-// ask sends a request such as "GET /export", and returns the status and the body of the answer.
-func ask(h http.Handler, line, body string) (int, string) {
+// serve sends a request such as "GET /export", and returns the status and the body of the answer.
+func serve(h http.Handler, line, body string) (int, string) {
 	method, path, _ := strings.Cut(line, " ")
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(body)))
@@ -65,17 +65,17 @@ func TestExportAndImport(t *testing.T) {
 			Value: bytes.Repeat([]byte{byte(i)}, 1<<20)})
 	}
 	from, to := newFake(records...), newFake()
-	code, lines := ask(newRouter(t, from), "GET /export", "")
+	code, lines := serve(newRouter(t, from), "GET /export", "")
 	if n := strings.Count(lines, "\n"); code != http.StatusOK || n != len(records) {
 		t.Fatalf("GET /export = %d with %d lines, want %d", code, n, len(records))
 	}
 	from.typeless = true
-	if _, again := ask(newRouter(t, from), "GET /export", ""); again != lines {
+	if _, again := serve(newRouter(t, from), "GET /export", ""); again != lines {
 		t.Error("older nodes make another list")
 	}
 	h := newRouter(t, to)
 	for line := range strings.Lines(lines) {
-		if code, text := ask(h, "POST /import", line); code != http.StatusOK {
+		if code, text := serve(h, "POST /import", line); code != http.StatusOK {
 			t.Fatalf("import %.60s = %d %s", line, code, text)
 		}
 	}
@@ -97,7 +97,7 @@ func TestExportOfSomeKeys(t *testing.T) {
 		"": `"a/ 2" "a/1" "b&c"`, "?prefix=a/": `"a/ 2" "a/1"`, "?after=a%2F+2": `"a/1" "b&c"`,
 		"?prefix=b%26&after=a": `"b&c"`, "?prefix=c": "",
 	} {
-		code, text := ask(h, "GET /export"+query, "")
+		code, text := serve(h, "GET /export"+query, "")
 		var keys []string
 		for line := range strings.Lines(text) {
 			key, _, _ := strings.Cut(strings.TrimPrefix(line, `{"key":`), `,"value"`)
@@ -188,7 +188,7 @@ func TestImport(t *testing.T) {
 			}
 			return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true}
 		}
-		code, text := ask(newRouter(t, f), "POST /import"+tt.query, tt.lines)
+		code, text := serve(newRouter(t, f), "POST /import"+tt.query, tt.lines)
 		for _, part := range tt.want {
 			if code != tt.code || !strings.Contains(text, part) {
 				t.Errorf("%s: %d %s, want %d with %s", tt.name, code, text, tt.code, part)
@@ -210,7 +210,7 @@ func TestImportDoesNotOverwriteAConcurrentWrite(t *testing.T) {
 		return nil
 	}
 	h := newRouter(t, f)
-	ask(h, "POST /import", `{"key":"a","value":""}`+"\n"+`{"key":"b","value":"ours"}`)
+	serve(h, "POST /import", `{"key":"a","value":""}`+"\n"+`{"key":"b","value":"ours"}`)
 	if got := string(f.get("b").Value); got != "theirs" {
 		t.Errorf("b is %q, want theirs", got)
 	}
@@ -231,7 +231,7 @@ func TestExportThatFails(t *testing.T) {
 		return nil
 	}
 	h := newRouter(t, f)
-	if code, text := ask(h, "GET /export", ""); code != 503 || !strings.Contains(text, "quorum") {
+	if code, text := serve(h, "GET /export", ""); code != 503 || !strings.Contains(text, "quorum") {
 		t.Errorf("with an error at once: %d %s, want 503", code, text)
 	}
 	bad = "1"
@@ -274,7 +274,7 @@ func TestSizesOfFolders(t *testing.T) {
 `,
 		"prefix=nothing": "",
 	} {
-		if code, text := ask(h, "GET /du?"+query, ""); code != 200 || text != want {
+		if code, text := serve(h, "GET /du?"+query, ""); code != 200 || text != want {
 			t.Errorf("%s: %d\n%s\nwant\n%s", query, code, text, want)
 		}
 	}

@@ -24,20 +24,21 @@ import (
 const (
 	pageSize  = 1000    // keys that are listed at a time
 	maxReads  = 32      // values that are read at a time, where they don't come with the list
-	readAhead = 8 << 20 // bytes that those take, about
+	readAhead = 8 << 20 // approximate limit on the bytes of those values
 
-	roomPause = 20 * time.Millisecond // between two looks for free memory
+	memoryPollInterval = 20 * time.Millisecond // pause between attempts to reserve memory
 )
 
-// export answers with a line for each key that has a common prefix and comes after another key. An
-// error in the middle cuts the connection, so that nobody takes half of the keys for all.
+// export serves a line for each key that has the requested prefix and sorts after the requested
+// key. An error in the middle aborts the connection, so that no client takes a partial export for a
+// complete one.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	if err := s.exporting.Enter(r.Context(), 1); err != nil {
 		return err
 	}
 	defer s.exporting.Leave(1)
 	out := bufio.NewWriterSize(w, 64<<10)
-	if err := s.all(w, r, func(rec record.Record) error {
+	if err := s.eachRecord(w, r, func(rec record.Record) error {
 		_, err := out.Write(keyfile.AppendLine(out.AvailableBuffer(), rec))
 		return err
 	}); err != nil {
@@ -46,8 +47,9 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	return out.Flush()
 }
 
-// all calls add with each key that a request asks for, if the client may read them all.
-func (s *server) all(w http.ResponseWriter, r *http.Request, add func(record.Record) error) error {
+// eachRecord calls add with each key that a request asks for, if the client may read them all.
+func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
+	add func(record.Record) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return fail(httpapi.BadRequest, "the query is not valid: "+err.Error())
@@ -66,17 +68,17 @@ func (s *server) all(w http.ResponseWriter, r *http.Request, add func(record.Rec
 			return err
 		}
 		nothing := func(context.Context, []coordinator.Listed) error { return nil }
-		if err := e.each(ctx, prefix, after, coordinator.ReadOptions{}, nothing); err != nil {
+		if err := e.eachPage(ctx, prefix, after, coordinator.ReadOptions{}, nothing); err != nil {
 			return err
 		}
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
-	return e.each(ctx, prefix, after, coordinator.ReadOptions{Values: true}, e.page)
+	return e.eachPage(ctx, prefix, after, coordinator.ReadOptions{Values: true}, e.page)
 }
 
-// each calls do with the keys of each page, if the client may read them all.
-func (e *exporter) each(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
+// eachPage calls do with the keys of each page, if the client may read them all.
+func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
 	do func(context.Context, []coordinator.Listed) error) error {
 	for {
 		page, err := e.keys.List(ctx, prefix, after, pageSize, opt)
@@ -127,20 +129,20 @@ func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
 			all, largest = all+len(rec.Value), max(largest, len(rec.Value))
 		}
 		// A line takes up to twice its value. The largest values must still get through, alone.
-		room := min(all+2*largest, int(e.values.MaxInflight))
-		if err = e.values.Take(room); err != nil && e.reads > 1 {
+		memory := min(all+2*largest, int(e.values.MaxInflight))
+		if err = e.values.Take(memory); err != nil && e.reads > 1 {
 			e.reads = 1
 			continue
 		}
-		// To break off now would waste all that was sent.
-		for tries := admission.MaxWait / roomPause; err != nil; tries-- {
-			if poll.Pause(ctx, roomPause); tries == 0 || ctx.Err() != nil {
+		// Wait for memory: aborting now would waste everything that was sent.
+		for tries := admission.MaxWait / memoryPollInterval; err != nil; tries-- {
+			if poll.Pause(ctx, memoryPollInterval); tries == 0 || ctx.Err() != nil {
 				return err
 			}
-			err = e.values.Take(room)
+			err = e.values.Take(memory)
 		}
 		err = e.addAll(records)
-		e.values.Give(room)
+		e.values.Give(memory)
 		if err != nil {
 			return err
 		}

@@ -24,28 +24,29 @@ import (
 )
 
 const (
-	atOnce = 64 // keys of one request that are written at a time
-	// goneCheck is after how many lines an import looks whether its client has gone. A short one is
-	// done anyway: its client may have closed only its own half of the connection.
-	goneCheck = 256
+	writeConcurrency = 64 // keys of one request that are written at a time
+	// disconnectCheckInterval is the number of lines between two checks whether the client has
+	// disconnected. A shorter import always completes: its client may only have half-closed the
+	// connection.
+	disconnectCheckInterval = 256
 )
 
-// imports stores the keys of some lines. Keys that are there already are left alone, unless the
-// request has the parameter replace. So it does no harm to send the lines again.
+// serveImport stores the keys in the request's body. Existing keys are skipped unless the request
+// has the parameter replace, so it is safe to repeat.
 //
-// The first line with an error ends it. All lines before that one are done, unless the error puts
-// their encoding in doubt. Of a key that is there twice, the last value counts.
-func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
+// The first line with an error ends the import. All lines before that one are done, unless the
+// error puts their encoding in doubt. If a key occurs twice, the last value wins.
+func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	replace, err := isSet(r.URL.Query(), "replace")
 	if err != nil {
 		return err
 	}
 	// In base64, or with all bytes escaped, a value takes up to twice its size.
-	most := min(2*s.values.MaxValue+64<<10, s.values.MaxInflight)
-	body, err := s.values.Read(w, r, most)
+	limit := min(2*s.values.MaxValue+64<<10, s.values.MaxInflight)
+	body, err := s.values.Read(w, r, limit)
 	defer s.values.Give(len(body))
 	if p, ok := err.(*httpapi.Problem); ok && p.Outcome == httpapi.ValueTooLarge {
-		return tooLarge(most)
+		return tooLarge(limit)
 	}
 	if err != nil {
 		return err
@@ -60,7 +61,7 @@ func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 	defer s.importing.Leave(1)
 	text, room := body, s.values.MaxInflight-int64(len(body))
 	if !keyfile.IsPlain(body) {
-		if text, err = s.unpack(body, min(most, room)); err != nil {
+		if text, err = s.unpack(body, min(limit, room)); err != nil {
 			b.fail(parsed{line: 1}, err)
 			return b.problem()
 		}
@@ -79,18 +80,18 @@ func (s *server) imports(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+"}\n"))
 }
 
-func tooLarge(most int64) error {
+func tooLarge(limit int64) error {
 	return fail(httpapi.ValueTooLarge, fmt.Sprintf("this is more than %d bytes: send fewer lines "+
-		"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", most))
+		"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", limit))
 }
 
-// unpack returns the text of a file, if it has at most `most` bytes. The caller gives back the room
-// that it takes. The text is measured first, so that a gzip bomb takes no memory.
-func (s *server) unpack(file []byte, most int64) ([]byte, error) {
+// unpack returns the text of a file, if it has at most limit bytes. The caller releases its memory
+// with values.Give. The text is measured first, so that a gzip bomb takes no memory.
+func (s *server) unpack(file []byte, limit int64) ([]byte, error) {
 	copyText := func(to io.Writer) (size int64, err error) {
 		in, err := keyfile.Unpack(bytes.NewReader(file))
 		if err == nil {
-			size, err = io.Copy(to, io.LimitReader(in, most+1))
+			size, err = io.Copy(to, io.LimitReader(in, limit+1))
 		}
 		return size, err
 	}
@@ -98,18 +99,18 @@ func (s *server) unpack(file []byte, most int64) ([]byte, error) {
 	if err != nil {
 		return nil, fail(httpapi.BadRequest, "read the file: "+err.Error()+
 			" (curl sends a file unchanged with --data-binary, but not with -d)")
-	} else if size > most {
-		return nil, tooLarge(most)
+	} else if size > limit {
+		return nil, tooLarge(limit)
 	}
 	if err := s.values.Take(int(size)); err != nil {
 		return nil, err
 	}
 	text := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
-	_, _ = copyText(text) // it has worked before
+	_, _ = copyText(text) // the same copy succeeded above
 	return text.Bytes(), nil
 }
 
-// isSet reads a parameter that is true if it stands alone.
+// isSet parses a boolean query parameter, which is true if it is given without a value.
 func isSet(query url.Values, name string) (bool, error) {
 	if !query.Has(name) || query.Get(name) == "" {
 		return query.Has(name), nil
@@ -124,33 +125,33 @@ func isSet(query url.Values, name string) (bool, error) {
 // A batch is the lines of one request, and what became of them.
 type batch struct {
 	*server
-	client  access.Client
-	replace bool
-	ends    []end       // the result for each key in the file, by index
-	met     atomic.Bool // some key had a value already
+	client      access.Client
+	replace     bool
+	results     []lineResult // the result for each key in the file, by index
+	metExisting atomic.Bool  // some key had a value already
 
 	mu    sync.Mutex // guards what follows
 	first parsed     // the earliest line that failed; valid if err is set
 	err   error
 }
 
-// An end is what became of a line.
-type end uint8
+// A lineResult is the outcome of one line.
+type lineResult uint8
 
 const (
-	none    end = iota // it is not done
-	stored             // the key has the line's value
-	kept               // the key had a value already
-	expired            // the value has no more time to live
+	notDone lineResult = iota // the line wasn't written
+	stored                    // the key has the line's value
+	kept                      // the key had a value already
+	expired                   // the value's TTL has run out
 )
 
-// counts returns JSON for how the lines ended. If one failed, those before it count.
+// counts returns the JSON members that count the results. After an error, only earlier lines count.
 func (b *batch) counts() string {
 	if b.err != nil {
-		b.ends = b.ends[:b.first.index]
+		b.results = b.results[:b.first.index]
 	}
 	var n [expired + 1]int
-	for _, e := range b.ends {
+	for _, e := range b.results {
 		n[e]++
 	}
 	return fmt.Sprintf(`,"stored":%d,"kept":%d,"expired":%d`, n[stored], n[kept], n[expired])
@@ -174,12 +175,12 @@ func (b *batch) store(ctx context.Context, text []byte) {
 		b.fail(parsed{index: survey.Keys, line: survey.ErrLine,
 			Record: record.Record{Key: survey.ErrKey}}, err)
 	}
-	b.ends = make([]end, survey.Keys)
+	b.results = make([]lineResult, survey.Keys)
 	var writes errgroup.Group
-	writes.SetLimit(atOnce)
-	together := 1 // lines whose keys Consul is asked about at once
+	writes.SetLimit(writeConcurrency)
+	authBatch := 1 // lines whose keys are authorized in one request to Consul
 	if !b.client.Free() {
-		together = access.AtOnce
+		authBatch = access.AtOnce
 	}
 	var ready []parsed
 	file := open()
@@ -187,23 +188,23 @@ func (b *batch) store(ctx context.Context, text []byte) {
 		rec, _ := file.Next() // the survey has found no error here
 		_ = b.check(&rec)
 		l := parsed{i, file.Line(), survey.Superseded(i, rec.Key), rec}
-		if (i+1)%goneCheck == 0 && ctx.Err() != nil { // quick writes wouldn't notice
-			b.fail(l, errGone)
+		if (i+1)%disconnectCheckInterval == 0 && ctx.Err() != nil { // quick writes wouldn't notice
+			b.fail(l, errDisconnected)
 		}
 		if b.failed(l) {
 			break
 		}
-		if ready = append(ready, l); len(ready) == together {
+		if ready = append(ready, l); len(ready) == authBatch {
 			b.begin(ctx, &writes, ready)
 			ready = ready[:0]
 		}
 	}
 	b.begin(ctx, &writes, ready)
-	_ = writes.Wait() // none of them has an error
+	_ = writes.Wait() // the writes report their errors through fail
 }
 
-var errGone = fail(httpapi.BadRequest, "the client has closed the connection: keep it open until "+
-	"the answer has come")
+var errDisconnected = fail(httpapi.BadRequest, "the client has closed the connection: keep it "+
+	"open until the answer has come")
 
 // A parsed line waits to be written.
 type parsed struct {
@@ -213,7 +214,8 @@ type parsed struct {
 	record.Record
 }
 
-// begin begins to write some lines, up to the first key that the client may not write.
+// begin authorizes some lines and starts their writes, up to the first key that the client may not
+// write.
 func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parsed) {
 	keys := make([]string, len(lines))
 	for i, l := range lines {
@@ -231,14 +233,14 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			return
 		}
 		if l.superseded { // it counts as if it had been written, so that the counts add up to the lines
-			if b.ends[l.index] = kept; b.replace {
-				b.ends[l.index] = stored
+			if b.results[l.index] = kept; b.replace {
+				b.results[l.index] = stored
 			}
 			continue
 		}
 		writes.Go(func() error {
 			var err error
-			if b.ends[l.index], err = b.write(ctx, l.Record); err != nil {
+			if b.results[l.index], err = b.write(ctx, l.Record); err != nil {
 				b.fail(l, err)
 			}
 			return nil
@@ -246,7 +248,7 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 	}
 }
 
-// fail notes the error of a line, if it is the first that has one.
+// fail records the error of a line, unless an earlier line has one.
 func (b *batch) fail(l parsed, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -255,7 +257,7 @@ func (b *batch) fail(l parsed, err error) {
 	}
 }
 
-// failed reports whether a line has failed, if it is this one or comes before it.
+// failed reports whether this line or an earlier one has failed.
 func (b *batch) failed(l parsed) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -287,8 +289,8 @@ func (b *batch) check(rec *record.Record) (err error) {
 	return err
 }
 
-// write stores a record, and says how that ended.
-func (b *batch) write(ctx context.Context, rec record.Record) (end, error) {
+// write stores a record, unless it has expired or the key is to be kept.
+func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
 	if rec.Expires != 0 && rec.Expires <= time.Now().Unix() {
 		return expired, nil
 	}
@@ -296,14 +298,14 @@ func (b *batch) write(ctx context.Context, rec record.Record) (end, error) {
 		_, err := b.keys.Put(ctx, rec)
 		return stored, err
 	}
-	if b.met.Load() { // the next one may have, too, and a read costs less than a failed condition
+	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
 		if held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{}); held.Exists() {
 			return kept, err
 		}
 	}
 	_, err := b.keys.PutIf(ctx, rec, absent)
 	if errors.Is(err, coordinator.ErrPreconditionFailed) {
-		b.met.Store(true)
+		b.metExisting.Store(true)
 		return kept, nil
 	}
 	return stored, err

@@ -41,7 +41,7 @@ func TestImportOfFiles(t *testing.T) {
 		{"a gzip bomb", zipped(line + strings.Repeat(" ", 3<<20)), 413, "send fewer lines", ""},
 	} {
 		f := newFake()
-		code, text := ask(newRouter(t, f), "POST /import?replace", tt.file)
+		code, text := serve(newRouter(t, f), "POST /import?replace", tt.file)
 		if got := string(f.get("a").Value); code != tt.code || !strings.Contains(text, tt.want) ||
 			got != tt.value {
 			t.Errorf("%s: %d %s, a is %q, want %d with %s, and %q", tt.name, code, text, got, tt.code,
@@ -52,7 +52,7 @@ func TestImportOfFiles(t *testing.T) {
 
 func TestAGzipBombTakesNoMemory(t *testing.T) {
 	h, bomb := newRouter(t, newFake()), strings.Repeat(zipped(strings.Repeat(" ", 1<<20)), 100)
-	allocs.Check(t, "gzip", len(bomb), 0, func() { ask(h, "POST /import", bomb) })
+	allocs.Check(t, "gzip", len(bomb), 0, func() { serve(h, "POST /import", bomb) })
 }
 
 func TestTheLastValueOfAKeyWins(t *testing.T) {
@@ -64,7 +64,7 @@ func TestTheLastValueOfAKeyWins(t *testing.T) {
 		"": `"stored":200,"kept":200`, "?replace": `"stored":400,"kept":0`,
 	} {
 		f := newFake()
-		if _, text := ask(newRouter(t, f), "POST /import"+query, file.String()); !strings.Contains(
+		if _, text := serve(newRouter(t, f), "POST /import"+query, file.String()); !strings.Contains(
 			text, want) {
 			t.Errorf("/import%s = %s, want %s", query, text, want)
 		}

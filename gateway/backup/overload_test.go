@@ -32,7 +32,7 @@ func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
 		`[{"key":"k","flags":0,"value":"«AAAA»"}]`, "\ufeff« »", `{"key":"k","value":«{"a":»}`,
 	} {
 		body := allocs.Widen(pattern, 128<<10)
-		allocs.Check(t, pattern, len(body), 0, func() { ask(h, "POST /import", body) })
+		allocs.Check(t, pattern, len(body), 0, func() { serve(h, "POST /import", body) })
 	}
 }
 
@@ -56,7 +56,7 @@ func TestExportsAndImportsTakeTurns(t *testing.T) {
 			var clients sync.WaitGroup
 			for range 10 * most {
 				clients.Go(func() {
-					if code, text := ask(h, line, `{"key":"k","value":""}`); code == http.StatusOK {
+					if code, text := serve(h, line, `{"key":"k","value":""}`); code == http.StatusOK {
 						served.Add(1)
 					} else if !strings.Contains(text, `"error":"overloaded"`) {
 						t.Errorf("%s = %d %s", line, code, text)
@@ -80,7 +80,7 @@ func TestAnExportWaitsForMemory(t *testing.T) {
 		}
 		time.AfterFunc(admission.MaxWait*3/2, func() { values.Give(int(values.MaxInflight)) })
 		for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
-			if code, text := ask(h, "GET /export", ""); code != want {
+			if code, text := serve(h, "GET /export", ""); code != want {
 				t.Errorf("GET /export = %d %s, want %d", code, text, want)
 			}
 		}
@@ -93,12 +93,12 @@ func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
 	defer leave()
 	f.before = func(string, string) error { leave(); return nil }
 	var lines strings.Builder
-	for i := range 5 * goneCheck {
+	for i := range 5 * disconnectCheckInterval {
 		fmt.Fprintf(&lines, "{\"key\":\"%d\",\"value\":\"\"}\n", i)
 	}
 	newRouter(t, f).ServeHTTP(httptest.NewRecorder(),
 		httptest.NewRequestWithContext(ctx, "POST", "/import", strings.NewReader(lines.String())))
-	if len(f.records) > goneCheck {
-		t.Errorf("%d keys were stored, want %d at most", len(f.records), goneCheck)
+	if len(f.records) > disconnectCheckInterval {
+		t.Errorf("%d keys were stored, want %d at most", len(f.records), disconnectCheckInterval)
 	}
 }

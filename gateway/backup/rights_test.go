@@ -45,7 +45,7 @@ func TestRightsOfExportAndImport(t *testing.T) {
 		{"POST /import?token=all", `{"key":"app/a","value":""}`, 403, []string{`"line":1`}},
 		{"POST /import", `{"key":"app/a","value":""}`, 403, []string{"needs a Consul token"}},
 	} {
-		code, text := ask(h, tt.line, tt.body)
+		code, text := serve(h, tt.line, tt.body)
 		for _, part := range tt.want {
 			if code != tt.code || !strings.Contains(text, part) {
 				t.Errorf("%s = %d %.500s, want %d with %s", tt.line, code, text, tt.code, part)

@@ -22,14 +22,15 @@ import (
 type Folder = usage.Folder
 
 const (
-	// quiet is for how long a client hears nothing, about. Some give up after two minutes.
-	quiet = 10 * time.Second
-	// slowKeys is how many keys are read where the nodes' sums don't count, before those are tried
-	// again.
-	slowKeys = 16 * pageSize
+	// keepAliveInterval is about the longest that a client receives nothing. Some clients time out
+	// after two minutes.
+	keepAliveInterval = 10 * time.Second
+	// fallbackKeys is how many keys are read with quorum reads where the nodes' sums can't be used,
+	// before the sums are tried again.
+	fallbackKeys = 16 * pageSize
 )
 
-// sizes answers with a line for each folder behind a prefix. Keys that lie there themselves come
+// sizes serves /du: a line for each folder below a prefix. The keys directly in the prefix come
 // last, under the name of the prefix.
 func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	if err := s.exporting.Enter(r.Context(), 1); err != nil { // it may cost as much as an export
@@ -37,12 +38,13 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer s.exporting.Leave(1)
 	prefix := r.URL.Query().Get("prefix")
-	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix}, heard: time.Now()}
+	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix},
+		lastKeepAlive: time.Now()}
 	var err error
-	if s.maySum(r) {
+	if s.canUseSums(r) {
 		err = s.sum(w, r, t)
 	} else {
-		err = s.all(w, r, t.addRecord)
+		err = s.eachRecord(w, r, t.addRecord)
 	}
 	if err != nil {
 		return err
@@ -50,9 +52,10 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	return cmp.Or(t.write(t.at), t.write(t.own))
 }
 
-// maySum reports whether the nodes' sums can answer a request. They can't for a client with a
-// token, whose rights are checked key by key. Requests that aren't valid are left to all, too.
-func (s *server) maySum(r *http.Request) bool {
+// canUseSums reports whether the nodes' sums can answer a request. They can't for a client with a
+// token, which is authorized key by key. Invalid requests are left to eachRecord too, which reports
+// their errors.
+func (s *server) canUseSums(r *http.Request) bool {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if s.usage == nil || err != nil || !r.ProtoAtLeast(1, 1) {
 		return false
@@ -66,7 +69,7 @@ func (s *server) maySum(r *http.Request) bool {
 	return err == nil && client.Free()
 }
 
-// sum adds all keys to t, by the nodes' sums wherever these count.
+// sum adds all keys to t, from the nodes' sums wherever those are valid.
 func (s *server) sum(w http.ResponseWriter, r *http.Request, t *totals) (err error) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
@@ -75,7 +78,7 @@ func (s *server) sum(w http.ResponseWriter, r *http.Request, t *totals) (err err
 		if sums := scan.Next(r.Context(), after); sums != nil {
 			after, err = sums.Until, t.addSums(sums.Folders)
 		} else {
-			after, err = s.addSlowly(w, r, t, after)
+			after, err = s.addByReading(w, r, t, after)
 		}
 		if after == "" || err != nil {
 			return err
@@ -83,16 +86,17 @@ func (s *server) sum(w http.ResponseWriter, r *http.Request, t *totals) (err err
 	}
 }
 
-var errEnough = errors.New("enough keys were read")
+var errFallbackDone = errors.New("enough keys were read")
 
-// addSlowly reads some keys as an export does. It returns the last one, empty if there are no more.
-func (s *server) addSlowly(w http.ResponseWriter, r *http.Request, t *totals, after string) (
+// addByReading reads up to fallbackKeys keys as an export does. It returns the last one, or the
+// empty string if there are no more.
+func (s *server) addByReading(w http.ResponseWriter, r *http.Request, t *totals, after string) (
 	last string, err error,
 ) {
 	rest := r.Clone(r.Context())
 	rest.URL.RawQuery = url.Values{"prefix": {t.own.Name}, "after": {after}}.Encode()
-	left := slowKeys
-	err = s.all(w, rest, func(rec record.Record) error {
+	left := fallbackKeys
+	err = s.eachRecord(w, rest, func(rec record.Record) error {
 		if err := t.addRecord(rec); err != nil {
 			return err
 		}
@@ -100,9 +104,9 @@ func (s *server) addSlowly(w http.ResponseWriter, r *http.Request, t *totals, af
 			return nil
 		}
 		last = rec.Key
-		return errEnough
+		return errFallbackDone
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errFallbackDone) {
 		return last, nil
 	}
 	return "", err
@@ -110,11 +114,11 @@ func (s *server) addSlowly(w http.ResponseWriter, r *http.Request, t *totals, af
 
 // totals takes sums in the order of their keys, and writes each folder once it is complete.
 type totals struct {
-	w     http.ResponseWriter
-	out   *json.Encoder
-	own   usage.Folder // the keys that lie in the prefix itself
-	at    usage.Folder // the folder that isn't complete yet
-	heard time.Time    // when the client last got a space
+	w             http.ResponseWriter
+	out           *json.Encoder
+	own           usage.Folder // the keys directly in the prefix
+	at            usage.Folder // the folder that isn't complete yet
+	lastKeepAlive time.Time    // when the client was last sent a space
 }
 
 func (t *totals) addRecord(rec record.Record) error {
@@ -155,10 +159,11 @@ func (t *totals) write(f usage.Folder) error {
 	return t.out.Encode(f)
 }
 
-// keepAlive sends a space now and then, which JSON may begin with: a large folder takes long.
+// keepAlive sends a space now and then, since a large folder takes long to add up. JSON allows
+// white space before the next line.
 func (t *totals) keepAlive() {
-	if time.Since(t.heard) > quiet {
-		t.heard = time.Now()
+	if time.Since(t.lastKeepAlive) > keepAliveInterval {
+		t.lastKeepAlive = time.Now()
 		_, _ = io.WriteString(t.w, " ")
 		_ = http.NewResponseController(t.w).Flush() // if this fails, the client is gone
 	}

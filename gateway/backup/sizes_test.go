@@ -27,7 +27,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	const rangeKeys = 3000
 	f := newFake()
 	var keys []string
-	for i := range slowKeys + 3*rangeKeys {
+	for i := range fallbackKeys + 3*rangeKeys {
 		keys = append(keys, fmt.Sprintf("app/%02d%s%d", i/2000, []string{"/", "-", "-/"}[i%3], i))
 		f.store(record.Record{Key: keys[i], Value: make([]byte, 1+i%4), Type: "t"})
 	}
@@ -60,14 +60,14 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	httpapi.MountKV(h, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
 	MountWithUsage(h, f, nil, usage.NewNodes(func() *placement.View { return view }, node))
 	const request = "GET /du?prefix=app/&after=app/00-5"
-	_, want := ask(newRouter(t, f), request, "")
+	_, want := serve(newRouter(t, f), request, "")
 	all := reads.Load()
 
 	check := func(name, request string, leastReads, mostReads, mostAsked int64) {
 		t.Helper()
 		reads.Store(0)
 		asked.Store(0)
-		if code, got := ask(h, request, ""); code != 200 || got != want || got == "" {
+		if code, got := serve(h, request, ""); code != 200 || got != want || got == "" {
 			t.Errorf("%s: %d\n%.500s\nwant\n%.500s", name, code, got, want)
 		}
 		if reads.Load() < leastReads || reads.Load() > mostReads || asked.Load() > mostAsked {
@@ -89,7 +89,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"app": {"app/": access.Read, keys[len(keys)-1]: ""}}))
 	spoil = func(usage.Query, *usage.Answer) error { return nil }
-	if code, got := ask(h, "GET /du?prefix=app/&token=app&after="+keys[len(keys)-9], ""); code != 403 {
+	if code, got := serve(h, "GET /du?prefix=app/&token=app&after="+keys[len(keys)-9], ""); code != 403 {
 		t.Errorf("with a token that may not read one key: %d %s", code, got)
 	}
 }

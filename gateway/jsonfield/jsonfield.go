@@ -1,9 +1,10 @@
-// Package jsonfield writes bytes into a member of a JSON object, so that people can read them where
-// they are text:
+// Package jsonfield encodes arbitrary bytes as a member of a JSON object: as a string if they are
+// readable text, and otherwise in base64, under a name with a suffix:
 //
 //	"key":"app/greeting"     "value_base64":"/wA="
 //
-// Nodes store their records this way, and files of keys have it, too.
+// The segments of nodes and export files both use this encoding. It is not a general JSON codec:
+// Decode takes only what Append writes.
 package jsonfield
 
 import (
@@ -15,11 +16,11 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Base64 ends the name of a member whose bytes aren't text.
+// Base64 is the suffix of the name of a member whose bytes aren't text.
 const Base64 = "_base64"
 
-// What stands for a byte in a JSON string: the byte itself, or a backslash and a letter. Other
-// control characters aren't text.
+// The table escapes has for each byte the letter that follows a backslash in a JSON string, or one
+// of these: plain if the byte stands for itself, and notText for the other control characters.
 const (
 	plain   = 0
 	notText = 1
@@ -71,7 +72,7 @@ func appendEscaped(b, s []byte) []byte {
 }
 
 // Decode returns the bytes that Append wrote as text. encoded says that the name ends in Base64.
-// The bytes may lie in text. ok is false for text that Append doesn't write.
+// The result may alias text. ok is false for text that Append doesn't write.
 func Decode(text []byte, encoded bool) (s []byte, ok bool) {
 	if !encoded {
 		return unescape(text)

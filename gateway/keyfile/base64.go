@@ -29,41 +29,42 @@ var (
 		`If they are base64, rename "value" to "value_base64"`)
 )
 
-// A clue is what one object says about whether the values of its file fit the file's form.
-type clue uint8
+// evidence is what one object says about whether the values of its file are encoded as the form of
+// the file, lines or array, implies.
+type evidence uint8
 
 const (
-	noClue   clue = iota
-	doubtful      // the value can be read both ways, and the other one is likely
-	fitting       // it settles the doubts about other objects of the same form
+	noEvidence evidence = iota
+	ambiguous           // the value can be read both ways, and the other encoding is likely
+	conclusive          // the object resolves the ambiguity of others of the same form
 )
 
 // decodeValue moves the value to valueBase64 if it is encoded.
-func (m *members) decodeValue(inArray bool) (clue, error) {
+func (m *members) decodeValue(inArray bool) (evidence, error) {
 	if !inArray && !m.likeConsul() {
-		return fitting, nil
+		return conclusive, nil
 	} else if len(m.value) == 0 || !m.version.IsZero() {
-		return noClue, nil
+		return noEvidence, nil
 	}
 	decoded, valid := jsonfield.Decode(m.value, true)
 	encoded := valid && (bytes.HasSuffix(m.value, []byte("=")) || isReadable(decoded))
 	switch {
 	case inArray && !valid:
-		return noClue, errTextInArray
+		return noEvidence, errTextInArray
 	case inArray:
 		m.value, m.valueBase64 = nil, decoded
 		if encoded || m.likeConsul() {
-			return fitting, nil
+			return conclusive, nil
 		}
-		return doubtful, nil
+		return ambiguous, nil
 	case encoded:
-		return noClue, errBase64InLines
+		return noEvidence, errBase64InLines
 	case !valid:
-		return fitting, nil
+		return conclusive, nil
 	case m.flagsFirst:
-		return doubtful, nil
+		return ambiguous, nil
 	}
-	return noClue, nil
+	return noEvidence, nil
 }
 
 // likeConsul reports whether an object has a trait of Consul's JSON that AppendLine never writes.
@@ -75,17 +76,17 @@ func isReadable(b []byte) bool {
 	})
 }
 
-// A doubt sums up the clues of all objects of one form.
-type doubt struct {
-	line    int // line number of the first doubtful object; 0 if there is none
-	settled bool
+// An ambiguity sums up the evidence of all objects of one form.
+type ambiguity struct {
+	line     int // line number of the first ambiguous object; 0 if there is none
+	resolved bool
 }
 
-func (d *doubt) add(c clue, line int) {
-	if c == doubtful && d.line == 0 {
+func (d *ambiguity) add(c evidence, line int) {
+	if c == ambiguous && d.line == 0 {
 		d.line = line
 	}
-	d.settled = d.settled || c == fitting
+	d.resolved = d.resolved || c == conclusive
 }
 
-func (d doubt) open() bool { return d.line > 0 && !d.settled }
+func (d ambiguity) unresolved() bool { return d.line > 0 && !d.resolved }

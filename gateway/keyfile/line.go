@@ -1,13 +1,13 @@
-// Package keyfile reads and writes files of keys. Each key is a line of JSON, which people can read
-// and edit:
+// Package keyfile reads and writes the export format: JSON Lines with one key per line, which people
+// can read and edit:
 //
 //	{"key":"app/greeting","value":"hello","type":"text/plain","flags":3,"expires":1766000000,
 //	 "version":"000cdd2617b9a1c3-84d0d36bb0bf24ec"}
 //
-// Here it is broken up. Key and value are always there, and the others only if they say something.
-// Bytes that aren't readable text stand in key_base64, value_base64 and type_base64.
+// The example is wrapped. Key and value are always present, and the other members unless they are
+// zero. Bytes that aren't readable text go into key_base64, value_base64 and type_base64.
 //
-// A Reader also takes the array of `consul kv export`, and a Survey checks a whole file for an
+// A Reader also takes the array of `consul kv export`, and a Survey validates a whole file before an
 // import. Start reading at AppendLine.
 package keyfile
 
@@ -18,7 +18,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// AppendLine appends a key's value, with a line end.
+// AppendLine appends the line of a record to b, including the newline.
 func AppendLine(b []byte, r record.Record) []byte {
 	b = jsonfield.Append(append(b, '{'), "key", []byte(r.Key))
 	b = jsonfield.Append(append(b, ','), "value", r.Value)

@@ -11,7 +11,7 @@ import (
 )
 
 // ParseLine returns the record of a line. It takes all JSON that means the same as what AppendLine
-// writes, whatever its order, white space and escapes. The value may lie in line.
+// writes, whatever its order, white space and escapes. The value may alias line.
 //
 // An error says what is wrong, for people who have edited the line.
 func ParseLine(line []byte) (record.Record, error) {
@@ -53,17 +53,17 @@ func parsePlain(line []byte) (r record.Record, ok bool) {
 	return r, r.Key != "" && r.Value != nil && string(bytes.TrimSpace(rest)) == "}"
 }
 
-// members are those of a line.
+// members holds the decoded members of one JSON object.
 type members struct {
-	key, contentType, value            []byte // these may lie in the line
+	key, contentType, value            []byte // these may alias the input
 	keyBase64, typeBase64, valueBase64 []byte
-	null                               bool // the value is
+	null                               bool // "value" is present and null
 	flags                              uint64
 	expires                            int64
 	version                            record.Version
 
-	flagsFirst  bool // flags stand before the value
-	flagsZero   bool // they are there, and 0
+	flagsFirst  bool // "flags" precedes "value"
+	flagsZero   bool // "flags" is present and 0
 	capitalized bool // the value is named "Value"
 }
 
@@ -111,28 +111,28 @@ func replacements(text []byte) int {
 }
 
 // parseAny reads the JSON of a key, either as AppendLine writes it, or as Consul does.
-func parseAny(text []byte, inArray bool) (r record.Record, c clue, err error) {
+func parseAny(text []byte, inArray bool) (r record.Record, c evidence, err error) {
 	object, rest, err := strictjson.First(text)
 	if err == nil && !utf8.Valid(text) {
 		return r, c, errors.New("this is not UTF-8: save the file as UTF-8")
 	}
 	var m members
 	if err == nil {
-		err = object.Members(memberNames, inArray, m.decode) // Consul has more members
+		err = object.Members(memberNames, inArray, m.decode) // in an array, unknown members are allowed
 	}
 	if err != nil {
 		return r, c, explain(err, object)
 	}
 	m.capitalized = hasMember(object, `"Value"`)
-	odd := 0
+	replaced := 0
 	for _, s := range [][]byte{m.key, m.contentType, m.value} {
-		odd += bytes.Count(s, []byte("\ufffd"))
+		replaced += bytes.Count(s, []byte("\ufffd"))
 	}
 	key, noValue := string(m.key)+string(m.keyBase64), m.value == nil && m.valueBase64 == nil
 	switch rest = bytes.TrimSpace(rest); {
 	case len(rest) > 0:
 		err = fmt.Errorf("there is more behind the object: %.20q", rest)
-	case odd > 0 && odd > replacements(text):
+	case replaced > 0 && replaced > replacements(text):
 		err = errors.New(`there is half a character: \ud800 to \udfff stand in pairs`)
 	case key == "":
 		err = errors.New(`it has no "key"`)

@@ -10,37 +10,37 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Reader reads keys from a file as people save it: lines, whatever tools have made of their form,
-// or the array of `consul kv export`. It takes the files that Unpack does.
+// A Reader reads the records of an export file: JSON Lines, also after tools have reformatted them,
+// or the array of `consul kv export`. It takes the compressions and encodings that Unpack does.
 //
-// An error at the end of a file can mean that its values were misread. So make a Survey before you
-// store any.
+// An error at the end of a file can mean that its earlier values were misread. So make a Survey
+// before you store any.
 type Reader struct {
 	in   *bufio.Scanner // nil if the text is in memory
-	text *bytes.Buffer  // what is left of it then
+	text *bytes.Buffer  // the unread rest of a text in memory
 	err  error          // the error from unpacking or reading the file
 
-	array    bool // within an array
+	array    bool // the reader is inside an array
 	hadArray bool
-	line     int // where the last object begins, counted from 1
-	next     int // where the next one begins
+	line     int // the line on which the last object begins, counted from 1
+	next     int // the line on which the next object begins
 
-	ofLines, ofArrays doubt
+	inLines, inArrays ambiguity
 
-	at       int  // split has looked at so many bytes of the next object
+	at       int  // how many bytes of the next object split has scanned
 	quoted   bool // split is inside a string
 	depth    int  // how many braces split is inside
 	previous byte // the last byte that split saw outside of strings, other than white space
 }
 
-// NewReader returns a reader of objects that have up to longest bytes.
-func NewReader(in io.Reader, longest int) *Reader {
+// NewReader returns a reader of objects that have up to maxObject bytes.
+func NewReader(in io.Reader, maxObject int) *Reader {
 	text, err := Unpack(in)
 	if err != nil {
 		return &Reader{text: new(bytes.Buffer), err: err, next: 1}
 	}
 	r := &Reader{in: bufio.NewScanner(text), next: 1}
-	r.in.Buffer(make([]byte, min(64<<10, longest)), longest)
+	r.in.Buffer(make([]byte, min(64<<10, maxObject)), maxObject)
 	r.in.Split(r.split)
 	return r
 }
@@ -52,7 +52,7 @@ func NewTextReader(text []byte) *Reader { return &Reader{text: bytes.NewBuffer(t
 // Line returns the number of the line where the last key begins, or where an error is.
 func (r *Reader) Line() int { return r.line }
 
-// Next returns the next key, or io.EOF behind the last one. Its value is valid until the next call.
+// Next returns the next key, or io.EOF after the last one. Its value is valid until the next call.
 func (r *Reader) Next() (rec record.Record, err error) {
 	object := r.scan()
 	if object != nil {
@@ -69,10 +69,10 @@ func (r *Reader) Next() (rec record.Record, err error) {
 		err = fmt.Errorf("read the file: %w", r.err)
 	case r.array:
 		err = errors.New("the file breaks off: the array has no end")
-	case r.ofLines.open():
-		r.line, err = r.ofLines.line, errBase64InLines
-	case r.ofArrays.open():
-		r.line, err = r.ofArrays.line, errUnsureArray
+	case r.inLines.unresolved():
+		r.line, err = r.inLines.line, errBase64InLines
+	case r.inArrays.unresolved():
+		r.line, err = r.inArrays.line, errUnsureArray
 	default:
 		err = io.EOF
 	}
@@ -82,7 +82,7 @@ func (r *Reader) Next() (rec record.Record, err error) {
 // scan returns the next object, or nil.
 func (r *Reader) scan() []byte {
 	if r.in == nil {
-		advance, object, _ := r.split(r.text.Bytes(), true) // it has no errors
+		advance, object, _ := r.split(r.text.Bytes(), true) // split never fails
 		r.text.Next(advance)
 		return object
 	}
@@ -94,25 +94,26 @@ func (r *Reader) scan() []byte {
 }
 
 func (r *Reader) parse(object []byte) (record.Record, error) {
-	doubt := &r.ofLines
+	form := &r.inLines
 	if r.array && object[0] == '[' {
 		return record.Record{}, errors.New("this is an array within an array: flatten it (jq add)")
 	} else if r.array {
-		doubt = &r.ofArrays
+		form = &r.inArrays
 	} else if rec, ok := parsePlain(object); ok {
-		doubt.add(fitting, r.line)
+		form.add(conclusive, r.line)
 		return rec, nil
 	}
-	rec, clue, err := parseAny(object, r.array)
-	doubt.add(clue, r.line)
+	rec, found, err := parseAny(object, r.array)
+	form.add(found, r.line)
 	return rec, err
 }
 
 // tentative reports whether the values so far are only right if the rest of the file is.
-func (r *Reader) tentative() bool { return r.hadArray || r.ofLines.open() }
+func (r *Reader) tentative() bool { return r.hadArray || r.inLines.unresolved() }
 
-// split is a bufio.SplitFunc for objects. What is none ends with its line, and so does an object
-// with a line end within a string. One that lacks its closing brace ends where the next begins.
+// split is a bufio.SplitFunc for JSON objects. Input that isn't an object ends with its line, and
+// so does an object with a newline inside a string. An object that lacks its closing brace ends
+// where the next begins.
 func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err error) {
 	for r.at == 0 && advance < len(data) && r.isBetween(data[advance]) {
 		advance++
@@ -126,7 +127,7 @@ func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err 
 			r.quoted, r.previous = !r.quoted, c
 		case r.quoted:
 			if c == '\\' {
-				r.at++ // the next one is escaped
+				r.at++ // skip the escaped byte
 			}
 		case c == '}' && r.depth <= 1,
 			c == '{' && r.depth > 0 && r.previous != ':' && r.previous != '[' && r.previous != ',':

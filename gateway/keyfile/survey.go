@@ -7,15 +7,15 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Survey is what an import has to know of a whole file before it stores the first key.
+// A Survey is the result of validating a whole file, which an import does before it stores any key.
 type Survey struct {
 	// Keys is how many keys at the beginning of the file may be stored. With an error, it is 0 if the
 	// error puts in doubt how the earlier values are encoded.
 	Keys int
 
-	Err     error // the first one in the file
+	Err     error // the first error in the file
 	ErrLine int
-	ErrKey  string // empty if it isn't known
+	ErrKey  string // the key of that line; empty if it isn't known
 
 	seeds [2]maphash.Seed
 	last  map[[2]uint64]int // by the hash of a key, its last index; nil if no key is there twice

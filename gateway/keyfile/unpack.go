@@ -50,7 +50,7 @@ func Unpack(file io.Reader) (io.Reader, error) {
 	}
 	switch hasNUL := bytes.IndexByte(start, 0) >= 0; {
 	case bytes.HasPrefix(start, []byte(utf8BOM)):
-		_, _ = in.Discard(len(utf8BOM)) // they are there
+		_, _ = in.Discard(len(utf8BOM)) // Peek has buffered these bytes
 	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
 		return unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(in), nil
 	case hasNUL && string(start[min(len(start), tarOffset):]) == tarMagic:
@@ -62,7 +62,7 @@ func Unpack(file io.Reader) (io.Reader, error) {
 	return in, nil
 }
 
-// A gzipReader has errors that say what they are about.
+// A gzipReader wraps the errors of decompression, so that they name gzip as their cause.
 type gzipReader struct{ io.Reader }
 
 func (r gzipReader) Read(b []byte) (int, error) {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Errors for which the caller knows best what to advise.
+// Parse returns these errors without advice, since the right advice depends on the caller.
 var (
 	ErrSyntax = errors.New("this is no time")
 	ErrNoZone = errors.New("this time depends on the local time zone")
@@ -23,11 +23,11 @@ var (
 // Layout writes a time with its zone, so that Parse reads it back anywhere.
 const Layout = "2006-01-02 15:04:05.999999999 -0700 MST"
 
-const longest = 64 // bytes of a time
+const maxLength = 64 // longer input is refused unparsed
 
 var (
 	unixForm = regexp.MustCompile(`^@?(\d+)(?:\.(\d{1,9}))?$`)
-	// clockForm finds the time of day, and an offset and a zone's name behind it.
+	// clockForm finds the time of day, and an offset and a zone's name after it.
 	clockForm = regexp.MustCompile(`(?:^|[ T])(\d\d?:\d\d(?::\d\d(?:[.,]\d+)?)?(?: ?[AP]M\b)?)` +
 		`(?: ?([+-]\d\d(?::?\d\d)?))?(?: ?([A-Z]+|[+-]\d+))?( .*)?$`)
 
@@ -43,7 +43,7 @@ var (
 //
 // local is the user's time zone, nil if that isn't known.
 func Parse(text string, now time.Time, local *time.Location) (time.Time, error) {
-	if len(text) > longest {
+	if len(text) > maxLength {
 		return time.Time{}, ErrSyntax
 	}
 	text = strings.ToUpper(strings.Join(strings.Fields(text), " "))
@@ -98,7 +98,7 @@ func parseUnix(whole, fraction string) (time.Time, error) {
 		return time.Time{}, errors.New("this is no time in Unix seconds. If it is in milliseconds " +
 			"or a smaller unit, put a dot behind the first ten digits")
 	}
-	seconds, _ := strconv.ParseInt(whole, 10, 64) // both are a few digits
+	seconds, _ := strconv.ParseInt(whole, 10, 64) // both parts are short digit strings
 	ns, _ := strconv.ParseInt((fraction + "000000000")[:9], 10, 64)
 	return time.Unix(seconds, ns), nil
 }
@@ -106,7 +106,7 @@ func parseUnix(whole, fraction string) (time.Time, error) {
 // inZone returns the moment at which the clocks of a zone show wall, which is given as UTC.
 func inZone(wall time.Time, offset, name string, local *time.Location) (time.Time, error) {
 	switch {
-	case offset != "": // a name behind it only repeats it
+	case offset != "": // a zone name after an offset is redundant
 		zone, ok := parseFirst([]string{"-07:00", "-0700", "-07"}, offset)
 		if !ok || name == "AM" || name == "PM" {
 			return time.Time{}, ErrSyntax
@@ -121,7 +121,7 @@ func inZone(wall time.Time, offset, name string, local *time.Location) (time.Tim
 		return time.Time{}, ErrNoZone
 	}
 	found := moments(wall, local)
-	if name != "" { // such as CST, which stands for several zones
+	if name != "" { // an abbreviation such as CST is ambiguous, so it must be the local one
 		found = slices.DeleteFunc(found, func(t time.Time) bool {
 			return !strings.EqualFold(t.Format("MST"), name)
 		})

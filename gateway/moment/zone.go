@@ -19,7 +19,7 @@ func LocalZone() (*time.Location, error) {
 	}
 	data := ruleFile(tz)
 	if strings.HasPrefix(tz, "/") {
-		data, _ = os.ReadFile(tz) // no data is no zone
+		data, _ = os.ReadFile(tz) // an unreadable file fails to load below
 	}
 	zone, err := time.LoadLocationFromTZData(tz, data)
 	if err != nil || time.Now().In(zone).Format("MST") == "?" {

@@ -13,34 +13,34 @@ import (
 )
 
 const (
-	askTime     = 5 * time.Second // for one node's answer
-	nodesAtOnce = 16
-	// rangesAtOnce bounds the memory for answers, and the share of the nodes' CPUs.
-	rangesAtOnce = 2
-	// attempts is how often a range is tried. A write under way, or a replica that is behind, makes
-	// one fail. The next leaves out other nodes.
+	queryTimeout       = 5 * time.Second // limits the wait for one node's answer
+	maxConcurrentNodes = 16
+	// maxConcurrentRanges bounds the memory for answers, and the share of the nodes' CPUs.
+	maxConcurrentRanges = 2
+	// attempts is how often a range is tried. A write in progress or a lagging replica makes an
+	// attempt fail. The next attempt leaves out other nodes.
 	attempts = 3
 )
 
-// Nodes asks the nodes of a cluster. It is safe for concurrent use.
+// Nodes queries the nodes of a cluster for their sums. It is safe for concurrent use.
 type Nodes struct {
-	view  func() *placement.View
-	ask   func(context.Context, placement.Member, Query) (*Answer, error)
-	turns chan struct{} // holds an element for each range that is under way
+	view    func() *placement.View
+	query   func(context.Context, placement.Member, Query) (*Answer, error)
+	running chan struct{} // a semaphore, with an element for each range in progress
 }
 
-// NewNodes returns Nodes that ask those of the view, which is nil while no placement is known.
+// NewNodes returns Nodes for the members of view, which returns nil while no placement is known.
 func NewNodes(view func() *placement.View,
-	ask func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
-	return &Nodes{view, ask, make(chan struct{}, rangesAtOnce)}
+	query func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
+	return &Nodes{view, query, make(chan struct{}, maxConcurrentRanges)}
 }
 
 // A Scan goes through the keys of one prefix, range by range. It is for one goroutine.
 type Scan struct {
-	nodes  *Nodes
-	prefix string
-	failed map[string]bool // by id: nodes that are too old, out of reach or moving data
-	turn   int             // says which healthy nodes are left out
+	nodes    *Nodes
+	prefix   string
+	failed   map[string]bool // by id: nodes that are too old, out of reach or moving data
+	rotation int             // selects the healthy nodes to leave out; advances after a failure
 }
 
 // Scan begins a scan.
@@ -53,8 +53,8 @@ func (n *Nodes) Scan(prefix string) *Scan {
 // can't show that. Then the caller reads some keys itself, and may call Next for those after them.
 func (s *Scan) Next(ctx context.Context, after string) *Answer {
 	select {
-	case s.nodes.turns <- struct{}{}:
-		defer func() { <-s.nodes.turns }()
+	case s.nodes.running <- struct{}{}:
+		defer func() { <-s.nodes.running }()
 	case <-ctx.Done():
 		return nil
 	}
@@ -72,13 +72,13 @@ func (s *Scan) Next(ctx context.Context, after string) *Answer {
 		if sum != nil && sum.Balance == 0 {
 			return sum
 		}
-		s.turn++
+		s.rotation++
 	}
 	return nil
 }
 
-// choose returns the nodes to ask, the largest first, and the identities of the others. So few are
-// left out that each slot keeps a majority. It returns none if too many can't be asked.
+// choose returns the nodes to query, the largest first, and the identities of the others. It leaves
+// out so few that each slot keeps a majority. It returns no nodes if too many are unavailable.
 func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without []string) {
 	leaveOut := func(n placement.RingNode) {
 		without = append(without, placement.Identity(n.ID, n.Disk))
@@ -98,7 +98,7 @@ func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without
 		return nil, nil
 	}
 	for len(without) < spare {
-		i := s.turn % len(asked)
+		i := s.rotation % len(asked)
 		leaveOut(asked[i])
 		asked = slices.Delete(asked, i, i+1)
 	}
@@ -110,17 +110,17 @@ func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without
 func (s *Scan) sum(ctx context.Context, asked []placement.RingNode, q Query) *Answer {
 	answers := make([]*Answer, len(asked))
 	q.First = true
-	if answers[0] = s.nodes.askOne(ctx, asked[0], q); answers[0] == nil {
+	if answers[0] = s.nodes.queryNode(ctx, asked[0], q); answers[0] == nil {
 		s.failed[asked[0].ID] = true
 		return nil
 	}
 	q.First, q.Until = false, answers[0].Until
-	var asking errgroup.Group
-	asking.SetLimit(nodesAtOnce)
+	var queries errgroup.Group
+	queries.SetLimit(maxConcurrentNodes)
 	for i := 1; i < len(asked); i++ {
-		asking.Go(func() error { answers[i] = s.nodes.askOne(ctx, asked[i], q); return nil })
+		queries.Go(func() error { answers[i] = s.nodes.queryNode(ctx, asked[i], q); return nil })
 	}
-	_ = asking.Wait() // a failure is a nil answer
+	_ = queries.Wait() // a failure is a nil answer
 	for i, a := range answers {
 		if a == nil {
 			s.failed[asked[i].ID] = true
@@ -137,12 +137,12 @@ func (s *Scan) sum(ctx context.Context, asked []placement.RingNode, q Query) *An
 	return sum
 }
 
-// askOne returns nil for any failure: the caller's own reads will name the cause, if it matters.
-func (n *Nodes) askOne(ctx context.Context, node placement.RingNode, q Query) *Answer {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+// queryNode returns nil for any failure: the caller's own reads will name the cause, if it matters.
+func (n *Nodes) queryNode(ctx context.Context, node placement.RingNode, q Query) *Answer {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	member := placement.Member{Member: hashring.Member{ID: node.ID}, Disk: node.Disk, Addr: node.Addr}
-	a, err := n.ask(ctx, member, q)
+	a, err := n.query(ctx, member, q)
 	if err != nil {
 		return nil
 	}

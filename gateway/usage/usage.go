@@ -1,5 +1,5 @@
-// Package usage adds up how many keys and bytes the folders below a prefix have, from the indexes
-// of the nodes. No value is sent, and no list of keys. It serves /du, and checks no rights.
+// Package usage computes disk usage for /du: the keys and bytes of each folder below a prefix, from
+// the indexes of the nodes. Neither values nor lists of keys are sent. It does no authorization.
 //
 //	gateway ──► node a: the next keys after "app/f"?     a: up to "app/m"; sums; balance  7
 //	        ──► node b: from "app/f" up to "app/m"?      b:                sums; balance -7
@@ -28,7 +28,7 @@ type Query struct {
 	// the last key if Until is empty.
 	First      bool
 	Until      string
-	Generation uint64   // of the placement by which the node must hold its slots
+	Generation uint64   // the placement generation by which the node must hold its slots
 	Without    []string // the nodes that aren't asked, by placement.Identity
 }
 
@@ -49,15 +49,15 @@ func ParseQuery(v url.Values) (q Query, err error) {
 	return q, nil
 }
 
-// A Folder has the sums of the keys whose names are alike up to the next slash behind the prefix.
+// A Folder has the sums of the keys whose names are equal up to the first slash after the prefix.
 // Keys without such a slash have the prefix as their Name.
 type Folder struct {
 	Name  string `json:"name"`
 	Keys  int64  `json:"keys"`
-	Bytes int64  `json:"bytes"` // of their values
+	Bytes int64  `json:"bytes"` // the total size of the keys' values
 }
 
-// An Answer is about one range of keys.
+// An Answer has the sums of one range of keys.
 type Answer struct {
 	Folders []Folder `json:"folders"` // sorted by name; a name may come more than once
 	Until   string   `json:"until"`   // the last key of the range; empty if no key comes after it

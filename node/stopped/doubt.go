@@ -8,8 +8,9 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// Doubts returns how many slots may lack acknowledged writes, and the nodes that would help: they
-// aren't here, or have lost something. With all nodes but one of each replica set, there are none.
+// Doubts returns how many slots may lack acknowledged writes, and the nodes whose data would help:
+// their directories weren't given, or have lost records. With all nodes but one of each replica
+// set, no slot is in doubt.
 func (c *Cluster) Doubts() (slots int, nodes []string) {
 	absent := map[string]bool{}
 	for slot := range hashring.Slots {
@@ -49,7 +50,7 @@ func (c *Cluster) complete(slot int, sets []*placement.ReplicaSet) bool {
 		}
 		for _, n := range c.nodes {
 			s := n.states[slot]
-			if n.whole && s != nil && s.InSync != nil && s.InSync.Epoch >= set.Epoch {
+			if n.intact && s != nil && s.InSync != nil && s.InSync.Epoch >= set.Epoch {
 				return true
 			}
 		}
@@ -57,12 +58,12 @@ func (c *Cluster) complete(slot int, sets []*placement.ReplicaSet) bool {
 	return len(sets) > 0
 }
 
-// absent returns the replicas that aren't here, or not whole.
+// absent returns the replicas whose directories weren't given, or aren't intact.
 func (c *Cluster) absent(set *placement.ReplicaSet) []string {
 	return slices.DeleteFunc(slices.Clone(set.Nodes), func(identity string) bool {
 		return slices.ContainsFunc(c.nodes, func(n *node) bool {
-			// A fixed list of nodes knows no disks.
-			return n.whole && (identity == n.identity() || identity == n.id)
+			// With a fixed list of nodes, identities have no disk ID.
+			return n.intact && (identity == n.identity() || identity == n.id)
 		})
 	})
 }

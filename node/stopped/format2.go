@@ -23,7 +23,7 @@ import (
 )
 
 // Segments of format 2 had 1,024 slots, and other names for some members.
-const slotsOfOne = hashring.Slots / 1024
+const slotsPerOldSlot = hashring.Slots / 1024
 
 // A line2 is a line of format 2.
 type line2 struct {
@@ -43,7 +43,7 @@ type line2 struct {
 	Repaired bool
 	Sealed   bool
 	State    json.RawMessage
-	Write    [3]uint64 // as [812,3,64] means line 3 of 64 of the 812th write
+	Write    [3]uint64 // [812,3,64] means line 3 of 64 of the 812th write
 	CRC      string
 }
 
@@ -60,14 +60,14 @@ type set2 struct {
 	Owners     []string
 }
 
-func (s *set2) today() *placement.ReplicaSet {
+func (s *set2) current() *placement.ReplicaSet {
 	if s == nil {
 		return nil
 	}
 	return &placement.ReplicaSet{Epoch: s.Generation, Nodes: s.Owners}
 }
 
-// A converted store lies in a temporary directory.
+// A converted store is a copy in the current format, in a temporary directory that Close removes.
 type converted struct {
 	*jsonstore.Store
 	dir string
@@ -102,13 +102,13 @@ func convert(files disk.Disk) (_ store.Store, whole bool, err error) {
 	return c, whole, nil
 }
 
-// fill copies all segments that count, and reports whether nothing is missing.
+// fill copies all live segments, and reports whether nothing is missing.
 func (c *converted) fill(files disk.Disk) (whole bool, err error) {
 	names, err := segments(files)
 	if err != nil {
 		return false, err
 	}
-	var count []string // without those that compaction has replaced, and a crash has left behind
+	var live []string // excludes segments that compaction replaced but a crash left behind
 	from, missing := 0, false
 	for _, name := range slices.Backward(names) {
 		h, err := readHeader(files, name)
@@ -122,10 +122,10 @@ func (c *converted) fill(files disk.Disk) (whole bool, err error) {
 		case from > 0 && h.Segment < from-1:
 			missing = true
 		}
-		count, from = append(count, name), h.From
+		live, from = append(live, name), h.From
 	}
 	whole = from == 1 && !missing
-	for i, name := range slices.Backward(count) {
+	for i, name := range slices.Backward(live) {
 		lines, complete, err := readLines2(files, name, i == 0)
 		if err == nil {
 			err = c.apply(lines)
@@ -138,8 +138,8 @@ func (c *converted) fill(files disk.Disk) (whole bool, err error) {
 	return whole, nil
 }
 
-// readLines2 returns the lines of a segment that count, and whether all are there that were durable.
-// The last write to the last segment may be torn: then nobody has had an answer yet.
+// readLines2 returns the valid lines of a segment, and whether they include all that were durable.
+// The last write to the last segment may be torn, which loses nothing: it was never acknowledged.
 func readLines2(files disk.Disk, name string, last bool) (lines []line2, complete bool, err error) {
 	f, err := files.Open(name)
 	if err != nil {
@@ -152,17 +152,17 @@ func readLines2(files disk.Disk, name string, last bool) (lines []line2, complet
 	}
 	in := bufio.NewReaderSize(io.NewSectionReader(f, 0, size), 1<<20)
 	header, err := in.ReadBytes('\n')
-	compacted := bytes.Contains(header, []byte(`"compacted":true`)) // then its writes are of others
+	compacted := bytes.Contains(header, []byte(`"compacted":true`)) // its lines aren't grouped by write
 	whole, torn := 0, false                                         // lines up to the last whole write
 	for complete = true; err == nil; {
 		var raw []byte
 		if raw, err = in.ReadBytes('\n'); err != nil {
-			break // what has no line end is torn
+			break // a line without a newline is torn
 		}
 		l, ok := parseLine2(raw)
 		switch {
 		case l.Sealed:
-			complete = complete && !last // it says that a next segment exists
+			complete = complete && !last // a seal means that a next segment exists
 			continue
 		case !ok:
 			torn = true
@@ -233,8 +233,8 @@ func (c *converted) apply(lines []line2) error {
 	size := 0
 	for _, l := range lines {
 		if l.Dropped {
-			for i := range slotsOfOne {
-				drops.Drop = append(drops.Drop, *l.Slot*slotsOfOne+i)
+			for i := range slotsPerOldSlot {
+				drops.Drop = append(drops.Drop, *l.Slot*slotsPerOldSlot+i)
 			}
 		}
 	}
@@ -248,8 +248,8 @@ func (c *converted) apply(lines []line2) error {
 			if err != nil {
 				return err
 			}
-			for i := range slotsOfOne {
-				slot := *l.Slot*slotsOfOne + i
+			for i := range slotsPerOldSlot {
+				slot := *l.Slot*slotsPerOldSlot + i
 				rest.Slots = append(rest.Slots, store.SlotState{Slot: slot, State: state})
 			}
 		case l.Slot == nil:
@@ -268,16 +268,16 @@ func (c *converted) apply(lines []line2) error {
 	return nil
 }
 
-// state returns the state of a slot as it is written today.
+// state returns the state of a slot in the current format.
 func (l *line2) state() ([]byte, error) {
 	var old state2
 	if err := json.Unmarshal(l.State, &old); err != nil {
 		return nil, err
 	}
-	s := replica.State{Promised: old.Promised.today(), InSync: old.Settled.today(),
+	s := replica.State{Promised: old.Promised.current(), InSync: old.Settled.current(),
 		Watermark: old.Floor}
 	for _, set := range old.History {
-		s.History = append(s.History, set.today())
+		s.History = append(s.History, set.current())
 	}
 	return json.Marshal(s)
 }

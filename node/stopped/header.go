@@ -24,7 +24,7 @@ type header struct {
 }
 
 // firstHeader returns the first header that can be read, nil if there are no segments. If all are
-// damaged, node.json has the names, and the lines show their format.
+// damaged, node.json has the IDs, and the lines show their format.
 func firstHeader(files disk.Disk) (*header, error) {
 	names, err := segments(files)
 	if err != nil || len(names) == 0 {
@@ -37,7 +37,7 @@ func firstHeader(files disk.Disk) (*header, error) {
 	}
 	var h header
 	if text, err := disk.ReadFile(files, "node.json", 64<<10); err == nil {
-		_ = json.Unmarshal(text, &h) // without names, its data still counts
+		_ = json.Unmarshal(text, &h) // the data is usable even without the IDs
 	}
 	for _, name := range names {
 		start, err := readStart(files, name)
@@ -95,9 +95,9 @@ func segments(files disk.Disk) ([]string, error) {
 	}), err
 }
 
-// isCut reports whether a segment is shorter than it has been, as in a copy that broke off. To a
-// reader of the segment, that looks like a write that a crash has torn. Hint files know better.
-func isCut(files disk.Disk) (bool, error) {
+// isTruncated reports whether a segment is shorter than it once was, as in an interrupted copy. To
+// a reader of the segment, that looks like a torn write, but the hint file has the earlier size.
+func isTruncated(files disk.Disk) (bool, error) {
 	names, err := segments(files)
 	if err != nil {
 		return false, err
@@ -129,7 +129,7 @@ func isCut(files disk.Disk) (bool, error) {
 	return false, nil
 }
 
-// hintedSize returns how long a segment was when its hint file was written, 0 if that says nothing.
+// hintedSize returns how long a segment was when its hint file was written, 0 if that isn't known.
 // All formats begin with a line, the segment's id, and this number.
 func hintedSize(hint []byte, id string) int64 {
 	end := len(hint) - 4

@@ -10,8 +10,8 @@ import (
 	"ringkv/node/store"
 )
 
-// page is how many keys of each node are compared at a time.
-const page = 4096
+// pageSize is how many keys of each node are compared at a time.
+const pageSize = 4096
 
 // Each calls fn with the value of each key that begins with prefix, in the order of the keys, until
 // fn returns an error. It returns the keys whose value is damaged on all disks that have it.
@@ -43,16 +43,16 @@ func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []s
 // keys returns keys with that prefix that come after `after`, without a gap, and whether there are
 // more.
 func (c *Cluster) keys(prefix, after string) (keys []string, more bool, err error) {
-	last := "" // up to where all nodes have said what they hold; empty: to the end
+	last := "" // all nodes have listed their keys up to this one; empty for the end
 	for _, n := range c.nodes {
 		from := len(keys)
 		if err := n.List(prefix, after, func(k store.Listed) bool {
 			keys = append(keys, k.Key)
-			return len(keys) < from+page
+			return len(keys) < from+pageSize
 		}); err != nil {
 			return nil, false, err
 		}
-		if len(keys) == from+page && (last == "" || keys[len(keys)-1] < last) {
+		if len(keys) == from+pageSize && (last == "" || keys[len(keys)-1] < last) {
 			last = keys[len(keys)-1]
 		}
 	}
@@ -82,13 +82,13 @@ func (c *Cluster) newest(key string) (newest record.Record, err error) {
 	return newest, err
 }
 
-// head returns what a node says of a key, without the value. A missing key isn't nothing: it may
-// have been deleted, and the deletion forgotten. But if lines are missing, a missing key proves
-// nothing.
+// head returns a node's record of a key, without the value. A missing key counts as deleted at the
+// GC watermark, since its tombstone may have been collected. But if the node has lost records, a
+// missing key proves nothing.
 func (n *node) head(key string) record.Record {
 	h, _ := n.Head(key)
 	rec := record.Record{Key: key, Version: h.Version, Deleted: h.Deleted}
-	if s := n.states[hashring.SlotOf(key)]; s != nil && n.whole {
+	if s := n.states[hashring.SlotOf(key)]; s != nil && n.intact {
 		rec, _ = replica.Seen(rec, s.Watermark)
 	}
 	return rec

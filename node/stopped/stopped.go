@@ -1,5 +1,6 @@
-// Package stopped reads the keys of a cluster that doesn't run, from the data directories of its
-// nodes. It reads all released formats, takes what is left of damaged files, and changes nothing.
+// Package stopped is the offline export: it reads the keys of a stopped cluster from the data
+// directories of its nodes. It reads all released formats, salvages what it can from damaged files,
+// and never writes to the directories.
 //
 //	node1/data ─┐
 //	node2/data ─┼─► the newest record of each key, in the order of the keys
@@ -33,18 +34,18 @@ type Cluster struct{ nodes []*node }
 // A node is what one node has stored on one disk.
 type node struct {
 	id, disk string
-	whole    bool // else keys are missing, and nobody knows which
+	intact   bool // false if records are lost, of keys that are unknown
 	states   [hashring.Slots]*replica.State
 	store.Store
 }
 
 func (n *node) identity() string { return placement.Identity(n.id, n.disk) }
 
-// Open opens data directories. Their nodes must have stopped. If a node has set damaged data aside in
-// its directory, that counts, too. The data of nodes that were removed by force doesn't.
+// Open opens data directories, whose nodes must have stopped. It includes damaged files that a node
+// has quarantined in its directory, and excludes the data of nodes that were removed by force.
 func Open(dirs []string) (*Cluster, error) {
 	c := &Cluster{}
-	var last struct { // placement seen by any node
+	var last struct { // the latest placement that any node has seen
 		Generation uint64
 		Lost       []string
 	}
@@ -79,11 +80,12 @@ func (c *Cluster) Close() error {
 	return errors.Join(errs...)
 }
 
-var setAside = regexp.MustCompile(`^damaged-[0-9T.]+-`) // begins the names of such files
+var quarantined = regexp.MustCompile(`^damaged-[0-9T.]+-`) // the name prefix of quarantined files
 
-// open adds what lies in a directory. placement gets each file with the last placement that is there.
+// open adds the stores in a directory, and calls placement with the text of each placement.json
+// there.
 func (c *Cluster) open(dir string, placement func(text []byte)) error {
-	if err := notInUse(dir); err != nil {
+	if err := checkNotInUse(dir); err != nil {
 		return err
 	}
 	names, err := disk.OpenReadOnly(dir, "").List()
@@ -92,7 +94,7 @@ func (c *Cluster) open(dir string, placement func(text []byte)) error {
 	}
 	prefixes := []string{""}
 	for _, name := range names {
-		if p := setAside.FindString(name); p != "" && !slices.Contains(prefixes, p) {
+		if p := quarantined.FindString(name); p != "" && !slices.Contains(prefixes, p) {
 			prefixes = append(prefixes, p)
 		}
 	}
@@ -118,11 +120,11 @@ func (c *Cluster) open(dir string, placement func(text []byte)) error {
 	return nil
 }
 
-// notInUse returns an error if a node has the directory open.
-func notInUse(dir string) error {
+// checkNotInUse returns an error if a node has the directory open.
+func checkNotInUse(dir string) error {
 	path := filepath.Join(dir, "lock")
 	if _, err := os.Stat(path); err != nil {
-		return nil //nolint:nilerr // a copy may not have it, and what else is wrong shows soon
+		return nil //nolint:nilerr // a copy may lack the file, and other errors surface later
 	}
 	lock := flock.New(path, flock.SetFlag(os.O_RDONLY))
 	free, err := lock.TryRLock()
@@ -140,26 +142,26 @@ func openNode(files disk.Disk) (*node, error) {
 	}
 	n := &node{id: head.Node, disk: head.Disk}
 	if head.Format == 2 {
-		n.Store, n.whole, err = convert(files)
+		n.Store, n.intact, err = convert(files)
 	} else {
 		var s *jsonstore.Store
 		s, err = jsonstore.Open(files, jsonstore.Options{Node: n.id, Disk: n.disk, ReadOnly: true})
-		if errors.Is(err, store.ErrFormat) { // that error tells people to do this
+		if errors.Is(err, store.ErrFormat) { // that error would advise this very export
 			err = errors.New("a later version of ringkv wrote the data: use the program ringkv of " +
 				"that version")
 		}
 		if err == nil {
-			n.Store, n.whole = s, !s.Incomplete()
+			n.Store, n.intact = s, !s.Incomplete()
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	cut, err := isCut(files)
+	truncated, err := isTruncated(files)
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	n.whole = n.whole && !cut
+	n.intact = n.intact && !truncated
 	for slot := range n.states {
 		var s replica.State
 		if json.Unmarshal(n.SlotState(slot), &s) == nil && s.Promised != nil {

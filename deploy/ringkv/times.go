@@ -12,13 +12,13 @@ import (
 	"ringkv/gateway/record"
 )
 
-// momentFlag adds a flag for a time. The version is zero if nobody gives one.
-func momentFlag(flags *flag.FlagSet, name, about string) *record.Version {
+// timeFlag defines a flag for a point in time. The version is zero if the flag is not given.
+func timeFlag(flags *flag.FlagSet, name, about string) *record.Version {
 	at := new(record.Version)
-	flags.Func(name, about+" this `time`: 14:05 (today), 1h (ago), 2026-12-24T14:05, with or "+
-		"without a zone, what date prints, Unix seconds, or a version", func(text string) (err error) {
+	flags.Func(name, about+" this `time`: 14:05 (today), 1h or 2d (ago), 2026-12-24T14:05 with or "+
+		"without a zone, date(1) output, Unix seconds, or a version", func(text string) (err error) {
 		local, unknown := moment.LocalZone()
-		if *at, err = parseMoment(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
+		if *at, err = parseTime(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
 			return fmt.Errorf("%w: correct it, or write the date and the zone, as in %s", unknown,
 				time.Now().Format(time.RFC3339))
 		}
@@ -27,8 +27,9 @@ func momentFlag(flags *flag.FlagSet, name, about string) *record.Version {
 	return at
 }
 
-// parseMoment reads a time as people write it. local is their time zone, nil if it isn't known.
-func parseMoment(text string, now time.Time, local *time.Location) (record.Version, error) {
+// parseTime parses a version, a duration before now, or a time in one of the forms of package
+// moment. local is the user's time zone, nil if it isn't known.
+func parseTime(text string, now time.Time, local *time.Location) (record.Version, error) {
 	text = strings.TrimSpace(text)
 	if v, err := record.ParseVersion(text); err == nil {
 		return v, nil
@@ -50,18 +51,20 @@ func parseMoment(text string, now time.Time, local *time.Location) (record.Versi
 	return record.At(t), err
 }
 
-// understood returns a time that somebody has named, with its zone, so that they can check it.
-func understood(v record.Version) string {
+// timeWithZone formats a time that the user has given, so that they can check how it was
+// understood.
+func timeWithZone(v record.Version) string {
 	return v.Moment().Local().Format(moment.Layout)
 }
 
-// stamp returns the time of a version, which leads back to it. All stamps have one length.
-func stamp(v record.Version) string {
+// timestamp formats the time of a version precisely enough that parseTime leads back to that
+// version. All timestamps have the same length.
+func timestamp(v record.Version) string {
 	return v.Moment().Local().Format("2006-01-02T15:04:05.0000000Z07:00")
 }
 
-// clock returns a time for people, with the date if it isn't that of today.
-func clock(t time.Time) string {
+// shortTime formats a local time, with the date only if it isn't today.
+func shortTime(t time.Time) string {
 	if t = t.Local(); t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
 		return t.Format(time.TimeOnly)
 	}

@@ -12,11 +12,13 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file is what a command says if its result is empty. That is a success if the name exists,
-// and an error if it doesn't: it may have a typo.
+// This file explains empty results. An empty result is a success if the key or prefix exists, and
+// an error if it doesn't, since the name may have a typo.
 
-// orUnchanged explains an empty result of a command about history. since is zero for all of it.
-func (c call) orUnchanged(ctx context.Context, since record.Version, printed int, err error) error {
+// explainEmptyHistory returns the result of a history command that has printed so many rows and
+// ended with err. since is zero if the command covered the whole history.
+func (c call) explainEmptyHistory(ctx context.Context, since record.Version, printed int,
+	err error) error {
 	if printed > 0 || err != nil {
 		return err
 	}
@@ -26,10 +28,10 @@ func (c call) orUnchanged(ctx context.Context, since record.Version, printed int
 			known, err = true, nil // there are keys that this token can't read
 		}
 		if err != nil {
-			return fmt.Errorf("find out whether %s exists: %w", shown(c.arg()), err)
+			return fmt.Errorf("find out whether %s exists: %w", printable(c.arg()), err)
 		} else if !known {
-			return fmt.Errorf("no key is known at %s, now or in the history%s%s", shown(c.arg()),
-				c.leadingSlash(), c.slash())
+			return fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice())
 		}
 	}
 	if since.IsZero() {
@@ -69,7 +71,7 @@ func firstLine(list io.Reader) (first []byte, err error) {
 
 // isMissing reports whether the argument is certain to be neither a key nor a folder with keys.
 func (c call) isMissing(ctx context.Context) bool {
-	resp, err := c.gateway.ask(ctx, request{path: "/export", query: url.Values{"prefix": {c.arg()}}})
+	resp, err := c.gateway.fetch(ctx, request{path: "/export", query: url.Values{"prefix": {c.arg()}}})
 	if err != nil {
 		return false
 	}
@@ -82,8 +84,9 @@ func (c call) isMissing(ctx context.Context) bool {
 	return err == nil && first.Key != c.arg() && !strings.HasSuffix(c.arg(), "/")
 }
 
-// orNoKey explains an empty list of keys. Only for a whole cluster is that a success.
-func (c call) orNoKey(found int, err error) error {
+// explainEmptyList returns the result of a command that has found so many keys and ended with err.
+// To find none is a success only without a prefix.
+func (c call) explainEmptyList(found int, err error) error {
 	switch {
 	case found > 0 || err != nil:
 		return err
@@ -91,28 +94,29 @@ func (c call) orNoKey(found int, err error) error {
 		hint("there are no keys")
 		return nil
 	}
-	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), c.leadingSlash())
+	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), c.leadingSlashAdvice())
 }
 
-// unchanged says that nothing has changed since the time that was asked for.
+// unchanged returns the message that nothing has changed since the requested time.
 func (c call) unchanged() string {
 	if c.arg() == "" {
 		return "all keys are what they were then"
 	}
-	return shown(c.arg()) + " is what it was then" + c.slash()
+	return printable(c.arg()) + " is what it was then" + c.folderAdvice()
 }
 
-// slash reminds people of the slash that a folder's name ends in, if there is none.
-func (c call) slash() string {
+// folderAdvice returns a sentence to append to a message if the argument lacks the slash that a
+// folder's name ends in.
+func (c call) folderAdvice() string {
 	if c.arg() == "" || strings.HasSuffix(c.arg(), "/") {
 		return ""
 	}
-	return ". If it is a folder, add a slash: " + shown(strings.TrimLeft(c.arg(), "/")+"/")
+	return ". If it is a folder, add a slash: " + printable(strings.TrimLeft(c.arg(), "/")+"/")
 }
 
-// leadingSlash tells people who know `consul kv` that a slash at the beginning is part of a name:
-// /kv/ can store such keys.
-func (c call) leadingSlash() string {
+// leadingSlashAdvice returns a sentence to append to a message if the argument begins with a slash.
+// `consul kv` strips that slash, but /kv/ can store such keys.
+func (c call) leadingSlashAdvice() string {
 	if !strings.HasPrefix(c.arg(), "/") {
 		return ""
 	}
