@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"strconv"
-	"strings"
 	"time"
 
 	"ringkv/gateway/history"
+	"ringkv/gateway/moment"
 	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/settings"
 	"ringkv/node/repair"
@@ -43,15 +42,7 @@ var errAge = errors.New("want a time such as 7d or 12h, or 0")
 
 // Set implements flag.Value.
 func (a *age) Set(text string) error {
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 16)
-		if err != nil {
-			return errAge
-		}
-		*a = age(time.Duration(n) * day)
-		return nil
-	}
-	d, err := time.ParseDuration(text)
+	d, err := moment.ParseDuration(text)
 	if err != nil || d < 0 {
 		return errAge
 	}

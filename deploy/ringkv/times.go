@@ -4,7 +4,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -34,12 +33,10 @@ func parseTime(text string, now time.Time, local *time.Location) (record.Version
 	if v, err := record.ParseVersion(text); err == nil {
 		return v, nil
 	}
-	if n, isDays := strings.CutSuffix(text, "d"); isDays { // as for -history of a node
-		if days, err := strconv.ParseUint(n, 10, 16); err == nil {
-			return record.At(now.AddDate(0, 0, -int(days))), nil
+	if ago, err := moment.ParseDuration(text); err == nil && text != "0" {
+		if strings.HasSuffix(text, "d") { // the same time of day, even if the clocks have changed since
+			return record.At(now.AddDate(0, 0, -int(ago/moment.Day))), nil
 		}
-	}
-	if ago, err := time.ParseDuration(text); err == nil && text != "0" {
 		return record.At(now.Add(-ago.Abs())), nil
 	}
 	t, err := moment.Parse(text, now, local)

@@ -1,5 +1,6 @@
 // Package moment parses the times that people give to `ringkv` and to the history routes. A time
-// means what date(1) takes it for, or is refused. Durations and versions are left to the callers.
+// means what date(1) takes it for, or is refused. Versions are left to the callers, and so is the
+// meaning of a duration, which ParseDuration reads.
 //
 // Start reading at Parse.
 package moment

@@ -120,3 +120,17 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestParseDuration(t *testing.T) {
+	for text, want := range map[string]time.Duration{"7d": 7 * Day, "0d": 0, "90m": 90 * time.Minute,
+		"-1h": -time.Hour, "65535d": 65535 * Day} {
+		if got, err := ParseDuration(text); got != want || err != nil {
+			t.Errorf("ParseDuration(%q) = %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "d", "7", "-7d", "1.5d", "1d12h", "65536d"} {
+		if got, err := ParseDuration(text); err == nil {
+			t.Errorf("ParseDuration(%q) = %v, want an error", text, got)
+		}
+	}
+}
