@@ -16,7 +16,6 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
-	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
@@ -33,11 +32,17 @@ gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
 input is validated before the first key is stored. If a key occurs twice, the last
 value wins.
 
+"value" is text in lines, and base64 in Consul's array. "value_base64" is base64 in
+both. Lines whose values all look like padded base64 are refused without -text,
+since jq '.[] | {key, value}' makes such lines of Consul's array.
+
 Existing keys are skipped unless -replace is given, so an interrupted import can
 be repeated.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		replace := flags.Bool("replace", false, "overwrite the values of existing keys")
-		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace) }
+		asText := flags.Bool("text", false,
+			"store the values of lines as text, even if they all look like base64")
+		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace, *asText) }
 	},
 }
 
@@ -49,7 +54,12 @@ const (
 
 var errImportStopped = errors.New("stopped before the end: import the file again")
 
-func runImport(ctx context.Context, c call, replace bool) error {
+var errLikelyBase64 = errors.New("all values look like base64, as in the entries of consul kv " +
+	"export, but lines are read as text. Nothing was stored. To decode the values, import Consul's " +
+	"file unchanged, or pipe the lines through jq '{key, value_base64: .value}'. To store them as " +
+	"they are, add -text")
+
+func runImport(ctx context.Context, c call, replace, asText bool) error {
 	hint("importing through the gateway %s", c.gateway)
 	in, err := openInput(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
@@ -58,7 +68,7 @@ func runImport(ctx context.Context, c call, replace bool) error {
 		return err
 	}
 	defer in.close()
-	survey, err := validate(ctx, in)
+	survey, err := validate(ctx, in, asText)
 	if err != nil {
 		return err
 	}
@@ -94,20 +104,14 @@ func runImport(ctx context.Context, c call, replace bool) error {
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
 // would do harm: the next import skips those keys, though the corrected file may have other values
 // for them.
-func validate(ctx context.Context, in *input) (*keyfile.Survey, error) {
-	slashed, allBase64, padded := "", true, false
+func validate(ctx context.Context, in *input, asText bool) (*keyfile.Survey, error) {
+	slashed := ""
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
 		return keyfile.NewReader(in.reader(ctx), maxLine)
 	}, func(rec *record.Record) error {
-		if !rec.Version.IsZero() { // the line is from ringkv's own export
-			return nil
-		}
-		if strings.HasPrefix(rec.Key, "/") {
+		// A line with a version is from ringkv's own export, so its slash is meant.
+		if rec.Version.IsZero() && strings.HasPrefix(rec.Key, "/") {
 			slashed = rec.Key
-		}
-		if allBase64 {
-			_, allBase64 = jsonfield.Decode(rec.Value, true)
-			padded = padded || bytes.HasSuffix(rec.Value, []byte("="))
 		}
 		return nil
 	})
@@ -121,9 +125,11 @@ func validate(ctx context.Context, in *input) (*keyfile.Survey, error) {
 			"found none")
 	case survey.Keys == 0:
 		hint("the file has no keys")
-	case allBase64 && padded: // as `jq '.[] | {key, value}'` leaves Consul's export
-		hint(`all values look like base64, and are stored as that text. To decode them, rename ` +
-			`"value" to "value_base64", and import again with -replace`)
+	case survey.LikelyBase64 && !asText:
+		return nil, errLikelyBase64
+	case survey.PossiblyBase64 && !asText:
+		hint(`all values could be base64, and are stored as text. To decode them, rename "value" to ` +
+			`"value_base64", and import again with -replace`)
 	}
 	if slashed != "" {
 		hint("keys such as %s keep their leading slash: consul kv get won't find them", printable(slashed))

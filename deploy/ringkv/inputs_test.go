@@ -72,8 +72,14 @@ func TestImportOfFiles(t *testing.T) {
 			sent: "1= a=hello ", says: "the last one wins"},
 		{name: "a leading slash", arg: "keys", file: `{"key":"/a","value":""}`, sent: "/a= ",
 			says: "leading slash"},
-		{name: "base64 as text", arg: "keys", file: `{"key":"a","value":"Yg=="}`, sent: "a=Yg== ",
-			says: "look like base64"},
+		{name: "Consul's entries without flags", arg: "-", says: "value_base64: .value", fails: true,
+			file: `{"key":"a/","value":""}{"key":"a/b","value":"Yg=="}{"key":"c","value":"YWJj"}`},
+		{name: "those without padding", arg: "keys", file: `{"key":"a","value":"YWJj"}`,
+			sent: "a=YWJj ", says: "could be base64"},
+		{name: "base64 as text", arg: "-text keys", file: `{"key":"a","value":"Yg=="}`, sent: "a=Yg== "},
+		{name: "base64 decoded", arg: "keys", file: `{"key":"a","value_base64":"Yg=="}`, sent: "a=b "},
+		{name: "base64 in Consul's array", arg: "keys", file: `[{"key":"a","value":"WWc9PQ=="}]`,
+			sent: "a=Yg== "},
 		{name: "an empty file", arg: "keys", says: "no keys"},
 		{name: "an empty pipe", arg: "-", file: "[]", says: "no keys", fails: true},
 		{name: "JSON as the argument", arg: "[]", says: "standard input", fails: true},
@@ -89,7 +95,7 @@ func TestImportOfFiles(t *testing.T) {
 		}
 		var mu sync.Mutex
 		sent := ""
-		_, _, err := play(t, importCommand, []string{tt.arg},
+		_, _, err := play(t, importCommand, strings.Fields(tt.arg),
 			func(_ *http.Request, body string) (int, io.Reader) {
 				mu.Lock()
 				defer mu.Unlock()

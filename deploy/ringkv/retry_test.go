@@ -266,7 +266,7 @@ func TestAnImportEndsWhileItWaitsForLines(t *testing.T) {
 	defer giveUp.Stop()
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
-	if err := runImport(ctx, call{out: io.Discard}, false); err == nil {
+	if err := runImport(ctx, call{out: io.Discard}, false, false); err == nil {
 		t.Error("an import goes on until its lines end")
 	}
 }
@@ -282,7 +282,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, false)
+	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, false, false)
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
 	}

@@ -77,8 +77,14 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.err != nil {
 		return b.problem()
 	}
-	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+"}\n"))
+	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+b.warning+"}\n"))
 }
+
+// base64Warning is a warning, and no refusal, because a request may be one batch of a larger file:
+// that all of its values look like base64 says too little about the file.
+const base64Warning = `,"warning":"all values look like base64, and were taken as that text. If ` +
+	`they are from consul kv export, send that file unchanged, or rename value to value_base64, ` +
+	`with ?replace"`
 
 func tooLarge(limit int64) error {
 	return fail(httpapi.ValueTooLarge, fmt.Sprintf("this is more than %d bytes: send fewer lines "+
@@ -128,6 +134,7 @@ type batch struct {
 	client      access.Client
 	replace     bool
 	results     []lineResult // the result for each key in the file, by index
+	warning     string       // a JSON member for a successful response, or empty
 	metExisting atomic.Bool  // some key had a value already
 
 	mu    sync.Mutex // guards what follows
@@ -168,6 +175,9 @@ func (b *batch) problem() error {
 func (b *batch) store(ctx context.Context, text []byte) {
 	open := func() *keyfile.Reader { return keyfile.NewTextReader(text) }
 	survey := keyfile.NewSurvey(open, b.check)
+	if survey.PossiblyBase64 {
+		b.warning = base64Warning
+	}
 	if err := survey.Err; err != nil {
 		if _, refused := err.(*httpapi.Problem); !refused {
 			err = fail(httpapi.BadRequest, err.Error())

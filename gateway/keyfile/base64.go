@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"ringkv/gateway/jsonfield"
+	"ringkv/gateway/record"
 )
 
 // This file decides whether the member "value" is text or base64.
@@ -15,6 +16,10 @@ import (
 // the other, and text such as "true" is valid base64, too. An object with a version is from ringkv,
 // and so has text. For other objects the form decides, and a file that contradicts its form is
 // refused: a wrong guess would store other bytes than the file means.
+//
+// One case is left to the caller. `jq '.[] | {key, value}'` turns Consul's export into lines that
+// have none of Consul's traits, and a hand-written file of base64 secrets looks just the same. A
+// Reader takes them as text, and a Survey reports the suspicion.
 
 var (
 	errBase64InLines = errors.New("this looks like an entry of `consul kv export`, with its value " +
@@ -37,11 +42,15 @@ const (
 	noEvidence evidence = iota
 	ambiguous           // the value can be read both ways, and the other encoding is likely
 	conclusive          // the object resolves the ambiguity of others of the same form
+	textLine            // as conclusive, and the object is a line with text in "value"
 )
 
 // decodeValue moves the value to valueBase64 if it is encoded.
 func (m *members) decodeValue(inArray bool) (evidence, error) {
 	if !inArray && !m.likeConsul() {
+		if len(m.value) > 0 {
+			return textLine, nil
+		}
 		return conclusive, nil
 	} else if len(m.value) == 0 || !m.version.IsZero() {
 		return noEvidence, nil
@@ -60,7 +69,7 @@ func (m *members) decodeValue(inArray bool) (evidence, error) {
 	case encoded:
 		return noEvidence, errBase64InLines
 	case !valid:
-		return conclusive, nil
+		return textLine, nil
 	case m.flagsFirst:
 		return ambiguous, nil
 	}
@@ -86,7 +95,34 @@ func (d *ambiguity) add(c evidence, line int) {
 	if c == ambiguous && d.line == 0 {
 		d.line = line
 	}
-	d.resolved = d.resolved || c == conclusive
+	d.resolved = d.resolved || c == conclusive || c == textLine
 }
 
 func (d ambiguity) unresolved() bool { return d.line > 0 && !d.resolved }
+
+// A suspicion sums up whether the text values of a file are base64 that has lost Consul's traits.
+type suspicion struct {
+	refuted bool // some value isn't base64
+	padded  bool // some value ends in base64's padding
+	seen    bool // some value counts
+	binary  bool // some value doesn't decode to readable text
+}
+
+// add takes the record of a line whose "value" was read as text.
+func (s *suspicion) add(rec record.Record) {
+	if s.refuted || !rec.Version.IsZero() { // ringkv's own export is never in doubt
+		return
+	}
+	decoded, valid := jsonfield.Decode(rec.Value, true)
+	s.refuted = !valid
+	if rec.Flags != 0 || rec.Type != "" || rec.Expires != 0 { // written for ringkv, not by Consul
+		return
+	}
+	s.seen = true
+	s.padded = s.padded || bytes.HasSuffix(rec.Value, []byte("="))
+	s.binary = s.binary || !isReadable(decoded)
+}
+
+func (s suspicion) likely() bool { return !s.refuted && s.padded }
+
+func (s suspicion) possible() bool { return s.likely() || !s.refuted && s.seen && !s.binary }

@@ -26,6 +26,7 @@ type Reader struct {
 	next     int // the line on which the next object begins
 
 	inLines, inArrays ambiguity
+	last              evidence // what the last object has shown
 
 	at       int  // how many bytes of the next object split has scanned
 	quoted   bool // split is inside a string
@@ -100,10 +101,14 @@ func (r *Reader) parse(object []byte) (record.Record, error) {
 	} else if r.array {
 		form = &r.inArrays
 	} else if rec, ok := parsePlain(object); ok {
-		form.add(conclusive, r.line)
+		if r.last = textLine; len(rec.Value) == 0 {
+			r.last = conclusive
+		}
+		form.add(r.last, r.line)
 		return rec, nil
 	}
 	rec, found, err := parseAny(object, r.array)
+	r.last = found
 	form.add(found, r.line)
 	return rec, err
 }

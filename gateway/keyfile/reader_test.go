@@ -162,6 +162,34 @@ func TestTextOrBase64(t *testing.T) {
 	}
 }
 
+func TestSurveySuspectsBase64(t *testing.T) {
+	const padded = `{"key":"a","value":"Yg=="}`
+	for file, want := range map[string]string{
+		padded: "likely",
+		"{\n  \"key\": \"a\",\n  \"value\": \"/w==\"\n}":             "likely",
+		padded + `{"key":"b/","value":""}{"key":"c","value":"////"}`: "likely",
+		padded + `{"key":"b","value_base64":"eC55"}`:                 "likely",
+		`{"key":"a","value":"YWJj"}{"key":"b","value":"eC55"}`:       "possibly",
+
+		`{"key":"a","value":"text"}`:                                      "",
+		`{"key":"a","value":""}`:                                          "",
+		`{"key":"a","value":"YWJj"}{"key":"b","value":"true"}`:            "",
+		padded + `{"key":"b","value":"db1.internal"}`:                     "",
+		`{"key":"a","value":"Yg==","flags":3}`:                            "",
+		`{"key":"a","value":"Yg==","type":"text/plain"}`:                  "",
+		`{"key":"a","value":"Yg==","version":"` + version.String() + `"}`: "",
+		`{"key":"a","value_base64":"WWc9PQ=="}`:                           "",
+		`[{"key":"a","flags":0,"value":"WWc9PQ=="}]`:                      "",
+	} {
+		s := NewSurvey(func() *Reader { return NewTextReader([]byte(file)) },
+			func(*record.Record) error { return nil })
+		if s.Err != nil || s.LikelyBase64 != (want == "likely") || s.PossiblyBase64 != (want != "") {
+			t.Errorf("%s: likely %v, possibly %v (%v), want %q", file, s.LikelyBase64, s.PossiblyBase64,
+				s.Err, want)
+		}
+	}
+}
+
 // FuzzReader reads a file as a whole, byte by byte and from memory, and finds the same.
 func FuzzReader(f *testing.F) {
 	f.Add("\ufeff{\"key\":\"a\"}\r\n\n{\"key\":\"b\\\"}\"} ")

@@ -17,6 +17,11 @@ type Survey struct {
 	ErrLine int
 	ErrKey  string // the key of that line; empty if it isn't known
 
+	// PossiblyBase64 says that the lines without a version, which are read as text, may be Consul's
+	// entries without their flags: all their values are valid base64, and either one is padded or all
+	// decode to readable text. LikelyBase64 says that one is padded, which ordinary text hardly is.
+	PossiblyBase64, LikelyBase64 bool
+
 	seeds [2]maphash.Seed
 	last  map[[2]uint64]int // by the hash of a key, its last index; nil if no key is there twice
 }
@@ -28,11 +33,15 @@ type Survey struct {
 // read twice, and takes about 50 bytes for each distinct key, however long that is.
 func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
 	s, ascending, previous := new(Survey), true, ""
+	var base64 suspicion
 	for file := open(); ; s.Keys++ {
 		rec, err := file.Next()
 		if err == io.EOF {
 			break
 		} else if err == nil {
+			if file.last == textLine {
+				base64.add(rec)
+			}
 			err = check(&rec)
 		}
 		if err != nil {
@@ -44,6 +53,7 @@ func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
 		}
 		ascending, previous = ascending && rec.Key > previous, rec.Key
 	}
+	s.PossiblyBase64, s.LikelyBase64 = base64.possible(), base64.likely()
 	if !ascending {
 		s.findLast(open())
 	}
