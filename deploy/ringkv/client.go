@@ -18,8 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"ringkv/gateway/record"
 )
 
 const (
@@ -38,25 +36,6 @@ type client struct {
 	http     http.Client
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
-}
-
-// A failure is an error response of a gateway, or the lack of a response.
-type failure struct {
-	answer
-	transient bool           // a retry may succeed
-	present   record.Version // the key's current version after a failed precondition, or zero
-}
-
-func (f *failure) Error() string { return f.Detail }
-
-// An answer is the JSON body of an error response, or of a response to /import.
-type answer struct {
-	Error, Detail string // the error's name, and its text for people
-	Retryable     bool
-	Since         time.Time // where the retained history begins, if the request went further back
-
-	Stored, Kept, Expired int // the counts of an import
-	Line                  int // the line of an import that failed
 }
 
 // A request is an HTTP request to a gateway, without the address and credentials.
@@ -83,9 +62,7 @@ func (c *client) fetch(ctx context.Context, r request) (*http.Response, error) {
 
 // do sends a request, and returns the response whatever its status.
 func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
-	to := c.url
-	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.path, ""
-	to.RawQuery = r.query.Encode()
+	to := c.urlOf(r)
 	req, err := http.NewRequestWithContext(ctx, r.method, to.String(), bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -97,30 +74,45 @@ func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
 	return c.http.Do(req)
 }
 
+func (c *client) urlOf(r request) url.URL {
+	to := c.url
+	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.path, ""
+	to.RawQuery = r.query.Encode()
+	return to
+}
+
 // send is do, but turns anything other than a successful response into an error.
 func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 	resp, err := c.do(ctx, r)
-	if err != nil && ctx.Err() != nil {
-		return nil, context.Cause(ctx)
-	} else if err != nil {
-		return nil, c.unreachable(err)
+	if err != nil {
+		return nil, c.noResponse(ctx, err)
 	}
 	c.reached.Store(true)
-	version, isValue := strings.CutSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw")
-	isText := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/")
-	if resp.StatusCode == http.StatusOK && (isValue || !isText) { // a proxy may answer with a page
+	// A proxy may answer with a page of its own, such as a login form. Only a value may be text.
+	isValue := strings.HasSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw") ||
+		resp.Header.Get("X-Consul-Index") != ""
+	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/") && !isValue
+	// After a 301 or 302, net/http repeats any request as a GET, which would pass for the write.
+	becameGet := r.method != "" && resp.Request != nil && resp.Request.Method != r.method
+	if resp.StatusCode == http.StatusOK && !isPage && !becameGet {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	f := new(failure)
-	f.present, _ = record.ParseVersion(version)              // most errors have no ETag
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
-	if json.Unmarshal(text, &f.answer) != nil || f.answer.Error == "" || f.answer.Error == "not_found" {
-		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
-			"this program?", c.url.Host+c.origin, resp.Status, printable(r.path))
+	if becameGet {
+		to := resp.Request.URL
+		return nil, &failure{noEffect: true, answer: answer{Detail: fmt.Sprintf("%s redirects to "+
+			"%s://%s, which loses the request: name that address with -gateway or RINGKV_GATEWAY",
+			c.url.Host+c.origin, to.Scheme, to.Host)}}
 	}
-	f.transient = f.Retryable
-	return nil, f
+	return nil, c.failureOf(r, resp)
+}
+
+// noResponse explains an error of do.
+func (c *client) noResponse(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return c.unreachable(err)
 }
 
 // An idleTimeoutBody is a response body that fails when the gateway sends nothing for idleTimeout.
@@ -174,7 +166,7 @@ func (c *client) fetchJSON(ctx context.Context, r request, into any) ([]byte, er
 
 // maxLine is the length limit of a line of JSON: twice the largest value that any gateway takes,
 // and room for the other members.
-const maxLine = 2*64<<20 + 64<<10
+const maxLine = 2*maxValue + 64<<10
 
 // eachLine calls do with each line of a streamed response. If it returns nil, the stream was
 // complete.

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"strconv"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -24,7 +26,7 @@ func escapeJSON(text []byte, out io.Writer) []byte {
 			continue
 		}
 		r, size := utf8.DecodeRune(text[i:])
-		if unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp) {
+		if isInvisible(r) {
 			escaped, copied = append(escaped, text[copied:i]...), i+size
 			for _, unit := range utf16.AppendRune(nil, r) {
 				escaped = fmt.Appendf(escaped, `\u%04x`, unit)
@@ -41,4 +43,29 @@ func escapeJSON(text []byte, out io.Writer) []byte {
 		return text
 	}
 	return append(escaped, text[copied:]...)
+}
+
+// isInvisible reports whether a character controls a terminal, reorders text or can't be seen.
+func isInvisible(r rune) bool {
+	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
+}
+
+// forTerminal returns text that ends with a newline and is safe to print. Invalid UTF-8 and invisible
+// characters other than tab and newline become escapes such as \x1b.
+func forTerminal(text []byte) []byte {
+	safe := make([]byte, 0, len(text)+1)
+	for len(text) > 0 {
+		r, size := utf8.DecodeRune(text)
+		if r == utf8.RuneError && size == 1 || isInvisible(r) && r != '\n' && r != '\t' {
+			quoted := strconv.Quote(string(text[:size]))
+			safe = append(safe, quoted[1:len(quoted)-1]...)
+		} else {
+			safe = append(safe, text[:size]...)
+		}
+		text = text[size:]
+	}
+	if !bytes.HasSuffix(safe, []byte("\n")) {
+		safe = append(safe, '\n')
+	}
+	return safe
 }

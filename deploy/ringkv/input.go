@@ -56,13 +56,8 @@ func openInput(ctx context.Context, args []string) (*input, error) {
 
 // copyFrom buffers everything that comes from a pipe or a terminal.
 func (in *input) copyFrom(ctx context.Context, from io.Reader) error {
-	pipe, feed := io.Pipe()
-	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
-		_, err := io.Copy(feed, from)
-		_ = feed.CloseWithError(err) // returns nil
-	}()
-	defer func() { _ = pipe.Close() }() // returns nil
-	defer context.AfterFunc(ctx, func() { _ = pipe.CloseWithError(ctx.Err()) })()
+	pipe, stop := interruptible(ctx, from)
+	defer stop()
 	start, err := io.ReadAll(io.LimitReader(pipe, pipeInMemory))
 	in.SectionReader, in.piped = io.NewSectionReader(bytes.NewReader(start), 0, int64(len(start))), true
 	if err != nil || len(start) < pipeInMemory {
@@ -78,6 +73,20 @@ func (in *input) copyFrom(ctx context.Context, from io.Reader) error {
 		return fmt.Errorf("keep a copy of the input: %w. Name a file, or set TMPDIR", err)
 	}
 	return nil
+}
+
+// interruptible returns a reader of from that fails once ctx is done, even while from blocks.
+func interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func()) {
+	pipe, feed := io.Pipe()
+	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
+		_, err := io.Copy(feed, from)
+		_ = feed.CloseWithError(err) // returns nil
+	}()
+	unwatch := context.AfterFunc(ctx, func() { _ = feed.CloseWithError(context.Cause(ctx)) })
+	return pipe, func() {
+		unwatch()
+		_ = pipe.Close() // returns nil
+	}
 }
 
 // reader reads the input from its beginning, until ctx is done.

@@ -42,11 +42,20 @@ type call struct {
 	out     io.Writer
 }
 
-// arg returns the argument, empty if there is none.
-func (c call) arg() string { return strings.Join(c.args, "") }
+// arg returns the first positional argument, or "" if there is none.
+func (c call) arg() string {
+	if len(c.args) == 0 {
+		return ""
+	}
+	return c.args[0]
+}
 
-var commands = []command{statusCommand, whereCommand, readersCommand, duCommand, exportCommand,
-	importCommand, logCommand, diffCommand, undoCommand}
+var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
+	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand}
+
+// otherCommands has what the users of other stores try, with the command for that purpose.
+var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
+	"keys": "ls", "cat": "get", "kv": "get, put, ls or rm"}
 
 // version is set by the linker.
 var version = "dev"
@@ -77,6 +86,11 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 			"\nringkv COMMAND -h describes a command. ringkv -version prints the version.\n")
 		return nil, cmp.Or(err, flag.ErrHelp)
 	}
+	if right := otherCommands[args[0]]; right != "" {
+		return nil, fmt.Errorf("there is no command %q: use ringkv %s", args[0], right)
+	} else if strings.HasPrefix(args[0], "-") {
+		return nil, errors.New("name the command first, and flags after it: ringkv -h lists them")
+	}
 	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
 }
 
@@ -93,21 +107,11 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
 			"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
 			"environment variables for ACL tokens and TLS apply")
-	run, most := c.run, min(len(c.args), 1)
+	run, most := c.run, len(strings.Fields(c.args))
 	if c.prepare != nil {
 		run = c.prepare(flags)
 	}
-	var named []string
-	err := flags.Parse(args)
-	for err == nil && flags.NArg() > 0 {
-		named = append(named, flags.Arg(0))
-		err = flags.Parse(flags.Args()[1:])
-	}
-	for wrong, right := range map[string]string{"since": "to", "to": "since"} {
-		if err != nil && strings.HasSuffix(err.Error(), ": -"+wrong) && flags.Lookup(right) != nil {
-			err = fmt.Errorf("there is no -%s: use -%s", wrong, right)
-		}
-	}
+	named, err := c.parse(flags, args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		_, werr := fmt.Fprintf(out, "ringkv %s [flags] %s\n\n%s %s.\n%s\n\nFlags:\n",
@@ -117,8 +121,8 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, cmp.Or(werr, err)
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", c.name, err)
-	case len(named) == 0 && most == 1 && c.args[0] != '[':
-		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.args, c.name)
+	case len(named) == 0 && most > 0 && c.args[0] != '[':
+		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.argName(0), c.name)
 	case len(named) > most:
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}

@@ -26,19 +26,30 @@ func ringkv(args ...string) (status int, out, errs string) {
 	return status, o.String(), e.String()
 }
 
+// binDir is where the tests build programs. TestMain creates and removes it.
+var binDir string
+
+// built returns the path of a program of this module, which it builds once for all tests.
+func built(t *testing.T, name, pkg string) string {
+	t.Helper()
+	program := filepath.Join(binDir, name)
+	if _, err := os.Stat(program); err != nil {
+		if out, err := exec.Command("go", "build", "-o", program, pkg).CombinedOutput(); err != nil {
+			t.Fatalf("build %s: %v: %s", name, err, out)
+		}
+	}
+	return program
+}
+
 // startNode starts a node that keeps its keys in memory, and returns its address.
 func startNode(t *testing.T) string {
-	program := filepath.Join(t.TempDir(), "kvnode")
-	build := exec.Command("go", "build", "-o", program, "ringkv/node")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build a node: %v: %s", err, out)
-	}
+	program, log := built(t, "kvnode", "ringkv/node"), filepath.Join(t.TempDir(), "node.log")
 	ports, err := process.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	addr := process.Loopback(ports[0])
-	node, err := process.Start(process.Command{Name: "node", Path: program, Log: program + ".log",
+	node, err := process.Start(process.Command{Name: "node", Path: program, Log: log,
 		Args: []string{"-addr", addr, "-nodes", addr, "-replicas", "1", "-store", "memory"}})
 	if err != nil {
 		t.Fatal(err)

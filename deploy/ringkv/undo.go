@@ -98,7 +98,7 @@ func undo(ctx context.Context, c call, to record.Version,
 			u.mentionFolder(ctx)
 		}
 		if err == nil && u.todo > 0 {
-			err = confirm(ctx, "Change "+countKeys(u.todo)+"? [y/N] ")
+			err = confirm(ctx, "Change "+count(u.todo, "key")+"? [y/N] ")
 		}
 		confirmed = err == nil
 		u.bar = newProgress(int64(u.todo), nil, progressbar.OptionShowCount())
@@ -112,9 +112,9 @@ func undo(ctx context.Context, c call, to record.Version,
 		return fmt.Errorf("nothing was changed: %w", err)
 	case err != nil:
 		return fmt.Errorf("stopped when %d of %s were changed: %w. Undo again to go on",
-			u.done, countKeys(u.todo), err)
+			u.done, count(u.todo, "key"), err)
 	case u.todo > 0:
-		_, err = fmt.Fprintf(c.out, "%d of %s changed\n", u.done, countKeys(u.todo))
+		_, err = fmt.Fprintf(c.out, "%d of %s changed\n", u.done, count(u.todo, "key"))
 	}
 	if err == nil && u.skipped > 0 {
 		return &settings.Exit{Status: 1}
@@ -232,9 +232,10 @@ func (u *undoRun) explainConflict(ctx context.Context, s step, now record.Versio
 	return "somebody changed it at " + shortTime(now.Time())
 }
 
-func countKeys(n int) string {
-	if n == 1 {
-		return "1 key"
+// count returns a number with its noun, in the singular or the plural.
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
 	}
-	return fmt.Sprint(n, " keys")
+	return fmt.Sprint(n, " ", noun)
 }

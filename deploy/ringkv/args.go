@@ -1,0 +1,60 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// otherFlags has flags that people try, with the flag that some command has for that purpose.
+var otherFlags = map[string]string{"since": "to", "to": "since", "recurse": "r", "R": "r",
+	"http-addr": "gateway", "endpoints": "gateway"}
+
+var negativeNumber = regexp.MustCompile(`^-\d`)
+
+// parse parses flags, which may stand before, between and after the positional arguments, and
+// returns those. After "--", as many arguments as the command still takes are positional, whatever
+// they begin with. A VALUE may be a negative number without that.
+func (c command) parse(flags *flag.FlagSet, args []string) (positional []string, err error) {
+	for {
+		err := flags.Parse(args)
+		rest, last := flags.Args(), ""
+		if consumed := len(args) - len(rest); consumed > 0 {
+			last = args[consumed-1]
+		}
+		_, unknown, isUnknown := strings.Cut(fmt.Sprint(err), "flag provided but not defined: -")
+		wantsValue := c.argName(len(positional)) == "VALUE"
+		switch {
+		case isUnknown && wantsValue && negativeNumber.MatchString(last):
+			positional, args = append(positional, last), rest
+			continue
+		case isUnknown && flags.Lookup(otherFlags[unknown]) != nil:
+			return nil, fmt.Errorf("there is no -%s: use -%s", unknown, otherFlags[unknown])
+		case errors.Is(err, flag.ErrHelp):
+			return nil, err
+		case err != nil && wantsValue && (isUnknown || strings.HasPrefix(err.Error(), "bad flag")):
+			// The flag package would repeat the argument, which may be a secret such as a PEM key.
+			return nil, errors.New("the argument after KEY is no flag: see ringkv put -h. If it is " +
+				"the value, write -- before it")
+		case isUnknown:
+			return nil, fmt.Errorf("%w: see ringkv %s -h", err, c.name)
+		case err != nil || len(rest) == 0:
+			return positional, err
+		}
+		n := 1
+		if last == "--" {
+			n = min(len(rest), max(1, len(strings.Fields(c.args))-len(positional)))
+		}
+		positional, args = append(positional, rest[:n]...), rest[n:]
+	}
+}
+
+// argName returns the name of a positional argument, such as KEY, or "" if there are fewer.
+func (c command) argName(index int) string {
+	if names := strings.Fields(c.args); index < len(names) {
+		return strings.Trim(names[index], "[]")
+	}
+	return ""
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	"ringkv/gateway/record"
+)
+
+// A failure is an error response of a gateway, or the lack of a response.
+type failure struct {
+	answer
+	transient bool           // a retry may succeed
+	noEffect  bool           // the gateway is certain that the request has changed nothing
+	missing   bool           // a request to /kv/ or /v1/kv/ has found no key
+	present   record.Version // the key's current version after a failed precondition, or zero
+}
+
+func (f *failure) Error() string { return f.Detail }
+
+// An answer is the JSON body of an error response, or of a response to /import.
+type answer struct {
+	Error, Detail string // the error's name, and its text for people
+	Outcome       string // "none", or "unknown" if a write may have happened
+	Retryable     bool
+	Since         time.Time // where the retained history begins, if the request went further back
+
+	Stored, Kept, Expired int // the counts of an import
+	Line                  int // the line of an import that failed
+}
+
+// errorName finds the name with which a gateway ends a transient error of Consul's API.
+var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
+
+// failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
+func (c *client) failureOf(r request, resp *http.Response) *failure {
+	f, status := new(failure), resp.StatusCode
+	f.present, _ = record.ParseVersion(etagVersion(resp))    // most errors have no ETag
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
+	isJSON := json.Unmarshal(body, &f.answer) == nil && f.answer.Error != ""
+	isConsulText := strings.HasPrefix(r.path, consulKV) && status >= 400 && len(body) > 0 &&
+		strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain")
+	switch {
+	case isJSON && f.answer.Error != "not_found":
+		f.transient, f.noEffect = f.Retryable, f.Outcome == "none"
+	case isConsulText && status != http.StatusNotFound:
+		f.Detail = strings.TrimSpace(string(forTerminal(body[:min(len(body), 1000)])))
+		f.transient = errorName.MatchString(f.Detail)
+		f.noEffect = status < 500 || status == http.StatusNotImplemented ||
+			f.transient && !strings.Contains(f.Detail, "a write may have happened")
+		if status == http.StatusForbidden && strings.Contains(f.Detail, "ACL not found") ||
+			strings.Contains(f.Detail, "Permission denied") {
+			f.Detail += ". Set CONSUL_HTTP_TOKEN to a valid token with this right"
+		}
+	default:
+		f.missing = status == http.StatusNotFound &&
+			(isJSON && strings.HasPrefix(r.path, "/kv/") || resp.Header.Get("X-Consul-Index") != "")
+		f.noEffect = status >= 400 && status < 500
+		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
+			"this program?", c.url.Host+c.origin, resp.Status, printable(r.path))
+	}
+	return f
+}
+
+func etagVersion(resp *http.Response) string {
+	return strings.TrimSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw")
+}

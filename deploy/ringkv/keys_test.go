@@ -1,0 +1,327 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// A session runs commands as a shell does, and checks how they end.
+type session struct {
+	*testing.T
+	said func() string
+}
+
+// expect runs ringkv, and wants an exit status, exactly that output, and a part of standard error.
+func (s session) expect(status int, out, says string, args ...string) {
+	s.Helper()
+	got, printed, errs := ringkv(args...)
+	if errs = s.said() + errs; got != status || printed != out || !strings.Contains(errs, says) {
+		s.Errorf("ringkv %.60q: status %d, prints %.200q, says %.400q; want %d, %.200q, %q", args, got,
+			printed, errs, status, out, says)
+	}
+}
+
+func TestGetPutLsRm(t *testing.T) {
+	addr := startNode(t)
+	t.Setenv("RINGKV_GATEWAY", addr)
+	gateway := "the gateway http://" + addr
+	run := func(name string, test func(s session)) {
+		t.Run(name, func(t *testing.T) {
+			s := session{t, hints(t)}
+			test(s)
+			r, _ := http.NewRequest("DELETE", "http://"+addr+"/v1/kv/?recurse", nil)
+			if resp, err := http.DefaultClient.Do(r); err != nil || resp.Body.Close() != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+
+	run("any key is exactly that key", func(s session) {
+		s.expect(0, "", "", "rm", "ready")
+		for _, key := range []string{"a b", "100%", "a%20b", "%2F", "%2e%2e", "a?raw", "a#b", "a+b", "a/",
+			"a//b", " a", "a ", ".env", "a/.b", "é", `"\`, "a\u00a0b", "-x", "@a", "a;b=c&d"} {
+			s.expect(0, "", gateway, "put", "--", key, "v "+key)
+			if all := entries(s.T, addr); len(all) != 1 || all[0].Key != key {
+				s.Errorf("put %q stores %v", key, all)
+			}
+			s.expect(0, "v "+key, "", "get", "--", key)
+			s.expect(0, key+"\n", "", "ls", "--", key)
+			s.expect(0, "", gateway, "rm", "--", key)
+			s.expect(1, "", "there is no key", "get", "--", key)
+			s.expect(1, "", "there is no key", "rm", "--", key)
+		}
+		s.expect(1, "", `"." or ".."`, "put", "a/../b", "v")
+		s.expect(1, "", "1024 bytes", "put", strings.Repeat("k", 1025), "v")
+		s.expect(2, "", "KEY is empty", "rm", "")
+		s.expect(0, "", "there are no keys", "ls")
+	})
+
+	run("a leading slash", func(s session) {
+		s.expect(0, "", "", "put", "app/a", "1")
+		for _, args := range []string{"put /app/a 2", "get /app/a", "rm /app/a", "ls /app/"} {
+			s.expect(1, "", "Leave out the leading slash", strings.Fields(args)...)
+		}
+		s.expect(0, "1", "", "get", "app/a")
+		put(s.T, "http://"+addr+"/kv//app/a", "", []byte("other"))
+		s.expect(0, "", "", "put", "/app/a", "2")
+		s.expect(0, "2", "", "get", "/app/a")
+		s.expect(0, "/app/\n", "", "ls", "/")
+		s.expect(1, "", "ls -r lists them", "rm", "/app/")
+		s.expect(0, "", "", "rm", "/app/a")
+		s.expect(0, "1", "", "get", "app/a")
+	})
+
+	run("values", func(s session) {
+		s.Chdir(s.TempDir())
+		binary := strings.Repeat("\x00\xff\x1b<html>\r\n", 20_000)
+		for name, text := range map[string]string{"binary": binary, "empty": "",
+			"large": strings.Repeat("x", 8<<20+1)} {
+			if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+				s.Fatal(err)
+			}
+		}
+		for _, tt := range []struct{ args, stdin, want string }{
+			{args: "k|", want: ""}, {args: "k|two words\n", want: "two words\n"},
+			{args: "k|@binary", want: binary}, {args: "k|@empty", want: ""},
+			{args: "k|-5", want: "-5"}, {args: "k|-ttl|1h|-1.5s", want: "-1.5s"},
+			{args: "k|--|-ttl", want: "-ttl"}, {args: "--|k|--", want: "--"},
+			{args: "--|k|-h|-ttl=1h", want: "-h"}, {args: "k|v|--ttl|7d", want: "v"},
+			{args: "k|-", stdin: binary, want: binary}, {args: "k|-", want: ""},
+			{args: "k", stdin: "@text", want: "@text"},
+		} {
+			pipeIn(s.T, tt.stdin)
+			s.expect(0, "", fmt.Sprint("stored ", len(tt.want), " byte"),
+				append([]string{"put"}, strings.Split(tt.args, "|")...)...)
+			s.expect(0, tt.want, "", "get", "k")
+			if expires := entries(s.T, addr)[0].ExpireTime != ""; expires != (tt.want == "-1.5s" ||
+				tt.want == "-h" || tt.want == "v") {
+				s.Errorf("put %s: has a TTL is %v", tt.args, expires)
+			}
+		}
+		pipeIn(s.T, "")
+		s.expect(1, "", "standard input is empty", "put", "k")
+		s.expect(1, "", "pipe it in", "put", "k", "@nothing")
+		s.expect(1, "", "is a directory", "put", "k", "@.")
+		s.expect(1, "", "-max-value", "put", "k", "@large")
+		s.expect(1, "", "too large", "put", "k", "@/dev/zero")
+		s.expect(1, "", "at least 10s", "put", "-ttl", "0", "k", "v")
+		s.expect(2, "", "with its unit", "put", "-ttl", "60", "k", "v")
+		s.expect(2, "", "write -- before it", "put", "k", "-Xmx1g")
+		s.expect(2, "", "write -- before it", "put", "k", "-----BEGIN KEY")
+		s.expect(2, "", `unexpected argument "words"`, "put", "k", "two", "words")
+		s.expect(0, "@text", "", "get", "k")
+	})
+
+	run("folders", func(s session) {
+		for _, key := range []string{"app/", "app/.env", "app/a", "app/db/host", "app/db/port", "apple",
+			"b/\u202ex"} {
+			s.expect(0, "", "", "put", key, "")
+		}
+		s.expect(0, "app/\napple\nb/\n", "", "ls")
+		s.expect(0, "app/\napple\n", "add the slash", "ls", "app")
+		s.expect(0, "app/\napp/.env\napp/a\napp/db/\n", "", "ls", "app/")
+		s.expect(0, "app/.env\n", "", "ls", "app/.")
+		s.expect(0, "app/db/host\napp/db/port\n", "", "ls", "app/d", "-r")
+		s.expect(0, `"b/\u202ex"`+"\n", "", "ls", "b/")
+		s.expect(1, "", `no key that begins with "ap/"`, "ls", "ap/")
+		s.expect(2, "", "use -r", "ls", "-recurse")
+		s.expect(2, "", "use ringkv rm", "del", "apple")
+		s.expect(1, "", "ringkv ls app/db/", "get", "app/db")
+		for _, name := range []string{"app", "app/"} {
+			s.expect(1, "", "curl -X DELETE 'http://"+addr+"/v1/kv/app/?recurse'", "rm", name)
+		}
+		c, _ := newClient(addr, "")
+		var names []string
+		l := lister{gateway: c, prefix: "app/", pageSize: 1}
+		err := l.each(s.Context(), func(name string) error { names = append(names, name); return nil })
+		if want := []string{"app/", "app/.env", "app/a", "app/db/"}; !slices.Equal(names, want) {
+			s.Errorf("page by page, app/ has %q (%v), want %q", names, err, want)
+		}
+		s.expect(0, "", "", "put", "empty/", "")
+		s.expect(0, "", "deleted empty/", "rm", "empty/")
+	})
+
+	run("between the client and the gateway", func(s session) {
+		node, _ := url.Parse("http://" + addr)
+		forward := httputil.NewSingleHostReverseProxy(node)
+		// through returns the address of a proxy that lets handle answer the writes.
+		through := func(handle http.HandlerFunc) string {
+			proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == "PUT" || r.Method == "DELETE" {
+					handle(w, r)
+				} else {
+					forward.ServeHTTP(w, r)
+				}
+			}))
+			s.Cleanup(proxy.Close)
+			return "-gateway=" + proxy.URL
+		}
+		var writes atomic.Int32
+		lossy := through(func(_ http.ResponseWriter, r *http.Request) {
+			writes.Add(1)
+			forward.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		})
+		s.expect(1, "", "the outcome is unknown", "put", lossy, "k", "v")
+		s.expect(1, "", "redirects to http://"+addr, "put", "k", "w",
+			through(func(w http.ResponseWriter, r *http.Request) {
+				http.Redirect(w, r, node.String()+r.URL.Path, http.StatusMovedPermanently)
+			}))
+		s.expect(0, "v", "", "get", "k")
+		s.expect(1, "", "the outcome is unknown", "rm", lossy, "k")
+		if writes.Load() != 2 {
+			s.Errorf("two writes with an unknown outcome were sent %d times", writes.Load())
+		}
+		for answer, says := range map[string]string{
+			"500 n1 is down; a write may have happened (outcome_unknown)": "the outcome is unknown",
+			"500 the Consul agent doesn't answer":                         "the outcome is unknown",
+			"502 Bad Gateway":                                             "the outcome is unknown",
+			"403 Permission denied":                                       ": Permission denied. Set",
+		} {
+			s.expect(1, "", says, "put", "k", "v", through(func(w http.ResponseWriter, _ *http.Request) {
+				var status int
+				_, _ = fmt.Sscan(answer, &status)
+				http.Error(w, answer[4:], status)
+			}))
+		}
+	})
+}
+
+// A Consul agent has the same API for keys, so the commands would succeed there.
+func TestAConsulAgentIsNoGateway(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc(consulKV, func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("the agent gets %s %s", r.Method, r.URL)
+	})
+	agent := httptest.NewServer(mux)
+	defer agent.Close()
+	t.Setenv("RINGKV_GATEWAY", agent.URL)
+	for _, args := range []string{"get k", "put k v", "ls", "rm k"} {
+		session{t, hints(t)}.expect(1, "", "perhaps a Consul agent", strings.Fields(args)...)
+	}
+}
+
+func TestAWriteWithoutEffectIsRetried(t *testing.T) {
+	hints(t)
+	for path, refusal := range map[string]string{
+		"/v1/kv/a": "too much is waiting (overloaded)",
+		"/kv/a//b": `{"error":"overloaded","outcome":"none","retryable":true}`,
+	} {
+		sent := 0
+		gateway := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
+			if body, _ := io.ReadAll(r.Body); r.Method != "PUT" {
+				return
+			} else if sent++; sent == 1 {
+				http.Error(w, refusal, 500)
+			} else if r.URL.Path == path && string(body) == "v" {
+				w.Header().Set("Content-Type", "application/json")
+				_, _ = io.WriteString(w, "true")
+			}
+		})
+		_, key, _ := strings.Cut(path, "/kv/")
+		if _, _, err := playOver(t, gateway, putCommand, key, "v"); err != nil || sent != 2 {
+			t.Errorf("put %s: %v after %d attempts, want success after 2", key, err, sent)
+		}
+	}
+}
+
+// A handlerTransport serves requests without a network.
+type handlerTransport http.HandlerFunc
+
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if trace := httptrace.ContextClientTrace(r.Context()); trace != nil {
+		trace.GotConn(httptrace.GotConnInfo{})
+	}
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), nil
+}
+
+func TestAListThatBreaksOff(t *testing.T) {
+	hints(t)
+	for _, tt := range []struct {
+		answers  []string // the last is repeated
+		out, err string
+	}{
+		{answers: []string{`["a","b","c`, `["a","b","c"]`}, out: "a\nb\nc\n"},
+		{answers: []string{`["a","b"`}, out: "a\nb\n", err: "the list is incomplete after 2 names"},
+		{answers: []string{``}, err: "breaks off"},
+		{answers: []string{`{}`}, err: "no list of names"},
+	} {
+		out, _, err := play(t, lsCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
+			answer := tt.answers[0]
+			if r.URL.Path == consulKV && len(tt.answers) > 1 {
+				tt.answers = tt.answers[1:]
+			}
+			return 200, strings.NewReader(answer)
+		})
+		if out != tt.out || (err == nil) != (tt.err == "") || !strings.Contains(fmt.Sprint(err), tt.err) {
+			t.Errorf("%q: prints %q (%v), want %q (%s)", tt.answers, out, err, tt.out, tt.err)
+		}
+	}
+}
+
+// The list has no end, so only a client that prints names as they arrive ever writes.
+func TestLsStreams(t *testing.T) {
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, err := io.WriteString(w, "[")
+		for i := 0; err == nil && r.URL.Path == consulKV; i++ {
+			_, err = fmt.Fprintf(w, `"%09d",`, i)
+		}
+	}))
+	defer gateway.Close()
+	c, _ := newClient(gateway.URL, "")
+	reader, closed := io.Pipe()
+	_ = reader.Close()
+	if err := runLs(t.Context(), call{gateway: c, out: closed}, true); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("ls into a closed pipe: %v", err)
+	}
+}
+
+func TestAnEmptyListMayBeFiltered(t *testing.T) {
+	_, _, err := play(t, lsCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
+		if r.URL.Path == "/export" {
+			return 403, strings.NewReader(`{"error":"forbidden"}`)
+		}
+		return 200, strings.NewReader("[]")
+	})
+	if err == nil || !strings.Contains(err.Error(), "CONSUL_HTTP_TOKEN") {
+		t.Errorf("ls without the right to read: %v", err)
+	}
+}
+
+func TestPutEndsWhileItWaitsForItsValue(t *testing.T) {
+	never, _ := io.Pipe()
+	defer never.Close()
+	ctx, interrupt := context.WithCancel(t.Context())
+	in, stop := interruptible(ctx, never)
+	defer stop()
+	interrupt()
+	if _, err := io.ReadAll(in); !errors.Is(err, context.Canceled) {
+		t.Errorf("an interrupted read ends with %v", err)
+	}
+}
+
+func TestValuesAreSafeForTerminals(t *testing.T) {
+	for value, want := range map[string]string{"": "\n", "a\n": "a\n", "é\t\\ \ufffd": "é\t\\ \ufffd\n",
+		"\x1b[2J\r\n\xff\u009b\u202e": `\x1b[2J\r` + "\n" + `\xff\u009b\u202e` + "\n"} {
+		if got := string(forTerminal([]byte(value))); got != want {
+			t.Errorf("forTerminal(%q) = %q, want %q", value, got, want)
+		}
+	}
+}

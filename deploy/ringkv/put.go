@@ -1,0 +1,115 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+
+	"ringkv/gateway/moment"
+	"ringkv/gateway/settings"
+)
+
+var putCommand = command{
+	name: "put", args: "KEY [VALUE]", about: "stores VALUE, a file or standard input under KEY",
+	more: `
+  ringkv put app/db/host db1.internal
+  ringkv put app/logo @logo.png
+  gzip < config.json | ringkv put app/config
+  ringkv put -ttl 30s app/lease ''
+  ringkv put app/jvm -- -Xmx1g
+
+As for consul kv put, @FILE is the content of FILE, and - is standard input. Without
+VALUE, standard input must be a pipe or a file, and not empty. The bytes are stored
+unchanged, including a final newline. Write -- before a value that begins with a dash,
+unless it is a negative number. Pipe in a value that begins with @ or is a single dash.
+
+The key's earlier flags and TTL are removed. A new key must not begin with a slash.
+The exit status is 1 if the write failed or its outcome is unknown: the message says
+which.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		query := url.Values{}
+		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
+			func(text string) error {
+				ttl, err := moment.ParseDuration(text)
+				if err != nil {
+					return errors.New("want a duration with its unit, such as 30s, 12h or 7d")
+				}
+				query.Set("ttl", ttl.String())
+				return nil
+			})
+		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query) })
+	},
+}
+
+func runPut(ctx context.Context, c call, query url.Values) error {
+	value, err := readValue(ctx, c.args[1:])
+	if err != nil {
+		return err
+	}
+	// `consul kv` strips a leading slash, and etcdctl keeps it. Either guess could be the wrong key.
+	if advice := c.leadingSlashAdvice(); advice != "" {
+		if err = c.gateway.checkExists(ctx, c.arg()); errors.Is(err, errNoKey) {
+			err = errors.New("Consul's clients couldn't read this key, so it isn't created" + advice +
+				". If you do mean this name, create it with ringkv import")
+		}
+	}
+	r := request{method: http.MethodPut, path: keyPath(c.arg()), query: query, body: value}
+	if len(value) > 64<<10 {
+		// A gateway that refuses a body closes the connection, and its reason would be lost in a reset.
+		r.header = http.Header{"Expect": {"100-continue"}}
+	}
+	if err == nil {
+		err = c.gateway.write(ctx, r)
+	}
+	if err != nil {
+		return fmt.Errorf("put %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
+	}
+	hint("stored %s in %s, through the gateway %s", count(len(value), "byte"), printable(c.arg()),
+		c.gateway)
+	return nil
+}
+
+// readValue returns the value that the arguments after KEY stand for.
+func readValue(ctx context.Context, args []string) ([]byte, error) {
+	from := os.Stdin
+	switch {
+	case len(args) == 0 && isTerminal(from):
+		return nil, &settings.UsageError{Problem: "name a VALUE or an @FILE, or pipe the value in. " +
+			"For an empty value, write ''"}
+	case len(args) == 0:
+	case args[0] == "-":
+		if isTerminal(from) {
+			hint("type the value, and Ctrl-D after it")
+		}
+	case strings.HasPrefix(args[0], "@"):
+		file, err := os.Open(args[0][1:])
+		if err != nil {
+			return nil, fmt.Errorf("%w. To store a value that begins with @, pipe it in: "+
+				"printf %%s @text | ringkv put KEY", err)
+		}
+		defer func() { _ = file.Close() }() // it was only read
+		from = file
+	default:
+		return []byte(args[0]), nil
+	}
+	in, stop := interruptible(ctx, from)
+	defer stop()
+	value, err := io.ReadAll(io.LimitReader(in, maxValue+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read the value: %w. Nothing was stored", err)
+	case len(value) > maxValue:
+		return nil, fmt.Errorf("the value is too large: no gateway takes more than %d MiB, and most "+
+			"take less. See their -max-value", maxValue>>20)
+	case len(value) == 0 && len(args) == 0:
+		return nil, errors.New("there is no VALUE, and standard input is empty: a variable isn't set, " +
+			"or the command before the pipe has failed. For an empty value, write ''")
+	}
+	return value, nil
+}
