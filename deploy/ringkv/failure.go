@@ -53,9 +53,9 @@ func (c *client) failureOf(r request, resp *http.Response) *failure {
 		f.transient = errorName.MatchString(f.Detail)
 		f.noEffect = status < 500 || status == http.StatusNotImplemented ||
 			f.transient && !strings.Contains(f.Detail, "a write may have happened")
-		if status == http.StatusForbidden && strings.Contains(f.Detail, "ACL not found") ||
-			strings.Contains(f.Detail, "Permission denied") {
-			f.Detail += ". Set CONSUL_HTTP_TOKEN to a valid token with this right"
+		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
+			f.Detail = strings.TrimSuffix(f.Detail, ".") +
+				". Set CONSUL_HTTP_TOKEN to a valid token that may do this"
 		}
 	default:
 		f.missing = status == http.StatusNotFound &&
