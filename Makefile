@@ -40,12 +40,18 @@ programs:
 # Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
 PREFIX ?= /usr/local
 DOCS = $(DESTDIR)$(PREFIX)/share/doc/ringkv
+BASH_COMPLETIONS := share/bash-completion/completions
+# Debian's zsh looks in site-functions only below /usr/local, so the package uses another directory.
+ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
 PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
 	$(wildcard deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service deploy/bench/*.svg)
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
 	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
 	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
+	install -d $(addprefix $(DESTDIR)$(PREFIX)/,$(BASH_COMPLETIONS) $(ZSH_COMPLETIONS))
+	install -m 644 deploy/ringkv/completion/ringkv.bash $(DESTDIR)$(PREFIX)/$(BASH_COMPLETIONS)/ringkv
+	install -m 644 deploy/ringkv/completion/_ringkv $(DESTDIR)$(PREFIX)/$(ZSH_COMPLETIONS)
 	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
 	@for page in $(PAGES); do install -m 644 $$page $(DOCS)/pages/$$page || exit; done
 	sed 's|](\([^#):][^):]*\))|](pages/deploy/\1)|g' deploy/README.md >$(DOCS)/README.md
@@ -61,7 +67,7 @@ FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tr
 
 deb: ## build a Debian package in bin/release/, for this machine or ARCH=arm64
 	@rm -rf bin/tree && mkdir -p bin/release
-	$(MAKE) install $(call FOR,linux,$(ARCH))
+	$(MAKE) install $(call FOR,linux,$(ARCH)) ZSH_COMPLETIONS=share/zsh/vendor-completions
 	cd deploy/package && CGO_ENABLED=0 go build -trimpath -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
 	ARCH=$(ARCH) VERSION=$(DEBIAN) bin/nfpm package -f deploy/package/nfpm.yaml -p deb -t bin/release/
 
@@ -70,7 +76,7 @@ release: ## build all for Linux and macOS, amd64 and arm64, in bin/release/
 	set -e; for arch in amd64 arm64; do $(MAKE) deb ARCH=$$arch VERSION=$(VERSION); for os in linux darwin; do \
 		$(MAKE) install $(call FOR,$$os,$$arch); \
 		(cd bin/tree && tar --owner=0 --group=0 -czf ../release/ringkv_$(VERSION)_$${os}_$$arch.tar.gz \
-			bin/* share/doc/ringkv); \
+			bin/* share/doc/ringkv $(BASH_COMPLETIONS)/ringkv $(ZSH_COMPLETIONS)/_ringkv); \
 	done; done
 	cd bin/release && sha256sum * >SHA256SUMS
 

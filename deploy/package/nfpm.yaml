@@ -8,19 +8,20 @@ priority: optional
 maintainer: ringkv
 description: |
   Replicated key-value store for people who run Consul
-  This package has a node (kvnode), a gateway (kvgateway), and ringkv, the program
-  for those who use them. It starts nothing by itself:
+  This package has a node (kvnode), a gateway (kvgateway), and the command-line
+  client ringkv, with completion for bash and zsh. It starts nothing by itself:
   systemctl enable --now ringkv-node ringkv-gateway
 license: Apache-2.0
 depends: [adduser, init-system-helpers]
-suggests: [consul]
+suggests: [consul, bash-completion]
 
 contents:
+  # What `make install` installs: the programs, the manual and the completion scripts.
   - {src: bin/tree/, dst: /usr/, type: tree}
   - {src: deploy/package/ringkv-node.service, dst: /usr/lib/systemd/system/}
   - {src: deploy/package/ringkv-gateway.service, dst: /usr/lib/systemd/system/}
   - {src: deploy/package/ringkv-.service.d/, dst: /usr/lib/systemd/system/ringkv-.service.d/, type: tree}
-  # These may get Consul's token.
+  # These may hold Consul's ACL token, so they aren't world-readable.
   - {src: deploy/package/ringkv-node, dst: /etc/default/, type: config, file_info: {mode: 0640}}
   - {src: deploy/package/ringkv-gateway, dst: /etc/default/, type: config, file_info: {mode: 0640}}
   - {src: LICENSE, dst: /usr/share/doc/ringkv/copyright, type: symlink}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/settings"
 )
 
 // This file chooses the gateway of a command, and applies Consul's environment variables to it.
@@ -25,6 +27,15 @@ var defaultGateway = "localhost:8001"
 
 // probeTimeout limits the request that tells a gateway from a Consul agent.
 const probeTimeout = 3 * time.Second
+
+// connect returns the client for the value of -gateway, with the token from the environment.
+func connect(address string) (*client, error) {
+	token, err := settings.ClientToken()
+	if err != nil {
+		return nil, err
+	}
+	return chooseGateway(address, token)
+}
 
 // chooseGateway returns a client of the gateway at address. If address is empty, it uses
 // CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is empty

@@ -16,8 +16,12 @@ import (
 	"testing"
 )
 
-// TestMain keeps the settings of the user's shell from the tests.
+// TestMain keeps the settings of the user's shell from the tests. Called as ringkv, the test binary
+// is that program, which saves linking it.
 func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "ringkv" {
+		main()
+	}
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
 		if strings.HasPrefix(name, "CONSUL_") || name == "RINGKV_GATEWAY" || name == "TZ" {

@@ -30,6 +30,8 @@ type command struct {
 	about string // a one-line summary that continues the name
 	more  string // the rest of the command's own help text
 
+	offline bool // the command never uses a gateway
+
 	run func(ctx context.Context, c call) error
 	// prepare defines flags, and returns the function to run once they are parsed. It replaces run.
 	prepare func(*flag.FlagSet) func(ctx context.Context, c call) error
@@ -51,7 +53,8 @@ func (c call) arg() string {
 }
 
 var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
-	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand}
+	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
+	completionCommand}
 
 // otherCommands has what the users of other stores try, with the command for that purpose.
 var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
@@ -77,6 +80,10 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 		}
 	}
 	switch args[0] {
+	case "__complete": // for the scripts of completionCommand
+		if len(args) == 3 {
+			return func(ctx context.Context) error { return complete(ctx, args[1], args[2], out) }, nil
+		}
 	case "-h", "-help", "--help", "help":
 		text := "ringkv is the command-line client of a ringkv cluster.\n\n"
 		for _, c := range commands {
@@ -99,20 +106,32 @@ func hint(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }
 
-// start parses the arguments of a command, and returns the function that runs it.
-func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
+// newFlags returns the flags of a command, the value of -gateway, and the function that runs the
+// command once the flags are parsed.
+func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.Context, call) error) {
 	flags := flag.NewFlagSet(c.name, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	address := flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
-		"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
-			"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
-			"environment variables for ACL tokens and TLS apply")
-	run, most := c.run, len(strings.Fields(c.args))
-	if c.prepare != nil {
-		run = c.prepare(flags)
+	if !c.offline {
+		address = flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
+			"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
+				"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
+				"environment variables for ACL tokens and TLS apply")
 	}
+	if c.prepare != nil {
+		return flags, address, c.prepare(flags)
+	}
+	return flags, address, c.run
+}
+
+// start parses the arguments of a command, and returns the function that runs it.
+func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
+	flags, address, run := c.newFlags()
+	most := len(strings.Fields(c.args))
 	named, err := c.parse(flags, args)
 	switch {
+	case errors.Is(err, flag.ErrHelp) && c.offline: // it has no flags
+		_, werr := fmt.Fprintf(out, "ringkv %s %s\n\n%s %s.\n%s\n", c.name, c.args, c.name, c.about, c.more)
+		return nil, cmp.Or(werr, err)
 	case errors.Is(err, flag.ErrHelp):
 		_, werr := fmt.Fprintf(out, "ringkv %s [flags] %s\n\n%s %s.\n%s\n\nFlags:\n",
 			c.name, c.args, c.name, c.about, c.more)
@@ -127,11 +146,8 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
 	var gateway *client
-	if !settings.Given(flags)["data"] { // export -data needs no gateway
-		var token string
-		if token, err = settings.ClientToken(); err == nil {
-			gateway, err = chooseGateway(*address, token)
-		}
+	if !c.offline && !settings.Given(flags)["data"] { // export -data needs no gateway
+		gateway, err = connect(*address)
 	}
 	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err
 }

@@ -97,6 +97,11 @@ func TestInstall(t *testing.T) {
 			t.Errorf("%s -version: %q, %v", program, out, err)
 		}
 	}
+	for _, script := range []string{"bash-completion/completions/ringkv", "zsh/site-functions/_ringkv"} {
+		if _, err := os.Stat(filepath.Join(dir, "opt/kv/share", script)); err != nil {
+			t.Errorf("a completion script is missing: %v", err)
+		}
+	}
 	docs := filepath.Join(dir, "opt/kv/share/doc/ringkv")
 	manual, err := os.ReadFile(filepath.Join(docs, "README.md"))
 	links := regexp.MustCompile(`\]\(([^#):]+)[#)]`).FindAllSubmatch(manual, -1)

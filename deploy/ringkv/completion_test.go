@@ -1,0 +1,101 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestCandidates(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("dir/sub", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, `["a b","a\u001b","a\\","a\u0060","app/"`)
+		for i := 0; r.URL.Path == consulKV && i < maxCompletions; i++ {
+			fmt.Fprintf(w, `,"many%04d"`, i)
+		}
+		fmt.Fprint(w, "]")
+	}))
+	defer gateway.Close()
+	const files = "(files)"
+	for line, want := range map[string]string{
+		"l": "ls log", "nothing ": "", "completion z": "zsh", "status ": "",
+		"undo -": "-all -gateway -to -yes", "put k --t": "--ttl", "undo -to ": "",
+		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,
+		"put k <": files, "put k ": "", "put k @d": "@dir/", "import @dir/": "@dir/sub/",
+		"get -gateway GW a": "a b app/", `rm -gateway=GW a\ `: "a b", "ls -gateway GW -r 'ap": "app/",
+		"put <file -gateway GW ap": "app/", "get -gateway GW ": "", "get -gateway GW a ": "",
+		"export -gateway GW -data d a": "",
+	} {
+		status, out, _ := ringkv("__complete", "zsh",
+			"ringkv "+strings.Replace(line, "GW", gateway.URL, 1))
+		got := strings.TrimSpace(strings.NewReplacer("+", "", "\n", " ").Replace(out))
+		if status == errShellCompletesFiles.Status {
+			got = files
+		}
+		if got != want {
+			t.Errorf("%q is completed to %q, want %q", line, got, want)
+		}
+	}
+}
+
+// An interactive bash gets lines with tabs in them, and runs what it has completed.
+func TestCompletionInBash(t *testing.T) {
+	bash, err := exec.LookPath("bash")
+	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {
+		t.Skip("there is no bash of version 4 or later")
+	}
+	addr, dir := startNode(t), t.TempDir()
+	self, err := os.Executable()
+	if err == nil {
+		err = os.Symlink(self, filepath.Join(dir, "ringkv")) // see TestMain
+	}
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "some file"), []byte(`{"key":"k","value":"."}`), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	typed, want := `eval "$(ringkv completion bash)"`+"\n", ""
+	for _, tt := range []struct{ key, typed string }{
+		{"app/db/host", "ap\t\t\t"},
+		{"b $(touch ran) ;touch ran&*!!'\"~{a,b}#é", "b\t"},
+		{"c:d=e@f", "c:d=\t"},
+		{"d $HOME", "'d\t"},
+		{"e f'", "\"e\t"},
+		{"f g", "f\\\t"},
+		{"g:h@i/j", "g\t\t"},
+	} {
+		put(t, "http://"+addr+"/kv/"+escape(tt.key), "", []byte(tt.key+"\n"))
+		typed, want = typed+"ringkv ge\t"+tt.typed+"\n", want+tt.key+"\n"
+	}
+	// Within quotes, these keys aren't offered.
+	put(t, "http://"+addr+"/kv/"+escape("h'$(touch ran)'"), "", nil)
+	typed += "ringkv get 'h\t'\nringkv get \"h\t\"\n"
+	typed += "ringkv import -rep\tso\t\nringkv put x @so\t\nringkv get x\n"
+	want += "1 keys stored, 0 left alone since they were there, 0 expired\n" + `{"key":"k","value":"."}`
+
+	shell := exec.CommandContext(t.Context(), bash, "--norc", "--noprofile", "-i")
+	shell.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "HOME=" + dir, "INPUTRC=/dev/null",
+		"TERM=dumb", "LC_ALL=C.UTF-8", "RINGKV_GATEWAY=" + addr}
+	var screen strings.Builder
+	shell.Dir, shell.Stdin, shell.Stderr = dir, strings.NewReader(typed), &screen
+	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // away from the terminal of `go test`
+	if out, err := shell.Output(); err != nil || string(out) != want {
+		t.Errorf("bash prints (%v)\n%s\nwant\n%s\nThe screen has:\n%s", err, out, want, &screen)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {
+		t.Error("bash has run the text of a key")
+	}
+}
