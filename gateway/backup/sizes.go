@@ -19,7 +19,7 @@ import (
 // Folder is a line of /du.
 //
 // Deprecated: Use usage.Folder, which a client can import without linking the HTTP server.
-type Folder = usage.Folder
+type Folder usage.Folder
 
 const (
 	// keepAliveInterval is about the longest that a client receives nothing. Some clients time out
