@@ -7,15 +7,20 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Survey is what an import has to know of a whole file before it stores the first key.
+// A Survey is the result of validating a whole file, which an import does before it stores any key.
 type Survey struct {
 	// Keys is how many keys at the beginning of the file may be stored. With an error, it is 0 if the
 	// error puts in doubt how the earlier values are encoded.
 	Keys int
 
-	Err     error // the first one in the file
+	Err     error // the first error in the file
 	ErrLine int
-	ErrKey  string // empty if it isn't known
+	ErrKey  string // the key of that line; empty if it isn't known
+
+	// PossiblyBase64 says that the lines without a version, which are read as text, may be Consul's
+	// entries without their flags: all their values are valid base64, and either one is padded or all
+	// decode to readable text. LikelyBase64 says that one is padded, which ordinary text hardly is.
+	PossiblyBase64, LikelyBase64 bool
 
 	seeds [2]maphash.Seed
 	last  map[[2]uint64]int // by the hash of a key, its last index; nil if no key is there twice
@@ -28,11 +33,15 @@ type Survey struct {
 // read twice, and takes about 50 bytes for each distinct key, however long that is.
 func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
 	s, ascending, previous := new(Survey), true, ""
+	var base64 suspicion
 	for file := open(); ; s.Keys++ {
 		rec, err := file.Next()
 		if err == io.EOF {
 			break
 		} else if err == nil {
+			if file.last == textLine {
+				base64.add(rec)
+			}
 			err = check(&rec)
 		}
 		if err != nil {
@@ -44,6 +53,7 @@ func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
 		}
 		ascending, previous = ascending && rec.Key > previous, rec.Key
 	}
+	s.PossiblyBase64, s.LikelyBase64 = base64.possible(), base64.likely()
 	if !ascending {
 		s.findLast(open())
 	}

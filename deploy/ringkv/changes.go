@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"ringkv/gateway/record"
+)
+
+// An event is a line of /log/.
+type event struct {
+	Key     string
+	Change  string // put, delete or expire
+	Size    int64
+	Version record.Version
+	At      record.Version // a time at which /at/ has the value: Version may precede the retention
+
+	// The gateway sends these only with small values.
+	Value       *string
+	ValueBase64 []byte `json:"value_base64"`
+	Type        string
+	Flags       uint64
+	Expires     int64
+	Known       record.Version // the version in the ETag; zero if that is Version
+
+	Expired bool // the value's TTL has run out
+}
+
+func (e event) put() bool { return e.Change == "put" }
+
+// log requests the events of a key, or of all keys in a folder. If since is zero, it requests the
+// whole retained history.
+func (c call) log(ctx context.Context, since record.Version, query url.Values) (
+	*http.Response, error,
+) {
+	if !since.IsZero() {
+		query.Set("since", since.String())
+	}
+	resp, err := c.gateway.fetchWithRetry(ctx, request{path: "/log/" + c.arg(), query: query})
+	if f, ok := errors.AsType[*failure](err); ok && !f.Since.IsZero() {
+		err = &tooOldError{f.Since}
+	}
+	return resp, err
+}
+
+// A tooOldError says that the requested time lies before the retained history.
+type tooOldError struct {
+	known time.Time // where the retained history begins
+}
+
+func (e *tooOldError) Error() string {
+	return "the past of these keys isn't known that far back: name " + e.next() + " or a later time"
+}
+
+// next returns the first full second of the retained history, in a form that -since and -to take.
+func (e *tooOldError) next() string {
+	second := e.known.Add(time.Second - 1).Truncate(time.Second)
+	return strings.Replace(shortTime(second), " ", "T", 1)
+}
+
+// events calls do with each event. Those of a key come together, the oldest first. That one may be
+// from before since: then it says what the key was at since. Keys that haven't changed after
+// since are left out, except by gateways of earlier versions, which ignore ?changed.
+func (c call) events(ctx context.Context, since record.Version, do func(event) error) error {
+	query := url.Values{"values": {"1000"}}
+	if !since.IsZero() {
+		query.Set("changed", "")
+	}
+	resp, err := c.log(ctx, since, query)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
+	if since.IsZero() && err == nil {
+		since = record.At(begin)
+	}
+	return eachLine(resp.Body, func(line []byte) error {
+		if string(line) == "\n" { // a keep-alive
+			return nil
+		}
+		var e event
+		if err := decode(line, &e); err != nil {
+			return err
+		}
+		e.At = record.Later(e.Version, since)
+		e.Expired = hasExpired(e.Expires, resp)
+		return do(e)
+	})
+}
+
+// hasExpired reports whether an expiry time has passed, by the clock of the gateway that responded.
+func hasExpired(expires int64, resp *http.Response) bool {
+	now, err := http.ParseTime(resp.Header.Get("Date"))
+	return err == nil && expires != 0 && expires <= now.Unix()
+}
+
+// A change sums up the events of one key since a point in time.
+type change struct {
+	Was   event // the state at that time; only Key is set if there was no value
+	First event // the first event after that time
+	Is    event // the latest event
+}
+
+// changes calls add with each key that has changed since then.
+func (c call) changes(ctx context.Context, since record.Version, add func(change) error) error {
+	var ch change
+	end := func() error {
+		if ch.First.Key == "" {
+			return nil
+		}
+		return add(ch)
+	}
+	if err := c.events(ctx, since, func(e event) (err error) {
+		if e.Key != ch.Is.Key {
+			err, ch = end(), change{Was: event{Key: e.Key}}
+		}
+		if !e.Version.After(since) {
+			ch.Was = e
+		} else if ch.First.Key == "" {
+			ch.First = e
+		}
+		ch.Is = e
+		return err
+	}); err != nil {
+		return err
+	}
+	return end()
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+)
+
+// This file explains empty results. An empty result is a success if the key or prefix exists, and
+// an error if it doesn't, since the name may have a typo.
+
+// explainEmptyHistory returns the result of a history command that has printed so many rows and
+// ended with err. since is zero if the command covered the whole history.
+func (c call) explainEmptyHistory(ctx context.Context, since record.Version, printed int,
+	err error) error {
+	if printed > 0 || err != nil {
+		return err
+	}
+	if c.arg() != "" {
+		known, err := c.hasHistory(ctx)
+		if f, ok := errors.AsType[*failure](err); ok && f.answer.Error == "forbidden" {
+			known, err = true, nil // there are keys that this token can't read
+		}
+		if err != nil {
+			return fmt.Errorf("find out whether %s exists: %w", printable(c.arg()), err)
+		} else if !known {
+			return fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice())
+		}
+	}
+	if since.IsZero() {
+		hint("no changes are known there")
+	} else {
+		hint("%s", c.unchanged())
+	}
+	return nil
+}
+
+// hasHistory reports whether /log/ has any line for the argument. It has one for each key
+// that exists, or has existed within the retention.
+func (c call) hasHistory(ctx context.Context) (bool, error) {
+	resp, err := c.log(ctx, record.Version{}, url.Values{})
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	line, err := firstLine(resp.Body)
+	return line != nil, err
+}
+
+// firstLine returns the first line of a list, nil if it has none.
+func firstLine(list io.Reader) (first []byte, err error) {
+	err = eachLine(list, func(line []byte) error {
+		if string(line) == "\n" { // a keep-alive
+			return nil
+		}
+		first = line
+		return io.EOF
+	})
+	if first != nil {
+		return first, nil
+	}
+	return nil, err
+}
+
+// isMissing reports whether the argument is certain to be neither a key nor a folder with keys.
+func (c call) isMissing(ctx context.Context) bool {
+	resp, err := c.gateway.fetch(ctx, request{path: "/export", query: url.Values{"prefix": {c.arg()}}})
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	line, err := firstLine(resp.Body)
+	if line == nil {
+		return err == nil
+	}
+	first, err := keyfile.ParseLine(line)
+	return err == nil && first.Key != c.arg() && !strings.HasSuffix(c.arg(), "/")
+}
+
+// explainEmptyList returns the result of a command that has found so many keys and ended with err.
+// To find none is a success only without a prefix.
+func (c call) explainEmptyList(found int, err error) error {
+	switch {
+	case found > 0 || err != nil:
+		return err
+	case c.arg() == "":
+		hint("there are no keys")
+		return nil
+	}
+	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), c.leadingSlashAdvice())
+}
+
+// unchanged returns the message that nothing has changed since the requested time.
+func (c call) unchanged() string {
+	if c.arg() == "" {
+		return "all keys are what they were then"
+	}
+	return printable(c.arg()) + " is what it was then" + c.folderAdvice()
+}
+
+// folderAdvice returns a sentence to append to a message if the argument lacks the slash that a
+// folder's name ends in.
+func (c call) folderAdvice() string {
+	if c.arg() == "" || strings.HasSuffix(c.arg(), "/") {
+		return ""
+	}
+	return ". If it is a folder, add a slash: " + printable(strings.TrimLeft(c.arg(), "/")+"/")
+}
+
+// leadingSlashAdvice returns a sentence to append to a message if the argument begins with a slash.
+// `consul kv` strips that slash, but /kv/ can store such keys.
+func (c call) leadingSlashAdvice() string {
+	if !strings.HasPrefix(c.arg(), "/") {
+		return ""
+	}
+	return ". Leave out the leading slash: unlike consul kv, ringkv takes it as part of the name"
+}

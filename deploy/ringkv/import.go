@@ -1,0 +1,249 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+
+	"github.com/schollz/progressbar/v3"
+	"golang.org/x/sync/semaphore"
+
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+)
+
+var importCommand = command{
+	name: "import", args: "[FILE]",
+	about: "stores the keys of FILE, or of standard input",
+	more: `
+  ringkv import keys.jsonl
+  consul kv export app/ | ringkv import
+
+FILE is the output of ringkv export or consul kv export, and may be compressed with
+gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
+input is validated before the first key is stored. If a key occurs twice, the last
+value wins.
+
+"value" is text in lines, and base64 in Consul's array. "value_base64" is base64 in
+both. Lines whose values all look like padded base64 are refused without -text,
+since jq '.[] | {key, value}' makes such lines of Consul's array.
+
+Existing keys are skipped unless -replace is given, so an interrupted import can
+be repeated.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		replace := flags.Bool("replace", false, "overwrite the values of existing keys")
+		asText := flags.Bool("text", false,
+			"store the values of lines as text, even if they all look like base64")
+		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace, *asText) }
+	},
+}
+
+const (
+	batchSize          = 256 << 10 // bytes per request; a longer line is sent alone
+	maxInflight        = 16 << 20  // approximate limit on the bytes of all requests in flight
+	requestConcurrency = 4         // requests in flight
+)
+
+var errImportStopped = errors.New("stopped before the end: import the file again")
+
+var errLikelyBase64 = errors.New("all values look like base64, as in the entries of consul kv " +
+	"export, but lines are read as text. Nothing was stored. To decode the values, import Consul's " +
+	"file unchanged, or pipe the lines through jq '{key, value_base64: .value}'. To store them as " +
+	"they are, add -text")
+
+func runImport(ctx context.Context, c call, replace, asText bool) error {
+	hint("importing through the gateway %s", c.gateway)
+	in, err := openInput(ctx, c.args)
+	if err != nil && ctx.Err() != nil {
+		return errImportStopped
+	} else if err != nil {
+		return err
+	}
+	defer in.close()
+	survey, err := validate(ctx, in, asText)
+	if err != nil {
+		return err
+	}
+	bar := newProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
+	text := progressbar.NewReader(in.reader(ctx), bar)
+	i := importer{gateway: c.gateway, inflight: semaphore.NewWeighted(maxInflight)}
+	if replace {
+		i.query = url.Values{"replace": {""}}
+	}
+	superseded := i.send(ctx, keyfile.NewReader(&text, maxLine), survey)
+	if i.err != nil && ctx.Err() != nil {
+		i.err = errImportStopped
+	}
+	// If no gateway answers at all, the error isn't about the first line.
+	f, refused := errors.AsType[*failure](i.err)
+	if i.err != nil && ctx.Err() == nil && (i.line > 1 || !refused || f.answer.Error != "") {
+		but := ""
+		if superseded > 0 {
+			but = ", unless they come again later"
+		}
+		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and import "+
+			"the file again", i.line, i.err, but)
+	}
+	_ = bar.Finish()
+	if superseded > 0 {
+		hint("skipped %d of the values, since their keys come again later: the last one wins", superseded)
+	}
+	_, err = fmt.Fprintf(c.out, "%d keys stored, %d left alone since they were there, %d expired\n",
+		i.counts.Stored, i.counts.Kept, i.counts.Expired)
+	return errors.Join(i.err, err)
+}
+
+// validate reads the whole input, and returns an error unless it can be imported. A partial import
+// would do harm: the next import skips those keys, though the corrected file may have other values
+// for them.
+func validate(ctx context.Context, in *input, asText bool) (*keyfile.Survey, error) {
+	slashed := ""
+	survey := keyfile.NewSurvey(func() *keyfile.Reader {
+		return keyfile.NewReader(in.reader(ctx), maxLine)
+	}, func(rec *record.Record) error {
+		// A line with a version is from ringkv's own export, so its slash is meant.
+		if rec.Version.IsZero() && strings.HasPrefix(rec.Key, "/") {
+			slashed = rec.Key
+		}
+		return nil
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, errImportStopped
+	case survey.Err != nil:
+		return nil, fmt.Errorf("line %d: %w. Nothing was stored", survey.ErrLine, survey.Err)
+	case survey.Keys == 0 && in.piped:
+		return nil, errors.New("the input has no keys: the command before the pipe has failed, or " +
+			"found none")
+	case survey.Keys == 0:
+		hint("the file has no keys")
+	case survey.LikelyBase64 && !asText:
+		return nil, errLikelyBase64
+	case survey.PossiblyBase64 && !asText:
+		hint(`all values could be base64, and are stored as text. To decode them, rename "value" to ` +
+			`"value_base64", and import again with -replace`)
+	}
+	if slashed != "" {
+		hint("keys such as %s keep their leading slash: consul kv get won't find them", printable(slashed))
+	}
+	return survey, nil
+}
+
+// An importer sends keys to a gateway, in batches.
+type importer struct {
+	gateway  *client
+	query    url.Values
+	inflight *semaphore.Weighted // limits the bytes in flight
+
+	mu     sync.Mutex // guards what follows
+	counts answer     // the counts of all batches
+	line   int        // the earliest line that failed, with err
+	err    error
+}
+
+// A batch is the body of one request to /import.
+type batch struct {
+	text  []byte
+	lines []int // the number of each line in the file
+}
+
+// send sends the keys of a file, up to the first that fails. All keys before that one are stored
+// when it returns. It returns how many values it has skipped because their keys occur again later.
+func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) (
+	superseded int,
+) {
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	post := func(b batch) {
+		weight := int64(min(max(len(b.text), maxInflight/requestConcurrency), maxInflight))
+		if err := i.inflight.Acquire(ctx, weight); err != nil {
+			i.tally(answer{}, b.lines[0], err)
+			return
+		}
+		sending.Go(func() {
+			defer i.inflight.Release(weight)
+			i.post(ctx, b)
+		})
+	}
+	var b batch
+	var line []byte
+	for n := 0; !i.failed(); n++ {
+		rec, err := file.Next()
+		switch {
+		case err == nil && survey.Superseded(n, rec.Key):
+			superseded++
+			continue
+		case err == io.EOF && n != survey.Keys:
+			err = errors.New("the file has changed during the import")
+		}
+		line = keyfile.AppendLine(line[:0], rec)
+		if len(b.lines) > 0 && (err != nil || len(b.text)+len(line) > batchSize) {
+			post(b)
+			b = batch{}
+		}
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			i.tally(answer{}, file.Line(), err)
+			break
+		}
+		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
+	}
+	return superseded
+}
+
+// post sends a batch, and retries the rest of it after a transient failure.
+func (i *importer) post(ctx context.Context, b batch) {
+	err := i.gateway.retry(ctx, func() (progressed bool, err error) {
+		counts, err := i.try(ctx, b.text)
+		i.tally(counts, 0, nil)
+		for range counts.Line - 1 {
+			b.text, b.lines = b.text[bytes.IndexByte(b.text, '\n')+1:], b.lines[1:]
+		}
+		return counts.Line > 1, err
+	})
+	if err != nil {
+		i.tally(answer{}, b.lines[0], err)
+	}
+}
+
+func (i *importer) try(ctx context.Context, lines []byte) (counts answer, err error) {
+	resp, err := i.gateway.fetch(ctx, request{method: http.MethodPost, path: "/import", query: i.query,
+		body: lines})
+	if f, ok := errors.AsType[*failure](err); ok {
+		return f.answer, err
+	} else if err != nil {
+		return counts, err
+	}
+	defer resp.Body.Close()
+	if err := json.NewDecoder(resp.Body).Decode(&counts); err != nil {
+		return counts, truncated(err)
+	}
+	return counts, nil
+}
+
+// tally adds up the counts, and keeps the error of the earliest line that has one.
+func (i *importer) tally(counts answer, line int, err error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.counts.Stored += counts.Stored
+	i.counts.Kept += counts.Kept
+	i.counts.Expired += counts.Expired
+	if err != nil && (i.err == nil || line < i.line) {
+		i.line, i.err = line, err
+	}
+}
+
+func (i *importer) failed() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.err != nil
+}

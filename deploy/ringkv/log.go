@@ -1,0 +1,88 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"net/url"
+
+	"ringkv/gateway/record"
+)
+
+var logCommand = command{
+	name: "log", args: "[KEY]", about: "shows the history of KEY, or of all keys in a folder",
+	more: `
+  ringkv log app/db/host
+  ringkv log -since 1h app/ | sort
+
+A folder ends in a slash. Without KEY, all keys are shown. Each line has the time,
+the kind of change, the size, the key and the beginning of the value. Lines are
+grouped by key, oldest first: pipe them through sort for chronological order.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		since := timeFlag(flags, "since", "show only changes after")
+		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
+			"its state at that time")
+		return func(ctx context.Context, c call) error {
+			if !since.IsZero() {
+				hint("changes since %s", timeWithZone(*since))
+			}
+			if *asJSON {
+				return logJSON(ctx, c, *since)
+			}
+			return logText(ctx, c, *since)
+		}
+	},
+}
+
+func logJSON(ctx context.Context, c call, since record.Version) error {
+	resp, err := c.log(ctx, since, url.Values{})
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	out, printed := bufio.NewWriter(c.out), 0
+	err = eachLine(resp.Body, func(line []byte) error {
+		printed++
+		_, err := out.Write(escapeJSON(line, c.out))
+		return err
+	})
+	return c.explainEmptyHistory(ctx, since, printed, cmp.Or(err, out.Flush()))
+}
+
+func logText(ctx context.Context, c call, since record.Version) error {
+	const head = "TIME\tCHANGE\tSIZE\tKEY\tVALUE\n"
+	printed, err := printRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
+		var last event
+		return c.events(ctx, since, func(e event) error {
+			ch := change{Is: e}
+			if last.Key == e.Key {
+				ch.Was = last
+			}
+			last = e
+			if !e.Version.After(since) {
+				return nil
+			}
+			return add(ch)
+		})
+	}, func(ctx context.Context, ch change) (string, error) {
+		e := ch.Is
+		_, v, _, err := c.gateway.compare(ctx, event{}, e)
+		if err != nil {
+			return "", err
+		}
+		if e.put() && ch.Was.put() && e.Size == ch.Was.Size { // the lines may look the same
+			_, was, _, err := c.gateway.compare(ctx, event{}, ch.Was)
+			if err != nil {
+				return "", err
+			}
+			if v.text == was.text {
+				v.text += v.metadataDiff(was)
+			}
+		}
+		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\n",
+			timestamp(e.Version), e.Change, e.Size, printable(e.Key), v.text), nil
+	})
+	return c.explainEmptyHistory(ctx, since, printed, err)
+}

@@ -1,0 +1,153 @@
+// Ringkv is the command-line client of a ringkv cluster. It talks to a gateway over HTTP, except
+// for `export -data`, which reads the data directories of stopped nodes.
+//
+// Results go to standard output, for scripts, and remarks to standard error. Exit status 0 means
+// that the job is done, on the cluster and the keys that the user meant.
+//
+// Start reading at the table commands. Each command has a file of its own, and client.go has the
+// HTTP client that they share.
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"ringkv/gateway/moment"
+	"ringkv/gateway/settings"
+)
+
+// A command is a subcommand of ringkv, with its help text.
+type command struct {
+	name  string
+	args  string // the positional arguments as -h shows them; those in brackets are optional
+	about string // a one-line summary that continues the name
+	more  string // the rest of the command's own help text
+
+	offline bool // the command never uses a gateway
+
+	run func(ctx context.Context, c call) error
+	// prepare defines flags, and returns the function to run once they are parsed. It replaces run.
+	prepare func(*flag.FlagSet) func(ctx context.Context, c call) error
+}
+
+// A call is one invocation of a command.
+type call struct {
+	gateway *client
+	args    []string
+	out     io.Writer
+}
+
+// arg returns the first positional argument, or "" if there is none.
+func (c call) arg() string {
+	if len(c.args) == 0 {
+		return ""
+	}
+	return c.args[0]
+}
+
+var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
+	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
+	completionCommand}
+
+// otherCommands has what the users of other stores try, with the command for that purpose.
+var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
+	"keys": "ls", "cat": "get", "kv": "get, put, ls or rm"}
+
+// version is set by the linker.
+var version = "dev"
+
+func main() {
+	if zone, err := moment.LocalZone(); err == nil { // on an error, timeFlag refuses local times
+		time.Local = zone
+	}
+	os.Exit(settings.Main("ringkv", version, os.Args[1:], os.Stdout, os.Stderr, start))
+}
+
+func start(args []string, out io.Writer) (func(context.Context) error, error) {
+	if len(args) == 0 {
+		return nil, errors.New("name a command: ringkv -h lists them")
+	}
+	for _, c := range commands {
+		if c.name == args[0] {
+			return c.start(args[1:], out)
+		}
+	}
+	switch args[0] {
+	case "__complete": // for the scripts of completionCommand
+		if len(args) == 3 {
+			return func(ctx context.Context) error { return complete(ctx, args[1], args[2], out) }, nil
+		}
+	case "-h", "-help", "--help", "help":
+		text := "ringkv is the command-line client of a ringkv cluster.\n\n"
+		for _, c := range commands {
+			text += fmt.Sprintf("  ringkv %-18s%s\n", c.name+" "+c.args, c.about)
+		}
+		_, err := fmt.Fprint(out, text+
+			"\nringkv COMMAND -h describes a command. ringkv -version prints the version.\n")
+		return nil, cmp.Or(err, flag.ErrHelp)
+	}
+	if right := otherCommands[args[0]]; right != "" {
+		return nil, fmt.Errorf("there is no command %q: use ringkv %s", args[0], right)
+	} else if strings.HasPrefix(args[0], "-") {
+		return nil, errors.New("name the command first, and flags after it: ringkv -h lists them")
+	}
+	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
+}
+
+// hint prints a remark to standard error, so that it stays out of the output that scripts read.
+func hint(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
+}
+
+// newFlags returns the flags of a command, the value of -gateway, and the function that runs the
+// command once the flags are parsed.
+func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.Context, call) error) {
+	flags := flag.NewFlagSet(c.name, flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	if !c.offline {
+		address = flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
+			"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
+				"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
+				"environment variables for ACL tokens and TLS apply")
+	}
+	if c.prepare != nil {
+		return flags, address, c.prepare(flags)
+	}
+	return flags, address, c.run
+}
+
+// start parses the arguments of a command, and returns the function that runs it.
+func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
+	flags, address, run := c.newFlags()
+	most := len(strings.Fields(c.args))
+	named, err := c.parse(flags, args)
+	switch {
+	case errors.Is(err, flag.ErrHelp) && c.offline: // it has no flags
+		_, werr := fmt.Fprintf(out, "ringkv %s %s\n\n%s %s.\n%s\n", c.name, c.args, c.name, c.about, c.more)
+		return nil, cmp.Or(werr, err)
+	case errors.Is(err, flag.ErrHelp):
+		_, werr := fmt.Fprintf(out, "ringkv %s [flags] %s\n\n%s %s.\n%s\n\nFlags:\n",
+			c.name, c.args, c.name, c.about, c.more)
+		flags.SetOutput(out)
+		flags.PrintDefaults()
+		return nil, cmp.Or(werr, err)
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", c.name, err)
+	case len(named) == 0 && most > 0 && c.args[0] != '[':
+		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.argName(0), c.name)
+	case len(named) > most:
+		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
+	}
+	var gateway *client
+	if !c.offline && !settings.Given(flags)["data"] { // export -data needs no gateway
+		gateway, err = connect(*address)
+	}
+	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/go-units"
+)
+
+var readersCommand = command{
+	name: "readers", args: "KEY", run: listReaders,
+	about: "lists the clients that watch KEY, or a prefix of it",
+	more: `
+Clients watch with blocking queries. Each line has the client's address, the key or
+prefix that it watches, for how long, and whether it has the newest value. Clients
+that got a response within the last minute and have sent no new query are listed too.`,
+}
+
+func listReaders(ctx context.Context, c call) error {
+	var page struct {
+		Readers []struct {
+			Client, Key   string
+			Since         time.Time
+			Newest, Waits bool
+		}
+		Silent []string
+	}
+	if _, err := c.gateway.fetchJSON(ctx, request{path: "/readers", query: url.Values{"key": {c.arg()}}},
+		&page); err != nil {
+		return err
+	}
+	if len(page.Readers) == 0 && len(page.Silent) == 0 {
+		if c.isMissing(ctx) {
+			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice())
+		}
+		hint("nobody waits for changes of %s", printable(c.arg()))
+	}
+	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
+	for _, r := range page.Readers {
+		value := "has the newest value"
+		switch {
+		case !r.Newest && r.Waits:
+			value = "is about to get a new value"
+		case !r.Newest:
+			value = "has an older value, and hasn't asked again"
+		}
+		if _, err := fmt.Fprintf(table, "%s\t%s\tfor %s\t%s\n", r.Client, printable(r.Key),
+			strings.ToLower(units.HumanDuration(time.Since(r.Since))), value); err != nil {
+			return err
+		}
+	}
+	if err := table.Flush(); err != nil || len(page.Silent) == 0 {
+		return err
+	}
+	return fmt.Errorf("the clients of some gateways are missing: %s",
+		strings.Join(page.Silent, ", "))
+}

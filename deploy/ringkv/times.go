@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"time"
+
+	"ringkv/gateway/moment"
+	"ringkv/gateway/record"
+)
+
+// timeFlag defines a flag for a point in time. The version is zero if the flag is not given.
+func timeFlag(flags *flag.FlagSet, name, about string) *record.Version {
+	at := new(record.Version)
+	flags.Func(name, about+" this `time`: 14:05 (today), 1h or 2d (ago), 2026-12-24T14:05 with or "+
+		"without a zone, date(1) output, Unix seconds, or a version", func(text string) (err error) {
+		local, unknown := moment.LocalZone()
+		if *at, err = parseTime(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
+			return fmt.Errorf("%w: correct it, or write the date and the zone, as in %s", unknown,
+				time.Now().Format(time.RFC3339))
+		}
+		return err
+	})
+	return at
+}
+
+// parseTime parses a version, a duration before now, or a time in one of the forms of package
+// moment. local is the user's time zone, nil if it isn't known.
+func parseTime(text string, now time.Time, local *time.Location) (record.Version, error) {
+	text = strings.TrimSpace(text)
+	if v, err := record.ParseVersion(text); err == nil {
+		return v, nil
+	}
+	if ago, err := moment.ParseDuration(text); err == nil && text != "0" {
+		if strings.HasSuffix(text, "d") { // the same time of day, even if the clocks have changed since
+			return record.At(now.AddDate(0, 0, -int(ago/moment.Day))), nil
+		}
+		return record.At(now.Add(-ago.Abs())), nil
+	}
+	t, err := moment.Parse(text, now, local)
+	// 14.05 and 1405 are meant as times of today, and not as Unix seconds.
+	small := err == nil && t.Year() <= 2000 && strings.Trim(text, "0123456789.") == ""
+	if small || errors.Is(err, moment.ErrSyntax) {
+		err = fmt.Errorf("want a time such as 14:05, 1h or %s", now.Format(time.RFC3339))
+	}
+	return record.At(t), err
+}
+
+// timeWithZone formats a time that the user has given, so that they can check how it was
+// understood.
+func timeWithZone(v record.Version) string {
+	return v.Moment().Local().Format(moment.Layout)
+}
+
+// timestamp formats the time of a version precisely enough that parseTime leads back to that
+// version. All timestamps have the same length.
+func timestamp(v record.Version) string {
+	return v.Moment().Local().Format("2006-01-02T15:04:05.0000000Z07:00")
+}
+
+// shortTime formats a local time, with the date only if it isn't today.
+func shortTime(t time.Time) string {
+	if t = t.Local(); t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}

@@ -1,0 +1,172 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/docker/go-units"
+)
+
+const (
+	chunkSize    = 64 << 10 // bytes of a value that are read at a time
+	previewWidth = 40       // approximate length of the preview of a value
+)
+
+// A value is what a key held at some time.
+type value struct {
+	tag      string    // the ETag; empty if there was no value
+	metadata [3]string // type, flags and TTL as text; empty if there was no value
+	expired  bool      // the TTL has run out
+	size     int64
+	body     io.ReadCloser
+	text     string // the preview: the value or a part of it, quoted
+	part     bool   // the preview is partial, or the value is binary
+}
+
+// String returns the preview, after the size if the preview doesn't show the whole value as text.
+func (v *value) String() string {
+	if v.part {
+		return units.CustomSize("%.3g %s ", float64(v.size), 1024, []string{"B", "KiB", "MiB"}) + v.text
+	}
+	return v.text
+}
+
+// compare returns what a key held at two events, and whether that is the same. The previews of long
+// values begin a little before the first difference.
+func (c *client) compare(ctx context.Context, was, is event) (v, w *value, same bool, err error) {
+	err = c.retry(ctx, func() (_ bool, err error) {
+		if v, err = c.open(ctx, was); err != nil {
+			return false, err
+		}
+		defer v.body.Close()
+		if w, err = c.open(ctx, is); err != nil {
+			return false, err
+		}
+		defer w.body.Close()
+		same, err = compareBodies(v, w)
+		return false, err
+	})
+	if err != nil {
+		err = fmt.Errorf("%s: %w", printable(cmp.Or(was.Key, is.Key)), err)
+	}
+	return v, w, same, err
+}
+
+// open begins to read the value of an event.
+func (c *client) open(ctx context.Context, e event) (*value, error) {
+	v := &value{size: e.Size, body: http.NoBody}
+	switch {
+	case !e.put():
+		return v, nil
+	case e.Value != nil:
+		v.body = io.NopCloser(strings.NewReader(*e.Value))
+	case e.ValueBase64 != nil:
+		v.body = io.NopCloser(bytes.NewReader(e.ValueBase64))
+	default:
+		resp, err := c.fetch(ctx, request{path: "/at/" + e.At.String() + "/kv/" + e.Key,
+			query: url.Values{"raw": {""}}})
+		if err != nil {
+			return nil, err
+		}
+		h := resp.Header
+		v.body, v.tag, e.Type = resp.Body, h.Get("ETag"), h.Get("Content-Type")
+		v.size = max(v.size, resp.ContentLength)                      // /log/ may not have said it
+		e.Flags, _ = strconv.ParseUint(h.Get("Ringkv-Flags"), 10, 64) // the header is absent for 0
+		if ttl, err := time.ParseDuration(h.Get("Ringkv-Ttl")); err == nil {
+			e.Expires = e.At.Time().Unix() + int64(ttl.Seconds()) // the header counts from At
+		}
+		e.Expired = hasExpired(e.Expires, resp)
+	}
+	if v.tag == "" {
+		v.tag = `"` + cmp.Or(e.Known, e.Version).String() + `"`
+	}
+	v.expired = e.Expired
+	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
+		"no ttl"}
+	if e.Expires != 0 {
+		v.metadata[2] = "until " + shortTime(time.Unix(e.Expires, 0))
+	}
+	return v, nil
+}
+
+// compareBodies reads two values up to their first difference, and sets their previews.
+func compareBodies(v, w *value) (same bool, err error) {
+	for from := int64(0); ; from += chunkSize {
+		a, err := io.ReadAll(io.LimitReader(v.body, chunkSize))
+		if err != nil {
+			return false, truncated(err)
+		}
+		b, err := io.ReadAll(io.LimitReader(w.body, chunkSize))
+		if err != nil {
+			return false, truncated(err)
+		}
+		if equal := bytes.Equal(a, b); !equal || len(a) < chunkSize {
+			common := 0
+			for common < min(len(a), len(b)) && a[common] == b[common] {
+				common++
+			}
+			v.quote(a, from, common)
+			w.quote(b, from, common)
+			if equal && v.tag != "" && w.tag != "" {
+				v.text += v.metadataDiff(w)
+				w.text += w.metadataDiff(v)
+			}
+			return equal && v.metadata == w.metadata, nil // every value has a type
+		}
+	}
+}
+
+// metadataDiff returns the metadata of v that differs from w's, in parentheses, or the empty
+// string.
+func (v *value) metadataDiff(w *value) string {
+	var words []string
+	for i, word := range v.metadata {
+		if word != w.metadata[i] {
+			words = append(words, printable(word))
+		}
+	}
+	if len(words) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(words, ", ") + ")"
+}
+
+// quote sets the preview from the part of the value that begins at offset from. The first common
+// bytes of the part are the same in the value that v is compared with.
+func (v *value) quote(part []byte, from int64, common int) {
+	if v.tag == "" {
+		v.text = "-"
+		return
+	}
+	if len(part) > previewWidth && common > previewWidth/2 {
+		common -= previewWidth / 4
+		for range utf8.UTFMax - 1 {
+			if !utf8.RuneStart(part[common]) {
+				common++
+			}
+		}
+		part, from = part[common:], from+int64(common)
+	}
+	end := 0
+	for v.text = `""`; end < len(part) && len(v.text) < previewWidth; {
+		_, n := utf8.DecodeRune(part[end:])
+		end += n
+		v.text = strconv.Quote(string(part[:end]))
+	}
+	v.part = int64(end) < v.size || !utf8.Valid(part)
+	if from > 0 {
+		v.text = "…" + v.text
+	}
+	if from+int64(end) < v.size {
+		v.text += "…"
+	}
+}
