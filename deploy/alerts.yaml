@@ -1,5 +1,5 @@
 # Prometheus alerting rules. Page on severity critical; warnings can wait until morning.
-# `page` and `line` lead to what to do. The Debian package has the page in /usr/share/doc/ringkv.
+# `page` and `line` lead to what to do. The Debian package has it in /usr/share/doc/ringkv/pages.
 groups:
   - name: ringkv
     rules:
@@ -12,7 +12,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of KV requests fail with {{ $labels.outcome }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: '`{{ $labels.outcome }}`'
 
       - alert: RingkvKeysUnavailable
@@ -21,7 +21,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the keys are unavailable for reads and writes'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Keys can't be read or written
 
       # Only nodes have ringkv_replica_slots, so the other programs are gateways.
@@ -33,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'No gateway is being scraped, although {{ $value }} nodes are'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Nothing answers
 
       # An estimate in place of RingkvKeysUnavailable, while gateways are too old for that, or gone.
@@ -43,7 +43,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} nodes are down. Keys with two of their three replicas on them have lost their quorum'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
       - alert: RingkvSilent
@@ -52,7 +52,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'No ringkv node or gateway is being scraped'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Nothing answers
 
       - alert: RingkvNodeDown
@@ -61,7 +61,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Nodes down or evicted: {{ $value }}. Start them, or remove them with kvnode remove'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
       - alert: RingkvDiskNearlyFull
@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: A disk is nearly full
 
       - alert: RingkvDiskFails
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Disk writes are failing on {{ $labels.instance }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: '"the disk does not work"'
 
       - alert: RingkvDiskDamages
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} found {{ $value }} corrupt records on its disk, to be repaired from other replicas'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: '`ringkv_store_damaged` grows'
 
       - alert: RingkvRebalanceStuck
@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Rebalance stalled: {{ $value }} slots on {{ $labels.instance }} are not in sync and make no progress'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: A rebalance doesn't end
 
       - alert: RingkvSlow
@@ -108,7 +108,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'p99 quorum {{ $labels.op }} latency is {{ $value | humanizeDuration }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Slow requests
 
       - alert: RingkvConsulSilent
@@ -117,7 +117,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Consul has been unreachable for {{ $value | humanizeDuration }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Consul is down
 
       - alert: RingkvConsulRefuses
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Consul denies the ACL token of {{ $labels.instance }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: Consul refuses a token
 
       - alert: RingkvClocksDiffer
@@ -134,7 +134,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Clock skew: {{ $labels.instance }} rejects writes from a clock that is too far ahead of its own'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: '"the version too far ahead"'
 
       - alert: RingkvLimitReached
@@ -143,5 +143,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} keeps reaching the capacity limit {{ $labels.limit }}'
-          page: deploy/README.md#when-something-is-wrong
+          page: deploy/docs/troubleshooting.md
           line: '"reached the limit"'

@@ -54,7 +54,7 @@ tests:
           - exp_labels: {severity: critical, outcome: quorum_unavailable}
             exp_annotations:
               summary: '1% of KV requests fail with quorum_unavailable'
-              page: deploy/README.md#when-something-is-wrong
+              page: deploy/docs/troubleshooting.md
               line: '`quorum_unavailable`'
     promql_expr_test: # each of the alarms has fired
       - expr: 'count(count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h])))'

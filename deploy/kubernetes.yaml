@@ -20,7 +20,8 @@
 #   drain the machine first: nodes then refuse its gateway.
 # - With TLS, set CONSUL_HTTP_ADDR to https://$(HOST):8501 and CONSUL_CACERT to /consul/ca.pem, for
 #   nodes and gateways. ca.pem is the CA of the agents: with auto-encrypt, that is the Connect CA.
-# - With ACLs, make two tokens with the policies in README.md, for this cluster's service names.
+# - With ACLs, make two tokens with the policies in deploy/docs/security.md, for this cluster's
+#   service names.
 # - The CA and the tokens go into one Secret. Leave out what you don't need:
 #   kubectl create secret generic ringkv-consul --from-file=ca.pem \
 #     --from-literal=node-token=... --from-literal=gateway-token=...
@@ -80,7 +81,7 @@ spec:
           ports: [{name: http, containerPort: 5000}]
           # Rollouts and drains wait for this: the node has its data.
           readinessProbe: {httpGet: {path: /in-sync, port: http}, periodSeconds: 5}
-          # 512Mi are for 600,000 keys on this node: see "Sizing" in README.md.
+          # 512Mi are for 600,000 keys on this node: see deploy/docs/limits.md#sizing.
           resources: {requests: {cpu: 500m, memory: 512Mi}}
           securityContext:
             allowPrivilegeEscalation: false

@@ -10,7 +10,7 @@ import (
 
 var (
 	alarm = regexp.MustCompile(`(?s)- alert: (\w+)(.+?)
- +page: deploy/README.md#when-something-is-wrong
+ +page: deploy/docs/troubleshooting.md
  +line: (.+?)\n`)
 	outcomes = regexp.MustCompile(`outcome=~"(.+?)"`)
 	outcome  = regexp.MustCompile(`= &Outcome\{(\d+), "(\w+)"`)
@@ -27,13 +27,11 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-// troubles returns the first column of the table "When something is wrong".
+// troubles returns the first column of the tables on the troubleshooting page.
 func troubles(t *testing.T) []string {
 	t.Helper()
-	_, text, _ := strings.Cut(read(t, "../deploy/README.md"), "\n## When something is wrong\n")
-	text, _, _ = strings.Cut(text, "\n## ")
 	var rows []string
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(read(t, "../deploy/docs/troubleshooting.md")) {
 		if cells := strings.Split(line, "|"); len(cells) > 3 {
 			rows = append(rows, cells[1])
 		}
@@ -66,9 +64,9 @@ func TestAlarmsLeadToALine(t *testing.T) {
 }
 
 // Whoever sees an error finds the line that says what to do. What a client can change by itself is
-// in the gateway's table.
+// in the API's table.
 func TestErrorsLeadToALine(t *testing.T) {
-	operators, clients := strings.Join(troubles(t), "\n"), read(t, "../gateway/README.md")
+	operators, clients := strings.Join(troubles(t), "\n"), read(t, "../deploy/docs/api.md")
 	found := outcome.FindAllStringSubmatch(read(t, "../gateway/httpapi/errors.go"), -1)
 	if len(found) < 20 {
 		t.Fatalf("found the errors %v, want more", found)

@@ -22,7 +22,7 @@ const root = ".."
 
 // programs has the package of each program that users get, relative to root.
 var programs = map[string]string{
-	"kvnode": "node", "kvgateway": "gateway", "ringkv": "gateway/ringkv",
+	"kvnode": "node", "kvgateway": "gateway", "ringkv": "deploy/ringkv",
 }
 
 // binDir receives the built programs.

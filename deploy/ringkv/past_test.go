@@ -436,7 +436,7 @@ func TestTheDocumentsShowAPlan(t *testing.T) {
 		want = append(want, plain(row))
 	}
 	row := regexp.MustCompile(`(?m)^    app/\S+  +(put back|bring back|delete)  .*$`)
-	for file, rows := range map[string]int{"../../README.md": 1, "../../deploy/README.md": 3} {
+	for file, rows := range map[string]int{"../../README.md": 1, "../docs/history.md": 3} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

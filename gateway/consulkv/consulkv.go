@@ -4,7 +4,8 @@
 //
 //	GET /v1/kv/app/a -> path -> parameters -> key -> wait for a change? -> store -> JSON
 //
-// Its responses are tested against a real Consul: see kvtest. README.md says where ringkv differs.
+// Its responses are tested against a real Consul: see kvtest. The differences are in
+// deploy/docs/consul.md.
 // It doesn't implement sessions and locks, whose keys stay in Consul, or the rest of Consul's API
 // (see package consulproxy).
 //

@@ -6,7 +6,7 @@
 //	waiting.Reached()
 //
 // The limit then shows in the metrics, and for ten minutes in /status, /cluster, the gateway's page
-// and `ringkv status`. Each name needs a row under "Limits" in deploy/README.md, which a test
+// and `ringkv status`. Each name needs a row in deploy/docs/limits.md, which a test
 // checks by looking for calls of Declare with a literal name.
 package limits
 

@@ -28,7 +28,7 @@ const appRules = `
 	key_prefix "doc/" { policy = "read" }`
 
 // newGuarded starts a cluster with -trust, and with a Consul that denies whatever isn't allowed.
-// All programs have the tokens that deploy/README.md describes.
+// All programs have the tokens that deploy/docs/security.md describes.
 func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 	t.Helper()
 	needApart(t)
@@ -44,14 +44,14 @@ func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 	return NewCluster(t, o)
 }
 
-// documentedRules returns what deploy/README.md has as the rules of nodes or gateways.
+// documentedRules returns what deploy/docs/security.md has as the rules of nodes or gateways.
 func documentedRules(t *testing.T, programs string) string {
 	t.Helper()
-	text := string(read(t, "../../deploy/README.md"))
+	text := string(read(t, "../../deploy/docs/security.md"))
 	_, text, found := strings.Cut(text, " # "+programs+"\n")
 	rules, _, _ := strings.Cut(text, "\n\n")
 	if !found || !strings.Contains(rules, "service") {
-		t.Fatalf("deploy/README.md has no rules of %s", programs)
+		t.Fatalf("deploy/docs/security.md has no rules of %s", programs)
 	}
 	return rules
 }
@@ -388,7 +388,7 @@ func (c *Cluster) registerByNomad(t *testing.T) {
 			&api.AgentServiceRegistration{Name: "ringkv-node", ID: "rogue"})
 	}
 	if err := register(both); err == nil || !strings.Contains(err.Error(), "403") {
-		t.Errorf("a token with the policy of deploy/README.md registers a node: %v, want 403", err)
+		t.Errorf("a token with the policy of deploy/docs/security.md registers a node: %v, want 403", err)
 	}
 	if err := register(one); err != nil {
 		t.Errorf("a token of Nomad's registers no node: %v", err)

@@ -108,7 +108,7 @@ func startPrometheus(t *testing.T, c *Cluster) *prometheus {
 		targets = append(targets, c.Address(t, name))
 	}
 	config := regexp.MustCompile(`(?s)    rule_files:.*?targets: `).
-		FindString(readDeploy(t, "README.md"))
+		FindString(readDeploy(t, "docs/monitoring.md"))
 	config += "[" + strings.Join(targets, ", ") + "]\n" +
 		"    global: {scrape_interval: 1s, evaluation_interval: 1s}\n"
 	dir := t.TempDir()
