@@ -19,7 +19,7 @@ Tools for Consul's KV work as well:
 Next: make run starts three nodes, a gateway and Consul. gateway/README.md has the API.
 `
 
-// greet tells a newcomer who started kvnode -dev what to try, once this node serves requests.
+// greet prints the first commands to try once a node started with -dev serves requests.
 func (n *node) greet(ctx context.Context) error {
 	if !n.cfg.dev {
 		return nil

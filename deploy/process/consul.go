@@ -15,17 +15,18 @@ import (
 // A Consul is one Consul server that listens on the loopback interface.
 type Consul struct {
 	Name string
-	Dir  string // for its data and its log
-	// Ports are for HTTP, for other servers, and for gossip.
+	Dir  string // directory for the server's data and log
+	// Ports are the HTTP port, the server RPC port and the LAN gossip port.
 	Ports  [3]int
-	Memory bool     // keeps nothing on disk, and starts faster
-	Args   []string // more flags; they override those of Command
+	Memory bool     // dev mode: keeps nothing on disk, and starts faster
+	Args   []string // extra flags, which override those that Command sets
 }
 
 // Addr returns the host:port of its HTTP API.
 func (c Consul) Addr() string { return Loopback(c.Ports[0]) }
 
-// Command returns what starts the server. Its data survives a restart.
+// Command returns the command that starts the server. Unless Memory is set, its data survives a
+// restart.
 func (c Consul) Command() (Command, error) {
 	path, err := FindConsul()
 	if err != nil {
@@ -36,7 +37,7 @@ func (c Consul) Command() (Command, error) {
 		fmt.Sprintf("-http-port=%d", c.Ports[0]), fmt.Sprintf("-server-port=%d", c.Ports[1]),
 		fmt.Sprintf("-serf-lan-port=%d", c.Ports[2]), "-serf-wan-port=-1",
 		"-dns-port=-1", "-grpc-port=-1", "-grpc-tls-port=-1", "-log-level=warn",
-		`-hcl=check_update_interval = "0s"`, // the UI shows at once what a check says
+		`-hcl=check_update_interval = "0s"`, // so that the UI shows a check's output at once
 		"-hcl=leave_on_terminate = false", "-hcl=disable_update_check = true",
 	}
 	if c.Memory {
@@ -47,12 +48,13 @@ func (c Consul) Command() (Command, error) {
 	}
 	return Command{
 		Name: c.Name, Path: path, Args: append(args, c.Args...),
-		Env: []string{"CHECKPOINT_DISABLE=1"}, // no question to the internet about newer versions
+		Env: []string{"CHECKPOINT_DISABLE=1"}, // disables the online check for updates
 		Log: filepath.Join(c.Dir, c.Name+".log"),
 	}, nil
 }
 
-// FindConsul returns the path of the program: the one on PATH, or bin/consul here or further up.
+// FindConsul returns the path of the consul executable: the one on PATH, or else bin/consul in the
+// working directory or one of its parents.
 func FindConsul() (string, error) {
 	if path, err := exec.LookPath("consul"); err == nil {
 		return filepath.Abs(path)

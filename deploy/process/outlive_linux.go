@@ -2,8 +2,8 @@ package process
 
 import "syscall"
 
-// attributes puts a program into a process group of its own: Ctrl-C then reaches only the caller,
-// which stops the others in order. The kernel kills the program when its caller dies.
+// attributes puts the child into a process group of its own: Ctrl-C then reaches only the parent,
+// which stops its children in order. The kernel kills the child when the parent dies.
 func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

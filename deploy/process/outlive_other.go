@@ -4,6 +4,6 @@ package process
 
 import "syscall"
 
-// attributes puts a program into a process group of its own: Ctrl-C then reaches only the caller,
-// which stops the others in order. A caller that is killed leaves its programs behind.
+// attributes puts the child into a process group of its own: Ctrl-C then reaches only the parent,
+// which stops its children in order. If the parent is killed, its children keep running.
 func attributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

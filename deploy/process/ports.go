@@ -10,20 +10,20 @@ import (
 	"sync"
 )
 
-// Ports are chosen below those that systems give to outgoing connections.
-// So they stay free while the program that listens there is down.
-const lowestPort, ports = 20000, 10000
+// Ports are chosen below the ephemeral range, so that no outgoing connection takes a port while the
+// process that listens on it is down.
+const lowestPort, portCount = 20000, 10000
 
-// given are the ports that this program has handed out. Their owner may listen much later.
-var given sync.Map
+// reserved has the ports that FreePorts has returned. A caller may bind its port much later.
+var reserved sync.Map
 
 // FreePorts returns ports of the loopback interface that are free for TCP and UDP.
 // It never returns a port twice.
 func FreePorts(n int) ([]int, error) {
 	var free []int
 	for range 1000 {
-		port := lowestPort + rand.IntN(ports)
-		if _, taken := given.LoadOrStore(port, true); taken || Listenable(port) != nil {
+		port := lowestPort + rand.IntN(portCount)
+		if _, taken := reserved.LoadOrStore(port, true); taken || Listenable(port) != nil {
 			continue
 		}
 		if free = append(free, port); len(free) == n {
@@ -33,7 +33,7 @@ func FreePorts(n int) ([]int, error) {
 	return nil, fmt.Errorf("there are no %d free ports from %d on", n, lowestPort)
 }
 
-// Listenable returns nil if a program can listen on a port of the loopback interface.
+// Listenable returns nil if a port of the loopback interface can be bound for TCP and UDP.
 func Listenable(port int) error {
 	tcp, err := net.Listen("tcp", Loopback(port))
 	if err != nil {

@@ -1,14 +1,14 @@
 //go:build unix
 
-// Package process starts programs on this machine, waits until they are ready, and ends them:
-// ringkv's own, Consul's, and those that the benchmark compares. `make run`, the benchmark and the
-// tests share it.
+// Package process manages child processes: it starts them, waits until they are ready, and stops
+// them. `make run`, `make demo`, the benchmark and the tests use it for nodes, gateways, Consul and
+// the stores that the benchmark compares. It restarts nothing by itself. Start reading at Start.
 //
 //	node, err := process.Start(process.Command{Name: "n1", Path: "bin/kvnode", Log: "n1.log"})
 //	…
 //	err = process.Stop(ctx, node) // SIGTERM, and SIGKILL when ctx is done
 //
-// What a program prints goes to its log file. On Linux no program outlives the one that started it.
+// A child's stdout and stderr go to its log file. On Linux no child outlives its parent.
 package process
 
 import (
@@ -21,13 +21,13 @@ import (
 	"syscall"
 )
 
-// A Command says what to start.
+// A Command describes a process to start.
 type Command struct {
-	Name  string   // in messages
-	Path  string   // of the program
-	Args  []string // without the program itself
+	Name  string   // names the process in messages
+	Path  string   // path of the executable
+	Args  []string // arguments, without the executable's name
 	Env   []string // NAME=value, in addition to the caller's environment
-	Log   string   // file that all it prints is appended to
+	Log   string   // file to which stdout and stderr are appended
 	Group uint32   // group id to run under, for firewall rules; 0 is the caller's
 }
 
@@ -38,7 +38,7 @@ type Process struct {
 	ended chan struct{}
 }
 
-// Start starts a program and returns at once.
+// Start starts a process without waiting until it is ready.
 func Start(c Command) (*Process, error) {
 	log, err := os.OpenFile(c.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -56,7 +56,7 @@ func Start(c Command) (*Process, error) {
 	}
 	go func() {
 		defer close(p.ended)
-		_ = p.cmd.Wait() // State tells how it ended
+		_ = p.cmd.Wait() // State reports the exit status
 	}()
 	return p, nil
 }
@@ -64,16 +64,16 @@ func Start(c Command) (*Process, error) {
 // PID returns the process id.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Ended returns a channel that is closed when the process has ended.
+// Ended returns a channel that is closed when the process has exited.
 func (p *Process) Ended() <-chan struct{} { return p.ended }
 
-// State waits for the end of the process and says how it ended.
+// State waits for the process to exit and returns its exit status.
 func (p *Process) State() *os.ProcessState {
 	<-p.ended
 	return p.cmd.ProcessState
 }
 
-// Signal sends a signal. A process that has ended ignores it.
+// Signal sends a signal. It is no error if the process has already exited.
 func (p *Process) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("send %v to %s: %w", s, p.Name, err)
@@ -81,7 +81,7 @@ func (p *Process) Signal(s syscall.Signal) error {
 	return nil
 }
 
-// Kill ends the process at once, as kill -9 does, and waits until it is gone.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() error {
 	if err := p.Signal(syscall.SIGKILL); err != nil {
 		return err
@@ -90,29 +90,29 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Stop asks all of the processes to end, and waits until they are gone.
-// When ctx is done it kills those that are left, and says which.
+// Stop sends SIGTERM to all of the processes and waits for them to exit. When ctx is done it kills
+// those that are left, and names them in the error.
 func Stop(ctx context.Context, all ...*Process) error {
-	var problems []error
+	var errs []error
 	for _, p := range all {
-		problems = append(problems, p.Signal(syscall.SIGTERM))
+		errs = append(errs, p.Signal(syscall.SIGTERM))
 	}
 	for _, p := range all {
 		select {
 		case <-p.ended:
 		case <-ctx.Done():
-			problems = append(problems, fmt.Errorf("%s did not stop in time: killed", p.Name),
+			errs = append(errs, fmt.Errorf("%s did not stop in time: killed", p.Name),
 				p.Kill())
 		}
 	}
-	return errors.Join(problems...)
+	return errors.Join(errs...)
 }
 
 // Tail returns the last bytes of the log, for a message about a failure.
-func (p *Process) Tail(most int) string {
+func (p *Process) Tail(maxBytes int) string {
 	text, err := os.ReadFile(p.Log)
 	if err != nil {
 		return err.Error()
 	}
-	return string(text[max(0, len(text)-most):])
+	return string(text[max(0, len(text)-maxBytes):])
 }

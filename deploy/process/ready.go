@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// Await tries until something succeeds. It fails after two minutes, or once one of the programs has
-// ended.
+// Await polls try until it succeeds. It fails after two minutes, or as soon as one of the programs
+// has exited. what describes the condition in the error.
 func Await(
 	ctx context.Context, what string, try func(context.Context) error, programs ...*Process,
 ) error {
@@ -43,7 +43,8 @@ func Await(
 var client = &http.Client{Timeout: 10 * time.Second,
 	Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
-// Ask sends a request, and decodes the JSON of a 200 into answer, unless that is nil.
+// Ask sends an HTTP request and decodes the JSON response into answer, unless that is nil. Any
+// status other than 200 is an error.
 func Ask(ctx context.Context, method, url, body string, answer any) error {
 	request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {

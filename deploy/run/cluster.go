@@ -18,12 +18,12 @@ import (
 	"ringkv/deploy/process"
 )
 
-// A cluster is the programs that run. It starts them stage by stage, and stops the last stage
-// first.
+// A cluster is the set of child processes. They start in stages (Consul, nodes, gateway) and stop
+// in reverse order.
 type cluster struct {
 	config
 	stages [][]*process.Process
-	ended  chan *process.Process // each process that has ended
+	exited chan *process.Process // receives each child when it exits
 }
 
 func (c *cluster) start(ctx context.Context) error {
@@ -37,7 +37,7 @@ func (c *cluster) start(ctx context.Context) error {
 			return err
 		}
 		c.consul, command.Log = consul.Addr(), filepath.Join(c.logs(), "consul.log")
-		if err := c.add(command); err != nil {
+		if err := c.startStage(command); err != nil {
 			return err
 		}
 	} else {
@@ -50,16 +50,17 @@ func (c *cluster) start(ctx context.Context) error {
 	var nodes []process.Command
 	for i := range c.nodes {
 		port := c.nodePort + i
+		// The path is absolute so that the printed restart command works in any directory.
 		data, err := filepath.Abs(filepath.Join(c.data, fmt.Sprint(port)))
-		if err != nil { // which a command to start it again needs anywhere
+		if err != nil {
 			return err
 		}
 		nodes = append(nodes, c.command("kvnode", port, replicas, "-data="+data))
 	}
-	if err := c.add(nodes...); err != nil {
+	if err := c.startStage(nodes...); err != nil {
 		return err
 	}
-	if err := c.add(c.command("kvgateway", c.gatewayPort, replicas)); err != nil {
+	if err := c.startStage(c.command("kvgateway", c.gatewayPort, replicas)); err != nil {
 		return err
 	}
 	return process.Await(ctx, "the gateway uses all nodes", func(ctx context.Context) error {
@@ -76,7 +77,7 @@ func (c *cluster) start(ctx context.Context) error {
 	}, c.all()...)
 }
 
-// command starts a node or a gateway, for programs on this machine only.
+// command returns the command for a node or a gateway that serves local clients only.
 func (c *cluster) command(program string, port int, args ...string) process.Command {
 	name := fmt.Sprintf("%s-%d", program, port)
 	return process.Command{
@@ -87,8 +88,8 @@ func (c *cluster) command(program string, port int, args ...string) process.Comm
 	}
 }
 
-// add starts the programs of one stage.
-func (c *cluster) add(commands ...process.Command) error {
+// startStage starts processes that are later stopped together.
+func (c *cluster) startStage(commands ...process.Command) error {
 	c.stages = append(c.stages, nil)
 	for _, command := range commands {
 		p, err := process.Start(command)
@@ -97,7 +98,7 @@ func (c *cluster) add(commands ...process.Command) error {
 		}
 		last := len(c.stages) - 1
 		c.stages[last] = append(c.stages[last], p)
-		go func() { <-p.Ended(); c.ended <- p }()
+		go func() { <-p.Ended(); c.exited <- p }()
 	}
 	return nil
 }
@@ -106,16 +107,16 @@ func (c *cluster) all() []*process.Process { return slices.Concat(c.stages...) }
 
 // stop stops the gateway, then the nodes, then Consul. A second Ctrl-C kills them.
 func (c *cluster) stop() error {
-	hurry, done := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	interrupted, done := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer done()
 	fmt.Println("stopping; Ctrl-C again to kill")
-	var problems []error
+	var errs []error
 	for _, stage := range slices.Backward(c.stages) {
-		ctx, cancel := context.WithTimeout(hurry, patience)
-		problems = append(problems, process.Stop(ctx, stage...))
+		ctx, cancel := context.WithTimeout(interrupted, stopTimeout)
+		errs = append(errs, process.Stop(ctx, stage...))
 		cancel()
 	}
-	return errors.Join(problems...)
+	return errors.Join(errs...)
 }
 
 func (c *cluster) hasLeader(ctx context.Context) error {
@@ -143,7 +144,7 @@ func awaitGateways(ctx context.Context, addrs []string) error {
 	return nil
 }
 
-// writeAndRead passes a key through a gateway.
+// writeAndRead is a readiness probe: it writes, reads and deletes a key through a gateway.
 func writeAndRead(ctx context.Context, gateway string) error {
 	url, value := "http://"+gateway+"/kv/make-run/ready", time.Now().String()
 	if err := process.Ask(ctx, "PUT", url, value, nil); err != nil {

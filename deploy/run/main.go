@@ -22,20 +22,20 @@ import (
 	"ringkv/deploy/process"
 )
 
-// A config says what to start and where.
+// A config holds the flags, and the locations of Consul and the executables.
 type config struct {
 	nodes       int
-	nodePort    int // of the first node; the others follow
+	nodePort    int // port of the first node; the other nodes use the next ones
 	gatewayPort int
-	consulPort  int    // Consul also uses this port less 200, and less 199
+	consulPort  int    // Consul's HTTP port; RPC uses this port minus 200, gossip minus 199
 	consul      string // host:port of a Consul that runs already; empty to start one
-	data        string // directory
+	data        string // directory for data and logs
 	bin         string // directory of the programs
 }
 
 func main() {
 	var cfg config
-	flag.IntVar(&cfg.nodes, "nodes", 3, "how many nodes to start")
+	flag.IntVar(&cfg.nodes, "nodes", 3, "number of nodes to start")
 	flag.IntVar(&cfg.nodePort, "node-port", 5000, "port of the first node; the others follow")
 	flag.IntVar(&cfg.gatewayPort, "gateway-port", 8001, "port of the gateway")
 	flag.IntVar(&cfg.consulPort, "consul-port", 8500, "HTTP port of Consul")
@@ -63,9 +63,9 @@ func main() {
 	}
 }
 
-// findConsul takes the Consul that CONSUL_HTTP_ADDR names if it is on this machine: another one had
-// better not hear of nodes that only this machine can reach. If there is none, run starts one, and
-// Consul's other variables, such as certificates, aren't meant for that.
+// findConsul uses the agent in CONSUL_HTTP_ADDR only if it is local: nodes that listen on loopback
+// must not register in a remote Consul. Otherwise run starts its own agent, and the other CONSUL_
+// variables, such as certificates, are unset because they aren't meant for it.
 func (c *config) findConsul() {
 	c.consul = os.Getenv("CONSUL_HTTP_ADDR")
 	address := c.consul
@@ -75,7 +75,7 @@ func (c *config) findConsul() {
 	u, err := url.Parse(address)
 	// README.md has clients find the gateway by the same variable.
 	if err == nil && c.consul != "" && u.Port() != strconv.Itoa(c.gatewayPort) &&
-		isHere(u.Hostname()) {
+		isLocal(u.Hostname()) {
 		return
 	}
 	c.consul = ""
@@ -86,14 +86,14 @@ func (c *config) findConsul() {
 	}
 }
 
-// isHere reports whether a host is this one, since nobody can listen elsewhere.
-func isHere(host string) bool {
+// isLocal reports whether host is this machine: only a local address can be bound.
+func isLocal(host string) bool {
 	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 	return err == nil && listener.Close() == nil
 }
 
-// patience is how long the programs of a stage get to stop in order.
-const patience = time.Minute
+// stopTimeout is how long the processes of one stage get for a graceful shutdown.
+const stopTimeout = time.Minute
 
 // run starts the cluster, and stops it when ctx is done.
 func run(ctx context.Context, cfg config) (err error) {
@@ -103,7 +103,7 @@ func run(ctx context.Context, cfg config) (err error) {
 	if err := os.MkdirAll(cfg.logs(), 0o755); err != nil {
 		return err
 	}
-	c := &cluster{config: cfg, ended: make(chan *process.Process)}
+	c := &cluster{config: cfg, exited: make(chan *process.Process)}
 	defer func() { err = errors.Join(err, c.stop()) }()
 	if err := c.start(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -114,7 +114,7 @@ func run(ctx context.Context, cfg config) (err error) {
 	fmt.Print(c.welcome())
 	for running := len(c.all()); running > 0; running-- {
 		select {
-		case p := <-c.ended:
+		case p := <-c.exited:
 			fmt.Printf("%s has ended: %v. Its log: %s. To start it again:\n  %s\n",
 				p.Name, p.State(), p.Log, commandLine(p.Command))
 		case <-ctx.Done():
@@ -181,7 +181,7 @@ func (c config) checkPorts() error {
 	return nil
 }
 
-// commandLine returns a command as a user would type it.
+// commandLine returns a command in the form that a user can paste into a shell.
 func commandLine(c process.Command) string {
 	return strings.Join(append(append(c.Env, c.Path), c.Args...), " ")
 }

@@ -34,7 +34,7 @@ func TestDataOfAnEarlierRunFits(t *testing.T) {
 	}
 }
 
-// Who runs Consul at work has its variables set, and wants it to hear nothing of this.
+// A user whose CONSUL_ variables name a production cluster must not get nodes registered there.
 func TestWhichConsulIsUsed(t *testing.T) {
 	for given, used := range map[string]bool{
 		"": false, "localhost:8500": true, "http://127.0.0.1:8500": true, ":8500": true,

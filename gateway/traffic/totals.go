@@ -9,39 +9,40 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// Totals are what the metrics say, all since the start of the program.
+// totals is one sample of the counters, which are cumulative since the program started.
 type totals struct {
 	requests, failed float64
-	within           map[float64]uint64 // how many the nodes answered within so many seconds
+	// buckets is the quorum latency histogram: cumulative counts by upper bound in seconds.
+	buckets map[float64]uint64
 }
 
-// routes are those for keys.
-var routes = []string{"/kv", "/v1/kv", "/v1/txn"}
+// keyRoutes are the routes whose requests are counted.
+var keyRoutes = []string{"/kv", "/v1/kv", "/v1/txn"}
 
-// failures are the outcomes for which the cluster is to blame.
-var failures = []string{"internal", "no_ring", "not_ready", "outcome_unknown", "overloaded",
+// serverErrors are the outcomes that are the cluster's fault rather than the client's.
+var serverErrors = []string{"internal", "no_ring", "not_ready", "outcome_unknown", "overloaded",
 	"quorum_unavailable"}
 
-// read adds up the metrics. How long requests take comes from the coordinator: a client that waits
-// for a change may do so for minutes.
+// read samples the metrics. Latency comes from the coordinator rather than the HTTP server, where a
+// blocking query may take minutes.
 func (h *History) read() totals {
-	t := totals{within: map[float64]uint64{}}
-	families, _ := h.metrics.Gather() // has what it could get, which is enough for a picture
+	t := totals{buckets: map[float64]uint64{}}
+	families, _ := h.metrics.Gather() // a partial result is good enough for a chart
 	for _, family := range families {
 		for _, m := range family.Metric {
 			switch family.GetName() {
 			case "ringkv_http_requests_total":
-				if slices.Contains(routes, label(m, "route")) {
+				if slices.Contains(keyRoutes, label(m, "route")) {
 					t.requests += m.Counter.GetValue()
-					if slices.Contains(failures, label(m, "outcome")) {
+					if slices.Contains(serverErrors, label(m, "outcome")) {
 						t.failed += m.Counter.GetValue()
 					}
 				}
 			case "ringkv_coordinator_quorum_seconds":
 				for _, b := range m.Histogram.Bucket {
-					t.within[b.GetUpperBound()] += b.GetCumulativeCount()
+					t.buckets[b.GetUpperBound()] += b.GetCumulativeCount()
 				}
-				t.within[math.Inf(1)] += m.Histogram.GetSampleCount()
+				t.buckets[math.Inf(1)] += m.Histogram.GetSampleCount()
 			}
 		}
 	}
@@ -57,27 +58,27 @@ func label(m *dto.Metric, name string) string {
 	return ""
 }
 
-// since returns what has happened since the totals were those of before.
+// since returns the rates and latencies of the interval between an earlier sample and t.
 func (t *totals) since(before *totals, took time.Duration) Point {
-	within := maps.Clone(t.within)
-	for bound, n := range before.within {
-		within[bound] -= n
+	buckets := maps.Clone(t.buckets)
+	for bound, n := range before.buckets {
+		buckets[bound] -= n
 	}
 	return Point{
 		Requests: (t.requests - before.requests) / took.Seconds(),
 		Failed:   (t.failed - before.failed) / took.Seconds(),
-		Median:   quantile(within, 0.5),
-		P99:      quantile(within, 0.99),
+		Median:   quantile(buckets, 0.5),
+		P99:      quantile(buckets, 0.99),
 	}
 }
 
-// quantile returns the time within which a part of all was answered, as Prometheus estimates it:
-// those between two bounds are spread evenly. What took longer than the last bound counts as that.
-func quantile(within map[float64]uint64, part float64) float64 {
-	want := part * float64(within[math.Inf(1)])
+// quantile estimates the q-quantile as Prometheus's histogram_quantile does, by linear interpolation
+// within a bucket. A quantile above the highest finite bound is reported as that bound.
+func quantile(buckets map[float64]uint64, q float64) float64 {
+	want := q * float64(buckets[math.Inf(1)])
 	lower, below := 0.0, 0.0
-	for _, bound := range slices.Sorted(maps.Keys(within)) {
-		n := float64(within[bound])
+	for _, bound := range slices.Sorted(maps.Keys(buckets)) {
+		n := float64(buckets[bound])
 		if n > below && n >= want {
 			if math.IsInf(bound, 1) {
 				return lower

@@ -1,6 +1,6 @@
-// Package traffic remembers how many requests for keys a program had in the last minutes, and how
-// long they took. It reads the program's own metrics every few seconds, so that it costs a request
-// nothing.
+// Package traffic keeps ten minutes of request rate, error rate and latency (p50 and p99) for the
+// charts on the gateway's page. It samples the program's own Prometheus metrics every five seconds,
+// so it adds nothing to the request path. Start reading at History.Run.
 package traffic
 
 import (
@@ -20,7 +20,7 @@ const (
 	steps = 120 // ten minutes
 )
 
-// A History holds the last steps. Run fills it.
+// A History is a time series of the last ten minutes. Run fills it.
 type History struct {
 	metrics prometheus.Gatherer
 
@@ -28,15 +28,15 @@ type History struct {
 	points []Point    // the oldest first
 }
 
-// A Point is how it went during one step.
+// A Point summarizes the key requests of one sampling interval.
 type Point struct {
-	Requests float64 `json:"requests"` // a second
-	Failed   float64 `json:"failed"`   // of those, through no fault of the client
-	Median   float64 `json:"median"`   // seconds in which the nodes answered half of them
-	P99      float64 `json:"p99"`      // the same of 99 in 100; 0 if they weren't asked
+	Requests float64 `json:"requests"` // requests per second
+	Failed   float64 `json:"failed"`   // requests per second that failed with a server error
+	Median   float64 `json:"median"`   // p50 of the quorum latency, in seconds
+	P99      float64 `json:"p99"`      // p99 of the quorum latency, in seconds; 0 without requests
 }
 
-// New returns an empty history of what is counted in metrics.
+// New returns an empty history that samples metrics.
 func New(metrics prometheus.Gatherer) *History { return &History{metrics: metrics} }
 
 // Run adds a point at each step, until ctx is done.
@@ -65,14 +65,14 @@ func (h *History) add(p Point) {
 	h.points = append(h.points, p)
 }
 
-// Points returns the last steps, the oldest first.
+// Points returns a copy of the time series, oldest first.
 func (h *History) Points() []Point {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return append([]Point{}, h.points...)
 }
 
-// Show answers with the last steps.
+// Show serves the time series as JSON.
 func (h *History) Show(w http.ResponseWriter, _ *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, struct {
 		Step   float64 `json:"step_seconds"`

@@ -18,7 +18,7 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// The metrics have the names that the programs give them.
+// The test uses the real router and coordinator metrics, so it fails if one of them is renamed.
 func TestHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		metrics := prometheus.NewRegistry()
@@ -33,12 +33,12 @@ func TestHistory(t *testing.T) {
 				return problem
 			})
 		}
-		ask := func(path string, times int) {
+		send := func(path string, times int) {
 			for range times {
 				router.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", path, nil))
 			}
 		}
-		ask("/kv/before", 100)
+		send("/kv/before", 100)
 
 		h := New(metrics)
 		if got := h.Points(); got == nil || len(got) > 0 {
@@ -48,9 +48,9 @@ func TestHistory(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- h.Run(ctx) }()
 		synctest.Wait()
-		ask("/kv/a", 15)
-		ask("/v1/kv/a", 5)
-		ask("/other", 7)
+		send("/kv/a", 15)
+		send("/v1/kv/a", 5)
+		send("/other", 7)
 		time.Sleep(2 * step)
 		synctest.Wait()
 		got := h.Points()
@@ -70,10 +70,10 @@ func TestHistory(t *testing.T) {
 }
 
 func TestQuantile(t *testing.T) {
-	within := map[float64]uint64{1: 40, 2: 80, 4: 98, math.Inf(1): 100}
-	for part, want := range map[float64]float64{0.2: 0.5, 0.4: 1, 0.5: 1.25, 0.89: 3, 0.99: 4} {
-		if got := quantile(within, part); math.Abs(got-want) > 1e-9 {
-			t.Errorf("quantile %v = %v, want %v", part, got, want)
+	buckets := map[float64]uint64{1: 40, 2: 80, 4: 98, math.Inf(1): 100}
+	for q, want := range map[float64]float64{0.2: 0.5, 0.4: 1, 0.5: 1.25, 0.89: 3, 0.99: 4} {
+		if got := quantile(buckets, q); math.Abs(got-want) > 1e-9 {
+			t.Errorf("quantile %v = %v, want %v", q, got, want)
 		}
 	}
 	if got := quantile(map[float64]uint64{1: 0, math.Inf(1): 0}, 0.5); got != 0 {

@@ -1,8 +1,8 @@
 //go:build unix
 
-// Package browser drives a Chromium without a window, as a user would: it opens pages, clicks,
-// types and looks. It speaks the DevTools protocol over a pipe: messages of JSON that end in a zero
-// byte (https://chromedevtools.github.io/devtools-protocol).
+// Package browser drives a headless Chromium for tests: it opens pages, clicks, types, evaluates
+// scripts and takes screenshots. It speaks the DevTools protocol over a pipe, as NUL-terminated JSON
+// messages (https://chromedevtools.github.io/devtools-protocol). Start reading at Start.
 package browser
 
 import (
@@ -23,8 +23,8 @@ type Browser struct {
 	to  *os.File
 
 	mu      sync.Mutex // guards what follows
-	last    int        // id of a command
-	waiting map[int]chan<- message
+	lastID  int        // id of the most recent command
+	pending map[int]chan<- message
 	ended   error
 }
 
@@ -39,7 +39,7 @@ type message struct {
 	} `json:"error,omitempty"`
 }
 
-// Start starts a browser that keeps what it remembers in dir. Close ends it.
+// Start starts a browser with its profile in dir. The caller must Close it.
 func Start(dir string, args ...string) (*Browser, error) {
 	in, to, err := os.Pipe()
 	if err != nil {
@@ -49,42 +49,42 @@ func Start(dir string, args ...string) (*Browser, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Root has no sandbox. Containers have little shared memory.
+	// Chromium's sandbox doesn't work as root, and /dev/shm is small in containers.
 	cmd := exec.Command("chromium", append([]string{"--headless", "--no-sandbox", "--disable-gpu",
 		"--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking",
 		"--disable-component-update", "--remote-debugging-pipe", "--user-data-dir=" + dir}, args...)...)
 	cmd.ExtraFiles = []*os.File{in, out} // descriptors 3 and 4
-	b := &Browser{cmd: cmd, to: to, waiting: map[int]chan<- message{}}
+	b := &Browser{cmd: cmd, to: to, pending: map[int]chan<- message{}}
 	if err := errors.Join(cmd.Start(), in.Close(), out.Close()); err != nil {
 		return nil, fmt.Errorf("start chromium: %w", err)
 	}
-	go b.listen(from)
+	go b.readResponses(from)
 	return b, nil
 }
 
-// listen hands answers to those who wait for them, until the browser ends.
-func (b *Browser) listen(from *os.File) {
-	defer func() { _ = from.Close() }() // the browser has ended by then
+// readResponses delivers each response to the pending call with its id, until the browser exits.
+func (b *Browser) readResponses(from *os.File) {
+	defer func() { _ = from.Close() }() // the browser has exited by then
 	for r := bufio.NewReader(from); ; {
 		text, err := r.ReadBytes(0)
 		if err != nil {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.ended = fmt.Errorf("the browser has ended: %w", err)
-			for _, answer := range b.waiting {
+			for _, answer := range b.pending {
 				close(answer)
 			}
-			clear(b.waiting)
+			clear(b.pending)
 			return
 		}
 		var m message
-		if json.Unmarshal(text[:len(text)-1], &m) != nil || m.ID == 0 { // an event
+		if json.Unmarshal(text[:len(text)-1], &m) != nil || m.ID == 0 { // events have no id
 			continue
 		}
 		b.mu.Lock()
-		if answer := b.waiting[m.ID]; answer != nil {
+		if answer := b.pending[m.ID]; answer != nil {
 			answer <- m
-			delete(b.waiting, m.ID)
+			delete(b.pending, m.ID)
 		}
 		b.mu.Unlock()
 	}
@@ -94,10 +94,10 @@ func (b *Browser) listen(from *os.File) {
 func (b *Browser) call(ctx context.Context, page, method string, params, result any) error {
 	answer := make(chan message, 1)
 	b.mu.Lock()
-	b.last++
-	id, ended := b.last, b.ended
+	b.lastID++
+	id, ended := b.lastID, b.ended
 	if ended == nil {
-		b.waiting[id] = answer
+		b.pending[id] = answer
 		text, err := json.Marshal(message{ID: id, Method: method, Params: params, Page: page})
 		if err == nil {
 			_, err = b.to.Write(append(text, 0))
@@ -124,13 +124,13 @@ func (b *Browser) call(ctx context.Context, page, method string, params, result 
 	}
 }
 
-// Close ends the browser.
+// Close shuts the browser down, and kills it if it doesn't respond.
 func (b *Browser) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if b.call(ctx, "", "Browser.close", nil, nil) != nil {
-		_ = b.cmd.Process.Kill() // it may have ended
+		_ = b.cmd.Process.Kill() // fails if it has already exited
 	}
-	_ = b.cmd.Wait() // however it ended, it is gone
+	_ = b.cmd.Wait() // the exit status doesn't matter
 	return b.to.Close()
 }

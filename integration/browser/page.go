@@ -33,25 +33,25 @@ func (b *Browser) Open(ctx context.Context, url string) (*Page, error) {
 	return p, errors.Join(err, p.Go(ctx, url))
 }
 
-// An Object is what a command takes.
+// An Object holds the parameters of a DevTools command.
 type Object map[string]any
 
-// Do sends a command of the protocol. result may be nil.
+// Do sends a DevTools command. result may be nil.
 func (p *Page) Do(ctx context.Context, method string, params Object, result any) error {
 	return p.browser.call(ctx, p.id, method, params, result)
 }
 
-// Go has the page show another address.
+// Go navigates to a URL.
 func (p *Page) Go(ctx context.Context, url string) error {
-	var went struct{ ErrorText string }
-	err := p.Do(ctx, "Page.navigate", Object{"url": url}, &went)
-	if err == nil && went.ErrorText != "" {
-		err = fmt.Errorf("open %s: %s", url, went.ErrorText)
+	var result struct{ ErrorText string }
+	err := p.Do(ctx, "Page.navigate", Object{"url": url}, &result)
+	if err == nil && result.ErrorText != "" {
+		err = fmt.Errorf("open %s: %s", url, result.ErrorText)
 	}
 	return err
 }
 
-// Run runs a script in the page, and stores what it returns in result, which may be nil.
+// Run evaluates JavaScript in the page, and decodes its value into result, which may be nil.
 func (p *Page) Run(ctx context.Context, script string, result any) error {
 	var ran struct {
 		Result    struct{ Value json.RawMessage }
@@ -73,12 +73,12 @@ func (p *Page) Run(ctx context.Context, script string, result any) error {
 	return json.Unmarshal(ran.Result.Value, result)
 }
 
-// Wait waits until a script returns true.
+// Wait polls until a script evaluates to true.
 func (p *Page) Wait(ctx context.Context, script string) error {
 	for {
-		var is bool
-		err := p.Run(ctx, script, &is)
-		if err == nil && is {
+		var satisfied bool
+		err := p.Run(ctx, script, &satisfied)
+		if err == nil && satisfied {
 			return nil
 		}
 		select {
@@ -109,7 +109,7 @@ func (p *Page) Click(ctx context.Context, selector string) error {
 	return nil
 }
 
-// Type types text where the cursor is.
+// Type inserts text into the focused element.
 func (p *Page) Type(ctx context.Context, text string) error {
 	return p.Do(ctx, "Input.insertText", Object{"text": text}, nil)
 }
@@ -127,7 +127,7 @@ func (p *Page) Press(ctx context.Context, key string) error {
 	return nil
 }
 
-// Look sets the width of the window, and light or dark mode.
+// Look sets the viewport's width and the color scheme, "light" or "dark".
 func (p *Page) Look(ctx context.Context, width int, mode string) error {
 	return errors.Join(
 		p.Do(ctx, "Emulation.setDeviceMetricsOverride", Object{"width": width, "height": 900,
@@ -136,7 +136,7 @@ func (p *Page) Look(ctx context.Context, width int, mode string) error {
 			{"name": "prefers-color-scheme", "value": mode}}}, nil))
 }
 
-// Picture returns the whole page as a PNG.
+// Picture returns a full-page screenshot as a PNG.
 func (p *Page) Picture(ctx context.Context) ([]byte, error) {
 	var picture struct{ Data []byte }
 	err := p.Do(ctx, "Page.captureScreenshot", Object{"captureBeyondViewport": true}, &picture)
