@@ -1,9 +1,9 @@
 #!/bin/sh
-# install.sh DIRECTORY [SECONDS]: puts the program consul into a directory, unless there is one in it
-# or on PATH. Called by make, and by tests, which can't wait for long.
+# install.sh DIRECTORY [SECONDS]: installs the consul executable in DIRECTORY, unless there is one in
+# it or on PATH. make calls it, and so do tests, which limit the build to SECONDS.
 #
-# It takes the program out of the official image, if Docker has the image or can pull it.
-# Else it builds Consul from source, which takes some minutes.
+# It copies the executable out of the official image, if Docker has the image or can pull it.
+# Otherwise it builds Consul from source, which takes several minutes.
 set -eu
 image=${CONSUL_IMAGE:-hashicorp/consul:1.22}
 mkdir -p "$1"
@@ -13,11 +13,11 @@ if command -v consul >/dev/null || [ -x "$target" ]; then
 fi
 
 give_up() {
-	echo "Consul isn't built yet. Run the same command again: it goes on from here." >&2
+	echo "Consul isn't built yet. Run the same command again: the build resumes where it stopped." >&2
 	exit 1
 }
 
-# Two tests may ask at once. The second one waits for what the first one gets.
+# Two tests may run this at once. The second waits for the result of the first.
 exec 9>"$target.lock"
 if command -v flock >/dev/null && ! flock -n 9; then
 	flock 9
@@ -39,8 +39,9 @@ if from_image >/dev/null 2>&1; then
 	echo "copied consul out of the image"
 else
 	rm -f "$target.new"
-	echo "can't get the image: building Consul from source, once. That takes about six minutes on two cores."
+	echo "can't get the image: building Consul from source, once. That takes six to nine minutes on two cores."
+	echo "To try ringkv without waiting, press Ctrl-C and run make demo, which needs no Consul."
 	cd "$(dirname "$0")"
-	CGO_ENABLED=0 ${2:+timeout --foreground "$2"} go build -trimpath -ldflags "-s -w" -o "$target" \
+	CGO_ENABLED=0 BUILD_SECONDS=${2:-} ../run/build.sh "$target" -trimpath -ldflags "-s -w" \
 		github.com/hashicorp/consul || { [ $? != 124 ] || give_up; exit 1; }
 fi

@@ -1,0 +1,58 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// fakeGo has 20 packages to compile, and ends its build with the commands in $THEN.
+const fakeGo = `#!/bin/sh
+i=0
+while [ $((i += 1)) -le 20 ]; do
+	if [ "$1" = list ]; then echo x; else echo "example.com/package$i" >&2; fi
+done
+[ "$1" = list ] || eval "$THEN"
+`
+
+func TestConsulBuildShowsProgress(t *testing.T) {
+	path := t.TempDir() // has neither consul nor docker
+	for _, tool := range []string{"date", "dirname", "grep", "mkdir", "rm", "sleep", "timeout", "uname"} {
+		found, err := exec.LookPath(tool)
+		if err != nil {
+			t.Skip(err)
+		}
+		if err := os.Symlink(found, filepath.Join(path, tool)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(path, "go"), []byte(fakeGo), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		then, seconds string
+		status        int
+		want          []string
+	}{
+		{"", "", 0, []string{"make demo", "package 2 of 20\ncompiling package 4 of 20\n", "20 of 20"}},
+		{`echo 'a.go:1: undefined: x' >&2; exit 2`, "600", 1, []string{"a.go:1: undefined: "}},
+		{"exec sleep 600", "1", 1, []string{"Run the same command again"}},
+	} {
+		cmd := exec.CommandContext(t.Context(), "../consul/install.sh", t.TempDir(), c.seconds)
+		cmd.Env = []string{"PATH=" + path, "THEN=" + c.then}
+		out, err := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != c.status || strings.Contains(string(out), "example.com") {
+			t.Errorf("a build that ends with %q: %v, want status %d and no package names:\n%s",
+				c.then, err, c.status, out)
+		}
+		for _, want := range c.want {
+			if !strings.Contains(string(out), want) {
+				t.Errorf("a build that ends with %q doesn't print %q:\n%s", c.then, want, out)
+			}
+		}
+	}
+}
