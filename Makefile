@@ -7,7 +7,8 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 
 LINK := -s -w -X main.version=$(VERSION)
 # nomsgpack leaves out a codec of gin that nobody here uses: a tenth of the program.
-BUILD := CGO_ENABLED=0 go build -trimpath -tags nomsgpack -ldflags "$(LINK)"
+BUILD_FLAGS := -trimpath -tags nomsgpack -ldflags "$(LINK)"
+BUILD := CGO_ENABLED=0 go build $(BUILD_FLAGS)
 # What is shipped is 12 to 29 % faster on two cores if sysmon, a thread of Go's runtime, never sleeps:
 # https://go.dev/issue/18236. It stays awake to trace the scheduler. 2147483647 ms are 25 days, so the
 # price is a line "SCHED ..." on stderr as often, and at each start on a machine that is up for longer.
@@ -18,12 +19,20 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 # The programs and tests find here what was built. A Consul that is installed comes first.
 export PATH := $(PATH):$(CURDIR)/bin
 
-.PHONY: help run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
+.PHONY: help demo run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
 	etcd packages apidiff process unit modules vulnerabilities
 .NOTPARALLEL:
 
 help: ## list the targets
 	@sed -n 's/^\([a-z]*\):.*## /  make \1	/p' Makefile | expand -t 20
+
+# One go build compiles and links all four programs in parallel, and names them after their folders.
+# They stay in bin/demo/ because they lack SHIP's setting, so `make install` must not find them.
+demo: ## try ringkv with Go alone: three nodes and a gateway, no Consul; Ctrl-C stops them
+	@echo "building ringkv. The first build takes about a minute on two cores."
+	@CGO_ENABLED=0 deploy/run/build.sh bin/demo/ $(BUILD_FLAGS) ./node ./gateway ./deploy/ringkv ./deploy/run
+	@ln -sf node bin/demo/kvnode && ln -sf gateway bin/demo/kvgateway && install bin/demo/ringkv bin/
+	@exec bin/demo/run -demo $(ARGS)
 
 run: build consul ## start Consul, NODES=3 nodes and a gateway here; Ctrl-C stops them
 	@exec bin/run -nodes $(NODES)
@@ -201,5 +210,5 @@ process: integration
 unit modules: test
 vulnerabilities: lint
 
-clean: ## remove bin/ and data/: what was built, and what `make run` stored
+clean: ## remove bin/ and data/: what was built, and what `make run` and `make demo` stored
 	rm -rf bin data

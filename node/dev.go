@@ -16,7 +16,8 @@ Tools for Consul's KV work as well:
 
   CONSUL_HTTP_ADDR=%[1]s consul kv get hello
 
-Next: make run starts three nodes, a gateway and Consul. gateway/README.md has the API.
+Next: make demo starts three nodes and a gateway, with the web page, history and undo.
+make run adds Consul. gateway/README.md has the API.
 `
 
 // greet prints the first commands to try once a node started with -dev serves requests.

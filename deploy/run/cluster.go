@@ -23,10 +23,47 @@ import (
 type cluster struct {
 	config
 	stages [][]*process.Process
-	exited chan *process.Process // receives each child when it exits
+	// exited receives each child when it exits. It has room for all, so no sender ever blocks.
+	exited chan *process.Process
+	// readyAt is a time, in RFC 3339, at which the demo's sample key existed.
+	readyAt string
 }
 
+func newCluster(cfg config) *cluster {
+	return &cluster{config: cfg, exited: make(chan *process.Process, cfg.nodes+2)}
+}
+
+// start returns once the gateway serves requests with all nodes.
 func (c *cluster) start(ctx context.Context) error {
+	if !c.demo {
+		if err := c.startConsul(ctx); err != nil {
+			return err
+		}
+	}
+	var nodes []process.Command
+	for _, port := range c.nodePorts() {
+		// The path is absolute so that the printed restart command works in any directory.
+		data, err := filepath.Abs(filepath.Join(c.data, fmt.Sprint(port)))
+		if err != nil {
+			return err
+		}
+		nodes = append(nodes, c.command("kvnode", port, "-data="+data))
+	}
+	if err := c.startStage(nodes...); err != nil {
+		return err
+	}
+	gateway, ready := c.command("kvgateway", c.gatewayPort), c.usesAllNodes
+	if c.demo {
+		gateway.Args, ready = append(gateway.Args, "-label=Demo"), c.prepareDemo
+	}
+	if err := c.startStage(gateway); err != nil {
+		return err
+	}
+	return process.Await(ctx, "the gateway uses all nodes", ready, c.all()...)
+}
+
+// startConsul starts an agent unless there is one to use, and waits until it has a leader.
+func (c *cluster) startConsul(ctx context.Context) error {
 	if c.consul == "" {
 		consul := process.Consul{
 			Name: "consul", Dir: c.data, Args: []string{"-ui"},
@@ -43,62 +80,104 @@ func (c *cluster) start(ctx context.Context) error {
 	} else {
 		fmt.Printf("using the Consul at %s, as CONSUL_HTTP_ADDR says\n", c.consul)
 	}
-	if err := process.Await(ctx, "Consul has a leader", c.hasLeader, c.all()...); err != nil {
+	return process.Await(ctx, "Consul has a leader", c.hasLeader, c.all()...)
+}
+
+func (c *cluster) usesAllNodes(ctx context.Context) error {
+	gateway := process.Loopback(c.gatewayPort)
+	var ring struct{ Nodes []any }
+	err := process.Ask(ctx, "GET", "http://"+gateway+"/ring", "", &ring)
+	if err == nil && len(ring.Nodes) < c.nodes {
+		err = fmt.Errorf("%d of %d nodes pass their checks", len(ring.Nodes), c.nodes)
+	}
+	if err != nil {
 		return err
 	}
-	replicas := fmt.Sprintf("-replicas=%d", min(3, c.nodes))
-	var nodes []process.Command
-	for i := range c.nodes {
-		port := c.nodePort + i
-		// The path is absolute so that the printed restart command works in any directory.
-		data, err := filepath.Abs(filepath.Join(c.data, fmt.Sprint(port)))
-		if err != nil {
-			return err
-		}
-		nodes = append(nodes, c.command("kvnode", port, replicas, "-data="+data))
-	}
-	if err := c.startStage(nodes...); err != nil {
-		return err
-	}
-	if err := c.startStage(c.command("kvgateway", c.gatewayPort, replicas)); err != nil {
-		return err
-	}
-	return process.Await(ctx, "the gateway uses all nodes", func(ctx context.Context) error {
-		gateway := process.Loopback(c.gatewayPort)
-		var ring struct{ Nodes []any }
-		err := process.Ask(ctx, "GET", "http://"+gateway+"/ring", "", &ring)
-		if err == nil && len(ring.Nodes) < c.nodes {
-			err = fmt.Errorf("%d of %d nodes pass their checks", len(ring.Nodes), c.nodes)
-		}
-		if err != nil {
-			return err
-		}
-		return writeAndRead(ctx, gateway)
-	}, c.all()...)
+	return writeAndRead(ctx, gateway)
 }
 
 // command returns the command for a node or a gateway that serves local clients only.
 func (c *cluster) command(program string, port int, args ...string) process.Command {
 	name := fmt.Sprintf("%s-%d", program, port)
-	return process.Command{
+	command := process.Command{
 		Name: name, Path: filepath.Join(c.bin, program),
-		Args: append([]string{"-addr=" + process.Loopback(port), "-trust=loopback"}, args...),
-		Env:  []string{"CONSUL_HTTP_ADDR=" + c.consul},
-		Log:  filepath.Join(c.logs(), name+".log"),
+		Args: append([]string{"-addr=" + process.Loopback(port), "-trust=loopback",
+			fmt.Sprintf("-replicas=%d", min(3, c.nodes))}, args...),
+		Log: filepath.Join(c.logs(), name+".log"),
 	}
+	if c.demo {
+		command.Args = append(command.Args, c.nodesFlag())
+	} else {
+		command.Env = []string{"CONSUL_HTTP_ADDR=" + c.consul}
+	}
+	return command
 }
 
 // startStage starts processes that are later stopped together.
 func (c *cluster) startStage(commands ...process.Command) error {
 	c.stages = append(c.stages, nil)
 	for _, command := range commands {
-		p, err := process.Start(command)
+		p, err := c.startChild(command)
 		if err != nil {
 			return err
 		}
 		last := len(c.stages) - 1
 		c.stages[last] = append(c.stages[last], p)
+	}
+	return nil
+}
+
+func (c *cluster) startChild(command process.Command) (*process.Process, error) {
+	p, err := process.Start(command)
+	if err == nil {
 		go func() { <-p.Ended(); c.exited <- p }()
+	}
+	return p, err
+}
+
+// supervise reports each child that exits, until ctx is done or none is left. It restarts the dead
+// ones when restart receives a signal, and never by itself: the user kills nodes to see the effect.
+func (c *cluster) supervise(ctx context.Context, restart <-chan os.Signal) error {
+	var dead []*process.Process
+	for len(dead) < len(c.all()) {
+		select {
+		case p := <-c.exited:
+			dead = append(dead, p)
+			command := commandLine(p.Command)
+			if c.demo {
+				command = restartCommand()
+			}
+			fmt.Printf("%s has ended: %v. Its log: %s. To start it again:\n  %s\n",
+				p.Name, p.State(), p.Log, command)
+		case <-restart:
+			if err := c.restart(dead); err != nil {
+				return err
+			}
+			dead = nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return errors.New("no program is left")
+}
+
+// restart replaces dead children with new processes in the same stages.
+func (c *cluster) restart(dead []*process.Process) error {
+	if len(dead) == 0 {
+		fmt.Println("nothing to restart: all programs are running")
+	}
+	for _, stage := range c.stages {
+		for i, old := range stage {
+			if !slices.Contains(dead, old) {
+				continue
+			}
+			p, err := c.startChild(old.Command)
+			if err != nil {
+				return err
+			}
+			stage[i] = p
+			fmt.Println(p.Name, "was restarted")
+		}
 	}
 	return nil
 }

@@ -1,10 +1,12 @@
 //go:build unix
 
-// Program run is what `make run` starts: Consul, some nodes and a gateway on this machine.
-// It says where they are and what to try, and stops them at Ctrl-C. Start reading at run.
+// Program run starts a local cluster, prints what to try, and stops the cluster at Ctrl-C. For
+// `make run` that is Consul, some nodes and a gateway. For `make demo` (-demo) it is the same without
+// Consul: see demo.go. It is not for production. Start reading at run.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +16,8 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -31,19 +35,35 @@ type config struct {
 	consul      string // host:port of a Consul that runs already; empty to start one
 	data        string // directory for data and logs
 	bin         string // directory of the programs
+
+	demo bool // use a fixed list of nodes instead of Consul
+	// consulVariables names the user's CONSUL_HTTP_ variables, which the demo has unset for itself.
+	consulVariables []string
 }
+
+const runNodePort = 5000
 
 func main() {
 	var cfg config
 	flag.IntVar(&cfg.nodes, "nodes", 3, "number of nodes to start")
-	flag.IntVar(&cfg.nodePort, "node-port", 5000, "port of the first node; the others follow")
+	flag.BoolVar(&cfg.demo, "demo", false,
+		"use a fixed list of nodes instead of Consul, and keep the data in demo/ below -data")
+	flag.IntVar(&cfg.nodePort, "node-port", 0, fmt.Sprintf(
+		"port of the first node; the others follow (default %d, with -demo %d)",
+		runNodePort, demoNodePort))
 	flag.IntVar(&cfg.gatewayPort, "gateway-port", 8001, "port of the gateway")
 	flag.IntVar(&cfg.consulPort, "consul-port", 8500, "HTTP port of Consul")
 	flag.StringVar(&cfg.data, "data", "data", "directory for data and logs")
 	await := flag.String("await", "",
 		"start nothing, but wait until these gateways serve: host:port,...")
 	flag.Parse()
-	cfg.findConsul()
+	if cfg.demo {
+		cfg.nodePort = cmp.Or(cfg.nodePort, demoNodePort)
+		cfg.isolateDemo()
+	} else {
+		cfg.nodePort = cmp.Or(cfg.nodePort, runNodePort)
+		cfg.findConsul()
+	}
 	interrupted, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	self, err := os.Executable()
@@ -79,11 +99,19 @@ func (c *config) findConsul() {
 		return
 	}
 	c.consul = ""
+	unsetVariables("CONSUL_")
+}
+
+// unsetVariables hides the environment variables with a prefix from all children, and returns their
+// names.
+func unsetVariables(prefix string) (names []string) {
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "CONSUL_") {
-			_ = os.Unsetenv(name) // it was set, so it can be
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, prefix) {
+			_ = os.Unsetenv(name) // fails only for an invalid name
+			names = append(names, name)
 		}
 	}
+	return names
 }
 
 // isLocal reports whether host is this machine: only a local address can be bound.
@@ -103,7 +131,7 @@ func run(ctx context.Context, cfg config) (err error) {
 	if err := os.MkdirAll(cfg.logs(), 0o755); err != nil {
 		return err
 	}
-	c := &cluster{config: cfg, exited: make(chan *process.Process)}
+	c := newCluster(cfg)
 	defer func() { err = errors.Join(err, c.stop()) }()
 	if err := c.start(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -111,17 +139,26 @@ func run(ctx context.Context, cfg config) (err error) {
 		}
 		return fmt.Errorf("%w\nthe logs are in %s", err, cfg.logs())
 	}
-	fmt.Print(c.welcome())
-	for running := len(c.all()); running > 0; running-- {
-		select {
-		case p := <-c.exited:
-			fmt.Printf("%s has ended: %v. Its log: %s. To start it again:\n  %s\n",
-				p.Name, p.State(), p.Log, commandLine(p.Command))
-		case <-ctx.Done():
-			return nil
-		}
+	if !cfg.demo {
+		fmt.Print(c.welcome())
+		return c.supervise(ctx, nil)
 	}
-	return errors.New("no program is left")
+	restart := make(chan os.Signal, 1)
+	signal.Notify(restart, syscall.SIGUSR1)
+	welcome, err := c.demoWelcome()
+	if err != nil {
+		return err
+	}
+	fmt.Print(welcome)
+	return c.supervise(ctx, restart)
+}
+
+func (c config) nodePorts() []int {
+	var ports []int
+	for i := range c.nodes {
+		ports = append(ports, c.nodePort+i)
+	}
+	return ports
 }
 
 func (c config) logs() string { return filepath.Join(c.data, "log") }
@@ -144,6 +181,9 @@ ringkv is ready: %d nodes, a gateway and Consul.
 // checkData returns an error if the data of an earlier run needs another number of nodes.
 // With fewer nodes, some keys would lose most of their replicas.
 func (c config) checkData() error {
+	if c.demo {
+		return c.checkDemoData()
+	}
 	found := 0
 	for n := 1; n <= 50; n++ {
 		dir := filepath.Join(c.data, strconv.Itoa(c.nodePort+n-1))
@@ -158,30 +198,48 @@ func (c config) checkData() error {
 		"or remove the data (rm -r %[1]s)", c.data, found)
 }
 
-// checkPorts returns an error that names the first port that is in use.
+// checkPorts returns an error that names the first port that is in use, and how to avoid it.
 func (c config) checkPorts() error {
-	ports := []int{c.gatewayPort}
-	for i := range c.nodes {
-		ports = append(ports, c.nodePort+i)
-	}
-	if c.consul == "" {
+	ports := append([]int{c.gatewayPort}, c.nodePorts()...)
+	if c.consul == "" && !c.demo {
 		ports = append(ports, c.consulPort, c.consulPort-200, c.consulPort-199)
 	}
 	for _, port := range ports {
 		err := process.Listenable(port)
-		if err != nil && port == c.consulPort {
+		if err == nil {
+			continue
+		}
+		otherPorts := "bin/run -h lists the flags"
+		switch {
+		case c.demo && port == c.gatewayPort:
+			otherPorts = fmt.Sprintf("make demo ARGS='-gateway-port %d'", port+1000)
+		case c.demo:
+			otherPorts = fmt.Sprintf("make demo ARGS='-node-port %d'", c.nodePort+1000)
+		case port == c.consulPort:
 			return fmt.Errorf("%w\nTo use the Consul that runs there: "+
 				"CONSUL_HTTP_ADDR=localhost:%d make run", err, port)
 		}
-		if err != nil {
-			return fmt.Errorf("%w\nFind the program with: lsof -nP -i :%d\n"+
-				"Or use other ports: bin/run -h lists the flags", err, port)
-		}
+		return fmt.Errorf("%w\nFind the program with: lsof -nP -i :%d\nOr use other ports: %s",
+			err, port, otherPorts)
 	}
 	return nil
 }
 
 // commandLine returns a command in the form that a user can paste into a shell.
 func commandLine(c process.Command) string {
-	return strings.Join(append(append(c.Env, c.Path), c.Args...), " ")
+	words := slices.Concat(c.Env, []string{c.Path}, c.Args)
+	for i := len(c.Env); i < len(words); i++ { // a quoted assignment would be taken for the program
+		words[i] = shellQuote(words[i])
+	}
+	return strings.Join(words, " ")
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:=,-]+$`)
+
+// shellQuote quotes a word if a shell would split or expand it.
+func shellQuote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

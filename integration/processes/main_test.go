@@ -61,7 +61,7 @@ const (
 )
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
-const quick = "TestMakeRun|TestReadsAndWritesSurvive$|TestClientsOfConsul|TestTokensOpenKeys"
+const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|TestTokensOpenKeys"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -96,6 +96,7 @@ func build() error {
 		"kvnode-faults": "build -tags faults ./node",
 		"kvgateway":     "build ./gateway",
 		"run":           "build ./deploy/run",
+		"ringkv":        "build ./deploy/ringkv",
 		// Clients of Consul's KV, from a module of their own.
 		"consul-api.test": "-C integration/clients test -c github.com/hashicorp/consul/api",
 		"consul-stand-in": "-C integration/clients build ./consul",
