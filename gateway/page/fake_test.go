@@ -17,15 +17,15 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A fake has keys in one folder, and all that they ever were.
+// A fake is an in-memory coordinator with history, for keys in one folder.
 type fake struct {
 	mu     sync.Mutex // guards what follows
 	clock  *record.Clock
-	ago    time.Duration          // how late the clock is
+	ago    time.Duration          // how far the clock is set back
 	lines  map[string][]past.Line // by key, oldest first
-	since  time.Time              // what was before isn't known
-	err    error                  // of all questions about the past
-	denies bool                   // all writes
+	since  time.Time              // start of the retained history
+	err    error                  // returned by all history queries
+	denies bool                   // refuses all writes as unauthorized
 }
 
 func newFake() *fake {
@@ -98,7 +98,7 @@ func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condi
 	return v, err == nil, err
 }
 
-// Changes implements history.Source for questions about one key.
+// Changes implements history.Source for queries about one key.
 func (f *fake) Changes(_ context.Context, q past.Query) (
 	found []past.Line, _ *past.Place, _ error,
 ) {
@@ -122,7 +122,7 @@ func (f *fake) Changes(_ context.Context, q past.Query) (
 	return found, nil, nil
 }
 
-// names answers as /v1/kv/?keys does.
+// names serves the key list, as /v1/kv/?keys does.
 func (f *fake) names(w http.ResponseWriter, r *http.Request) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

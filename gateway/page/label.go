@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 )
 
-const maxLabel = 40 // characters, which fit on a phone
+const maxLabel = 40 // characters; that many fit on a phone's screen
 
-// CheckLabel says what is wrong with a label.
+// CheckLabel validates the gateway's -label.
 func CheckLabel(label string) error {
 	if utf8.RuneCountInString(label) > maxLabel {
 		return errors.New("want 40 characters at most")
@@ -25,8 +25,8 @@ func CheckLabel(label string) error {
 
 var production = regexp.MustCompile(`(?i)\bprod`)
 
-// colour returns the colour of a label, one of those in files/style.css. Red is for production
-// alone. All others have the colour that their name gives them, the same on all gateways.
+// colour returns the colour of a label, one of those in files/style.css. Red is reserved for
+// production. Other labels are hashed, so that all gateways of a cluster agree.
 func colour(label string) string {
 	if production.MatchString(label) {
 		return "red"

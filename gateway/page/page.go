@@ -1,18 +1,20 @@
-// Package page is what a browser shows at / of a gateway: how the cluster is, where a key lives,
-// and its value. The browser does the work, with the gateway's own API:
+// Package page is the gateway's web UI, served at / to browsers: cluster status, request rate and
+// latency, and a key browser with editing and history. It has no API of its own. The scripts use the
+// gateway's, and Go only serves the files. Start reading at files/main.js:
 //
-//	files/main.js      starts the others
-//	files/cluster.js   the first sentence, what to do, the nodes   /cluster
-//	files/ring.js      the drawing
-//	files/traffic.js   requests a second, and how long they took   /traffic
-//	files/folder.js    the names of keys                           /v1/kv/?keys
-//	files/key.js       one key, and where it lives                 /ring/owners
+//	files/main.js      startup and navigation
+//	files/api.js       requests, errors and the ACL token
+//	files/cluster.js   status summary, problems, nodes             /cluster
+//	files/ring.js      the drawing of the ring
+//	files/traffic.js   request rate, p50 and p99 latency           /traffic
+//	files/folder.js    the key list                                /v1/kv/?keys
+//	files/key.js       one key and its replicas                    /ring/owners
 //	files/value.js     its value; edit.js changes it               /kv/
-//	files/past.js      its changes                                 /log/
-//	files/compare.js   what it was, and how it gets that back      /at/, /undo/
+//	files/history.js   its changes                                 /log/
+//	files/compare.js   a past version, and restoring it            /at/, /undo/
 //
-// All addresses are relative, so that the page also works below a path of a proxy. Keys and values
-// are users' text: they only ever become text nodes, and the browser holds the scripts to that.
+// All URLs are relative, so that the page also works below a path of a reverse proxy. Keys and values
+// are untrusted: they only ever become text nodes, which the Content Security Policy enforces.
 package page
 
 import (
@@ -33,15 +35,15 @@ import (
 //go:embed index.html files
 var embedded embed.FS
 
-// Options are what the page says of its gateway.
+// Options describe the gateway in the page's header.
 type Options struct {
-	Label   string // of the cluster, such as Staging; empty for none
+	Label   string // name of the cluster, such as Staging; empty for none
 	ID      string
 	Version string
 }
 
-// Mount adds the page to r. It tells no keys and values, so that everybody gets it. Requests for /
-// that don't ask for HTML are for others.
+// Mount adds the page to r. The files contain no keys or values, so they need no authentication.
+// Requests for / that don't accept HTML are left to other handlers.
 func Mount(r *httpapi.Router, o Options) error {
 	t, err := template.ParseFS(embedded, "index.html")
 	if err != nil {
@@ -75,19 +77,19 @@ func isForBrowser(r *http.Request) bool {
 		strings.Contains(r.Header.Get("Accept"), "text/html")
 }
 
-// policy lets the page load and ask for nothing but what this gateway has. Scripts can't make HTML
-// of text.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
-	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
-	"require-trusted-types-for 'script'; trusted-types 'none'"
+// contentSecurityPolicy restricts the page to its own origin. Trusted Types keep scripts from parsing
+// strings as HTML.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; " +
+	"img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; " +
+	"frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// serve answers with a part of the page. A browser asks each time whether it is still the same.
+// serve sends one file of the page. Browsers revalidate it by its ETag on every load.
 func serve(w http.ResponseWriter, r *http.Request, name string, text []byte) error {
 	hash := fnv.New64a()
 	_, _ = hash.Write(text) // never fails
 	h := w.Header()
-	h.Set("Content-Type", types[path.Ext(name)])
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Type", contentTypes[path.Ext(name)])
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Cache-Control", "no-cache")
@@ -96,8 +98,8 @@ func serve(w http.ResponseWriter, r *http.Request, name string, text []byte) err
 	return nil
 }
 
-// The types don't depend on the machine, as package mime's do.
-var types = map[string]string{
+// contentTypes replaces package mime, whose results depend on the machine.
+var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",

@@ -36,7 +36,7 @@ func get(h http.Handler, path string, headers ...string) *httptest.ResponseRecor
 
 const browser = "Accept: text/html,application/xhtml+xml,*/*;q=0.8"
 
-// Whatever the page refers to is there, and comes with a type and a policy.
+// Every file is referenced, and is served with a Content-Type and a Content Security Policy.
 func TestPageIsComplete(t *testing.T) {
 	r := newRouter(t, Options{ID: "gw-1", Version: "v1"})
 	index := get(r, "/?key=a", browser)

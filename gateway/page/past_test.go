@@ -24,7 +24,7 @@ import (
 	"ringkv/integration/browser"
 )
 
-// Users look at the changes of keys, and put them back. What they write themselves isn't lost.
+// Users browse the history of keys and restore old versions. Their unsaved input is never lost.
 func TestPast(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a browser, and up to a minute: go test -run TestPast ./gateway/page/")
@@ -45,16 +45,16 @@ func TestPast(t *testing.T) {
 		}
 	})
 	for name, test := range map[string]func(*user){
-		"a value is put back":           putsBack,
-		"somebody else was faster":      meetsAnother,
-		"a deleted key is brought back": bringsBack,
-		"only the end has changed":      seesTheEnd,
-		"a text isn't lost":             keepsText,
-		"flags aren't lost":             keepsFlags,
-		"no token has such a letter":    mistypesToken,
-		"values are never HTML":         seesText,
-		"there are many changes":        seesMany,
-		"sentences say what is so":      readsSentences,
+		"a value is restored":       restoresValue,
+		"a restore conflicts":       restoreConflicts,
+		"a deleted key is restored": restoresDeletedKey,
+		"only the end has changed":  seesTheEnd,
+		"unsaved input is kept":     keepsText,
+		"flags aren't lost":         keepsFlags,
+		"a token isn't ASCII":       mistypesToken,
+		"values are never HTML":     seesText,
+		"there are many changes":    seesMany,
+		"messages name the cause":   readsMessages,
 	} {
 		t.Run(name, func(t *testing.T) { test(newUser(t, b)) })
 	}
@@ -63,8 +63,8 @@ func TestPast(t *testing.T) {
 const old, faulty = "{\n  \"port\": 5432\n}", "{\n  \"port\": 5433\n}"
 
 // By keyboard alone.
-func putsBack(u *user) {
-	u.ago = 6 * time.Hour // the past is known since later
+func restoresValue(u *user) {
+	u.ago = 6 * time.Hour // before the start of the retained history
 	u.put("app/x", old)
 	u.ago = 0
 	u.put("app/x", faulty)
@@ -74,15 +74,15 @@ func putsBack(u *user) {
 	u.await(`all('.beside pre').join('|') === '{\n  "port": 5432\n}|{\n  "port": 5433\n}'`)
 	u.await(`all('mark').join() === '5432,5433'`)
 	u.press("Tab", "Tab", "Tab", "Enter") // two values
-	u.await(`all('[role=alert]').includes('The earlier value will replace the present one.')`)
+	u.await(`all('[role=alert]').includes('This version will replace the current value.')`)
 	u.holds("app/x", faulty)
 	u.press("Enter")
-	u.await(`all('[role=status]').join().includes('It is what it was on')`)
+	u.await(`all('[role=status]').join().includes('Restored the version of')`)
 	u.await(`all('#value pre')[0].includes('5432') && all('summary').length === 3`)
 	u.holds("app/x", old)
 }
 
-func meetsAnother(u *user) {
+func restoreConflicts(u *user) {
 	u.put("app/x", old)
 	u.put("app/x", faulty)
 	u.open("app/x")
@@ -99,7 +99,7 @@ func meetsAnother(u *user) {
 	u.holds("app/x", old)
 }
 
-func bringsBack(u *user) {
+func restoresDeletedKey(u *user) {
 	u.put("app/x", faulty)
 	u.delete("app/x")
 	u.put("app/x", old)
@@ -109,7 +109,7 @@ func bringsBack(u *user) {
 	u.click("details.delete summary")
 	u.click("details[open] .actions button")
 	u.click("details[open] .save")
-	u.await(`all('#value').join().includes('It has no value.') && all('#folder li').join() === 'y'`)
+	u.await(`all('#value').join().includes('t exist.') && all('#folder li').join() === 'y'`)
 	u.holds("app/x", "")
 
 	u.open("app/y")
@@ -121,7 +121,7 @@ func bringsBack(u *user) {
 	u.holds("app/x", old)
 }
 
-// Both sizes read alike.
+// Both sizes are displayed as the same number of KiB.
 func seesTheEnd(u *user) {
 	long := strings.Repeat("line\n", 1000)
 	u.put("app/x", long)
@@ -130,7 +130,7 @@ func seesTheEnd(u *user) {
 	u.click("details:last-child summary")
 	u.click("details[open] .actions button")
 	u.click("details[open] .save")
-	u.await(`all('[role=status]').join().includes('It is what it was on')`)
+	u.await(`all('[role=status]').join().includes('Restored the version of')`)
 	u.holds("app/x", long)
 }
 
@@ -161,7 +161,7 @@ func keepsText(u *user) {
 	u.holds("app/y", "new and another")
 }
 
-// A value that is written here has no flags.
+// The page writes no flags, so it must not overwrite a value that has some.
 func keepsFlags(u *user) {
 	u.put("app/x", old)
 	u.open("app/x")
@@ -194,14 +194,14 @@ func seesText(u *user) {
 	u.click("details:last-child summary")
 	u.await(`all('.beside pre')[0] === '<img src=x onerror=window.hacked=1>‹202E›'`)
 	u.await(`all('.beside pre')[1].startsWith('ff ff') && !window.hacked`)
-	u.await(`all('.beside').join().includes('3.0 MiB, text/plain, no text')`)
+	u.await(`all('.beside').join().includes('3.0 MiB, text/plain, binary')`)
 }
 
 func seesMany(u *user) {
 	u.ago = 2 * time.Hour
 	u.changeOften(4000)
 	u.open("app/x")
-	u.await(`all('summary').length === 50 && all('#changes').join().includes('Known since')`)
+	u.await(`all('summary').length === 50 && all('#changes').join().includes('Retained since')`)
 	u.click("#changes > button")
 	u.await(`all('summary').length === 100`)
 	u.click("details:last-of-type summary")
@@ -211,12 +211,12 @@ func seesMany(u *user) {
 	u.ago = 0
 	u.changeOften(70)
 	u.open("app/x")
-	u.await(`all('#changes').join().includes('are too many for this page')`)
+	u.await(`all('#changes').join().includes('too many changes to show')`)
 	u.click("#changes > button")
 	u.await(`all('summary').length === 71`) // and what it was an hour ago
 	u.changeOften(20_000)
 	u.open("app/x")
-	u.await(`all('#changes').join().includes('more than 10000 an hour')`)
+	u.await(`all('#changes').join().includes('more than 10000 changes per hour')`)
 }
 
 func (u *user) changeOften(times int) {
@@ -225,18 +225,18 @@ func (u *user) changeOften(times int) {
 	}
 }
 
-func readsSentences(u *user) {
+func readsMessages(u *user) {
 	u.put("app/x", old)
 	u.open("app/never")
-	u.await(`all('#changes').join().includes('None since')`)
+	u.await(`all('#changes').join().includes('No changes since')`)
 	u.open("it's/$(x)/")
 	u.await(`all('#folder li').join().startsWith("No keys here.,ringkv diff 'it'\\''s/$(x)/' shows")`)
 	u.await(`all('#changes').join().includes('No key has had this name since')`)
 	u.await(`!document.querySelector('#token').checkVisibility()`)
 	for want, err := range map[string]error{
-		"too old to know": &httpapi.Problem{Outcome: httpapi.NotFound},
-		"t be shown: the past of these keys isn't known yet": &history.TooOld{},
-		"t be shown: too few replicas": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable,
+		"too old to serve history":                           &httpapi.Problem{Outcome: httpapi.NotFound},
+		"t load the history: " + new(history.TooOld).Error(): &history.TooOld{},
+		"t load the history: too few replicas": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable,
 			Detail: "too few replicas answer"},
 	} {
 		u.mu.Lock()
@@ -273,7 +273,7 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = tab.Do(t.Context(), "Page.close", nil, nil) }) // it would go on asking
+	t.Cleanup(func() { _ = tab.Do(t.Context(), "Page.close", nil, nil) }) // it would keep polling
 	return &user{f, t, ctx, server.URL, tab}
 }
 

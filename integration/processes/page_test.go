@@ -39,11 +39,11 @@ func TestPage(t *testing.T) {
 	home.await(`all('#summary') === 'All keys have three copies. One node may fail.'`)
 	home.await(`all('#label') === 'Staging' && document.title === 'ringkv Staging'`)
 	home.await(`all('tbody').match(/up/g).length === 4`)
-	home.await(`all('#consul') === 'Checks in Consul'`)
+	home.await(`all('#consul') === 'Consul UI'`)
 
 	t.Run("look up and edit a key", func(t *testing.T) {
 		tab := openTab(t, b, "http://"+gateway+"/")
-		tab.await(`all('#summary').startsWith('All keys')`) // then nothing moves any more
+		tab.await(`all('#summary').startsWith('All keys')`) // the layout is stable from here on
 		tab.click("#key")
 		tab.typeText(key)
 		tab.press("Enter")
@@ -60,7 +60,7 @@ func TestPage(t *testing.T) {
 		tab.await(`all('pre') === 'mine<script>hello</script>'`)
 		c.holds(t, key, "mine<script>hello</script>")
 	})
-	t.Run("bring back a deleted key", func(t *testing.T) {
+	t.Run("restore a deleted key", func(t *testing.T) {
 		c.put(t, "app/gone", "wanted")
 		if r := c.client.Delete(t.Context(), gateway, "app/gone"); r.Status != 200 {
 			t.Fatal(r)
@@ -102,7 +102,7 @@ func TestPage(t *testing.T) {
 		home.await(`all('tbody tr').includes('down') && all('tbody tr').includes('n2')`)
 		home.await(`all('#todo').includes('n2 is down')`)
 		c.Kill(t, "g1")
-		home.await(`all('#silent').includes('answered since')`)
+		home.await(`all('#silent').includes('unreachable since')`)
 		c.Start(t, "g1")
 		home.await(`document.querySelector('#silent').hidden`)
 	})
@@ -135,7 +135,7 @@ func proxyTo(t *testing.T, gateway string) string {
 	return strings.Replace(proxy.URL, "127.0.0.1", "kv.example.com", 1)
 }
 
-// A tab is a page of a test, which ends if something goes wrong in it.
+// A tab wraps a browser page, and fails the test on any error.
 type tab struct {
 	t    *testing.T
 	ctx  context.Context

@@ -1,25 +1,25 @@
-// Shows how the cluster is: the sentence of `ringkv status`, what to do, and the nodes.
-import { ask } from './ask.js';
-import { changed, make, size, visible, whole } from './dom.js';
+// Shows the cluster's status: the summary of `ringkv status`, problems with advice, and the nodes.
+import { request } from './api.js';
+import { changed, make, size, visible, integer } from './dom.js';
 import { drawRing } from './ring.js';
 
 const find = (id) => document.querySelector(id);
 const title = document.title;
-let answered = new Date(); // when the gateway last did
+let lastResponse = new Date(); // when the gateway last returned the status
 
-export async function followCluster() {
+export async function refreshCluster() {
   const silent = find('#silent');
   try {
-    const answer = await ask('cluster', { signal: AbortSignal.timeout(5000) });
+    const answer = await request('cluster', { signal: AbortSignal.timeout(5000) });
     showCluster(await answer.json());
-    answered = new Date();
+    lastResponse = new Date();
     silent.hidden = true;
   } catch (error) {
-    // Without an outcome, no gateway has answered, but a proxy or nobody.
-    const since = answered.toLocaleTimeString();
-    const words = error.outcome ? `The gateway refuses to say how the cluster is: ${error.message}.`
-      : `The gateway hasn't answered since ${since}. What you see is from then.`;
-    const text = `${words} The page goes on asking.`;
+    // An error without an outcome comes from a proxy or the network, not from the gateway.
+    const since = lastResponse.toLocaleTimeString();
+    const words = error.outcome ? `The gateway refused the status request: ${error.message}.`
+      : `The gateway has been unreachable since ${since}. The status below is stale.`;
+    const text = `${words} Retrying.`;
     if (changed(silent, text)) {
       silent.textContent = text;
     }
@@ -44,12 +44,12 @@ function showCluster(cluster) {
 function showMove({ move, move_left_seconds: left, awaited }) {
   find('#move').hidden = !move;
   if (move) {
-    const time = left >= 90 ? `, about ${whole.format(left / 60)} minutes left`
-      : left > 0 ? `, about ${whole.format(left)} seconds left` : '';
+    const time = left >= 90 ? `, about ${integer.format(left / 60)} minutes left`
+      : left > 0 ? `, about ${integer.format(left)} seconds left` : '';
     const blocked = awaited?.length
-      ? ` The move is blocked: it needs the data of ${awaited.join(', ')}.` : '';
+      ? ` The rebalance is blocked: it needs the data of ${awaited.join(', ')}.` : '';
     find('#move').textContent =
-      `Data moves, as ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.${blocked}`;
+      `Rebalancing because ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.${blocked}`;
   }
 }
 
@@ -63,7 +63,8 @@ function showTodo(todo) {
   }
 }
 
-// Nodes that are down come first. The rows stay, so that a reader isn't interrupted.
+// Nodes that are down come first. Rows are updated in place, so that a text selection or a screen
+// reader isn't interrupted.
 function showNodes(nodes) {
   const body = find('#nodes tbody');
   const sorted = nodes.toSorted((a, b) => (a.state === 'up') - (b.state === 'up'));
@@ -77,7 +78,7 @@ function showNodes(nodes) {
   sorted.forEach((node, i) => {
     const cells = [...body.rows[i].cells].slice(3);
     const known = node.version !== undefined;
-    const texts = [known ? whole.format(node.keys) : '–', known ? size(node.bytes) : '–',
+    const texts = [known ? integer.format(node.keys) : '–', known ? size(node.bytes) : '–',
       node.disk_free_bytes === undefined ? '–' : size(node.disk_free_bytes)];
     cells.forEach((cell, column) => {
       if (cell.textContent !== texts[column]) {

@@ -1,97 +1,98 @@
-// Shows what a key was beside what it is, and makes it that again, if nobody else has changed it.
+// Shows a past version of a key beside the current one, and restores it with a conditional write.
 import { make, visible } from './dom.js';
-import { failure, here, mayLeave } from './edit.js';
-import { firstPart, nothing, present, read, textOf, undo } from './stored.js';
-import { about, box, button, bytesOf, download } from './value.js';
+import { failure, withLabel, mayLeave } from './edit.js';
+import { previewBytes, absent, readCurrent, read, textOf, undo } from './kv.js';
+import { describe, box, button, hexDump, download } from './value.js';
 
-// compare shows a change of a key in place. It calls done once the key is again what it was.
-// conflict is set if the key had changed when that was tried.
-export async function compare(change, place, done, conflict = false) {
+// compare shows a change of a key in container. It calls done once that version is restored.
+// conflict is set if an attempt to restore it failed because the key had changed.
+export async function compare(change, container, done, conflict = false) {
   let then, now;
   try {
-    [then, now] = await Promise.all([change.change !== 'put' ? nothing(change.key)
-      : read(change.key, firstPart, {}, `at/${change.at}/`), present(change.key)]);
+    [then, now] = await Promise.all([change.change !== 'put' ? absent(change.key)
+      : read(change.key, previewBytes, {}, `at/${change.at}/`), readCurrent(change.key)]);
   } catch (problem) {
-    place.replaceChildren(make('p', { role: 'alert' }, conflict ? 'Nothing was written. ' : '',
-      `This can't be shown: ${problem.message}.`));
+    container.replaceChildren(make('p', { role: 'alert' }, conflict ? 'Nothing was written. ' : '',
+      `Can't load this version: ${problem.message}.`));
     return;
   }
   const same = isSame(then, now);
-  if (same && conflict) { // an earlier try has worked, and its answer got lost
+  if (same && conflict) { // an earlier attempt succeeded, but its response was lost
     done();
     return;
   }
-  const says = make('p', { role: 'alert' }, same ? 'It is the same now.' : '');
-  const goBack = async () => {
+  const message = make('p', { role: 'alert' }, same ? 'This equals the current value.' : '');
+  const restore = async () => {
     try {
       await undo(now, change.at);
       done();
     } catch (problem) {
       if (problem.status === 412) {
-        await compare(change, place, done, true);
+        await compare(change, container, done, true);
       } else {
-        says.textContent = failure(problem);
+        message.textContent = failure(problem);
       }
     }
   };
-  place.replaceChildren(
-    make('div', { class: 'beside' }, column('Then', then, now), column('Now', now, then)), says,
-    make('p', { class: 'actions' }, ...(same ? [] : wayBack(then, now, says, goBack)),
-      ...(then.version ? [button('Save as a file', () => download(then))] : []),
+  container.replaceChildren(
+    make('div', { class: 'beside' }, column('This version', then, now), column('Current', now, then)), message,
+    make('p', { class: 'actions' }, ...(same ? [] : restoreButtons(then, now, message, restore)),
+      ...(then.version ? [button('Download', () => download(then))] : []),
       make('time', {}, change.time)));
-  for (const mark of place.querySelectorAll('mark')) {
+  for (const mark of container.querySelectorAll('mark')) {
     mark.parentElement.scrollTop = mark.offsetTop - mark.parentElement.offsetTop - 50;
   }
   if (conflict) {
-    says.textContent = 'Somebody else has changed this key since you opened it. Nothing was ' +
-      'written. You see theirs under "Now".';
-    place.querySelector('.actions button').focus();
+    message.textContent = 'Somebody else has changed this key since you opened it. Nothing was ' +
+      'written. Their value is under "Current".';
+    container.querySelector('.actions button').focus();
   }
 }
 
 const isSame = (a, b) => a.version === b.version || (a.whole && b.whole && a.size === b.size &&
-  about(a) === about(b) && a.bytes.every((byte, i) => byte === b.bytes[i]));
+  describe(a) === describe(b) && a.bytes.every((byte, i) => byte === b.bytes[i]));
 
-// wayBack returns the buttons that lead back. The first one says how it will be, and asks.
-function wayBack(then, now, says, goBack) {
-  const [what, means] = !then.version ? ['Delete', 'The key will have no value.']
-    : now.version ? ['Put back', 'The earlier value will replace the present one.']
-      : ['Bring back', 'The key will have this value again.'];
-  const ask = button(what, () => mayLeave() && asks(true));
-  const sure = button(here(what), goBack);
-  const cancel = button('Cancel', () => asks(false));
-  const asks = (is) => {
-    says.textContent = is ? means : '';
-    [ask.hidden, sure.hidden, cancel.hidden] = [is, !is, !is];
-    (is ? sure : ask).focus();
+// restoreButtons returns the button that restores a version, and those of its confirmation.
+function restoreButtons(then, now, message, restore) {
+  const [what, effect] = !then.version ? ['Delete', 'The key will be deleted.']
+    : now.version ? ['Restore', 'This version will replace the current value.']
+      : ['Restore', 'The key will be recreated with this value.'];
+  const start = button(what, () => mayLeave() && showConfirmation(true));
+  const confirm = button(withLabel(what), restore);
+  const cancel = button('Cancel', () => showConfirmation(false));
+  const showConfirmation = (shown) => {
+    message.textContent = shown ? effect : '';
+    [start.hidden, confirm.hidden, cancel.hidden] = [shown, !shown, !shown];
+    (shown ? confirm : start).focus();
   };
-  sure.className = 'save';
-  sure.hidden = cancel.hidden = true;
-  return [ask, sure, cancel];
+  confirm.className = 'save';
+  confirm.hidden = cancel.hidden = true;
+  return [start, confirm, cancel];
 }
 
 function column(title, value, other) {
   const text = textOf(value);
   const comparable = value.whole && other.whole && other.version && textOf(other) !== null;
   return make('div', {}, make('p', { class: 'where' }, make('strong', {}, title),
-    ` ${about(value)}${value.whole ? '' : ', of which this is the beginning'}`),
-  ...(value.version === null ? [] : [text === null ? bytesOf(value)
+    ` ${describe(value)}${value.whole ? '' : ', truncated'}`),
+  ...(value.version === null ? [] : [text === null ? hexDump(value)
     : box(...(comparable ? marked(text, textOf(other)) : visible(text)))]));
 }
 
-// marked returns a text for people, with a mark around what another text doesn't have.
+// marked renders text, and highlights the words between the prefix and the suffix that it shares
+// with other.
 function marked(text, other) {
   const [words, others] = [text, other].map((t) => t.split(/\b/));
   const most = Math.min(words.length, others.length);
-  let before = 0; // words that both begin with
+  let before = 0; // length of the common prefix, in words
   while (before < most && words[before] === others[before]) {
     before++;
   }
-  let behind = 0;
-  while (behind < most - before && words.at(-1 - behind) === others.at(-1 - behind)) {
-    behind++;
+  let after = 0;
+  while (after < most - before && words.at(-1 - after) === others.at(-1 - after)) {
+    after++;
   }
   const part = (from, to) => visible(words.slice(from, to).join(''));
-  const end = words.length - behind;
+  const end = words.length - after;
   return [...part(0, before), make('mark', {}, ...part(before, end)), ...part(end)];
 }

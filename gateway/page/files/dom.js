@@ -1,5 +1,5 @@
-// Builds what the page shows. Text stays text: nothing here, or elsewhere in the page, makes HTML
-// of it.
+// DOM helpers. Keys and values only ever become text nodes: nothing here, or elsewhere in the page,
+// parses a string as HTML.
 
 const svgSpace = 'http://www.w3.org/2000/svg';
 const svgTags = ['g', 'path', 'text', 'title', 'tspan', 'polyline', 'polygon'];
@@ -19,8 +19,8 @@ export function make(tag, attributes = {}, ...children) {
 
 const shown = new WeakMap();
 
-// changed reports whether an element shows other data than the last time. Nothing that stays the
-// same is drawn again: it may be selected, or read aloud.
+// changed reports whether data differs from the last call for this element. Callers skip unchanged
+// content, because rendering it again would clear a selection or interrupt a screen reader.
 export function changed(element, data) {
   const text = JSON.stringify(data);
   const before = shown.get(element);
@@ -30,8 +30,8 @@ export function changed(element, data) {
 
 const unseen = /(?:[^\P{C}\n\t]|[^\P{Z} ])+/gu;
 
-// visible returns text for people, with a mark in place of what can't be seen, or turns the text
-// around it, or only looks like a space.
+// visible returns text as nodes, with a marker in place of control characters, bidirectional
+// overrides, and characters that only look like a space.
 export function visible(text) {
   const parts = [];
   let from = 0;
@@ -45,12 +45,12 @@ export function visible(text) {
 function nameOf(characters) {
   return Array.from(characters, (c) => {
     const code = c.codePointAt(0);
-    return code < 0x20 ? String.fromCodePoint(0x2400 + code) // a picture of it, such as ␍
+    return code < 0x20 ? String.fromCodePoint(0x2400 + code) // its Unicode control picture, such as ␍
       : `‹${code.toString(16).toUpperCase().padStart(4, '0')}›`;
   }).join('');
 }
 
-// size writes a number of bytes.
+// size formats a number of bytes.
 export function size(bytes) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
   let unit = 0;
@@ -60,4 +60,4 @@ export function size(bytes) {
   return `${unit === 0 ? bytes : bytes.toFixed(1)} ${units[unit]}`;
 }
 
-export const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+export const integer = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });

@@ -1,32 +1,32 @@
-// Edits a value. It is written only if nobody else has written it since it was shown.
+// Edits a value. The write is conditional on the version that was shown, so no update is lost.
 import { make, visible } from './dom.js';
-import { present, textOf, write } from './stored.js';
+import { readCurrent, textOf, write } from './kv.js';
 
 const label = document.querySelector('#label')?.textContent;
 
-// here names the cluster behind what a button does, so that nobody writes to the wrong one.
-export const here = (what) => (label ? `${what} in ${label}` : what);
+// withLabel adds the cluster's -label to a button's text, so that nobody writes to the wrong cluster.
+export const withLabel = (what) => (label ? `${what} in ${label}` : what);
 
-// edit has a value edited in place. It ends with done, which gets the news.
-export function edit(value, place, done) {
+// edit shows an editor in container. When it closes, it calls done with a message for the user.
+export function edit(value, container, done) {
   if (value.flags) {
     done(losesFlags(value));
     return;
   }
   const area = make('textarea', { 'aria-label': 'New value', spellcheck: 'false', rows: 12 });
-  // A text area has \n for each end of a line.
-  const ends = value.text.includes('\r\n') ? '\r\n' : '\n';
-  const text = () => area.value.replaceAll('\n', ends);
+  // A textarea normalizes line endings to \n.
+  const lineEnding = value.text.includes('\r\n') ? '\r\n' : '\n';
+  const text = () => area.value.replaceAll('\n', lineEnding);
   area.defaultValue = value.text;
   if (text() !== value.text) {
-    done('It can\'t be edited here, as its lines end in different ways. Save it as a file.');
+    done('This value can\'t be edited here because it has mixed line endings. Download it instead.');
     return;
   }
-  const says = make('div', { role: 'alert' });
-  const button = make('button', { class: 'save' }, here('Save'));
+  const message = make('div', { role: 'alert' });
+  const button = make('button', { class: 'save' }, withLabel('Save'));
   const cancel = make('button', { type: 'button' }, 'Cancel');
-  const form = make('form', {}, says, area, make('p', { class: 'actions' }, button, cancel));
-  place.replaceChildren(form);
+  const form = make('form', {}, message, area, make('p', { class: 'actions' }, button, cancel));
+  container.replaceChildren(form);
   area.setSelectionRange(0, 0);
   area.focus();
 
@@ -38,15 +38,15 @@ export function edit(value, place, done) {
       await write(value, text());
       done('Saved.');
     } catch (problem) {
-      const now = problem.status === 412 ? await present(value.key).catch(() => null) : null;
+      const now = problem.status === 412 ? await readCurrent(value.key).catch(() => null) : null;
       if (now?.version && now.whole && textOf(now) === text()) {
-        done('Saved.'); // an earlier try has worked, and its answer got lost
+        done('Saved.'); // an earlier attempt succeeded, but its response was lost
       } else if (now) {
         value = { ...value, ...now };
-        says.replaceChildren(...conflict(now));
+        message.replaceChildren(...conflict(now));
         button.hidden = Boolean(now.flags);
       } else {
-        says.replaceChildren(make('p', {}, failure(problem)));
+        message.replaceChildren(make('p', {}, failure(problem)));
       }
     }
     button.disabled = false;
@@ -54,32 +54,32 @@ export function edit(value, place, done) {
 }
 
 const losesFlags = ({ flags }) =>
-  `It would lose its flags here. Write it with consul kv put -flags=${flags}.`;
+  `Editing here would reset the key's flags. Use consul kv put -flags=${flags}.`;
 
-// failure says what a problem means for a write.
+// failure returns the message for a write that failed, or whose outcome is unknown.
 export const failure = (problem) => `${problem.outcome === 'none' ? 'Nothing was written'
-  : 'This may have been written, or not'}: ${problem.message}.`;
+  : 'The write may or may not have been committed'}: ${problem.message}.`;
 
-// conflict says what somebody else has done. The next click on the button is about that.
+// conflict describes a concurrent write. The next save is conditional on that write's version.
 function conflict(now) {
   if (now.version === null) {
     return [make('p', {}, 'Somebody else has deleted this key since you opened it. Nothing was ' +
-      'written. Save again to bring it back with your text.')];
+      'written. Save again to recreate it with your text.')];
   }
-  const text = textOf(now) ?? '(bytes that are no text)';
+  const text = textOf(now) ?? '(binary data)';
   return [make('p', {}, 'Somebody else has changed this key since you opened it. Nothing was ' +
-    'written. Now it has this value:'),
+    'written. The current value is:'),
   make('pre', { tabindex: 0 }, ...visible(text), now.whole ? '' : ' …'),
   make('p', {}, now.flags ? losesFlags(now)
     : 'Your text is still below. Save again to replace the value above with it.')];
 }
 
-// unsaved reports whether there is a text that would get lost.
+// unsaved reports whether the user has typed something that isn't saved.
 export function unsaved() {
   const area = document.querySelector('#value textarea');
   return area !== null && area.value !== area.defaultValue;
 }
 
-// mayLeave asks the user before a text gets lost.
-export const mayLeave = () => !unsaved() || confirm('Leave without saving your text?');
+// mayLeave asks for confirmation before unsaved input is discarded.
+export const mayLeave = () => !unsaved() || confirm('Discard your unsaved changes?');
 addEventListener('beforeunload', (event) => unsaved() && event.preventDefault());

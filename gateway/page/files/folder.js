@@ -1,33 +1,33 @@
-// Shows the names in a folder of keys, a page at a time: there may be a hundred thousand.
-import { ask, askForKeys, askForToken, hasToken, pathOf } from './ask.js';
+// Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
+import { request, requestWithToken, showTokenForm, hasToken, pathOf } from './api.js';
 import { make, visible } from './dom.js';
 
-const place = document.querySelector('#folder');
-let shown = null; // the folder
+const container = document.querySelector('#folder');
+let shown = null; // the folder that is listed
 
 // showFolder shows a folder, such as app/, and marks the key that is open.
 export async function showFolder(folder, key) {
   if (folder !== shown || key === '') {
     shown = folder;
     const list = make('ul');
-    place.replaceChildren(make('p', { class: 'path' }, ...waysUp(folder)), list);
+    container.replaceChildren(make('p', { class: 'path' }, ...breadcrumbs(folder)), list);
     await addPage(folder, list);
   }
-  for (const link of place.querySelectorAll('li a')) {
+  for (const link of container.querySelectorAll('li a')) {
     link.ariaCurrent = link.dataset.key === key ? 'true' : null;
   }
 }
 
 export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 
-// showNewKey shows the folder of a key that wasn't there before.
-export function showNewKey(key) {
+// reloadFolder lists the folder of a key again, after the key was created or deleted.
+export function reloadFolder(key) {
   shown = null;
   return showFolder(folderOf(key), key);
 }
 
-// waysUp returns a link to each folder above, and to this one.
-function waysUp(folder) {
+// breadcrumbs returns a link to each folder above, and to this one.
+function breadcrumbs(folder) {
   const names = folder.split('/').slice(0, -1);
   return [make('a', { href: '?' }, 'All keys'), ...names.flatMap((name, i) => [' / ',
     make('a', { href: to('folder', names.slice(0, i + 1).join('/') + '/') }, ...visible(name))])];
@@ -40,8 +40,8 @@ async function addPage(folder, list, token = '') {
   const say = (...text) => list.append(make('li', {}, ...text));
   const wantToken = (why) => {
     say(why);
-    shown = null; // so that the next try asks again
-    askForToken();
+    shown = null; // so that the next call loads the list again
+    showTokenForm();
   };
   try {
     const { names, headers } = await read(`${pathOf('v1/kv/', folder)}?${query}`);
@@ -68,30 +68,30 @@ async function addPage(folder, list, token = '') {
     }
   } catch (problem) {
     shown = null;
-    say(`The names can't be shown: ${problem.message}`);
+    say(`Can't list the keys: ${problem.message}`);
   }
 }
 
-// needsToken reports whether there may be keys that nobody without a token hears of. The gateway
-// leaves them out of a list, but refuses a log that would lack them.
+// needsToken reports whether there may be keys that are hidden without a token. The gateway
+// silently filters them out of a list, but responds with 403 to a log that would lack them.
 async function needsToken(folder) {
   if (hasToken()) {
     return false;
   }
   try {
-    await ask(`${pathOf('log/', folder)}?since=${Date.now() / 1000}`);
+    await request(`${pathOf('log/', folder)}?since=${Date.now() / 1000}`);
     return false;
   } catch (problem) {
     return problem.status === 403;
   }
 }
 
-// quoted returns a name as a shell takes it: it may have spaces, or a command in it.
+// quoted quotes a name for the shell: it may contain spaces or a command substitution.
 const quoted = (name) => (/^[\w./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`);
 
 async function read(path) {
   try {
-    const answer = await askForKeys(path);
+    const answer = await requestWithToken(path);
     return { names: await answer.json(), headers: answer.headers };
   } catch (problem) {
     if (problem.status === 404) { // there are none, or the token may see none

@@ -1,33 +1,33 @@
-// Shows one key: the nodes that store it, its value, and its changes.
-import { ask } from './ask.js';
+// Shows one key: its replicas, its value, and its history.
+import { request } from './api.js';
 import { make, visible } from './dom.js';
-import { changesOf } from './past.js';
+import { historyOf } from './history.js';
 import { showOwners } from './ring.js';
-import { news, showValue } from './value.js';
+import { notice, showValue } from './value.js';
 
-const place = document.querySelector('#value');
+const container = document.querySelector('#value');
 
-// showKey shows a key, or none if it is empty. Answers about an earlier key go to elements that
-// are not in the page any more.
+// showKey shows a key, or none if it is empty. Late responses for the previous key update
+// detached elements, so they do no harm.
 export function showKey(key) {
-  place.hidden = key === '';
+  container.hidden = key === '';
   showOwners(null);
   if (key === '') {
-    place.replaceChildren();
+    container.replaceChildren();
     return;
   }
   const title = make('h2', { tabindex: -1 }, ...visible(key));
   const where = make('p', { class: 'where' });
   const value = make('div');
-  place.replaceChildren(title, where, news, value, changesOf(key, value));
+  container.replaceChildren(title, where, notice, value, historyOf(key, value));
   title.focus();
-  showWhere(key, where);
+  showReplicas(key, where);
   showValue(key, value);
 }
 
-async function showWhere(key, where) {
+async function showReplicas(key, where) {
   try {
-    const answer = await ask(`ring/owners?${new URLSearchParams({ key })}`);
+    const answer = await request(`ring/owners?${new URLSearchParams({ key })}`);
     const { owners } = await answer.json();
     if (!where.isConnected) {
       return;
@@ -37,8 +37,8 @@ async function showWhere(key, where) {
       ...(owner.passing ? [] : [' (down)'])]);
     const last = names.pop();
     const list = names.flatMap((name, i) => (i > 0 ? [', ', ...name] : name));
-    where.replaceChildren('On ', ...list, ...(list.length > 0 ? [' and '] : []), ...last, '.');
+    where.replaceChildren('Replicas: ', ...list, ...(list.length > 0 ? [' and '] : []), ...last, '.');
   } catch (problem) {
-    where.textContent = `Where it lives isn't known: ${problem.message}.`;
+    where.textContent = `Can't look up the replicas: ${problem.message}.`;
   }
 }

@@ -1,15 +1,15 @@
-// Starts the page, and keeps it up to date. An address such as ?key=app/greeting opens a key, and
-// ?folder=app/ a folder. Links to them stay in the page.
-import { takeTokens } from './ask.js';
-import { followCluster } from './cluster.js';
+// Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key, and
+// ?folder=app/ a folder. Such links are followed without a reload.
+import { onToken } from './api.js';
+import { refreshCluster } from './cluster.js';
 import { mayLeave, unsaved } from './edit.js';
-import { followTraffic } from './traffic.js';
+import { refreshTraffic } from './traffic.js';
 import { folderOf, showFolder } from './folder.js';
 import { showKey } from './key.js';
 
 const find = (id) => document.querySelector(id);
 
-// repeat does something every few seconds. What fails is tried again.
+// repeat calls work every few seconds, also after it has failed.
 async function repeat(seconds, work) {
   for (;;) {
     await work().catch(console.warn);
@@ -17,7 +17,7 @@ async function repeat(seconds, work) {
   }
 }
 
-let opened; // the address that the page shows
+let opened; // the URL that the page shows
 
 function open() {
   opened = location.href;
@@ -47,12 +47,12 @@ find('#find').addEventListener('submit', (event) => {
   event.preventDefault();
   go(`?${new URLSearchParams(new FormData(event.target))}`);
 });
-takeTokens(() => unsaved() || open()); // a text may wait for the token to be saved
+onToken(() => unsaved() || open()); // unsaved input may be waiting for this token
 
-await followCluster(); // what is above the keys has its height now, and pushes them nowhere
+await refreshCluster(); // first, so that the keys below it don't shift once they are shown
 open();
-repeat(2, followCluster);
-repeat(5, followTraffic);
+repeat(2, refreshCluster);
+repeat(5, refreshTraffic);
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.
 fetch('ui/', { method: 'HEAD' }).then((answer) => { find('#consul').hidden = !answer.ok; });

@@ -1,10 +1,10 @@
-// Draws the ring: an arc for each node, as long as its part of the data, beside those of its zone.
-// An arc that isn't full shows a node that still gets data.
+// Draws the ring: an arc for each node, proportional to its slots and grouped by zone.
+// A partly filled arc is a node that is still receiving data in a rebalance.
 import { changed, make } from './dom.js';
 
 const ring = document.querySelector('#ring');
 const radius = 100;
-const most = 12; // names that fit around the ring: of nodes, else of zones
+const maxLabels = 12; // with more nodes than this, the zones are labelled instead
 
 export function drawRing({ nodes, move }) {
   const held = nodes.filter((node) => node.slots > 0)
@@ -14,14 +14,14 @@ export function drawRing({ nodes, move }) {
     markOwners();
   }
   for (const node of held) {
-    const whole = node.slots_owned - node.slots_unsettled; // more if it also gives some away
-    const full = move && node.version ? Math.min(whole / node.slots, 1) : 1;
+    const settled = node.slots_owned - node.slots_unsettled; // includes slots that it is handing off
+    const full = move && node.version ? Math.min(settled / node.slots, 1) : 1;
     const arc = ring.querySelector(`[data-node="${CSS.escape(node.id)}"] .full`);
     arc.setAttribute('stroke-dasharray', `${100 * full} 200`);
   }
   const up = nodes.filter((node) => node.state === 'up').length;
   const all = up === nodes.length;
-  const [large, small] = move ? [`${Math.floor(100 * move.progress)} %`, 'has moved']
+  const [large, small] = move ? [`${Math.floor(100 * move.progress)} %`, 'rebalanced']
     : [all ? `${up}` : `${up} of ${nodes.length}`, nodes.length === 1 ? 'node up' : 'nodes up'];
   const middle = ring.querySelector('#middle');
   if (changed(middle, [large, small])) {
@@ -35,7 +35,7 @@ const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
 
 function arcsOf(nodes) {
   const slots = nodes.reduce((sum, node) => sum + node.slots, 0);
-  // Parts of the circle stay free before each node, and more of it where a zone begins.
+  // There is a gap before each node, and a wider one where a zone begins.
   const free = nodes.map((node, i) => (nodes.length === 1 ? 0
     : node.zone === nodes.at(i - 1).zone ? Math.min(0.012, 0.2 / nodes.length) : 0.03));
   const full = 1 - free.reduce((sum, part) => sum + part, 0);
@@ -48,7 +48,7 @@ function arcsOf(nodes) {
     ofNodes.set(node.id, [from, at]);
     ofZones.set(node.zone, [ofZones.get(node.zone)?.[0] ?? from, at]);
   });
-  const names = [ofNodes, ofZones].find((names) => names.size <= most) ?? [];
+  const names = [ofNodes, ofZones].find((names) => names.size <= maxLabels) ?? [];
   return [...nodes.map((node) => arcOf(node, ...ofNodes.get(node.id))),
     ...Array.from(names, ([text, [from, to]]) => nameOf(text, (from + to) / 2))];
 }

@@ -1,36 +1,36 @@
-// Shows how many requests this gateway had in the last ten minutes, and how long the nodes took.
-import { ask } from './ask.js';
-import { make, whole } from './dom.js';
+// Charts this gateway's request rate and latency (p50 and p99) over the last ten minutes.
+import { request } from './api.js';
+import { make, integer } from './dom.js';
 
 const find = (id) => document.querySelector(id);
 const steps = 120;
 
-export async function followTraffic() {
-  const answer = await ask('traffic', { signal: AbortSignal.timeout(5000) });
+export async function refreshTraffic() {
+  const answer = await request('traffic', { signal: AbortSignal.timeout(5000) });
   const { points } = await answer.json();
   const now = points.at(-1);
   if (!now) {
     return;
   }
-  const most = Math.max(...points.map((point) => point.requests));
+  const peak = Math.max(...points.map((point) => point.requests));
   const failing = points.some((point) => point.failed > 0);
-  caption(find('#rate'), rate(now.requests), 'requests a second',
-    now.failed > 0 ? `${rate(now.failed)} of them fail` : `${rate(most)} at most in ten minutes`);
+  caption(find('#rate'), rate(now.requests), 'requests per second',
+    now.failed > 0 ? `Errors: ${rate(now.failed)} per second` : `Peak in 10 minutes: ${rate(peak)}`);
   draw(find('#rates'), points, { requests: 'main', ...(failing && { failed: 'bad' }) });
-  caption(find('#latency'), now.median ? time(now.median) : '–', 'for half of the answers',
-    now.p99 ? `${time(now.p99)} for 99 in 100` : 'No requests now');
+  caption(find('#latency'), now.median ? time(now.median) : '–', 'p50 latency',
+    now.p99 ? `p99: ${time(now.p99)}` : 'p99: –');
   draw(find('#latencies'), points, { p99: 'slow', median: 'main' });
 }
 
-const rate = (n) => (n === 0 || n >= 10 ? whole.format(n) : n.toFixed(1));
-const time = (s) => (s >= 1 ? `${s.toFixed(1)} s` : s >= 0.01 ? `${whole.format(1000 * s)} ms`
+const rate = (n) => (n === 0 || n >= 10 ? integer.format(n) : n.toFixed(1));
+const time = (s) => (s >= 1 ? `${s.toFixed(1)} s` : s >= 0.01 ? `${integer.format(1000 * s)} ms`
   : `${(1000 * s).toFixed(1)} ms`);
 
 function caption(element, number, what, more) {
   element.replaceChildren(make('strong', {}, number), ` ${what}`, make('span', {}, more));
 }
 
-// draw draws a line for each of the names, all to the same scale. Now is at the right.
+// draw draws a line for each of the names, all to the same scale. The newest point is at the right.
 function draw(svg, points, lines) {
   const top = Math.max(...Object.keys(lines).flatMap((name) => points.map((p) => p[name]))) || 1;
   const first = steps - points.length + 1;

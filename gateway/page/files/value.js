@@ -1,66 +1,67 @@
-// Shows the value of a key. A large one is read and shown in parts, so that the page stays quick.
+// Shows the value of a key. A large one is read and shown in parts, so that the page stays responsive.
 import { make, size, visible } from './dom.js';
 import { edit } from './edit.js';
-import { showNewKey } from './folder.js';
-import { firstPart, plainBytes, read, rest, textOf } from './stored.js';
+import { reloadFolder } from './folder.js';
+import { previewBytes, octetStream, read, readAll, textOf } from './kv.js';
 
-const readAtFirst = 1 << 20; // bytes
+const maxEditBytes = 1 << 20; // bytes
 
-// What has just happened to the value. This element stays, so that screen readers notice.
-export const news = make('p', { role: 'status' });
+// notice reports the result of the last action. It is a live region, and is reused so that screen
+// readers announce it.
+export const notice = make('p', { role: 'status' });
 
-// showValue shows the value of a key in place, and says what has happened to it.
-export async function showValue(key, place, what = '') {
-  const editIt = (value) => edit(value, place,
-    (what) => showWritten(key, place, what, !value.version));
-  news.textContent = what;
+// showValue shows the value of a key in container, with what as the notice.
+export async function showValue(key, container, what = '') {
+  const editIt = (value) => edit(value, container,
+    (what) => showWritten(key, container, what, !value.version));
+  notice.textContent = what;
   try {
-    show(await read(key, readAtFirst), place, editIt);
+    show(await read(key, maxEditBytes), container, editIt);
   } catch (problem) {
     if (problem.status === 404) {
-      place.replaceChildren(make('p', {}, 'It has no value.'),
+      container.replaceChildren(make('p', {}, 'This key doesn\'t exist.'),
         button('Give it a value', () => editIt({ key, text: '' })));
     } else {
-      place.replaceChildren(make('p', {}, `The value can't be shown: ${problem.message}`));
+      container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
       return;
     }
   }
-  place.dispatchEvent(new Event('shown'));
+  container.dispatchEvent(new Event('shown'));
 }
 
-// showWritten shows a value that the user has changed, and the names beside it if they have, too.
-export async function showWritten(key, place, what, names) {
-  await showValue(key, place, what);
-  place.querySelector('button')?.focus({ preventScroll: true }); // which the user had clicked on
-  if (names) {
-    showNewKey(key);
+// showWritten shows a value that the user has changed, and with reloadList also the key list.
+export async function showWritten(key, container, what, reloadList) {
+  await showValue(key, container, what);
+  container.querySelector('button')?.focus({ preventScroll: true }); // the focused button is gone
+  if (reloadList) {
+    reloadFolder(key);
   }
 }
 
-// about says in a few words what a value is.
-export const about = (value) => (value.version === null ? 'no value' : [size(value.size),
-  ...(value.type === plainBytes ? [] : [value.type]),
+// describe returns a value's size, type, expiry time and flags.
+export const describe = (value) => (value.version === null ? 'no value' : [size(value.size),
+  ...(value.type === octetStream ? [] : [value.type]),
   ...(value.expires ? [`expires ${new Date(value.expires).toLocaleString()}`] : []),
   ...(value.flags ? [`flags ${value.flags}`] : []),
-  ...(textOf(value) === null ? ['no text'] : [])].join(', '));
+  ...(textOf(value) === null ? ['binary'] : [])].join(', '));
 
-function show(value, place, editIt) {
+function show(value, container, editIt) {
   const text = textOf(value);
   const actions = make('p', { class: 'actions' });
-  place.replaceChildren(text === null ? bytesOf(value) : textBox(value, actions), actions);
+  container.replaceChildren(text === null ? hexDump(value) : textBox(value, actions), actions);
   if (value.whole && text !== null) {
     actions.prepend(button('Edit', () => editIt({ ...value, text })));
   }
-  actions.append(button('Save as a file', () => download(value)),
-    make('span', {}, about(value),
-      text === null || value.whole ? '' : ', too large to be edited here'));
-  if (value.whole && value.size <= firstPart) {
-    follow(value, place, actions);
+  actions.append(button('Download', () => download(value)),
+    make('span', {}, describe(value),
+      text === null || value.whole ? '' : ', too large to edit here'));
+  if (value.whole && value.size <= previewBytes) {
+    follow(value, container, actions);
   }
 }
 
-// follow shows the value again once it has changed, as long as the page shows it.
-async function follow({ key, version }, place, shown) {
+// follow polls a value while it is displayed, and shows it again once it has changed.
+async function follow({ key, version }, container, shown) {
   for (;;) {
     await new Promise((resolve) => setTimeout(resolve, 5000));
     if (!shown.isConnected) {
@@ -69,7 +70,7 @@ async function follow({ key, version }, place, shown) {
     const status = document.hidden ? 304 : await read(key, 0, { 'If-None-Match': version })
       .then(() => 200, (problem) => problem.status);
     if (shown.isConnected && (status === 200 || status === 404)) {
-      showValue(key, place, 'It has just changed.');
+      showValue(key, container, 'The key has just changed.');
       return;
     }
   }
@@ -83,7 +84,7 @@ export function button(text, action) {
       await action();
     } catch (problem) {
       b.after(make('span', { role: 'alert' }, problem.status === 412
-        ? 'The value has changed: look at the key again.' : `That failed: ${problem.message}`));
+        ? 'The value has changed: open the key again.' : `Failed: ${problem.message}`));
     }
     b.disabled = false;
   });
@@ -92,7 +93,7 @@ export function button(text, action) {
 
 export const box = (...text) => make('pre', { tabindex: 0, 'aria-label': 'Value' }, ...text);
 
-export function bytesOf({ bytes, size: all }) {
+export function hexDump({ bytes, size: all }) {
   const first = Array.from(bytes.subarray(0, 256), (b) => b.toString(16).padStart(2, '0'));
   return box(`${first.join(' ')}${all > first.length ? ' …' : ''}`);
 }
@@ -103,9 +104,9 @@ function textBox(value, actions) {
   const shown = box();
   let at = 0;
   const more = button('', async () => {
-    const end = Math.max(2 * at, firstPart);
+    const end = Math.max(2 * at, previewBytes);
     if (end > value.bytes.length && !value.whole) {
-      Object.assign(value, await rest(value));
+      Object.assign(value, await readAll(value));
     }
     shown.append(...visible(decoder.decode(value.bytes.subarray(at, end), { stream: true })));
     at = Math.min(end, value.size);
@@ -118,8 +119,8 @@ function textBox(value, actions) {
 }
 
 export async function download(value) {
-  const { bytes } = await rest(value);
-  const file = new Blob([bytes], { type: plainBytes }); // otherwise browsers change the name
+  const { bytes } = await readAll(value);
+  const file = new Blob([bytes], { type: octetStream }); // otherwise browsers change the name
   const link = make('a', {
     href: URL.createObjectURL(file), download: value.key.split('/').pop() || 'value',
   });

@@ -1,6 +1,7 @@
-// Asks the gateway. All addresses are relative to the page.
+// Sends requests to the gateway, with the user's ACL token where keys are involved. All URLs are
+// relative to the page.
 
-// A Problem is an answer that says no. Its message has the gateway's own words.
+// A Problem is an error response. Its message is the gateway's own.
 export class Problem extends Error {
   constructor(response, text) {
     let problem = {};
@@ -10,14 +11,14 @@ export class Problem extends Error {
       // Consul's API answers in plain text, and a proxy may say anything.
     }
     const plain = text.length < 1000 && !text.includes('<') && text.trim();
-    super(problem.detail || plain || `the answer was ${response.status} ${response.statusText}`);
+    super(problem.detail || plain || `HTTP ${response.status} ${response.statusText}`);
     this.status = response.status;
     this.headers = response.headers;
     this.outcome = problem.outcome; // "none" if nothing was written
   }
 }
 
-export async function ask(path, options) {
+export async function request(path, options) {
   const response = await fetch(path, { cache: 'no-store', redirect: 'error', ...options });
   if (!response.ok) {
     throw new Problem(response, await response.text());
@@ -28,41 +29,42 @@ export async function ask(path, options) {
 const form = document.querySelector('#token');
 const secret = form.querySelector('input');
 
-export const askForToken = () => { form.hidden = false; };
+export const showTokenForm = () => { form.hidden = false; };
 export const hasToken = () => Boolean(sessionStorage.getItem('token'));
 
-// takeTokens keeps each token that the user gives for as long as the tab is there, and calls use.
-export function takeTokens(use) {
+// onToken stores each token that the user enters in the tab's session storage, and then calls use.
+export function onToken(use) {
   form.addEventListener('submit', (event) => {
     event.preventDefault();
     sessionStorage.setItem('token', secret.value.trim());
     secret.value = '';
-    form.hidden = true; // until the gateway wants another one
+    form.hidden = true; // until the gateway responds with 403
     use();
   });
 }
 
-// askForKeys also sends the token of this tab.
-export async function askForKeys(path, options = {}) {
+// requestWithToken also sends the token of this tab.
+export async function requestWithToken(path, options = {}) {
   const headers = new Headers(options.headers);
   if (hasToken()) {
     headers.set('X-Consul-Token', sessionStorage.getItem('token'));
   }
   try {
-    return await ask(path, { ...options, headers });
+    return await request(path, { ...options, headers });
   } catch (problem) {
     if (problem.status === 403) {
-      askForToken();
+      showTokenForm();
     }
     throw problem;
   }
 }
 
-// pathOf returns the path of a key below a prefix. Browsers would follow dots in it.
+// pathOf returns the path of a key below a prefix. It refuses "." and ".." segments: the browser
+// would resolve them, and request another key.
 export function pathOf(prefix, key) {
   const parts = key.split('/');
   if (parts.includes('.') || parts.includes('..')) {
-    throw new Error('a key has no part that is "." or ".."');
+    throw new Error('a key must not have a path segment "." or ".."');
   }
   return prefix + parts.map((part) => encodeURIComponent(part.toWellFormed())).join('/');
 }
