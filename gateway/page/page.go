@@ -9,7 +9,8 @@
 //	files/traffic.js   request rate, p50 and p99 latency           /traffic
 //	files/folder.js    the key list                                /v1/kv/?keys
 //	files/key.js       one key and its replicas                    /ring/owners
-//	files/value.js     its value; edit.js changes it               /kv/
+//	files/value.js     its value                                   /kv/
+//	files/create.js    with edit.js and delete.js: the writes      /kv/
 //	files/history.js   its changes                                 /log/
 //	files/compare.js   a past version, and restoring it            /at/, /undo/
 //

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -21,29 +22,13 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/page"
 	"ringkv/gateway/record"
+	"ringkv/gateway/traffic"
 	"ringkv/integration/browser"
 )
 
 // Users browse the history of keys and restore old versions. Their unsaved input is never lost.
 func TestPast(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes a browser, and up to a minute: go test -run TestPast ./gateway/page/")
-	}
-	if _, err := exec.LookPath("chromium"); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skip("it needs chromium: apt-get install chromium")
-	}
-	b, err := browser.Start(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	b := startBrowser(t)
 	for name, test := range map[string]func(*user){
 		"a value is restored":       restoresValue,
 		"a restore conflicts":       restoreConflicts,
@@ -70,7 +55,7 @@ func restoresValue(u *user) {
 	u.put("app/x", faulty)
 	u.open("app/x")
 	u.await(`all('summary').join().match(/ put 18 B/g).length === 2`)
-	u.press("Tab", "Tab", "Tab", "Tab", "Tab", "Enter") // the value, two buttons, two changes
+	u.press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter") // the value, three buttons, two changes
 	u.await(`all('.beside pre').join('|') === '{\n  "port": 5432\n}|{\n  "port": 5433\n}'`)
 	u.await(`all('mark').join() === '5432,5433'`)
 	u.press("Tab", "Tab", "Tab", "Enter") // two values
@@ -228,6 +213,7 @@ func (u *user) changeOften(times int) {
 func readsMessages(u *user) {
 	u.put("app/x", old)
 	u.open("app/never")
+	u.await(`/^1.2 ms p50 latency\s+p99: 32 ms$/.test(all('#latency')[0])`)
 	u.await(`all('#changes').join().includes('No changes since')`)
 	u.open("it's/$(x)/")
 	u.await(`all('#folder li').join().startsWith("No keys here.,ringkv diff 'it'\\''s/$(x)/' shows")`)
@@ -247,6 +233,29 @@ func readsMessages(u *user) {
 	}
 }
 
+func startBrowser(t *testing.T) *browser.Browser {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("it takes a browser, and up to a minute: go test ./gateway/page/")
+	}
+	if _, err := exec.LookPath("chromium"); err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatal(err)
+		}
+		t.Skip("it needs chromium: apt-get install chromium")
+	}
+	b, err := browser.Start(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return b
+}
+
 // A user has a tab with the page of a gateway of its own.
 type user struct {
 	*fake
@@ -262,6 +271,10 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	history.Mount(r, history.Options{Source: f, Store: f})
 	r.Get("/v1/kv/", f.names)
+	r.Get("/traffic", func(w http.ResponseWriter, _ *http.Request) error {
+		return httpapi.JSON(w, http.StatusOK, map[string][]traffic.Point{
+			"points": {{Requests: 20, Median: 0.0012, P99: 0.032}}})
+	})
 	if err := page.Mount(r, page.Options{}); err != nil {
 		t.Fatal(err)
 	}

@@ -84,6 +84,18 @@ func TestPage(t *testing.T) {
 		tab.typeText("proxied ")
 		tab.click(".save")
 		tab.await(`all('pre').startsWith('proxied')`)
+
+		tab.click("#new")
+		tab.typeText("new 100%?") // after app/
+		tab.click("#text")
+		tab.typeText("created")
+		tab.click("#create .save")
+		tab.await(`all('pre') === 'created' && all('#folder').includes('new 100%?')`)
+		tab.click("#delete")
+		tab.await(`all('#confirm .save') === 'Delete in Staging'`)
+		tab.click("#confirm .save")
+		tab.await(`all('[role=status]:not(h1)').startsWith('Deleted.') &&
+			all('#folder').includes('greeting') && !all('#folder').includes('new 100%?')`)
 	})
 	t.Run("on a phone, in the dark", func(t *testing.T) {
 		tab := openTab(t, b, "about:blank")

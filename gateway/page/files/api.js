@@ -64,7 +64,8 @@ export async function requestWithToken(path, options = {}) {
 export function pathOf(prefix, key) {
   const parts = key.split('/');
   if (parts.includes('.') || parts.includes('..')) {
-    throw new Error('a key must not have a path segment "." or ".."');
+    const error = new Error('a key must not have a path segment "." or ".."');
+    throw Object.assign(error, { outcome: 'none' });
   }
   return prefix + parts.map((part) => encodeURIComponent(part.toWellFormed())).join('/');
 }

@@ -35,7 +35,8 @@ export async function compare(change, container, done, conflict = false) {
     }
   };
   container.replaceChildren(
-    make('div', { class: 'beside' }, column('This version', then, now), column('Current', now, then)), message,
+    make('div', { class: 'beside' }, column('This version', then, now),
+      column('Current', now, then)), message,
     make('p', { class: 'actions' }, ...(same ? [] : restoreButtons(then, now, message, restore)),
       ...(then.version ? [button('Download', () => download(then))] : []),
       make('time', {}, change.time)));

@@ -76,8 +76,8 @@ function conflict(now) {
 
 // unsaved reports whether the user has typed something that isn't saved.
 export function unsaved() {
-  const area = document.querySelector('#value textarea');
-  return area !== null && area.value !== area.defaultValue;
+  return [...document.querySelectorAll('#value textarea, #value input')]
+    .some((field) => field.value !== field.defaultValue);
 }
 
 // mayLeave asks for confirmation before unsaved input is discarded.

@@ -30,10 +30,12 @@ export function reloadFolder(key) {
 function breadcrumbs(folder) {
   const names = folder.split('/').slice(0, -1);
   return [make('a', { href: '?' }, 'All keys'), ...names.flatMap((name, i) => [' / ',
-    make('a', { href: to('folder', names.slice(0, i + 1).join('/') + '/') }, ...visible(name))])];
+    make('a', { href: linkTo('folder', names.slice(0, i + 1).join('/') + '/') },
+      ...visible(name))])];
 }
 
-const to = (what, name) => `?${new URLSearchParams({ [what]: name })}`;
+// linkTo returns the page's URL for a key, a folder, or the form for a new key.
+export const linkTo = (what, name) => `?${new URLSearchParams({ [what]: name })}`;
 
 async function addPage(folder, list, token = '') {
   const query = new URLSearchParams({ keys: '', separator: '/', per_page: 200, next_token: token });
@@ -43,6 +45,10 @@ async function addPage(folder, list, token = '') {
     shown = null; // so that the next call loads the list again
     showTokenForm();
   };
+  if (folder.startsWith('/') || folder.includes('//')) { // /v1/kv/ would redirect to another folder
+    say('Keys with a leading or a double slash can\'t be listed. Look them up by name.');
+    return;
+  }
   try {
     const { names, headers } = await read(`${pathOf('v1/kv/', folder)}?${query}`);
     list.append(...names.map((name) => item(folder, name)));
@@ -103,7 +109,7 @@ async function read(path) {
 
 function item(folder, name) {
   const isFolder = name.endsWith('/') && name !== folder;
-  const attributes = isFolder ? { href: to('folder', name), class: 'folder' }
-    : { href: to('key', name), 'data-key': name };
+  const attributes = isFolder ? { href: linkTo('folder', name), class: 'folder' }
+    : { href: linkTo('key', name), 'data-key': name };
   return make('li', {}, make('a', attributes, ...visible(name.slice(folder.length) || name)));
 }

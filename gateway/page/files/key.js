@@ -1,5 +1,6 @@
 // Shows one key: its replicas, its value, and its history.
 import { request } from './api.js';
+import { createForm } from './create.js';
 import { make, visible } from './dom.js';
 import { historyOf } from './history.js';
 import { showOwners } from './ring.js';
@@ -7,9 +8,9 @@ import { notice, showValue } from './value.js';
 
 const container = document.querySelector('#value');
 
-// showKey shows a key, or none if it is empty. Late responses for the previous key update
-// detached elements, so they do no harm.
-export function showKey(key) {
+// showKey shows a key, or none if it is empty, with what as the notice. Late responses for the
+// previous key update detached elements, so they do no harm.
+export function showKey(key, what) {
   container.hidden = key === '';
   showOwners(null);
   if (key === '') {
@@ -22,7 +23,17 @@ export function showKey(key) {
   container.replaceChildren(title, where, notice, value, historyOf(key, value));
   title.focus();
   showReplicas(key, where);
-  showValue(key, value);
+  showValue(key, value, what);
+}
+
+// showCreateForm shows the form for a new key instead of a key. See createForm for the arguments.
+export function showCreateForm(initial, back, created) {
+  container.hidden = false;
+  showOwners(null);
+  container.replaceChildren(createForm(initial, back, created));
+  const name = container.querySelector('input');
+  name.focus();
+  name.setSelectionRange(initial.length, initial.length);
 }
 
 async function showReplicas(key, where) {

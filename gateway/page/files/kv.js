@@ -77,8 +77,13 @@ export async function write({ key, version, type, expires }, text) {
   // The body is a Blob because the browser would add a Content-Type for a string.
   const left = Math.max(Math.round((expires - Date.now()) / 1000), 10); // the minimum TTL
   const query = expires ? `?ttl=${left}s` : '';
-  await requestWithToken(pathOf('kv/', key) + query, { method: 'PUT', body: new Blob([text]), headers });
+  await requestWithToken(pathOf('kv/', key) + query,
+    { method: 'PUT', body: new Blob([text]), headers });
 }
+
+// remove deletes a key if it still has the version that was shown.
+export const remove = ({ key, version }) => requestWithToken(pathOf('kv/', key),
+  { method: 'DELETE', headers: preconditions(version) });
 
 export const octetStream = 'application/octet-stream'; // for values stored without a Content-Type
 

@@ -1,11 +1,11 @@
-// Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key, and
-// ?folder=app/ a folder. Such links are followed without a reload.
+// Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key,
+// ?folder=app/ a folder, and ?new=app/ the form for a new key. Such links need no reload.
 import { onToken } from './api.js';
 import { refreshCluster } from './cluster.js';
 import { mayLeave, unsaved } from './edit.js';
 import { refreshTraffic } from './traffic.js';
-import { folderOf, showFolder } from './folder.js';
-import { showKey } from './key.js';
+import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
+import { showCreateForm, showKey } from './key.js';
 
 const find = (id) => document.querySelector(id);
 
@@ -19,13 +19,27 @@ async function repeat(seconds, work) {
 
 let opened; // the URL that the page shows
 
-function open() {
+// open shows what the URL names. After a write, what is the notice, and the key list is reloaded.
+function open(what = '') {
   opened = location.href;
   const address = new URLSearchParams(location.search);
   const key = address.get('key') ?? '';
   find('#key').value = key || find('#key').value; // somebody may be typing there
-  showKey(key);
-  showFolder(address.get('folder') ?? folderOf(key), key);
+  const initial = address.get('new');
+  const folder = address.get('folder') ?? folderOf(initial ?? key);
+  find('#new').setAttribute('href', linkTo('new', folder));
+  if (initial === null) {
+    showKey(key, what);
+  } else {
+    showCreateForm(initial, linkTo('folder', folder), openCreated);
+  }
+  return what ? reloadFolder(key) : showFolder(folder, key);
+}
+
+// openCreated opens a new key in place of its form, so that Back skips the form.
+function openCreated(key) {
+  history.replaceState(null, '', linkTo('key', key));
+  open('Created.');
 }
 
 function go(address) {

@@ -1,7 +1,8 @@
 // Shows the value of a key. A large one is read and shown in parts, so that the page stays responsive.
+import { deleteButton } from './delete.js';
 import { make, size, visible } from './dom.js';
 import { edit } from './edit.js';
-import { reloadFolder } from './folder.js';
+import { linkTo, reloadFolder } from './folder.js';
 import { previewBytes, octetStream, read, readAll, textOf } from './kv.js';
 
 const maxEditBytes = 1 << 20; // bytes
@@ -12,15 +13,13 @@ export const notice = make('p', { role: 'status' });
 
 // showValue shows the value of a key in container, with what as the notice.
 export async function showValue(key, container, what = '') {
-  const editIt = (value) => edit(value, container,
-    (what) => showWritten(key, container, what, !value.version));
   notice.textContent = what;
   try {
-    show(await read(key, maxEditBytes), container, editIt);
+    show(await read(key, maxEditBytes), container);
   } catch (problem) {
     if (problem.status === 404) {
       container.replaceChildren(make('p', {}, 'This key doesn\'t exist.'),
-        button('Give it a value', () => editIt({ key, text: '' })));
+        make('a', { class: 'button', href: linkTo('new', key) }, 'Create it'));
     } else {
       container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
       return;
@@ -31,8 +30,11 @@ export async function showValue(key, container, what = '') {
 
 // showWritten shows a value that the user has changed, and with reloadList also the key list.
 export async function showWritten(key, container, what, reloadList) {
+  if (!container.isConnected) { // the user has opened another key meanwhile
+    return;
+  }
   await showValue(key, container, what);
-  container.querySelector('button')?.focus({ preventScroll: true }); // the focused button is gone
+  container.querySelector('button, .button')?.focus({ preventScroll: true }); // the focused button is gone
   if (reloadList) {
     reloadFolder(key);
   }
@@ -45,14 +47,15 @@ export const describe = (value) => (value.version === null ? 'no value' : [size(
   ...(value.flags ? [`flags ${value.flags}`] : []),
   ...(textOf(value) === null ? ['binary'] : [])].join(', '));
 
-function show(value, container, editIt) {
+function show(value, container) {
   const text = textOf(value);
   const actions = make('p', { class: 'actions' });
+  const done = (reloadList) => (what) => showWritten(value.key, container, what, reloadList);
   container.replaceChildren(text === null ? hexDump(value) : textBox(value, actions), actions);
   if (value.whole && text !== null) {
-    actions.prepend(button('Edit', () => editIt({ ...value, text })));
+    actions.prepend(button('Edit', () => edit({ ...value, text }, container, done(false))));
   }
-  actions.append(button('Download', () => download(value)),
+  actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
     make('span', {}, describe(value),
       text === null || value.whole ? '' : ', too large to edit here'));
   if (value.whole && value.size <= previewBytes) {

@@ -1,0 +1,42 @@
+// Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
+// the user has seen.
+import { make, visible } from './dom.js';
+import { failure, withLabel } from './edit.js';
+import { remove } from './kv.js';
+import { button } from './value.js';
+
+// deleteButton returns a button that replaces the row of actions with the confirmation. It calls done
+// with a message for the user once the key is deleted, or has turned out to be changed.
+export function deleteButton(value, actions, done) {
+  const message = make('p', { role: 'alert' });
+  const confirm = button(withLabel('Delete'), async () => {
+    try {
+      await remove(value);
+      await done('Deleted. You can restore the value under History.');
+    } catch (problem) {
+      if (problem.status === 412) {
+        await done('Nothing was deleted: the key was changed or deleted after you opened it. ' +
+          'This is its current state.');
+      } else {
+        message.textContent = failure(problem);
+      }
+    }
+  });
+  const cancel = button('Cancel', () => {
+    confirmation.remove();
+    actions.hidden = false;
+    start.focus();
+  });
+  const confirmation = make('div', { id: 'confirm' }, message,
+    make('p', { class: 'actions' }, confirm, cancel));
+  const start = button('Delete', () => {
+    actions.hidden = true;
+    actions.after(confirmation);
+    message.replaceChildren('Delete ', make('strong', {}, ...visible(value.key)), '? You can ' +
+      'restore it under History for as long as the nodes retain that (seven days by default).');
+    cancel.focus(); // so that pressing Enter twice deletes nothing
+  });
+  confirm.className = 'save';
+  start.id = 'delete';
+  return start;
+}
