@@ -34,6 +34,32 @@ func TestDataOfAnEarlierRunFits(t *testing.T) {
 	}
 }
 
+// In a fixed list a node's address is its id, so the demo must not open its data with other ports.
+func TestDemoDataNeedsTheSameNodes(t *testing.T) {
+	cfg := config{demo: true, nodes: 3, nodePort: 9998, data: t.TempDir()}
+	cfg.data = filepath.Join(cfg.data, "demo")
+	if err := cfg.checkData(); err != nil {
+		t.Errorf("without data: %v", err)
+	}
+	for _, name := range []string{"9998", "9999", "10000", "log"} {
+		if err := os.MkdirAll(filepath.Join(cfg.data, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := cfg.checkData(); err != nil {
+		t.Errorf("with the same nodes: %v", err)
+	}
+	shifted, larger := cfg, cfg
+	shifted.nodePort++
+	larger.nodes++
+	for _, other := range []config{shifted, larger} {
+		err := other.checkData()
+		if err == nil || !strings.Contains(err.Error(), "-node-port 9998 -nodes 3") {
+			t.Errorf("with nodes on %v: %v, want an error that names the flags", other.nodePorts(), err)
+		}
+	}
+}
+
 // A user whose CONSUL_ variables name a production cluster must not get nodes registered there.
 func TestWhichConsulIsUsed(t *testing.T) {
 	for given, used := range map[string]bool{
