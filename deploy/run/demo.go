@@ -100,13 +100,13 @@ Try this in a second terminal:
 Write a key, and list the keys:
     bin/ringkv put app/greeting hello -gateway $gateway
     bin/ringkv ls app/ -gateway $gateway
-Kill a node. The key is still there, and the status names the node:
+Kill a node. The key is still there, and after a second or two the status shows the failure:
     curl -X POST http://$victim/destroy
     bin/ringkv get app/greeting -gateway $gateway
     bin/ringkv status -gateway $gateway
 Have the demo start that node again:
     $restart
-Delete a key, look at the history, and undo the deletion:
+Delete the sample key, look at the history, and undo the deletion:
     bin/ringkv rm $key -gateway $gateway
     bin/ringkv log app/ -gateway $gateway
     bin/ringkv diff -since $ready app/ -gateway $gateway

@@ -33,7 +33,7 @@ export function deleteButton(value, actions, done) {
     actions.hidden = true;
     actions.after(confirmation);
     message.replaceChildren('Delete ', make('strong', {}, ...visible(value.key)), '? You can ' +
-      'restore it under History for as long as the nodes retain that (seven days by default).');
+      'restore it under History within the retention period (up to seven days by default).');
     cancel.focus(); // so that pressing Enter twice deletes nothing
   });
   confirm.className = 'save';
