@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"ringkv/gateway/jsonfield"
+	"ringkv/gateway/record"
 )
 
 // This file decides whether the member "value" is text or base64.
@@ -15,6 +16,10 @@ import (
 // the other, and text such as "true" is valid base64, too. An object with a version is from ringkv,
 // and so has text. For other objects the form decides, and a file that contradicts its form is
 // refused: a wrong guess would store other bytes than the file means.
+//
+// One case is left to the caller. `jq '.[] | {key, value}'` turns Consul's export into lines that
+// have none of Consul's traits, and a hand-written file of base64 secrets looks just the same. A
+// Reader takes them as text, and a Survey reports the suspicion.
 
 var (
 	errBase64InLines = errors.New("this looks like an entry of `consul kv export`, with its value " +
@@ -29,41 +34,46 @@ var (
 		`If they are base64, rename "value" to "value_base64"`)
 )
 
-// A clue is what one object says about whether the values of its file fit the file's form.
-type clue uint8
+// evidence is what one object says about whether the values of its file are encoded as the form of
+// the file, lines or array, implies.
+type evidence uint8
 
 const (
-	noClue   clue = iota
-	doubtful      // the value can be read both ways, and the other one is likely
-	fitting       // it settles the doubts about other objects of the same form
+	noEvidence evidence = iota
+	ambiguous           // the value can be read both ways, and the other encoding is likely
+	conclusive          // the object resolves the ambiguity of others of the same form
+	textLine            // as conclusive, and the object is a line with text in "value"
 )
 
 // decodeValue moves the value to valueBase64 if it is encoded.
-func (m *members) decodeValue(inArray bool) (clue, error) {
+func (m *members) decodeValue(inArray bool) (evidence, error) {
 	if !inArray && !m.likeConsul() {
-		return fitting, nil
+		if len(m.value) > 0 {
+			return textLine, nil
+		}
+		return conclusive, nil
 	} else if len(m.value) == 0 || !m.version.IsZero() {
-		return noClue, nil
+		return noEvidence, nil
 	}
 	decoded, valid := jsonfield.Decode(m.value, true)
 	encoded := valid && (bytes.HasSuffix(m.value, []byte("=")) || isReadable(decoded))
 	switch {
 	case inArray && !valid:
-		return noClue, errTextInArray
+		return noEvidence, errTextInArray
 	case inArray:
 		m.value, m.valueBase64 = nil, decoded
 		if encoded || m.likeConsul() {
-			return fitting, nil
+			return conclusive, nil
 		}
-		return doubtful, nil
+		return ambiguous, nil
 	case encoded:
-		return noClue, errBase64InLines
+		return noEvidence, errBase64InLines
 	case !valid:
-		return fitting, nil
+		return textLine, nil
 	case m.flagsFirst:
-		return doubtful, nil
+		return ambiguous, nil
 	}
-	return noClue, nil
+	return noEvidence, nil
 }
 
 // likeConsul reports whether an object has a trait of Consul's JSON that AppendLine never writes.
@@ -75,17 +85,44 @@ func isReadable(b []byte) bool {
 	})
 }
 
-// A doubt sums up the clues of all objects of one form.
-type doubt struct {
-	line    int // line number of the first doubtful object; 0 if there is none
-	settled bool
+// An ambiguity sums up the evidence of all objects of one form.
+type ambiguity struct {
+	line     int // line number of the first ambiguous object; 0 if there is none
+	resolved bool
 }
 
-func (d *doubt) add(c clue, line int) {
-	if c == doubtful && d.line == 0 {
+func (d *ambiguity) add(c evidence, line int) {
+	if c == ambiguous && d.line == 0 {
 		d.line = line
 	}
-	d.settled = d.settled || c == fitting
+	d.resolved = d.resolved || c == conclusive || c == textLine
 }
 
-func (d doubt) open() bool { return d.line > 0 && !d.settled }
+func (d ambiguity) unresolved() bool { return d.line > 0 && !d.resolved }
+
+// A suspicion sums up whether the text values of a file are base64 that has lost Consul's traits.
+type suspicion struct {
+	refuted bool // some value isn't base64
+	padded  bool // some value ends in base64's padding
+	seen    bool // some value counts
+	binary  bool // some value doesn't decode to readable text
+}
+
+// add takes the record of a line whose "value" was read as text.
+func (s *suspicion) add(rec record.Record) {
+	if s.refuted || !rec.Version.IsZero() { // ringkv's own export is never in doubt
+		return
+	}
+	decoded, valid := jsonfield.Decode(rec.Value, true)
+	s.refuted = !valid
+	if rec.Flags != 0 || rec.Type != "" || rec.Expires != 0 { // written for ringkv, not by Consul
+		return
+	}
+	s.seen = true
+	s.padded = s.padded || bytes.HasSuffix(rec.Value, []byte("="))
+	s.binary = s.binary || !isReadable(decoded)
+}
+
+func (s suspicion) likely() bool { return !s.refuted && s.padded }
+
+func (s suspicion) possible() bool { return s.likely() || !s.refuted && s.seen && !s.binary }
