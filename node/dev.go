@@ -16,10 +16,11 @@ Tools for Consul's KV work as well:
 
   CONSUL_HTTP_ADDR=%[1]s consul kv get hello
 
-Next: make run starts three nodes, a gateway and Consul. gateway/README.md has the API.
+Next: make demo starts three nodes and a gateway, with the web page, history and undo.
+make run adds Consul. gateway/README.md has the API.
 `
 
-// greet tells a newcomer who started kvnode -dev what to try, once this node serves requests.
+// greet prints the first commands to try once a node started with -dev serves requests.
 func (n *node) greet(ctx context.Context) error {
 	if !n.cfg.dev {
 		return nil
