@@ -34,9 +34,9 @@ func syncProblem(
 		}
 	}
 	switch {
-	case !doc.Has(id, disk): // it owns no slots, so none of them is unsettled
+	case !doc.Has(id, disk): // without slots, the node would count as caught up
 		return "this node is not in the placement: it has yet to join, or is leaving"
-	case 2*answering <= len(doc.Nodes): // the placement that it remembers may be outdated
+	case 2*answering <= len(doc.Nodes): // the remembered placement may be outdated
 		return fmt.Sprintf("only %d of the placement's %d nodes answer: start the others, and "+
 			"check that all have the same -service", answering, len(doc.Nodes))
 	case !progress.CaughtUp(doc):

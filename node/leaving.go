@@ -15,7 +15,7 @@ import (
 const leavingName = "leaving.json"
 
 type leavingNote struct {
-	Left bool `json:"left"` // the other nodes hold all its data
+	Left bool `json:"left"` // the other nodes hold all of this node's data
 }
 
 // leaving returns what leavingName says, nil if this node wasn't asked to leave.

@@ -20,15 +20,15 @@ import (
 type storage struct {
 	store.Store
 	id     string
-	diskID string       // random, made with the data directory
+	diskID string       // random id, created with the data directory
 	dir    *datadir.Dir // nil for the memory engine
-	disk   disk.Disk    // that of dir; once the store is open, old values give way to its files
+	disk   disk.Disk    // dir's disk; once the store is open, writes may evict history
 }
 
 // openStorage opens the store. An empty id means the one in the data directory, or a new one.
 func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 	if cfg.store == "memory" {
-		who := datadir.NewIdentity(id) // nothing is left of an earlier one
+		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
 		st := jsonstore.InMemory(jsonstore.Options{Log: log})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk}, nil
 	}

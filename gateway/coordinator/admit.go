@@ -13,7 +13,8 @@ import (
 // This file is the admission control for operations on single keys. Without it, thousands of clients
 // would stand in the queues of the nodes, and their operations would time out after the work is done.
 // A write would then end in doubt. Here they wait in the order of their arrival before anything is
-// sent, and their timeout begins once they are admitted.
+// sent, and their timeout begins once they are admitted. One that waits too long fails with
+// ErrOverloaded, which is the backpressure that clients see.
 //
 // An operation holds its place only while the nodes work for it. It leaves early if it waits for
 // something else, so that one hot key or one unavailable slot doesn't hold up the other keys.
@@ -47,7 +48,7 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 		wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
 		err := a.places.Acquire(wait, 1)
 		if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
-			a.limit.Reached() // a short wait is what a burst should get
+			a.limit.Reached() // only a long wait counts: a short one is normal in a burst
 		}
 		if err != nil {
 			return nil, &Error{Err: ErrOverloaded, NoEffect: true,

@@ -91,7 +91,7 @@ func (o *operation) change(
 				return rec, rec, nil
 			}
 		}
-		found, err := o.ask(promise)
+		found, err := o.queryQuorum(promise)
 		if err == errPreempted {
 			continue
 		}
@@ -100,7 +100,7 @@ func (o *operation) change(
 		}
 		before = found.record
 		next := f(before)
-		if next != nil && found.ballot.HLC <= before.Version.HLC { // both would have one Index
+		if next != nil && found.ballot.HLC <= before.Version.HLC { // they would share a Consul index
 			continue
 		}
 		if next != nil {
@@ -128,7 +128,7 @@ func (o *operation) peek() (rec record.Record, ok bool) {
 	const tries = 3
 	o.closeGate()
 	for range tries {
-		f, err := o.ask(allValues)
+		f, err := o.queryQuorum(allValues)
 		if err != nil || f.copied {
 			break
 		}
@@ -169,7 +169,7 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (
 		return record.Version{}, false, err
 	}
 	defer o.leave()
-	f, err := o.ask(versions)
+	f, err := o.queryQuorum(versions)
 	if err != nil {
 		return record.Version{}, false, err
 	}

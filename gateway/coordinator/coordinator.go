@@ -1,5 +1,6 @@
-// Package coordinator reads and writes a key on its replicas. Each key is linearizable: all clients
-// see its writes in one order, and nobody reads anything older than what was acknowledged.
+// Package coordinator implements quorum replication: it reads and writes a key on its replicas,
+// with hedged requests and read repair. Each key is linearizable: all clients see its writes in one
+// order, and nobody reads anything older than what was acknowledged.
 //
 // N replicas hold a key. A write needs W of them, a read asks R. Here N=3, W=R=2:
 //
@@ -15,7 +16,8 @@
 // goes this way: it accepts what is there.
 //
 // The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. All
-// operations are made of rounds, see round.go. node/README.md says why this is right.
+// operations are made of rounds, see round.go; lists are in list.go, and admission control is in
+// admit.go. node/README.md says why this is right.
 package coordinator
 
 import (
@@ -46,15 +48,15 @@ type Peers interface {
 
 // Options are a Coordinator's settings. Zero fields mean the defaults that stand beside them.
 type Options struct {
-	Replicas    int           // N: copies of each key; 3
-	WriteQuorum int           // W: replicas that must accept a write; a majority of those there are
-	Timeout     time.Duration // of one operation with all its tries; 2 s
+	Replicas    int           // N: copies of each key; default 3
+	WriteQuorum int           // W: replicas that must accept a write; default: a majority
+	Timeout     time.Duration // limit for one operation, including its retries; default 2 s
 	// HedgeAfter is how long replies may take before more replicas are asked; 15 ms. Raising it
 	// saves requests while nodes are slow, and costs as much latency while one of them hangs.
 	HedgeAfter time.Duration
-	Self       string         // the node that this is a part of, if any: it is asked first
-	Random     func() float64 // in [0,1), for jitter; math/rand/v2
-	Metrics    *Metrics       // some that are registered nowhere
+	Self       string         // id of the local node, which is asked first; empty in a gateway
+	Random     func() float64 // source of jitter in [0,1); default: math/rand/v2
+	Metrics    *Metrics       // default: metrics that aren't registered anywhere
 	Limits     *limits.Set    // where limits are declared; may be nil
 	// Only, if given, says of which slots nodes look after: lists leave out the others. It is for
 	// simulations, see package replica.
@@ -69,14 +71,14 @@ type Coordinator struct {
 	opt   Options
 
 	refused    recent // nodes that couldn't store something: their disk is full, say
-	catchingUp recent // nodes that had to copy what they were asked for
+	catchingUp recent // nodes that recently had to fetch a requested key first
 
-	lists    *semaphore.Weighted // of lists under way
-	scans    *semaphore.Weighted // of those among them that fill a cache
-	settling *semaphore.Weighted // of the keys that all lists and cached folders read one by one
-	listed   atomic.Uint32       // lists so far: nodes take turns
-	lanes    lanes               // of keys that have a ballot under way
-	rounds   sync.Pool           // of *round: those that have ended, to be used again
+	lists    *semaphore.Weighted // bounds the lists in flight
+	scans    *semaphore.Weighted // bounds the lists in flight that fill a cache
+	settling *semaphore.Weighted // bounds the single-key reads of all lists and cached folders
+	listed   atomic.Uint32       // counts lists, to rotate the nodes that are asked
+	lanes    lanes               // per-key queues for the keys with a ballot in flight
+	rounds   sync.Pool           // finished *round values, for reuse
 
 	manyLists     *limits.Limit
 	reads, writes *admission
@@ -134,7 +136,7 @@ func (c *Coordinator) quorum(n int) int {
 	if n != c.opt.Replicas {
 		return majority(n)
 	}
-	return cmp.Or(c.opt.WriteQuorum, majority(n)) // fewer than W couldn't show that W hold the same
+	return cmp.Or(c.opt.WriteQuorum, majority(n)) // a read needs W answers to show that W replicas agree
 }
 
 var (
@@ -152,11 +154,11 @@ var (
 
 // An Error says why an operation failed. errors.Is finds the error above that it wraps.
 type Error struct {
-	Err      error  // one of the above
+	Err      error  // one of this package's sentinel errors
 	NoEffect bool   // nothing was stored anywhere, and nothing will be
 	Detail   string // a sentence for people: what each node answered
 
-	Present record.Version // ErrPreconditionFailed: of the value that is there, zero if none
+	Present record.Version // with ErrPreconditionFailed: version of the current value, zero if none
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("%v: %s", e.Err, e.Detail) }

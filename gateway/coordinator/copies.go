@@ -28,34 +28,34 @@ type Copies struct {
 }
 
 // Copies asks the nodes what they hold: all of the placement, also if they fail their checks, and
-// others that may still hold slots. It waits no longer than patience for their answers.
-func (c *Coordinator) Copies(view *placement.View, patience time.Duration) Copies {
+// others that may still hold slots. It waits no longer than timeout for their answers.
+func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
 	doc, addrs := view.Document(), map[string]string{}
 	var ids []string
-	ask := func(id, addr string) {
+	addNode := func(id, addr string) {
 		if addr != "" && addrs[id] == "" {
 			ids, addrs[id] = append(ids, id), addr
 		}
 	}
 	for _, n := range append(view.Nodes(), view.Down()...) {
-		ask(n.ID, n.Addr)
+		addNode(n.ID, n.Addr)
 	}
 	unwell := map[string]bool{}
 	for _, m := range view.Members() {
 		identity := placement.Identity(m.ID, m.Disk)
 		unwell[identity] = m.Silent
 		if !m.Silent && !doc.IsLost(identity) && slices.Contains(doc.Identities(m.ID), identity) {
-			ask(m.ID, m.Addr)
+			addNode(m.ID, m.Addr)
 		}
 	}
 	replies := make(chan wire.Reply, len(ids))
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	for _, id := range ids {
 		c.peers.Send(id, addrs[id], &wire.Request{Op: wire.OpList, Limit: 1, HeadOnly: true,
 			Generation: view.Generation()}, deadline, replies)
 	}
-	s, answered := newStretch(view, c), map[string]bool{}
-	for range ids { // each gives a reply, soon after the deadline at the latest
+	s, answered := newListRound(view, c), map[string]bool{}
+	for range ids { // every request gets a reply, at the latest just after the deadline
 		reply := <-replies
 		report := reply.Response.Report
 		if reply.Err != nil || report == nil {
@@ -75,7 +75,7 @@ func (c *Coordinator) Copies(view *placement.View, patience time.Duration) Copie
 
 // copies counts the nodes that hold each slot. While a slot moves, those that it leaves count as well:
 // they keep it until the new ones have all of it.
-func (s *stretch) copies() Copies {
+func (s *listRound) copies() Copies {
 	out, awaited := Copies{Spare: len(s.view.Replicas(0))}, map[string]bool{}
 	for slot := range hashring.Slots {
 		if !s.c.opt.Only(slot) {
@@ -105,7 +105,7 @@ func (s *stretch) copies() Copies {
 }
 
 // answering returns how many members of a replica set have answered.
-func (s *stretch) answering(set *placement.ReplicaSet) (n int) {
+func (s *listRound) answering(set *placement.ReplicaSet) (n int) {
 	for _, identity := range set.Nodes {
 		if s.parts[identity] != nil {
 			n++
@@ -121,7 +121,7 @@ func (s *stretch) answering(set *placement.ReplicaSet) (n int) {
 // node was in sync, if any was. Each earlier replica set from there on needs a majority, or all of
 // its members that weren't given up. A slot that nobody holds begins empty once somebody was given
 // up and all others answer.
-func (s *stretch) handoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
+func (s *listRound) handoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
 	history, givenUp := s.view.History(slot), false
 	for i, set := range history {
 		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {

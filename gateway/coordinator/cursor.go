@@ -18,7 +18,7 @@ import (
 // majority of some replica set. So if the nodes that answer include a majority of every replica
 // set that may have acknowledged writes, one of them names it.
 type Cursor struct {
-	feeds map[string]feed // by placement.Identity
+	feeds map[string]feed // position in each node's change feed, by placement.Identity
 
 	// generation is the oldest placement whose replica sets may still acknowledge writes.
 	generation uint64
@@ -58,7 +58,7 @@ func unsettled(records []record.Record, keys []Entry) (newer []record.Record) {
 		for len(keys) > 0 && keys[0].Key < rec.Key {
 			keys = keys[1:]
 		}
-		if len(keys) == 0 { // the rest is for the next stretch
+		if len(keys) == 0 { // the remaining records belong to the next list round
 			break
 		}
 		if rec.Version.After(keys[0].Stored) || rec.Version.IsZero() && rec.Ballot == unusable {
@@ -138,7 +138,7 @@ func (c *Coordinator) coversByCount(view *placement.View, generation uint64,
 
 // generation returns the oldest placement whose replica sets may still acknowledge writes, as far
 // as the answers tell.
-func (s *stretch) generation() uint64 {
+func (s *listRound) generation() uint64 {
 	oldest := s.view.Generation()
 	for slot, acting := range s.acting {
 		var epoch uint64

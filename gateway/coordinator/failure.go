@@ -24,11 +24,11 @@ type Hearer interface {
 type cause int
 
 const (
-	unable cause = iota // it is up, and has said why it can't: its disk is full, say
-	down                // it is dead, frozen, cut off, or fails its check
-	late                // its answer didn't come in time, and it may be down or not
-	busy                // it refused because of other requests
-	full                // it is up, and accepts no more connections
+	unable cause = iota // the node is up and gave a reason, such as a full disk
+	down                // the node is dead, frozen, partitioned, or fails its check
+	late                // the node's answer timed out; it may or may not be down
+	busy                // the node is overloaded with other requests
+	full                // the node is up but accepts no more connections
 )
 
 // A note is what went wrong last with one replica.

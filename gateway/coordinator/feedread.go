@@ -17,9 +17,9 @@ type feedRead struct {
 	opt         FollowOptions
 
 	// These describe one attempt.
-	s       *stretch // has the answers
-	pending int      // replies that are still to come
-	backlog bool     // a request got no answer in time, or found the queue to its node full
+	s       *listRound // collects the nodes' answers
+	pending int        // replies that are still to come
+	backlog bool       // a request got no answer in time, or found the queue to its node full
 }
 
 // read asks until the answers include a quorum of every replica set that matters.
@@ -28,7 +28,7 @@ type feedRead struct {
 // cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
-		r.s, r.pending, r.backlog = newStretch(r.c.view(), r.c), 0, false
+		r.s, r.pending, r.backlog = newListRound(r.c.view(), r.c), 0, false
 		r.s.cached, r.s.changes = r.opt.Cached, true
 		res := r.collect()
 		switch {
@@ -63,7 +63,7 @@ func (r *feedRead) collect() result {
 		return again
 	}
 	replies, asked := make(chan wire.Reply, len(nodes)), 0
-	ask := func(upTo int) {
+	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
 			r.pending++
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
@@ -73,7 +73,7 @@ func (r *feedRead) collect() result {
 			}, r.deadline, replies)
 		}
 	}
-	ask(first)
+	sendTo(first)
 	wait := newHedge()
 	defer wait.stop()
 	for judged := -1; ; { // judged is the number of answers that were last found too few
@@ -91,7 +91,7 @@ func (r *feedRead) collect() result {
 			return answered
 		}
 		judged = len(r.s.parts)
-		ask(len(nodes))
+		sendTo(len(nodes))
 		stuck := len(r.s.parts) > 0 && time.Since(wait.began) > max(wait.late, r.c.opt.Timeout/4)
 		if r.pending == 0 || stuck && r.scanMayHelp() {
 			return again
@@ -166,7 +166,7 @@ func (r *feedRead) awaitPlacement() error {
 	}
 	r.s.view = r.c.view()
 	for _, p := range r.s.parts {
-		p.Same = false // that was said of the earlier placement
+		p.Same = false // Same referred to the previous placement
 	}
 	if !r.covers(func(identity string) bool { return r.s.parts[identity] != nil }) {
 		return ErrCursorLost

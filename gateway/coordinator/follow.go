@@ -47,7 +47,7 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
 	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached}}
 	for {
-		keys, err := c.scanStretch(ctx, l)
+		keys, err := c.scanRound(ctx, l)
 		if err == nil {
 			l.opt.Values, err = page(keys, l.after)
 		}
@@ -60,12 +60,12 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 	}
 }
 
-func (c *Coordinator) scanStretch(ctx context.Context, l *listing) ([]Entry, error) {
-	if err := c.admitList(ctx, c.scans, listPatience); err != nil {
+func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error) {
+	if err := c.admitList(ctx, c.scans, listQueueTimeout); err != nil {
 		return nil, err
 	}
 	defer c.scans.Release(1)
-	if err := c.admitList(ctx, c.lists, listPatience); err != nil {
+	if err := c.admitList(ctx, c.lists, listQueueTimeout); err != nil {
 		return nil, err
 	}
 	defer c.lists.Release(1)
@@ -75,12 +75,12 @@ func (c *Coordinator) scanStretch(ctx context.Context, l *listing) ([]Entry, err
 // A follower makes the Cursor of a Scan.
 type follower struct {
 	cached func(key string) Entry
-	cursor *Cursor // nil before the first stretch
+	cursor *Cursor // nil before the first list round
 }
 
-// scanned takes in a stretch and its settled keys. Only a node that has answered for every stretch
+// scanned takes in a round and its settled keys. Only a node that has answered for every round
 // keeps its feed: nobody knows what the others had stored before their positions.
-func (f *follower) scanned(s *stretch, keys []Entry) {
+func (f *follower) scanned(s *listRound, keys []Entry) {
 	if f.cursor == nil {
 		f.cursor = &Cursor{feeds: map[string]feed{}, generation: s.generation()}
 		for identity, p := range s.parts {
@@ -105,9 +105,9 @@ func (f *follower) scanned(s *stretch, keys []Entry) {
 	}
 }
 
-// awaits reports whether a stretch is worth holding up for a node that was asked and is slow. Without
+// awaits reports whether a round is worth holding up for a node that was asked and is slow. Without
 // its answer the node loses its feed, and the next restart of another node costs a Scan. f may be nil.
-func (f *follower) awaits(s *stretch, asked map[string]bool) bool {
+func (f *follower) awaits(s *listRound, asked map[string]bool) bool {
 	if f == nil || s.separator != "" {
 		return false
 	}

@@ -24,28 +24,28 @@ import (
 
 // A lane is a key that has a ballot under way.
 type lane struct {
-	users int // guarded by lanes.mu
+	users int // reference count, guarded by lanes.mu
 
 	// Both are locks that are granted in order, and held by putting an element in.
 	turn chan struct{} // held through all tries of one operation's ballot
 	gate chan struct{} // held from a prepare to the end of its accept, or while a write is sent
 
-	last atomic.Pointer[outcome] // never nil
+	last atomic.Pointer[outcome] // result of the latest ballot; never nil
 }
 
 // An outcome is what a ballot has committed. It is never changed.
 type outcome struct {
 	record   record.Record
-	began    time.Time     // no later than the ballot's prepare
+	began    time.Time     // a time no later than the ballot's prepare
 	replaced chan struct{} // closed once there is a later outcome
 }
 
 // lanes are those of all keys. The zero lanes is empty. It is safe for concurrent use.
 type lanes struct {
-	count atomic.Int32 // of byKey: mostly zero, and then plain writes need no lock
+	count atomic.Int32 // len(byKey); while it is zero, plain writes skip the lock
 	mu    sync.Mutex   // guards byKey
 	byKey map[string]*lane
-	limit *limits.Limit // of the wait for a turn
+	limit *limits.Limit // reports timeouts while waiting for a turn
 }
 
 func declareTurnWait(opt Options) *limits.Limit {
@@ -100,10 +100,10 @@ func (o *operation) changeInTurn(
 	if isRead {
 		f = nothing
 	}
-	if o.lane != nil { // it looks up what became of its own accept
+	if o.lane != nil { // the operation already has the turn, and is resolving its own accept
 		return o.change(f, floor)
 	}
-	o.openGate() // after a yielded turn it may be closed, and who has the turn now needs it
+	o.openGate() // the gate may still be closed after a yielded turn, and the next holder needs it
 	l := o.c.lanes.join(o.key)
 	defer o.c.lanes.leave(o.key, l)
 	defer o.endTurn()
@@ -121,7 +121,7 @@ func (o *operation) changeInTurn(
 		if o.lane != nil {
 			break
 		}
-		var news <-chan struct{} // writers aren't woken by each ballot: they may be thousands
+		var news <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
 		if isRead && o.from == nil {
 			news = last.replaced
 		}
@@ -154,7 +154,7 @@ func (o *operation) endTurn() {
 // many, or may wait for nodes that are down.
 func (o *operation) noTurn() *Error {
 	o.enter(nil)
-	o.candidates() // for its notes
+	o.candidates() // called for the notes that it records
 	for _, replica := range o.replicas {
 		if o.isUnheard(replica.ID) {
 			o.noteAs(down, replica.ID, "doesn't answer")

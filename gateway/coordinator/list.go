@@ -21,8 +21,8 @@ import (
 // A Listed key has a value.
 type Listed struct {
 	Key     string
-	Version record.Version // by which clients know the value
-	Record  *record.Record // with the value, nil if that didn't come along: see ReadOptions.Values
+	Version record.Version // version by which clients know the value
+	Record  *record.Record // includes the value; nil if that wasn't fetched, see ReadOptions.Values
 }
 
 // An Entry is a key as a quorum of its replicas has it. Its Version is zero if it has no value.
@@ -64,15 +64,15 @@ const (
 	// maxLists bounds the pages of lists that are read at a time. While many slots move, each takes
 	// half a megabyte.
 	maxLists = 64
-	// listPatience is how long a list that has begun waits for its next turn. Refusing it would
+	// listQueueTimeout is how long a list that has begun waits for its next turn. Refusing it would
 	// waste the pages that it has read.
-	listPatience = 30 * time.Second
+	listQueueTimeout = 30 * time.Second
 
-	listReads  = 32                    // keys that a list reads one by one at a time
-	listLate   = 20 * time.Millisecond // least time until a list tries to do without slow nodes
-	listSlow   = 5 * listLate          // until it asks nodes that don't pass, in place of those
-	listValue  = 4 << 10               // bytes of a value that comes along if its key was read
-	pageValues = 256 << 10             // bytes of values with which a page is long enough
+	listReads  = 32                    // concurrent single-key reads of one list
+	listLate   = 20 * time.Millisecond // minimum wait before a list proceeds without slow nodes
+	listSlow   = 5 * listLate          // wait before a list hedges to nodes that fail their checks
+	listValue  = 4 << 10               // largest value that is included when its key had to be read anyway
+	pageValues = 256 << 10             // a page ends once its values total this many bytes
 )
 
 // List returns the keys that begin with prefix and come after `after`: limit of them, or all if
@@ -84,15 +84,15 @@ const (
 //	node b: x at 5, y at 8     One of them is behind with y. So List reads y, as Get does.
 //
 // List asks all nodes at once, and goes on when those that have answered hold a quorum of every
-// slot. One answer of each node makes a stretch of the list. A page may need several stretches.
+// slot. One answer of each node makes a listRound. A page may need several rounds.
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
-	patience := c.opt.Timeout
+	queueTimeout := c.opt.Timeout
 	if after != "" {
-		patience = listPatience
+		queueTimeout = listQueueTimeout
 	}
-	if err := c.admitList(ctx, c.lists, patience); err != nil {
+	if err := c.admitList(ctx, c.lists, queueTimeout); err != nil {
 		return Page{}, err
 	}
 	defer c.lists.Release(1)
@@ -116,11 +116,11 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 
 // admitList waits for a turn to read for a list, which the caller releases.
 func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
-	patience time.Duration) error {
+	queueTimeout time.Duration) error {
 	if turns.TryAcquire(1) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, queueTimeout)
 	defer cancel()
 	if turns.Acquire(ctx, 1) != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -132,33 +132,33 @@ func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
 	return nil
 }
 
-// A listing reads the keys with a prefix, one stretch after the other.
+// A listing reads the keys with a prefix, one listRound after the other.
 type listing struct {
 	prefix string
-	after  string // the next stretch begins behind this key; empty after the last stretch
+	after  string // the next list round starts after this key; empty after the last round
 	opt    ReadOptions
 	follow *follower // nil unless this is a Scan
 
-	// exhaustive has the next stretch read all keys of subfolders, since skipping has failed.
+	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
 
-	// The rest describes the stretch that is being read.
+	// The rest describes the round that is being read.
 	*operation
-	wanted  int             // keys, about
-	asked   map[string]bool // by node id
-	halves  bool            // the first two nodes add a half of the values each
+	wanted  int             // approximate number of keys to fetch
+	asked   map[string]bool // nodes that were sent the request, by id
+	halves  bool            // the first two nodes each send half of the values
 	pending int
 	replies chan wire.Reply
 }
 
-// next returns the keys of the next stretch that have a value, at most so many, and advances
-// l.after. Each stretch has the time of one operation.
+// next returns the keys of the next round that have a value, at most so many, and advances
+// l.after. Each round has the time of one operation.
 func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []Entry, err error) {
 	if l.operation, err = c.begin(ctx, l.prefix); err != nil {
 		return nil, err
 	}
 	l.wanted = most
-	s, keys, err := l.stretch()
+	s, keys, err := l.runRound()
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 
 // firstOfSubfolders keeps only the first key of each subfolder. skipped are the keys behind which
 // some node may have left out the rest of their subfolder. If such a key has turned out to be
-// deleted, nobody knows yet whether its subfolder has others, so the stretch ends there.
+// deleted, nobody knows yet whether its subfolder has others, so the round ends there.
 func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
 	name := func(key string) string {
 		name, _ := wire.Subfolder(key, l.prefix, l.opt.Separator)
@@ -204,10 +204,10 @@ func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
 	return keys
 }
 
-// stretch collects answers, and settles the keys in them. Deleted keys are among those.
-func (l *listing) stretch() (*stretch, []Entry, error) {
+// runRound collects answers, and settles the keys in them. Deleted keys are among those.
+func (l *listing) runRound() (*listRound, []Entry, error) {
 	for {
-		s := newStretch(l.c.view(), l.c)
+		s := newListRound(l.c.view(), l.c)
 		if s.prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
 			s.separator = l.opt.Separator
 		}
@@ -220,7 +220,7 @@ func (l *listing) stretch() (*stretch, []Entry, error) {
 		if res == answered {
 			keys, unsure = s.keys()
 		}
-		if len(unsure) > listReads && l.ask(s) { // one node lacks much, and another one may not
+		if len(unsure) > listReads && l.askRemaining(s) { // one node is far behind; others may not be
 			if res = l.gather(s, true); res == answered {
 				keys, unsure = s.keys()
 			}
@@ -240,12 +240,12 @@ func (l *listing) stretch() (*stretch, []Entry, error) {
 //
 // If all nodes are well, some aren't asked at first, in turns: each slot has a quorum without them.
 // But if there are more nodes than replicas, each has other values.
-func (l *listing) collect(s *stretch) result {
+func (l *listing) collect(s *listRound) result {
 	nodes, all := s.view.Nodes(), len(s.view.Document().Nodes)
 	l.asked, l.pending = map[string]bool{}, 0
 	l.replies = make(chan wire.Reply, all+len(s.view.Members()))
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
-	alike := all == len(s.view.Replicas(0)) // each holds all slots
+	alike := all == len(s.view.Replicas(0)) // every node holds every slot
 	if l.follow == nil && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
 		enough -= s.spare()
 	}
@@ -257,8 +257,8 @@ func (l *listing) collect(s *stretch) result {
 	return l.gather(s, l.opt.Values || l.follow != nil)
 }
 
-// ask asks the nodes that weren't asked at first. It returns false if there are none.
-func (l *listing) ask(s *stretch) bool {
+// askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
+func (l *listing) askRemaining(s *listRound) bool {
 	before := len(l.asked)
 	for _, n := range s.view.Nodes() {
 		l.send(s, n.ID, n.Addr, n.Slots)
@@ -271,11 +271,11 @@ func (l *listing) ask(s *stretch) bool {
 //
 // Many lists may wait here at once, so waiting must cost next to nothing. The slots are looked at
 // once for each answer at most, and only after all nodes have been asked.
-func (l *listing) gather(s *stretch, all bool) result {
+func (l *listing) gather(s *listRound, all bool) result {
 	wait := newHedge()
 	defer wait.stop()
 	var open []int
-	judged, widened := -1, false // judged is the number of answers that open rests on
+	judged, widened := -1, false // judged is the number of answers from which open was computed
 	for !s.quick() || all && l.pending > 0 {
 		if l.pending > 0 {
 			reply, res := wait.next(l.ctx, l.replies)
@@ -298,7 +298,7 @@ func (l *listing) gather(s *stretch, all bool) result {
 				break
 			}
 		}
-		if l.ask(s) {
+		if l.askRemaining(s) {
 			continue
 		}
 		if judged != len(s.parts) {
@@ -329,7 +329,7 @@ func (l *listing) gather(s *stretch, all bool) result {
 // nodes would only add to the load.
 type hedge struct {
 	began time.Time
-	late  time.Duration // since began
+	late  time.Duration // time after began at which unanswered nodes count as late
 	heard bool          // some node has answered
 	tick  *time.Ticker
 }
@@ -362,7 +362,7 @@ func (h *hedge) next(ctx context.Context, replies <-chan wire.Reply) (wire.Reply
 // learn finds the replica sets of slots that have moved on without this program. It may have lost
 // touch with Consul, or know a placement that Consul has lost since. A read of any key finds them,
 // since a node that refuses it names the set in which it acts. learn reports whether it found any.
-func (l *listing) learn(s *stretch, slots []int) (learned bool) {
+func (l *listing) learn(s *listRound, slots []int) (learned bool) {
 	var mu sync.Mutex // guards s.later and learned
 	var reads errgroup.Group
 	reads.SetLimit(listReads)
@@ -374,7 +374,7 @@ func (l *listing) learn(s *stretch, slots []int) (learned bool) {
 				return err
 			}
 			o.from, o.deadline = l.opt.From, l.deadline
-			if _, err := o.ask(versions); err != nil {
+			if _, err := o.queryQuorum(versions); err != nil {
 				return err
 			}
 			mu.Lock()
@@ -402,7 +402,7 @@ var someKeys = sync.OnceValue(func() *[hashring.Slots]string {
 })
 
 // send asks a node for its keys. slots is how many slots it holds.
-func (l *listing) send(s *stretch, id, addr string, slots int) {
+func (l *listing) send(s *listRound, id, addr string, slots int) {
 	if l.asked[id] || l.opt.From != nil && !l.opt.From(id) {
 		return
 	}
@@ -412,7 +412,7 @@ func (l *listing) send(s *stretch, id, addr string, slots int) {
 	// A node has its share of the wanted keys, more or less. The limit is high enough in nearly all
 	// cases.
 	part := float64(slots) / hashring.Slots
-	if s.separator != "" { // each node may have keys of each subfolder
+	if s.separator != "" { // every node may hold keys of every subfolder
 		part = 1
 	}
 	mean := part * float64(l.wanted)

@@ -11,7 +11,7 @@ import (
 // This file merges the nodes' answers to a list, key by key.
 
 // end returns the last key up to which all answers are complete. It is empty if they have all keys.
-func (s *stretch) end() (end string) {
+func (s *listRound) end() (end string) {
 	for _, p := range s.parts {
 		if p.More {
 			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
@@ -24,14 +24,14 @@ func (s *stretch) end() (end string) {
 
 // A part is what is left of a node's answer.
 type part struct {
-	node string // its identity
+	node string // the node's placement.Identity
 	rest []record.Record
-	held *record.Record // of the key that is being merged; nil if the node hasn't named it
+	held *record.Record // record of the key being merged; nil if the node didn't list it
 }
 
 // keys merges the answers up to end. It returns the keys in order, deleted ones included. unsure has
 // the places of keys that have to be read, since no version is settled.
-func (s *stretch) keys() (keys []Entry, unsure []int) {
+func (s *listRound) keys() (keys []Entry, unsure []int) {
 	end, most := s.end(), 0
 	parts := make([]part, 0, len(s.parts))
 	for _, p := range s.parts {
@@ -78,7 +78,7 @@ func takeFirst(parts []part) (key string) {
 
 // skipSubfolder drops the rest of key's subfolder from all answers if a node has a value for key.
 // That node may have left out the rest, so the answers aren't complete there.
-func (s *stretch) skipSubfolder(parts []part, key string) {
+func (s *listRound) skipSubfolder(parts []part, key string) {
 	folder, nested := wire.Subfolder(key, s.prefix, s.separator)
 	exists := false
 	for _, p := range parts {
@@ -100,9 +100,9 @@ var noRecord record.Record
 
 // newest returns the newest record of key among the replicas that are in sync. That is settled if a
 // quorum holds the same. A record below a promised ballot proves nothing, and isn't counted.
-func (s *stretch) newest(parts []part, key string) (newest *record.Record, settled bool) {
+func (s *listRound) newest(parts []part, key string) (newest *record.Record, settled bool) {
 	var slot int
-	set := s.view.ReplicaSet(0) // all have as many replicas
+	set := s.view.ReplicaSet(0) // all slots have the same number of replicas
 	if !s.plain {
 		slot = hashring.SlotOf(key)
 		if set = s.view.ReplicaSet(slot); s.acting != nil && s.acting[slot] != nil {
@@ -121,7 +121,7 @@ func (s *stretch) newest(parts []part, key string) (newest *record.Record, settl
 		}
 		if rec.Version.After(newest.Version) {
 			newest, same = rec, 0
-		} else if len(rec.Value) > 0 { // only one replica sends it
+		} else if len(rec.Value) > 0 { // only one replica sends the value
 			newest = rec
 		}
 		if !rec.Ballot.After(rec.Version) {
@@ -137,7 +137,7 @@ func (s *stretch) newest(parts []part, key string) (newest *record.Record, settl
 // No node may have anything newer. A change feed names deletions, but a list can't show one whose
 // tombstone was collected. So in a list, one of the nodes that were in sync last must still have
 // the cached record.
-func (s *stretch) unchanged(parts []part, key string) (cached Entry, ok bool) {
+func (s *listRound) unchanged(parts []part, key string) (cached Entry, ok bool) {
 	if s.cached == nil {
 		return cached, false
 	}

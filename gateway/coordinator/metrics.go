@@ -13,7 +13,7 @@ type Metrics struct {
 	hedges, repairs prometheus.Counter
 	ballots         prometheus.Counter
 
-	fast, twoPhase, retried prometheus.Counter // writes
+	fast, twoPhase, retried prometheus.Counter // writes, by the path that they took
 }
 
 // NewMetrics returns metrics that are registered with reg, unless it is nil.

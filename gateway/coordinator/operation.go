@@ -18,25 +18,25 @@ type operation struct {
 	key      string
 	began    time.Time
 	deadline time.Time
-	admitted *admission // where it holds a place; nil if it holds none
+	admitted *admission // admission queue in which the operation holds a place; nil if none
 
-	set      *placement.ReplicaSet  // replies of one epoch count together, and only those
-	replicas []placement.Replica    // of set, in ring order
+	set      *placement.ReplicaSet  // only replies of this set's epoch count towards a quorum
+	replicas []placement.Replica    // members of set, in ring order
 	w        int                    // replicas that a read asks, and that must hold what it returns
-	from     func(node string) bool // who may be asked, nil for all
+	from     func(node string) bool // selects the nodes that may be asked; nil for all
 
-	above      record.Version // a new version must be above this: replicas have told of it
+	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
-	mayBeThere bool     // a copy of the client's write is on some disk, or may be
-	overloaded bool     // a replica said so in this round, or the queue to it was full
+	mayBeThere bool     // the client's write is, or may be, on some disk
+	overloaded bool     // a replica reported overload in this round, or its queue was full
 	timedOut   bool     // a round has ended at the deadline
-	contended  bool     // other writes of the key were in the way
-	down       []string // replicas that don't pass, and are dead or broken: once is enough
-	notes      []note   // what went wrong last, by replica
+	contended  bool     // concurrent writes of the key interfered
+	down       []string // replicas that fail their checks and failed once here; not retried
+	notes      []note   // the last failure of each replica
 
 	lane       *lane         // the key's lane while this operation has the turn: see hotkey.go
 	gated      *lane         // the key's lane while this operation holds its gate closed
-	prepared   time.Time     // when its latest ballot began
+	prepared   time.Time     // start of the operation's latest ballot
 	ballotTime time.Duration // how long the last rejected ballot had run; 0 if none was rejected
 }
 
@@ -128,7 +128,7 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 		switch {
 		case replica.Addr == "":
 			o.noteAs(down, replica.ID, "is not registered in Consul")
-		case slices.Contains(o.down, replica.ID): // its note says why
+		case slices.Contains(o.down, replica.ID): // the reason is already in o.notes
 		case o.from != nil && !o.from(replica.ID):
 			o.noteAs(down, replica.ID, "can't be watched now")
 		case !replica.Passing:
@@ -167,7 +167,7 @@ const (
 
 // recent remembers nodes for a while. The zero recent is empty. It is safe for concurrent use.
 type recent struct {
-	until sync.Map // node id -> time.Time
+	until sync.Map // expiry time.Time of each entry, by node id
 }
 
 // add remembers node for so long from now.

@@ -37,26 +37,27 @@ func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (rec
 	defer o.leave()
 	o.from = opt.From
 	if opt.Stale {
-		f, err := o.ask(anyValue)
+		f, err := o.queryQuorum(anyValue)
 		return f.record, err
 	}
 	defer c.opt.Metrics.readTook(o.began)
 	return o.read()
 }
 
-// read returns the newest record of the key that a write quorum holds.
+// read returns the newest record of the key that a write quorum holds. If fewer replicas hold it,
+// read repair writes it back to the others first.
 func (o *operation) read() (record.Record, error) {
 	rejections := 0
 	for q := oneValue; ; q = allValues {
-		f, err := o.ask(q)
+		f, err := o.queryQuorum(q)
 		switch {
 		case err != nil:
 			return record.Record{}, err
-		case f.record.Exists() && !f.value: // the newest value stayed behind: bring all of them
+		case f.record.Exists() && !f.value: // the newest value wasn't sent: ask for all values
 			continue
 		case f.collected || len(f.accepted) >= o.w:
 			return f.record, nil
-		case o.from == nil && o.c.lanes.has(o.key): // it can share a ballot
+		case o.from == nil && o.c.lanes.has(o.key): // a ballot is in flight, which this read can share
 			o.contended = true
 		case !f.copied: // read repair
 			o.c.opt.Metrics.repairs.Inc()
@@ -83,36 +84,36 @@ func (o *operation) read() (record.Record, error) {
 type question int
 
 const (
-	versions  question = iota // which version does each replica hold?
-	oneValue                  // and the value, of the replica that is asked first
-	allValues                 // and the value, of each
-	anyValue                  // whatever one replica holds
-	promise                   // each value; and refuse all versions below a ballot from now on
+	versions  question = iota // the version that each replica holds
+	oneValue                  // each version, and the value of the first replica asked
+	allValues                 // each replica's version and value
+	anyValue                  // the record of any one replica, for a stale read
+	promise                   // each value, and a promise to reject versions below a ballot
 )
 
 // found is the newest record among the answers to a question.
 type found struct {
-	answers   int // of so many replicas
+	answers   int // number of replicas that answered
 	record    record.Record
-	value     bool           // its value came along
+	value     bool           // record includes its value
 	accepted  []string       // replicas that have accepted exactly this version, in this epoch
-	copied    bool           // others hold it as a copy, perhaps below a ballot of an earlier epoch
+	copied    bool           // some replicas hold it as a copy, perhaps below a ballot of an earlier epoch
 	collected bool           // all replicas know that the key is deleted
-	ballot    record.Version // what was promised
+	ballot    record.Version // the ballot that the replicas promised
 }
 
 // errPreempted says that a ballot wasn't promised, and that it is time for another try.
 var errPreempted = errors.New("the ballot was preempted")
 
-// ask asks replicas what they hold, until a quorum has answered in one epoch. Errors are *Error, or
-// errPreempted for a promise.
-func (o *operation) ask(q question) (found, error) {
+// queryQuorum asks replicas what they hold, until a quorum has answered in one epoch. Errors are
+// *Error, or errPreempted for a promise.
+func (o *operation) queryQuorum(q question) (found, error) {
 	for {
 		need := o.w
 		switch q {
 		case anyValue:
 			need = 1
-		case promise: // meets all other majorities, and every write quorum
+		case promise: // a majority intersects every other majority and every write quorum
 			need = majority(len(o.replicas))
 		}
 		passing, reserve := o.candidates()
@@ -120,7 +121,7 @@ func (o *operation) ask(q question) (found, error) {
 		if len(candidates) < need {
 			return found{}, o.failure(len(candidates), need, "could be asked")
 		}
-		f, res := o.askOnce(q, need, candidates, reserve)
+		f, res := o.queryOnce(q, need, candidates, reserve)
 		switch res {
 		case answered:
 			o.c.clock.Observe(o.above)
@@ -135,7 +136,7 @@ func (o *operation) ask(q question) (found, error) {
 	}
 }
 
-func (o *operation) askOnce(q question, need int, candidates, reserve []placement.Replica) (
+func (o *operation) queryOnce(q question, need int, candidates, reserve []placement.Replica) (
 	found, result,
 ) {
 	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: q == versions}
@@ -169,7 +170,7 @@ func (o *operation) askOnce(q question, need int, candidates, reserve []placemen
 			return f, res
 		}
 		switch reply.Response.Status {
-		case wire.OK: // who was asked first, or instead of another, has sent its value
+		case wire.OK: // the first replica asked, and any substitute, sends its value
 			f.add(reply.Node, &reply.Response, !others.HeadOnly || !isOne(first[1:], reply.Node))
 			resp := &reply.Response
 			o.above = record.Later(o.above, record.Later(resp.Record.Version, resp.Version))

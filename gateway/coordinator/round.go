@@ -15,7 +15,7 @@ type result int
 const (
 	gaveUp    result = iota // there is no time for another try, or it would do harm
 	again                   // nothing is decided: try again, perhaps in a newer epoch
-	answered                // here is a reply, or a quorum of them
+	answered                // a reply, or a quorum of replies, has arrived
 	committed               // W replicas have accepted the record
 	rejected                // a newer version or ballot is in the way
 	unknown                 // the record may have taken effect, before something newer did
@@ -28,26 +28,26 @@ const maxWait = 100 * time.Millisecond
 // reached. It hedges: if a replica fails or is slow, others are asked. One goroutine owns it.
 type round struct {
 	o       *operation
-	req     *wire.Request       // for replicas that are asked later
-	rest    []placement.Replica // not asked yet
-	reserve []placement.Replica // asked after those: see operation.candidates
-	failed  []placement.Replica // couldn't answer, and are asked again if the others are slow
-	full    int                 // replicas without room on their disks
+	req     *wire.Request       // the request to send to replicas that are asked later
+	rest    []placement.Replica // replicas not asked yet
+	reserve []placement.Replica // replicas to ask after rest: see operation.candidates
+	failed  []placement.Replica // replicas that failed; retried if the others are slow
+	full    int                 // number of replicas whose disk is full
 	pending int                 // replies that are still to come
-	waiting uint64              // a bit for each of o.replicas from which one of them is to come
-	hasty   bool                // something newer can be had: don't wait for slow replicas
+	waiting uint64              // bit i is set while a reply of o.replicas[i] is pending
+	hasty   bool                // a newer record exists, so slow replicas aren't awaited
 	ended   bool                // a replica has refused an accept since its epoch is over
 
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
 	// replica is asked again only after it has replied: there is always room.
 	replies chan wire.Reply
 	timer   *time.Timer
-	wait    time.Duration // until the timer fires again
+	wait    time.Duration // interval after which the timer fires next
 
 	began   time.Time
 	heard   bool          // some replica has replied
-	stalled bool          // none had when the timer fired
-	grace   time.Duration // since began, until others count as slower than the first that replied
+	stalled bool          // the timer fired before any reply
+	grace   time.Duration // time after began at which the others count as slower than the first replier
 }
 
 var errSlow = errors.New("replies are slow to come")
@@ -154,7 +154,7 @@ func (r *round) hear() {
 	took := time.Since(r.began)
 	more := min(took, r.o.c.opt.Timeout/8)
 	r.heard, r.grace = true, took+more
-	if r.stalled && r.timer.Stop() { // else its mark is on the way
+	if r.stalled && r.timer.Stop() { // if Stop fails, errSlow is already on its way
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
 	}
 }
@@ -180,7 +180,7 @@ func (r *round) take(reply *wire.Reply) result {
 		o.excuse(reply.Node)
 		return answered
 	case wire.OldEpoch:
-		if r.req.Op != wire.OpAccept { // its ballot ends with the epoch, so it needs all replies
+		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
 			return o.follow(resp.ReplicaSet)
 		}
 		r.ended = true
@@ -199,7 +199,7 @@ func (r *round) take(reply *wire.Reply) result {
 		backlog := errors.Is(reply.Err, wire.ErrBacklog)
 		o.timedOut = o.timedOut || backlog && !time.Now().Before(o.deadline)
 		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node) {
-			o.overloaded = true // the queue to it is full, and retries would keep it so
+			o.overloaded = true // the queue to the node is full, and retries would keep it full
 		} else {
 			r.fail(reply)
 		}
@@ -236,7 +236,7 @@ func (r *round) hedge() {
 	}
 	replicas := r.rest
 	r.rest = nil
-	if r.wait == maxWait { // by now, the key would fail without them
+	if r.wait == maxWait { // by now, the operation would fail without the reserve
 		replicas = append(replicas, r.reserve...)
 		r.reserve = nil
 	}

@@ -27,7 +27,7 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Versio
 		return o.write(rec, false)
 	}
 	c.opt.Metrics.twoPhase.Inc()
-	if _, err := o.ask(versions); err != nil {
+	if _, err := o.queryQuorum(versions); err != nil {
 		return record.Version{}, err
 	}
 	return o.write(rec, true)
@@ -63,12 +63,12 @@ func (o *operation) write(rec record.Record, askedFirst bool) (record.Version, e
 		switch {
 		case res != rejected || time.Until(o.deadline) < o.c.opt.HedgeAfter:
 			return record.Version{}, a.failure(res)
-		case askedFirst: // so only a ballot can have been in the way: let its writer finish
+		case askedFirst: // only a ballot can have rejected the write: let its owner finish
 			if o.pause() != again {
 				return record.Version{}, a.failure(res)
 			}
 		case len(a.rejected) < o.w:
-			if _, err := o.ask(versions); err != nil {
+			if _, err := o.queryQuorum(versions); err != nil {
 				return record.Version{}, err
 			}
 		}
@@ -90,18 +90,18 @@ type attempt struct {
 	o          *operation
 	op         wire.Op
 	rec        record.Record
-	base       record.Version // the newest version known when rec's was made
+	base       record.Version // newest version known when rec.Version was chosen
 	askedFirst bool
-	restoring  bool // the record is what clients see already: it may be stored again at will
+	restoring  bool // clients already see this record, so storing it again is harmless
 
-	set      *placement.ReplicaSet // the epoch of what follows
+	set      *placement.ReplicaSet // the replica set to which the next three fields refer
 	accepted []string              // replicas that hold the record
 	rejected []string              // replicas that refuse it for good: something newer is there
-	never    int                   // so many of those never held it either
+	never    int                   // how many of the rejecting replicas never held the record
 
-	stored   bool // a copy is on some disk, in this epoch or an earlier one
-	doubtful bool // another copy may be, or may get there yet
-	earlier  bool // one of these belongs to an earlier epoch
+	stored   bool // the record is on some disk, from this epoch or an earlier one
+	doubtful bool // the record may be on another disk, or may still get there
+	earlier  bool // a stored or doubtful copy belongs to an earlier epoch
 }
 
 func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
@@ -148,7 +148,7 @@ func (a *attempt) send() result {
 		return gaveUp
 	}
 	if len(a.accepted)+len(replicas) < a.needs() {
-		if a.restoring && len(a.rejected) > 0 { // something newer can be read
+		if a.restoring && len(a.rejected) > 0 { // a newer record exists, and can be read instead
 			return rejected
 		}
 		return gaveUp
@@ -183,7 +183,7 @@ func (a *attempt) collect(r *round) result {
 		if a.neverSeen() {
 			return rejected
 		}
-		if len(a.rejected) > len(a.o.replicas)-a.needs() { // W can't accept it any more
+		if len(a.rejected) > len(a.o.replicas)-a.needs() { // a write quorum is no longer possible
 			if a.restoring || r.pending == 0 {
 				return rejected
 			}
@@ -219,7 +219,8 @@ func (a *attempt) count(reply wire.Reply) {
 	case resp.Status == wire.Failed, reply.Err != nil && !errors.Is(reply.Err, wire.ErrNotSent):
 		a.doubtful = true
 	}
-	if reply.Err == nil && resp.Status != wire.Overloaded { // asking first would add to the load
+	// Under overload, a two-phase write would add to the load.
+	if reply.Err == nil && resp.Status != wire.Overloaded {
 		a.o.c.refused.add(reply.Node, refusedTime)
 	}
 }
@@ -250,7 +251,7 @@ func (a *attempt) lookUp() result {
 			bytes.Equal(held.Value, a.rec.Value) && a.o.w >= a.needs() {
 			return committed
 		}
-	case a.rec.Version.After(held.Known()): // and from now on, the record is refused everywhere
+	case a.rec.Version.After(held.Known()): // all replicas will reject the record from now on
 		return rejected
 	}
 	return unknown // the record may have come just before what is there now

@@ -13,11 +13,11 @@ import (
 // with another Writer.
 type Clock struct {
 	now  func() time.Time
-	skew uint64 // as part of an HLC
+	skew uint64 // maximum clock skew, in HLC steps
 
 	mu   sync.Mutex // guards what follows
-	near series
-	far  series // of successors of versions that lie too far ahead
+	near series     // ordinary versions
+	far  series     // successors of versions that lie too far ahead
 }
 
 // NewClock returns a clock that reads the time from now. writer must be random, and of this process
@@ -39,7 +39,7 @@ func (c *Clock) Next(after Version) Version {
 	defer c.mu.Unlock()
 	s := &c.near
 	if after.HLC > wall+c.skew {
-		s = &c.far // under another name: the near one reaches the same numbers one day
+		s = &c.far // has its own writer, since near reaches the same numbers one day
 	}
 	return s.next(max(wall, after.HLC+1), max(wall, after.HLC)+c.skew)
 }
@@ -48,7 +48,8 @@ func (c *Clock) Next(after Version) Version {
 func (c *Clock) Observe(v Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if v.HLC > c.near.last && v.HLC <= hlc(c.now())+c.skew { // most are older
+	// Most versions are older, which saves reading the time.
+	if v.HLC > c.near.last && v.HLC <= hlc(c.now())+c.skew {
 		c.near.last = v.HLC
 	}
 }

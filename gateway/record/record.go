@@ -1,10 +1,10 @@
-// Package record has what nodes store and the wire carries: a key's value, or its deletion, under a
-// version. It also has the clock that makes versions. It does no I/O.
+// Package record defines the versioned record that nodes store and the wire carries (a key's value
+// or its tombstone), and the hybrid logical clock that makes versions. It does no I/O.
 //
 //	clock := record.NewClock(time.Now, rand.Uint64(), 5*time.Second)
 //	rec := record.Record{Key: "mykey1", Version: clock.Next(record.Version{}), Value: []byte("v")}
 //
-// The newest version wins, on each replica alike. Start reading at Record.
+// The newest version wins, on each replica alike. Start reading at Record, then Version and Clock.
 package record
 
 import "encoding/binary"

@@ -52,7 +52,7 @@ func (v Version) Time() time.Time { return time.UnixMilli(int64(v.HLC >> stepBit
 // Moment returns when v was made, as exactly as At needs to find v again. It prints with up to seven
 // digits behind the second.
 func (v Version) Moment() time.Time {
-	const digit = 100 // ns; a step has more
+	const digit = 100 // nanoseconds, which is finer than a step
 	steps := v.HLC & (1<<stepBits - 1)
 	digits := (steps*1e6 + digit<<stepBits - 1) / (digit << stepBits) // rounded up
 	return v.Time().Add(time.Duration(digits) * digit).UTC()

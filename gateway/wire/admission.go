@@ -16,7 +16,7 @@ import (
 // apart again, so that whoever has a first connection can also open the second.
 
 const (
-	maxGateways = 8192 // unless the process may open too few files
+	maxGateways = 8192 // default quota; lower if the open-file limit is too small
 	maxNodes    = 1024
 
 	// headerRole is "node" in a node's handshake. It only selects the quota, and grants no rights.
@@ -27,7 +27,7 @@ const (
 // A quota counts the connections of one kind. Server.mu guards it.
 type quota struct {
 	used, max int
-	of        string // "gateways" or "nodes"
+	of        string // kind of caller: "gateways" or "nodes"
 	limit     *limits.Limit
 }
 
@@ -123,7 +123,7 @@ func (p *Pool) Refusing(ctx context.Context, addrs map[string]string) (ids []str
 func (n *peer) firstAttempt(ctx context.Context) error {
 	for {
 		n.mu.Lock()
-		n.asked = true // keeps the connection, and so this program's place at the node
+		n.asked = true // keeps the connection open, and with it this program's place in the quota
 		why, connected := n.why, n.end != nil
 		n.mu.Unlock()
 		if why != nil || connected || ctx.Err() != nil {

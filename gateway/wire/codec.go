@@ -13,20 +13,20 @@ import (
 // message names its fields only once, in the order in which they travel. Writing changes no field,
 // since several connections may write the same Request at a time.
 type codec struct {
-	buf   []byte // what was written, or is left to be read
-	value []byte // written: the value of the last record, which belongs behind buf
+	buf   []byte // encoded output, or the input that remains to be decoded
+	value []byte // encoding: value of the last record, sent after buf without a copy
 
 	reading bool
-	owned   bool        // read: nobody else uses buf, so values may stay there
-	known   replicaSets // read
-	err     error       // read: why there are no more fields
+	owned   bool        // decoding: buf isn't shared, so values may alias it
+	known   replicaSets // decoding: cache of replica sets seen before
+	err     error       // decoding: the first error, after which no field is read
 }
 
 // replicaSets are those that came over one connection, by their encoding. Nearly all requests name
 // one of the same few.
 type replicaSets map[string]*placement.ReplicaSet
 
-const maxReplicaSets = 2048 // about two for each slot; a full map is emptied
+const maxReplicaSets = 2048 // bounds the cache, at about two per slot; it is cleared when full
 
 func (c *codec) fail(err error) {
 	if c.err == nil {
@@ -100,10 +100,10 @@ func (c *codec) flags(flags ...*bool) {
 		return
 	}
 	c.uint8(&bits)
-	for i := 0; bits>>i != 0 && i < len(flags); i++ { // mostly, none is set
+	for i := 0; bits>>i != 0 && i < len(flags); i++ { // usually no flag is set
 		*flags[i] = bits&(1<<i) != 0
 	}
-	if bits>>len(flags) != 0 { // what it announces would be lost
+	if bits>>len(flags) != 0 { // an unknown flag announces fields that would be lost
 		c.fail(errUnknownFlag)
 	}
 }
@@ -127,8 +127,8 @@ func list[T any](c *codec, items *[]T, most int, tooMany error, item func(*T)) {
 		c.fail(tooMany)
 	}
 	if c.reading && c.err == nil && n > 1 {
-		const least = 16                                   // bytes of an item in a long list
-		*items = make([]T, 0, min(n, 16+len(c.buf)/least)) // n may be wrong
+		const least = 16                                   // minimum bytes per item in a long list
+		*items = make([]T, 0, min(n, 16+len(c.buf)/least)) // n is untrusted input
 	}
 	for i := 0; i < n && c.err == nil; i++ {
 		if c.reading {

@@ -20,7 +20,7 @@ import (
 const (
 	headerSize = 8
 	idSize     = 8
-	readBuffer = 32 << 10 // of an asker
+	readBuffer = 32 << 10 // read buffer size on the requesting side
 	// nodeReadBuffer is smaller, since a node has one for each of thousands of gateways. It holds
 	// some 40 requests.
 	nodeReadBuffer = 8 << 10
@@ -48,8 +48,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // A frameReader cuts a stream into frames.
 type frameReader struct {
 	buffered *bufio.Reader
-	max      int // bytes of the longest payload that is accepted
-	used     int // bytes of buffered that the last payload lies in
+	max      int // largest accepted payload, in bytes
+	used     int // bytes of buffered that the last payload still occupies
 }
 
 // newFrameReader returns the reader of a node's end.
@@ -109,7 +109,7 @@ func (f *frameReader) long(length int, idOnly bool) ([]byte, error) {
 		return nil, err
 	}
 	sum := crc32.New(castagnoli)
-	_, _ = sum.Write(frame[headerSize:]) // never fails
+	_, _ = sum.Write(frame[headerSize:]) // writing to a hash never fails
 	if _, err := io.CopyN(sum, f.buffered, int64(length-keep)); err != nil {
 		return nil, cutShort(headerSize, err)
 	}
@@ -125,7 +125,7 @@ func (f *frameReader) more() bool {
 	if rest < headerSize {
 		return false
 	}
-	ahead, _ := f.buffered.Peek(f.used + headerSize) // never fails: they are there
+	ahead, _ := f.buffered.Peek(f.used + headerSize) // can't fail: the bytes are buffered
 	return uint64(rest) >= headerSize+uint64(binary.LittleEndian.Uint32(ahead[f.used:]))
 }
 
@@ -145,10 +145,10 @@ const largeValue = 4 << 10
 // it.
 type batch struct {
 	buf   []byte      // the frames, without large values
-	from  int         // where in buf the bytes begin that parts doesn't have yet
-	parts net.Buffers // frames with large values, and what lies before them
-	size  int         // bytes of all
-	lent  *[]byte     // what buf came from, if that is a pool: see borrow
+	from  int         // offset in buf of the first byte not yet in parts
+	parts net.Buffers // frames with large values, and the frames before them
+	size  int         // total bytes of all frames
+	lent  *[]byte     // the pooled buffer behind buf, if any: see borrow
 }
 
 func (b *batch) request(id uint64, req *Request) {

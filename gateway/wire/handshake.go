@@ -18,16 +18,16 @@ import (
 const Path = "/wire"
 
 const (
-	oldestVersion  = 3 // of the protocol that this program speaks
-	version        = 4 // the newest one
+	oldestVersion  = 3 // oldest protocol version that this program speaks
+	version        = 4 // newest protocol version that this program speaks
 	versions       = "3-4"
 	upgradeToken   = "ringkv"
-	headerVersions = "Ringkv-Versions" // a range from the asker, one in the answer
+	headerVersions = "Ringkv-Versions" // a range in the request, one version in the response
 	headerNode     = "Ringkv-Node"
 	headerReplicas = "Ringkv-Replicas"
 	headerCluster  = "Ringkv-Cluster"
-	headerMaxValue = "Ringkv-Max-Value" // bytes; each side names what it accepts
-	maxRefusal     = 1023               // bytes of a refusal
+	headerMaxValue = "Ringkv-Max-Value" // largest value that the sender accepts, in bytes
+	maxRefusal     = 1023               // size limit of a refusal's body, in bytes
 	maxHeaders     = 16 << 10
 )
 
@@ -202,7 +202,7 @@ func (s *Server) refuse(w http.ResponseWriter, no *refusal) {
 	}
 	w.WriteHeader(no.Status)
 	body := json.NewEncoder(w)
-	body.SetEscapeHTML(false) // what an asker names would grow sixfold
+	body.SetEscapeHTML(false) // escaping would grow text from the caller sixfold
 	if err := body.Encode(no); err != nil {
 		s.opts.Logger.Debug("asker left before it was refused", "refusal", no.Detail, "error", err)
 	}

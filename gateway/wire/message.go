@@ -1,5 +1,5 @@
-// Package wire carries requests from gateways to nodes, and between nodes. Many requests are in
-// flight on one connection, and travel in batches.
+// Package wire is the binary RPC protocol from gateways to nodes, and between nodes. Requests are
+// multiplexed on one connection, and written in batches.
 //
 //	pool := wire.NewPool(wire.PoolOptions{Replicas: 3, Cluster: "ringkv-node"})
 //	replies := make(chan wire.Reply, 1)
@@ -71,22 +71,22 @@ type Request struct {
 	Op         Op
 	ReplicaSet *placement.ReplicaSet
 	Key        string
-	Slot       int            // without Key
-	After      string         // OpHandoff without Key, OpFence, OpList
-	Keys       []string       // OpCopy: sorted, none twice
-	Digest     uint64         // OpHandoff of a slot: of what the asker holds
+	Slot       int            // the slot that is meant if Key is empty
+	After      string         // OpHandoff without Key, OpFence, OpList: start after this key
+	Keys       []string       // OpCopy: the keys to send, sorted and unique
+	Digest     uint64         // OpHandoff of a slot: digest of the sender's records
 	Record     record.Record  // OpWrite, OpWriteBack, OpAccept, OpRepair; Record.Key is Key
 	Base       record.Version // the newest version that the writer has seen
-	Ballot     record.Version // OpPrepare, OpFence, OpCollect
-	Limit      int            // OpList: 1 to MaxList
-	Generation uint64         // OpList, OpWatch: of the placement that the asker goes by
-	HeadOnly   bool           // OpRead, OpHandoff, OpList
+	Ballot     record.Version // OpPrepare: the ballot; OpFence: the fence; OpCollect: the watermark
+	Limit      int            // OpList: page size, 1 to MaxList
+	Generation uint64         // OpList, OpWatch: generation of the sender's placement
+	HeadOnly   bool           // OpRead, OpHandoff, OpList: omit values
 	AskedFirst bool           // OpWrite: Record's version was made after a query
-	Prefix     bool           // OpWatch
+	Prefix     bool           // OpWatch: Key is a prefix
 	// OpList: this replica is to add the values of even or odd slots, and not of those where it is
 	// the first one. Nodes of f621583 ignore that. So some values don't come, and are read.
 	Even, Odd bool
-	List      ListOptions // OpList
+	List      ListOptions // options of OpList
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.
@@ -139,13 +139,13 @@ type Status uint8
 
 const (
 	OK          Status = 1 + iota // done; what was to be stored is durable
-	OldEpoch                      // the node has promised a later epoch, which comes along
-	Rejected                      // a newer version or ballot is in the way, and comes along
+	OldEpoch                      // the node has promised a later epoch, which the response names
+	Rejected                      // a newer version or ballot exists, which the response names
 	NotReady                      // the node has yet to catch up with the earlier replicas
 	NotReplica                    // the replica set doesn't name this node
 	TooFarAhead                   // the version lies too far ahead of this node's clock
 	Full                          // no room on this node's disk
-	Overloaded                    // too much is waiting here already
+	Overloaded                    // the node's queues are full
 	BadRequest                    // the request breaks a rule of this protocol
 	Failed                        // the disk failed: the record may have been stored or not
 	Large                         // the Pool asks again, on the connection for large messages
@@ -168,8 +168,8 @@ type Held uint8
 
 const (
 	HeldUnknown  Held = iota // the node can't tell
-	HeldAccepted             // it has accepted the write in this epoch, as if it had said OK
-	HeldNever                // it never held it, never will, and has promised no ballot above it
+	HeldAccepted             // the node accepted the write in this epoch, as if it had said OK
+	HeldNever                // the node never held the write, never will, and promised no ballot above it
 )
 
 // NoType stands in lists for no type. Older nodes leave out all types there.
@@ -177,17 +177,17 @@ const NoType = " "
 
 // A SlotReport is what a node holds of a slot at one moment.
 type SlotReport struct {
-	Node      string                  // its identity: the address may have been another's
-	InSync    *placement.ReplicaSet   // the latest epoch in which it held everything; nil if none
-	Fence     record.Version          // it refuses versions in this slot up to here
+	Node      string                  // the node's identity, since another node may have had its address
+	InSync    *placement.ReplicaSet   // latest epoch in which the node was in sync; nil if none
+	Fence     record.Version          // the node rejects versions up to this one in the slot
 	Watermark record.Version          // a missing key counts as deleted at this version
-	Same      bool                    // the asker's Digest fits: only records with ballots follow
-	Promised  []*placement.ReplicaSet // the epochs that it has promised since InSync, oldest first
+	Same      bool                    // the request's Digest matches, so only records with ballots follow
+	Promised  []*placement.ReplicaSet // epochs promised since InSync, oldest first
 	Records   []record.Record         // sorted by key; at most one if Key was given
-	More      bool                    // there are keys behind the last of Records
-	Damaged   []string                // keys that it holds and can't read, sorted
-	Slots     []SlotStatus            // OpStatus
-	Holds     []SlotHold              // OpList; sorted by slot
+	More      bool                    // more keys follow the last of Records
+	Damaged   []string                // keys that the node holds but can't read, sorted
+	Slots     []SlotStatus            // answer to OpStatus
+	Holds     []SlotHold              // answer to OpList, sorted by slot
 
 	// Cursor answers ListOptions.Follow. A list of changes has no Holds: there, Same means that the
 	// node holds all slots as the asker's placement says.
@@ -202,17 +202,17 @@ type SlotReport struct {
 type SlotHold struct {
 	Slot     int
 	Promised uint64 // the epoch in which the node acts
-	Since    uint64 // it has kept all that it accepted in epochs from this one on
-	Whole    bool   // it has all that was acknowledged before Since, too
+	Since    uint64 // the node has kept all that it accepted from this epoch on
+	Whole    bool   // the node also has all that was acknowledged before Since
 }
 
 // A SlotStatus is how a node stands to one slot.
 type SlotStatus struct {
 	Slot      int
-	InSync    uint64         // the latest epoch in which it held everything
-	Current   bool           // it has promised no later epoch
-	Watermark record.Version // as in SlotReport
-	Digest    uint64         // of the records that it holds
+	InSync    uint64         // latest epoch in which the node was in sync
+	Current   bool           // the node has promised no epoch after InSync
+	Watermark record.Version // the slot's GC watermark, as in SlotReport
+	Digest    uint64         // digest of the records that the node holds
 }
 
 // A Response answers one Request.
@@ -223,10 +223,10 @@ type Response struct {
 	Accepted   bool                  // OpRead, OpPrepare: Record was accepted in this epoch
 	Collected  bool                  // OpRead, OpPrepare: all replicas know that the key is deleted
 	Version    record.Version        // what a new version must be above, besides Record's
-	EverHeld   Held                  // OpWrite, Rejected
+	EverHeld   Held                  // rejected OpWrite: whether the node ever held the write
 	CaughtUp   bool                  // the node had to copy the key from earlier replicas first
-	Detail     string                // for people, if Status isn't OK
-	Report     *SlotReport           // OpHandoff, OpCopy, OpFence, OpStatus
+	Detail     string                // human-readable reason, if Status isn't OK
+	Report     *SlotReport           // answer to OpHandoff, OpCopy, OpFence and OpStatus
 }
 
 // A Reply is what became of one Request: the node's Response, or Err.
@@ -253,14 +253,14 @@ type Handler interface {
 
 // Bounds of what a message may hold. The bound of a value is an option of Pool and Server.
 const (
-	MaxKey      = 1024 // bytes
-	MaxNodeID   = 128  // bytes
+	MaxKey      = 1024 // bytes of a key
+	MaxNodeID   = 128  // bytes of a node id
 	MaxReplicas = 16
-	MaxType     = 256  // bytes
-	MaxDetail   = 1024 // bytes; longer ones are cut
+	MaxType     = 256  // bytes of a content type
+	MaxDetail   = 1024 // bytes of Response.Detail; longer text is truncated
 
-	overhead      = 8 << 10                               // for all but the value
-	maxReplicaSet = 2 + 8 + 1 + MaxReplicas*(1+MaxNodeID) // bytes
+	overhead      = 8 << 10                               // bytes of a message besides its value
+	maxReplicaSet = 2 + 8 + 1 + MaxReplicas*(1+MaxNodeID) // encoded bytes
 )
 
 // frameLimit is the length of the longest payload if values have maxValue bytes. It has room for a

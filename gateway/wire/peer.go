@@ -19,8 +19,8 @@ import (
 const (
 	firstRetry  = 20 * time.Millisecond
 	lastRetry   = time.Second
-	provenAfter = time.Second     // a connection that lasted so long makes the next retry a first one
-	fullRetry   = 8 * time.Second // after the node has refused for lack of room
+	provenAfter = time.Second     // a connection that lasted this long resets the backoff
+	fullRetry   = 8 * time.Second // backoff after the node refused for lack of room
 	// slowDial replaces the DialTimeout once an attempt has timed out. After a restart, thousands of
 	// gateways shake hands with a node at once. If each gave up early and tried again, the node would
 	// only ever work for those that have left.
@@ -54,23 +54,23 @@ type peer struct {
 	addr   string
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	wake   chan struct{} // the writer has something to do
-	silent atomic.Bool   // changed under mu
-	heard  atomic.Bool   // bytes have come since the last check
+	wake   chan struct{} // signals work to the writer goroutine
+	silent atomic.Bool   // result of Pool.Silent; written under mu
+	heard  atomic.Bool   // bytes were received since the last check
 
 	version int // protocol version of the connection; set before its writer starts
 
 	mu       sync.Mutex       // guards the rest
-	calls    map[uint64]*call // by id; an answer to any other comes too late
-	watches  map[uint64]*call // of those, the OpWatch that have left: see watches.go
+	calls    map[uint64]*call // calls awaiting an answer, by id; other answers are late and dropped
+	watches  map[uint64]*call // OpWatch calls that have been sent: see watches.go
 	lastID   uint64
-	asked    bool      // there was a Send since the last check
-	used     time.Time // the last check at which that was so, or there was a watch
-	queue    []*call   // to be written, in order
-	bytes    int       // of those
-	sent     int       // weight of calls that have left and aren't answered
-	maxValue int       // what the node accepts; known once connected
-	why      error     // why nothing is taken now; nil while it is
+	asked    bool      // Send was called since the last check
+	used     time.Time // time of the last check that found a Send or an open watch
+	queue    []*call   // calls waiting to be written, in order
+	bytes    int       // total size of the calls in queue
+	sent     int       // total weight of the calls that are sent and unanswered
+	maxValue int       // largest value that the node accepts; known once connected
+	why      error     // why Send refuses requests; nil while it accepts them
 	health   health
 	unheard  time.Duration           // see Pool.Unheard
 	end      context.CancelCauseFunc // ends the present connection; nil when there is none
@@ -93,7 +93,7 @@ func (n *peer) send(req *Request, deadline time.Time, to chan<- Reply) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.asked = true // even if this is refused
+	n.asked = true // a refused request counts as use, too
 	switch {
 	case n.why != nil:
 		return n.why
@@ -108,9 +108,9 @@ func (n *peer) send(req *Request, deadline time.Time, to chan<- Reply) error {
 	c := &call{id: n.lastID, req: req, size: size, weight: size, to: to, deadline: deadline}
 	switch {
 	case req.Op == OpWatch:
-		c.weight = 0 // it may wait for minutes
+		c.weight = 0 // a watch may stay open for minutes
 	case n.large && len(req.Record.Value) == 0:
-		c.weight = most // its answer may take so much memory here
+		c.weight = most // the answer may take this much memory
 	}
 	n.calls[c.id] = c
 	n.bytes += size

@@ -79,12 +79,12 @@ func (n *peer) read(frames *frameReader) error {
 func (n *peer) answered(id uint64, body []byte, owned bool, known replicaSets) error {
 	n.mu.Lock()
 	c := cmp.Or(n.calls[id], n.watches[id])
-	if c == nil || !c.left { // it came too late
+	if c == nil || !c.left { // a late answer
 		n.mu.Unlock()
 		return nil
 	}
 	n.removeLocked(c)
-	if len(n.queue) > 0 { // they may have waited for this
+	if len(n.queue) > 0 { // queued calls may be waiting for room in the window
 		wake(n.wake)
 	}
 	n.mu.Unlock()
@@ -123,7 +123,7 @@ func (n *peer) write(ctx context.Context, conn net.Conn) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		runtime.Gosched() // who is about to send joins the batch
+		runtime.Gosched() // lets goroutines that are about to send join this batch
 		for {
 			out.reset()
 			if calls = n.takeCalls(calls[:0], &out); out.size == 0 && len(calls) == 0 {
@@ -177,7 +177,7 @@ func (n *peer) putBack(calls []*call, wrote int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, c := range calls {
-		if n.calls[c.id] == c || n.watches[c.id] == c { // it hasn't got its Reply
+		if n.calls[c.id] == c || n.watches[c.id] == c { // the call is still waiting for its Reply
 			c.left = int64(c.start) < wrote
 		}
 	}

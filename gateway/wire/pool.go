@@ -24,23 +24,24 @@ type PoolOptions struct {
 	Replicas int    // copies of each key; a node with another number refuses
 	Cluster  string // the nodes' service name in Consul; a node of another refuses
 	MaxValue int    // bytes of the largest value; default 1 MiB
-	IsNode   bool   // the asker is a node, for which other nodes reserve connections
+	IsNode   bool   // the caller is a node, for which other nodes reserve connections
 
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: the function Dial
 	DialTimeout time.Duration                                            // with handshake; 300 ms
-	Logger      *slog.Logger                                             // default: none
-	Registerer  prometheus.Registerer                                    // at most one Pool each
-	Limits      *limits.Set                                              // may be nil
+	Logger      *slog.Logger                                             // default: no logging
+	Registerer  prometheus.Registerer                                    // for one Pool only
+	Limits      *limits.Set                                              // where limits are declared; may be nil
 
-	yield func() // runtime.Gosched; tests make it take long, as in a saturated program
+	yield func() // runtime.Gosched; tests slow it down to imitate a saturated program
 }
 
-// Bounds of each connection.
+// These bounds of each connection are the sender's backpressure: beyond the window a request waits
+// in the queue, and beyond the other two it fails without being sent.
 const (
-	maxPending = 8192            // requests that have no answer
-	maxQueued  = 64 << 20        // bytes of requests that wait to be sent, or else 4 values
-	window     = 6 << 20         // bytes of requests that a node holds unanswered, or else one request
-	idleAfter  = 5 * time.Minute // without requests, the node is forgotten
+	maxPending = 8192            // unanswered requests
+	maxQueued  = 64 << 20        // bytes of requests waiting to be sent, or 4 values if that is more
+	window     = 6 << 20         // bytes of sent and unanswered requests; one request always fits
+	idleAfter  = 5 * time.Minute // a node is forgotten after this long without requests
 )
 
 func (o PoolOptions) withDefaults() PoolOptions {
@@ -75,21 +76,21 @@ var errPoolClosed = errors.New("this program is shutting down")
 type Pool struct {
 	opts    PoolOptions
 	metrics *poolMetrics
-	pending *limits.Limit // of maxPending and maxQueued
+	pending *limits.Limit // reports that maxPending or maxQueued was reached
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	parts   sync.WaitGroup // its goroutines
-	wake    chan struct{}  // the timeout loop has something to do
+	parts   sync.WaitGroup // tracks the pool's goroutines
+	wake    chan struct{}  // signals work to the timeout loop
 	lag     atomic.Int64   // nanoseconds that the timeout loop has lately waited for a CPU
 
-	peers atomic.Pointer[map[link]*peer] // replaced, never changed
+	peers atomic.Pointer[map[link]*peer] // copy-on-write map of the connections
 	mu    sync.Mutex                     // guards changes of peers, and closing against new ones
 }
 
 // A link is one of the two connections to a node.
 type link struct {
 	node  string
-	large bool // for large messages
+	large bool // this is the node's connection for large messages
 }
 
 // NewPool returns a Pool that knows no node. It must be closed.

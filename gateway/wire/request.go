@@ -111,7 +111,7 @@ func (req *Request) inVersion(version int) *Request {
 func (c *codec) request(req *Request) {
 	c.uint8((*uint8)(&req.Op))
 	if c.reading && (req.Op < OpRead || req.Op > lastOp) {
-		c.fail(errUnknownOp) // its fields may be any
+		c.fail(errUnknownOp) // the fields of an unknown operation can't be decoded
 		return
 	}
 	digest, extended := req.Digest != 0, req.needsVersion4()

@@ -38,7 +38,7 @@ func (c *codec) response(resp *Response) {
 	c.string(&detail)
 	if c.reading {
 		resp.Detail = cutText(detail)
-		switch { // both at once say nothing
+		switch { // both flags at once mean HeldUnknown
 		case accepted && !never:
 			resp.EverHeld = HeldAccepted
 		case never && !accepted:
@@ -68,7 +68,8 @@ func decodeResponse(
 	if err := c.end(); err != nil {
 		return err
 	}
-	if resp.Status < OK || resp.Status > Large { // of a later version: it may have stored it
+	// Status of a later version: the write may have been stored.
+	if resp.Status < OK || resp.Status > Large {
 		resp.Detail = cutText(fmt.Sprintf("unknown status %d: %s", resp.Status, resp.Detail))
 		resp.Status = Failed
 	}
@@ -77,9 +78,9 @@ func decodeResponse(
 
 // Bounds of what one answer to a pull holds.
 const (
-	MaxPage    = 512  // records of a slot
-	MaxList    = 2048 // records of a list
-	MaxHistory = 128  // replica sets
+	MaxPage    = 512  // records in a page of a slot
+	MaxList    = 2048 // records in a page of a list
+	MaxHistory = 128  // promised replica sets in a report
 	maxPage    = MaxPage * (MaxKey + MaxType + 96)
 )
 
@@ -130,7 +131,7 @@ func (p *SlotReport) check(maxValue int) error {
 // report names the fields of p.
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
-	cursor := p.Cursor != Cursor{} // only an asker that speaks version 4 can have asked for one
+	cursor := p.Cursor != Cursor{} // only a caller that speaks version 4 can have asked for a cursor
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &cursor)
 	if cursor {
 		c.cursor(&p.Cursor)
@@ -147,7 +148,7 @@ func (c *codec) report(p *SlotReport) {
 	for i := range p.Promised {
 		c.replicaSet(&p.Promised[i])
 	}
-	c.owned = false // or one value would keep the whole page in memory
+	c.owned = false // copy the values, or one would keep the whole page in memory
 	list(c, &p.Records, MaxList, errPageTooLong, func(r *record.Record) {
 		c.string(&r.Key)
 		c.record(r)

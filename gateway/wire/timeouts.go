@@ -12,21 +12,21 @@ type call struct {
 	req      *Request
 	to       chan<- Reply
 	deadline time.Time
-	since    time.Time // listening time at which the timeout loop saw it first
-	size     int       // of req
-	weight   int       // how much of the window it takes
+	since    time.Time // listening time at which the timeout loop first saw the call
+	size     int       // size of req in bytes
+	weight   int       // how much of the send window the call takes
 	left     bool      // some of its bytes may have been given to the kernel
-	start    int       // where in the writer's batch it begins
+	start    int       // offset of the call in the writer's batch
 }
 
 const (
 	checkEvery     = 10 * time.Millisecond  // how late a deadline may be noticed
-	checkIdleEvery = time.Second            // while no request waits
-	silentAfter    = 50 * time.Millisecond  // unanswered for so long is silence
-	silentFor      = time.Second            // after the last sign of silence
-	pingEvery      = 250 * time.Millisecond // while silent
-	pingWatches    = time.Second            // while the node holds watches: see watches.go
-	muteAfter      = 2 * time.Second        // no byte since a ping: the connection is given up
+	checkIdleEvery = time.Second            // check interval while no request is pending
+	silentAfter    = 50 * time.Millisecond  // a node is silent once a request is unanswered this long
+	silentFor      = time.Second            // how long a node stays silent after the last sign of it
+	pingEvery      = 250 * time.Millisecond // ping interval while the node is silent
+	pingWatches    = time.Second            // ping interval while the node holds watches: see watches.go
+	muteAfter      = 2 * time.Second        // the connection is closed if no byte follows a ping this long
 )
 
 var errMute = errors.New("the node answered nothing, not even a ping, for 2 s")
@@ -35,7 +35,7 @@ var errMute = errors.New("the node answered nothing, not even a ping, for 2 s")
 type health struct {
 	due    bool // a ping is to be written
 	pinged bool // a ping has no answer yet
-	heard  bool // bytes have come since at
+	heard  bool // bytes were received since the time in at
 
 	at    time.Time // listening time of the last ping, or of the last look for bytes behind it
 	quiet time.Time // listening time since which an answer is awaited and no byte came, or zero
@@ -48,9 +48,9 @@ type health struct {
 // would then add to its own load with second round trips and new connections. So nodes are judged by
 // listening time: a clock that stands still while the timeout loop waits for a CPU.
 type tick struct {
-	now       time.Time // for deadlines
+	now       time.Time // real time, which deadlines are compared with
 	listening time.Time
-	mostSlow  bool // at the last tick, most nodes were slow: none is worse for that alone
+	mostSlow  bool // most nodes were slow at the last tick, so slowness alone singles out none
 }
 
 // timeoutLoop looks at all calls every 10 ms while there are any, which costs them neither timers
@@ -113,7 +113,7 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	}
 	oldest := t.listening
 	for _, c := range n.calls {
-		if n.sent == 0 || c.left { // else it waits for those
+		if n.sent == 0 || c.left { // an unsent call is only waiting for the sent ones
 			if c.since.IsZero() {
 				c.since = t.listening
 			}
@@ -182,7 +182,7 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 		if !h.heard {
 			n.end(errMute)
 		}
-		h.at, h.heard = listening, false // the pong is behind other answers
+		h.at, h.heard = listening, false // the pong is queued behind other answers
 	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches):
 		h.due, h.pinged, h.at, h.heard = true, true, listening, false
 		wake(n.wake)

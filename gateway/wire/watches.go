@@ -20,7 +20,7 @@ import (
 // notice a dead connection, it sends a ping every second while it has watches there.
 
 const (
-	maxWatches = 1 << 16 // of one gateway at one node; one more ends any other
+	maxWatches = 1 << 16 // watches of one gateway at one node; one more evicts another
 	// After watchTime a node answers even if nothing has changed. So watches of clients that have
 	// gone don't stay for long.
 	watchTime = 10 * time.Minute
@@ -38,13 +38,13 @@ type Watcher interface {
 // use.
 type Watches struct {
 	watcher Watcher
-	ctx     context.Context // of all watches
+	ctx     context.Context // parent context of all watches
 	end     context.CancelFunc
 	ending  sync.WaitGroup
-	limit   *limits.Limit // of maxWatches; may be nil
+	limit   *limits.Limit // reports that maxWatches was reached; may be nil
 
 	mu   sync.Mutex                      // guards open
-	open map[*Request]context.CancelFunc // ends a watch
+	open map[*Request]context.CancelFunc // cancel function of each open watch
 }
 
 // NewWatches returns Watches that get their reports from w.

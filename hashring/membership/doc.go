@@ -1,4 +1,5 @@
-// Package membership follows Consul: which nodes there are, how they are, and the placement.
+// Package membership does service discovery and failure detection: it watches Consul, by blocking
+// queries, for the registered nodes, their health, and the placement.
 //
 //	Consul: registrations ──► Nodes ──────┐
 //	        /health-check of nodes ──┘    ├──► Source ──► placement.View, for each request

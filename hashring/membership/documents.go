@@ -34,8 +34,8 @@ type Documents struct {
 
 	// Run's own.
 	stored  bool                // Consul held the document when it last answered
-	earlier time.Time           // since when Consul holds one before it, as far as known; else zero
-	unsaved *placement.Document // what Memory should hold and doesn't
+	earlier time.Time           // since when Consul is known to hold an older document; otherwise zero
+	unsaved *placement.Document // document that has yet to be saved to Memory
 }
 
 // newDocuments loads what Memory holds and returns Documents that knows it from the start.
@@ -77,7 +77,7 @@ func (w *Documents) Err() error {
 // confirmed notes that Consul has answered.
 func (w *Documents) confirmed() {
 	w.Touch()
-	w.save() // what couldn't be saved before
+	w.save() // retries a save that failed
 }
 
 // take publishes what follows from the value of the key, nil if it doesn't exist.
@@ -134,7 +134,7 @@ func (w *Documents) judge(value []byte, held *placement.Document) (*placement.Do
 	switch {
 	case held == nil || d.Generation > held.Generation || d.Same(held):
 		return d, nil
-	case w.o.Memory != nil: // this node writes again what it remembers
+	case w.o.Memory != nil: // a node writes the placement that it remembers back to Consul
 	case d.Generation == held.Generation && d.Generation > 0,
 		!since.IsZero() && time.Since(since) >= restoreTime:
 		return d, nil

@@ -18,7 +18,7 @@ import (
 // A Question is put to Consul once. The zero Question is answered at once.
 type Question struct {
 	Index uint64        // wait until the index of the answer is above this one
-	Wait  time.Duration // longest wait for that
+	Wait  time.Duration // maximum duration of the blocking query
 	Stale bool          // any server may answer, also without a leader; only with Index 0
 }
 
@@ -28,28 +28,28 @@ type Query[T any] func(ctx context.Context, q Question) (answer T, index uint64,
 
 // The pace of a follower.
 const (
-	waitTime    = 30 * time.Second       // of one question: bounds what a missed wake-up costs
+	waitTime    = 30 * time.Second       // wait of one blocking query: bounds the cost of a missed wake-up
 	callSlack   = 10 * time.Second       // what a call may take beyond its wait
-	resyncEvery = 60 * time.Second       // everything is read afresh this often, more or less
+	resyncEvery = 60 * time.Second       // approximate interval of full, non-blocking reads
 	backoffBase = 100 * time.Millisecond // longest wait after the first error
-	backoffCap  = 5 * time.Second        // longest wait after later ones; the agent is near
-	askRate     = 10                     // questions a second, however fast things change
+	backoffCap  = 5 * time.Second        // longest wait after later errors; the agent is near
+	askRate     = 10                     // queries a second at most, however fast things change
 	askBurst    = 2
 )
 
 // A follower asks Consul about one thing, again and again. It knows how well Consul answers.
 type follower struct {
-	about  string // what it asks for, as the log has it
+	about  string // what is being followed, for the log
 	retry  poll.Backoff
 	limit  *rate.Limiter
 	log    *slog.Logger
-	errors *prometheus.CounterVec // questions without a usable answer, by kind; nil: not counted
-	kind   string                 // another kind that all of them are counted as; empty for none
+	errors *prometheus.CounterVec // counts failed queries by kind; may be nil
+	kind   string                 // additional kind under which all failures are counted; may be empty
 	// counts all of them; nil for nobody
 	unanswered prometheus.Counter
 
 	heard   bool                      // Consul has answered before
-	trouble atomic.Pointer[error]     // why the last question has no answer; nil if it has one
+	trouble atomic.Pointer[error]     // error of the last query; nil if it succeeded
 	outage  atomic.Pointer[time.Time] // when Consul last failed to answer, having answered before
 }
 
@@ -70,16 +70,16 @@ func (o *Options) follower(about string) *follower {
 func follow[T any](
 	ctx context.Context, f *follower, query Query[T], news func(T), same func(),
 ) error {
-	var index uint64     // to wait for next; 0 reads afresh
-	var resync time.Time // when to do that anyway, which mends whatever indexes could get wrong
+	var index uint64     // index for the next blocking query; 0 for a full read
+	var resync time.Time // time of the next full read, which corrects any error of the indexes
 	for ctx.Err() == nil {
 		wait := max(time.Second, min(waitTime, time.Until(resync)))
 		if index == 0 || !time.Now().Before(resync) {
-			part := 0.8 + 0.4*f.retry.Random() // so that programs don't ask in step
+			part := 0.8 + 0.4*f.retry.Random() // jitter, so that programs don't query in step
 			resync = time.Now().Add(time.Duration(part * float64(resyncEvery)))
 			index, wait = 0, 0
 		}
-		answer, got, err := ask(ctx, f, query, Question{Index: index, Wait: wait})
+		answer, got, err := runQuery(ctx, f, query, Question{Index: index, Wait: wait})
 		if err == nil {
 			f.answered()
 		}
@@ -90,27 +90,27 @@ func follow[T any](
 			// To begin with, a slightly old answer is better than none while Consul elects a
 			// leader.
 			if !f.heard && errors.Is(err, ErrNoServer) {
-				if old, _, err := ask(ctx, f, query, Question{Stale: true}); err == nil {
+				if old, _, err := runQuery(ctx, f, query, Question{Stale: true}); err == nil {
 					news(old)
 				}
 			}
 			index = 0
 			poll.Pause(ctx, f.retry.Next())
-		case got < index: // of another life of Consul, or of an agent without servers: discard it
+		case got < index: // Consul's state was reset, or the agent has no servers: discard the answer
 			index = 0
 		case got == index && index != 0: // the wait ran out, so the body says nothing
 			same()
 		default:
 			news(answer)
-			index = max(got, 1) // to wait for 0 would be no wait
+			index = max(got, 1) // a query with index 0 wouldn't block
 		}
 	}
 	return nil
 }
 
-// ask puts one question, no faster than the limit and with a deadline. Without a deadline, a
-// connection that died silently would hold the loop for a quarter of an hour.
-func ask[T any](ctx context.Context, f *follower, query Query[T], q Question) (
+// runQuery sends one query to Consul, within the rate limit and with a deadline. Without a
+// deadline, a connection that died silently would hold the loop for a quarter of an hour.
+func runQuery[T any](ctx context.Context, f *follower, query Query[T], q Question) (
 	answer T, index uint64, err error,
 ) {
 	if err := f.limit.Wait(ctx); err != nil {
@@ -134,7 +134,7 @@ func (f *follower) failed(err error) {
 	}
 	if f.errors != nil {
 		f.errors.WithLabelValues(kind).Inc()
-		if f.kind != "" { // older alarms go by these two
+		if f.kind != "" { // older alarms depend on these two labels
 			f.errors.WithLabelValues(f.kind).Inc()
 		} else if errors.Is(err, errFiltered) {
 			f.errors.WithLabelValues("filtered").Inc()
@@ -169,7 +169,7 @@ func (f *follower) Outage() time.Time {
 	switch {
 	case at == nil:
 		return time.Time{}
-	case f.Trouble() != nil: // the next try comes later
+	case f.Trouble() != nil: // the outage lasts until a retry succeeds
 		return time.Now()
 	}
 	return *at

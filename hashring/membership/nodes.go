@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	askEvery   = time.Second // how often nodes in doubt are asked how they are
-	askTimeout = time.Second // of one such question
+	probeEvery   = time.Second // interval of health probes for suspect nodes
+	probeTimeout = time.Second // timeout of one probe
 	// how long a node that Consul doesn't list may give no answer until it is forgotten
 	forgetAfter = time.Minute
 )
@@ -41,22 +41,22 @@ type Nodes struct {
 	broken  func(id string) bool // the connection to a node doesn't work, or there is no other source
 	lag     func() time.Duration // see Options.Lag; may be nil
 	log     *slog.Logger
-	routine int // every so many turns, a node is asked without any doubt
+	routine int // every this many turns, one node is probed without being suspect
 
 	mu      sync.Mutex // guards the rest
 	known   map[string]*node
-	turn    int    // counts the calls of ask
-	ignored string // what was last said of registrations that make no sense
+	turn    int    // counts the calls of probeSuspects
+	ignored string // the last log message about invalid registrations
 
-	skipped atomic.Int64 // how many such there are
+	skipped atomic.Int64 // number of invalid registrations
 }
 
 // A node is what Nodes knows of one.
 type node struct {
 	placement.Member
-	listed bool      // by Consul, or in the fixed list
-	why    string    // it is silent, as the log says it; empty while it isn't
-	heard  time.Time // when it last answered, or was new
+	listed bool      // the node is registered in Consul, or in the fixed list
+	why    string    // why the node is silent, for the log; empty while it answers
+	heard  time.Time // when the node last answered, or first appeared
 	// Consul's address for it, while it still answers where it was. Consul may have been restored
 	// from an old snapshot.
 	moved string
@@ -92,7 +92,7 @@ func (n *Nodes) take(r Registrations) {
 	for _, m := range members {
 		k, moved := n.known[m.ID], ""
 		switch {
-		case k == nil || k.Disk != m.Disk || k.Addr != m.Addr && k.Silent: // another process
+		case k == nil || k.Disk != m.Disk || k.Addr != m.Addr && k.Silent: // a new process has the id
 			k = &node{heard: time.Now()}
 			n.known[m.ID] = k
 		case k.Addr != m.Addr:
@@ -104,8 +104,8 @@ func (n *Nodes) take(r Registrations) {
 	n.publishLocked()
 }
 
-// ask asks the nodes in doubt, and one other, how they are.
-func (n *Nodes) ask(ctx context.Context) {
+// probeSuspects probes the health of the nodes that are in doubt, and routinely of one other.
+func (n *Nodes) probeSuspects(ctx context.Context) {
 	var asked []placement.Member
 	n.mu.Lock()
 	n.turn++
@@ -119,13 +119,13 @@ func (n *Nodes) ask(ctx context.Context) {
 	if len(asked) == 0 {
 		return
 	}
-	timeout := askTimeout
+	timeout := probeTimeout
 	if n.lag != nil { // a saturated program would take all nodes for silent
-		const steps = 16 // of a question, each of which waits for a CPU
+		const steps = 16 // steps of a probe, each of which waits for a CPU
 		timeout += steps * n.lag()
 	}
-	errs := askAll(ctx, asked, n.probe, timeout)
-	if ctx.Err() != nil { // which doesn't mean that nobody answered
+	errs := probeAll(ctx, asked, n.probe, timeout)
+	if ctx.Err() != nil { // cancelled probes say nothing about the nodes
 		return
 	}
 	n.mu.Lock()
@@ -140,7 +140,7 @@ func (n *Nodes) ask(ctx context.Context) {
 
 // heardLocked takes in what a node says of itself: nil if it is well.
 func (n *Nodes) heardLocked(k *node, err error) {
-	if err != nil && k.moved != "" { // so it has moved in truth
+	if err != nil && k.moved != "" { // the old address fails, so the node has really moved
 		k.Addr, k.moved = k.moved, ""
 		return
 	}
@@ -173,7 +173,7 @@ func (n *Nodes) publishLocked() {
 func (n *Nodes) reportLocked(sentences []string) {
 	n.skipped.Store(int64(len(sentences)))
 	slices.Sort(sentences)
-	const most = 5 // a line of the log is for reading
+	const most = 5 // keeps the log line readable
 	text := strings.Join(sentences[:min(len(sentences), most)], "; ")
 	if text != "" && text != n.ignored {
 		n.log.Warn("ignoring registrations in Consul", "count", len(sentences), "why", text)

@@ -23,7 +23,7 @@ func TestHowNodesAre(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := new(cluster)
 		n := newNodes(c.probe, c.isBroken, quiet().Log)
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 		if n.Snapshot() != nil {
 			t.Errorf("nodes are known before Consul has told of any: %s", shown(n.Snapshot()))
 		}
@@ -54,7 +54,7 @@ func TestHowNodesAre(t *testing.T) {
 			if got := shown(n.Snapshot()); got != tt.atOnce {
 				t.Errorf("%s: %q at once, want %q", tt.name, got, tt.atOnce)
 			}
-			n.ask(t.Context())
+			n.probeSuspects(t.Context())
 			if got := shown(n.Snapshot()); got != tt.want {
 				t.Errorf("%s: %q after they were asked, want %q", tt.name, got, tt.want)
 			}
@@ -84,7 +84,7 @@ func TestOneMissedAnswerForgetsNobody(t *testing.T) {
 		}{{"b", 0, "a b!?"}, {"", 0, "a b!"}, {"b", forgetAfter - 1, "a b!?"}, {"b", 1, "a"}} {
 			time.Sleep(tt.wait)
 			c.dead = set(tt.dead)
-			n.ask(t.Context())
+			n.probeSuspects(t.Context())
 			if got := shown(n.Snapshot()); got != tt.want {
 				t.Errorf("known: %q, want %q", got, tt.want)
 			}
@@ -99,7 +99,7 @@ func TestADeadNodeThatPassesIsNoticedWithoutARequest(t *testing.T) {
 	n := newNodes(c.probe, c.isBroken, quiet().Log)
 	n.take(c.say("a b c"))
 	for range 3 {
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 	}
 	if got := shown(n.Snapshot()); got != "a b? c" {
 		t.Errorf("known after three rounds: %q, want b silent", got)
@@ -112,7 +112,7 @@ func TestANodeThatMovesIsAnotherOne(t *testing.T) {
 	n := newNodes(c.probe, c.isBroken, quiet().Log)
 	r := c.say("a")
 	n.take(r)
-	n.ask(t.Context())
+	n.probeSuspects(t.Context())
 	r.Entries[0].Addr = "elsewhere:5000"
 	n.take(r)
 	if got := n.Snapshot().Members[0]; !got.Passing() || got.Addr != "elsewhere:5000" {
@@ -135,7 +135,7 @@ func TestANodeIsWhereItAnswers(t *testing.T) {
 	old.Entries[0].Addr, old.Entries[1].Addr = "b:5000", "old:5000"
 	want := func(a, b string) {
 		t.Helper()
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 		for id, addr := range map[string]string{"a": a, "b": b} {
 			if m := n.Snapshot().Member(id); m.Addr != addr || !m.Passing() {
 				t.Errorf("%+v, want that it passes at %s", m, addr)
@@ -158,7 +158,7 @@ func TestAnUnchangedAnswerWakesNobody(t *testing.T) {
 	wakes := n.Subscribe()
 	for range 2 {
 		n.take(c.say("a b!"))
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 	}
 	<-wakes
 	select {
@@ -175,7 +175,7 @@ func TestAskingEndsWithItsContext(t *testing.T) {
 		n.take(c.say("a!"))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
-		go func() { n.ask(ctx); close(done) }()
+		go func() { n.probeSuspects(ctx); close(done) }()
 		synctest.Wait()
 		cancel()
 		start := time.Now()
@@ -186,7 +186,7 @@ func TestAskingEndsWithItsContext(t *testing.T) {
 		if got := shown(n.Snapshot()); got != "a!" { // and not: it gave no answer
 			t.Errorf("known: %q, want a! as before", got)
 		}
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 		if got := shown(n.Snapshot()); got != "a!?" {
 			t.Errorf("a node that hangs is %q, want a!?", got)
 		}
@@ -199,12 +199,12 @@ func TestAListIsFollowedByAsking(t *testing.T) {
 	if n.Snapshot() != nil {
 		t.Error("a snapshot before anybody was asked")
 	}
-	n.ask(t.Context())
+	n.probeSuspects(t.Context())
 	if got := shown(n.Snapshot()); got != "a:1 b:1? c:1" || n.Snapshot().Members[0].Addr != "a:1" {
 		t.Errorf("known: %q, want b:1 silent, each at its address", got)
 	}
 	c.dead = set("a:1 b:1 c:1")
-	n.ask(t.Context())
+	n.probeSuspects(t.Context())
 	if got := shown(n.Snapshot()); got != "a:1? b:1? c:1?" {
 		t.Errorf("known: %q, want all silent", got)
 	}
@@ -223,8 +223,8 @@ func TestWhyANodeIsSilentIsSaidOnce(t *testing.T) {
 	other := errors.New("this is localhost:1")
 	for _, err := range []error{reset(40001), reset(40002), other, nil, other} {
 		why.Store(&err)
-		n.ask(t.Context())
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
+		n.probeSuspects(t.Context())
 	}
 	for what, want := range map[string]int{"read: reset": 1, "this is localhost:1": 2} {
 		if got := strings.Count(text.String(), what); got != want {
@@ -278,7 +278,7 @@ func TestNodesThatAreAliveStayKnown(t *testing.T) {
 			c := new(cluster)
 			n := newNodes(c.probe, c.isBroken, quiet().Log)
 			n.take(c.say("a b c d e"))
-			run(t, func(ctx context.Context) error { poll.Every(ctx, askEvery, nil, n.ask); return nil })
+			run(t, func(ctx context.Context) error { poll.Every(ctx, probeEvery, nil, n.probeSuspects); return nil })
 			for range 30 {
 				c.mu.Lock()
 				c.broken = set(some(""))
@@ -295,7 +295,7 @@ func TestNodesThatAreAliveStayKnown(t *testing.T) {
 			c.broken = nil
 			c.mu.Unlock()
 			n.take(c.say("a b c d e"))
-			sleep(t.Context(), 2*askEvery)
+			sleep(t.Context(), 2*probeEvery)
 			if got := shown(n.Snapshot()); got != "a b c d e" {
 				t.Errorf("seed %d: known: %q in the end, want that all pass", seed, got)
 			}
@@ -309,7 +309,7 @@ func TestRoutineQuestionsCanBeRare(t *testing.T) {
 	n.routine = 15
 	n.take(c.say("a b c"))
 	for range 3 * n.routine {
-		n.ask(t.Context())
+		n.probeSuspects(t.Context())
 	}
 	if slices.Sort(c.asked); !slices.Equal(c.asked, []string{"a", "b", "c"}) {
 		t.Errorf("asked %q, want each node once", c.asked)
@@ -318,14 +318,14 @@ func TestRoutineQuestionsCanBeRare(t *testing.T) {
 
 // The answer of a healthy node is late if this program is too busy to read it.
 func TestASaturatedProgramWaitsLongerForNodes(t *testing.T) {
-	for lag, want := range map[time.Duration]bool{0: true, askTimeout / 4: false} {
+	for lag, want := range map[time.Duration]bool{0: true, probeTimeout / 4: false} {
 		synctest.Test(t, func(t *testing.T) {
 			n := listNodes([]string{"a:1"}, func(ctx context.Context, _ placement.Member) error {
-				poll.Pause(ctx, 2*askTimeout)
+				poll.Pause(ctx, 2*probeTimeout)
 				return ctx.Err()
 			}, quiet().Log)
 			n.lag = func() time.Duration { return lag }
-			if n.ask(t.Context()); n.Snapshot().Members[0].Silent != want {
+			if n.probeSuspects(t.Context()); n.Snapshot().Members[0].Silent != want {
 				t.Errorf("with a lag of %v: %s, want silent = %v", lag, shown(n.Snapshot()), want)
 			}
 		})

@@ -57,8 +57,8 @@ func NewHTTPProbe() Probe {
 	}
 }
 
-// askAll asks the members, many at once and each with a timeout. It returns what each probe did.
-func askAll(
+// probeAll probes the members concurrently, each with a timeout. It returns each probe's error.
+func probeAll(
 	ctx context.Context, members []placement.Member, probe Probe, timeout time.Duration,
 ) []error {
 	errs := make([]error, len(members))

@@ -82,7 +82,7 @@ func TestAskingManyIsBounded(t *testing.T) {
 		all = append(all, member(fmt.Sprint(i)))
 	}
 	running := make(chan struct{}, probesAtOnce)
-	errs := askAll(t.Context(), all, func(_ context.Context, m placement.Member) error {
+	errs := probeAll(t.Context(), all, func(_ context.Context, m placement.Member) error {
 		select {
 		case running <- struct{}{}:
 		default:
@@ -90,7 +90,7 @@ func TestAskingManyIsBounded(t *testing.T) {
 		}
 		defer func() { <-running }()
 		return errors.New(m.ID)
-	}, askTimeout)
+	}, probeTimeout)
 	for i, err := range errs {
 		if err == nil || err.Error() != all[i].ID {
 			t.Fatalf("answer %d is of %v", i, err)

@@ -22,10 +22,10 @@ type Options struct {
 	Service string // name of the nodes' service in Consul
 	// copies of each key, as this program was started with; another placement is refused
 	Replicas int
-	Memory   Memory // nil: nothing is remembered over a restart
+	Memory   Memory // persists the placement over restarts; may be nil
 	Log      *slog.Logger
-	Metrics  prometheus.Registerer // nil: none
-	Random   func() float64        // in [0,1), for jitter; nil: math/rand/v2
+	Metrics  prometheus.Registerer // where metrics are registered; may be nil
+	Random   func() float64        // source of jitter in [0,1); default: math/rand/v2
 	// Broken reports whether this program's connection to a node doesn't work; nil: they all do
 	Broken func(id string) bool
 	// Lag returns how long this program's goroutines wait for a CPU at present; nil: not at all
@@ -34,14 +34,14 @@ type Options struct {
 	// question is a new connection, so gateways, of which there may be thousands, ask less often.
 	RoutineEvery time.Duration
 
-	errors *prometheus.CounterVec // questions to Consul without an answer; nil: not counted
+	errors *prometheus.CounterVec // counts failed Consul queries; may be nil
 }
 
 // A Source is everything that a program needs to have a View. Run it once. Everything else is safe
 // for concurrent use at any time.
 type Source struct {
 	Members   *poll.Latest[placement.Snapshot] // which nodes there are
-	Documents *poll.Latest[placement.Document] // the newest one seen or remembered
+	Documents *poll.Latest[placement.Document] // the newest placement seen or remembered
 	// when Consul was last out of reach, for either question; the zero time if it never was
 	Outage func() time.Time
 	// why the placement that Consul holds isn't taken; nil if it is, or if none is known
@@ -70,7 +70,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		Help: "Questions to Consul without a usable answer, by kind.",
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
-	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/askEvery)), o.Lag
+	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/probeEvery)), o.Lag
 	documents, err := newDocuments(o)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		func(ctx context.Context) error {
 			return follow(ctx, documents.follower, document, documents.take, documents.confirmed)
 		},
-		func(ctx context.Context) error { poll.Every(ctx, askEvery, nil, nodes.ask); return nil },
+		func(ctx context.Context) error { poll.Every(ctx, probeEvery, nil, nodes.probeSuspects); return nil },
 	)
 	return s, nil
 }
@@ -118,7 +118,7 @@ func FromList(list []string, o Options) (*Source, error) {
 	s.Problem = func() error { return nil }
 	s.Trouble = s.Problem
 	s.parts = append(s.parts, func(ctx context.Context) error {
-		poll.Every(ctx, askEvery, nil, func(ctx context.Context) { nodes.ask(ctx); nodes.Touch() })
+		poll.Every(ctx, probeEvery, nil, func(ctx context.Context) { nodes.probeSuspects(ctx); nodes.Touch() })
 		return nil
 	})
 	return s, nil

@@ -1,4 +1,5 @@
-// Package poll is for loops that look at something again and again, and tell others what is new.
+// Package poll has the parts of polling loops: exponential backoff (Backoff), cancellable waits
+// (Pause, Every), and publishing the latest result to subscribers (Latest). Start reading at Every.
 package poll
 
 import (
@@ -12,8 +13,8 @@ import (
 // doubles (https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
 type Backoff struct {
 	First  time.Duration  // limit of the first wait
-	Last   time.Duration  // limit of the longest
-	Random func() float64 // in [0,1)
+	Last   time.Duration  // limit of the longest wait
+	Random func() float64 // source of jitter in [0,1)
 
 	failures int
 }
@@ -75,7 +76,7 @@ func (l *Latest[T]) Publish(value *T) {
 	for _, wake := range l.wakes {
 		select {
 		case wake <- struct{}{}:
-		default: // one is waiting there already
+		default: // a wake-up is already pending
 		}
 	}
 }

@@ -14,21 +14,21 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-const ttl = "15s" // of the TTL check: three heartbeats
+const ttl = "15s" // the TTL check expires after three heartbeats
 
 // Desired is what should stand in Consul. It doesn't change while the program runs.
 type Desired struct {
 	Service string // name that all instances share, such as ringkv-node
-	ID      string // of this instance; the same over restarts
+	ID      string // id of this instance, stable over restarts
 	Addr    string // host:port that peers dial
 	Tags    []string
 	// nothing that changes by itself: each change wakes everyone who watches
 	Meta     map[string]string
 	Weight   int           // share of the ring; default 1
-	Interval time.Duration // of the HTTP check, at least 1 s; default 1 s
-	Timeout  time.Duration // of the HTTP check; default 500 ms
+	Interval time.Duration // interval of the HTTP check, at least 1 s; default 1 s
+	Timeout  time.Duration // timeout of the HTTP check; default 500 ms
 
-	host string // of Addr
+	host string // host part of Addr
 	port int
 }
 

@@ -1,5 +1,5 @@
-// Package registry keeps a program registered in Consul: a node or a gateway. It doesn't find other
-// programs: see membership.
+// Package registry does service registration: it keeps a node or a gateway registered in Consul,
+// with its health checks. It doesn't discover other programs: see membership.
 //
 // An agent can accept a registration and forget it later: it is restarted, or somebody deregisters
 // the service. So Registrar.Run compares all the time, and registers again if something differs.

@@ -40,7 +40,7 @@ func (r *Registrar) keep(ctx context.Context) {
 
 // A state is what a registration depends on, besides Desired.
 type state struct {
-	token  string // with which the agent tells Consul's servers of the program
+	token  string // ACL token with which the agent syncs the service to Consul's servers
 	shared bool   // others have attached checks, and Consul must not forget the service
 }
 

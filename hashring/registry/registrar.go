@@ -25,7 +25,7 @@ const (
 // Options of a Registrar.
 type Options struct {
 	Log    *slog.Logger
-	Random func() float64 // in [0,1), for jitter; default: math/rand/v2
+	Random func() float64 // source of jitter in [0,1); default: math/rand/v2
 	// Seen reports whether the program's own watch lists it. With it, Drain ends as soon as that is
 	// over. Default: not known.
 	Seen func() bool
@@ -39,10 +39,10 @@ type Registrar struct {
 	agent   Agent
 	opt     Options
 
-	wake    chan struct{}          // holds a wish for a heartbeat now
+	wake    chan struct{}          // requests an immediate heartbeat
 	failure atomic.Pointer[string] // why the program can't serve, nil if it can
-	last    *state                 // Run's own: of the last registration, nil before the first
-	tidied  bool                   // Run's own: see tidy
+	last    *state                 // last registration, or nil; only Run uses it
+	tidied  bool                   // tidy has succeeded; only Run uses it
 
 	running chan struct{} // holds a token while Run or Drain is under way
 	drained context.Context
@@ -91,7 +91,7 @@ func (r *Registrar) Recover() { r.failure.Store(nil); r.beatNow() }
 func (r *Registrar) beatNow() {
 	select {
 	case r.wake <- struct{}{}:
-	default: // one is wished for already
+	default: // a heartbeat is already requested
 	}
 }
 
@@ -107,7 +107,7 @@ const (
 	drainTries = 3
 	// one try: an agent takes a service out before it tells the servers
 	drainCall    = time.Second
-	unseenWithin = 2 * time.Second // for others to notice that the program has left
+	unseenWithin = 2 * time.Second // how long others get to notice that the program has left
 	unseenPoll   = 10 * time.Millisecond
 )
 
@@ -120,7 +120,7 @@ const (
 // After an error, Consul may still list the program until its checks fail.
 func (r *Registrar) Drain(ctx context.Context, forGood bool) error {
 	r.drain()
-	r.running <- struct{}{} // once Run has ended: its calls end with its context
+	r.running <- struct{}{} // waits for Run to end; its calls end with its context
 	defer func() { <-r.running }()
 	var err error
 	for range drainTries {
@@ -134,7 +134,7 @@ func (r *Registrar) Drain(ctx context.Context, forGood bool) error {
 	}
 	r.opt.Log.Info("taken out of Consul", "service", r.desired.ServiceID())
 	r.waitUnseen(ctx)
-	return r.takeOut(ctx, forGood) // in case that a registration arrived late
+	return r.takeOut(ctx, forGood) // again, in case a registration arrived late
 }
 
 // takeOut tries once. The program turns critical first, since Consul accepts the end of a service

@@ -1,11 +1,11 @@
-// Package api is the HTTP side of a node. It serves /kv/ with the same code as a gateway, and adds
-// what only a node can show or do. Handlers translate; they decide nothing.
+// Package api is the HTTP API of a node. It serves /kv/ with the same code as a gateway, and adds
+// what only a node can show or do. Handlers translate; they decide nothing. Start reading at New.
 //
 //	GET  /health-check  /status  /metrics    for Consul, people and Prometheus
 //	GET  /in-sync                            for rollouts and drains: whether it has its data
 //	GET  /local/KEY                          what this node itself stores of a key
 //	GET  /placement  /move                   for other nodes and gateways: see package nodeclient
-//	GET  /past/                              what keys were, as this node knows it: see package past
+//	GET  /past/                              history queries of gateways and nodes: see package past
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
 package api
@@ -30,19 +30,19 @@ import (
 type Node struct {
 	Coordinator httpapi.Coordinator
 	Limits      httpapi.Limits
-	Registry    *prometheus.Registry // of /metrics
+	Registry    *prometheus.Registry // served at /metrics
 	Log         *slog.Logger
-	Names       []string        // see httpapi.Router
-	Access      *access.Control // the same
-	HTTPS       bool            // the same
+	Names       []string        // see httpapi.Router.Names
+	Access      *access.Control // see httpapi.Router.Access
+	HTTPS       bool            // see httpapi.Router.HTTPS
 	LimitSet    *limits.Set     // the router's Limits
 
-	Wire       http.Handler                      // of /wire; it takes the connection over
-	Health     func() httpapi.HealthPage         // returns at once
-	Status     func() any                        // shown as JSON
-	Is         func(id, disk string) bool        // whether this is that node, on that disk
-	Knows      func(*http.Request) bool          // whether a gateway or a node asks; may be nil
-	Placement  func() *placement.Document        // the remembered one; nil for none
+	Wire       http.Handler                      // serves /wire, and hijacks the connection
+	Health     func() httpapi.HealthPage         // serves /health-check; must not block
+	Status     func() any                        // served at /status as JSON
+	Is         func(id, disk string) bool        // whether this node has that id and disk
+	Knows      func(*http.Request) bool          // whether the caller is a peer; may be nil
+	Placement  func() *placement.Document        // the remembered placement; nil for none
 	Progress   func() (placement.Progress, bool) // false while this node knows no placement
 	Operator   Operator                          // nil if the nodes are a fixed list
 	Destroy    func()                            // kills the process at once
@@ -53,7 +53,7 @@ type Node struct {
 	OutOfSync func() string
 	// Local returns what the node itself stores of a key, and whether that is anything. A tombstone is.
 	Local func(key string) (Local, bool, error)
-	// Past says what keys were, as far as the node itself knows.
+	// Past answers a history query from this node's own store.
 	Past func(context.Context, past.Query) (*past.Answer, error)
 	// Usage adds up the sizes of keys; without it, the node has no such route.
 	Usage func(usage.Query) (*usage.Answer, error)
@@ -128,7 +128,7 @@ func (n *Node) placement(w http.ResponseWriter, _ *http.Request) error {
 		return fail(httpapi.NotFound, "this node has not seen a placement yet")
 	}
 	text, err := doc.Encode()
-	if err != nil { // which must not pass for having seen none
+	if err != nil { // a 404 would claim that the node has seen no placement
 		return fail(httpapi.Internal, err.Error())
 	}
 	return httpapi.RawJSON(w, http.StatusOK, text)

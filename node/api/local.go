@@ -14,7 +14,7 @@ const localPrefix = "/local/"
 type Local struct {
 	Record record.Record
 	Slot   int
-	State  string // of the slot here, in a word
+	State  string // the slot's state on this node, in one word
 }
 
 func (n *Node) local(w http.ResponseWriter, r *http.Request) error {

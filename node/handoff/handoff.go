@@ -1,4 +1,5 @@
-// Package handoff moves a slot to its new replica set, while clients go on reading and writing.
+// Package handoff implements online rebalancing: it moves a slot to its new replica set, while
+// clients go on reading and writing.
 //
 //	epoch 3: A B C     epoch 4: A B D     k was written at 5 in epoch 3, and stored on B and C
 //
@@ -34,22 +35,22 @@ import (
 )
 
 const (
-	retryEvery     = time.Second // for slots that this node could not catch up with
+	retryEvery     = time.Second // retry interval for slots that failed to catch up
 	compareAbreast = 32          // slots whose digests are compared at a time
-	compareRounds  = 3           // since clients write to some of them meanwhile
+	compareRounds  = 3           // comparisons are repeated, since concurrent writes make digests differ
 	copyAbreast    = 16          // slots in flight, which share syncs and round trips
 )
 
 // A Handoff catches up with slots for a replica. It is safe for concurrent use.
 type Handoff struct {
 	r    *replica.Replica
-	gets singleflight.Group // of single keys
-	full *limits.Limit      // of maxWaiting and maxWaits
+	gets singleflight.Group // deduplicates concurrent fetches of a single key
+	full *limits.Limit      // reports that maxWaiting or maxWaits was reached
 
 	mu      sync.Mutex // guards the rest
 	slots   map[int]*progress
-	waiting int                 // requests for single keys
-	waits   [hashring.Slots]int // of these, by slot
+	waiting int                 // requests waiting for the fetch of a single key
+	waits   [hashring.Slots]int // waiting requests, by slot
 }
 
 // New returns a Handoff for r, which uses it from now on. r must not be running yet.
@@ -92,7 +93,7 @@ func (h *Handoff) round(ctx context.Context) error {
 			continue
 		}
 		if now := h.r.View(); now != nil && now.Generation() != view.Generation() {
-			break // the next round goes by that
+			break // the next round uses the newer placement
 		}
 		g.Go(func() error { return h.catchUp(ctx, slot, set, silent, false) })
 	}
@@ -119,7 +120,7 @@ var errDiffers = errors.New("the other replicas hold something else")
 // compareAll is quick about slots that this node held before, if the others hold the same: many
 // share a sync and a message. Until then, each request there has to get its key first.
 func (h *Handoff) compareAll(ctx context.Context, view *placement.View) {
-	silent := &sync.Map{} // for these only: they are given up early
+	silent := &sync.Map{} // separate from the round's set, since comparisons time out early
 	var asked, differ atomic.Int64
 	var g errgroup.Group
 	g.SetLimit(compareAbreast)
@@ -129,12 +130,12 @@ func (h *Handoff) compareAll(ctx context.Context, view *placement.View) {
 			continue
 		}
 		if n := differ.Load(); n > compareAbreast && n > asked.Load()/2 {
-			break // this node was down, and they differ nearly everywhere
+			break // this node was down, and nearly all slots differ
 		}
 		g.Go(func() error {
 			asked.Add(1)
 			if h.catchUp(ctx, slot, set, silent, true) != nil {
-				differ.Add(1) // why shows when the slot has its turn
+				differ.Add(1) // the cause is reported when the slot is copied
 			}
 			return nil
 		})
@@ -148,7 +149,7 @@ func (h *Handoff) catchUp(ctx context.Context, slot int, set *placement.ReplicaS
 	silent *sync.Map, onlySame bool) error {
 	err := h.r.Promise(ctx, slot, set)
 	var p progress
-	if err == nil { // else requests go on in the set before
+	if err == nil { // without the promise, requests continue in the previous set
 		p = h.progress(slot, set)
 	}
 	for ; err == nil && !p.all; p = h.progress(slot, set) {
@@ -172,7 +173,7 @@ func (h *Handoff) catchUp(ctx context.Context, slot int, set *placement.ReplicaS
 	}
 	switch {
 	case errors.Is(err, replica.ErrOldEpoch):
-		return nil // the next round has the later one
+		return nil // the next round handles the later epoch
 	case err != nil:
 		return fmt.Errorf("slot %d: %w", slot, err)
 	}
@@ -184,7 +185,7 @@ func (h *Handoff) catchUp(ctx context.Context, slot int, set *placement.ReplicaS
 // only those that are damaged here.
 func (h *Handoff) lastCopyDamaged(slot int, set *placement.ReplicaSet) (damaged bool) {
 	if len(set.Nodes) > 1 || h.r.Store().Plain(slot) ||
-		!slices.ContainsFunc(h.past(slot, h.r.State(slot)), func(s *placement.ReplicaSet) bool {
+		!slices.ContainsFunc(h.knownSets(slot, h.r.State(slot)), func(s *placement.ReplicaSet) bool {
 			return len(h.r.Others(s)) > 0
 		}) {
 		return false
@@ -199,10 +200,10 @@ func (h *Handoff) lastCopyDamaged(slot int, set *placement.ReplicaSet) (damaged 
 // A window is the keys that one page of each replica covers.
 type window struct {
 	end       string
-	more      bool           // there are keys behind end
-	missing   []string       // keys that too many can't read
-	watermark record.Version // the highest of those who answered
-	missed    bool           // see survey.missed
+	more      bool           // more keys follow end
+	missing   []string       // keys that are damaged on too many replicas
+	watermark record.Version // highest GC watermark among the answers
+	missed    bool           // this node was no replica for a while: see survey.missed
 }
 
 // next catches up with the window behind cursor. Versions are compared first, so that only values
@@ -219,21 +220,21 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 		req.Digest = h.r.Digest(slot)
 	}
 	c := h.newSurvey(slot, s, req)
-	c.once, c.silent = true, silent // other slots wait for their turn
-	patience := replica.AskTime
+	c.once, c.silent = true, silent // fail fast, since other slots are waiting
+	surveyTimeout := replica.AskTime
 	if onlySame {
-		c.only = s.InSync // a new replica holds less as a rule
-		patience = getTime
+		c.only = s.InSync // a new replica usually holds less, and would differ
+		surveyTimeout = getTime
 	}
 	began := time.Now()
-	within, cancel := context.WithTimeout(ctx, patience)
+	within, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	if err := c.run(within); err != nil {
 		return w, errors.Join(err, replica.Rest(ctx, time.Since(began)))
 	}
 	pages := c.pages
 	w.watermark, w.missed = record.Later(s.Watermark, pages.Watermark()), c.missed()
-	own := *req // if all others hold the same, this page is as short as theirs
+	own := *req // if all others hold the same, the local page is as short as theirs
 	for _, p := range pages {
 		if !p.Same {
 			own.Digest = 0
@@ -249,14 +250,14 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 	keys, damaged := pages.Keys()
 	for _, key := range damaged {
 		switch {
-		case slices.Contains(mine.Damaged, key): // package repair replaces it
+		case slices.Contains(mine.Damaged, key): // package repair replaces the damaged record
 		case c.complete(key):
 			keys = append(keys, key)
 		default:
 			w.missing = append(w.missing, key)
 		}
 	}
-	slices.Sort(keys) // a node copies keys to others in this order only
+	slices.Sort(keys) // OpCopy requires sorted keys
 	differ := make([]replica.Difference, len(keys))
 	for i, key := range keys {
 		differ[i] = pages.Of(key)
@@ -264,7 +265,7 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 	if onlySame && (w.more || len(w.missing) > 0 || slices.ContainsFunc(differ, h.r.Lacks)) {
 		return w, errDiffers
 	}
-	if !mine.Same { // to find out that all is the same costs next to nothing
+	if !mine.Same { // a comparison that finds no difference is too cheap to throttle
 		err = h.r.Yield(ctx, time.Since(began), pages)
 	}
 	if err == nil {

@@ -16,32 +16,32 @@ import (
 // the background hasn't reached yet.
 
 const (
-	getTime = 1500 * time.Millisecond // for one key
-	maxKeys = 4096                    // of one slot that are remembered
+	getTime = 1500 * time.Millisecond // timeout for fetching one key
+	maxKeys = 4096                    // fetched keys that are remembered per slot
 
 	// Above these, requests that wait for keys are told to come back.
 	maxWaiting = 2048
-	maxWaits   = 256 // of one slot, so that one whose earlier replicas are silent leaves room
+	maxWaits   = 256 // per slot, so that one with silent earlier replicas leaves room for others
 )
 
 // progress is how far this node has come with one slot in one replica set. It does not outlive the
 // process, since what others held may have changed meanwhile.
 type progress struct {
 	set        *placement.ReplicaSet
-	cursor     string              // this node has every key up to this one,
-	all        bool                // or every key at all,
-	missing    []string            // but for these, which too many others can't read,
-	keys       map[string]struct{} // and these besides
-	watermark  record.Version      // the highest of those who sent the keys up to cursor,
-	watermarks int                 // and how many different ones there were
-	missed     bool                // see survey.missed
+	cursor     string              // every key up to this one has been copied, except missing
+	all        bool                // every key of the slot has been copied, except missing
+	missing    []string            // keys that are damaged on too many other replicas
+	keys       map[string]struct{} // keys that were fetched singly, in addition
+	watermark  record.Version      // highest GC watermark of the replicas that sent keys up to cursor
+	watermarks int                 // number of different watermarks seen
+	missed     bool                // this node was no replica for a while: see survey.missed
 }
 
 // Has implements replica.Handoff.
 func (h *Handoff) Has(slot int, set *placement.ReplicaSet, key string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p := h.slots[slot] // which stays in its set until a later one is durably promised
+	p := h.slots[slot] // p keeps its set until a later one is durably promised
 	if p == nil || !p.set.Equal(set) {
 		return false
 	}
@@ -60,7 +60,7 @@ func (h *Handoff) Get(slot int, set *placement.ReplicaSet, key string, then func
 			return nil, err
 		})
 		if errors.Is(err, replica.ErrOldEpoch) {
-			err = nil // whoever waits finds out
+			err = nil // the waiting request discovers the later epoch itself
 		}
 		h.waited(slot)
 		then(err)
@@ -148,7 +148,7 @@ func (h *Handoff) got(slot int, set *placement.ReplicaSet, key string) {
 		return
 	}
 	if len(p.keys) == maxKeys {
-		clear(p.keys) // they can be got again
+		clear(p.keys) // forgotten keys are simply fetched again
 	}
 	p.keys[key] = struct{}{}
 }

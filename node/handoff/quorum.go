@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	askAgain = 50 * time.Millisecond // until those who failed are asked once more
-	maxAsked = 32                    // at a time, for one question
+	askAgain = 50 * time.Millisecond // delay before nodes that failed are retried
+	maxAsked = 32                    // concurrent requests of one survey
 )
 
 // A survey asks all who may hold something of a slot what that is. It is complete when nothing
@@ -24,15 +24,15 @@ const (
 type survey struct {
 	h       *Handoff
 	slot    int
-	s       *replica.State // of this node, at the start
+	s       *replica.State // this node's state when the survey began
 	req     *wire.Request
-	pages   replica.Pages // of those who answered
+	pages   replica.Pages // the answers so far
 	replies chan wire.Reply
-	once    bool                  // give up rather than ask anyone again
-	only    *placement.ReplicaSet // if given, nobody else is asked
-	silent  *sync.Map             // identities that don't answer: with once, they aren't asked
-	tried   map[string]bool       // who isn't asked again yet
-	asked   map[string]string     // node id -> identity, while its answer is out
+	once    bool                  // give up instead of retrying a node
+	only    *placement.ReplicaSet // if set, only its members are asked
+	silent  *sync.Map             // identities that don't answer; skipped if once is set
+	tried   map[string]bool       // nodes that aren't due for a retry yet
+	asked   map[string]string     // identity of each node with a pending request, by node id
 	because map[string]string     // why there is no answer, by identity
 }
 
@@ -149,8 +149,8 @@ func (l sets) from(base *placement.ReplicaSet) sets {
 	return after
 }
 
-// past returns the replica sets of a slot that the placement or this node remembers.
-func (h *Handoff) past(slot int, s *replica.State) (known []*placement.ReplicaSet) {
+// knownSets returns the replica sets of a slot that the placement or this node remembers.
+func (h *Handoff) knownSets(slot int, s *replica.State) (known []*placement.ReplicaSet) {
 	if view := h.r.View(); view != nil {
 		known = view.History(slot)
 	}
@@ -162,7 +162,7 @@ func (h *Handoff) past(slot int, s *replica.State) (known []*placement.ReplicaSe
 
 // contacts returns the sets whose members may know something: also those that others name.
 func (c *survey) contacts() []*placement.ReplicaSet {
-	known := c.h.past(c.slot, c.s)
+	known := c.h.knownSets(c.slot, c.s)
 	for _, p := range c.pages {
 		if known = append(known, p.Promised...); p.InSync != nil {
 			known = append(known, p.InSync)
@@ -191,7 +191,7 @@ func (c *survey) run(ctx context.Context) error {
 	again := time.NewTicker(askAgain)
 	defer again.Stop()
 	for !c.complete(c.req.Key) {
-		c.ask(ctx)
+		c.sendRequests(ctx)
 		if c.once && len(c.asked) == 0 {
 			return c.incomplete()
 		}
@@ -216,13 +216,13 @@ func (c *survey) run(ctx context.Context) error {
 		}
 	}
 	if !time.Now().Before(deadline) {
-		return c.incomplete() // this process was halted, and the answers may be too old
+		return c.incomplete() // this process was paused, and the answers may be stale
 	}
 	return nil
 }
 
-// ask sends the question to everyone who has not been asked yet, or failed a while ago.
-func (c *survey) ask(ctx context.Context) {
+// sendRequests sends the request to each node that hasn't been asked yet, or failed a while ago.
+func (c *survey) sendRequests(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	contacts := c.contacts()
 	if c.only != nil {
@@ -264,7 +264,7 @@ func (c *survey) take(ctx context.Context, reply wire.Reply) error {
 	}
 	if err := replica.CheckReply(identity, c.req, reply); err != nil {
 		c.because[identity] = err.Error()
-		if errors.Is(err, wire.ErrNoAnswer) { // which comes when run's time is up, or just before
+		if errors.Is(err, wire.ErrNoAnswer) { // arrives at run's deadline, or just before
 			c.silent.Store(identity, nil)
 		}
 		return nil

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	repairSlots = 2       // repaired at a time
-	pushAbreast = 16      // records on their way to others, of one slot
-	maxPages    = 1 << 15 // of a slot, far more than any has
+	repairSlots = 2       // slots that are repaired concurrently
+	pushAbreast = 16      // concurrent pushes of records per slot
+	maxPages    = 1 << 15 // bounds the pages of a slot, far above any real number
 )
 
 // A pair is a slot and another replica of it.
@@ -36,16 +36,16 @@ type difference struct {
 	ours, theirs uint64    // the digests that differed last time
 }
 
-// A comparison keeps this node's slots the same as on their other replicas. Each round asks each
-// other node once for the digests of all its slots. Where two differ, the records are compared and
-// repaired both ways, if
+// A comparison is the anti-entropy of this node's slots. Each round asks each other node once for
+// the digests of all its slots. Where two differ, the records are compared and repaired both ways,
+// if
 //   - both digests are what they were a round ago, so that no write under way explains it; or
 //   - the other node, or this one, was down the last time; or
 //   - it has been opt.Full since they were the same: a slot that is always written to never is.
 type comparison struct {
 	r     *replica.Replica
 	opt   Options
-	pairs map[pair]difference // nothing of a pair means that it has not been the same yet
+	pairs map[pair]difference // a missing pair has not been seen equal yet
 
 	collectNext time.Time // when to look for tombstones to collect
 }
@@ -54,7 +54,7 @@ type comparison struct {
 type slot struct {
 	number int
 	set    *placement.ReplicaSet
-	others map[string]wire.SlotStatus // by identity: those in sync as well
+	others map[string]wire.SlotStatus // the other replicas that are in sync, by identity
 }
 
 // round compares every slot, and repairs those for which it is time.
@@ -76,7 +76,7 @@ func (c *comparison) round(ctx context.Context) error {
 			continue
 		}
 		g.Go(func() (problem error) {
-			for _, other := range due { // one that fails is no reason to leave out another
+			for _, other := range due { // a replica that fails doesn't stop the others
 				if err := level(ctx, c.r, s, []string{other},
 					wire.Request{Op: wire.OpHandoff, HeadOnly: true}); err != nil {
 					problem = err
@@ -175,7 +175,7 @@ func (c *comparison) due(s slot, pairs map[pair]difference) (repair []string, di
 		now.same = last.same
 		if still || time.Since(now.same) >= c.opt.Full {
 			repair = append(repair, other)
-			now.same = time.Time{} // until it's done
+			now.same = time.Time{} // set again once the repair has succeeded
 		}
 		pairs[p] = now
 	}
@@ -198,7 +198,7 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 		lacked := 0
 		for _, key := range keys {
 			if d := pages.Of(key); len(d.Behind) > 0 {
-				d.Newest.Ballot = record.Version{} // what others promised is their own
+				d.Newest.Ballot = record.Version{} // a promise binds only the replica that made it
 				differ = append(differ, d)
 				if slices.Contains(d.Behind, r.Self()) {
 					lacked++

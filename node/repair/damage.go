@@ -14,9 +14,10 @@ import (
 	"ringkv/node/store"
 )
 
-// damage replaces values that this node can't read any more. Say k was written at 5, on A and B,
-// and a bit flips in A's copy. A refuses requests for k, and for no other key. Then A asks B and C
-// to promise ballot 9, learns of 5 from B, and stores that value again at 9, on all three.
+// damage repairs corrupt records, which a read or the store's daily scrub has found. Say k was
+// written at 5, on A and B, and a bit flips in A's copy. A refuses requests for k, and for no other
+// key. Then A asks B and C to promise ballot 9, learns of 5 from B, and stores that value again at
+// 9, on all three.
 //
 // The ballot is what makes it safe. A has forgotten what it promised for k, and a write that A had
 // accepted may still be on its way to B. From now on all three refuse everything below 9.
@@ -27,7 +28,7 @@ type damage struct {
 	r     *replica.Replica
 	began time.Time
 	clean int                       // Stats().Damaged when a round last left nothing to repair
-	above map[string]record.Version // what was in the way of a key's last ballot
+	above map[string]record.Version // by key: the version that rejected its last ballot
 }
 
 func (d *damage) round(ctx context.Context) error {
@@ -75,7 +76,7 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	if len(others) == 0 {
 		return errors.New("no other node holds a copy")
 	}
-	head, _ := d.r.Store().Head(key) // of what is damaged, the version is known
+	head, _ := d.r.Store().Head(key) // the index still has the damaged record's version
 	above := record.Later(d.above[key], head.Version)
 	ballot := d.r.Options().Clock.Next(above)
 	var newest record.Record
@@ -109,7 +110,7 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	d.r.Options().Metrics.Repaired("damage", 1)
 	for _, other := range others {
 		req := &wire.Request{Op: wire.OpAccept, ReplicaSet: set, Key: key, Record: rec, Base: above}
-		_, _ = d.r.Ask(ctx, other, req) // who doesn't take it now gets it from the next comparison
+		_, _ = d.r.Ask(ctx, other, req) // anti-entropy catches up a replica that misses it
 	}
 	return nil
 }

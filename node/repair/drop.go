@@ -23,13 +23,13 @@ func drop(ctx context.Context, r *replica.Replica) error {
 	held := map[int]*placement.ReplicaSet{}
 	members := map[string]bool{}
 	var g errgroup.Group
-	g.SetLimit(64) // what waits at the same time shares a sync
+	g.SetLimit(64) // concurrent commands share one group commit
 	for number := range hashring.Slots {
 		set, s := view.ReplicaSet(number), r.State(number)
 		if s == nil || set.Has(r.Self()) && s.Promised.Epoch < set.Epoch || !holds(r, number) {
 			continue
 		}
-		if s.Promised.Epoch < set.Epoch { // nobody asks this node for that any more
+		if s.Promised.Epoch < set.Epoch { // no request will make this node promise the new set
 			g.Go(func() error { return r.Promise(ctx, number, set) })
 		} else if !s.Promised.Has(r.Self()) {
 			held[number] = s.Promised

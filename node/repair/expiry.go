@@ -70,7 +70,7 @@ func expireAll(ctx context.Context, r *replica.Replica, c *coordinator.Coordinat
 					return err
 				}
 				_, _, err := c.DeleteIf(ctx, key, expired)
-				if errors.Is(err, coordinator.ErrPreconditionFailed) { // renewed, or deleted
+				if errors.Is(err, coordinator.ErrPreconditionFailed) { // the key was renewed or deleted meanwhile
 					return nil
 				}
 				return err

@@ -1,14 +1,14 @@
-// Package repair keeps the replicas of a slot the same, long after the slot has moved to them.
+// Package repair runs anti-entropy and the other background maintenance of a node's replicas.
 //
-//   - antientropy.go compares what replicas hold, and brings each of them to the newest;
-//   - tombstones.go gives up what is left of deleted keys;
-//   - expiry.go deletes keys that have expired;
-//   - damage.go replaces a value that this node's disk has damaged;
-//   - past.go copies what keys were, for slots that this node has taken over;
-//   - drop.go frees slots that other nodes hold by now.
+//   - antientropy.go compares digests, and brings each replica to the newest records;
+//   - tombstones.go garbage-collects tombstones;
+//   - expiry.go deletes keys whose TTL has expired;
+//   - damage.go replaces corrupt records, which reads or the store's scrub have found;
+//   - backfill.go copies the history of slots that this node has taken over;
+//   - drop.go frees slots that have moved to other nodes.
 //
 // All of it can be stopped at any point: the next round begins with what is stored. Package handoff
-// moves slots; requests repair what they read by themselves, in package coordinator.
+// moves slots, and read repair is in package coordinator. Start reading at Run.
 package repair
 
 import (
@@ -23,7 +23,7 @@ import (
 	"ringkv/node/replica"
 )
 
-// Options are how often a node looks after its slots. Zero fields mean the defaults beside them.
+// Options set how often the maintenance runs. Zero fields mean the defaults in their comments.
 type Options struct {
 	// Every is how often this node compares digests with the other replicas of its slots; 20 s.
 	// What differs twice in a row is repaired, so replicas hold the same within 60 s. Lowering it
@@ -51,7 +51,7 @@ func (o Options) withDefaults() Options {
 func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 	opt = opt.withDefaults()
 	gap := opt.Every / 10 // the least time between two rounds, however often the view changes
-	soon := opt.Every / 4 // for damage, and for slots to free: mostly that can be done at once
+	soon := opt.Every / 4 // interval for damage and for freeing slots, which rarely have to wait
 	log := r.Options().Log
 	loop := func(every time.Duration, changed <-chan struct{}, problem string,
 		round func(context.Context) error) func() error {

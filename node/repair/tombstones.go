@@ -10,8 +10,8 @@ import (
 	"ringkv/node/store"
 )
 
-// collectAll gives up old tombstones. In each slot the first replica sees to it, and only while all
-// of them answer. Say k was deleted at 50, and all else is newer:
+// collectAll garbage-collects old tombstones. The first replica of each slot does it, and only while
+// all replicas answer. Say k was deleted at 50, and all else is newer:
 //
 //  1. All replicas get the write fence 50: none takes anything at or below it any more.
 //  2. What any of them holds up to 50, all of them get, or something newer.
@@ -55,7 +55,7 @@ func (c *comparison) collectable(s slot) record.Version {
 		if h.Deleted && h.Marked {
 			rec, err := c.r.Stored(key, false)
 			if err != nil {
-				return true // it stays until it's repaired
+				return true // a damaged tombstone stays until it is repaired
 			}
 			v = record.Later(v, rec.Ballot)
 		}

@@ -16,8 +16,8 @@ import (
 type batch struct {
 	r       *Replica
 	states  map[int]*State
-	records map[string]int // key -> its place in out.Records
-	dropped map[int]*State // slots of out.Drop, and how they stand after that alone
+	records map[string]int // index in out.Records, by key
+	dropped map[int]*State // slots in out.Drop, with their state right after the drop
 	out     store.Batch
 }
 

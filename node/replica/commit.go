@@ -8,6 +8,9 @@ import (
 	"ringkv/node/store"
 )
 
+// This file implements group commit: one goroutine, the committer, takes all the writes that queued
+// up during the previous fsync, and makes them durable with a single one.
+
 // Bounds of one batch: what one sync makes durable.
 const (
 	batchItems = 512
@@ -17,8 +20,8 @@ const (
 // An item waits for the committer: a request of somebody else, or a command of this node's own.
 type item struct {
 	req     *wire.Request
-	command func(b *batch) wire.Response // in place of req
-	size    int                          // bytes that it may store
+	command func(b *batch) wire.Response // runs instead of req, if set
+	size    int                          // bytes that the item may store
 	respond func(wire.Response)
 
 	answer wire.Response
@@ -26,7 +29,8 @@ type item struct {
 
 var stopping = wire.Response{Status: wire.NotReady, Detail: "is stopping"}
 
-// enqueue hands an item to the committer, or refuses it at once.
+// enqueue hands an item to the committer. It never blocks: if the queue is full, it applies
+// backpressure by answering Overloaded.
 func (r *Replica) enqueue(it *item) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -110,7 +114,8 @@ func (r *Replica) gather(first *item) []*item {
 	return items
 }
 
-// commit judges the items in order, makes what they change durable in one step, and answers.
+// commit is one group commit: it decides the items in order, makes what they change durable in one
+// step, and answers.
 func (r *Replica) commit(items []*item) {
 	b := r.judge(items...)
 	err := b.apply()

@@ -13,7 +13,7 @@ import (
 
 // The time that large values take doesn't count as work up to restFree: -move-rate bounds that.
 const (
-	restFree   = 20 << 20 // bytes a second; of each value, those above smallValue
+	restFree   = 20 << 20 // bytes a second; applies to the part of each value above smallValue
 	smallValue = 4 << 10
 )
 
@@ -29,7 +29,7 @@ func (r *Replica) Lacks(d Difference) bool {
 // Take brings this node to the newest record of each key, and to the write fence of the others.
 func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 	fence record.Version, differ []Difference) error {
-	told := make([]record.Record, len(differ)) // of these, everything is known
+	told := make([]record.Record, len(differ)) // what can be stored without fetching a value
 	for i, d := range differ {
 		if told[i] = d.Newest; d.Newest.Exists() {
 			told[i] = record.Record{Key: d.Newest.Key, Ballot: d.Newest.Ballot}

@@ -7,7 +7,7 @@ type Verdict int
 
 const (
 	Reject        Verdict = iota // something newer is in the way
-	Accept                       // store it
+	Accept                       // the write is to be stored
 	AlreadyStored                // the same write again: its first answer was lost
 	Overlapped                   // a newer write was under way, too: ours counts as just before it
 )

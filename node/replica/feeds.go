@@ -23,8 +23,8 @@ import (
 // one full list and is never a wrong answer: it gets no cursor back.
 
 const (
-	maxFeeds   = 1 << 16 // one more ends the feed that was used longest ago
-	maxChanges = 1 << 16 // in all feeds together; one more drops the oldest
+	maxFeeds   = 1 << 16 // one more feed evicts the least recently used
+	maxChanges = 1 << 16 // changes in all feeds together; one more evicts the oldest
 	maxUnread  = 1 << 14 // changes after which a feed that nobody reads ends
 )
 
@@ -35,8 +35,8 @@ type feeds struct {
 	mu       sync.Mutex // guards the rest, and each feed
 	byPrefix map[string]*feed
 	lengths  map[int]int // how many prefixes there are of each length
-	byUse    list.List   // of *feed, the most recently used first
-	changes  []*feed     // for each change that is remembered its feed, oldest first
+	byUse    list.List   // all *feed values, the most recently used first
+	changes  []*feed     // the feed of each remembered change, oldest first
 
 	// storing is the batch on its way to disk. Readers may see its records before commit has added
 	// them to the feeds, so answers name them as well.
@@ -46,7 +46,7 @@ type feeds struct {
 type feed struct {
 	prefix string
 	next   wire.Cursor // position behind the last change
-	keys   []string    // of the last changes, oldest first
+	keys   []string    // keys of the latest changes, oldest first
 	unread int         // changes since the feed was last used
 	use    *list.Element
 }

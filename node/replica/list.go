@@ -20,7 +20,7 @@ import (
 func (r *Replica) list(req *wire.Request) wire.Response {
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
-	if req.List.Follow { // before the keys are read, so that the feed has all that the page lacks
+	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
 		p.Cursor = r.feeds.open(req.Key)
 	}
 	if err := r.names(p, req); err != nil {
@@ -37,7 +37,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 			continue
 		}
 		h := hold(slot, s)
-		if h != hold(slot, before.states[slot]) { // it moved: its keys may be of two epochs
+		if h != hold(slot, before.states[slot]) { // the slot moved: its keys may be of two epochs
 			h.Since, h.Whole = math.MaxUint64, false
 		} else if p.Same && r.asPlaced(s, now.view.ReplicaSet(slot)) {
 			continue
@@ -104,8 +104,8 @@ func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	view := r.View()
 	p.Records = make([]record.Record, 0, min(req.Limit, 1024))
-	var marked, valued []int  // places of records that memory doesn't know all of
-	var onDisk []store.Listed // those in valued
+	var marked, valued []int  // indexes of the records that have to be read from disk
+	var onDisk []store.Listed // index entries of the records in valued
 	size, valueBytes, short := 0, 0, req.List.ShortPage
 	err := r.scan(req, func(k store.Listed) bool {
 		if p.More = len(p.Records) == req.Limit || size > listBytes; p.More {
@@ -153,10 +153,10 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 // replace puts what was read from disk in the place of what memory knew.
 func replace(known *record.Record, rec record.Record, err error) error {
 	switch {
-	case errors.Is(err, store.ErrCorrupt): // its name counts, its version can't
+	case errors.Is(err, store.ErrCorrupt): // list the key, with a version that can't be used
 		*known = record.Record{Key: known.Key, Ballot: record.Version{HLC: math.MaxUint64}}
 		return nil
-	case err == nil && !isNone(rec): // else it was collected meanwhile
+	case err == nil && !isNone(rec): // a missing record was garbage-collected meanwhile
 		if rec.Type = cmp.Or(rec.Type, wire.NoType); len(rec.Value) == 0 {
 			rec.Type = ""
 		}

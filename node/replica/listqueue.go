@@ -19,7 +19,7 @@ const (
 
 // A listQueue bounds the pages of lists that wait. A fleet of gateways may ask at the same moment.
 type listQueue struct {
-	pages atomic.Int64  // that wait or are being looked up
+	pages atomic.Int64  // pages that are waiting or being looked up
 	turns chan struct{} // has a token for each page that is being looked up
 	full  *limits.Limit
 }

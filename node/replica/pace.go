@@ -12,8 +12,9 @@ import (
 // nodes that it asks, and rests in proportion. So it slows down when any of them is busy. The time
 // on the network burdens nobody and doesn't count.
 const (
-	restFactor = 3                      // a slot rests this many times as long as it has worked
-	restMost   = 250 * time.Millisecond // so that one long wait isn't followed by a longer one
+	restFactor = 3 // a slot rests this many times as long as it has worked
+	// restMost caps a rest, so that one long wait isn't followed by a longer one.
+	restMost = 250 * time.Millisecond
 	// However many slots are in flight, on average only one works on a full page. A step with few
 	// keys mostly waits for a sync, which it shares with other slots, so up to syncSharers of those
 	// work at a time.
@@ -26,7 +27,7 @@ type pace struct {
 	// roundTrips is the shortest time that each node has taken to answer, by identity. It stands
 	// for the network's share of every answer.
 	roundTrips map[string]time.Duration
-	next       time.Time // when the work done so far is paid for
+	next       time.Time // when the rest that the work so far requires is over
 }
 
 // answered notes that a node has answered within some time, and returns its shortest round trip.

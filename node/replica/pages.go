@@ -69,9 +69,9 @@ func (pages Pages) Keys() (keys, damaged []string) {
 
 // A Difference is a key that replicas hold differently.
 type Difference struct {
-	Newest record.Record // without its value, and with the highest ballot of all
-	Holder string        // who holds the newest
-	Behind []string      // who doesn't, sorted
+	Newest record.Record // the newest record without its value, with the highest ballot of all
+	Holder string        // a replica that holds Newest
+	Behind []string      // the replicas that lack Newest, sorted
 }
 
 // Of returns what the pages say of one key.
@@ -88,7 +88,7 @@ func (pages Pages) Of(key string) Difference {
 		p := pages[owner]
 		rec, found := find(p, key)
 		if !found && (p.Same || slices.Contains(p.Damaged, key)) {
-			continue // it holds what the asker holds, or can't tell
+			continue // this replica holds the same as the requester, or can't read the key
 		}
 		rec, _ = Seen(rec, p.Watermark)
 		if held[i] = rec; rec.Version.After(d.Newest.Version) {

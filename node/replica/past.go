@@ -28,7 +28,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		if a.Lines, a.Next, err = r.store.Past(ctx, q, before.counts); err != nil {
 			return nil, err
 		}
-		a.Since = r.store.Stats().PastSince // the oldest file may have gone meanwhile
+		a.Since = r.store.Stats().PastSince // the oldest file may have been deleted meanwhile
 	}
 	now := r.standing()
 	if !now.knows(q.Placement) {
@@ -50,7 +50,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		}
 		since := cmp.Or(s.KnownSince(), r.opt.Now())
 		if was := before.states[slot].KnownSince(); was.After(since) {
-			since = was // Lines were read before the copies counted
+			since = was // Lines were read before the backfill took effect
 		}
 		if since.After(a.Since) && since.After(q.From.Time().Add(-past.Skew)) {
 			a.Late[slot] = since

@@ -55,7 +55,7 @@ func (s *State) promisedBeside(set *placement.ReplicaSet, generation uint64) uin
 	case s.Promised.Epoch > generation || s.Promised.Epoch < set.Epoch || s.Promised.Equal(set):
 		return s.Promised.Epoch
 	}
-	return generation + 1 // no document of this chain, up to here, has said what was promised
+	return generation + 1 // the promise matches no placement up to this generation
 }
 
 // Local returns what this node itself holds of key, if it is more than a ballot.

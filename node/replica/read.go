@@ -32,7 +32,7 @@ func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 			return
 		}
 		answer := r.lookup(s, req)
-		if r.State(slot) == s { // else what was read may be of a later epoch
+		if r.State(slot) == s { // otherwise the record may be of a later epoch
 			respond(answer)
 			return
 		}

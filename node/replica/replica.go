@@ -1,6 +1,7 @@
-// Package replica is one node's copy of the slots that it owns. It accepts or refuses each request,
-// and stores what it accepts. It knows no sockets, no HTTP and no Consul: package wire brings
-// requests, and package store keeps records.
+// Package replica is the acceptor of the replication protocol: one node's copy of the slots that it
+// owns. It accepts or rejects each request, and makes what it accepts durable by group commit. It
+// knows no sockets, no HTTP and no Consul: package wire brings requests, and package store keeps
+// records.
 //
 //	write ---> queue ---> Decide, one request after another ---> one sync for all ---> answers
 //	read  ---> answered at once, from what is durable
@@ -9,7 +10,8 @@
 // that it has promised, and refuses earlier ones. So slots move while clients write; see State.
 //
 // Start reading at Decide, then batch.request. Package handoff moves a slot to a new replica set,
-// and package repair keeps replicas the same. Both use the commands in commands.go.
+// and package repair runs anti-entropy. Both use the commands in commands.go. History queries are
+// answered in coverage.go.
 package replica
 
 import (
@@ -35,12 +37,12 @@ type Options struct {
 	ID      string        // this node's id, as replica sets name it
 	Disk    string        // identity of the data directory, as the placement names it
 	MaxSkew time.Duration // how far ahead of this node's clock a new version may be; 5 s
-	Queue   int           // changes that may wait for the disk; above it, Overloaded; 4,096
+	Queue   int           // length of the write queue, beyond which writes are Overloaded; default 4,096
 	Now     func() time.Time
-	Clock   *record.Clock // told of every version accepted, if given
-	Metrics *Metrics      // shown to nobody
-	Log     *slog.Logger  // none
-	Limits  *limits.Set   // none
+	Clock   *record.Clock // observes every accepted version; may be nil
+	Metrics *Metrics      // default: metrics that aren't registered anywhere
+	Log     *slog.Logger  // default: no logging
+	Limits  *limits.Set   // where limits are declared; may be nil
 
 	// View returns who should hold what, and who passes; nil while that isn't known. Without View
 	// the node believes every replica set that a request names.
@@ -69,14 +71,14 @@ type Replica struct {
 	self    string // this node's identity, as replica sets name it
 	store   store.Store
 	handoff Handoff
-	limit   *rate.Limiter                         // nil for none
-	slots   [hashring.Slots]atomic.Pointer[State] // nil: nothing promised yet
-	stood   atomic.Pointer[standing]              // the last one
+	limit   *rate.Limiter                         // enforces Options.MoveRate; nil if unlimited
+	slots   [hashring.Slots]atomic.Pointer[State] // an entry is nil until something is promised
+	stood   atomic.Pointer[standing]              // cached result of standing
 
 	mu      sync.RWMutex // held for reading while an item is put into queue; guards stopped
 	stopped bool
 	queue   chan *item
-	full    *limits.Limit // of queue
+	full    *limits.Limit // reports that queue was full
 
 	accepted accepted
 	recent   recent
@@ -84,10 +86,10 @@ type Replica struct {
 	pace     pace
 	feeds    feeds
 	lists    listQueue
-	fetched  atomic.Int64    // bytes, see Progress
-	ctx      context.Context // of Go; ends with Run
+	fetched  atomic.Int64    // bytes copied from other nodes, for Progress
+	ctx      context.Context // context of the goroutines that Go starts; ends with Run
 	cancel   context.CancelFunc
-	work     sync.WaitGroup // of Go
+	work     sync.WaitGroup // tracks the goroutines that Go starts
 }
 
 // New returns a replica over st, with the promises that st remembers.

@@ -37,7 +37,7 @@ func (r *Replica) report(req *wire.Request, respond func(wire.Response)) {
 			return
 		}
 		resp := r.page(slot, s, req)
-		if r.State(slot) == s { // else what was read may be of two moments
+		if r.State(slot) == s { // otherwise the page may mix two states
 			respond(resp)
 			return
 		}
@@ -72,14 +72,14 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 		if !r.store.Plain(slot) {
 			err = r.heads(p, slot, "", func(h store.Head) bool { return !h.Plain() })
 		}
-		if p.Same = !p.More; !p.Same && err == nil { // too many: a page like any other
+		if p.Same = !p.More; !p.Same && err == nil { // too many for one page: send an ordinary page
 			p.Records, p.Damaged = nil, nil
 			err = r.heads(p, slot, "", nil)
 		}
 	default:
 		err = r.heads(p, slot, req.After, nil)
 	}
-	if err != nil { // what was passed over would be taken for absent
+	if err != nil { // skipped keys would be mistaken for absent
 		return unreadable(err)
 	}
 	return wire.Response{Status: wire.OK, Report: p}
@@ -89,7 +89,7 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 func (r *Replica) values(p *wire.SlotReport, keys []string) error {
 	size := 0
 	for _, key := range keys {
-		if p.More = size >= pageBytes; p.More { // spares reading a value in vain
+		if p.More = size >= pageBytes; p.More { // avoids reading a value that wouldn't fit
 			break
 		}
 		rec, err := r.Stored(key, true)
@@ -126,12 +126,12 @@ func (r *Replica) heads(p *wire.SlotReport, slot int, after string,
 		return store.ErrCorrupt
 	}
 	for _, place := range unclear {
-		if err != nil || place == len(p.Records) { // that one is for the next page
+		if err != nil || place == len(p.Records) { // that record belongs to the next page
 			break
 		}
 		var rec record.Record
 		if rec, err = r.Stored(p.Records[place].Key,
-			false); !isNone(rec) { // else it was collected meanwhile
+			false); !isNone(rec) { // a missing record was garbage-collected meanwhile
 			p.Records[place] = rec
 		}
 	}

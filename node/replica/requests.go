@@ -11,8 +11,8 @@ import (
 
 // What a request may need before it can be judged. These never leave this package.
 const (
-	promiseFirst wire.Status = 255 - iota // promise the replica set
-	catchUpFirst                          // get the key from the slot's earlier replicas
+	promiseFirst wire.Status = 255 - iota // promise the replica set first
+	catchUpFirst                          // fetch the key from earlier replicas first
 )
 
 // request judges what a gateway or another node asks for.
@@ -53,7 +53,7 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 	case AlreadyStored, Overlapped: // there is nothing to store
 		return yes
 	case Accept:
-		rec.Ballot = own.Ballot // it stays this replica's own
+		rec.Ballot = own.Ballot // a write doesn't change this replica's promise
 		rec.Derived = rec.Derived || req.Op == wire.OpAccept
 		if plain {
 			rec.Derived, rec.Origin = false, record.Version{}

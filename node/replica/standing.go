@@ -11,8 +11,8 @@ import (
 type standing struct {
 	view   *placement.View // nil while no placement is known
 	states [hashring.Slots]*State
-	others []wire.SlotHold // what differs from the placement of view
-	epoch  uint64          // the latest that is promised in any slot
+	others []wire.SlotHold // slots whose state differs from the placement of view
+	epoch  uint64          // latest epoch promised in any slot
 }
 
 // standing returns how this node stands to all slots now.

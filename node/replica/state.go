@@ -22,12 +22,12 @@ import (
 // An older program ignores members that it doesn't know. So a new kind of promise needs a new format
 // of segments, which such a program doesn't open.
 type State struct {
-	Promised *placement.ReplicaSet `json:"promised"`          // the latest: others are refused
-	InSync   *placement.ReplicaSet `json:"in_sync,omitempty"` // the latest that it caught up with
+	Promised *placement.ReplicaSet `json:"promised"`          // latest set; earlier ones are refused
+	InSync   *placement.ReplicaSet `json:"in_sync,omitempty"` // latest set that the node caught up with
 	// History is what was promised since InSync, oldest first, Promised included: its members may
 	// have acknowledged something.
 	History []*placement.ReplicaSet `json:"history"`
-	Founded bool                    `json:"founded,omitempty"` // it began with the slot empty
+	Founded bool                    `json:"founded,omitempty"` // the node began with the slot empty
 	// Fence is a version: this node refuses writes at or below it.
 	Fence record.Version `json:"fence,omitzero"`
 	// Watermark is a version at or below Fence. All replicas hold what there is up to it, so a
@@ -48,7 +48,7 @@ type State struct {
 // older program may have run since, that knew nothing of them.
 type Copied struct {
 	Since time.Time `json:"since"`
-	Made  time.Time `json:"made"` // see store.Counts
+	Made  time.Time `json:"made"` // identifies the backfilled files: see store.Counts
 }
 
 // KnownSince returns since when this node knows what the slot was, zero if it doesn't.
@@ -67,7 +67,7 @@ func parseState(text []byte) (*State, error) {
 
 func (s *State) text() []byte {
 	text, err := json.Marshal(s)
-	if err != nil { // strings and numbers only
+	if err != nil { // impossible: a State has only strings and numbers
 		panic(err)
 	}
 	return text

@@ -29,7 +29,7 @@ func (b *batch) upkeep(slot int, req *wire.Request) wire.Response {
 		// Neither fence nor ballot stands in the way. Both replicas are in sync, and one that holds
 		// the record could have sent it here at any time before.
 		rec := req.Record
-		rec.Ballot = record.Version{} // what the sender promised is its own
+		rec.Ballot = record.Version{} // the sender's promise doesn't bind this replica
 		if err := b.merge(slot, rec); err != nil {
 			return unreadable(err)
 		}
@@ -39,7 +39,7 @@ func (b *batch) upkeep(slot int, req *wire.Request) wire.Response {
 		}
 		b.setState(slot, s.fenced(req.Ballot))
 	case wire.OpCollect:
-		if req.Ballot.After(s.Fence) { // whoever says so hasn't asked this replica
+		if req.Ballot.After(s.Fence) { // the sender skipped fencing this replica
 			return wire.Response{Status: wire.BadRequest,
 				Detail: "was sent a GC watermark above its write fence"}
 		}
@@ -69,7 +69,7 @@ func (b *batch) merge(slot int, rec record.Record) error {
 	if newer {
 		b.r.accepted.forget(rec.Key)
 		b.r.recent.note(rec.Key, own.Version, seen.Version, tenure{version: rec.Version})
-	} else if rec, err = b.held(rec.Key, true); err != nil { // the record stays, value and all
+	} else if rec, err = b.held(rec.Key, true); err != nil { // keep the record, with its value
 		return err
 	}
 	rec.Ballot = ballot

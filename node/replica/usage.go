@@ -17,8 +17,8 @@ import (
 // usageSlack times as much.
 const (
 	usageKeys  = 16384
-	usageNames = 512 << 10 // bytes of the names of folders
-	usageReads = 8 << 20   // bytes of records whose size only the disk knows
+	usageNames = 512 << 10 // bytes of folder names in one answer
+	usageReads = 8 << 20   // bytes read for one answer, of records whose size the index lacks
 	usageSlack = 8
 )
 
@@ -37,7 +37,7 @@ func (r *Replica) Usage(q usage.Query) (*usage.Answer, error) {
 	}
 	r.store.Read(t.unsized, func(i int, rec record.Record, err error) bool {
 		if t.err = err; err == nil && rec.Version != t.unsized[i].Version {
-			t.answer.Balance++ // it was written meanwhile, so the range doesn't count
+			t.answer.Balance++ // the key was written meanwhile, which invalidates the range
 		}
 		t.folder(t.folderOf[i]).Bytes += int64(len(rec.Value))
 		return err == nil
@@ -61,20 +61,20 @@ type tally struct {
 	view *placement.View
 
 	answer usage.Answer
-	own    usage.Folder // the keys that lie in the prefix itself
+	own    usage.Folder // totals of the keys directly under the prefix
 	shares [hashring.Slots]share
 	err    error
 
 	unsized  []store.Listed // keys that are counted, and whose sizes have to be read
-	folderOf []int          // of each of them: see folder
+	folderOf []int          // folder index of each key in unsized: see folder
 
-	keys, names, reads int // so far: see usageKeys
+	keys, names, reads int // progress towards usageKeys, usageNames and usageReads
 }
 
 // A share says what this node does with the keys of a slot.
 type share struct {
 	known, counts bool
-	weight        int8 // of a fingerprint in the balance
+	weight        int8 // factor of a key's fingerprint in the balance
 }
 
 func (t *tally) share(slot int) share {

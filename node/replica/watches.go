@@ -20,10 +20,10 @@ import (
 // promises up to the generation that it names: its gateway watches the new replicas already.
 // Otherwise a rebalance would end all such watches once for each slot that moves.
 type watches struct {
-	open atomic.Int64 // how many there are; if none, a write costs no lock
+	open atomic.Int64 // number of watches; while it is zero, writes skip the lock
 
 	mu       sync.Mutex               // guards what follows
-	keys     map[int]map[string]group // by slot
+	keys     map[int]map[string]group // watches of single keys, by slot and key
 	prefixes map[string]group
 	lengths  map[int]int // how many prefixes there are of each length
 	oldest   uint64      // no watch of a prefix names an earlier generation
@@ -40,7 +40,7 @@ type group map[*watch]struct{}
 
 type watch struct {
 	tell       func()
-	generation uint64 // 0 if the gateway names none
+	generation uint64 // the gateway's placement generation; 0 if it names none
 }
 
 // Watch implements wire.Watcher.
@@ -163,7 +163,7 @@ func (ws *watches) take(recs []record.Record, moved []move) group {
 		return told
 	}
 	ws.oldest = math.MaxUint64
-	for prefix, all := range ws.prefixes { // its keys may lie in any slot
+	for prefix, all := range ws.prefixes { // a prefix may have keys in any slot
 		for w := range all {
 			if w.generation < epoch {
 				told[w] = struct{}{}

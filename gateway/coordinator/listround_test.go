@@ -65,7 +65,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 		"all is as placed": {
 			says{"d": inSync, "e": inSync}, "settled"},
 	} {
-		s := newStretch(view, three(func(n int) bool { return n == slot }))
+		s := newListRound(view, three(func(n int) bool { return n == slot }))
 		for id, hold := range c.said {
 			report := &wire.SlotReport{Node: id, Same: true}
 			if hold != nil {
@@ -109,7 +109,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newStretch(view, three(func(int) bool { return true }))
+	s := newListRound(view, three(func(int) bool { return true }))
 	held := []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}
 	s.add(&wire.SlotReport{Node: "a", Same: true, Records: held})
 	if open := s.judge(); len(open) != hashring.Slots {

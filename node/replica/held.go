@@ -7,9 +7,10 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// This file is what a replica remembers of earlier records, in memory and within bounds. What keys
-// were for the last days is in past.go. All of this may be forgotten at any time: the replica then
-// says "unknown", and somebody needs one more round trip.
+// This file tracks which versions of a key this replica has recently held, so that a coordinator
+// can learn what became of a rejected write. It is a bounded cache in memory, and unrelated to the
+// history on disk (coverage.go). Any of it may be forgotten at any time: the replica then answers
+// "unknown", and the coordinator needs one more round trip.
 
 // maxAccepted bounds accepted.keys. Beyond it all of them are forgotten.
 const maxAccepted = 1 << 16
@@ -57,14 +58,14 @@ func (a *accepted) counts(key string, v, ballot record.Version, epoch uint64) bo
 
 // Bounds of recent.
 const (
-	recentVersions = 16      // of one key
-	recentKeys     = 1 << 14 // those stored last: some 10 MB in all, more where keys are long
+	recentVersions = 16      // versions remembered per key
+	recentKeys     = 1 << 14 // most recently stored keys: about 10 MB in all, more with long keys
 )
 
 // recent remembers which versions the keys stored last have had, so that a refusal can say whether
 // the write was ever held. Only the committer may use it.
 type recent struct {
-	young, old map[string]*versions // as many each, at most; old is forgotten when young is full
+	young, old map[string]*versions // two generations of equal capacity; old is dropped when young is full
 }
 
 // versions are all those of one key above since that were held here, the newest last. They are of
@@ -77,8 +78,8 @@ type versions struct {
 // A tenure is a version that was held.
 type tenure struct {
 	version  record.Version
-	accepted bool   // from a writer; else it is a copy of another replica's
-	epoch    uint64 // in which it was accepted
+	accepted bool   // accepted from a writer, rather than copied from another replica
+	epoch    uint64 // epoch in which the version was accepted
 }
 
 // of returns the versions of key if they end with the given one, else nil.

@@ -8,10 +8,10 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// A stretch is a part of a list: what each node has reported of the keys between two points. It
-// finds out which of them are settled, and which have to be read.
+// A listRound is one round of a list: what each node has reported for one range of keys. It works
+// out which keys a quorum has settled, and which have to be read one by one.
 //
-// Mostly each slot is in sync on the replicas that the placement names. Then a key is settled if a
+// Usually each slot is in sync on the replicas that the placement names. Then a key is settled if a
 // quorum of them holds the same version. While a slot moves, there are two more cases:
 //
 //	epoch 3: A B C     epoch 4: A D E     D and E have yet to copy what A, B and C hold
@@ -19,20 +19,20 @@ import (
 // If A and B haven't heard of epoch 4, nobody acts in it yet. What A and B agree on is settled, as
 // before.
 //
-// Once A has promised epoch 4, each key of the slot has to be read. The stretch only has to know
-// all their names. A and B are a majority of epoch 3, and A and D are one of epoch 4. So whatever
-// was acknowledged is on one of these three, and their answers are enough.
-type stretch struct {
+// Once A has promised epoch 4, each key of the slot has to be read. The round only has to know all
+// their names. A and B are a majority of epoch 3, and A and D are one of epoch 4. So whatever was
+// acknowledged is on one of these three, and their answers are enough.
+type listRound struct {
 	view *placement.View
 	c    *Coordinator
 
-	prefix, separator string                 // of the request, if nodes may skip subfolders
+	prefix, separator string                 // set if nodes may skip subfolders
 	cached            func(key string) Entry // see FollowOptions; may be nil
 	changes           bool                   // the answers come from change feeds
 
 	parts   map[string]*answer            // the answers, by the node's placement.Identity
-	answers []*answer                     // the same, in the order in which they came
-	plain   bool                          // all of them hold what the placement says, and no more
+	answers []*answer                     // the same answers, in order of arrival
+	plain   bool                          // every answering node holds exactly what the placement says
 	later   map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet: see learn
 
 	// These are indexed by slot. They are nil until judge has run.
@@ -42,19 +42,19 @@ type stretch struct {
 	skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
 
-func newStretch(view *placement.View, c *Coordinator) *stretch {
-	return &stretch{view: view, c: c, parts: map[string]*answer{},
+func newListRound(view *placement.View, c *Coordinator) *listRound {
+	return &listRound{view: view, c: c, parts: map[string]*answer{},
 		later: map[int]*placement.ReplicaSet{}}
 }
 
 // An answer is what one node says.
 type answer struct {
 	*wire.SlotReport
-	places []uint16 // by slot, its place in Holds plus one; nil until it is needed
+	places []uint16 // index in Holds plus one, by slot; built on first use
 }
 
 // add adds what one node says.
-func (s *stretch) add(report *wire.SlotReport) {
+func (s *listRound) add(report *wire.SlotReport) {
 	a := &answer{SlotReport: report}
 	s.parts[report.Node], s.answers = a, append(s.answers, a)
 }
@@ -62,7 +62,7 @@ func (s *stretch) add(report *wire.SlotReport) {
 // quick reports whether each slot must have a quorum, without a look at the slots. Say slots have
 // three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
 // placement says. What judge found before the last answers came doesn't count any more.
-func (s *stretch) quick() bool {
+func (s *listRound) quick() bool {
 	nodes, well := s.view.Document().Nodes, 0
 	for _, n := range nodes {
 		p := s.parts[placement.Identity(n.ID, n.Disk)]
@@ -78,13 +78,13 @@ func (s *stretch) quick() bool {
 }
 
 // spare returns how many nodes may be missing.
-func (s *stretch) spare() int {
+func (s *listRound) spare() int {
 	n := len(s.view.Replicas(0))
 	return n - s.c.quorum(n)
 }
 
 // judge returns the slots of which too little is known. It fills s.acting and s.moving.
-func (s *stretch) judge() (open []int) {
+func (s *listRound) judge() (open []int) {
 	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
 	s.plain = false
 	for slot := range hashring.Slots {
@@ -111,7 +111,7 @@ func (s *stretch) judge() (open []int) {
 }
 
 // sets returns the replica sets that a slot is known to have had, the latest last.
-func (s *stretch) sets(slot int) []*placement.ReplicaSet {
+func (s *listRound) sets(slot int) []*placement.ReplicaSet {
 	known := s.view.History(slot)
 	if later := s.later[slot]; later != nil {
 		known = append(known, later)
@@ -121,7 +121,7 @@ func (s *stretch) sets(slot int) []*placement.ReplicaSet {
 
 // isBehind reports whether a node acts in a later epoch of the slot than the view knows, and nobody
 // has said yet which nodes that has.
-func (s *stretch) isBehind(slot int) bool {
+func (s *listRound) isBehind(slot int) bool {
 	set := s.view.ReplicaSet(slot)
 	for _, a := range s.answers {
 		if h, ok := a.hold(slot, set); ok && h.Promised > set.Epoch {
@@ -133,7 +133,7 @@ func (s *stretch) isBehind(slot int) bool {
 
 // acts reports whether a quorum of a slot's replica set has answered, holds all of the slot, and
 // has promised no later epoch.
-func (s *stretch) acts(slot int, set *placement.ReplicaSet) bool {
+func (s *listRound) acts(slot int, set *placement.ReplicaSet) bool {
 	inSync := 0
 	for _, identity := range set.Nodes {
 		if s.inSync(identity, slot, set) {
@@ -144,14 +144,14 @@ func (s *stretch) acts(slot int, set *placement.ReplicaSet) bool {
 }
 
 // inSync reports whether a replica has answered, holds all of its slot, and acts in that epoch.
-func (s *stretch) inSync(identity string, slot int, set *placement.ReplicaSet) bool {
+func (s *listRound) inSync(identity string, slot int, set *placement.ReplicaSet) bool {
 	h, ok := s.hold(identity, slot, s.view.ReplicaSet(slot))
 	return ok && h.Whole && h.Promised == set.Epoch && h.Since == set.Epoch
 }
 
 // hold returns what a node has reported of a slot. ok is false if it hasn't answered, or isn't one
 // of the slot's replicas and holds nothing of it.
-func (s *stretch) hold(identity string, slot int, set *placement.ReplicaSet) (
+func (s *listRound) hold(identity string, slot int, set *placement.ReplicaSet) (
 	h wire.SlotHold, ok bool,
 ) {
 	if a := s.parts[identity]; a != nil {
@@ -181,7 +181,7 @@ func (a *answer) hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok 
 // named reports whether the answers name each key of the slot that was acknowledged. That takes
 // answers from a majority of the latest epoch in which one of the nodes was in sync, and from a
 // majority of each epoch after it.
-func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
+func (s *listRound) named(slot int, set *placement.ReplicaSet) bool {
 	base, ok := s.base(slot, set)
 	if !ok {
 		return false
@@ -189,7 +189,7 @@ func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
 	history := s.view.History(slot)
 	for i, past := range history {
 		if i+1 < len(history) && history[i+1].Epoch <= base {
-			continue // that is before the base
+			continue // this replica set ended before the base epoch
 		}
 		told := 0
 		for _, identity := range past.Nodes {
@@ -206,10 +206,10 @@ func (s *stretch) named(slot int, set *placement.ReplicaSet) bool {
 
 // base returns the latest epoch in which one of the nodes was in sync in a slot. ok is false if none
 // ever was, or if one has promised a later epoch than that of set.
-func (s *stretch) base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
+func (s *listRound) base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
 	for _, a := range s.answers {
 		h, holds := a.hold(slot, set)
-		if holds && h.Promised > set.Epoch { // there is a later placement
+		if holds && h.Promised > set.Epoch { // the node knows a later placement
 			return 0, false
 		}
 		if holds && h.Whole {
@@ -220,7 +220,7 @@ func (s *stretch) base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bo
 }
 
 // replicas returns all present and former replicas of these slots that can be asked.
-func (s *stretch) replicas(slots []int) (nodes []placement.Replica) {
+func (s *listRound) replicas(slots []int) (nodes []placement.Replica) {
 	all := new(placement.ReplicaSet)
 	for _, slot := range slots {
 		for _, set := range s.sets(slot) {
