@@ -17,104 +17,108 @@ import (
 
 const atPath = "/at/"
 
-// mountAt has the handlers of the present serve the past: they get a store that reads it. Which
-// moment that is, each request says in its path.
+// mountAt mounts the ordinary read handlers below /at/TIME, on a store that reads as of the time in
+// each request's path.
 func (s *server) mountAt() {
 	r := s.router.Below(atPath, "TIME")
-	r.Routes = r.With(mark)
-	then := &store{server: s}
-	httpapi.MountReads(r, reader{then}, func(r *http.Request) time.Time {
-		at, _ := momentOf(r.Context()) // the store has read it already
+	r.Routes = r.With(markResponse)
+	asOf := &pointInTimeStore{server: s}
+	httpapi.MountReads(r, reader{asOf}, func(r *http.Request) time.Time {
+		at, _ := requestTime(r.Context()) // the read has already failed if the time is invalid
 		return at.Time()
 	})
-	consulkv.Mount(r, consulkv.Options{Store: then, Watcher: waiter{then}, Datacenter: s.Datacenter,
+	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
 		ReadOnly: "the past stays as it was. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
-	r.Open.Rest("/v1", isConsuls, refuseConsuls)
+	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }
 
-// momentOf returns the moment that the path of a request names.
-func momentOf(ctx context.Context) (record.Version, error) {
-	return parseMoment(decoded(strings.TrimPrefix(httpapi.Base(ctx), atPath)))
+// requestTime returns the point in time that the path of a request names.
+func requestTime(ctx context.Context) (record.Version, error) {
+	return parsePointInTime(unescapeTwice(strings.TrimPrefix(httpapi.Base(ctx), atPath)))
 }
 
-// mark lets people and caches tell an answer from one of the present.
-func mark(w http.ResponseWriter, r *http.Request) error {
-	if at, err := momentOf(r.Context()); err == nil {
+// markResponse lets clients and caches tell a point-in-time answer from a current one.
+func markResponse(w http.ResponseWriter, r *http.Request) error {
+	if at, err := requestTime(r.Context()); err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	return nil
 }
 
-// isConsuls reports whether a request is for Consul's API. If CONSUL_HTTP_ADDR ends in a slash, its
-// clients ask for //v1/kv/a.
-func isConsuls(r *http.Request) bool {
+// isConsulAPI reports whether a request is for Consul's API. If CONSUL_HTTP_ADDR ends in a slash,
+// Consul's clients request //v1/kv/a.
+func isConsulAPI(r *http.Request) bool {
 	return strings.HasPrefix(strings.TrimLeft(r.URL.Path, "/"), "v1/")
 }
 
-// refuseConsuls answers for the rest of that API. Consul would show the present, and a 404 would
-// tell its clients that a key wasn't there.
-func refuseConsuls(http.ResponseWriter, *http.Request) error {
+// refuseConsulAPI refuses the routes of Consul's API other than /v1/kv/. Proxying them would show
+// current data, and a 404 would tell clients that a key didn't exist.
+func refuseConsulAPI(http.ResponseWriter, *http.Request) error {
 	return fail(httpapi.NotSupported, "below /at/TIME there is only /v1/kv/. If you ask for that, "+
 		"CONSUL_HTTP_ADDR must not end in a slash")
 }
 
-// A store has the keys as they were at the moment of a request.
-type store struct {
+// A pointInTimeStore reads keys as of the time in the request's path.
+type pointInTimeStore struct {
 	*server
-	consulkv.Store // nil: nobody changes the past
+	consulkv.Store // always nil, since history is read-only
 }
 
-// moment returns the moment of a request for a key, or for all that begin with it.
-func (s *store) moment(ctx context.Context, key string) (record.Version, error) {
-	if err := s.checkPlace(key); err != nil {
+// timeFor returns the point in time of a request for a key or a prefix, or an error if the key is
+// stored in Consul.
+func (s *pointInTimeStore) timeFor(ctx context.Context, key string) (record.Version, error) {
+	if err := s.refuseConsulKey(key); err != nil {
 		return record.Version{}, err
 	}
-	return momentOf(ctx)
+	return requestTime(ctx)
 }
 
 // Get implements consulkv.Store.
-func (s *store) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
+func (s *pointInTimeStore) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
 	record.Record, error,
 ) {
-	at, err := s.moment(ctx, key)
+	at, err := s.timeFor(ctx, key)
 	if err != nil {
 		return record.Record{}, err
 	}
-	return s.was(ctx, key, at)
+	return s.readAt(ctx, key, at)
 }
 
-// A reader says that a key had no value in words that don't sound like the present.
-type reader struct{ *store }
+// A reader serves /at/TIME/kv/. Its 404 says that the key had no value then, so that nobody
+// concludes that it has none now.
+type reader struct{ *pointInTimeStore }
 
 // Get implements httpapi.Reader.
 func (r reader) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
 	record.Record, error,
 ) {
-	rec, err := r.store.Get(ctx, key, opt)
+	rec, err := r.pointInTimeStore.Get(ctx, key, opt)
 	if err == nil && !rec.Exists() {
 		err = fail(httpapi.NotFound, "this key had no value at that time")
 	}
 	return rec, err
 }
 
-// readAhead is how many bytes of values come with a list, about. The others are read one by one.
+// readAhead is about how many bytes of values are fetched along with a list. Further values are
+// read one by one.
 const readAhead = 8 << 20
 
-// waitingBytes is how much of a page a list may hold while it waits for another turn. With more, it
-// keeps its turn until the page is complete, so that memory doesn't grow with the number waiting.
+// waitingBytes is how much of a page a list may hold while it waits to be admitted again. With
+// more, it stays admitted until the page is complete, so that memory doesn't grow with the number
+// of waiting lists.
 const waitingBytes = 16 << 10
 
 // List implements consulkv.Store.
-func (s *store) List(ctx context.Context, prefix, after string, limit int,
+func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit int,
 	opt coordinator.ReadOptions) (page coordinator.Page, err error) {
-	at, err := s.moment(ctx, prefix)
+	at, err := s.timeFor(ctx, prefix)
 	if err != nil {
 		return page, err
 	}
-	q := past.Query{Prefix: prefix, After: behind(after), From: at, To: at, Most: limit,
+	q := past.Query{Prefix: prefix, After: afterKey(after), From: at, To: at, Most: limit,
 		Values: opt.Values}
-	var release func() // of this list's turn; nil while it has none
+	var release func() // gives up this list's admission; nil while it has none
 	defer func() {
 		if release != nil {
 			release()
@@ -122,13 +126,13 @@ func (s *store) List(ctx context.Context, prefix, after string, limit int,
 	}()
 	for size := 0; ; {
 		if release == nil {
-			if release, err = s.turn(ctx, &q); err != nil {
+			if release, err = s.admit(ctx, &q); err != nil {
 				return page, err
 			}
 		}
 		lines, next, err := s.Source.Changes(ctx, q)
 		if err != nil {
-			return page, explain(err)
+			return page, clientError(err)
 		}
 		for i, l := range lines {
 			if l.Deleted {
@@ -161,20 +165,21 @@ func (s *store) List(ctx context.Context, prefix, after string, limit int,
 	}
 }
 
-// behind is the place behind all lines of a key. No key is empty.
-func behind(key string) (p past.Place) {
+// afterKey returns the position after all lines of a key. The empty key, which no record has,
+// stands for the start.
+func afterKey(key string) (p past.Place) {
 	if key != "" {
 		p = past.Place{Key: key, Version: record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}}
 	}
 	return p
 }
 
-// A waiter keeps clients that wait for a change for as long as they want to wait: the past doesn't
-// change. Otherwise they would ask again without a pause.
-type waiter struct{ *store }
+// An idleWatcher serves blocking queries by blocking until they time out, since history doesn't
+// change. If it returned at once, clients would poll in a busy loop.
+type idleWatcher struct{ *pointInTimeStore }
 
 // Key implements consulkv.Watcher.
-func (w waiter) Key(ctx context.Context, key string, _ func(record.Record) bool) (
+func (w idleWatcher) Key(ctx context.Context, key string, _ func(record.Record) bool) (
 	record.Record, error,
 ) {
 	if err := w.wait(ctx, key); err != nil {
@@ -183,15 +188,15 @@ func (w waiter) Key(ctx context.Context, key string, _ func(record.Record) bool)
 	return w.Get(context.WithoutCancel(ctx), key, coordinator.ReadOptions{})
 }
 
-// List implements consulkv.Watcher. Nobody needs the summary.
-func (w waiter) List(ctx context.Context, prefix string, _ func(watch.Summary) bool) (
+// List implements consulkv.Watcher. It returns an empty summary, which no caller uses.
+func (w idleWatcher) List(ctx context.Context, prefix string, _ func(watch.Summary) bool) (
 	s watch.Summary, err error,
 ) {
 	return s, w.wait(ctx, prefix)
 }
 
-func (w waiter) wait(ctx context.Context, key string) error {
-	_, err := w.moment(ctx, key)
+func (w idleWatcher) wait(ctx context.Context, key string) error {
+	_, err := w.timeFor(ctx, key)
 	if err == nil {
 		<-ctx.Done()
 	}

@@ -7,12 +7,12 @@ import (
 	"ringkv/gateway/past"
 )
 
-// This file is how a query with the filter past.Changed gets a complete answer.
+// This file completes the answer to a query with the filter past.Changed.
 //
-// Every answered write is on a majority, so the merged answers name every changed key, with all of
-// its lines after From. But a replica that missed the change leaves the key out, and it may be the
-// only one of the majority that knows what the key was at From. For such a key, that line is looked
-// up with a query of its own.
+// Every acknowledged write is on a majority, so the merged answers name every changed key, with all
+// of its lines after From. But a replica that missed the change leaves the key out, and it may be
+// the only one of the quorum that has the key's version at From. For such an unconfirmed key, that
+// version is looked up with a query of its own.
 
 const (
 	// With more unconfirmed keys than fewLookups, a replica is behind, and it is cheaper to ask the
@@ -31,8 +31,8 @@ type page struct {
 	unconfirmed []string
 }
 
-// merge merges complete answers. For past.Changed it drops unchanged keys, which nodes of earlier
-// versions send.
+// merge merges the answers of a quorum that covers the query. For past.Changed it drops the
+// unchanged keys that nodes of earlier releases send.
 func merge(u *past.Union) (p page) {
 	p.lines, p.next = u.Merge()
 	q := &u.Query
@@ -54,7 +54,7 @@ func merge(u *past.Union) (p page) {
 			check(l.Key)
 		}
 	}
-	if p.next != nil { // its changes may be on the next page
+	if p.next != nil { // the last key's changes may be on the next page
 		check(p.next.Key)
 	}
 	p.lines = slices.DeleteFunc(p.lines, func(l past.Line) bool {
@@ -63,17 +63,17 @@ func merge(u *past.Union) (p page) {
 	return p
 }
 
-// confirm adds to a page what its unconfirmed keys were at q.From.
+// confirm looks up the version at q.From of each unconfirmed key, and inserts it into the page.
 func (n *Nodes) confirm(ctx context.Context, q past.Query, p page) (
 	[]past.Line, *past.Place, error,
 ) {
 	bytes := 0
 	for i, key := range p.unconfirmed {
 		if i == maxLookups || bytes >= maxLookupBytes {
-			end := behind(p.unconfirmed[i-1])
+			end := afterKey(p.unconfirmed[i-1])
 			return p.lines[:p.index(&q, end)], &end, nil
 		}
-		base, err := n.page(ctx, past.Query{Key: key, Slots: q.Slots, From: q.From, To: q.From,
+		base, err := n.queryPage(ctx, past.Query{Key: key, Slots: q.Slots, From: q.From, To: q.From,
 			Values: q.Values, Largest: q.Largest, Most: 1})
 		if err != nil {
 			return nil, nil, err
@@ -85,7 +85,7 @@ func (n *Nodes) confirm(ctx context.Context, q past.Query, p page) (
 	return p.lines, p.next, nil
 }
 
-// index returns how many lines come before a place.
+// index returns how many lines come before a position.
 func (p *page) index(q *past.Query, at past.Place) int {
 	i, _ := slices.BinarySearchFunc(p.lines, at,
 		func(l past.Line, at past.Place) int { return q.Place(l).Compare(at) })
@@ -93,9 +93,9 @@ func (p *page) index(q *past.Query, at past.Place) int {
 }
 
 // A changeFilter passes on the lines of keys whose value changed after From. It holds back a key's
-// first lines until it sees a change: a value that was only stored again is none.
+// first lines until it sees a change. Storing the same value again under a later version isn't one.
 type changeFilter struct {
-	changes
+	changeLog
 	held    []past.Line // the key's line at From, and the last one that stored it again
 	passing bool        // the key of the last line has changed
 }

@@ -1,10 +1,36 @@
-// Package history serves what keys were:
+// Package history serves point-in-time reads, the change log of keys, and undo:
 //
-//	GET  /at/TIME/kv/KEY     as /kv/KEY, at that time; also /at/TIME/v1/kv/…
-//	GET  /log/KEY            the changes of a key, or of all keys in a folder
-//	POST /undo/KEY?to=TIME   makes the key what it was
+//	GET  /at/TIME/kv/KEY     /kv/KEY as of TIME; also /at/TIME/v1/kv/…   (at.go)
+//	GET  /log/KEY            the changes of a key, or of a folder        (log.go)
+//	POST /undo/KEY?to=TIME   restores the value that the key had then    (undo.go)
 //
-// Nodes keep old values for some days. Start reading at Source. Each route has a file of its own.
+// The package stores nothing. Each node retains the versions that it has replaced (-history,
+// -history-size), and a read merges those of a quorum.
+//
+// # How a point-in-time read gets its answer
+//
+// Take GET /at/2026-12-24T14:05:00Z/kv/x, where x has the replicas A, B and C:
+//
+//	A  covers the slot since  9:00    has x=1 at 12:01, x=2 at 13:58, x=3 at 14:10
+//	B  covers the slot since 10:00    has x=1 at 12:01, and missed the other writes
+//	C  covers the slot since 15:00    replaced another node, and has yet to backfill
+//
+// The read takes five steps:
+//
+//  1. at.go turns the time into a version, and the read into a past.Query with From = To = 14:05.
+//  2. Nodes (nodes.go) sends it to a majority of the replicas, as GET /past/. It hedges to the
+//     others after 100 ms, or once those have replied and their answers don't suffice.
+//  3. Each node returns its newest version up to 14:05, and its coverage: the time since which it
+//     has been an in-sync replica, and has retained all that it stored (replica.Replica.Past).
+//  4. past.Union counts only replicas whose coverage begins at least the maximum clock skew before
+//     14:05. That excludes C. A and B are a majority, so every acknowledged write is on one of them.
+//  5. The newest of their versions wins, and the client gets x=2.
+//
+// So an answer is complete, or it is an error. A read at 9:30, which only A covers, fails with
+// TooOld (410 Gone), and names the earliest time that a majority covers. Without a majority that is
+// reachable and in sync, it fails as an ordinary read would.
+//
+// Start reading at Mount, then Nodes.Changes.
 package history
 
 import (
@@ -19,17 +45,17 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A Source knows what keys were, from several nodes.
+// A Source answers history queries from a quorum of nodes.
 type Source interface {
-	// Changes returns lines in order, and where they end, nil if these are all. Every write that was
-	// answered is there, or Changes returns an error: TooOld, or one of package coordinator. With a
-	// Filter, keys that it doesn't select may come, too.
+	// Changes returns one page of lines in order, and where the next page starts, nil after the last.
+	// The result has every acknowledged write, or Changes returns an error: TooOld, or one of package
+	// coordinator. With a Filter, keys that it doesn't select may be returned, too.
 	Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error)
 }
 
-// TooOld says that not everything of that time is known any more.
+// TooOld is the error for a query that reaches back before the retained history.
 type TooOld struct {
-	Since time.Time // from when on it is; zero if nobody can say
+	Since time.Time // earliest time that can be read; zero if there is none
 }
 
 // Error implements error.
@@ -40,7 +66,8 @@ func (e *TooOld) Error() string {
 	return "the past of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
 }
 
-// A Store changes keys as they are now. *coordinator.Coordinator is one, and has the comments.
+// A Store makes the conditional writes of an undo. *coordinator.Coordinator implements it, and
+// documents the methods.
 type Store interface {
 	PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
 		record.Version, error)
@@ -48,34 +75,36 @@ type Store interface {
 		v record.Version, deleted bool, err error)
 }
 
-// Options are what the routes rest on.
+// Options are the dependencies of the history routes.
 type Options struct {
 	Source     Source
 	Store      Store
 	Datacenter func() string         // see consulkv.Options
-	InConsul   func(key string) bool // which keys are kept in Consul, and have no past; nil for none
+	InConsul   func(key string) bool // selects keys in Consul, which have no history; may be nil
 }
 
 type server struct {
 	Options
 	router *httpapi.Router
-	keys   chan struct{} // holds one element for each question about one key that is under way
-	pages  chan struct{} // the same for questions about many
-	queue  *limits.Limit // of queueTimeout
+	keys   chan struct{} // semaphore of the queries for one key
+	pages  chan struct{} // semaphore of the queries for a prefix
+	queue  *limits.Limit // reports that queueTimeout was reached
 }
 
-// So many questions there are at a time. The nodes' answers to one may take 60 MB. To read a page of
-// them keeps a CPU busy for some milliseconds, for which requests of the present wait.
+// These bound the concurrent queries for one key, and for a prefix. The nodes' answers to one query
+// may take 60 MB. Decoding a page keeps a CPU busy for some milliseconds, which delays ordinary
+// requests.
 const (
 	keysAtOnce  = 4
 	pagesAtOnce = 1
 )
 
-// queueTimeout is how long a request waits for its first turn before it is refused as overloaded.
-// Later pages wait as long as it takes, so that work already done isn't thrown away.
+// queueTimeout is how long the first query of a request waits for admission before it is refused as
+// overloaded. Later pages wait as long as it takes, so that work already done isn't thrown away.
 const queueTimeout = 10 * time.Second
 
-// Mount adds the routes to r. The routes of /kv/ must be there already: all share their limits.
+// Mount adds the history routes to r. The routes of /kv/ must be mounted first, since all share
+// their limits.
 func Mount(r *httpapi.Router, o Options) {
 	if o.InConsul == nil {
 		o.InConsul = func(string) bool { return false }
@@ -88,8 +117,8 @@ func Mount(r *httpapi.Router, o Options) {
 	s.mountUndo()
 }
 
-// turn waits until the Source may be asked q, first come first served. The caller calls release.
-func (s *server) turn(ctx context.Context, q *past.Query) (release func(), err error) {
+// admit waits until q may be sent to the Source, first come first served. The caller calls release.
+func (s *server) admit(ctx context.Context, q *past.Query) (release func(), err error) {
 	turns := s.keys
 	if q.Key == "" {
 		turns = s.pages
@@ -109,9 +138,9 @@ func (s *server) turn(ctx context.Context, q *past.Query) (release func(), err e
 		"too many history queries are waiting on this gateway: try again in a moment")
 }
 
-// ask asks the Source once it is the question's turn.
-func (s *server) ask(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
-	release, err := s.turn(ctx, &q)
+// query sends q to the Source once it is admitted.
+func (s *server) query(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+	release, err := s.admit(ctx, &q)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -121,18 +150,18 @@ func (s *server) ask(ctx context.Context, q past.Query) ([]past.Line, *past.Plac
 
 // sizeOf returns about how many bytes of memory lines take.
 func sizeOf(lines []past.Line) (bytes int) {
-	const lineBytes = 160 // of a past.Line itself
+	const lineBytes = 160 // size of the past.Line struct
 	for i := range lines {
 		bytes += lineBytes + len(lines[i].Key) + len(lines[i].Value)
 	}
 	return bytes
 }
 
-// was returns what a key held at a moment.
-func (s *server) was(ctx context.Context, key string, at record.Version) (
+// readAt returns the record that a key had at a point in time.
+func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 	rec record.Record, err error,
 ) {
-	err = s.each(ctx, past.Query{Key: key, From: at, To: at, Values: true, Most: 1},
+	err = s.forEachPage(ctx, past.Query{Key: key, From: at, To: at, Values: true, Most: 1},
 		func(lines []past.Line) error {
 			for _, l := range lines {
 				if l.Damaged {
@@ -145,12 +174,12 @@ func (s *server) was(ctx context.Context, key string, at record.Version) (
 	return rec, err
 }
 
-// each calls do with all lines, page by page.
-func (s *server) each(ctx context.Context, q past.Query, do func([]past.Line) error) error {
+// forEachPage calls do with each page of the result of q.
+func (s *server) forEachPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
 	for {
-		lines, next, err := s.ask(ctx, q)
+		lines, next, err := s.query(ctx, q)
 		if err != nil {
-			return explain(err)
+			return clientError(err)
 		}
 		if err := do(lines); err != nil || next == nil {
 			return err
@@ -164,8 +193,9 @@ func recordOf(l past.Line) record.Record {
 		Expires: l.Expires, Type: string(l.Type), Flags: l.Flags, Value: l.Value}
 }
 
-// explain returns an error of a Source as clients see it. Nothing was written.
-func explain(err error) error {
+// clientError translates an error of a Source for clients. Its outcome is never unknown, since a
+// query writes nothing.
+func clientError(err error) error {
 	if old, ok := errors.AsType[*TooOld](err); ok {
 		p := httpapi.Problem{Outcome: httpapi.Gone, Detail: old.Error()}
 		if !old.Since.IsZero() {
@@ -182,8 +212,8 @@ func fail(o *httpapi.Outcome, detail string) error {
 	return &httpapi.Problem{Outcome: o, Detail: detail}
 }
 
-// checkPlace refuses keys that are kept in Consul.
-func (s *server) checkPlace(key string) error {
+// refuseConsulKey returns an error for a key that is stored in Consul, and so has no history.
+func (s *server) refuseConsulKey(key string) error {
 	if s.InConsul(key) {
 		return fail(httpapi.NotSupported, "this is kept in Consul (-consul-keys), which has no past")
 	}

@@ -19,7 +19,7 @@ import (
 
 const (
 	logPath  = "/log/"
-	pageSize = 1000 // lines that are asked for at a time
+	pageSize = 1000 // lines requested per query
 	// keepAlive is how long a log with ?changed is silent before it sends an empty line. Nodes of
 	// earlier versions send all keys, so it may take minutes to find the next changed one.
 	keepAlive = 10 * time.Second
@@ -28,15 +28,15 @@ const (
 func (s *server) mountLog() {
 	ofKeys := httpapi.Keyed(logPath, s.log)
 	s.router.Handle(http.MethodGet, logPath, func(w http.ResponseWriter, r *http.Request) error {
-		if r.URL.Path == logPath { // the folder of all keys, though no key
+		if r.URL.Path == logPath { // the root folder, which Keyed would refuse as empty
 			return s.log(w, r, "")
 		}
 		return ofKeys(w, r)
 	})
 }
 
-// log answers with a line for each change of a key. If the name ends in a slash, or is empty, it is
-// a folder, and all keys in it are meant.
+// log serves the change log of a key, one JSON line per change. A name that is empty or ends in a
+// slash is a folder, and stands for all keys in it.
 func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error {
 	if !r.ProtoAtLeast(1, 1) {
 		return fail(httpapi.VersionNotSupported, "speak HTTP/1.1: with HTTP/1.0, a list that "+
@@ -54,13 +54,13 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		err = client.May(ctx, access.Read, name)
 	}
 	if err == nil {
-		err = s.checkPlace(name)
+		err = s.refuseConsulKey(name)
 	}
 	if err == nil {
 		err = addValues(r, &q)
 	}
 	if err == nil {
-		q.From, err = s.begin(r, q)
+		q.From, err = s.logStart(r, q)
 	}
 	if err != nil {
 		return err
@@ -73,19 +73,19 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		return s.send(ctx, w, q, func([]past.Line) error { return nil })
 	}
 	check := func(lines []past.Line) error { return mayRead(ctx, client, lines) }
-	if err := s.eachPage(ctx, q, check); err != nil { // a log that lacks keys is worse than none
+	if err := s.forEachLogPage(ctx, q, check); err != nil { // a log that lacks keys is worse than none
 		return err
 	}
 	return s.send(ctx, w, q, check)
 }
 
-// eachPage calls do with the lines of a log, page by page. A page counts against -max-inflight
-// while do has it, which is as long as a slow client takes.
-func (s *server) eachPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
-	values, f := s.router.Values(), changeFilter{changes: changes{Query: q}}
+// forEachLogPage calls do with each page of a log. A page counts against -max-inflight until do
+// returns, which takes as long as a slow client does.
+func (s *server) forEachLogPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
+	values, f := s.router.Values(), changeFilter{changeLog: changeLog{Query: q}}
 	held := 0 // bytes that f keeps for the next page
 	defer func() { values.Give(held) }()
-	return s.each(ctx, q, func(lines []past.Line) error {
+	return s.forEachPage(ctx, q, func(lines []past.Line) error {
 		if q.Filter == past.Changed {
 			lines = f.filter(lines)
 		}
@@ -102,19 +102,19 @@ func (s *server) eachPage(ctx context.Context, q past.Query, do func([]past.Line
 	})
 }
 
-// send sends the changes, if check has nothing against their lines. An error in the middle cuts the
-// connection, so that nobody takes half of the changes for all.
+// send streams the log, and calls check on each page first. An error after the first bytes aborts
+// the connection, so that no client mistakes a part of the log for all of it.
 func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query,
 	check func([]past.Line) error) error {
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")
-	c, sent := changes{Query: q}, time.Now()
-	return s.eachPage(ctx, q, func(lines []past.Line) error {
+	c, sent := changeLog{Query: q}, time.Now()
+	return s.forEachLogPage(ctx, q, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
 		}
-		h.Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // so it's known
+		h.Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // a quorum covers it
 		if err := c.write(w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
 			return err
 		}
@@ -126,7 +126,7 @@ func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query,
 	})
 }
 
-// addValues has the values come along for which a request asks.
+// addValues applies the parameter ?values=BYTES to q.
 func addValues(r *http.Request, q *past.Query) (err error) {
 	if asked := r.URL.Query(); asked.Has("values") {
 		q.Values = true
@@ -137,18 +137,19 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 	return nil
 }
 
-// begin returns from when on a log is wanted: ?since=TIME, or as far back as all changes are known.
-func (s *server) begin(r *http.Request, q past.Query) (record.Version, error) {
+// logStart returns the time at which a log starts: ?since=TIME, or else the earliest time that a
+// quorum covers.
+func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error) {
 	if asked := r.URL.Query(); asked.Has("since") {
-		return parseMoment(asked.Get("since"))
+		return parsePointInTime(asked.Get("since"))
 	}
-	// From and To are zero. Nobody knows as much, and the error says what is known.
-	_, _, err := s.ask(r.Context(), q)
+	// From and To are zero, which no node covers, so the error reports the coverage.
+	_, _, err := s.query(r.Context(), q)
 	if old, ok := errors.AsType[*TooOld](err); ok && !old.Since.IsZero() {
 		return record.At(old.Since), nil
 	}
 	if err != nil {
-		err = explain(err)
+		err = clientError(err)
 	}
 	return q.From, err
 }
@@ -170,28 +171,28 @@ func mayRead(ctx context.Context, client access.Client, lines []past.Line) error
 	return err
 }
 
-// changes makes changes of lines, which come in order.
-type changes struct {
+// A changeLog turns lines, which arrive in order, into log entries: put, delete and expire.
+type changeLog struct {
 	past.Query
-	before past.Line // the last one, without its value
+	before past.Line // the previous line, without its value
 }
 
-func (c *changes) write(w io.Writer, lines []past.Line) (err error) {
+func (c *changeLog) write(w io.Writer, lines []past.Line) (err error) {
 	var text []byte
 	for _, l := range lines {
 		if what := c.next(l); what != "" {
 			text = c.appendLine(text, l, what)
 		}
 	}
-	if len(text) > 0 { // until then, an error can have its status
+	if len(text) > 0 { // until the first write, an error can still set the status
 		_, err = w.Write(text)
 	}
 	return err
 }
 
-// next takes in a line, and returns what has changed. It's empty if nothing has: a value that was
-// stored again is the same, and a deletion may have found nothing.
-func (c *changes) next(l past.Line) string {
+// next consumes a line, and returns the kind of change. It returns "" if nothing changed: the same
+// value was stored again, or a delete found no value.
+func (c *changeLog) next(l past.Line) string {
 	before := c.before
 	if before.Key != l.Key {
 		before = past.Line{Deleted: true}
@@ -209,9 +210,9 @@ func (c *changes) next(l past.Line) string {
 	return "delete"
 }
 
-// appendLine appends a line as people see it. Its version is the one at which /at/ shows the
-// change. Of what was there before, that is the first one, however often it was stored again.
-func (c *changes) appendLine(b []byte, l past.Line, what string) []byte {
+// appendLine appends one log entry. Its version is the one from which /at/ shows the change. For a
+// value from before From, that is its original version, however often it was stored again.
+func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	v := l.Version
 	if !v.After(c.From) {
 		v = recordOf(l).Known()
@@ -231,8 +232,8 @@ func (c *changes) appendLine(b []byte, l past.Line, what string) []byte {
 	return append(b, "}\n"...)
 }
 
-// appendValue appends what was stored. The names are those of a keyfile, where they are there. The
-// known version is the one in the ETag of a value that isn't known by v.
+// appendValue appends the value and its metadata, under the member names of package keyfile where
+// that has them. "known" is the version in the value's ETag, if it differs from v.
 func appendValue(b []byte, l past.Line, v record.Version) []byte {
 	b = jsonfield.Append(append(b, ','), "value", l.Value)
 	if len(l.Type) > 0 {

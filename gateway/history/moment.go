@@ -13,8 +13,9 @@ import (
 	"ringkv/gateway/record"
 )
 
-// parseMoment reads a TIME: a date and a time with its zone, Unix seconds, or a version.
-func parseMoment(text string) (record.Version, error) {
+// parsePointInTime parses a TIME: a date and time with a zone, Unix seconds, or a version. It
+// refuses a time in the future.
+func parsePointInTime(text string) (record.Version, error) {
 	at, err := record.ParseVersion(text)
 	if err != nil {
 		t, err := parseTime(text)
@@ -45,9 +46,9 @@ func parseTime(text string) (time.Time, error) {
 	return t, err
 }
 
-// decoded returns a part of a path as it was meant. Consul's clients encode their address once
-// more: a %2B in it comes as %252B.
-func decoded(part string) string {
+// unescapeTwice decodes a path segment. Consul's clients escape their address a second time, so a
+// %2B in it arrives as %252B.
+func unescapeTwice(part string) string {
 	for range 2 {
 		if text, err := url.PathUnescape(part); err == nil {
 			part = text

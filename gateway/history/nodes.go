@@ -18,46 +18,47 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// Nodes is a Source that asks the nodes of the cluster: as many as it takes if they are well, and
-// soon the others if they aren't. It returns as soon as their answers are complete: see past.Union.
-// All fields have to be set.
+// Nodes is a Source that queries the nodes of the cluster. It asks just enough of them for a quorum
+// of every slot, and hedges to the others if those fail or are slow. It returns as soon as a quorum
+// covers the query: see past.Union. All fields but Self are required.
 type Nodes struct {
-	View    func() *placement.View // who holds what; nil while nobody knows
+	View    func() *placement.View // returns nil until a placement is known
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
-	Timeout time.Duration  // of one call of Changes
-	Random  func() float64 // in [0,1)
-	Self    string         // a node that asks the others, and not itself; empty for a gateway
+	Timeout time.Duration  // limit for one call of Changes
+	Random  func() float64 // in [0,1), for jitter and the order of nodes
+	Self    string         // id of the local node, which isn't asked; empty in a gateway
 }
 
 const (
-	// A node that fails, or is catching up, is asked again. These are the limits of the pauses.
-	firstPause = 200 * time.Millisecond
-	lastPause  = 2 * time.Second
-	// failures is how many of them in a row mean that a node is down. It takes up to 3 s.
-	failures = 5
-	// restAfter is when more nodes than enough are asked.
-	restAfter = 100 * time.Millisecond
-	// patience is how long a quorum waits for other nodes that may know more. It takes more if the
-	// quorum knows too little: they may still be reading, and "too old" would be wrong.
-	patience = time.Second
+	// A node that fails, or is catching up, is retried with a backoff between these limits.
+	minBackoff = 200 * time.Millisecond
+	maxBackoff = 2 * time.Second
+	// maxFailures consecutive failures mean that a node is down. They take up to 3 s.
+	maxFailures = 5
+	// hedgeAfter is how long the initial nodes have before the remaining ones are asked.
+	hedgeAfter = 100 * time.Millisecond
+	// stragglerWait is how long a quorum waits for other nodes that may have a better answer. It
+	// doesn't apply if the quorum fails to cover a read: the others may still be reading, and TooOld
+	// would be wrong.
+	stragglerWait = time.Second
 )
 
-// errMoved says that there is another placement by now.
-var errMoved = errors.New("the placement has changed")
+// errPlacementChanged restarts a query under the new placement.
+var errPlacementChanged = errors.New("the placement has changed")
 
 // Changes implements Source.
 func (n *Nodes) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
-	p, err := n.page(ctx, q)
+	p, err := n.queryPage(ctx, q)
 	if err != nil {
 		return nil, nil, err
 	}
 	return n.confirm(ctx, q, p)
 }
 
-// page asks the nodes, and again if the placement changes meanwhile.
-func (n *Nodes) page(ctx context.Context, q past.Query) (page, error) {
+// queryPage gets one page from a quorum, and starts over if the placement changes meanwhile.
+func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 	for {
 		view := n.View()
 		if view == nil {
@@ -65,81 +66,81 @@ func (n *Nodes) page(ctx context.Context, q past.Query) (page, error) {
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
 		q.Placement = view.Generation()
-		p, err := n.changes(ctx, view, q)
-		if !errors.Is(err, errMoved) {
+		p, err := n.queryQuorum(ctx, view, q)
+		if !errors.Is(err, errPlacementChanged) {
 			return p, err
 		}
 	}
 }
 
-// changes asks the nodes of one placement. A quorum may be in sync for too short a time, have
-// damaged lines, or disagree on which keys changed. Then changes waits a little for the other
-// nodes, which may know more.
-func (n *Nodes) changes(ctx context.Context, view *placement.View, q past.Query) (page, error) {
+// queryQuorum queries the nodes of one placement. The first quorum may not cover the query, have
+// damaged lines, or disagree on which keys changed. Then it waits for the other nodes, which may
+// make up for that: see stragglerWait.
+func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Query) (page, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := newRound(view, q, n.Self, n.Random)
-	replies, rest := make(chan reply), make(chan struct{})
-	askRest := sync.OnceFunc(func() { close(rest) })
+	replies, hedged := make(chan reply), make(chan struct{})
+	hedge := sync.OnceFunc(func() { close(hedged) })
 	for i, m := range r.nodes {
 		asking.Go(func() {
-			if i >= r.enough {
+			if i >= r.initialFanout {
 				select {
-				case <-rest:
+				case <-hedged:
 				case <-ctx.Done():
 				}
 			}
-			n.ask(ctx, m, q, replies)
+			n.pollNode(ctx, m, q, replies)
 		})
 	}
-	late := time.AfterFunc(restAfter, askRest)
-	defer late.Stop()
+	hedgeTimer := time.AfterFunc(hedgeAfter, hedge)
+	defer hedgeTimer.Stop()
 	var slow <-chan time.Time
-	hurry := false // nobody waits for more than a quorum
+	stopWaiting := false // set once a bare quorum has to do
 	for n.View().Generation() == q.Placement {
-		known, quorum := r.Known()
-		last := hurry || !slices.Contains(slices.Collect(maps.Values(r.asked)), true)
+		coveredFrom, quorum := r.Known()
+		last := stopWaiting || !slices.Contains(slices.Collect(maps.Values(r.pending)), true)
 		switch {
-		case !quorum && (len(r.asked) == 0 || ctx.Err() != nil):
+		case !quorum && (len(r.pending) == 0 || ctx.Err() != nil):
 			return page{}, r.failure()
 		case !quorum:
-		case !known.After(q.From):
+		case !coveredFrom.After(q.From):
 			p := merge(&r.Union)
 			isDamaged := func(l past.Line) bool { return l.Damaged }
 			if last || !slices.ContainsFunc(p.lines, isDamaged) && len(p.unconfirmed) <= fewLookups {
 				return p, nil
 			}
 		case last:
-			return page{}, tooOld(known)
+			return page{}, tooOld(coveredFrom)
 		}
-		if quorum && slow == nil && (!known.After(q.From) || q.To.IsZero()) {
-			slow = time.After(patience)
+		if quorum && slow == nil && (!coveredFrom.After(q.From) || q.To.IsZero()) {
+			slow = time.After(stragglerWait)
 		}
-		if r.told >= r.enough {
-			askRest()
+		if r.replyCount >= r.initialFanout {
+			hedge()
 		}
 		select {
 		case reply := <-replies:
 			r.take(reply)
 		case <-slow:
-			hurry = true
+			stopWaiting = true
 		case <-ctx.Done():
-			hurry = true
+			stopWaiting = true
 		}
 	}
-	return page{}, errMoved
+	return page{}, errPlacementChanged
 }
 
-func tooOld(known record.Version) error {
-	if known == past.Never {
+func tooOld(coveredFrom record.Version) error {
+	if coveredFrom == past.Never {
 		return &TooOld{}
 	}
-	return &TooOld{Since: known.Moment()}
+	return &TooOld{Since: coveredFrom.Moment()}
 }
 
-// A reply is what a node has answered, or why it hasn't.
+// A reply is a node's answer, or its error.
 type reply struct {
 	node   placement.Member
 	answer *past.Answer
@@ -147,19 +148,20 @@ type reply struct {
 	last   bool // the node isn't asked again
 }
 
-// ask asks one node until it is in sync with all of its slots, is down, or ctx is done.
-func (n *Nodes) ask(
+// pollNode repeats the query to one node until that is in sync with all of its slots, counts as
+// down, or ctx is done.
+func (n *Nodes) pollNode(
 	ctx context.Context, m placement.Member, q past.Query, replies chan<- reply,
 ) {
-	pause := poll.Backoff{First: firstPause, Last: lastPause, Random: n.Random}
+	pause := poll.Backoff{First: minBackoff, Last: maxBackoff, Random: n.Random}
 	for failed := 0; ctx.Err() == nil; poll.Pause(ctx, pause.Next()) {
 		r := reply{node: m}
 		if r.answer, r.err = n.Ask(ctx, m, q); r.err != nil {
-			if ctx.Err() != nil { // that says nothing about the node, and its last reply stands
+			if ctx.Err() != nil { // not the node's fault, so its last reply stands
 				return
 			}
 			failed++
-			r.last = failed == failures
+			r.last = failed == maxFailures
 		} else {
 			failed = 0
 			r.last = r.answer.Same && len(r.answer.Others) == 0
@@ -174,25 +176,26 @@ func (n *Nodes) ask(
 	}
 }
 
-// A round is a query to the nodes of one placement, and what they have answered so far.
+// A round is the state of one query to the nodes of one placement.
 type round struct {
 	past.Union
-	nodes  []placement.Member // who is asked, those that fail their checks last
-	enough int                // of them are, if they are well: each slot has a majority without the rest
-	told   int                // replies
-	asked  map[string]bool    // ids of those that still are, and whether they pass their checks
-	notes  map[string]string  // by id: why a node doesn't speak for all of its slots
+	nodes []placement.Member // the nodes to ask; those that fail their checks come last
+	// initialFanout is the number of nodes asked before hedging. They are a majority of each slot.
+	initialFanout int
+	replyCount    int
+	pending       map[string]bool   // nodes that are still polled, by id: whether each passes its checks
+	notes         map[string]string // by id: why a node doesn't count for all of its slots
 
-	overloaded map[string]bool // by identity: whether the node's last reply was that refusal
+	overloaded map[string]bool // by identity: whether the node last replied ErrOverloaded
 	down       bool            // some node fails its checks, or has failed in another way
 }
 
 func newRound(view *placement.View, q past.Query, self string, random func() float64) *round {
-	r := &round{asked: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
+	r := &round{pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
 	r.Query, r.Answers = q, map[string]*past.Answer{}
 	r.Replicas = func(slot int) []string { return view.ReplicaSet(slot).Nodes }
 	up := view.Nodes()
-	for i := range up { // in any order, so that all have as much to do
+	for i := range up { // shuffle, to spread the load
 		j := i + int(random()*float64(len(up)-i))
 		up[i], up[j] = up[j], up[i]
 	}
@@ -209,25 +212,25 @@ func newRound(view *placement.View, q past.Query, self string, random func() flo
 			r.notes[n.ID] = "does not answer"
 			r.nodes = append(r.nodes, placement.Member{Member: hashring.Member{ID: n.ID},
 				Addr: n.Addr, Disk: n.Disk})
-			r.asked[n.ID] = n.Since.IsZero()
+			r.pending[n.ID] = n.Since.IsZero()
 			r.down = r.down || !n.Since.IsZero()
 		}
 	}
-	r.enough = len(r.nodes) - max(0, spare)
+	r.initialFanout = len(r.nodes) - max(0, spare)
 	return r
 }
 
 func (r *round) take(reply reply) {
 	id, a := reply.node.ID, reply.answer
 	identity := placement.Identity(id, reply.node.Disk)
-	r.told++
+	r.replyCount++
 	r.overloaded[identity] = errors.Is(reply.err, coordinator.ErrOverloaded)
 	if reply.last {
-		delete(r.asked, id)
+		delete(r.pending, id)
 	}
 	if reply.err != nil {
 		r.down = r.down || !r.overloaded[identity]
-		if e, ok := errors.AsType[*url.Error](reply.err); ok { // which begins with the whole query
+		if e, ok := errors.AsType[*url.Error](reply.err); ok { // its text would repeat the whole query
 			reply.err = e.Err
 		}
 		r.notes[id] = "fails: " + reply.err.Error()
@@ -262,7 +265,8 @@ func (r *round) refusedQuorum() (ids []string) {
 	return ids
 }
 
-// failure says which nodes are missing, and why.
+// failure returns the error of a round without a quorum. It names each missing node, and the
+// reason.
 func (r *round) failure() error {
 	if busy := r.refusedQuorum(); len(busy) > 0 {
 		return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,

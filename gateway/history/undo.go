@@ -10,12 +10,13 @@ import (
 
 const undoPath = "/undo/"
 
-// mountUndo adds a route that needs key:write on the key. Whoever has that may read the key, too.
+// mountUndo adds POST /undo/, which requires key:write on the key. That permission includes
+// reading.
 func (s *server) mountUndo() {
 	s.router.Keys(undoPath).Handle(http.MethodPost, undoPath, httpapi.Keyed(undoPath, s.undo))
 }
 
-// undo makes a key what it was, in one write with a condition.
+// undo restores the value that a key had at a point in time, with one conditional write.
 func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error {
 	holds, err := httpapi.Precondition(r)
 	if err != nil {
@@ -25,35 +26,35 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 		return fail(httpapi.BadRequest, "say what the key holds now, so that nobody's change is lost: "+
 			"send its ETag as If-Match, or If-None-Match: * if it has no value")
 	}
-	if err := s.checkPlace(key); err != nil {
+	if err := s.refuseConsulKey(key); err != nil {
 		return err
 	}
-	at, err := parseMoment(r.URL.Query().Get("to"))
+	at, err := parsePointInTime(r.URL.Query().Get("to"))
 	if err != nil {
 		return err
 	}
-	was, err := s.was(r.Context(), key, at)
+	old, err := s.readAt(r.Context(), key, at)
 	if err != nil {
 		return err
 	}
-	if !was.Exists() {
+	if !old.Exists() {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
-			return !present.Exists() || holds(present) // without a value, it is as it was
+			return !present.Exists() || holds(present) // an absent key needs no undo
 		})
 		if err != nil {
 			return err
 		}
 		return httpapi.Deleted(w, key, deleted)
 	}
-	if was.Expires != 0 && was.Expires <= time.Now().Unix() {
+	if old.Expires != 0 && old.Expires <= time.Now().Unix() {
 		return fail(httpapi.Conflict, "the value of that time had a ttl, which is over")
 	}
-	if err := s.router.Values().Take(len(was.Value)); err != nil {
+	if err := s.router.Values().Take(len(old.Value)); err != nil {
 		return err
 	}
-	defer s.router.Values().Give(len(was.Value))
-	v, err := s.Store.PutIf(r.Context(), record.Record{Key: key, Type: was.Type, Flags: was.Flags,
-		Expires: was.Expires, Value: was.Value}, holds)
+	defer s.router.Values().Give(len(old.Value))
+	v, err := s.Store.PutIf(r.Context(), record.Record{Key: key, Type: old.Type, Flags: old.Flags,
+		Expires: old.Expires, Value: old.Value}, holds)
 	if err != nil {
 		return err
 	}

@@ -10,27 +10,28 @@ import (
 	"ringkv/hashring"
 )
 
-// A Union is what several nodes answer to one query. It has every answered write if a majority of
-// each slot's replicas speaks for From:
+// A Union is the answers of several nodes to one query. It has every acknowledged write if a
+// majority of each slot's replicas covers From:
 //
 //	a: in sync since 9:00      x at 13:58, y at 12:01 ─┐
-//	b: in sync since 10:00     x at 13:58             ─┼─► known since 10:00: x at 13:58, y at 12:01
+//	b: in sync since 10:00     x at 13:58             ─┼─► covered since 10:00: x at 13:58, y at 12:01
 //	c: in sync since 15:00     z at 8:47              ─┘   c can't tell when z was deleted
 //
-// It takes a majority even if -write-quorum is more. For a node that has missed a move takes itself
-// for a replica, and so does a gateway that has missed it. But a slot moves only after a majority
-// of its replicas have promised the next epoch. These aren't Same, or have the slot in Others.
+// The quorum is a majority even if a larger -write-quorum would allow fewer. The reason is that a
+// node which has missed a move believes that it is still a replica, and so does a gateway which has
+// missed it. But a slot moves only after a majority of its replicas have promised the next epoch,
+// and their answers aren't Same, or have the slot in Others.
 type Union struct {
 	Query    Query
-	Replicas func(slot int) []string // identities of the nodes, in the placement of the query
+	Replicas func(slot int) []string // identities of a slot's replicas in the query's placement
 	Answers  map[string]*Answer      // by the identity of the node
 }
 
-// Never is what Known returns if nodes keep no past.
+// Never is what Known returns if the nodes retain no history.
 var Never = record.Version{HLC: math.MaxUint64}
 
-// Known returns the earliest From for which the answers are complete. ok is false if too few
-// replicas of a slot have answered that are in sync.
+// Known returns the quorum's coverage: the earliest From for which the answers are complete. ok is
+// false if some slot lacks answers from a majority of in-sync replicas.
 func (u *Union) Known() (from record.Version, ok bool) {
 	first, last := 0, hashring.Slots-1
 	if u.Query.Key != "" {
@@ -50,13 +51,14 @@ func (u *Union) Known() (from record.Version, ok bool) {
 	return from, true
 }
 
-// KnownOf is Known for one slot. best is what from would be if the silent replicas knew everything.
+// KnownOf is Known for one slot. best is what from would be if the replicas that haven't answered
+// had unlimited coverage.
 func (u *Union) KnownOf(slot int) (from, best record.Version, ok bool) {
 	replicas := u.Replicas(slot)
 	all := make([]record.Version, 0, 8)
 	for _, node := range replicas {
 		if a := u.Answers[node]; a != nil && a.inSync(slot) {
-			all = append(all, a.known(slot))
+			all = append(all, a.coveredFrom(slot))
 		}
 	}
 	slices.SortFunc(all, record.Version.Compare)
@@ -72,8 +74,9 @@ func (u *Union) KnownOf(slot int) (from, best record.Version, ok bool) {
 
 func (a *Answer) inSync(slot int) bool { return a.Same && !slices.Contains(a.Others, slot) }
 
-// known returns the earliest From for which a node that is in sync with a slot speaks.
-func (a *Answer) known(slot int) record.Version {
+// coveredFrom returns the earliest From that a node covers in a slot with which it is in sync. It
+// adds a margin for clock skew, since versions come from other clocks than the node's.
+func (a *Answer) coveredFrom(slot int) record.Version {
 	since := a.Since
 	if since.IsZero() {
 		return Never
@@ -84,15 +87,16 @@ func (a *Answer) known(slot int) record.Version {
 	return record.At(since.Add(Skew))
 }
 
-// speaks reports whether the lines that a node has of a slot count.
-func (u *Union) speaks(node string, slot int) bool {
+// covers reports whether a node is an in-sync replica of the slot that covers the query. Only then
+// do its lines count.
+func (u *Union) covers(node string, slot int) bool {
 	a := u.Answers[node]
-	return a.inSync(slot) && !a.known(slot).After(u.Query.From) &&
+	return a.inSync(slot) && !a.coveredFrom(slot).After(u.Query.From) &&
 		slices.Contains(u.Replicas(slot), node)
 }
 
 // Confirms reports whether a majority of the key's replicas has sent lines of it. With a Filter,
-// Merge knows what the key was at From only then:
+// only then does Merge have the key's version at From:
 //
 //	a: x at 13:58, x at 14:10    a missed the write at 14:00
 //	b: nothing                   b has the write at 14:00, missed that at 14:10, and leaves x out
@@ -100,7 +104,7 @@ func (u *Union) Confirms(key string) bool {
 	slot, n := hashring.SlotOf(key), 0
 	replicas := u.Replicas(slot)
 	for _, node := range replicas {
-		if u.Answers[node] == nil || !u.speaks(node, slot) {
+		if u.Answers[node] == nil || !u.covers(node, slot) {
 			continue
 		}
 		if _, found := slices.BinarySearchFunc(u.Answers[node].Lines, key,
@@ -111,8 +115,8 @@ func (u *Union) Confirms(key string) bool {
 	return n > len(replicas)/2
 }
 
-// Merge returns the lines of all nodes in order, and where they end: nil if these are all. It's for
-// answers that are complete: see Known.
+// Merge returns the lines of all covering nodes in order, and where the next page starts, nil after
+// the last. Check with Known first that the answers are complete.
 func (u *Union) Merge() (lines []Line, next *Place) {
 	for _, a := range u.Answers {
 		if a.Next != nil && (next == nil || a.Next.Compare(*next) < 0) {
@@ -122,12 +126,12 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 	for node, a := range u.Answers {
 		for _, l := range a.Lines {
 			if (next == nil || u.Query.Place(l).Compare(*next) <= 0) &&
-				u.speaks(node, hashring.SlotOf(l.Key)) {
+				u.covers(node, hashring.SlotOf(l.Key)) {
 				lines = append(lines, l)
 			}
 		}
 	}
-	// Of all lines at one place, the newest counts, and rather one that can be read.
+	// Of the lines at one position the newest wins, and of its copies an undamaged one.
 	slices.SortFunc(lines, func(a, b Line) int {
 		return cmp.Or(u.Query.Place(a).Compare(u.Query.Place(b)), b.Version.Compare(a.Version),
 			damage(a)-damage(b))
@@ -144,8 +148,8 @@ func damage(l Line) int {
 	return 0
 }
 
-// Place returns where a line stands in the answers to q. All that a key was up to From is at one
-// place, where only the newest line counts.
+// Place returns the position of a line in the answers to q. All versions of a key up to From share
+// one position, at which only the newest counts.
 func (q *Query) Place(l Line) Place { return Place{l.Key, record.Later(l.Version, q.From)} }
 
 // Compare returns -1, 0 or +1 as p is before, equal to or after o.

@@ -1,10 +1,14 @@
-// Package past has what gateways and nodes say to each other about old values, and how the answers
-// of several nodes become one. It does no I/O.
+// Package past is the protocol of history queries between gateways and nodes, and the quorum rule
+// that merges the nodes' answers. It does no I/O: package history sends the queries.
 //
 //	gateway ── Query: app/ at 14:05 ──► node a ── Answer: app/x at 13:58, app/y at 12:01 ─┐
 //	                               └──► node b ── Answer: app/x at 13:58                 ─┴► Merge
 //
-// Start reading at Query.
+// A node's coverage of a slot is the time since which it has been an in-sync replica, and has
+// retained every version that it stored. A result is complete if a majority of each slot's replicas
+// covers the query.
+//
+// Start reading at Query, then Union.
 package past
 
 import (
@@ -13,25 +17,25 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Skew is how far apart two clocks may be.
+// Skew is the maximum clock skew: how far apart two clocks may be.
 const Skew = 5 * time.Second
 
-// A Query asks what some keys were at From, and for all changes after that, up to To. If both are
-// the same, it asks for one moment.
+// A Query selects the version that some keys had at From, and all later versions up to To. If From
+// equals To, it is a point-in-time read.
 type Query struct {
-	Key    string // this key alone; if it's empty, all that begin with Prefix
+	Key    string // selects one key; if empty, all keys that begin with Prefix
 	Prefix string
-	Slots  Slots // only keys of these
-	After  Place // what comes up to there is known already
+	Slots  Slots // restricts the query to keys of these slots
+	After  Place // pagination: the result starts after this position
 
 	From, To  record.Version
-	Values    bool   // with the values; else only their sizes are told
-	Largest   int    // bytes of a value that comes; 0 for any
-	Most      int    // lines, about: an answer ends where it has so many
-	Placement uint64 // the generation that the gateway knows: see Answer.Others
+	Values    bool   // include the values, and not only their sizes
+	Largest   int    // larger values are omitted; 0 for no limit
+	Most      int    // approximate page size, in lines
+	Placement uint64 // generation of the caller's placement: see Answer.Same
 
-	// Filter lets a node leave out keys. Nodes of earlier versions ignore it, so whoever asks must
-	// accept more keys. A filtered answer may have no lines and still go on at Next.
+	// Filter lets a node leave out keys. Nodes of earlier releases ignore it, so the caller must
+	// accept additional keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
 }
 
@@ -47,41 +51,42 @@ const (
 	Replaced Filter = "replaced"
 )
 
-// A Place is one in the order of Lines: by key, then by version. The zero Place comes before all. No
-// answer ends at a version below From: what the key was then is told as a whole.
+// A Place is a position in the order of Lines, which is by key and then by version. The zero Place
+// comes first. No page ends at a version below From, so a key's state at From is never split.
 type Place struct {
 	Key     string         `json:"key"`
 	Version record.Version `json:"version"`
 }
 
-// An Answer is what one node knows.
+// An Answer is one node's page of a query's result, together with the node's coverage.
 type Answer struct {
-	Lines []Line `json:"lines"`          // in order
-	Next  *Place `json:"next,omitempty"` // where Lines ends; nil if these are all
-	// Since is from when on the node has kept everything; zero if it keeps nothing yet. Of a slot in
-	// Late, it knows only what was later than the time there. Late has no slots that were there Skew
-	// before From. If the node doesn't know since when a slot is there, it's since this answer.
+	Lines []Line `json:"lines"`          // sorted by Place
+	Next  *Place `json:"next,omitempty"` // After for the next page; nil on the last
+	// Since is the start of the node's retained history; zero if it retains none yet. Late has the
+	// slots whose coverage starts later than that, except those covered since at least Skew before
+	// From. A slot whose coverage the node doesn't know is covered from the time of this answer.
 	Since time.Time         `json:"since"`
 	Late  map[int]time.Time `json:"late,omitempty"`
-	// Same is set if the node knows the placement of the query. Then it's in sync with all slots of
-	// which it is a replica there, but for Others. Lines has keys of these slots only.
+	// Same is set if the node has the query's placement. It is then in sync with all slots that it
+	// replicates there, except Others. Lines has only keys of slots that it replicates.
 	Same   bool  `json:"same"`
 	Others []int `json:"others,omitempty"`
 }
 
-// A Line is a change of a key: its record from Version on, until the next one. Its Origin says by
-// which version clients know the value. A value that was stored again has a Line for each time.
+// A Line is one version of a key: its record from Version until the key's next Line. Origin is the
+// version by which clients know the value. A value that was stored again under a later version has
+// a Line for each time.
 type Line struct {
 	Key     string         `json:"key"`
 	Version record.Version `json:"version"`
 	Origin  record.Version `json:"origin,omitzero"`
 	Deleted bool           `json:"deleted,omitempty"`
 	Expires int64          `json:"expires,omitempty"`
-	Size    int            `json:"size,omitempty"`    // of the value
-	Damaged bool           `json:"damaged,omitempty"` // there was a value, and it can't be read
+	Size    int            `json:"size,omitempty"`    // length of the value in bytes
+	Damaged bool           `json:"damaged,omitempty"` // the value is corrupt on this node
 
-	// These come only if the query asks for values.
-	Type  []byte `json:"type,omitempty"` // clients may have sent any bytes
+	// These are set only if the query asks for values.
+	Type  []byte `json:"type,omitempty"` // content type; may not be valid UTF-8
 	Flags uint64 `json:"flags,omitempty"`
 	Value []byte `json:"value,omitempty"`
 }

@@ -9,7 +9,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Parameters returns q as a node gets it, in the URL of GET /past/.
+// Parameters encodes q as the URL parameters of GET /past/.
 func (q Query) Parameters() url.Values {
 	return url.Values{
 		"key": {q.Key}, "prefix": {q.Prefix}, "slots": {q.Slots.text()},
@@ -21,8 +21,8 @@ func (q Query) Parameters() url.Values {
 	}
 }
 
-// ParseQuery reads Parameters from the query of a URL. It wants all that aren't text: half of a
-// question would get a wrong answer.
+// ParseQuery decodes what Parameters encodes. All versions, numbers and booleans are required,
+// since a partial query would get a wrong answer.
 func ParseQuery(text string) (q Query, err error) {
 	given, err := url.ParseQuery(text)
 	if err != nil {

@@ -7,13 +7,13 @@ import (
 	"ringkv/hashring"
 )
 
-// Slots are some slots. The zero Slots are all of them.
+// Slots is a set of slots, as a bitmap. The zero value stands for all slots.
 type Slots [hashring.Slots / 8]byte
 
-// Add adds a slot. The first one takes the place of all.
+// Add adds a slot. Adding to the zero value gives a set of that slot alone.
 func (s *Slots) Add(slot int) { s[slot/8] |= 1 << (slot % 8) }
 
-// Has reports whether a slot is among them.
+// Has reports whether the set contains a slot.
 func (s *Slots) Has(slot int) bool { return s[slot/8]>>(slot%8)&1 == 1 || *s == Slots{} }
 
 // text returns s as a parameter of a URL, empty for all slots.

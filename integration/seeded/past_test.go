@@ -30,7 +30,7 @@ var pastBugs = []testedBug{
 		"./node/store/jsonstore -run TestThePastIsRight"},
 
 	// A node speaks for a time that it knows too little of.
-	{bug{"slot that moved while a node was reading counts", "node/replica/past.go",
+	{bug{"slot that moved while a node was reading counts", "node/replica/coverage.go",
 		" || hold(slot, s) != hold(slot, before.states[slot])", ""},
 		"./node/replica -run TestPast"},
 	{bug{"replica that came late speaks", "gateway/past/merge.go",
@@ -43,7 +43,7 @@ var pastBugs = []testedBug{
 		"a.Same && !slices", "a.Same || !slices"},
 		"./gateway/past"},
 	{bug{"lines of a replica that doesn't speak count", "gateway/past/merge.go",
-		"u.speaks(node, hashring.SlotOf(l.Key))", "u.Answers[node] != nil"},
+		"u.covers(node, hashring.SlotOf(l.Key))", "u.Answers[node] != nil"},
 		"./gateway/past"},
 	{bug{"one replica is enough", "gateway/past/merge.go",
 		"majority := len(replicas)/2 + 1", "majority := 1"},
@@ -69,7 +69,7 @@ var pastBugs = []testedBug{
 	{bug{"one replica's earlier value is enough for a changed key", "gateway/past/merge.go",
 		"return n > len(replicas)/2", "return n > 0"},
 		"./gateway/history -run TestChanged"},
-	{bug{"current values not copied from a replica that is behind", "node/repair/past.go",
+	{bug{"current values not copied from a replica that is behind", "node/repair/backfill.go",
 		"same[at.slot] = false", "same[at.slot] = true"},
 		"./node/replica -run TestAValueIsCopied"},
 	{bug{"time answered that hasn't come", "gateway/history/moment.go",

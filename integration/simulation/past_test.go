@@ -49,10 +49,12 @@ func (w *world) askNode(by *process) func(context.Context, placement.Member, pas
 
 // newPast is what gets the old values of slots that a node takes over, as history.go of kvnode makes
 // it.
-func (w *world) newPast(p *process, source *membership.Source, data *replica.Replica) *repair.Past {
+func (w *world) newPast(
+	p *process, source *membership.Source, data *replica.Replica,
+) *repair.Backfill {
 	others := &history.Nodes{View: source.View, Ask: w.askNode(p), Timeout: 5 * time.Second,
 		Self: p.m.name, Random: w.random(fmt.Sprint("past of ", p.m.name, p.life)).Float64}
-	return &repair.Past{Replica: data, History: time.Minute, Ask: w.askNode(p),
+	return &repair.Backfill{Replica: data, History: time.Minute, Ask: w.askNode(p),
 		Changes: others.Changes}
 }
 

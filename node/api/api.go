@@ -76,7 +76,7 @@ func New(n Node) *httpapi.Router {
 	asked := r.With(n.isAsked)
 	asked.Get("/placement", n.placement)
 	asked.Get("/move", n.move)
-	asked.Get(pastPath, newArchive(&n, r).show)
+	asked.Get(pastPath, newHistoryHandler(&n, r).serve)
 	if n.Usage != nil {
 		asked.Get(usage.Path, n.showUsage(r))
 	}

@@ -71,11 +71,11 @@ func (e *era) nodes(but string) *history.Nodes {
 // copyPast lets a node copy old values from others.
 func (e *era) copyPast(id string) {
 	others := e.nodes(id)
-	e.run(id, &repair.Past{Replica: e.houses[id].Replica, History: 7 * 24 * time.Hour,
+	e.run(id, &repair.Backfill{Replica: e.houses[id].Replica, History: 7 * 24 * time.Hour,
 		Ask: others.Ask, Changes: others.Changes})
 }
 
-func (e *era) run(id string, c *repair.Past) {
+func (e *era) run(id string, c *repair.Backfill) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var copying sync.WaitGroup
 	copying.Go(func() { _ = c.Run(ctx) })
@@ -191,7 +191,7 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 		var oldest atomic.Pointer[time.Time]
 		oldest.Store(new(time.Now().Add(-40 * time.Second)))
 		others := e.nodes("d")
-		d := &repair.Past{Replica: e.houses["d"].Replica, History: time.Hour,
+		d := &repair.Backfill{Replica: e.houses["d"].Replica, History: time.Hour,
 			Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
 				if m.ID == "a" && silent.Load() {
 					return nil, errors.New("is busy")
@@ -237,7 +237,7 @@ func TestThePastWaitsForNobodyInVain(t *testing.T) {
 		e.stops["b"]()
 		e.kill("b")
 		e.stops["a"]()
-		a := &repair.Past{Replica: e.houses["a"].Replica, History: time.Hour, Ask: e.nodes("a").Ask}
+		a := &repair.Backfill{Replica: e.houses["a"].Replica, History: time.Hour, Ask: e.nodes("a").Ask}
 		e.run("a", a)
 		if time.Sleep(time.Minute); a.Busy() {
 			t.Error("a waits for b, though b knows no more than c")
@@ -249,7 +249,7 @@ func TestThePastWaitsForNobodyInVain(t *testing.T) {
 func (e *era) replaceC() map[string]bool {
 	others, sent := e.nodes("d"), map[string]bool{}
 	e.stops["d"]()
-	e.run("d", &repair.Past{Replica: e.houses["d"].Replica, History: time.Hour, Ask: others.Ask,
+	e.run("d", &repair.Backfill{Replica: e.houses["d"].Replica, History: time.Hour, Ask: others.Ask,
 		Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 			lines, next, err := others.Changes(ctx, q)
 			for _, l := range lines {

@@ -34,24 +34,25 @@ type State struct {
 	// missing key counts as deleted. Example: the watermark is 50 and there is no record of k, so k
 	// was deleted at 50 or earlier.
 	Watermark record.Version `json:"gc_watermark,omitzero"`
-	// Since is when this node got in sync, if it was a replica ever since, up to InSync. So it has
-	// seen its share of all writes from then on. Older programs leave it out.
+	// Since is when this node got in sync, provided that it has been a replica from then up to
+	// InSync. It has seen its share of all later writes, so its history coverage starts here. Older
+	// releases don't store it.
 	Since time.Time `json:"since,omitzero"`
-	// Copied says what this node has from others of the time before Since.
+	// Copied extends the coverage to before Since, after a backfill.
 	Copied Copied `json:"copied,omitzero"`
-	// Dropped is when the records were last dropped. Files of the store that were made before say
-	// nothing about the slot's past: others may have deleted keys while this node was no replica.
+	// Dropped is when the slot's records were last dropped. Older files of the store aren't valid
+	// history of the slot: keys may have been deleted while this node was no replica.
 	Dropped time.Time `json:"dropped,omitzero"`
 }
 
-// Copied is the past of a slot, as other nodes have told it. Without it, the files say nothing: an
-// older program may have run since, that knew nothing of them.
+// Copied records a completed backfill of a slot's history. Backfilled files count only with this
+// record: an older release, which ignores them, may have run since they were written.
 type Copied struct {
 	Since time.Time `json:"since"`
 	Made  time.Time `json:"made"` // identifies the backfilled files: see store.Counts
 }
 
-// KnownSince returns since when this node knows what the slot was, zero if it doesn't.
+// KnownSince returns the start of this node's history coverage of the slot, zero if it has none.
 func (s *State) KnownSince() time.Time { return cmp.Or(s.Copied.Since, s.Since) }
 
 func parseState(text []byte) (*State, error) {

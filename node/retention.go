@@ -4,27 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
 
-	"ringkv/gateway/history"
-	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/settings"
-	"ringkv/node/repair"
 )
 
-// This file is about how long a node keeps old values: -history and -history-size.
-
-// newPast returns what gets the old values of slots that this node takes over.
-func (n *node) newPast() *repair.Past {
-	nodes := nodeclient.New(n.Dial)
-	others := &history.Nodes{View: n.Source.View, Ask: nodes.Past, Timeout: time.Minute,
-		Random: rand.Float64, Self: n.storage.id}
-	return &repair.Past{Replica: n.replica, History: time.Duration(n.cfg.history), Ask: nodes.Past,
-		Changes: others.Changes}
-}
+// This file turns -history and -history-size into the store's retention limits. The store enforces
+// them: see package jsonstore.
 
 // age is a time that may be given in days, such as 7d.
 type age time.Duration
@@ -59,15 +47,15 @@ func (a *age) Set(text string) error {
 	return nil
 }
 
-// Unless the operator names a size, old values take a tenth of the disk at most, and leave a
-// twentieth free: other programs need room, too.
+// Unless -history-size is given, history takes at most a tenth of the disk, and leaves a twentieth
+// of it free for other programs.
 const (
 	historyShare = 10
 	freeShare    = 20
 )
 
-// historyLimit returns how much room old values may take. A disk that doesn't say its size, or that
-// an operator knows better, doesn't lower it.
+// historyLimit returns the size limit of the history. The limit is lowered to a share of the disk,
+// unless the operator has given it, or the disk's size is unknown.
 func historyLimit(wanted settings.Bytes, given bool, data string) int64 {
 	_, size := spaceOf(data)
 	if given || size == 0 {
@@ -76,8 +64,8 @@ func historyLimit(wanted settings.Bytes, given bool, data string) int64 {
 	return min(int64(wanted), size/historyShare)
 }
 
-// historyRoom returns how to find out how many more bytes there are for old values, less than 0 if
-// other programs need some back. It is nil if the operator has named a size.
+// historyRoom returns a function that reports how many more bytes the history may take, negative if
+// it has to shrink to leave room for other programs. It is nil if the operator has given a size.
 func historyRoom(given bool, data string) func() int64 {
 	if given {
 		return nil

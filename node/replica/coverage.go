@@ -12,11 +12,13 @@ import (
 	"ringkv/node/store"
 )
 
-// Past says what keys were, as far as this node knows: see past.Answer. Slots may move while the
-// store reads, so each has to be the same before and after.
+// Past answers a history query from this node's store, and reports the node's coverage: see
+// past.Answer. Slots may move while the store reads, so a slot counts only if its state is the same
+// before and after.
 //
-// Of each slot, the node knows what was since State.KnownSince. It knows nothing from before
-// Stats().PastSince: up to then, old files are gone, and copies from others go like its own.
+// The coverage of a slot starts at the later of two times. State.KnownSince is since when the node
+// has been an in-sync replica, or how far back it has backfilled. Stats().PastSince is where
+// retention has cut off the store's files, backfilled ones included.
 func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) {
 	before := r.standing()
 	a := &past.Answer{Since: r.store.Stats().PastSince}
@@ -59,7 +61,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 	return a, nil
 }
 
-// counts returns which files tell of the past of a slot.
+// counts returns which of the store's files are valid history of a slot.
 func (s *standing) counts(slot int) store.Counts {
 	if state := s.states[slot]; state != nil {
 		return store.Counts{Dropped: state.Dropped, Copied: state.Copied.Made}
@@ -67,7 +69,8 @@ func (s *standing) counts(slot int) store.Counts {
 	return store.Counts{}
 }
 
-// PastSince returns since when this node knows what its slots were, zero if it doesn't.
+// PastSince returns the time since which this node covers all of its slots, zero if it retains no
+// history.
 func (r *Replica) PastSince() time.Time {
 	since := r.store.Stats().PastSince
 	for slot := range r.slots {
@@ -79,8 +82,9 @@ func (r *Replica) PastSince() time.Time {
 	return since
 }
 
-// Recall notes that files were made with all that slots were since some time. For each slot it is
-// given KnownSince from before. If that has changed, the slot has moved meanwhile.
+// Recall completes a backfill: it records that the files created at made have the history of the
+// slots from since on. slots maps each slot to its KnownSince before the backfill. A slot in which
+// that has changed has moved meanwhile, and is left alone.
 func (r *Replica) Recall(
 	ctx context.Context, slots map[int]time.Time, since, made time.Time,
 ) error {
@@ -88,7 +92,7 @@ func (r *Replica) Recall(
 		for slot, was := range slots {
 			if s := b.state(slot); s != nil && s.KnownSince().Equal(was) {
 				next := *s
-				// Others add Skew, as clocks differ. There is no need for that here.
+				// Readers add Skew to a node's coverage, but since already includes that margin.
 				next.Copied = Copied{Since: since.Add(-past.Skew).UTC(), Made: made}
 				b.setState(slot, &next)
 			}

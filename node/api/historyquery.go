@@ -16,27 +16,28 @@ import (
 
 const pastPath = "/past/"
 
-// To read old values takes the disk, and memory for a whole one. So few do it at a time.
+// A history query reads from disk, and holds whole values in memory, so few run at a time.
 const (
-	pastAtOnce = 2
-	pastTurn   = 5 * time.Second  // for others to wait
-	pastTime   = 30 * time.Second // for each: without an index, 10 GB take 20 s
+	maxHistoryReads     = 2
+	historyQueueTimeout = 5 * time.Second  // how long a query waits for its turn
+	historyReadTimeout  = 30 * time.Second // per query: without an index, 10 GB take 20 s
 )
 
-// An archive tells gateways what keys were.
-type archive struct {
+// A historyHandler serves GET /past/, the history queries of gateways and of nodes that backfill.
+type historyHandler struct {
 	*Node
 	router *httpapi.Router
-	turns  chan struct{} // full while pastAtOnce requests are under way
-	limit  *limits.Limit // of turns
+	turns  chan struct{} // semaphore of maxHistoryReads
+	limit  *limits.Limit // reports that historyQueueTimeout was reached
 }
 
-func newArchive(n *Node, r *httpapi.Router) *archive {
-	return &archive{n, r, make(chan struct{}, pastAtOnce), r.Limits.Declare("history_reads",
-		pastAtOnce, "history reads at a time", "send fewer requests to /at/ and /log/")}
+func newHistoryHandler(n *Node, r *httpapi.Router) *historyHandler {
+	return &historyHandler{n, r, make(chan struct{}, maxHistoryReads),
+		r.Limits.Declare("history_reads", maxHistoryReads, "history reads at a time",
+			"send fewer requests to /at/ and /log/")}
 }
 
-func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
+func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	var client access.Client // may read everything, as gateways and nodes do
 	var err error
 	if a.Knows == nil || !a.Knows(r) {
@@ -54,11 +55,11 @@ func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
 	if err := mayAsk(r.Context(), client, q); err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(r.Context(), pastTurn)
+	waiting, cancel := context.WithTimeout(r.Context(), historyQueueTimeout)
 	defer cancel()
 	select {
 	case a.turns <- struct{}{}:
-		defer func() { <-a.turns }() // once the answer is out
+		defer func() { <-a.turns }() // held until the answer has been written
 	case <-waiting.Done():
 		if r.Context().Err() == nil { // a gateway hangs up once other nodes have answered
 			a.limit.Reached()
@@ -79,11 +80,11 @@ func (a *archive) show(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.RawJSON(w, http.StatusOK, text)
 }
 
-// read asks the node. It ends early if the client goes away, or the server stops.
-func (a *archive) read(r *http.Request, q past.Query) (answer *past.Answer, err error) {
-	err = context.DeadlineExceeded // unless it may Wait
+// read runs the query on this node. It ends early if the client goes away, or the server stops.
+func (a *historyHandler) read(r *http.Request, q past.Query) (answer *past.Answer, err error) {
+	err = context.DeadlineExceeded // stands if Wait doesn't call the function
 	httpapi.Wait(r, func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, pastTime)
+		ctx, cancel := context.WithTimeout(ctx, historyReadTimeout)
 		defer cancel()
 		answer, err = a.Past(ctx, q)
 	})

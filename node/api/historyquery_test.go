@@ -116,7 +116,8 @@ func TestFewReadThePastAtATime(t *testing.T) {
 			synctest.Wait()
 			go ask(t.Context())
 		}
-		for _, want := range []time.Duration{time.Second, pastTurn, pastTime, time.Second + pastTime} {
+		for _, want := range []time.Duration{time.Second, historyQueueTimeout, historyReadTimeout,
+			time.Second + historyReadTimeout} {
 			if got := <-ends; got != want {
 				t.Errorf("a request ended after %v, want %v", got, want)
 			}

@@ -1,0 +1,370 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"ringkv/gateway/history"
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
+	"ringkv/node/replica"
+	"ringkv/node/store"
+)
+
+// This file is how a new replica gets its history. Handoff copies only the current record of each
+// key. Say D replaces C at noon, and a client reads k as of 11:00:
+//
+//	A B C    all three cover 11:00
+//	A B D    A and B do, which is still a majority
+//	A E D    only A does: without a backfill, 11:00 can't be read any more
+//
+// So once its slots are in sync, D backfills:
+//
+//   1. It finds the slots whose coverage starts later than its own retention (candidates), and
+//      asks all nodes for their coverage of these (nextBatch).
+//   2. It queries a quorum of the other replicas, as a gateway does for /log/, for every version
+//      since the start of their coverage (copy). Where its digest matches theirs, it skips keys
+//      that never changed, since it has their only version already (identicalSlots).
+//   3. The store writes the versions to history files (Store.KeepPast), which retention deletes
+//      like its own.
+//   4. It durably moves the slots' coverage back (Replica.Recall). Only then do the files count, so
+//      an interrupted backfill is harmless, and starts over.
+//
+// Meanwhile the node reports Busy, and the next rebalance waits for it.
+
+const (
+	backfillEvery  = time.Second      // interval of the check for slots that need a backfill
+	recheckEvery   = 10 * time.Minute // interval at which others are asked about the same slot
+	coverageRetry  = 3 * time.Second  // retry delay if a node that may cover more didn't answer
+	copyRetry      = time.Minute      // retry delay after a failed backfill
+	backfillRate   = 8 << 20          // bandwidth limit in bytes a second, the same as compaction's
+	pageLines      = 1000             // lines requested per query
+	maxInlineValue = 4 << 10          // larger values are fetched singly, and only if missing here
+	// digestRounds is how often digests are compared, since writes under way make some differ.
+	digestRounds = 4
+)
+
+// A Backfill copies the history of the slots that this node has taken over from other nodes.
+type Backfill struct {
+	Replica *replica.Replica
+	History time.Duration // the retention period; nothing older is copied
+	// Ask queries one other node. Changes queries a quorum, as history.Source does. It must leave out
+	// this node, whose short coverage would limit that of the quorum.
+	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
+	Changes func(context.Context, past.Query) ([]past.Line, *past.Place, error)
+
+	asked   map[int]time.Time // State.KnownSince of each slot when others were last asked
+	cleared time.Time         // when asked was last cleared
+	failed  bool              // a coverage query or a copy has failed since cleared
+	done    atomic.Int64      // 1 + the placement generation for which backfill is complete
+}
+
+// Past is the former name of Backfill.
+//
+// Deprecated: Use Backfill.
+type Past = Backfill
+
+// Busy reports whether other nodes may still have history that this node lacks.
+func (b *Backfill) Busy() bool {
+	view := b.Replica.View()
+	return view != nil && b.done.Load() != int64(view.Generation())+1
+}
+
+// Run backfills whatever history is missing, until ctx is done.
+func (b *Backfill) Run(ctx context.Context) error {
+	log := b.Replica.Options().Log
+	copied := make(chan struct{}, 1) // wakes the loop at once, since rebalances wait while Busy
+	poll.Every(ctx, backfillEvery, copied, func(ctx context.Context) {
+		at, ok := b.Replica.Progress()
+		if !ok || at.Unsettled > 0 { // handoff has priority
+			return
+		}
+		slots, since := b.nextBatch(ctx)
+		if len(slots) == 0 {
+			if !b.failed && ctx.Err() == nil {
+				b.done.Store(int64(at.Generation) + 1)
+			}
+			return
+		}
+		log.Info("copying old values from other nodes", "slots", len(slots), "since", since)
+		switch since, err := b.copy(ctx, slots, since); {
+		case err == nil:
+			log.Info("old values are copied from other nodes", "slots", len(slots), "since", since)
+			select {
+			case copied <- struct{}{}:
+			default:
+			}
+		case ctx.Err() == nil:
+			b.retryAfter(copyRetry)
+			log.Warn("can't copy old values from other nodes yet: don't replace another node before "+
+				"that, or nobody knows them any more", "slots", len(slots), "error", err)
+		}
+	})
+	return nil
+}
+
+// retryAfter marks the backfill as incomplete, and has all slots checked again after a delay.
+func (b *Backfill) retryAfter(after time.Duration) {
+	b.failed, b.cleared = true, time.Now().Add(after-recheckEvery)
+}
+
+// candidates returns the slots whose coverage here starts after begin, each with that start. It
+// leaves out slots about which others were asked recently.
+func (b *Backfill) candidates(begin time.Time) map[int]time.Time {
+	wanted := map[int]time.Time{}
+	if time.Since(b.cleared) > recheckEvery {
+		b.asked, b.cleared, b.failed = map[int]time.Time{}, time.Now(), false
+	}
+	for slot := range hashring.Slots {
+		s := b.Replica.State(slot)
+		if s != nil && s.Promised.Has(b.Replica.Self()) && s.KnownSince().After(begin) &&
+			!s.KnownSince().Equal(b.asked[slot]) {
+			wanted[slot] = s.KnownSince()
+		}
+	}
+	return wanted
+}
+
+// nextBatch returns slots that a quorum covers further back than this node, and the time to copy
+// from. It ignores differences of up to a tenth of the age, so that many slots are copied in one
+// batch, and each only once.
+func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, since time.Time) {
+	begin := b.Replica.Store().Stats().PastSince
+	if begin.IsZero() {
+		return nil, since
+	}
+	now := b.Replica.Options().Now()
+	begin = later(begin, now.Add(-b.History))
+	wanted := b.candidates(begin)
+	if len(wanted) == 0 {
+		return nil, since
+	}
+	tenth := func(since time.Time) time.Time { return since.Add(now.Sub(since) / 10) }
+	known, first := map[int]time.Time{}, now
+	coverage := b.queryCoverage(ctx, wanted)
+	for slot, have := range wanted {
+		b.asked[slot] = have
+		from, best, ok := coverage.KnownOf(slot)
+		if at := later(begin, from.Moment()); ok && tenth(at).Before(have) {
+			known[slot] = at
+			if at.Before(first) {
+				first = at
+			}
+		} else if tenth(later(begin, best.Moment())).Before(have) {
+			b.retryAfter(coverageRetry)
+		}
+	}
+	slots = map[int]time.Time{}
+	for slot, at := range known {
+		if at.After(tenth(first)) {
+			delete(b.asked, slot) // the slot goes into a later batch
+			continue
+		}
+		slots[slot], since = wanted[slot], later(since, at)
+	}
+	return slots, since
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// queryCoverage asks all nodes for their coverage of the slots.
+func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *past.Union {
+	view := b.Replica.View()
+	u := &past.Union{Query: past.Query{Placement: view.Generation(), Most: 1},
+		Replicas: func(slot int) []string { return view.ReplicaSet(slot).Nodes },
+		Answers:  map[string]*past.Answer{}}
+	for slot := range slots {
+		u.Query.Slots.Add(slot)
+	}
+	var nodes []placement.Member
+	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
+		nodes = append(nodes, placement.Member{Member: hashring.Member{ID: n.ID}, Addr: n.Addr,
+			Disk: n.Disk})
+	}
+	answers := nodeclient.AskAll(ctx, nodes,
+		func(ctx context.Context, m placement.Member) (*past.Answer, error) {
+			if m.ID == b.Replica.Options().ID {
+				return b.Replica.Past(ctx, u.Query)
+			}
+			a, err := b.Ask(ctx, m, u.Query)
+			if errors.Is(err, nodeclient.ErrOutdated) {
+				return &past.Answer{Same: true}, nil // an older release, without history
+			}
+			return a, err
+		})
+	for _, n := range nodes {
+		u.Answers[placement.Identity(n.ID, n.Disk)] = answers[n.ID]
+	}
+	return u
+}
+
+// copy backfills the slots from since on. It returns the coverage that it achieved, which starts
+// later if the others have deleted history meanwhile.
+func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time.Time) (
+	time.Time, error,
+) {
+	same := b.identicalSlots(ctx, slots)
+	all := past.Query{From: record.At(since), To: record.At(b.Replica.Options().Now().Add(past.Skew)),
+		Values: true, Largest: maxInlineValue, Most: pageLines}
+	replaced := all
+	replaced.Filter = past.Replaced
+	for slot := range slots {
+		if same[slot] {
+			replaced.Slots.Add(slot)
+		} else {
+			all.Slots.Add(slot)
+		}
+	}
+	made, err := b.Replica.Store().KeepPast(ctx, since, func(yield func(store.OldLine, error) bool) {
+		for _, q := range []*past.Query{&replaced, &all} {
+			if q.Slots == (past.Slots{}) { // an empty set would select all slots
+				continue
+			}
+			for l, err := range b.missingLines(ctx, q) {
+				if !yield(l, err) || err != nil {
+					return
+				}
+			}
+		}
+	})
+	if err != nil {
+		return since, err
+	}
+	since = later(since, record.Later(all.From, replaced.From).Moment())
+	return since, b.Replica.Recall(ctx, slots, since, made)
+}
+
+// identicalSlots returns the slots in which every other replica was seen to have this node's digest.
+// There, a key of which a replica has only its current record needs no copy. Elsewhere that record
+// may be one that this node never had:
+//
+//	A: k at 5     B: k at 6     D: k at 6     B and D copied 6 from C, and never had 5
+func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) map[int]bool {
+	r, unseen := b.Replica, map[pair]bool{}
+	view := r.View()
+	for slot := range slots {
+		for _, other := range r.Others(view.ReplicaSet(slot)) {
+			unseen[pair{slot, other}] = true
+		}
+	}
+	for round := 0; round < digestRounds && len(unseen) > 0; round++ {
+		members := map[string]bool{}
+		for at := range unseen {
+			members[at.other] = true
+		}
+		told, err := statuses(ctx, r, members)
+		maps.DeleteFunc(unseen, func(at pair, _ bool) bool {
+			status, ok := told[at]
+			return ok && status.Current && status.Digest == r.Store().Digest(at.slot)
+		})
+		if err != nil { // the slots of a node that doesn't answer are copied whole
+			break
+		}
+	}
+	same := map[int]bool{}
+	for slot := range slots {
+		same[slot] = true
+	}
+	for at := range unseen {
+		same[at.slot] = false
+	}
+	return same
+}
+
+// queryQuorum gets one page of q from the other replicas. They may have evicted their oldest files
+// since q began. Then it advances q.From, and continues with what they still cover.
+func (b *Backfill) queryQuorum(ctx context.Context, q *past.Query) ([]past.Line, *past.Place, error) {
+	for {
+		lines, next, err := b.Changes(ctx, *q)
+		old, ok := errors.AsType[*history.TooOld](err)
+		if !ok || old.Since.IsZero() || !record.At(old.Since).After(q.From) {
+			return lines, next, err
+		}
+		q.From = record.At(old.Since)
+		q.To = record.Later(q.To, q.From)
+	}
+}
+
+// missingLines iterates over the versions that the others have, except this node's current records.
+// Each comes with the time at which the next version replaced it.
+func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[store.OldLine, error] {
+	return func(yield func(store.OldLine, error) bool) {
+		var last store.OldLine
+		pass := func() bool {
+			if last.Key == "" || b.isCurrent(last.Line) {
+				return true
+			}
+			err := b.fetchLargeValue(ctx, &last.Line, q)
+			return yield(last, err) && err == nil
+		}
+		for {
+			began := time.Now()
+			page, next, err := b.queryQuorum(ctx, q)
+			if err != nil {
+				yield(last, err)
+				return
+			}
+			size := 0
+			for _, l := range page {
+				size += len(l.Key) + len(l.Value)
+				if l.Key == last.Key {
+					last.Until = l.Version.Time()
+				}
+				if !pass() {
+					return
+				}
+				last = store.OldLine{Line: l}
+			}
+			if next == nil {
+				pass()
+				return
+			}
+			q.After = *next
+			poll.Pause(ctx, time.Duration(size)*time.Second/backfillRate-time.Since(began))
+		}
+	}
+}
+
+// isCurrent reports whether a line is this node's current record of the key, which its own files
+// retain.
+func (b *Backfill) isCurrent(l past.Line) bool {
+	h, ok := b.Replica.Store().Head(l.Key)
+	return ok && !h.Damaged && h.Version == l.Version
+}
+
+// fetchLargeValue fetches the value of a line if the answer to q omitted it for its size.
+func (b *Backfill) fetchLargeValue(ctx context.Context, l *past.Line, q *past.Query) error {
+	if l.Size <= maxInlineValue || l.Damaged {
+		return nil
+	}
+	at := record.Later(l.Version, q.From)
+	one := past.Query{Key: l.Key, From: at, To: at, Values: true, Most: 1}
+	lines, _, err := b.queryQuorum(ctx, &one)
+	if one.From != at {
+		q.From = record.Later(q.From, one.From)
+	}
+	if err == nil && len(lines) == 0 {
+		err = fmt.Errorf("an old value of %q is gone", l.Key)
+	}
+	if err != nil {
+		return err
+	}
+	*l = lines[0]
+	poll.Pause(ctx, time.Duration(l.Size)*time.Second/backfillRate)
+	return nil
+}
