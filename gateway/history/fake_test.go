@@ -58,7 +58,7 @@ func (f *fake) changes(q past.Query) ([]past.Line, *past.Place, error) {
 		}
 	}
 	if record.At(f.since).After(q.From) {
-		return nil, nil, &TooOld{f.since}
+		return nil, nil, &past.TooOld{Since: f.since}
 	}
 	slices.SortFunc(f.lines, func(a, b past.Line) int {
 		return cmp.Or(cmp.Compare(a.Key, b.Key), a.Version.Compare(b.Version))

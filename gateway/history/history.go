@@ -27,8 +27,8 @@
 //  5. The newest of their versions wins, and the client gets x=2.
 //
 // So an answer is complete, or it is an error. A read at 9:30, which only A covers, fails with
-// TooOld (410 Gone), and names the earliest time that a majority covers. Without a majority that is
-// reachable and in sync, it fails as an ordinary read would.
+// past.TooOld (410 Gone), and names the earliest time that a majority covers. Without a majority
+// that is reachable and in sync, it fails as an ordinary read would.
 //
 // Start reading at Mount, then Nodes.Changes.
 package history
@@ -48,23 +48,15 @@ import (
 // A Source answers history queries from a quorum of nodes.
 type Source interface {
 	// Changes returns one page of lines in order, and where the next page starts, nil after the last.
-	// The result has every acknowledged write, or Changes returns an error: TooOld, or one of package
-	// coordinator. With a Filter, keys that it doesn't select may be returned, too.
+	// The result has every acknowledged write, or Changes returns an error: past.TooOld, or one of
+	// package coordinator. With a Filter, keys that it doesn't select may be returned, too.
 	Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error)
 }
 
-// TooOld is the error for a query that reaches back before the retained history.
-type TooOld struct {
-	Since time.Time // earliest time that can be read; zero if there is none
-}
-
-// Error implements error.
-func (e *TooOld) Error() string {
-	if e.Since.IsZero() {
-		return "the past of these keys isn't known yet, or the nodes keep none (-history 0)"
-	}
-	return "the past of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
-}
+// TooOld is the former name of past.TooOld.
+//
+// Deprecated: Use past.TooOld.
+type TooOld = past.TooOld
 
 // A Store makes the conditional writes of an undo. *coordinator.Coordinator implements it, and
 // documents the methods.
@@ -196,7 +188,7 @@ func recordOf(l past.Line) record.Record {
 // clientError translates an error of a Source for clients. Its outcome is never unknown, since a
 // query writes nothing.
 func clientError(err error) error {
-	if old, ok := errors.AsType[*TooOld](err); ok {
+	if old, ok := errors.AsType[*past.TooOld](err); ok {
 		p := httpapi.Problem{Outcome: httpapi.Gone, Detail: old.Error()}
 		if !old.Since.IsZero() {
 			p.Members = `,"since":"` + old.Since.UTC().Format(time.RFC3339Nano) + `"`

@@ -145,7 +145,7 @@ func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error)
 	}
 	// From and To are zero, which no node covers, so the error reports the coverage.
 	_, _, err := s.query(r.Context(), q)
-	if old, ok := errors.AsType[*TooOld](err); ok && !old.Since.IsZero() {
+	if old, ok := errors.AsType[*past.TooOld](err); ok && !old.Since.IsZero() {
 		return record.At(old.Since), nil
 	}
 	if err != nil {

@@ -170,7 +170,7 @@ func TestWhereTheKnownPastBegins(t *testing.T) {
 	if got := summary(t, ask(r, "GET /log/a").Body.Bytes()); got != "a put -9" {
 		t.Errorf("the log is %s, want the value that was there when the past began", got)
 	}
-	f.err = func(int) error { return new(TooOld) }
+	f.err = func(int) error { return new(past.TooOld) }
 	w := ask(r, "GET /log/a")
 	if w.Code != 410 || !strings.Contains(w.Body.String(), "isn't known yet") {
 		t.Errorf("before the past begins: %d %s", w.Code, w.Body)

@@ -135,9 +135,9 @@ func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Qu
 
 func tooOld(coveredFrom record.Version) error {
 	if coveredFrom == past.Never {
-		return &TooOld{}
+		return &past.TooOld{}
 	}
-	return &TooOld{Since: coveredFrom.Moment()}
+	return &past.TooOld{Since: coveredFrom.Moment()}
 }
 
 // A reply is a node's answer, or its error.

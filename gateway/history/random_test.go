@@ -120,7 +120,7 @@ func (w *world) ask(ctx context.Context) (outcome, wrong string) {
 	start, want, got := q, w.answered(q), []past.Line(nil)
 	for outcome = complete; ; {
 		lines, next, err := s.Changes(ctx, q)
-		old, isOld := errors.AsType[*history.TooOld](err)
+		old, isOld := errors.AsType[*past.TooOld](err)
 		switch {
 		case err != nil && !well:
 			return refused, ""

@@ -12,7 +12,6 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/history"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -108,7 +107,7 @@ func (f *fake) Changes(_ context.Context, q past.Query) (
 		return nil, nil, f.err
 	}
 	if record.At(f.since).After(q.From) {
-		return nil, nil, &history.TooOld{Since: f.since}
+		return nil, nil, &past.TooOld{Since: f.since}
 	}
 	for _, l := range f.lines[q.Key] {
 		if l.Version.After(q.To) {

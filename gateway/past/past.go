@@ -90,3 +90,16 @@ type Line struct {
 	Flags uint64 `json:"flags,omitempty"`
 	Value []byte `json:"value,omitempty"`
 }
+
+// TooOld is the error for a query that reaches back before the retained history.
+type TooOld struct {
+	Since time.Time // earliest time that can be read; zero if there is none
+}
+
+// Error implements error.
+func (e *TooOld) Error() string {
+	if e.Since.IsZero() {
+		return "the past of these keys isn't known yet, or the nodes keep none (-history 0)"
+	}
+	return "the past of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
+}

@@ -145,7 +145,7 @@ func (w *world) refused(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.past.refused++
-	if old, ok := errors.AsType[*history.TooOld](err); ok {
+	if old, ok := errors.AsType[*past.TooOld](err); ok {
 		w.past.since = old.Since
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/history"
 	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -291,7 +290,7 @@ func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) 
 func (b *Backfill) queryQuorum(ctx context.Context, q *past.Query) ([]past.Line, *past.Place, error) {
 	for {
 		lines, next, err := b.Changes(ctx, *q)
-		old, ok := errors.AsType[*history.TooOld](err)
+		old, ok := errors.AsType[*past.TooOld](err)
 		if !ok || old.Since.IsZero() || !record.At(old.Since).After(q.From) {
 			return lines, next, err
 		}

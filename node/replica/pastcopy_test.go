@@ -205,7 +205,7 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 			Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 				if !removed.Swap(true) {
 					oldest.Store(new(oldest.Load().Add(10 * time.Second)))
-					return nil, nil, &history.TooOld{Since: *oldest.Load()}
+					return nil, nil, &past.TooOld{Since: *oldest.Load()}
 				}
 				return others.Changes(ctx, q)
 			}}
