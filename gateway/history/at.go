@@ -21,7 +21,7 @@ const atPath = "/at/"
 // each request's path.
 func (s *server) mountAt() {
 	r := s.router.Below(atPath, "TIME")
-	r.Routes = r.With(markResponse)
+	r.Routes = r.With(resolveTime)
 	asOf := &pointInTimeStore{server: s}
 	httpapi.MountReads(r, reader{asOf}, func(r *http.Request) time.Time {
 		at, _ := requestTime(r.Context()) // the read has already failed if the time is invalid
@@ -32,18 +32,32 @@ func (s *server) mountAt() {
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }
 
-// requestTime returns the point in time that the path of a request names.
-func requestTime(ctx context.Context) (record.Version, error) {
-	return parsePointInTime(unescapeTwice(strings.TrimPrefix(httpapi.Base(ctx), atPath)))
+type timeKey struct{}
+
+// A parsedTime is the TIME in the path of a request, or why it is invalid.
+type parsedTime struct {
+	at  record.Version
+	err error
 }
 
-// markResponse lets clients and caches tell a point-in-time answer from a current one.
-func markResponse(w http.ResponseWriter, r *http.Request) error {
-	if at, err := requestTime(r.Context()); err == nil {
+// resolveTime parses the TIME of a request for requestTime, and sets the headers by which clients
+// and caches tell a point-in-time answer from a current one. An invalid time fails only when the
+// store is read, so that authorization and the checks of the request come first.
+func resolveTime(w http.ResponseWriter, r *http.Request) error {
+	at, err := parsePointInTime(unescapeTwice(strings.TrimPrefix(httpapi.Base(r.Context()), atPath)))
+	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 	}
 	w.Header().Set("Cache-Control", "no-store")
+	// r is a copy that Router.Below has made for these routes.
+	*r = *r.WithContext(context.WithValue(r.Context(), timeKey{}, parsedTime{at, err}))
 	return nil
+}
+
+// requestTime returns the point in time that resolveTime has found in the path of a request.
+func requestTime(ctx context.Context) (record.Version, error) {
+	t := ctx.Value(timeKey{}).(parsedTime)
+	return t.at, t.err
 }
 
 // isConsulAPI reports whether a request is for Consul's API. If CONSUL_HTTP_ADDR ends in a slash,
