@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
@@ -110,17 +111,15 @@ func (g *readership) addOthers(ctx context.Context, page *readersPage) {
 		page.Silent = append(page.Silent, fmt.Sprintf("all others: Consul doesn't name them: %v", err))
 		return
 	}
-	var asking sync.WaitGroup
+	var asking errgroup.Group
+	asking.SetLimit(16)
 	var mu sync.Mutex // guards page
-	turns := make(chan struct{}, 16)
 	for _, e := range all {
 		id := cmp.Or(e.Service.Meta["node_id"], e.Service.ID)
 		if id == g.id {
 			continue
 		}
-		turns <- struct{}{}
-		asking.Go(func() {
-			defer func() { <-turns }()
+		asking.Go(func() error {
 			theirs, err := g.ask(ctx, e.Service, page.Key)
 			mu.Lock()
 			defer mu.Unlock()
@@ -128,9 +127,10 @@ func (g *readership) addOthers(ctx context.Context, page *readersPage) {
 				page.Silent = append(page.Silent, fmt.Sprintf("%s: %v", id, err))
 			}
 			page.Readers = append(page.Readers, theirs...)
+			return nil
 		})
 	}
-	asking.Wait()
+	_ = asking.Wait() // failures are in page.Silent
 	slices.Sort(page.Silent)
 }
 

@@ -20,6 +20,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
 	"ringkv/gateway/usage"
@@ -160,12 +162,10 @@ func AskAll[T any](
 ) map[string]T {
 	var mu sync.Mutex // guards answers
 	answers := make(map[string]T, len(nodes))
-	var asking sync.WaitGroup
-	turns := make(chan struct{}, atOnce)
+	var asking errgroup.Group
+	asking.SetLimit(atOnce)
 	for _, m := range nodes {
-		turns <- struct{}{}
-		asking.Go(func() {
-			defer func() { <-turns }()
+		asking.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			if answer, err := ask(ctx, m); err == nil {
@@ -173,8 +173,9 @@ func AskAll[T any](
 				defer mu.Unlock()
 				answers[m.ID] = answer
 			}
+			return nil
 		})
 	}
-	asking.Wait()
+	_ = asking.Wait() // a node that failed has no answer
 	return answers
 }

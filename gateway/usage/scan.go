@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -26,13 +28,13 @@ const (
 type Nodes struct {
 	view  func() *placement.View
 	ask   func(context.Context, placement.Member, Query) (*Answer, error)
-	turns chan struct{} // holds an element for each range that is under way
+	turns *semaphore.Weighted // enforces rangesAtOnce
 }
 
 // NewNodes returns Nodes that ask those of the view, which is nil while no placement is known.
 func NewNodes(view func() *placement.View,
 	ask func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
-	return &Nodes{view, ask, make(chan struct{}, rangesAtOnce)}
+	return &Nodes{view, ask, semaphore.NewWeighted(rangesAtOnce)}
 }
 
 // A Scan goes through the keys of one prefix, range by range. It is for one goroutine.
@@ -52,12 +54,10 @@ func (n *Nodes) Scan(prefix string) *Scan {
 // holds, so none is older than what was acknowledged before the call. It returns nil if the nodes
 // can't show that. Then the caller reads some keys itself, and may call Next for those after them.
 func (s *Scan) Next(ctx context.Context, after string) *Answer {
-	select {
-	case s.nodes.turns <- struct{}{}:
-		defer func() { <-s.nodes.turns }()
-	case <-ctx.Done():
+	if s.nodes.turns.Acquire(ctx, 1) != nil {
 		return nil
 	}
+	defer s.nodes.turns.Release(1)
 	for range attempts {
 		view := s.nodes.view()
 		if view == nil {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
@@ -27,12 +29,12 @@ const (
 type historyHandler struct {
 	*Node
 	router *httpapi.Router
-	turns  chan struct{} // semaphore of maxHistoryReads
-	limit  *limits.Limit // reports that historyQueueTimeout was reached
+	turns  *semaphore.Weighted // enforces maxHistoryReads
+	limit  *limits.Limit       // reports that historyQueueTimeout was reached
 }
 
 func newHistoryHandler(n *Node, r *httpapi.Router) *historyHandler {
-	return &historyHandler{n, r, make(chan struct{}, maxHistoryReads),
+	return &historyHandler{n, r, semaphore.NewWeighted(maxHistoryReads),
 		r.Limits.Declare("history_reads", maxHistoryReads, "history reads at a time",
 			"send fewer requests to /at/ and /log/")}
 }
@@ -57,15 +59,13 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 	waiting, cancel := context.WithTimeout(r.Context(), historyQueueTimeout)
 	defer cancel()
-	select {
-	case a.turns <- struct{}{}:
-		defer func() { <-a.turns }() // held until the answer has been written
-	case <-waiting.Done():
+	if a.turns.Acquire(waiting, 1) != nil {
 		if r.Context().Err() == nil { // a gateway hangs up once other nodes have answered
 			a.limit.Reached()
 		}
 		return fail(httpapi.Overloaded, "others read old values here: try again in a moment")
 	}
+	defer a.turns.Release(1) // held until the answer has been written
 	answer, err := a.read(r, q)
 	if err == nil {
 		err = mayRead(r.Context(), client, q, answer)

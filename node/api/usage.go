@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/usage"
 )
@@ -14,15 +16,13 @@ const usageAtOnce = 2
 // showUsage returns the handler of usage.Path. Its answers name folders, and no rule about keys is
 // applied to them. So it is for gateways, nodes and clients that need no token.
 func (n *Node) showUsage(router *httpapi.Router) httpapi.Handler {
-	turns := make(chan struct{}, usageAtOnce)
+	turns := semaphore.NewWeighted(usageAtOnce)
 	answer := func(r *http.Request, q usage.Query) (*usage.Answer, error) {
-		select {
-		case turns <- struct{}{}:
-			defer func() { <-turns }()
-			return n.Usage(q)
-		case <-r.Context().Done():
-			return nil, r.Context().Err()
+		if err := turns.Acquire(r.Context(), 1); err != nil {
+			return nil, err
 		}
+		defer turns.Release(1)
+		return n.Usage(q)
 	}
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if n.Knows == nil || !n.Knows(r) {
