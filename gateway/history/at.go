@@ -28,7 +28,7 @@ func (s *server) mountAt() {
 		return at.Time()
 	})
 	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
-		ReadOnly: "the past stays as it was. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
+		ReadOnly: "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }
 

@@ -157,7 +157,7 @@ func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 		func(lines []past.Line) error {
 			for _, l := range lines {
 				if l.Damaged {
-					return fail(httpapi.Internal, "the value of that time is damaged on the nodes that have it")
+					return fail(httpapi.Internal, "the value at that time is damaged on all nodes that have it")
 				}
 				rec = recordOf(l)
 			}
@@ -207,7 +207,7 @@ func fail(o *httpapi.Outcome, detail string) error {
 // refuseConsulKey returns an error for a key that is stored in Consul, and so has no history.
 func (s *server) refuseConsulKey(key string) error {
 	if s.InConsul(key) {
-		return fail(httpapi.NotSupported, "this is kept in Consul (-consul-keys), which has no past")
+		return fail(httpapi.NotSupported, "this key is stored in Consul (-consul-keys), which has no history")
 	}
 	return nil
 }

@@ -172,7 +172,7 @@ func TestWhereTheKnownPastBegins(t *testing.T) {
 	}
 	f.err = func(int) error { return new(past.TooOld) }
 	w := ask(r, "GET /log/a")
-	if w.Code != 410 || !strings.Contains(w.Body.String(), "isn't known yet") {
+	if w.Code != 410 || !strings.Contains(w.Body.String(), "no history yet") {
 		t.Errorf("before the past begins: %d %s", w.Code, w.Body)
 	}
 }

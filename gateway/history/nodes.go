@@ -278,6 +278,6 @@ func (r *round) failure() error {
 		said = append(said, id+" "+r.notes[id])
 	}
 	return &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true,
-		Detail: "too few nodes say what the keys were: " + strings.Join(said, ", ") +
+		Detail: "no quorum for this history query: " + strings.Join(said, ", ") +
 			". Start the nodes that are down. If slots are moving, try again later"}
 }

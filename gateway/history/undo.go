@@ -47,7 +47,7 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 		return httpapi.Deleted(w, key, deleted)
 	}
 	if old.Expires != 0 && old.Expires <= time.Now().Unix() {
-		return fail(httpapi.Conflict, "the value of that time had a ttl, which is over")
+		return fail(httpapi.Conflict, "the value at that time had a ttl, which has expired")
 	}
 	if err := s.router.Values().Take(len(old.Value)); err != nil {
 		return err

@@ -37,7 +37,7 @@ func TestUndo(t *testing.T) {
 
 		{"app/a?to=1740830400", free, 200, `"deleted":false`, nil}, // nothing was, and nothing is
 		{"app/a?to=1740830400", is(5), 200, `"deleted":false`, nil},
-		{"app/b/d?to=1740830520", free, 409, "ttl, which is over", nil},
+		{"app/b/d?to=1740830520", free, 409, "ttl, which has expired", nil},
 		{"food?to=1740830400", is(2), 412, `Etag: "` + minute(3).String(), nil},
 		{"food?to=1740830600", free, 412, `"key":"food"`, nil},
 		{"food?to=1740830600", "X: y", 400, "If-Match", nil},

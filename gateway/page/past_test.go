@@ -236,7 +236,7 @@ func readsSentences(u *user) {
 	u.await(`!document.querySelector('#token').checkVisibility()`)
 	for want, err := range map[string]error{
 		"too old to know": &httpapi.Problem{Outcome: httpapi.NotFound},
-		"t be shown: the past of these keys isn't known yet": &past.TooOld{},
+		"t be shown: these keys have no history yet": &past.TooOld{},
 		"t be shown: too few replicas": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable,
 			Detail: "too few replicas answer"},
 	} {

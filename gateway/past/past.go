@@ -99,7 +99,7 @@ type TooOld struct {
 // Error implements error.
 func (e *TooOld) Error() string {
 	if e.Since.IsZero() {
-		return "the past of these keys isn't known yet, or the nodes keep none (-history 0)"
+		return "these keys have no history yet, or the nodes retain none (-history 0)"
 	}
-	return "the past of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
+	return "the history of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
 }

@@ -63,7 +63,8 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		if r.Context().Err() == nil { // a gateway hangs up once other nodes have answered
 			a.limit.Reached()
 		}
-		return fail(httpapi.Overloaded, "others read old values here: try again in a moment")
+		return fail(httpapi.Overloaded,
+			"too many history queries are running on this node: try again in a moment")
 	}
 	defer a.turns.Release(1) // held until the answer has been written
 	answer, err := a.read(r, q)
@@ -90,10 +91,10 @@ func (a *historyHandler) read(r *http.Request, q past.Query) (answer *past.Answe
 	})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return nil, fail(httpapi.Overloaded, "this node had no time to read all of it")
+		return nil, fail(httpapi.Overloaded, "the history query timed out on this node, or was cancelled")
 	case err != nil:
-		a.Log.Error("can't read old values", "error", err)
-		return nil, fail(httpapi.Internal, "this node can't read its old values; its log says why")
+		a.Log.Error("can't read history", "error", err)
+		return nil, fail(httpapi.Internal, "this node can't read its history; its log says why")
 	}
 	return answer, nil
 }

@@ -95,18 +95,18 @@ func (b *Backfill) Run(ctx context.Context) error {
 			}
 			return
 		}
-		log.Info("copying old values from other nodes", "slots", len(slots), "since", since)
+		log.Info("backfilling history from other nodes", "slots", len(slots), "since", since)
 		switch since, err := b.copy(ctx, slots, since); {
 		case err == nil:
-			log.Info("old values are copied from other nodes", "slots", len(slots), "since", since)
+			log.Info("history backfill is complete", "slots", len(slots), "since", since)
 			select {
 			case copied <- struct{}{}:
 			default:
 			}
 		case ctx.Err() == nil:
 			b.retryAfter(copyRetry)
-			log.Warn("can't copy old values from other nodes yet: don't replace another node before "+
-				"that, or nobody knows them any more", "slots", len(slots), "error", err)
+			log.Warn("history backfill failed, and will be retried: don't replace another node "+
+				"before it succeeds, or that history is lost", "slots", len(slots), "error", err)
 		}
 	})
 	return nil
@@ -358,7 +358,7 @@ func (b *Backfill) fetchLargeValue(ctx context.Context, l *past.Line, q *past.Qu
 		q.From = record.Later(q.From, one.From)
 	}
 	if err == nil && len(lines) == 0 {
-		err = fmt.Errorf("an old value of %q is gone", l.Key)
+		err = fmt.Errorf("an earlier version of %q is no longer retained", l.Key)
 	}
 	if err != nil {
 		return err
