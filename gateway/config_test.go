@@ -15,7 +15,8 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Addr != ":8001" || c.Replicas != 3 || c.writeQuorum != 0 ||
-		c.Service != "ringkv-node" || c.timeout != 2*time.Second || c.MaxValue != 8<<20 {
+		c.Service != "ringkv-node" || c.timeout != 2*time.Second || c.MaxValue != 8<<20 ||
+		c.MaxSkew != 5*time.Second {
 		t.Errorf("defaults are %+v", c)
 	}
 }
@@ -39,6 +40,7 @@ func TestContradictionsAreRefused(t *testing.T) {
 		"-advertise :8001":                   "-advertise",
 		"-max-inflight 2MiB -max-value 4MiB": "-max-inflight 2MiB is below -max-value 4MiB",
 		"-max-value 1GiB -max-inflight 2GiB": "at most 64MiB",
+		"-max-clock-skew 0s":                 "-max-clock-skew 0s: want more than 0",
 		"-timeout 0s":                        "-timeout",
 		"-log-level loud": `"loud" for flag -log-level: ` +
 			`want debug, info, warn or error`,

@@ -17,7 +17,7 @@ func TestDefaults(t *testing.T) {
 	if c.Addr != ":5000" || c.data != "data/5000" || c.store != "json" || c.Replicas != 3 ||
 		c.Service != "ringkv-node" || c.weight != 1 || c.destroy != "loopback" ||
 		c.checkInterval != time.Second || c.checkTimeout != 500*time.Millisecond ||
-		c.MaxValue != 8<<20 || c.maxSkew != 5*time.Second || c.history.String() != "7d" ||
+		c.MaxValue != 8<<20 || c.MaxSkew != 5*time.Second || c.history.String() != "7d" ||
 		c.historySize != 10<<30 || c.historySizeGiven {
 		t.Errorf("defaults are %+v", c)
 	}

@@ -21,7 +21,7 @@ const atPath = "/at/"
 // each request's path.
 func (s *server) mountAt() {
 	r := s.router.Below(atPath, "TIME")
-	r.Routes = r.With(resolveTime)
+	r.Routes = r.With(s.resolveTime)
 	asOf := &pointInTimeStore{server: s}
 	httpapi.MountReads(r, reader{asOf}, func(r *http.Request) time.Time {
 		at, _ := requestTime(r.Context()) // the read has already failed if the time is invalid
@@ -43,8 +43,9 @@ type parsedTime struct {
 // resolveTime parses the TIME of a request for requestTime, and sets the headers by which clients
 // and caches tell a point-in-time answer from a current one. An invalid time fails only when the
 // store is read, so that authorization and the checks of the request come first.
-func resolveTime(w http.ResponseWriter, r *http.Request) error {
-	at, err := parsePointInTime(unescapeTwice(strings.TrimPrefix(httpapi.Base(r.Context()), atPath)))
+func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
+	text := unescapeTwice(strings.TrimPrefix(httpapi.Base(r.Context()), atPath))
+	at, err := s.parsePointInTime(text)
 	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 	}

@@ -73,6 +73,7 @@ type Options struct {
 	Store      Store
 	Datacenter func() string         // see consulkv.Options
 	InConsul   func(key string) bool // selects keys in Consul, which have no history; may be nil
+	MaxSkew    time.Duration         // -max-clock-skew, or zero for the default: see past.Margin
 }
 
 type server struct {

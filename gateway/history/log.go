@@ -68,7 +68,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if r.URL.Query().Has("changed") {
 		q.Filter = past.Changed
 	}
-	q.To = record.Later(q.From, record.At(time.Now().Add(past.Skew)))
+	q.To = record.Later(q.From, record.At(time.Now().Add(past.Margin(s.MaxSkew))))
 	if q.Key != "" || client.Free() {
 		return s.send(ctx, w, q, func([]past.Line) error { return nil })
 	}
@@ -141,7 +141,7 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 // quorum covers.
 func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error) {
 	if asked := r.URL.Query(); asked.Has("since") {
-		return parsePointInTime(asked.Get("since"))
+		return s.parsePointInTime(asked.Get("since"))
 	}
 	// From and To are zero, which no node covers, so the error reports the coverage.
 	_, _, err := s.query(r.Context(), q)

@@ -14,8 +14,8 @@ import (
 )
 
 // parsePointInTime parses a TIME: a date and time with a zone, Unix seconds, or a version. It
-// refuses a time in the future.
-func parsePointInTime(text string) (record.Version, error) {
+// refuses a time that is further in the future than clock skew explains.
+func (s *server) parsePointInTime(text string) (record.Version, error) {
 	at, err := record.ParseVersion(text)
 	if err != nil {
 		t, err := parseTime(text)
@@ -27,7 +27,7 @@ func parsePointInTime(text string) (record.Version, error) {
 		}
 		at = record.At(t)
 	}
-	if now := time.Now(); at.Time().After(now.Add(past.Skew)) {
+	if now := time.Now(); at.Time().After(now.Add(past.Margin(s.MaxSkew))) {
 		return at, fail(httpapi.BadRequest, "this time hasn't come yet: here it is "+
 			now.UTC().Format(time.RFC3339)+", in Unix seconds "+strconv.FormatInt(now.Unix(), 10))
 	}

@@ -20,13 +20,14 @@ import (
 
 // Nodes is a Source that queries the nodes of the cluster. It asks just enough of them for a quorum
 // of every slot, and hedges to the others if those fail or are slow. It returns as soon as a quorum
-// covers the query: see past.Union. All fields but Self are required.
+// covers the query: see past.Union. All fields but Self and MaxSkew are required.
 type Nodes struct {
 	View    func() *placement.View // returns nil until a placement is known
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
 	Timeout time.Duration  // limit for one call of Changes
 	Random  func() float64 // in [0,1), for jitter and the order of nodes
 	Self    string         // id of the local node, which isn't asked; empty in a gateway
+	MaxSkew time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
 }
 
 const (
@@ -82,6 +83,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Qu
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := newRound(view, q, n.Self, n.Random)
+	r.MaxSkew = n.MaxSkew
 	replies, hedged := make(chan reply), make(chan struct{})
 	hedge := sync.OnceFunc(func() { close(hedged) })
 	for i, m := range r.nodes {

@@ -268,3 +268,21 @@ func TestNodesWithoutAPlacement(t *testing.T) {
 		t.Errorf("Changes: %v, want %v", err, coordinator.ErrNoRing)
 	}
 }
+
+// A node's coverage counts only after a margin for clock skew, which -max-clock-skew can raise but
+// not lower.
+func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
+	v := view(t, first(t, "abc"))
+	for maxSkew, want := range map[time.Duration]int{0: 105, time.Second: 105, time.Minute: 160} {
+		n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, MaxSkew: maxSkew,
+			View: func() *placement.View { return v },
+			Ask: func(context.Context, placement.Member, past.Query) (*past.Answer, error) {
+				return &past.Answer{Same: true, Since: at(100)}, nil
+			}}
+		from := record.At(at(102))
+		_, _, err := n.Changes(t.Context(), past.Query{Key: "x", From: from, To: from})
+		if old, ok := errors.AsType[*past.TooOld](err); !ok || !old.Since.Equal(at(want)) {
+			t.Errorf("MaxSkew %v: %v, want history since %v", maxSkew, err, at(want).UTC())
+		}
+	}
+}

@@ -29,7 +29,7 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err := s.refuseConsulKey(key); err != nil {
 		return err
 	}
-	at, err := parsePointInTime(r.URL.Query().Get("to"))
+	at, err := s.parsePointInTime(r.URL.Query().Get("to"))
 	if err != nil {
 		return err
 	}

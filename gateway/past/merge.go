@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
@@ -25,6 +26,7 @@ type Union struct {
 	Query    Query
 	Replicas func(slot int) []string // identities of a slot's replicas in the query's placement
 	Answers  map[string]*Answer      // by the identity of the node
+	MaxSkew  time.Duration           // -max-clock-skew, or zero for the default: see Margin
 }
 
 // Never is what Known returns if the nodes retain no history.
@@ -58,7 +60,7 @@ func (u *Union) KnownOf(slot int) (from, best record.Version, ok bool) {
 	all := make([]record.Version, 0, 8)
 	for _, node := range replicas {
 		if a := u.Answers[node]; a != nil && a.inSync(slot) {
-			all = append(all, a.coveredFrom(slot))
+			all = append(all, u.coveredFrom(a, slot))
 		}
 	}
 	slices.SortFunc(all, record.Version.Compare)
@@ -76,7 +78,7 @@ func (a *Answer) inSync(slot int) bool { return a.Same && !slices.Contains(a.Oth
 
 // coveredFrom returns the earliest From that a node covers in a slot with which it is in sync. It
 // adds a margin for clock skew, since versions come from other clocks than the node's.
-func (a *Answer) coveredFrom(slot int) record.Version {
+func (u *Union) coveredFrom(a *Answer, slot int) record.Version {
 	since := a.Since
 	if since.IsZero() {
 		return Never
@@ -84,14 +86,14 @@ func (a *Answer) coveredFrom(slot int) record.Version {
 	if late := a.Late[slot]; late.After(since) {
 		since = late
 	}
-	return record.At(since.Add(Skew))
+	return record.At(since.Add(Margin(u.MaxSkew)))
 }
 
 // covers reports whether a node is an in-sync replica of the slot that covers the query. Only then
 // do its lines count.
 func (u *Union) covers(node string, slot int) bool {
 	a := u.Answers[node]
-	return a.inSync(slot) && !a.coveredFrom(slot).After(u.Query.From) &&
+	return a.inSync(slot) && !u.coveredFrom(a, slot).After(u.Query.From) &&
 		slices.Contains(u.Replicas(slot), node)
 }
 

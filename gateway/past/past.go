@@ -17,8 +17,13 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Skew is the maximum clock skew: how far apart two clocks may be.
-const Skew = 5 * time.Second
+// Skew is the default margin for clock skew, and the smallest: see Margin.
+const Skew = record.DefaultMaxSkew
+
+// Margin returns the margin that history keeps for clock skew, given -max-clock-skew. It is never
+// below Skew, because the coverage that a backfill stores on disk relies on readers adding at least
+// that much.
+func Margin(maxSkew time.Duration) time.Duration { return max(maxSkew, Skew) }
 
 // A Query selects the version that some keys had at From, and all later versions up to To. If From
 // equals To, it is a point-in-time read.
@@ -63,8 +68,9 @@ type Answer struct {
 	Lines []Line `json:"lines"`          // sorted by Place
 	Next  *Place `json:"next,omitempty"` // After for the next page; nil on the last
 	// Since is the start of the node's retained history; zero if it retains none yet. Late has the
-	// slots whose coverage starts later than that, except those covered since at least Skew before
-	// From. A slot whose coverage the node doesn't know is covered from the time of this answer.
+	// slots whose coverage starts later than that, except those that the node has covered since at
+	// least its Margin before From. A slot whose coverage the node doesn't know is covered from the
+	// time of this answer.
 	Since time.Time         `json:"since"`
 	Late  map[int]time.Time `json:"late,omitempty"`
 	// Same is set if the node has the query's placement. It is then in sync with all slots that it

@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// DefaultMaxSkew is the default of -max-clock-skew: how far apart the clocks of nodes and gateways
+// may be.
+const DefaultMaxSkew = 5 * time.Second
+
 // A Clock makes versions, no two of them alike, each later than the one before. It is safe for
 // concurrent use.
 //

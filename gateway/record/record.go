@@ -1,7 +1,7 @@
 // Package record defines the versioned record that nodes store and the wire carries (a key's value
 // or its tombstone), and the hybrid logical clock that makes versions. It does no I/O.
 //
-//	clock := record.NewClock(time.Now, rand.Uint64(), 5*time.Second)
+//	clock := record.NewClock(time.Now, rand.Uint64(), record.DefaultMaxSkew)
 //	rec := record.Record{Key: "mykey1", Version: clock.Next(record.Version{}), Value: []byte("v")}
 //
 // The newest version wins, on each replica alike. Start reading at Record, then Version and Clock.

@@ -18,6 +18,8 @@ import (
 
 	"github.com/docker/go-units"
 	"github.com/peterbourgon/ff/v3"
+
+	"ringkv/gateway/record"
 )
 
 // Bytes is a number of bytes, given as 1MiB, 512KiB or plainly.
@@ -175,6 +177,7 @@ type Flags struct {
 	Replicas                 int
 	Nodes                    List // a fixed ring in place of Consul
 	MaxValue                 Bytes
+	MaxSkew                  time.Duration
 	Trust                    Trust
 	TrustLoopback            bool
 	CertFile, KeyFile        string // for clients that speak HTTPS
@@ -186,6 +189,10 @@ type Flags struct {
 
 // Add adds the flags to fs. addr is where the program listens by default.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
+	fs.DurationVar(&f.MaxSkew, "max-clock-skew", record.DefaultMaxSkew,
+		"maximum clock skew, the same on all nodes and gateways. Nodes reject versions that are "+
+			"further ahead of their clock, and history keeps this margin, 5s at least. Higher "+
+			"values tolerate worse clocks, but let a wrong clock do more harm")
 	f.MaxValue = 8 << 20
 	fs.StringVar(&f.Addr, "addr", addr, "HTTP listen `address`")
 	fs.StringVar(&f.Advertise, "advertise", "",
@@ -223,6 +230,9 @@ func (f *Flags) Check() error {
 	}
 	if f.MaxValue > 64<<20 {
 		errs = append(errs, fmt.Errorf("-max-value %v: want at most 64MiB", &f.MaxValue))
+	}
+	if f.MaxSkew <= 0 {
+		errs = append(errs, fmt.Errorf("-max-clock-skew %v: want more than 0", f.MaxSkew))
 	}
 	if f.LogFormat != "text" && f.LogFormat != "json" {
 		errs = append(errs, fmt.Errorf("-log-format %q: want text or json", f.LogFormat))

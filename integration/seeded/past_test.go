@@ -37,7 +37,7 @@ var pastBugs = []testedBug{
 		"late.After(since)", "late.Before(since)"},
 		"./gateway/past"},
 	{bug{"clocks taken for equal", "gateway/past/merge.go",
-		"since.Add(Skew)", "since"},
+		"since.Add(Margin(u.MaxSkew))", "since"},
 		"./gateway/past"},
 	{bug{"replica that isn't in sync speaks", "gateway/past/merge.go",
 		"a.Same && !slices", "a.Same || !slices"},
@@ -73,7 +73,7 @@ var pastBugs = []testedBug{
 		"same[at.slot] = false", "same[at.slot] = true"},
 		"./node/replica -run TestAValueIsCopied"},
 	{bug{"time answered that hasn't come", "gateway/history/moment.go",
-		"at.Time().After(now.Add(past.Skew))", "now.Add(past.Skew).IsZero()"},
+		"at.Time().After(now.Add(past.Margin(s.MaxSkew)))", "now.Add(past.Skew).IsZero()"},
 		"./gateway/history -run TestAt"},
 }
 

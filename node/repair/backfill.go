@@ -186,7 +186,7 @@ func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *
 	view := b.Replica.View()
 	u := &past.Union{Query: past.Query{Placement: view.Generation(), Most: 1},
 		Replicas: func(slot int) []string { return view.ReplicaSet(slot).Nodes },
-		Answers:  map[string]*past.Answer{}}
+		Answers:  map[string]*past.Answer{}, MaxSkew: b.Replica.Options().MaxSkew}
 	for slot := range slots {
 		u.Query.Slots.Add(slot)
 	}
@@ -218,7 +218,8 @@ func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time
 	time.Time, error,
 ) {
 	same := b.identicalSlots(ctx, slots)
-	all := past.Query{From: record.At(since), To: record.At(b.Replica.Options().Now().Add(past.Skew)),
+	opt := b.Replica.Options()
+	all := past.Query{From: record.At(since), To: record.At(opt.Now().Add(past.Margin(opt.MaxSkew))),
 		Values: true, Largest: maxInlineValue, Most: pageLines}
 	replaced := all
 	replaced.Filter = past.Replaced

@@ -135,7 +135,7 @@ func (r *Replica) Found(ctx context.Context, view *placement.View) error {
 	return r.do(ctx, 0, func(b *batch) wire.Response {
 		for slot, set := range first {
 			if s := b.state(slot); s.mayFound() {
-				b.setState(slot, s.founded(set, r.opt.Now()))
+				b.setState(slot, s.founded(set, r.opt.Now(), r.opt.MaxSkew))
 			}
 		}
 		return yes

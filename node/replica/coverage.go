@@ -54,7 +54,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		if was := before.states[slot].KnownSince(); was.After(since) {
 			since = was // Lines were read before the backfill took effect
 		}
-		if since.After(a.Since) && since.After(q.From.Time().Add(-past.Skew)) {
+		if since.After(a.Since) && since.After(q.From.Time().Add(-past.Margin(r.opt.MaxSkew))) {
 			a.Late[slot] = since
 		}
 	}
@@ -92,7 +92,8 @@ func (r *Replica) Recall(
 		for slot, was := range slots {
 			if s := b.state(slot); s != nil && s.KnownSince().Equal(was) {
 				next := *s
-				// Readers add Skew to a node's coverage, but since already includes that margin.
+				// Readers add a margin to this, although since already includes one. Only Skew may be taken
+				// off in return: a reader's -max-clock-skew may be lower than this node's.
 				next.Copied = Copied{Since: since.Add(-past.Skew).UTC(), Made: made}
 				b.setState(slot, &next)
 			}

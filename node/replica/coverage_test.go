@@ -174,3 +174,35 @@ func TestPastOfAFolder(t *testing.T) {
 		t.Errorf("%d slots are moving, %v, want %d", len(a.Others), err, want)
 	}
 }
+
+// With a larger -max-clock-skew, a node reports the coverage of more slots, since readers add a
+// larger margin to it. A slot of a new cluster is covered early enough to make up for that margin.
+func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		now, v := time.Now(), view(t, "disk-a")
+		r, err := replica.New(newStore(), replica.Options{ID: "a", Disk: "disk-a",
+			MaxSkew: time.Minute, View: func() *placement.View { return v }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = r.Run(t.Context()) }() // ends with the bubble
+		if err := r.Found(t.Context(), v); err != nil {
+			t.Fatal(err)
+		}
+		slot := hashring.SlotOf("k")
+		since := r.State(slot).Since
+		if want := now.Add(-2 * time.Minute); !since.Equal(want) {
+			t.Errorf("a new slot is covered since %v, want %v", since, want)
+		}
+		for after, want := range map[time.Duration]bool{30 * time.Second: true, 90 * time.Second: false} {
+			at := record.At(since.Add(after))
+			a, err := r.Past(t.Context(), past.Query{Key: "k", From: at, To: at, Most: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, late := a.Late[slot]; late != want {
+				t.Errorf("%v after the coverage starts, the slot is late: %t, want %t", after, late, want)
+			}
+		}
+	})
+}

@@ -36,7 +36,7 @@ import (
 type Options struct {
 	ID      string        // this node's id, as replica sets name it
 	Disk    string        // identity of the data directory, as the placement names it
-	MaxSkew time.Duration // how far ahead of this node's clock a new version may be; 5 s
+	MaxSkew time.Duration // -max-clock-skew; default record.DefaultMaxSkew
 	Queue   int           // length of the write queue, beyond which writes are Overloaded; default 4,096
 	Now     func() time.Time
 	Clock   *record.Clock // observes every accepted version; may be nil
@@ -95,7 +95,7 @@ type Replica struct {
 // New returns a replica over st, with the promises that st remembers.
 func New(st store.Store, opt Options) (*Replica, error) {
 	if opt.MaxSkew == 0 {
-		opt.MaxSkew = 5 * time.Second
+		opt.MaxSkew = record.DefaultMaxSkew
 	}
 	if opt.Queue == 0 {
 		opt.Queue = 4096

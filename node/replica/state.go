@@ -84,9 +84,9 @@ func (s *State) mayFound() bool { return s == nil || !s.Founded && s.InSync == n
 // founded is the state of a replica that begins in epoch 0, in sync and empty. Nobody else may take
 // "I know no history" for "there is none". The slot was empty a moment ago, too. So what clients
 // write at once can be undone at once, though clocks differ.
-func (s *State) founded(first *placement.ReplicaSet, now time.Time) *State {
+func (s *State) founded(first *placement.ReplicaSet, now time.Time, maxSkew time.Duration) *State {
 	next := &State{Promised: first, InSync: first, History: []*placement.ReplicaSet{first},
-		Founded: true, Since: now.Add(-2 * past.Skew).UTC()}
+		Founded: true, Since: now.Add(-2 * past.Margin(maxSkew)).UTC()}
 	if s != nil && s.Promised.Epoch > first.Epoch {
 		next.Promised = s.Promised
 		later := slices.DeleteFunc(slices.Clone(s.History), first.Equal)
