@@ -71,7 +71,7 @@ var pastBugs = []testedBug{
 		"./gateway/history -run TestChanged"},
 	{bug{"current values not copied from a replica that is behind", "node/repair/backfill.go",
 		"same[at.slot] = false", "same[at.slot] = true"},
-		"./node/replica -run TestAValueIsCopied"},
+		"./node/repair -run TestAValueIsCopied"},
 	{bug{"time answered that hasn't come", "gateway/history/moment.go",
 		"at.Time().After(now.Add(past.Margin(s.MaxSkew)))", "now.Add(past.Skew).IsZero()"},
 		"./gateway/history -run TestAt"},

@@ -11,11 +11,11 @@ var protocolBugs = []testedBug{
 	// A corrupt or empty copy wins.
 	{bug{"damaged copy answered as absent", "node/replica/report.go",
 		"return record.Record{}, store.ErrCorrupt", "return record.Record{Key: key}, nil"},
-		"./node/replica -run Damage"},
+		"./node/replica ./node/repair -run Damage"},
 	{bug{"slot taken over by its only replica with damage", "node/handoff/handoff.go",
 		"if err == nil && h.lastCopyDamaged(slot, set) {",
 		"if false && h.lastCopyDamaged(slot, set) {"},
-		"./node/replica -run TestSlotDoesNotMoveToItsDamage"},
+		"./node/repair -run TestSlotDoesNotMoveToItsDamage"},
 	{bug{"slot taken for empty since nobody knows of anything", "node/handoff/quorum.go",
 		"return c.nothingLeft(key)", "return true"},
 		"./node/replica ./node/handoff -run TestNodeOnAnotherDisk|TestCompleteWithLostNodes"},
@@ -26,7 +26,7 @@ var protocolBugs = []testedBug{
 	// A former owner drops its copy before every owner has settled.
 	{bug{"slot freed once one replica is in sync", "node/repair/drop.go",
 		"if inSync < len(set.Nodes) {", "if inSync < 1 {"},
-		"./node/replica -run TestMovedSlotsAreFreed"},
+		"./node/repair -run TestMovedSlotsAreFreed"},
 
 	// The ring changes between an acknowledgement and the move.
 	{bug{"key not got before it is used", "node/replica/requests.go",
@@ -184,7 +184,7 @@ var protocolBugs = []testedBug{
 	{bug{"watermark told before all replicas hold what is below it", "node/repair/tombstones.go",
 		"wire.Request{Op: wire.OpFence, Ballot: upTo}); err != nil {",
 		"wire.Request{Op: wire.OpFence, Ballot: upTo}); err != nil && r == nil {"},
-		"./node/replica -run TestNothingIsCollectedUntil"},
+		"./node/repair -run TestNothingIsCollectedUntil"},
 	{bug{"watermark not moved by a handoff", "node/replica/pages.go",
 		"highest = record.Later(highest, p.Watermark)", "_ = p"},
 		"./node/replica -run TestHandoffsBring"},
@@ -193,25 +193,25 @@ var protocolBugs = []testedBug{
 	{bug{"damage replaced under a version that others don't keep to", "node/repair/damage.go",
 		"Op: wire.OpPrepare, ReplicaSet: set, Key: key, Ballot: ballot,",
 		"Op: wire.OpRead, ReplicaSet: set, Key: key,"},
-		"./node/replica -run TestOthersRefuseWhatWasLost"},
+		"./node/repair -run TestOthersRefuseWhatWasLost"},
 	{bug{"damage replaced before a lost promise has passed", "node/repair/damage.go",
 		"time.Since(d.began) < d.r.Options().MaxSkew", "d.began.IsZero()"},
-		"./node/replica -run TestWhatAClockAhead"},
+		"./node/repair -run TestWhatAClockAhead"},
 	{bug{"damage replaced by what one other replica holds", "node/repair/damage.go",
 		"if promised < min(len(set.Nodes)/2+1, len(others)) {", "if promised < 1 {"},
-		"./node/replica -run TestDamageWaitsForAMajority"},
+		"./node/repair -run TestDamageWaitsForAMajority"},
 
 	// A stale node pushes what others have deleted or replaced.
 	{bug{"older record taken over a newer one", "node/replica/upkeep.go",
 		"newer := rec.Version.After(seen.Version)",
 		"newer := rec.Version != seen.Version && !rec.Version.IsZero()"},
-		"./node/replica -run TestCollectionIsCutOff|TestNothingIsCollectedUntil"},
+		"./node/repair -run TestCollectionIsCutOff|TestNothingIsCollectedUntil"},
 	{bug{"tombstone taken for a lack", "node/replica/pages.go",
 		"if held[i] = rec; rec.Version.After(d.Newest.Version) {",
 		`if held[i] = rec; !rec.Exists() {
 			continue
 		} else if rec.Version.After(d.Newest.Version) {`},
-		"./node/replica -run TestReplicasConverge|TestNodeThatWasAway"},
+		"./node/repair -run TestReplicasConverge|TestNodeThatWasAway"},
 
 	// An empty answer of Consul is taken for the truth.
 	{bug{"empty answer believed", "hashring/membership/nodes.go",

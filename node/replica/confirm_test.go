@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
@@ -16,15 +17,15 @@ import (
 func TestReplicasThatStayAreDoneSoon(t *testing.T) {
 	const took = 20 * time.Millisecond // for one answer
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
 		for _, key := range []string{"key1", "key2", "key3"} {
-			s.write(key, s.at(0), "value", "a", "b", "c")
+			s.Write(key, s.At(0), "value", "a", "b", "c")
 		}
 		var mu sync.Mutex
 		var began, ended time.Time
 		slots, ofNew := map[int]bool{}, 0
-		s.interfere(func(from, to string, req *wire.Request) *wire.Response {
+		s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
 			if from != "b" || req.Op != wire.OpHandoff {
 				return nil
 			}
@@ -40,11 +41,11 @@ func TestReplicasThatStayAreDoneSoon(t *testing.T) {
 			time.Sleep(took) // fake time
 			return nil
 		})
-		s.write("key1", s.at(0), "newer", "a", "c")
-		s.move("b", "c", "d")
+		s.Write("key1", s.At(0), "newer", "a", "c")
+		s.Move("b", "c", "d")
 		time.Sleep(10 * time.Second)
-		s.wantHeld("key1", "newer", "b", "c", "d")
-		if _, unsettled := s.houses["b"].Slots(); unsettled != 0 {
+		s.WantHeld("key1", "newer", "b", "c", "d")
+		if _, unsettled := s.Nodes["b"].Slots(); unsettled != 0 {
 			t.Errorf("%d slots aren't in sync", unsettled)
 		}
 		mu.Lock()
@@ -64,12 +65,12 @@ func TestReplicasThatStayAreDoneSoon(t *testing.T) {
 // asks again soon, slot by slot.
 func TestReplicasThatStayWaitForNoLostAnswer(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		s.write("key1", s.at(0), "value", "a", "b", "c")
+		s.Write("key1", s.At(0), "value", "a", "b", "c")
 		var mu sync.Mutex
 		var began time.Time
-		s.interfere(func(from, _ string, req *wire.Request) *wire.Response {
+		s.Interfere(func(from, _ string, req *wire.Request) *wire.Response {
 			if from != "b" || req.Op != wire.OpHandoff {
 				return nil
 			}
@@ -84,9 +85,9 @@ func TestReplicasThatStayWaitForNoLostAnswer(t *testing.T) {
 			}
 			return nil
 		})
-		s.move("b", "c", "d")
+		s.Move("b", "c", "d")
 		time.Sleep(5 * time.Second)
-		if _, unsettled := s.houses["b"].Slots(); unsettled != 0 {
+		if _, unsettled := s.Nodes["b"].Slots(); unsettled != 0 {
 			t.Errorf("%d slots aren't in sync after 5 s", unsettled)
 		}
 	})
@@ -96,31 +97,31 @@ func TestReplicasThatStayWaitForNoLostAnswer(t *testing.T) {
 // sync by then are soon in sync in the later one.
 func TestLaterPlacementDoesNotWaitForAMove(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
 		for i := range 300 {
-			s.write(fmt.Sprint("key", i), s.at(0), "value", "a", "b", "c")
+			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")
 		}
-		s.interfere(func(_, _ string, req *wire.Request) *wire.Response {
+		s.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 			if req.Op == wire.OpCopy {
 				time.Sleep(time.Second) // fake time
 			}
 			return nil
 		})
-		s.move("a", "b", "c", "d")
+		s.Move("a", "b", "c", "d")
 		time.Sleep(time.Minute)
-		d := s.houses["d"]
+		d := s.Nodes["d"]
 		var before []int
 		for slot := range hashring.Slots {
 			if d.SlotState(slot) == "in sync" {
 				before = append(before, slot)
 			}
 		}
-		s.move("a", "b", "d")
+		s.Move("a", "b", "d")
 		time.Sleep(5 * time.Second)
 		moved := 0
 		for _, slot := range before {
-			if s.view.Load().ReplicaSet(slot).Epoch < 2 {
+			if s.View.Load().ReplicaSet(slot).Epoch < 2 {
 				continue
 			}
 			if moved++; d.SlotState(slot) != "in sync" {

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
@@ -39,7 +40,7 @@ func (a *archive) Past(_ context.Context, _ past.Query, counts func(int) store.C
 // placed returns two views. Node d is in the first one only.
 func placed(t *testing.T) (views [2]*placement.View) {
 	t.Helper()
-	doc, err := placement.First(nodesOf("a", "b", "c", "d"), 3, "test")
+	doc, err := placement.First(replicatest.NodesOf("a", "b", "c", "d"), 3, "test")
 	for i := range views {
 		if err == nil {
 			views[i], err = placement.NewView(doc, &placement.Snapshot{})
@@ -47,7 +48,7 @@ func placed(t *testing.T) (views [2]*placement.View) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doc, err = placement.Next(doc, nodesOf("a", "b", "c"), "test")
+		doc, err = placement.Next(doc, replicatest.NodesOf("a", "b", "c"), "test")
 	}
 	return views
 }

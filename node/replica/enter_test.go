@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 )
 
 // later is a replica set after the ones that a joining fixture knows, with these nodes as replicas.
@@ -103,7 +104,7 @@ func TestKeyIsCopiedAgainInEachEpoch(t *testing.T) {
 		})
 		for i, c := range []*placement.ReplicaSet{j.now, later(2, "a", "b", "c")} {
 			version = 10 + i
-			for _, key := range append(neighbours("k", 1), "k") {
+			for _, key := range append(replicatest.Neighbours("k", 1), "k") {
 				if r := j.want(&wire.Request{Op: wire.OpRead, ReplicaSet: c, Key: key},
 					wire.OK); r.Record.Version != ver(version) {
 					t.Errorf("read version %v of %q in generation %d, want %v", r.Record.Version,
@@ -214,7 +215,7 @@ func TestHandoffThatIsOvertakenChangesNothing(t *testing.T) {
 // reaches, and nothing is left out.
 func TestPagesThatEndAtDifferentKeys(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		slot, keys := hashring.SlotOf("k"), neighbours("k", 60)
+		slot, keys := hashring.SlotOf("k"), replicatest.Neighbours("k", 60)
 		// b holds every key but the last, two to a page; c holds newer ones of every third, seven
 		// to a page, and the last
 		held := map[string]map[string]record.Version{"b": {}, "c": {keys[59]: ver(99)}}
@@ -279,7 +280,7 @@ func (j *joining) catchUp(t *testing.T) {
 // watermarks, the slot is gone through once more, so that the one it keeps is true of all keys.
 func TestSlotCatchesUpWithOneWatermarkOnly(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		pages, asked, key := 0, map[string]int{}, neighbours("k", 1)[0]
+		pages, asked, key := 0, map[string]int{}, replicatest.Neighbours("k", 1)[0]
 		j := join(t, newStore(), func(j *joining, node string, req *wire.Request) *wire.Response {
 			resp := pulled(node+"/disk-"+node, j.old,
 				[]*placement.ReplicaSet{j.old, req.ReplicaSet})

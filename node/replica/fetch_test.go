@@ -9,30 +9,31 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/store"
 )
 
 // fill puts a record of each key straight into the stores of these nodes.
-func (s *street) fill(keys []string, value []byte, ids ...string) {
-	s.t.Helper()
+func fill(s *replicatest.Cluster, keys []string, value []byte, ids ...string) {
+	s.T.Helper()
 	var b store.Batch
 	for i, key := range keys {
 		v := record.Version{HLC: 1 << 20, Writer: uint64(i + 1)}
 		b.Records = append(b.Records, record.Record{Key: key, Version: v, Value: value})
 	}
 	for _, id := range ids {
-		if err := s.houses[id].store.(*troubledStore).Store.Apply(b); err != nil {
-			s.t.Fatal(err)
+		if err := s.Nodes[id].Data.Apply(b); err != nil {
+			s.T.Fatal(err)
 		}
 	}
 }
 
 // count counts the requests about the slot of k that nodes send from now on, by who sends them.
-func (s *street) count() (asked func(from string) int) {
+func count(s *replicatest.Cluster) (asked func(from string) int) {
 	var mu sync.Mutex
 	n := map[string]int{}
-	s.interfere(func(from, _ string, req *wire.Request) *wire.Response {
+	s.Interfere(func(from, _ string, req *wire.Request) *wire.Response {
 		if req.Op == wire.OpHandoff || req.Op == wire.OpCopy {
 			mu.Lock()
 			defer mu.Unlock()
@@ -52,16 +53,16 @@ func (s *street) count() (asked func(from string) int) {
 func TestMovesAskForPages(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const pages = 4
-		s := newStreetOf(t, repair.Options{},
+		s := replicatest.NewWithSlots(t, repair.Options{},
 			func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		keys := neighbours("k", pages*wire.MaxPage-1)
-		s.fill(keys, []byte("value"), "a", "b", "c")
-		asked := s.count()
-		s.move("b", "c", "d")
+		keys := replicatest.Neighbours("k", pages*wire.MaxPage-1)
+		fill(s, keys, []byte("value"), "a", "b", "c")
+		asked := count(s)
+		s.Move("b", "c", "d")
 		time.Sleep(15 * time.Second)
-		s.wantSame("b", "c", "d")
-		s.wantHeld(keys[0], "value", "d")
+		s.WantSame("b", "c", "d")
+		s.WantHeld(keys[0], "value", "d")
 		// Each page comes from three replicas, and its values from one, in two lots.
 		if n := asked("d"); n < pages || n > pages*(3+2)+4 {
 			t.Errorf("who joins asked %d times for %d records, want a few times for each page", n,
@@ -78,21 +79,21 @@ func TestMovesAskForPages(t *testing.T) {
 // Values that are too large for one page come one by one.
 func TestLargeValuesAreFetched(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreetOf(t, repair.Options{},
+		s := replicatest.NewWithSlots(t, repair.Options{},
 			func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		keys, value := neighbours("k", 5), bytes.Repeat([]byte("v"), 1<<20)
-		s.fill(keys, value, "a", "b", "c")
-		resp := s.ask("a", &wire.Request{Op: wire.OpCopy, Slot: hashring.SlotOf("k"), Keys: keys})
+		keys, value := replicatest.Neighbours("k", 5), bytes.Repeat([]byte("v"), 1<<20)
+		fill(s, keys, value, "a", "b", "c")
+		resp := s.Ask("a", &wire.Request{Op: wire.OpCopy, Slot: hashring.SlotOf("k"), Keys: keys})
 		if p := resp.Report; p == nil || len(p.Records) != 1 || !p.More ||
 			!bytes.Equal(p.Records[0].Value, value) {
 			t.Fatalf("was answered %v with %d records, want the first one, and that there is more",
 				resp.Status, len(resp.Report.Records))
 		}
-		s.move("b", "c", "d")
+		s.Move("b", "c", "d")
 		time.Sleep(15 * time.Second)
-		s.wantSame("b", "c", "d")
-		s.wantHeld(keys[4], string(value), "d")
+		s.WantSame("b", "c", "d")
+		s.WantHeld(keys[4], string(value), "d")
 	})
 }
 
@@ -100,7 +101,7 @@ func TestLargeValuesAreFetched(t *testing.T) {
 func TestFetch(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)
-		keys := neighbours("k", 3)
+		keys := replicatest.Neighbours("k", 3)
 		for i, key := range keys[:2] {
 			f.want(f.request(wire.OpWrite, key, ver(10+i), key), wire.OK)
 		}
@@ -133,16 +134,16 @@ func TestFetch(t *testing.T) {
 // another digest.
 func TestWhoHoldsTheSameIsToldOfBallots(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreetOf(t, repair.Options{},
+		s := replicatest.NewWithSlots(t, repair.Options{},
 			func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		keys, slot := neighbours("k", 20), hashring.SlotOf("k")
-		s.fill(keys, []byte("value"), "a", "b", "c")
+		keys, slot := replicatest.Neighbours("k", 20), hashring.SlotOf("k")
+		fill(s, keys, []byte("value"), "a", "b", "c")
 		ask := func(id string, digest uint64) *wire.SlotReport {
 			req := &wire.Request{Op: wire.OpHandoff, Slot: slot, HeadOnly: true, Digest: digest}
-			return s.ask(id, req).Report
+			return s.Ask(id, req).Report
 		}
-		same := s.houses["b"].store.Digest(slot)
+		same := s.Nodes["b"].Data.Digest(slot)
 		if p := ask("a", same); !p.Same || len(p.Records) != 0 || p.More {
 			t.Errorf("who holds the same is told %+v", p)
 		}
@@ -150,26 +151,26 @@ func TestWhoHoldsTheSameIsToldOfBallots(t *testing.T) {
 			t.Errorf("who holds something else is told of %d records, same: %v", len(p.Records),
 				p.Same)
 		}
-		ballot := s.at(0)
+		ballot := s.At(0)
 		for _, id := range []string{"a", "c"} {
-			s.want(id, &wire.Request{Op: wire.OpPrepare, Key: keys[7], Ballot: ballot}, wire.OK)
+			s.Want(id, &wire.Request{Op: wire.OpPrepare, Key: keys[7], Ballot: ballot}, wire.OK)
 		}
 		if p := ask("a", same); !p.Same || len(p.Records) != 1 || p.Records[0].Ballot != ballot {
 			t.Errorf("who holds the same, but for a ballot, is told %+v", p)
 		}
-		s.move("b", "c", "d") // b learns of the ballot
+		s.Move("b", "c", "d") // b learns of the ballot
 		time.Sleep(15 * time.Second)
 		for _, id := range []string{"b", "d"} {
-			if rec, _, err := s.houses[id].store.Get(keys[7]); err != nil || rec.Ballot != ballot ||
+			if rec, _, err := s.Nodes[id].Data.Get(keys[7]); err != nil || rec.Ballot != ballot ||
 				string(rec.Value) != "value" {
 				t.Errorf("%s holds %+v, %v, want the value and the ballot", id, rec, err)
 			}
 		}
-		watermark := s.at(0)
+		watermark := s.At(0)
 		for _, op := range []wire.Op{wire.OpFence, wire.OpCollect} {
-			s.want("b", &wire.Request{Op: op, Slot: slot, Ballot: watermark}, wire.OK)
+			s.Want("b", &wire.Request{Op: op, Slot: slot, Ballot: watermark}, wire.OK)
 		}
-		same = s.houses["b"].store.Digest(slot)
+		same = s.Nodes["b"].Data.Digest(slot)
 		for digest, want := range map[uint64]bool{same: false,
 			same + store.Fingerprint("", watermark, true): true} {
 			if p := ask("b", digest); p.Same != want {

@@ -118,16 +118,6 @@ func start(t *testing.T, st *troubledStore, learn bool) *fixture {
 	return f
 }
 
-// neighbours returns n other keys of the slot that key is in, sorted.
-func neighbours(key string, n int) (keys []string) {
-	for i := 0; len(keys) < n; i++ {
-		if other := fmt.Sprintf("key%07d", i); hashring.SlotOf(other) == hashring.SlotOf(key) {
-			keys = append(keys, other)
-		}
-	}
-	return keys
-}
-
 func ver(ms int) record.Version { return record.Version{HLC: uint64(ms) << 11, Writer: 1} }
 
 func (f *fixture) replicas(key string) *placement.ReplicaSet {

@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/store"
 )
@@ -209,19 +210,19 @@ func TestAcceptedInOneEpochIsNotAcceptedInAnother(t *testing.T) {
 // moment unknown.
 func TestNothingIsKnownFromBeforeARepair(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", onDisk)
+		s := replicatest.New(t, repair.Options{}, "a", "b", replicatest.OnDisk)
 		time.Sleep(10 * time.Second) // fake time
-		lost, key := s.at(0), "key7"
-		s.write(key, s.at(time.Second), "older", "a", "b", onDisk)
-		s.write(key, lost, "value-7.", onDisk)
-		s.kill(onDisk)
-		s.damage(onDisk, "value-7.", func(at []byte) { at[2] ^= 4 })
-		s.start(onDisk)
+		lost, key := s.At(0), "key7"
+		s.Write(key, s.At(time.Second), "older", "a", "b", replicatest.OnDisk)
+		s.Write(key, lost, "value-7.", replicatest.OnDisk)
+		s.Kill(replicatest.OnDisk)
+		s.Damage(replicatest.OnDisk, "value-7.", func(at []byte) { at[2] ^= 4 })
+		s.Start(replicatest.OnDisk)
 		time.Sleep(2 * time.Minute)
-		s.wantHeld(key, "older", "a", "b", onDisk)
-		s.write(key, s.at(0), "newer", "a", "b", onDisk)
-		again := s.record(key, lost, "value-7.")
-		resp := s.ask(onDisk, &wire.Request{Op: wire.OpWrite, Key: key, Record: again})
+		s.WantHeld(key, "older", "a", "b", replicatest.OnDisk)
+		s.Write(key, s.At(0), "newer", "a", "b", replicatest.OnDisk)
+		again := s.Record(key, lost, "value-7.")
+		resp := s.Ask(replicatest.OnDisk, &wire.Request{Op: wire.OpWrite, Key: key, Record: again})
 		if resp.Status != wire.Rejected || resp.EverHeld != unknown {
 			t.Errorf("the write that was lost: %v, had %d, want it rejected, had %d", resp.Status,
 				resp.EverHeld, unknown)

@@ -15,6 +15,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/handoff"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
@@ -65,29 +66,22 @@ type joining struct {
 	views    atomic.Pointer[placement.View]
 }
 
-func nodesOf(ids ...string) (nodes []placement.Node) {
-	for _, id := range ids {
-		nodes = append(nodes, placement.Node{ID: id, Weight: 1, Disk: "disk-" + id})
-	}
-	return nodes
-}
-
 // An answerer answers in the place of another node, or returns nil if the node is down.
 type answerer func(j *joining, node string, req *wire.Request) *wire.Response
 
 // join runs a over st, without its background part. more nodes may pass beside a, b, c and d.
 func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joining {
 	t.Helper()
-	first, err := placement.First(nodesOf("b", "c", "d"), 3, "test")
+	first, err := placement.First(replicatest.NodesOf("b", "c", "d"), 3, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := placement.Next(first, nodesOf("a", "b", "c"), "test")
+	doc, err := placement.Next(first, replicatest.NodesOf("a", "b", "c"), "test")
 	if err != nil {
 		t.Fatal(err)
 	}
 	snap := &placement.Snapshot{}
-	for _, n := range nodesOf(append([]string{"a", "b", "c", "d"}, more...)...) {
+	for _, n := range replicatest.NodesOf(append([]string{"a", "b", "c", "d"}, more...)...) {
 		snap.Members = append(snap.Members, placement.Member{
 			Member: hashring.Member{ID: n.ID, Weight: 1}, Disk: n.Disk, Addr: n.ID + ":1"})
 	}
@@ -247,7 +241,7 @@ func TestCatchingUpGoesOnWithWhatCame(t *testing.T) {
 		const keys, room = 40, 3
 		var recs []record.Record
 		slot := hashring.SlotOf("k")
-		for i, key := range neighbours("k", keys) {
+		for i, key := range replicatest.Neighbours("k", keys) {
 			recs = append(recs, record.Record{Key: key, Version: ver(10 + i), Value: []byte(key)})
 		}
 		fetched := 0
@@ -345,7 +339,7 @@ func TestFullDiskHoldsUpAMoveAndNotItsRequests(t *testing.T) {
 			return well(j, node, req)
 		})
 		j.want(j.read(j.now), wire.OK)
-		next, err := placement.Next(j.view.Document(), nodesOf("a", "c", "d"), "test")
+		next, err := placement.Next(j.view.Document(), replicatest.NodesOf("a", "c", "d"), "test")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/store"
 )
 
@@ -257,7 +258,7 @@ func TestWatermarkStandsForTombstones(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		st := newStore()
 		stand(t, st, ver(30), ver(30))
-		keys := neighbours("k", 4)
+		keys := replicatest.Neighbours("k", 4)
 		slotted := func(i int) record.Record {
 			return record.Record{Key: keys[i], Version: ver(10 * (i + 1)), Deleted: i != 1,
 				Value: []byte{}}
@@ -284,7 +285,7 @@ func TestWatermarkStandsForTombstones(t *testing.T) {
 // Ballots and fences of the earlier replica set hold in the next one, whether a key is copied alone
 // or with its slot.
 func TestHandoffsBringBallotsFencesAndCollectedTombstones(t *testing.T) {
-	other := neighbours("k", 1)[0]
+	other := replicatest.Neighbours("k", 1)[0]
 	answer := func(j *joining, node string, req *wire.Request) *wire.Response {
 		resp := pulled(node+"/disk-"+node, j.old, []*placement.ReplicaSet{j.old, req.ReplicaSet})
 		if req.Key == "" && req.Slot != hashring.SlotOf("k") {
@@ -387,6 +388,40 @@ func TestHeadsAfterACompareAndSetComeFromMemory(t *testing.T) {
 		}
 		if got, err := f.Stored("k", false); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("Stored = %+v, %v, want %+v", got, err, want)
+		}
+	})
+}
+
+// A replica takes a watermark only if it has fenced the slot, and fences only while in sync.
+func TestWatermarkNeedsAFence(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.want(f.request(wire.OpWrite, "k", ver(10), ""), wire.OK)
+		slot, set := hashring.SlotOf("k"), f.replicas("k")
+		f.want(&wire.Request{Op: wire.OpCollect, ReplicaSet: set, Slot: slot, Ballot: ver(20)},
+			wire.BadRequest)
+		next := later(1, "a", "b", "x")
+		f.want(&wire.Request{Op: wire.OpFence, ReplicaSet: next, Slot: slot, Ballot: ver(20)},
+			wire.NotReady)
+		f.want(&wire.Request{Op: wire.OpFence, ReplicaSet: set, Slot: slot,
+			Ballot: record.Version{HLC: 1 << 63}}, wire.TooFarAhead)
+		page := f.want(&wire.Request{Op: wire.OpFence, ReplicaSet: set, Slot: slot,
+			Ballot: ver(20)}, wire.OK).Report
+		if len(page.Records) != 1 || page.Fence != ver(20) || !page.Watermark.IsZero() {
+			t.Errorf("fenced: %+v, want the record and the fence", page)
+		}
+		f.want(f.request(wire.OpWrite, "k", ver(15), "late"), wire.Rejected)
+		f.want(&wire.Request{Op: wire.OpCollect, ReplicaSet: set, Slot: slot, Ballot: ver(20)},
+			wire.OK)
+		f.want(&wire.Request{Op: wire.OpHandoff, ReplicaSet: next, Slot: slot}, wire.OK)
+		for _, op := range []wire.Op{wire.OpFence, wire.OpCollect, wire.OpRepair} {
+			req := &wire.Request{Op: op, ReplicaSet: set, Slot: slot, Ballot: ver(20)}
+			if op == wire.OpRepair {
+				req.Key, req.Record = "k", record.Record{Key: "k", Version: ver(30)}
+			}
+			f.want(req, wire.OldEpoch)
+			req.ReplicaSet = next
+			f.want(req, wire.NotReady) // not in sync
 		}
 	})
 }

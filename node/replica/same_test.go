@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 )
@@ -17,30 +18,30 @@ import (
 // isn't deleted, though it's below the watermark that all have.
 func TestWhoHoldsTheSameLosesNothingBelowTheWatermark(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreetOf(t, repair.Options{},
+		s := replicatest.NewWithSlots(t, repair.Options{},
 			func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		keys, slot := neighbours("k", 20), hashring.SlotOf("k")
-		s.fill(keys, []byte("value"), "a", "b", "c")
-		watermark := s.at(0)
+		keys, slot := replicatest.Neighbours("k", 20), hashring.SlotOf("k")
+		fill(s, keys, []byte("value"), "a", "b", "c")
+		watermark := s.At(0)
 		for _, op := range []wire.Op{wire.OpFence, wire.OpCollect} {
 			for _, id := range []string{"a", "b", "c"} {
-				s.want(id, &wire.Request{Op: op, Slot: slot, Ballot: watermark}, wire.OK)
+				s.Want(id, &wire.Request{Op: op, Slot: slot, Ballot: watermark}, wire.OK)
 			}
 		}
-		ballot := s.at(-time.Second)
+		ballot := s.At(-time.Second)
 		for _, id := range []string{"a", "c"} {
-			s.want(id, &wire.Request{Op: wire.OpPrepare, Key: keys[7], Ballot: ballot}, wire.OK)
+			s.Want(id, &wire.Request{Op: wire.OpPrepare, Key: keys[7], Ballot: ballot}, wire.OK)
 		}
-		s.move("b", "c", "d")
+		s.Move("b", "c", "d")
 		time.Sleep(15 * time.Second)
-		if rec, _, err := s.houses["b"].store.Get(keys[7]); err != nil || rec.Ballot != ballot {
+		if rec, _, err := s.Nodes["b"].Data.Get(keys[7]); err != nil || rec.Ballot != ballot {
 			t.Errorf("b holds %+v, %v, want the ballot", rec, err)
 		}
 		for _, key := range keys {
-			s.wantHeld(key, "value", "b", "c", "d")
+			s.WantHeld(key, "value", "b", "c", "d")
 		}
-		if _, unsettled := s.houses["b"].Slots(); unsettled != 0 {
+		if _, unsettled := s.Nodes["b"].Slots(); unsettled != 0 {
 			t.Errorf("%d slots aren't in sync", unsettled)
 		}
 	})

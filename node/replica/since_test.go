@@ -7,17 +7,18 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
-// state returns how a node stands to the slot of k, as its store has it.
-func (s *street) state(id string) (state replica.State) {
-	s.t.Helper()
-	text := s.houses[id].store.SlotState(hashring.SlotOf("k"))
+// slotState returns how a node stands to the slot of k, as its store has it.
+func slotState(s *replicatest.Cluster, id string) (state replica.State) {
+	s.T.Helper()
+	text := s.Nodes[id].Data.SlotState(hashring.SlotOf("k"))
 	if err := json.Unmarshal(text, &state); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	return state
 }
@@ -26,41 +27,41 @@ func (s *street) state(id string) (state replica.State) {
 // what keys were. A restart is no break, nor that another replica changes.
 func TestSinceIsWhenAReplicaGotInSync(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		wantSince := func(id string, want time.Time) {
 			t.Helper()
-			if got := s.state(id).Since; got.Sub(want).Abs() > 5*time.Second {
+			if got := slotState(s, id).Since; got.Sub(want).Abs() > 5*time.Second {
 				t.Errorf("%s is in sync since %v, want %v", id, got, want)
 			}
 		}
 		began := time.Now().Add(-2 * past.Skew) // the slot was empty then, too
 		time.Sleep(time.Minute)
-		s.write("k", s.at(0), "v", "a", "b", "c")
-		s.kill("a")
-		s.start("a")
+		s.Write("k", s.At(0), "v", "a", "b", "c")
+		s.Kill("a")
+		s.Start("a")
 		time.Sleep(time.Minute)
 		moved := time.Now()
-		s.move("a", "b", "d")
+		s.Move("a", "b", "d")
 		time.Sleep(time.Minute)
 		wantSince("a", began)
 		wantSince("b", began)
 		wantSince("d", moved)
-		if got := s.state("c"); !got.Since.IsZero() || got.Dropped.Sub(moved).Abs() > time.Minute {
+		if got := slotState(s, "c"); !got.Since.IsZero() || got.Dropped.Sub(moved).Abs() > time.Minute {
 			t.Errorf("c, which has dropped the slot at about %v, notes %+v", moved, got)
 		}
-		dropped := s.state("c").Dropped
+		dropped := slotState(s, "c").Dropped
 
-		s.kill("b") // misses that it is no replica for a while
-		s.move("a", "c", "d")
+		s.Kill("b") // misses that it is no replica for a while
+		s.Move("a", "c", "d")
 		time.Sleep(time.Minute)
 		back := time.Now()
-		s.move("a", "b", "d")
-		s.start("b")
+		s.Move("a", "b", "d")
+		s.Start("b")
 		time.Sleep(time.Minute)
 		wantSince("a", began)
 		wantSince("b", back)
 		wantSince("d", moved)
-		if got := s.state("c").Dropped; !got.After(dropped) {
+		if got := slotState(s, "c").Dropped; !got.After(dropped) {
 			t.Errorf("c has dropped the slot again, and notes %v, as before", got)
 		}
 	})
@@ -69,24 +70,24 @@ func TestSinceIsWhenAReplicaGotInSync(t *testing.T) {
 // An older program leaves out the times when it stores a state. They begin with the next start.
 func TestSinceBeginsAfterAnUpdate(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
 		time.Sleep(time.Minute)
-		s.kill("a")
-		state := s.state("a")
+		s.Kill("a")
+		state := slotState(s, "a")
 		state.Since = time.Time{}
 		text, err := json.Marshal(state)
 		if err != nil {
 			t.Fatal(err)
 		}
 		slot := hashring.SlotOf("k")
-		if err := s.houses["a"].store.Apply(store.Batch{
+		if err := s.Nodes["a"].Data.Apply(store.Batch{
 			Slots: []store.SlotState{{Slot: slot, State: text}}}); err != nil {
 			t.Fatal(err)
 		}
-		s.start("a")
+		s.Start("a")
 		started := time.Now()
 		time.Sleep(time.Minute)
-		if got := s.state("a").Since; !got.Equal(started) {
+		if got := slotState(s, "a").Since; !got.Equal(started) {
 			t.Errorf("a is in sync since %v, want %v", got, started)
 		}
 	})
@@ -96,13 +97,13 @@ func TestSinceBeginsAfterAnUpdate(t *testing.T) {
 // it has missed.
 func TestSinceBeginsAnewOnTheLastReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
 		for _, left := range [][]string{{"a", "b"}, {"a"}} {
 			time.Sleep(time.Minute)
-			before := s.state("a").Since
-			s.move(left...)
+			before := slotState(s, "a").Since
+			s.Move(left...)
 			time.Sleep(time.Minute)
-			if got := s.state("a").Since; got.Equal(before) != (len(left) == 2) {
+			if got := slotState(s, "a").Since; got.Equal(before) != (len(left) == 2) {
 				t.Errorf("%v are left: a is in sync since %v, was since %v", left, got, before)
 			}
 		}
@@ -113,42 +114,42 @@ func TestSinceBeginsAnewOnTheLastReplica(t *testing.T) {
 // was deleted meanwhile.
 func TestCopiesCountUntilASlotMoves(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s, slot := newStreet(t, repair.Options{}, "a", "b", "c", "d"), hashring.SlotOf("k")
+		s, slot := replicatest.New(t, repair.Options{}, "a", "b", "c", "d"), hashring.SlotOf("k")
 		time.Sleep(time.Minute) // fake time
 		began := time.Now()
 		since := began.Add(-time.Hour)
 		recall := func(id string, was time.Time) {
 			t.Helper()
 			slots := map[int]time.Time{slot: was}
-			if err := s.houses[id].Recall(t.Context(), slots, since, began); err != nil {
+			if err := s.Nodes[id].Recall(t.Context(), slots, since, began); err != nil {
 				t.Fatal(err)
 			}
 		}
 		want := func(id string, want time.Time) {
 			t.Helper()
-			state := s.state(id)
+			state := slotState(s, id)
 			if got := state.KnownSince(); got.Sub(want).Abs() > 2*time.Minute {
 				t.Errorf("%s knows the past since %v, want %v", id, got, want)
 			}
 		}
 		recall("a", since) // was another time, so the slot has moved
 		for _, id := range []string{"b", "c"} {
-			state := s.state(id)
+			state := slotState(s, id)
 			recall(id, state.Since)
 		}
-		s.kill("b")
-		s.start("b")
-		s.move("a", "b", "d")
+		s.Kill("b")
+		s.Start("b")
+		s.Move("a", "b", "d")
 		time.Sleep(time.Minute)
 		want("a", began)
 		want("b", since)
 		want("c", time.Time{})
 
-		s.kill("b") // misses that it is no replica for a while
-		s.move("a", "c", "d")
+		s.Kill("b") // misses that it is no replica for a while
+		s.Move("a", "c", "d")
 		time.Sleep(time.Minute)
-		s.move("a", "b", "d")
-		s.start("b")
+		s.Move("a", "b", "d")
+		s.Start("b")
 		time.Sleep(time.Minute)
 		want("b", time.Now())
 	})

@@ -13,14 +13,15 @@ import (
 	"ringkv/gateway/usage"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
-// A census compares the sums of a street's nodes with what was written.
+// A census compares the sums of a cluster's nodes with what was written.
 type census struct {
-	*street
+	*replicatest.Cluster
 	values map[string]string
 	hlc    uint64
 }
@@ -28,13 +29,13 @@ type census struct {
 // put stores a value on all replicas of its key, except for those named. "" is a tombstone.
 func (c *census) put(key, value string, except ...string) {
 	c.hlc++
-	rec := c.record(key, record.Version{HLC: c.hlc, Writer: 1}, value)
-	for _, r := range c.view.Load().Replicas(hashring.SlotOf(key)) {
+	rec := c.Record(key, record.Version{HLC: c.hlc, Writer: 1}, value)
+	for _, r := range c.View.Load().Replicas(hashring.SlotOf(key)) {
 		if strings.Contains(strings.Join(except, " "), r.ID) {
 			continue
 		}
-		if err := c.houses[r.ID].store.Apply(store.Batch{Records: []record.Record{rec}}); err != nil {
-			c.t.Fatal(err)
+		if err := c.Nodes[r.ID].Data.Apply(store.Batch{Records: []record.Record{rec}}); err != nil {
+			c.T.Fatal(err)
 		}
 	}
 	if c.values[key] = value; value == "" {
@@ -44,20 +45,20 @@ func (c *census) put(key, value string, except ...string) {
 
 // scan returns the sums below "app/", nil if a range doesn't count, and how many ranges there were.
 func (c *census) scan() (sums map[string][2]int64, ranges int) {
-	scan := usage.NewNodes(c.view.Load,
+	scan := usage.NewNodes(c.View.Load,
 		func(_ context.Context, m placement.Member, q usage.Query) (*usage.Answer, error) {
-			if !c.houses[m.ID].up {
+			if !c.Nodes[m.ID].Up {
 				return nil, errors.New("it is down")
 			}
 			sent, err := usage.ParseQuery(q.Parameters())
 			if err != nil {
 				return nil, err
 			}
-			return c.houses[m.ID].Usage(sent)
+			return c.Nodes[m.ID].Usage(sent)
 		}).Scan("app/")
 	sums = map[string][2]int64{}
 	for after := ""; ranges == 0 || after != ""; ranges++ {
-		a := scan.Next(c.t.Context(), after)
+		a := scan.Next(c.T.Context(), after)
 		if a == nil {
 			return nil, ranges
 		}
@@ -70,7 +71,7 @@ func (c *census) scan() (sums map[string][2]int64, ranges int) {
 }
 
 func (c *census) wantSums(when string) (ranges int) {
-	c.t.Helper()
+	c.T.Helper()
 	want := map[string][2]int64{}
 	for key, value := range c.values {
 		if rest, ok := strings.CutPrefix(key, "app/"); ok {
@@ -80,29 +81,29 @@ func (c *census) wantSums(when string) (ranges int) {
 	}
 	got, ranges := c.scan()
 	if got == nil || !maps.Equal(got, want) {
-		c.t.Errorf("%s: %d folders, want %d; app/ has %v, want %v; app/0/ has %v, want %v", when,
+		c.T.Errorf("%s: %d folders, want %d; app/ has %v, want %v; app/0/ has %v, want %v", when,
 			len(got), len(want), got["app/"], want["app/"], got["app/0/"], want["app/0/"])
 	}
 	return ranges
 }
 
 func (c *census) wantNoSums(when string) {
-	c.t.Helper()
+	c.T.Helper()
 	if got, _ := c.scan(); got != nil {
-		c.t.Errorf("%s: the sums count", when)
+		c.T.Errorf("%s: the sums count", when)
 	}
 }
 
 func TestUsageIsRightOrRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		c := &census{street: newStreet(t, repair.Options{}, "a", "b", "c", "d"),
+		c := &census{Cluster: replicatest.New(t, repair.Options{}, "a", "b", "c", "d"),
 			values: map[string]string{}}
 		time.Sleep(10 * time.Second) // fake time
 		var keys []string
 		for i := 0; len(keys) < 2500; i++ { // long names of folders make several ranges
 			folder := []string{"", "0/", fmt.Sprint(i, strings.Repeat("x", 1000), "/")}[min(i%20, 2)]
 			for try := 0; ; try++ {
-				if key := fmt.Sprint("app/", folder, i, "-", try); c.only(hashring.SlotOf(key)) {
+				if key := fmt.Sprint("app/", folder, i, "-", try); c.Only(hashring.SlotOf(key)) {
 					keys = append(keys, key)
 					break
 				}
@@ -131,13 +132,13 @@ func TestUsageIsRightOrRefused(t *testing.T) {
 			c.put(key, "repaired")
 		}
 
-		c.move("a", "b", "c", "d")
+		c.Move("a", "b", "c", "d")
 		c.wantNoSums("slots move")
 		time.Sleep(5 * time.Minute)
 		c.wantSums("four nodes")
-		c.kill("b")
+		c.Kill("b")
 		c.wantSums("one is down")
-		c.kill("c")
+		c.Kill("c")
 		c.wantNoSums("two are down")
 	})
 }
@@ -151,20 +152,19 @@ func (s unsized) List(prefix, after string, fn func(store.Listed) bool) error {
 
 func TestUsageReadsSizesThatTheIndexLacks(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		c := &census{street: newStreet(t, repair.Options{}, "a", "b", "c"), values: map[string]string{}}
+		c := &census{Cluster: replicatest.New(t, repair.Options{}, "a", "b", "c"),
+			values: map[string]string{}}
 		time.Sleep(10 * time.Second) // fake time
 		for i := range 300 {
 			c.put(fmt.Sprint("app/", []string{"", "0/", "1/"}[i%3], i), strings.Repeat("v", i))
 		}
-		for id, h := range c.houses {
-			r, err := replica.New(unsized{h.store},
-				replica.Options{ID: id, Disk: "disk-" + id, View: c.view.Load, Only: c.only})
+		for id, h := range c.Nodes {
+			r, err := replica.New(unsized{h.Data},
+				replica.Options{ID: id, Disk: "disk-" + id, View: c.View.Load, Only: c.Only})
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.mu.Lock()
-			h.Replica = r
-			c.mu.Unlock()
+			c.SetReplica(id, r)
 		}
 		c.wantSums("no size is known")
 	})

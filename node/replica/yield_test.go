@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
@@ -16,12 +17,12 @@ import (
 // those behind it have their turn all the same.
 func TestSilentReplicasHoldUpOneSlot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
-		s.write("k", s.at(0), "value", "a", "b", "c")
+		s.Write("k", s.At(0), "value", "a", "b", "c")
 		var mu sync.Mutex
 		turns := map[int]bool{}
-		s.interfere(func(from, to string, req *wire.Request) *wire.Response {
+		s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
 			switch {
 			case from != "d" || req.Op != wire.OpHandoff:
 			case to == "c":
@@ -33,19 +34,19 @@ func TestSilentReplicasHoldUpOneSlot(t *testing.T) {
 			}
 			return nil
 		})
-		s.move("a", "b", "d")
+		s.Move("a", "b", "d")
 		time.Sleep(15 * time.Second)
-		owned, unsettled := s.houses["d"].Slots()
+		owned, unsettled := s.Nodes["d"].Slots()
 		mu.Lock()
 		if unsettled != owned || owned < 10 || len(turns) != owned {
 			t.Errorf("%d of %d slots had their turn, want all of many; %d aren't in sync",
 				len(turns), owned, unsettled)
 		}
 		mu.Unlock()
-		s.interfere(nil)
+		s.Interfere(nil)
 		time.Sleep(45 * time.Second)
-		s.wantHeld("k", "value", "d")
-		if _, unsettled := s.houses["d"].Slots(); unsettled != 0 {
+		s.WantHeld("k", "value", "d")
+		if _, unsettled := s.Nodes["d"].Slots(); unsettled != 0 {
 			t.Errorf("%d slots aren't in sync after all", unsettled)
 		}
 	})
@@ -63,13 +64,13 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 		{3 * wire.MaxPage / 2, 100, func(pause time.Duration) bool { return pause >= 4*took }},
 	} {
 		bubble(t, func(t *testing.T) {
-			s := newStreetOf(t, repair.Options{},
+			s := replicatest.NewWithSlots(t, repair.Options{},
 				func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
 			time.Sleep(10 * time.Second) // fake time
-			s.fill(neighbours("k", c.keys), bytes.Repeat([]byte("v"), c.bytes), "a", "b", "c")
+			fill(s, replicatest.Neighbours("k", c.keys), bytes.Repeat([]byte("v"), c.bytes), "a", "b", "c")
 			var mu sync.Mutex
 			var began []time.Time
-			s.interfere(func(_, _ string, req *wire.Request) *wire.Response {
+			s.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 				if req.Op == wire.OpCopy {
 					mu.Lock()
 					began = append(began, time.Now())
@@ -78,9 +79,9 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 				}
 				return nil
 			})
-			s.move("b", "c", "d")
+			s.Move("b", "c", "d")
 			time.Sleep(15 * time.Second)
-			s.wantSame("b", "c", "d")
+			s.WantSame("b", "c", "d")
 			mu.Lock()
 			defer mu.Unlock()
 			if len(began) < 3 {
@@ -100,14 +101,14 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 // network, and each request for values takes busy besides. It also returns the number of the latter.
 func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies int) {
 	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c", "d")
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
 		for i := range 300 {
-			s.write(fmt.Sprint("key", i), s.at(0), "value", "a", "b", "c")
+			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")
 		}
 		var mu sync.Mutex
 		var first, last time.Time
-		s.interfere(func(from, _ string, req *wire.Request) *wire.Response {
+		s.Interfere(func(from, _ string, req *wire.Request) *wire.Response {
 			if time.Sleep(network); from != "d" || req.Op != wire.OpCopy {
 				return nil
 			}
@@ -119,9 +120,9 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 			}
 			return nil
 		})
-		s.move("a", "b", "d")
+		s.Move("a", "b", "d")
 		time.Sleep(15 * time.Second)
-		s.wantSame("a", "b", "d")
+		s.WantSame("a", "b", "d")
 		mu.Lock()
 		defer mu.Unlock()
 		took = last.Sub(first)

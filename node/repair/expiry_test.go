@@ -1,37 +1,40 @@
-package replica_test
+package repair_test
 
 import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
+	"ringkv/node/replica"
 )
 
-// A caller is how the coordinator in a node reaches the nodes of a street.
-type caller struct{ *door }
+// A caller is how the coordinator in a node reaches the nodes of a cluster.
+type caller struct{ replica.Peers }
 
 func (caller) Silent(string) bool { return false }
 
-// expire lets all nodes of a street delete expired keys until the test ends, and returns the
+// expire lets all nodes of a cluster delete expired keys until the test ends, and returns the
 // coordinator of one of them.
-func (s *street) expire(ids ...string) *coordinator.Coordinator {
-	s.t.Helper()
+func expire(s *replicatest.Cluster, ids ...string) *coordinator.Coordinator {
+	s.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	s.t.Cleanup(func() { cancel(); running.Wait() })
+	s.T.Cleanup(func() { cancel(); running.Wait() })
 	var last *coordinator.Coordinator
 	for _, id := range ids {
-		h := s.houses[id]
-		co, err := coordinator.New(s.view.Load, caller{&door{s, id}}, h.clock,
+		h := s.Nodes[id]
+		co, err := coordinator.New(s.View.Load, caller{s.Peers(id)}, h.Clock,
 			coordinator.Options{Self: id})
 		if err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		running.Go(func() { _ = repair.Expire(ctx, h.Replica, co) })
 		last = co
@@ -45,9 +48,9 @@ func expiring(key, value string, after time.Duration) record.Record {
 }
 
 func TestExpiredKeysAreDeleted(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{}, "a", "b", "c")
-		co := s.expire("a", "b", "c")
+	synctest.Test(t, func(t *testing.T) {
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
+		co := expire(s, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
 		put := func(rec record.Record) {
 			t.Helper()
@@ -61,68 +64,68 @@ func TestExpiredKeysAreDeleted(t *testing.T) {
 		time.Sleep(29 * time.Second)
 		put(expiring("key1", "v", 30*time.Second))          // the same value, renewed
 		put(record.Record{Key: "key2", Value: []byte("v")}) // for good
-		s.wantHeld("k", "v", "a", "b", "c")
+		s.WantHeld("k", "v", "a", "b", "c")
 		time.Sleep(3 * time.Second)
-		s.wantHeld("k", "", "a", "b", "c")
-		s.wantHeld("key", "", "a", "b", "c")
-		s.wantHeld("key1", "v", "a", "b", "c")
+		s.WantHeld("k", "", "a", "b", "c")
+		s.WantHeld("key", "", "a", "b", "c")
+		s.WantHeld("key1", "v", "a", "b", "c")
 		time.Sleep(time.Minute)
-		s.wantHeld("key1", "", "a", "b", "c")
-		s.wantHeld("key2", "v", "a", "b", "c")
+		s.WantHeld("key1", "", "a", "b", "c")
+		s.WantHeld("key2", "v", "a", "b", "c")
 	})
 }
 
 // The first replica of a key is down, or has missed the write: the next one deletes the key.
 func TestEachReplicaDeletesExpiredKeys(t *testing.T) {
 	for _, down := range []bool{true, false} {
-		bubble(t, func(t *testing.T) {
-			s := newStreet(t, repair.Options{Every: time.Hour}, "a", "b", "c")
+		synctest.Test(t, func(t *testing.T) {
+			s := replicatest.New(t, repair.Options{Every: time.Hour}, "a", "b", "c")
 			time.Sleep(10 * time.Second) // fake time
 			var ids []string
-			for _, replica := range s.view.Load().Replicas(hashring.SlotOf("k")) {
+			for _, replica := range s.View.Load().Replicas(hashring.SlotOf("k")) {
 				ids = append(ids, replica.ID)
 			}
-			s.expire(ids[1:]...)
+			expire(s, ids[1:]...)
 			rec := expiring("k", "v", 10*time.Second)
-			rec.Version = s.at(0)
+			rec.Version = s.At(0)
 			for _, id := range ids[1:] {
-				s.want(id, &wire.Request{Op: wire.OpWrite, Key: "k", Record: rec}, wire.OK)
+				s.Want(id, &wire.Request{Op: wire.OpWrite, Key: "k", Record: rec}, wire.OK)
 			}
 			if down {
-				s.kill(ids[0])
+				s.Kill(ids[0])
 			}
 			time.Sleep(12 * time.Second)
 			if !down {
-				s.wantHeld("k", "v", ids[1:]...)
+				s.WantHeld("k", "v", ids[1:]...)
 				time.Sleep(5 * time.Second)
 			}
-			s.wantHeld("k", "", ids[1:]...)
+			s.WantHeld("k", "", ids[1:]...)
 		})
 	}
 }
 
 // The first replica has missed that a client renewed the key: it may not touch the key.
 func TestRenewedKeyStays(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newStreet(t, repair.Options{Every: time.Hour}, "a", "b", "c")
+	synctest.Test(t, func(t *testing.T) {
+		s := replicatest.New(t, repair.Options{Every: time.Hour}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
-		replicas := s.view.Load().Replicas(hashring.SlotOf("k"))
+		replicas := s.View.Load().Replicas(hashring.SlotOf("k"))
 		first, second, third := replicas[0].ID, replicas[1].ID, replicas[2].ID
 		store := func(value string, after time.Duration, ids ...string) {
 			rec := expiring("k", value, after)
-			rec.Version = s.at(0)
+			rec.Version = s.At(0)
 			for _, id := range ids {
-				s.want(id, &wire.Request{Op: wire.OpWrite, Key: "k", Record: rec}, wire.OK)
+				s.Want(id, &wire.Request{Op: wire.OpWrite, Key: "k", Record: rec}, wire.OK)
 			}
 		}
 		store("v", 10*time.Second, first, second, third)
 		time.Sleep(5 * time.Second)
 		store("renewed", time.Hour, second, third)
-		s.expire(first)
-		before, _ := s.houses[second].Store().Head("k")
+		expire(s, first)
+		before, _ := s.Nodes[second].Store().Head("k")
 		time.Sleep(20 * time.Second)
-		s.wantHeld("k", "renewed", second, third)
-		if after, _ := s.houses[second].Store().Head("k"); after.Version != before.Version {
+		s.WantHeld("k", "renewed", second, third)
+		if after, _ := s.Nodes[second].Store().Head("k"); after.Version != before.Version {
 			t.Errorf("the key was written again: version %v, before %v", after.Version, before.Version)
 		}
 	})

@@ -1,4 +1,4 @@
-package replica_test
+package repair_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/history"
@@ -16,12 +17,13 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
-// An era is a street whose replicas are replaced, one after the other, and what its keys were.
+// An era is a cluster whose replicas are replaced, one after the other, and what its keys were.
 type era struct {
-	*street
+	*replicatest.Cluster
 	rng    *rand.Rand
 	in     []string // the replicas
 	out    string
@@ -39,11 +41,12 @@ type event struct {
 }
 
 func newEra(t *testing.T, seed uint64, hurry bool) *era {
-	e := &era{street: newStreet(t, repair.Options{CollectAfter: time.Minute}, "a", "b", "c", "d"),
+	cluster := replicatest.New(t, repair.Options{CollectAfter: time.Minute}, "a", "b", "c", "d")
+	e := &era{Cluster: cluster,
 		in: []string{"a", "b", "c"}, out: "d", rng: rand.New(rand.NewPCG(seed, 1)), hurry: hurry,
 		events: map[string][]event{}, stops: map[string]func(){}}
 	e.past = e.nodes("")
-	for id := range e.houses {
+	for id := range e.Nodes {
 		e.copyPast(id)
 	}
 	t.Cleanup(func() {
@@ -56,12 +59,10 @@ func newEra(t *testing.T, seed uint64, hurry bool) *era {
 
 // nodes returns what asks all nodes but one.
 func (e *era) nodes(but string) *history.Nodes {
-	return &history.Nodes{View: e.view.Load, Timeout: 10 * time.Second, Random: rand.Float64,
+	return &history.Nodes{View: e.View.Load, Timeout: 10 * time.Second, Random: rand.Float64,
 		Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
-			e.mu.Lock()
-			h, up := e.houses[m.ID].Replica, e.houses[m.ID].up
-			e.mu.Unlock()
-			if !up || m.ID == but {
+			h := e.Running(m.ID)
+			if h == nil || m.ID == but {
 				return nil, errors.New("is down")
 			}
 			return h.Past(ctx, q)
@@ -71,7 +72,7 @@ func (e *era) nodes(but string) *history.Nodes {
 // copyPast lets a node copy old values from others.
 func (e *era) copyPast(id string) {
 	others := e.nodes(id)
-	e.run(id, &repair.Backfill{Replica: e.houses[id].Replica, History: 7 * 24 * time.Hour,
+	e.run(id, &repair.Backfill{Replica: e.Nodes[id].Replica, History: 7 * 24 * time.Hour,
 		Ask: others.Ask, Changes: others.Changes})
 }
 
@@ -89,21 +90,21 @@ func (e *era) step() {
 	switch n := e.rng.IntN(20); {
 	case (n == 0 || n > 17 && e.hurry) && e.down == "":
 		e.in[0], e.out = e.out, e.in[0]
-		e.move(e.in...)
+		e.Move(e.in...)
 		e.moves++
 		if !e.hurry {
 			time.Sleep(time.Minute)
 		}
 	case n < 3:
-		if err := e.houses[e.in[0]].store.Compact(e.t.Context()); err != nil {
-			e.t.Fatal(err)
+		if err := e.Nodes[e.in[0]].Data.Compact(e.T.Context()); err != nil {
+			e.T.Fatal(err)
 		}
 	case n == 3 && e.hurry && e.down == "":
 		e.down = e.in[0]
 		e.stops[e.down]()
-		e.kill(e.down)
+		e.Kill(e.down)
 	case n < 6 && e.down != "":
-		e.start(e.down)
+		e.Start(e.down)
 		e.copyPast(e.down)
 		e.down = ""
 	default:
@@ -126,8 +127,8 @@ func (e *era) change() {
 			to = append(to, id)
 		}
 	}
-	v := e.at(-time.Millisecond)
-	e.write(key, v, value, to...)
+	v := e.At(-time.Millisecond)
+	e.Write(key, v, value, to...)
 	e.events[key] = append(e.events[key], event{v, value})
 }
 
@@ -135,7 +136,7 @@ func (e *era) change() {
 func (e *era) compare(since time.Time) (wrong string, err error) {
 	key := fmt.Sprint("key", e.rng.IntN(20))
 	at := record.At(since.Add(time.Duration(e.rng.Int64N(int64(time.Since(since))))))
-	lines, _, err := e.past.Changes(e.t.Context(), past.Query{Key: key, From: at, To: at, Values: true,
+	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: key, From: at, To: at, Values: true,
 		Most: 1})
 	if err != nil {
 		return "", err
@@ -159,7 +160,7 @@ func (e *era) compare(since time.Time) (wrong string, err error) {
 // they come too fast for that, or nodes are down, there may be an error, and no wrong answer.
 func TestThePastOutlivesReplicas(t *testing.T) {
 	for seed := range uint64(2) {
-		bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			e, refused := newEra(t, seed, seed%2 == 1), 0
 			time.Sleep(time.Minute) // fake time
 			began := time.Now()
@@ -181,7 +182,7 @@ func TestThePastOutlivesReplicas(t *testing.T) {
 // Node d takes c's place. It copies all that a and b know, though a says late what that is, and
 // though both remove their oldest files meanwhile. Until then it counts as busy.
 func TestThePastIsCopiedInTheEnd(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		for range 50 {
 			time.Sleep(time.Second) // fake time
@@ -191,7 +192,7 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 		var oldest atomic.Pointer[time.Time]
 		oldest.Store(new(time.Now().Add(-40 * time.Second)))
 		others := e.nodes("d")
-		d := &repair.Backfill{Replica: e.houses["d"].Replica, History: time.Hour,
+		d := &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour,
 			Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
 				if m.ID == "a" && silent.Load() {
 					return nil, errors.New("is busy")
@@ -214,14 +215,14 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 		e.run("d", d)
 		began := time.Now()
 		e.in = []string{"a", "b", "d"}
-		e.move(e.in...)
+		e.Move(e.in...)
 		time.Sleep(10 * time.Second)
 		if !d.Busy() {
 			t.Error("d isn't busy, though a hasn't said what it knows")
 		}
 		silent.Store(false)
 		time.Sleep(15 * time.Second)
-		if since := e.houses["d"].PastSince(); d.Busy() || !since.Before(began) {
+		if since := e.Nodes["d"].PastSince(); d.Busy() || !since.Before(began) {
 			t.Errorf("25 s after %v, d knows the past since %v, and busy is %v", began,
 				since, d.Busy())
 		}
@@ -231,13 +232,13 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 // A replica that is down holds nobody up who has the past from the others. That goes on for long if
 // -rebalance-after is 0.
 func TestThePastWaitsForNobodyInVain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(2 * time.Minute) // fake time
 		e.stops["b"]()
-		e.kill("b")
+		e.Kill("b")
 		e.stops["a"]()
-		a := &repair.Backfill{Replica: e.houses["a"].Replica, History: time.Hour, Ask: e.nodes("a").Ask}
+		a := &repair.Backfill{Replica: e.Nodes["a"].Replica, History: time.Hour, Ask: e.nodes("a").Ask}
 		e.run("a", a)
 		if time.Sleep(time.Minute); a.Busy() {
 			t.Error("a waits for b, though b knows no more than c")
@@ -249,7 +250,7 @@ func TestThePastWaitsForNobodyInVain(t *testing.T) {
 func (e *era) replaceC() map[string]bool {
 	others, sent := e.nodes("d"), map[string]bool{}
 	e.stops["d"]()
-	e.run("d", &repair.Backfill{Replica: e.houses["d"].Replica, History: time.Hour, Ask: others.Ask,
+	e.run("d", &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour, Ask: others.Ask,
 		Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 			lines, next, err := others.Changes(ctx, q)
 			for _, l := range lines {
@@ -257,7 +258,7 @@ func (e *era) replaceC() map[string]bool {
 			}
 			return lines, next, err
 		}})
-	e.move("a", "b", "d")
+	e.Move("a", "b", "d")
 	time.Sleep(5 * time.Second) // fake time
 	e.stops["d"]()
 	return sent
@@ -265,13 +266,13 @@ func (e *era) replaceC() map[string]bool {
 
 // A new replica has the current values already, so it is sent only keys that had others.
 func TestUnchangedKeysAreNotCopiedTwice(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(time.Minute) // fake time
 		for i := range 20 {
-			e.write(fmt.Sprint("key", i), e.at(time.Second), "first", "a", "b", "c")
+			e.Write(fmt.Sprint("key", i), e.At(time.Second), "first", "a", "b", "c")
 		}
-		e.write("key7", e.at(0), "second", "a", "b", "c")
+		e.Write("key7", e.At(0), "second", "a", "b", "c")
 		time.Sleep(time.Minute)
 		if sent := e.replaceC(); len(sent) != 1 || !sent["key7"] {
 			t.Errorf("d was sent %v, want key7 alone", sent)
@@ -282,16 +283,16 @@ func TestUnchangedKeysAreNotCopiedTwice(t *testing.T) {
 // a knows only the first value of k, b and d only the second. Each is a current record, and d needs
 // the first all the same: else b and d would be a majority that has never heard of it.
 func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(time.Minute) // fake time
-		first := e.at(time.Second)
-		e.write("k", first, "first", "a", "c")
-		e.write("k", e.at(0), "second", "b", "c")
-		e.interfere(func(from, to string, req *wire.Request) *wire.Response {
+		first := e.At(time.Second)
+		e.Write("k", first, "first", "a", "c")
+		e.Write("k", e.At(0), "second", "b", "c")
+		e.Interfere(func(from, to string, req *wire.Request) *wire.Response {
 			if from == "a" && req.Op == wire.OpHandoff { // as if the second had come after its survey
 				return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{
-					Node: to + "/disk-" + to, InSync: e.view.Load().History(req.Slot)[0]}}
+					Node: to + "/disk-" + to, InSync: e.View.Load().History(req.Slot)[0]}}
 			}
 			if to == "a" && (req.Op == wire.OpRepair || req.Op == wire.OpHandoff) { // a stays behind
 				return &wire.Response{Status: wire.Overloaded}
@@ -299,9 +300,9 @@ func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
 			return nil
 		})
 		e.replaceC()
-		e.wantHeld("k", "first", "a")
-		a, err := e.houses["d"].Past(t.Context(), past.Query{Key: "k", From: first, To: first,
-			Most: 1, Placement: e.view.Load().Generation()})
+		e.WantHeld("k", "first", "a")
+		a, err := e.Nodes["d"].Past(t.Context(), past.Query{Key: "k", From: first, To: first,
+			Most: 1, Placement: e.View.Load().Generation()})
 		if err != nil || len(a.Lines) != 1 || a.Lines[0].Version != first {
 			t.Errorf("d says that k was %+v, %v, want the first value", a, err)
 		}
