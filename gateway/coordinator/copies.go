@@ -121,7 +121,9 @@ func (s *listRound) answering(set *placement.ReplicaSet) (n int) {
 // node was in sync, if any was. Each earlier replica set from there on needs a majority, or all of
 // its members that weren't given up. A slot that nobody holds begins empty once somebody was given
 // up and all others answer.
-func (s *listRound) handoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
+func (s *listRound) handoffBlocked(slot int, base uint64, held bool) (
+	blocked bool, missing []string,
+) {
 	history, givenUp := s.view.History(slot), false
 	for i, set := range history {
 		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {

@@ -71,7 +71,7 @@ const (
 	listReads  = 32                    // concurrent single-key reads of one list
 	listLate   = 20 * time.Millisecond // minimum wait before a list proceeds without slow nodes
 	listSlow   = 5 * listLate          // wait before a list hedges to nodes that fail their checks
-	listValue  = 4 << 10               // largest value that is included when its key had to be read anyway
+	listValue  = 4 << 10               // largest value included if its key was read anyway
 	pageValues = 256 << 10             // a page ends once its values total this many bytes
 )
 

@@ -97,7 +97,7 @@ type found struct {
 	record    record.Record
 	value     bool           // record includes its value
 	accepted  []string       // replicas that have accepted exactly this version, in this epoch
-	copied    bool           // some replicas hold it as a copy, perhaps below a ballot of an earlier epoch
+	copied    bool           // others hold a copy, perhaps below a ballot of an earlier epoch
 	collected bool           // all replicas know that the key is deleted
 	ballot    record.Version // the ballot that the replicas promised
 }

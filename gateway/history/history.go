@@ -208,7 +208,8 @@ func fail(o *httpapi.Outcome, detail string) error {
 // refuseConsulKey returns an error for a key that is stored in Consul, and so has no history.
 func (s *server) refuseConsulKey(key string) error {
 	if s.InConsul(key) {
-		return fail(httpapi.NotSupported, "this key is stored in Consul (-consul-keys), which has no history")
+		return fail(httpapi.NotSupported,
+			"this key is stored in Consul (-consul-keys), which has no history")
 	}
 	return nil
 }

@@ -169,7 +169,7 @@ type Held uint8
 const (
 	HeldUnknown  Held = iota // the node can't tell
 	HeldAccepted             // the node accepted the write in this epoch, as if it had said OK
-	HeldNever                // the node never held the write, never will, and promised no ballot above it
+	HeldNever                // never held, now or later, and no ballot above it was promised
 )
 
 // NoType stands in lists for no type. Older nodes leave out all types there.
@@ -181,7 +181,7 @@ type SlotReport struct {
 	InSync    *placement.ReplicaSet   // latest epoch in which the node was in sync; nil if none
 	Fence     record.Version          // the node rejects versions up to this one in the slot
 	Watermark record.Version          // a missing key counts as deleted at this version
-	Same      bool                    // the request's Digest matches, so only records with ballots follow
+	Same      bool                    // Request.Digest matches: only records with ballots follow
 	Promised  []*placement.ReplicaSet // epochs promised since InSync, oldest first
 	Records   []record.Record         // sorted by key; at most one if Key was given
 	More      bool                    // more keys follow the last of Records

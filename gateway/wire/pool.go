@@ -30,7 +30,7 @@ type PoolOptions struct {
 	DialTimeout time.Duration                                            // with handshake; 300 ms
 	Logger      *slog.Logger                                             // default: no logging
 	Registerer  prometheus.Registerer                                    // for one Pool only
-	Limits      *limits.Set                                              // where limits are declared; may be nil
+	Limits      *limits.Set                                              // may be nil
 
 	yield func() // runtime.Gosched; tests slow it down to imitate a saturated program
 }

@@ -26,7 +26,7 @@ const (
 	silentFor      = time.Second            // how long a node stays silent after the last sign of it
 	pingEvery      = 250 * time.Millisecond // ping interval while the node is silent
 	pingWatches    = time.Second            // ping interval while the node holds watches: see watches.go
-	muteAfter      = 2 * time.Second        // the connection is closed if no byte follows a ping this long
+	muteAfter      = 2 * time.Second        // silence after a ping that closes the connection
 )
 
 var errMute = errors.New("the node answered nothing, not even a ping, for 2 s")

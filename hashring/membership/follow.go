@@ -28,7 +28,7 @@ type Query[T any] func(ctx context.Context, q Question) (answer T, index uint64,
 
 // The pace of a follower.
 const (
-	waitTime    = 30 * time.Second       // wait of one blocking query: bounds the cost of a missed wake-up
+	waitTime    = 30 * time.Second       // per blocking query; bounds the cost of a missed wake-up
 	callSlack   = 10 * time.Second       // what a call may take beyond its wait
 	resyncEvery = 60 * time.Second       // approximate interval of full, non-blocking reads
 	backoffBase = 100 * time.Millisecond // longest wait after the first error

@@ -278,7 +278,10 @@ func TestNodesThatAreAliveStayKnown(t *testing.T) {
 			c := new(cluster)
 			n := newNodes(c.probe, c.isBroken, quiet().Log)
 			n.take(c.say("a b c d e"))
-			run(t, func(ctx context.Context) error { poll.Every(ctx, probeEvery, nil, n.probeSuspects); return nil })
+			run(t, func(ctx context.Context) error {
+				poll.Every(ctx, probeEvery, nil, n.probeSuspects)
+				return nil
+			})
 			for range 30 {
 				c.mu.Lock()
 				c.broken = set(some(""))

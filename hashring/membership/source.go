@@ -93,7 +93,10 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		func(ctx context.Context) error {
 			return follow(ctx, documents.follower, document, documents.take, documents.confirmed)
 		},
-		func(ctx context.Context) error { poll.Every(ctx, probeEvery, nil, nodes.probeSuspects); return nil },
+		func(ctx context.Context) error {
+			poll.Every(ctx, probeEvery, nil, nodes.probeSuspects)
+			return nil
+		},
 	)
 	return s, nil
 }
@@ -118,7 +121,10 @@ func FromList(list []string, o Options) (*Source, error) {
 	s.Problem = func() error { return nil }
 	s.Trouble = s.Problem
 	s.parts = append(s.parts, func(ctx context.Context) error {
-		poll.Every(ctx, probeEvery, nil, func(ctx context.Context) { nodes.probeSuspects(ctx); nodes.Touch() })
+		poll.Every(ctx, probeEvery, nil, func(ctx context.Context) {
+			nodes.probeSuspects(ctx)
+			nodes.Touch()
+		})
 		return nil
 	})
 	return s, nil

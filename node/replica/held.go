@@ -65,7 +65,7 @@ const (
 // recent remembers which versions the keys stored last have had, so that a refusal can say whether
 // the write was ever held. Only the committer may use it.
 type recent struct {
-	young, old map[string]*versions // two generations of equal capacity; old is dropped when young is full
+	young, old map[string]*versions // equal in capacity; old is dropped when young is full
 }
 
 // versions are all those of one key above since that were held here, the newest last. They are of

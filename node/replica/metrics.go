@@ -14,7 +14,7 @@ type Metrics struct {
 	dropped, collected                 prometheus.Counter
 	repaired                           *prometheus.CounterVec
 	behind                             prometheus.Gauge
-	compared                           atomic.Int64 // end of the last anti-entropy round, in Unix nanoseconds
+	compared                           atomic.Int64 // last anti-entropy round, in Unix nanoseconds
 }
 
 // NewMetrics registers the replica's metrics, unless reg is nil.
