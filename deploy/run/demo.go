@@ -24,7 +24,7 @@ const (
 
 	// The tour deletes this key and restores it. The demo creates it, because the undo command has
 	// to name a time at which the key existed, and is printed before the user has written anything.
-	sampleKey, sampleValue = "app/db/host", "db1.example.com"
+	sampleKey, sampleValue = "app/db/host", "db1.internal"
 )
 
 // isolateDemo separates the demo from `make run` and from the user's own clusters: it gets its own

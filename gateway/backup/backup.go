@@ -68,7 +68,3 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 	r.Handle(http.MethodPost, "/import", s.serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
-
-func fail(o *httpapi.Outcome, detail string) error {
-	return &httpapi.Problem{Outcome: o, Detail: detail}
-}

@@ -51,7 +51,7 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 	add func(record.Record) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return fail(httpapi.BadRequest, "the query is not valid: "+err.Error())
+		return httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
 	}
 	if err := httpapi.RequireHTTP11(r); err != nil {
 		return err
@@ -93,8 +93,9 @@ func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coord
 }
 
 // errHidden names no key: Consul, too, keeps the names from those who can't read them.
-var errHidden = fail(httpapi.Forbidden, "this token can't read all of these keys, and a part of them "+
-	"could pass for the whole: send one that can, or name a prefix below which this one can")
+var errHidden = httpapi.Forbidden.WithDetail(
+	"this token can't read all of these keys, and a part of them " +
+		"could pass for the whole: send one that can, or name a prefix below which this one can")
 
 type exporter struct {
 	*server

@@ -87,7 +87,7 @@ const base64Warning = `,"warning":"all values look like base64, and were taken a
 	`with ?replace"`
 
 func tooLarge(limit int64) error {
-	return fail(httpapi.ValueTooLarge, fmt.Sprintf("this is more than %d bytes: send fewer lines "+
+	return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf("this is more than %d bytes: send fewer lines "+
 		"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", limit))
 }
 
@@ -103,7 +103,7 @@ func (s *server) unpack(file []byte, limit int64) ([]byte, error) {
 	}
 	size, err := copyText(io.Discard)
 	if err != nil {
-		return nil, fail(httpapi.BadRequest, "read the file: "+err.Error()+
+		return nil, httpapi.BadRequest.WithDetail("read the file: " + err.Error() +
 			" (curl sends a file unchanged with --data-binary, but not with -d)")
 	} else if size > limit {
 		return nil, tooLarge(limit)
@@ -123,7 +123,7 @@ func isSet(query url.Values, name string) (bool, error) {
 	}
 	set, err := strconv.ParseBool(query.Get(name))
 	if err != nil {
-		return false, fail(httpapi.BadRequest, name+" is true or false")
+		return false, httpapi.BadRequest.WithDetail(name + " is true or false")
 	}
 	return set, nil
 }
@@ -181,7 +181,7 @@ func (b *batch) store(ctx context.Context, text []byte) {
 	}
 	if err := survey.Err; err != nil {
 		if _, refused := err.(*httpapi.Problem); !refused {
-			err = fail(httpapi.BadRequest, err.Error())
+			err = httpapi.BadRequest.WithDetail(err.Error())
 		}
 		b.fail(parsed{index: survey.Keys, line: survey.ErrLine,
 			Record: record.Record{Key: survey.ErrKey}}, err)
@@ -214,7 +214,7 @@ func (b *batch) store(ctx context.Context, text []byte) {
 	_ = writes.Wait() // the writes report their errors through fail
 }
 
-var errDisconnected = fail(httpapi.BadRequest, "the client has closed the connection: keep it "+
+var errDisconnected = httpapi.BadRequest.WithDetail("the client has closed the connection: keep it " +
 	"open until the answer has come")
 
 // A parsed line waits to be written.
@@ -281,15 +281,15 @@ func (b *batch) check(rec *record.Record) (err error) {
 	switch { // /v1/txn takes keys that /kv/ doesn't
 	case len(rec.Key) > httpapi.MaxKey:
 		rec.Key = ""
-		return fail(httpapi.KeyTooLong, "a key has at most 1024 bytes")
+		return httpapi.KeyTooLong.WithDetail("a key has at most 1024 bytes")
 	case !utf8.ValidString(rec.Key):
 		rec.Key = ""
-		return fail(httpapi.BadKey, "a key is valid UTF-8")
+		return httpapi.BadKey.WithDetail("a key is valid UTF-8")
 	case b.inConsul(rec.Key):
-		return fail(httpapi.NotSupported, "this key is kept in Consul: see -consul-keys. "+
+		return httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
 			"Import it with consul kv import, and leave it out here")
 	case int64(len(rec.Value)) > b.values.MaxValue:
-		return fail(httpapi.ValueTooLarge, fmt.Sprintf(
+		return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf(
 			"the value has %d bytes, and this server takes %d: see -max-value",
 			len(rec.Value), b.values.MaxValue))
 	}

@@ -96,7 +96,7 @@ b     up     zb    1       10000  4.0 GiB  9.0 GiB    v1.2.3
 c     up     zc    1       -      -        -          -
 d     up     zd    1       10000  4.0 GiB  90.0 GiB   v1.2.3
 
-Data moves, as d joined: 75 % done, about 51 seconds left.
+Rebalancing because d joined: 75 % done, about 51 seconds left.
 
 To do:
   b has only 9.0 GiB of its disk free:

@@ -35,7 +35,7 @@ func (s *Status) Text() string {
 	_, _ = io.WriteString(table, rows.String()) // a Builder takes everything
 	_ = table.Flush()
 	if s.Move != nil {
-		fmt.Fprintf(b, "\nData moves, as %s: %.0f %% done", s.Move.Why, 100*s.Move.Progress)
+		fmt.Fprintf(b, "\nRebalancing because %s: %.0f %% done", s.Move.Why, 100*s.Move.Progress)
 		if left := s.Left(); left > 0 {
 			text := units.HumanDuration(max(left.Round(time.Second), time.Second))
 			fmt.Fprintf(b, ", about %s left", strings.TrimPrefix(text, "About "))

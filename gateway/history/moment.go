@@ -13,22 +13,24 @@ import (
 	"ringkv/gateway/record"
 )
 
-// parseMoment reads a TIME: a date and a time with its zone, Unix seconds, or a version.
-func parseMoment(text string) (record.Version, error) {
+// parsePointInTime parses a TIME: a date and time with a zone, Unix seconds, or a version. It
+// refuses a time that is further in the future than clock skew explains.
+func (s *server) parsePointInTime(text string) (record.Version, error) {
 	at, err := record.ParseVersion(text)
 	if err != nil {
 		t, err := parseTime(text)
 		if errors.Is(err, moment.ErrSyntax) || errors.Is(err, moment.ErrNoZone) {
-			return at, fail(httpapi.BadRequest, "this is no time: name one with its zone, such as "+
-				"2026-12-24T14:05:00Z or 2026-12-24T15:05:00%2B01:00, Unix seconds, or a version")
+			return at, httpapi.BadRequest.WithDetail(
+				"this is no time: name one with its zone, such as " +
+					"2026-12-24T14:05:00Z or 2026-12-24T15:05:00%2B01:00, Unix seconds, or a version")
 		} else if err != nil {
-			return at, fail(httpapi.BadRequest, err.Error())
+			return at, httpapi.BadRequest.WithDetail(err.Error())
 		}
 		at = record.At(t)
 	}
-	if now := time.Now(); at.Time().After(now.Add(past.Skew)) {
-		return at, fail(httpapi.BadRequest, "this time hasn't come yet: here it is "+
-			now.UTC().Format(time.RFC3339)+", in Unix seconds "+strconv.FormatInt(now.Unix(), 10))
+	if now := time.Now(); at.Time().After(now.Add(past.Margin(s.MaxSkew))) {
+		return at, httpapi.BadRequest.WithDetail("this time hasn't come yet: here it is " +
+			now.UTC().Format(time.RFC3339) + ", in Unix seconds " + strconv.FormatInt(now.Unix(), 10))
 	}
 	return at, nil
 }
@@ -45,9 +47,9 @@ func parseTime(text string) (time.Time, error) {
 	return t, err
 }
 
-// decoded returns a part of a path as it was meant. Consul's clients encode their address once
-// more: a %2B in it comes as %252B.
-func decoded(part string) string {
+// unescapeTwice decodes a path segment. Consul's clients escape their address a second time, so a
+// %2B in it arrives as %252B.
+func unescapeTwice(part string) string {
 	for range 2 {
 		if text, err := url.PathUnescape(part); err == nil {
 			part = text

@@ -21,6 +21,7 @@ import (
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/page"
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/traffic"
 	"ringkv/integration/browser"
@@ -220,8 +221,8 @@ func readsMessages(u *user) {
 	u.await(`all('#changes').join().includes('No key has had this name since')`)
 	u.await(`!document.querySelector('#token').checkVisibility()`)
 	for want, err := range map[string]error{
-		"too old to serve history":                           &httpapi.Problem{Outcome: httpapi.NotFound},
-		"t load the history: " + new(history.TooOld).Error(): &history.TooOld{},
+		"too old to serve history":                        &httpapi.Problem{Outcome: httpapi.NotFound},
+		"t load the history: " + new(past.TooOld).Error(): &past.TooOld{},
 		"t load the history: too few replicas": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable,
 			Detail: "too few replicas answer"},
 	} {

@@ -20,6 +20,8 @@ import (
 
 	"github.com/docker/go-units"
 	"github.com/peterbourgon/ff/v3"
+
+	"ringkv/gateway/record"
 )
 
 // Bytes is a flag value for a size, written as 1MiB, 512KiB or a plain number of bytes.
@@ -192,6 +194,7 @@ type Flags struct {
 	Replicas                 int
 	Nodes                    List // static membership; empty if Consul is used
 	MaxValue                 Bytes
+	MaxSkew                  time.Duration
 	Trust                    Trust
 	TrustLoopback            bool
 	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
@@ -199,11 +202,17 @@ type Flags struct {
 	LogFormat                string
 
 	Warnings []string // messages about flags that have no effect, logged at start-up
+
+	added bool // Add was called. Flags that are filled by hand need no MaxSkew
 }
 
 // Add defines the flags in fs. addr is the default listen address.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
-	f.MaxValue = 8 << 20
+	fs.DurationVar(&f.MaxSkew, "max-clock-skew", record.DefaultMaxSkew,
+		"maximum clock skew, the same on all nodes and gateways. Nodes reject versions that are "+
+			"further ahead of their clock, and history keeps this margin, 5s at least. Higher "+
+			"values tolerate worse clocks, but let a wrong clock do more harm")
+	f.MaxValue, f.added = 8<<20, true
 	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
 	fs.StringVar(&f.Advertise, "advertise", "",
 		"`host:port` that is registered in Consul, and at which others reach this program. "+
@@ -249,6 +258,9 @@ func (f *Flags) Check() error {
 	}
 	if f.MaxValue > 64<<20 {
 		errs = append(errs, fmt.Errorf("-max-value %v: want at most 64MiB", &f.MaxValue))
+	}
+	if f.added && f.MaxSkew <= 0 {
+		errs = append(errs, fmt.Errorf("-max-clock-skew %v: want more than 0", f.MaxSkew))
 	}
 	if f.LogFormat != "text" && f.LogFormat != "json" {
 		errs = append(errs, fmt.Errorf("-log-format %q: want text or json", f.LogFormat))

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -24,15 +26,15 @@ const (
 
 // Nodes queries the nodes of a cluster for their sums. It is safe for concurrent use.
 type Nodes struct {
-	view    func() *placement.View
-	query   func(context.Context, placement.Member, Query) (*Answer, error)
-	running chan struct{} // a semaphore, with an element for each range in progress
+	view  func() *placement.View
+	query func(context.Context, placement.Member, Query) (*Answer, error)
+	turns *semaphore.Weighted // enforces maxConcurrentRanges
 }
 
 // NewNodes returns Nodes for the members of view, which returns nil while no placement is known.
 func NewNodes(view func() *placement.View,
 	query func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
-	return &Nodes{view, query, make(chan struct{}, maxConcurrentRanges)}
+	return &Nodes{view, query, semaphore.NewWeighted(maxConcurrentRanges)}
 }
 
 // A Scan goes through the keys of one prefix, range by range. It is for one goroutine.
@@ -52,12 +54,10 @@ func (n *Nodes) Scan(prefix string) *Scan {
 // holds, so none is older than what was acknowledged before the call. It returns nil if the nodes
 // can't show that. Then the caller reads some keys itself, and may call Next for those after them.
 func (s *Scan) Next(ctx context.Context, after string) *Answer {
-	select {
-	case s.nodes.running <- struct{}{}:
-		defer func() { <-s.nodes.running }()
-	case <-ctx.Done():
+	if s.nodes.turns.Acquire(ctx, 1) != nil {
 		return nil
 	}
+	defer s.nodes.turns.Release(1)
 	for range attempts {
 		view := s.nodes.view()
 		if view == nil {

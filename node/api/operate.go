@@ -21,8 +21,8 @@ type Operator interface {
 // fromHere refuses requests from other machines than the node's own. -destroy has no say in that.
 func fromHere(_ http.ResponseWriter, r *http.Request) error {
 	if !httpapi.FromLoopback(r) {
-		return fail(httpapi.Forbidden, "only the node's own machine may ask this, at a loopback "+
-			"address and not through a proxy: use kvnode leave and kvnode remove there, or in its "+
+		return httpapi.Forbidden.WithDetail("only the node's own machine may ask this, at a loopback " +
+			"address and not through a proxy: use kvnode leave and kvnode remove there, or in its " +
 			"container")
 	}
 	return nil
@@ -53,7 +53,7 @@ func (n *Node) lost(w http.ResponseWriter, r *http.Request) error {
 	const most = 64
 	nodes, write := r.URL.Query()["node"], r.Method == http.MethodPost
 	if len(nodes) == 0 || len(nodes) > most || slices.Contains(nodes, "") {
-		return fail(httpapi.BadRequest, "name the nodes, 64 at most: "+
+		return httpapi.BadRequest.WithDetail("name the nodes, 64 at most: " +
 			"/lost?node=node-x&node=node-y. GET says what would be lost, POST removes them")
 	}
 	if n.Operator == nil {
@@ -99,12 +99,12 @@ const (
 func (n *Node) destroy(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case n.MayDestroy != Any && n.MayDestroy != Loopback:
-		return fail(httpapi.NotFound, "this node was started with -destroy off")
+		return httpapi.NotFound.WithDetail("this node was started with -destroy off")
 	case n.MayDestroy == Loopback && !httpapi.FromLoopback(r):
-		return fail(httpapi.Forbidden,
+		return httpapi.Forbidden.WithDetail(
 			"only the node's own machine may destroy it, and not through a proxy: see -destroy")
 	case r.Method != http.MethodPost && !httpapi.TypedByHand(r):
-		return fail(httpapi.Forbidden,
+		return httpapi.Forbidden.WithDetail(
 			"a web page may have sent this GET: ask for localhost with curl, or use POST")
 	}
 	n.Log.Warn("killed by request", "from", r.RemoteAddr)

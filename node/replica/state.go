@@ -22,36 +22,37 @@ import (
 // An older program ignores members that it doesn't know. So a new kind of promise needs a new format
 // of segments, which such a program doesn't open.
 type State struct {
-	Promised *placement.ReplicaSet `json:"promised"`          // the latest: others are refused
-	InSync   *placement.ReplicaSet `json:"in_sync,omitempty"` // the latest that it caught up with
+	Promised *placement.ReplicaSet `json:"promised"`          // latest set; earlier ones are refused
+	InSync   *placement.ReplicaSet `json:"in_sync,omitempty"` // latest set that the node caught up with
 	// History is what was promised since InSync, oldest first, Promised included: its members may
 	// have acknowledged something.
 	History []*placement.ReplicaSet `json:"history"`
-	Founded bool                    `json:"founded,omitempty"` // it began with the slot empty
+	Founded bool                    `json:"founded,omitempty"` // the node began with the slot empty
 	// Fence is a version: this node refuses writes at or below it.
 	Fence record.Version `json:"fence,omitzero"`
 	// Watermark is a version at or below Fence. All replicas hold what there is up to it, so a
 	// missing key counts as deleted. Example: the watermark is 50 and there is no record of k, so k
 	// was deleted at 50 or earlier.
 	Watermark record.Version `json:"gc_watermark,omitzero"`
-	// Since is when this node got in sync, if it was a replica ever since, up to InSync. So it has
-	// seen its share of all writes from then on. Older programs leave it out.
+	// Since is when this node got in sync, provided that it has been a replica from then up to
+	// InSync. It has seen its share of all later writes, so its history coverage starts here. Older
+	// releases don't store it.
 	Since time.Time `json:"since,omitzero"`
-	// Copied says what this node has from others of the time before Since.
+	// Copied extends the coverage to before Since, after a backfill.
 	Copied Copied `json:"copied,omitzero"`
-	// Dropped is when the records were last dropped. Files of the store that were made before say
-	// nothing about the slot's past: others may have deleted keys while this node was no replica.
+	// Dropped is when the slot's records were last dropped. Older files of the store aren't valid
+	// history of the slot: keys may have been deleted while this node was no replica.
 	Dropped time.Time `json:"dropped,omitzero"`
 }
 
-// Copied is the past of a slot, as other nodes have told it. Without it, the files say nothing: an
-// older program may have run since, that knew nothing of them.
+// Copied records a completed backfill of a slot's history. Backfilled files count only with this
+// record: an older release, which ignores them, may have run since they were written.
 type Copied struct {
 	Since time.Time `json:"since"`
-	Made  time.Time `json:"made"` // see store.Counts
+	Made  time.Time `json:"made"` // identifies the backfilled files: see store.Counts
 }
 
-// KnownSince returns since when this node knows what the slot was, zero if it doesn't.
+// KnownSince returns the start of this node's history coverage of the slot, zero if it has none.
 func (s *State) KnownSince() time.Time { return cmp.Or(s.Copied.Since, s.Since) }
 
 func parseState(text []byte) (*State, error) {
@@ -67,7 +68,7 @@ func parseState(text []byte) (*State, error) {
 
 func (s *State) text() []byte {
 	text, err := json.Marshal(s)
-	if err != nil { // strings and numbers only
+	if err != nil { // impossible: a State has only strings and numbers
 		panic(err)
 	}
 	return text
@@ -83,9 +84,9 @@ func (s *State) mayFound() bool { return s == nil || !s.Founded && s.InSync == n
 // founded is the state of a replica that begins in epoch 0, in sync and empty. Nobody else may take
 // "I know no history" for "there is none". The slot was empty a moment ago, too. So what clients
 // write at once can be undone at once, though clocks differ.
-func (s *State) founded(first *placement.ReplicaSet, now time.Time) *State {
+func (s *State) founded(first *placement.ReplicaSet, now time.Time, maxSkew time.Duration) *State {
 	next := &State{Promised: first, InSync: first, History: []*placement.ReplicaSet{first},
-		Founded: true, Since: now.Add(-2 * past.Skew).UTC()}
+		Founded: true, Since: now.Add(-2 * past.Margin(maxSkew)).UTC()}
 	if s != nil && s.Promised.Epoch > first.Epoch {
 		next.Promised = s.Promised
 		later := slices.DeleteFunc(slices.Clone(s.History), first.Equal)

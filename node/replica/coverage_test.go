@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
@@ -39,7 +40,7 @@ func (a *archive) Past(_ context.Context, _ past.Query, counts func(int) store.C
 // placed returns two views. Node d is in the first one only.
 func placed(t *testing.T) (views [2]*placement.View) {
 	t.Helper()
-	doc, err := placement.First(nodesOf("a", "b", "c", "d"), 3, "test")
+	doc, err := placement.First(replicatest.NodesOf("a", "b", "c", "d"), 3, "test")
 	for i := range views {
 		if err == nil {
 			views[i], err = placement.NewView(doc, &placement.Snapshot{})
@@ -47,7 +48,7 @@ func placed(t *testing.T) (views [2]*placement.View) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doc, err = placement.Next(doc, nodesOf("a", "b", "c"), "test")
+		doc, err = placement.Next(doc, replicatest.NodesOf("a", "b", "c"), "test")
 	}
 	return views
 }
@@ -173,4 +174,36 @@ func TestPastOfAFolder(t *testing.T) {
 	if err != nil || !a.Same || len(a.Others) != want {
 		t.Errorf("%d slots are moving, %v, want %d", len(a.Others), err, want)
 	}
+}
+
+// With a larger -max-clock-skew, a node reports the coverage of more slots, since readers add a
+// larger margin to it. A slot of a new cluster is covered early enough to make up for that margin.
+func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		now, v := time.Now(), view(t, "disk-a")
+		r, err := replica.New(newStore(), replica.Options{ID: "a", Disk: "disk-a",
+			MaxSkew: time.Minute, View: func() *placement.View { return v }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = r.Run(t.Context()) }() // ends with the bubble
+		if err := r.Found(t.Context(), v); err != nil {
+			t.Fatal(err)
+		}
+		slot := hashring.SlotOf("k")
+		since := r.State(slot).Since
+		if want := now.Add(-2 * time.Minute); !since.Equal(want) {
+			t.Errorf("a new slot is covered since %v, want %v", since, want)
+		}
+		for after, want := range map[time.Duration]bool{30 * time.Second: true, 90 * time.Second: false} {
+			at := record.At(since.Add(after))
+			a, err := r.Past(t.Context(), past.Query{Key: "k", From: at, To: at, Most: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, late := a.Late[slot]; late != want {
+				t.Errorf("%v after the coverage starts, the slot is late: %t, want %t", after, late, want)
+			}
+		}
+	})
 }
