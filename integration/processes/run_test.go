@@ -129,7 +129,7 @@ func TestMakeDemo(t *testing.T) {
 	tour.await("ringkv status", "All keys have three copies.")
 	tour.run("ringkv rm", "", "")
 	tour.run("ringkv log", "", "delete")
-	tour.run("ringkv diff", "", "db1.example.com")
+	tour.run("ringkv diff", "", "db1.internal")
 	tour.run("ringkv undo", " -yes", "1 of 1 key changed") // there is no terminal to confirm at
 	if len(tour.untried) > 0 {
 		t.Errorf("these commands weren't tried: %q", tour.untried)
