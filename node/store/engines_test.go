@@ -44,7 +44,7 @@ func TestEngines(t *testing.T) {
 			for _, q := range questions {
 				t.Run(q.name, func(t *testing.T) {
 					t.Parallel()
-					q.ask(&subject{T: t, opener: open(t), again: open})
+					q.run(&subject{T: t, opener: open(t), again: open})
 				})
 			}
 		})
@@ -53,7 +53,7 @@ func TestEngines(t *testing.T) {
 
 var questions = []struct {
 	name string
-	ask  func(*subject)
+	run  func(*subject)
 }{
 	{"IsANewStoreEmpty", isANewStoreEmpty},
 	{"DoesItReturnWhatWasApplied", doesItReturnWhatWasApplied},

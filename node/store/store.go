@@ -1,8 +1,9 @@
-// Package store keeps the records of one node, and what the replica wants remembered of each slot.
+// Package store defines the storage engine interface. An engine keeps the records of one node, their
+// history, and the state that the replica wants remembered of each slot.
 //
 // It knows nothing of replicas, quorums or the meaning of versions: a record replaces what is
-// there. Store is the interface, and package jsonstore implements it. The tests of this package say
-// what a correct engine does. A new engine is one more row in engines_test.go.
+// there. Start reading at Store, which package jsonstore implements. The tests of this package are
+// the conformance suite: a new engine is one more row in engines_test.go.
 package store
 
 import (
@@ -78,18 +79,23 @@ type Batch struct {
 	// of these slots stay, or are those in Slots. A slot may be listed twice, or be empty.
 	Drop []int
 	// Date, if given, is called if slots are dropped, before anything is written. It gets the time
-	// since which files may tell of these slots again: it is in the header of each file. Date may
-	// change the States of Slots.
+	// of the drop: files whose header has an earlier time are no longer part of these slots'
+	// history. Date may change the States of Slots.
 	Date func(time.Time)
 }
 
-// Counts says which lines tell of the past of a slot.
+// Counts selects the files that make up the history of a slot.
 type Counts struct {
-	Dropped time.Time // those written since the slot was last dropped here: see Batch.Date
-	Copied  time.Time // those of other nodes that were stored then: see Store.KeepPast
+	// Dropped is when the slot was last dropped here: see Batch.Date. The node's own files are valid
+	// if they were made since.
+	Dropped time.Time
+	// Copied is the time of the slot's backfill: see Store.KeepPast. Files of other backfills are
+	// ignored.
+	Copied time.Time
 }
 
-// An OldLine is what another node knows, and when it was replaced; zero if it wasn't.
+// An OldLine is a line of history from another node. Until is when it was superseded, zero if it
+// wasn't.
 type OldLine struct {
 	past.Line
 	Until time.Time
@@ -104,22 +110,22 @@ type SlotState struct {
 
 // Stats are figures for people and metrics.
 type Stats struct {
-	Keys       int // with a value
+	Keys       int // keys with a value
 	Tombstones int
-	LiveBytes  int64 // of the newest records
+	LiveBytes  int64 // size of the newest records
 	DiskBytes  int64
 	Segments   int
-	Damaged    int // records found damaged since the store was opened
-	PastBytes  int64
-	PastSince  time.Time // all old values since then can be found; zero if they can't
+	Damaged    int       // records found damaged since the store was opened
+	PastBytes  int64     // size of the retained history
+	PastSince  time.Time // history is complete since this time; zero if it hasn't begun
 }
 
 // Store keeps the newest record of each key. All methods may be called concurrently. Apply, Compact
 // and Close take turns. Readers see a batch once it is durable, and at the latest when Apply
 // returns nil.
 type Store interface {
-	// Apply stores a batch durably. A record replaces whatever is stored of its key: the caller
-	// compares versions. Errors: ErrFull, ErrFailed, ErrClosed.
+	// Apply stores a batch durably, as one group commit. A record replaces whatever is stored of its
+	// key: the caller compares versions. Errors: ErrFull, ErrFailed, ErrClosed.
 	Apply(b Batch) error
 	// Get returns the record of key. ok is false if there is none. Errors: ErrCorrupt, ErrClosed,
 	// or what the disk says.
@@ -152,19 +158,19 @@ type Store interface {
 	// called again. Older values of their keys never come back. Errors: ErrClosed, or what the disk
 	// says.
 	Forget(slot int, upTo record.Version) error
-	// Past tells what keys were, in order: of each key the newest line up to q.From, and all later
-	// ones up to q.To. A value that was stored again has one for its Origin, too. The answer may be
-	// short, but has a line if there is one. next is where to go on, nil if this is all.
-	// An engine may apply q.Filter, and then return no line though there is a next.
+	// Past is the point-in-time read. It returns, in order, each key's newest line up to q.From and
+	// all later ones up to q.To. A value that was stored again has a line for its Origin, too. The
+	// page may be short, but has a line if there is one. next is where the next page begins, nil if
+	// this is the last. An engine may apply q.Filter, and then return no line though there is a next.
 	//
-	// counts says which lines count for a slot. If Stats().PastSince is later than q.From
+	// counts selects a slot's valid files. If Stats().PastSince is later than q.From
 	// afterwards, lines may be missing. Errors: ErrClosed, that of ctx, or what the disk says.
 	Past(ctx context.Context, q past.Query, counts func(slot int) Counts) (lines []past.Line,
 		next *past.Place, err error)
-	// KeepPast stores what other nodes know of the past since some time, in any order. It
-	// returns when that was, for Counts.Copied. If there is little room, older lines are left out,
-	// and Stats().PastSince is later. One call at a time. Errors: that of lines or ctx, ErrClosed,
-	// ErrFailed, or what the disk says. Then nothing is kept.
+	// KeepPast backfills the history since some time with lines from other nodes, in any order. It
+	// returns the time of the backfill, for Counts.Copied. If there is little room, older lines are
+	// evicted, and Stats().PastSince is later. One call at a time. Errors: that of lines or ctx,
+	// ErrClosed, ErrFailed, or what the disk says. Then nothing is kept.
 	KeepPast(ctx context.Context, since time.Time, lines iter.Seq2[OldLine, error]) (time.Time,
 		error)
 	// SlotState returns what was last stored of the slot, nil if nothing was.

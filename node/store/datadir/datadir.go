@@ -1,7 +1,7 @@
-// Package datadir opens a node's data directory. It locks the directory, proves that it can be
-// written to, and keeps in node.json who the directory belongs to.
+// Package datadir manages a node's data directory and identity. It locks the directory, proves that
+// it can be written to, and keeps in node.json which node and disk it belongs to.
 //
-// It knows nothing of records. A storage engine keeps its files in Dir.Disk.
+// It knows nothing of records. Start reading at Open. A storage engine keeps its files in Dir.Disk.
 package datadir
 
 import (
@@ -176,7 +176,7 @@ func (d *Dir) finishSetAside() error {
 	}
 	for _, name := range names {
 		if name == lockFile || name == identityFile || strings.HasPrefix(name, aside) ||
-			strings.HasPrefix(name, oldValues) { // the engine goes on removing these in time
+			strings.HasPrefix(name, oldValues) { // retention still deletes these when they expire
 			continue
 		}
 		if err := d.disk.Rename(name, prefix+name); err != nil {

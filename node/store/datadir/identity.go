@@ -48,7 +48,7 @@ type stored struct {
 	Format int `json:"format"`
 	Identity
 	CRC        string `json:"crc"`
-	HistoryCRC string `json:"history_crc"` // of History, which older programs don't know
+	HistoryCRC string `json:"history_crc"` // checksum of History, which older programs don't know
 }
 
 // sum is over the fields, not their JSON text. A format with further members needs a sum over them.

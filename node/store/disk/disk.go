@@ -1,7 +1,7 @@
-// Package disk is what the store asks of a file system: one flat directory of files.
+// Package disk is the store's virtual file system: one flat directory of files.
 //
-// OS is the real one. Memory ends with the process. Package faulty has one for tests, which fails
-// and loses its power.
+// Start reading at Disk. OS is the real file system, and Memory one that ends with the process.
+// Package faulty has one for tests, which injects errors and power cuts.
 package disk
 
 import "io"

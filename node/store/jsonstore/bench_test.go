@@ -158,29 +158,6 @@ func BenchmarkHead(b *testing.B) {
 	}
 }
 
-func BenchmarkEncodeLine(b *testing.B) {
-	l := lineAt(benchRecord(1), place{812, 3, 64})
-	buf := make([]byte, 0, 1024)
-	b.ReportAllocs()
-	for b.Loop() {
-		buf = l.appendTo(buf[:0])
-	}
-	b.SetBytes(int64(len(buf)))
-}
-
-func BenchmarkDecodeLine(b *testing.B) {
-	l := lineAt(benchRecord(1), place{812, 3, 64})
-	raw := l.appendTo(nil)
-	raw = raw[:len(raw)-1]
-	b.SetBytes(int64(len(raw)))
-	b.ReportAllocs()
-	for b.Loop() {
-		if got := decodeLine(raw); !got.ok {
-			b.Fatal("not ok")
-		}
-	}
-}
-
 const million = 1_000_000
 
 func fillMillion(b *testing.B, s *Store) {

@@ -8,13 +8,15 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
-// Compact implements store.Store. It also writes the hints and catalogs that are missing.
+// Compact implements store.Store. It also writes the hints and version indexes that are missing.
 func (s *Store) Compact(ctx context.Context) error {
 	err := s.compact(ctx)
 	for more := true; more && err == nil; {
-		more, err = s.writeKeys(ctx, compactRate)
+		more, err = s.writeVersionIndex(ctx, compactRate)
 	}
 	return err
 }
@@ -25,25 +27,23 @@ func (s *Store) compact(ctx context.Context) error {
 	for _, seg := range s.sealed() {
 		seg.blocked.Store(false) // the damaged record may have been replaced
 	}
-	s.endOldSegment()
+	s.rotateIfPreHistory()
 	for {
 		if err := s.mayWork(ctx); err != nil {
 			return err
 		}
-		for slot, t := range s.index.all() {
-			s.index.order.tidy(slot, t)
-		}
-		s.past.trim()
-		s.past.sweepKeys(s.segments.list())
-		run := s.worthwhile()
+		s.index.Prune()
+		s.archive.Trim()
+		s.archive.SweepIndexes(s.segments.idents())
+		run := s.pickRun()
 		if run == nil { // a start that comes before the next step needs hints, too
 			if err := s.writeHints(ctx, s.sealed()); err != nil {
 				return err
 			}
-			run = s.tooOld()
+			run = s.nextToRewrite()
 		}
 		if run == nil {
-			s.beginPast()
+			s.beginHistory()
 			return nil
 		}
 		if err := s.compactRun(ctx, run); err != nil {
@@ -52,11 +52,11 @@ func (s *Store) compact(ctx context.Context) error {
 	}
 }
 
-// endOldSegment begins a new segment if the last one has to be written again.
-func (s *Store) endOldSegment() {
+// rotateIfPreHistory seals the active segment if it has to be rewritten before history can begin.
+func (s *Store) rotateIfPreHistory() {
 	s.commit.Lock()
 	defer s.commit.Unlock()
-	if s.isTooOld(s.active) && s.mayWork(context.Background()) == nil {
+	if s.predatesHistory(s.active) && s.mayWork(context.Background()) == nil {
 		_ = s.rotateLocked() // a full disk has been logged, and the next call tries again
 	}
 }
@@ -67,14 +67,18 @@ func (s *Store) sealed() []*segment {
 	return all[:len(all)-1]
 }
 
-// worthwhile returns the segments to compact next, nil if there are none. They lie side by side,
-// and fit into one afterwards. Either half of them is garbage, or there are many small ones. One
-// that is damaged goes alone.
-func (s *Store) worthwhile() []*segment {
+// pickRun returns the segments to compact next, nil if there are none. They are adjacent, and fit
+// into one afterwards. Either half of them is garbage, or there are many small ones. A damaged
+// segment is compacted alone.
+func (s *Store) pickRun() []*segment {
 	segs, most := s.sealed(), s.options.SegmentBytes
-	releasable := s.index.releasable(segs)
+	from := map[uint32]uint32{}
+	for _, seg := range segs {
+		from[seg.id] = uint32(seg.from)
+	}
+	releasable := s.index.Releasable(from)
 	var run []*segment
-	var size, live int64 // of run
+	var size, live int64 // totals of run
 	for _, seg := range segs {
 		blocked := seg.blocked.Load()
 		if !blocked && seg.damaged.Load() {
@@ -98,13 +102,13 @@ func (s *Store) worthwhile() []*segment {
 	return nil
 }
 
-// tooOld returns the first segment that has to be written again for the past, nil if there is none.
-// It comes after the garbage, which makes room. If there still is too little, it waits: no write
-// must be refused because of a copy that only the past needs.
-func (s *Store) tooOld() []*segment {
-	room := s.past.room() + s.Stats().PastBytes
+// nextToRewrite returns the first segment that has to be rewritten before history can begin, nil if
+// there is none. Garbage is compacted first, which makes room. If there still is too little, the
+// segment waits: no write must be refused because of a copy that only history needs.
+func (s *Store) nextToRewrite() []*segment {
+	room := s.options.HistoryRoom() + s.Stats().PastBytes
 	for _, seg := range s.sealed() {
-		if !seg.blocked.Load() && s.isTooOld(seg) && seg.size.Load() <= room {
+		if !seg.blocked.Load() && s.predatesHistory(seg) && seg.size.Load() <= room {
 			return []*segment{seg}
 		}
 	}
@@ -115,7 +119,7 @@ const smallRun = 4
 
 // enough reports whether it is worth it to compact so many segments of that size.
 func enough(segments int, size, live int64) bool {
-	overhead := int64(segments) * headerLimit // headers and seals can't be saved
+	overhead := int64(segments) * jsonl.MaxHeaderBytes // headers and seals can't be saved
 	return segments >= smallRun || size > overhead && live <= size/2
 }
 
@@ -124,7 +128,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 	last := run[len(run)-1]
 	temp := last.name() + disk.TempSuffix
 	s.commit.Lock() // a batch that drops a slot comes before this time, or after it
-	made := s.clock.next()
+	made := s.clock.Next()
 	s.commit.Unlock()
 	out, err := s.createSegment(temp, run[0].from, last.number, true, made)
 	if err != nil {
@@ -132,11 +136,11 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 	}
 	out.sealed = true
 	c := &copier{
-		s: s, out: out, old: map[uint32]bool{}, copies: map[position]location{},
+		s: s, out: out, inRun: map[uint32]bool{}, copies: map[keydir.Position]keydir.Location{},
 		pace: rate.NewLimiter(compactRate, copyStep),
 	}
 	for _, seg := range run {
-		c.old[seg.id] = true
+		c.inRun[seg.id] = true
 	}
 	if err := c.copyAll(ctx, run); err != nil {
 		err = errors.Join(err, s.discard(out, temp))
@@ -147,7 +151,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 		return err
 	}
 	s.options.At(PointCompactCopied)
-	if err := s.keepPast(c.past); err != nil {
+	if err := s.retain(c.superseded); err != nil {
 		return errors.Join(err, s.discard(out, temp))
 	}
 	s.options.At(PointCompactLinked)
@@ -159,7 +163,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 	}
 	s.options.At(PointCompactNamed)
 	s.segments.add(out)
-	s.index.swing(c.old, out, c.copies)
+	s.index.Relocate(c.inRun, out.id, out.from, out.number, c.copies)
 	s.segments.remove(run...)
 	s.options.At(PointCompactSwung)
 	if err := s.removeOld(run, out); err != nil {

@@ -10,33 +10,35 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/gateway/record"
 	"ringkv/node/store"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
 const (
 	// Compaction reads so many bytes a second. A higher rate makes writes slower.
 	compactRate = 8 << 20
-	copyStep    = 64 << 10 // read between rests
-	copySync    = 1 << 20  // written at a time: a large sync would hold up a writer's
+	copyStep    = 64 << 10 // bytes read between two waits for the rate limit
+	copySync    = 1 << 20  // bytes written at a time: a large sync would hold up a writer's
 )
 
-// A copier copies the live lines of some segments to a new one.
+// A copier copies the live lines of a run of segments to a new one.
 type copier struct {
-	s      *Store
-	old    map[uint32]bool // the ids of those segments
-	past   []*segment      // of them, those with records that weren't copied
-	out    *segment
-	lines  []copied              // to be written next
-	size   int                   // of those
-	copies map[position]location // where lines were copied, without the id of out
-	read   int                   // since the last rest
-	pace   *rate.Limiter
+	s          *Store
+	inRun      map[uint32]bool // ids of the segments of the run
+	superseded []*segment      // segments with records that weren't copied: history retains them
+	out        *segment
+	lines      []copied // lines that wait for the next flush
+	size       int      // bytes in lines
+	read       int      // bytes read since the last throttle
+	pace       *rate.Limiter
+	// copies has the new location of each line, without the id of out.
+	copies map[keydir.Position]keydir.Location
 }
 
 // A copied line is about what the index keeps at that position.
 type copied struct {
-	at  position
+	at  keydir.Position
 	raw []byte
 }
 
@@ -46,45 +48,48 @@ func (c *copier) copyAll(ctx context.Context, run []*segment) error {
 			return err
 		}
 	}
-	c.addSlotLines()
+	c.s.index.CopySlotLines(c.inRun, c.out.from, func(at keydir.Position, l jsonl.Line) {
+		l.Pos = jsonl.Unbatched
+		c.add(at, l.AppendTo(nil))
+	})
 	if err := c.flush(ctx); err != nil {
 		return err
 	}
-	end := seal{Sealed: true, Lines: c.out.lines, MaxVersion: c.s.MaxVersion()}
-	return c.write(ctx, ownLine(end))
+	end := jsonl.Seal{Sealed: true, Lines: c.out.lines, MaxVersion: c.s.MaxVersion()}
+	return c.write(ctx, jsonl.EncodeMeta(end))
 }
 
 func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
-	in, all := newLines(seg.file, 0, seg.size.Load()), true
+	in, all := jsonl.NewReader(seg.file, 0, seg.size.Load()), true
 	for {
-		p, err := in.next()
+		p, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
 			if !all {
-				c.past = append(c.past, seg)
+				c.superseded = append(c.superseded, seg)
 			}
 			return nil
 		case err != nil:
 			return fmt.Errorf("read %s: %w", seg.name(), err)
-		case p.off == 0: // the header
-		case p.kind == kindForeign:
-			return foreign(seg.name(), p.end())
-		case !p.ok: // damaged garbage doesn't matter, nor do lines about slots
-			if keys := c.s.reportDamage(p.in(seg)); len(keys) > 0 {
+		case p.Off == 0: // the header
+		case p.Kind == jsonl.KindForeign:
+			return jsonl.ForeignError(seg.name(), p.End())
+		case !p.OK: // damaged garbage doesn't matter, nor do lines about slots
+			if keys := c.s.reportDamage(seg.locate(&p)); len(keys) > 0 {
 				seg.blocked.Store(true)
 				return fmt.Errorf("%w: %q in %s", errBlocked, keys, seg.name())
 			}
 			all = false
-		case p.kind == kindRecord:
-			all = c.copyRecord(p.Key, p.raw, p.in(seg)) && all
+		case p.Kind == jsonl.KindRecord:
+			all = c.copyRecord(p.Key, p.Raw, seg.locate(&p)) && all
 		}
 		if c.size >= copySync {
 			if err := c.flush(ctx); err != nil {
 				return err
 			}
 		}
-		if c.read += p.size; c.read >= copyStep {
-			if err := c.rest(ctx); err != nil {
+		if c.read += p.Size; c.read >= copyStep {
+			if err := c.throttle(ctx); err != nil {
 				return err
 			}
 		}
@@ -92,47 +97,23 @@ func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
 }
 
 // copyRecord copies the line of a key that lies at from, if it's needed, and reports whether it is.
-// A forgotten tombstone only keeps older lines from counting. So it isn't needed if no earlier
-// segment has any.
-func (c *copier) copyRecord(key string, raw []byte, from location) (needed bool) {
-	e, at := c.s.index.find(key)
-	needed = e.location == from && !(e.has(flagForgotten) && e.oldest >= uint32(c.out.from))
+func (c *copier) copyRecord(key string, raw []byte, from keydir.Location) bool {
+	at, needed := c.s.index.Needed(key, from, c.out.from)
 	if needed {
 		c.add(at, raw)
 	}
 	return needed
 }
 
-// addSlotLines writes again what the old segments say about slots themselves. Memory knows all of
-// it, so a damaged line becomes whole. A drop isn't needed if there is no earlier segment.
-func (c *copier) addSlotLines() {
-	for slot, t := range c.s.index.all() {
-		t.mu.RLock()
-		if c.old[t.lines[stateLine].seg] {
-			l := line{kind: kindState, Record: record.Record{Value: t.state}}
-			c.addSlotLine(slot, stateLine, l)
-		}
-		if c.old[t.lines[droppedLine].seg] && c.out.from > 1 {
-			c.addSlotLine(slot, droppedLine, line{kind: kindDropped})
-		}
-		t.mu.RUnlock()
-	}
-}
-
-func (c *copier) addSlotLine(slot, which int, l line) {
-	l.slot, l.place = slot, place{1, 1, 1}
-	c.add(position{slot, -1 - which}, l.appendTo(nil))
-}
-
-func (c *copier) add(at position, raw []byte) {
+func (c *copier) add(at keydir.Position, raw []byte) {
 	c.lines = append(c.lines, copied{at, bytes.Clone(raw)})
 	c.size += len(raw)
 	c.out.lines++
 }
 
-// rest keeps compaction slow, so that writes stay fast. If there is far too much garbage, room
-// matters more.
-func (c *copier) rest(ctx context.Context) error {
+// throttle rate-limits compaction, so that writes stay fast. If there is far too much garbage, room
+// matters more, and there is no limit.
+func (c *copier) throttle(ctx context.Context) error {
 	for ; c.read >= copyStep; c.read -= copyStep {
 		if c.s.behind() {
 			c.read = 0
@@ -150,7 +131,7 @@ func (c *copier) flush(ctx context.Context) error {
 	slices.SortFunc(c.lines, func(a, b copied) int { return bytes.Compare(a.raw, b.raw) })
 	all, from := make([]byte, 0, c.size), int(c.out.size.Load())
 	for _, l := range c.lines {
-		c.copies[l.at] = location{off: uint32(from + len(all)), size: uint32(len(l.raw))}
+		c.copies[l.at] = keydir.Location{Off: uint32(from + len(all)), Size: uint32(len(l.raw))}
 		all = append(all, l.raw...)
 	}
 	c.lines, c.size = nil, 0

@@ -98,13 +98,6 @@ func TestDropGivesDiskAndMemoryBack(t *testing.T) {
 	if st := s.Stats(); st.Keys != 1 || st.Tombstones != 0 {
 		t.Errorf("Stats() = %+v, want one key", st)
 	}
-	for i := range scriptKeys {
-		if table := s.index.table(hashring.SlotOf(scriptKey(i))); len(table.entries) > 1 ||
-			cap(table.keys) > 64 {
-			t.Errorf("the table of %s has %d keys, %d bytes, want it empty", scriptKey(i),
-				len(table.entries), cap(table.keys))
-		}
-	}
 	s.commit.Lock()
 	err := s.rotateLocked()
 	s.commit.Unlock()

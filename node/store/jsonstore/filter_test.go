@@ -12,6 +12,9 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/retention"
+	"ringkv/node/store/jsonstore/internal/versionindex"
 )
 
 // allLines returns the lines of all pages, and how many pages there are.
@@ -110,13 +113,13 @@ func storeOfKeys(t *testing.T, d *faulty.Disk, keys int) *Store {
 	}
 	mustApply(t, s, append(records, record.Record{Key: records[keys/2].Key, Version: at(3)})...)
 	mustApply(t, s, record.Record{Key: "other", Version: at(1)})
-	if _, err := s.writeKeys(t.Context(), math.MaxFloat64); err != nil {
+	if _, err := s.writeVersionIndex(t.Context(), math.MaxFloat64); err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
-// readsForChange returns how many reads of catalogs it takes to find the change of storeOfKeys.
+// readsForChange returns how many reads of indexes it takes to find the change of storeOfKeys.
 func readsForChange(t *testing.T, d *faulty.Disk, s *Store) (reads int) {
 	t.Helper()
 	d.Before(func(op faulty.Op) error {
@@ -142,32 +145,23 @@ func TestOneChangeCostsTheSameAmongMoreKeys(t *testing.T) {
 	}
 }
 
-// A catalog of an earlier release doesn't name the newest versions of its blocks. It gives the same
+// An index of an earlier release doesn't name the newest versions of its blocks. It gives the same
 // answer, and is written again.
-func TestOutdatedCatalogsAreWrittenAgain(t *testing.T) {
+func TestOutdatedVersionIndexesAreRewritten(t *testing.T) {
 	d := faulty.New()
 	s := storeOfKeys(t, d, 5000)
 	current, src := readsForChange(t, d, s), s.sources()[0]
-	keys := &sorter{}
-	if err := s.scan(t.Context(), src, 0, keys.add); err != nil {
+	legacy := &versionindex.Builder{Legacy: true}
+	if err := s.scan(t.Context(), src, 0, legacy.Add); err != nil {
 		t.Fatal(err)
 	}
-	keys.catalog() // sorts them
-	text, _, above := keys.appendBlocks(nil)
-	plain, changes := &sorter{}, len(text)
-	for _, at := range above.all {
-		c := (&parser{rest: above.text[at.rest:at.end]}).change()
-		c.Key, c.Origin = string(above.text[at.key:at.rest]), record.Version{}
-		plain.add(&c)
-	}
-	text, top, _ := plain.appendBlocks(text)
-	d.Put(keysName(src.ident), appendEnd(text, changes, top))
+	d.Put(retention.IndexName(src.ident), legacy.Finish())
 
 	before := s.Stats().PastBytes
 	if reads := readsForChange(t, d, s); reads < 2*current {
-		t.Fatalf("%d reads with the outdated catalog, and %d with the current one", reads, current)
+		t.Fatalf("%d reads with the outdated index, and %d with the current one", reads, current)
 	}
-	if _, err := s.writeKeys(t.Context(), math.MaxFloat64); err != nil {
+	if _, err := s.writeVersionIndex(t.Context(), math.MaxFloat64); err != nil {
 		t.Fatal(err)
 	}
 	if reads := readsForChange(t, d, s); reads != current || s.Stats().PastBytes != before {
@@ -176,17 +170,17 @@ func TestOutdatedCatalogsAreWrittenAgain(t *testing.T) {
 	}
 }
 
-// A page ends after scanLimit entries, and the key at which it ends keeps its line at From.
+// A page ends after ScanLimit entries, and the key at which it ends keeps its line at From.
 func TestFilteredPagesEndAtTheScanLimit(t *testing.T) {
 	o := small()
 	o.SegmentBytes = 1 << 30
-	s, records := mustOpen(t, faulty.New(), o), make([]record.Record, scanLimit+100)
+	s, records := mustOpen(t, faulty.New(), o), make([]record.Record, versionindex.ScanLimit+100)
 	for i := range records {
 		records[i] = record.Record{Key: fmt.Sprintf("key%06d", i), Version: at(1)}
 	}
 	mustApply(t, s, records...)
-	mustApply(t, s, record.Record{Key: records[scanLimit-1].Key, Version: at(3)},
-		record.Record{Key: records[scanLimit+1].Key, Version: at(3)})
+	mustApply(t, s, record.Record{Key: records[versionindex.ScanLimit-1].Key, Version: at(3)},
+		record.Record{Key: records[versionindex.ScanLimit+1].Key, Version: at(3)})
 	lines, pages := allLines(t, s,
 		past.Query{From: at(2), To: at(9), Most: 1000, Filter: past.Replaced})
 	if len(lines) != 4 || pages != 2 {
@@ -194,7 +188,7 @@ func TestFilteredPagesEndAtTheScanLimit(t *testing.T) {
 	}
 }
 
-// In a segment without a catalog, the first query reads the lines that it needs and no others.
+// In a segment without an index, the first query reads the lines that it needs and no others.
 // After a restart, one query reads the segment once.
 func TestJournalsSpareReadingTheSegment(t *testing.T) {
 	d, o := faulty.New(), small()
@@ -204,14 +198,15 @@ func TestJournalsSpareReadingTheSegment(t *testing.T) {
 		records[i] = record.Record{Key: fmt.Sprint("key", i), Version: at(1)}
 	}
 	mustApply(t, s, records[0])
-	allLines(t, s, past.Query{To: at(9), Most: 1}) // the catalog in memory has one line
+	allLines(t, s, past.Query{To: at(9), Most: 1}) // the index in memory has one line
 	mustApply(t, s, records[1:]...)
 	changed := past.Query{From: at(2), To: at(9), Most: 1000, Filter: past.Changed}
 	want := func(q past.Query, lines int) {
 		t.Helper()
-		if got, _ := allLines(t, s, q); len(got) != lines || s.active.recent.upTo > headerLimit+1000 {
-			t.Fatalf("%d lines, want %d; a catalog was built up to byte %d", len(got), lines,
-				s.active.recent.upTo)
+		if got, _ := allLines(t, s, q); len(got) != lines ||
+			s.active.memIndex.indexed > jsonl.MaxHeaderBytes+1000 {
+			t.Fatalf("%d lines, want %d; an index was built up to byte %d", len(got), lines,
+				s.active.memIndex.indexed)
 		}
 	}
 	mustApply(t, s, record.Record{Key: "key7", Version: at(3)})
@@ -226,8 +221,8 @@ func TestJournalsSpareReadingTheSegment(t *testing.T) {
 	for range len(records) / 2 {
 		allLines(t, s, changed)
 	}
-	if s.active.recent.upTo == 0 {
-		t.Error("after thousands of queries there is no catalog")
+	if s.active.memIndex.indexed == 0 {
+		t.Error("after thousands of queries there is no index")
 	}
 }
 
@@ -247,6 +242,6 @@ func TestJournalsAreFreed(t *testing.T) {
 		t.Errorf("%d segments have a journal, want %d", n, journalSegments)
 	}
 	if mustCompact(t, s); journals() != 1 {
-		t.Errorf("%d segments have a journal once the full ones have catalogs, want 1", journals())
+		t.Errorf("%d segments have a journal once the full ones have indexes, want 1", journals())
 	}
 }

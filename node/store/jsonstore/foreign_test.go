@@ -11,6 +11,7 @@ import (
 
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
 // A later version may write lines that this one doesn't know. They aren't damage: the store doesn't
@@ -74,10 +75,10 @@ func TestDamageBesideAnotherVersion(t *testing.T) {
 	last := segments[len(segments)-1]
 	known := whole.Bytes(last)
 	firstLine, lines, _ := bytes.Cut(known, []byte{'\n'})
-	line := ownLine(map[string]int{"lease": 1})
+	line := jsonl.EncodeMeta(map[string]int{"lease": 1})
 	for what, text := range map[string][]byte{
 		"a line":   slices.Concat(firstLine, []byte{'\n'}, line, lines),
-		"a header": withHeader(t, known, func(h *header) { h.Format++ }),
+		"a header": withHeader(t, known, func(h *jsonl.Header) { h.Format++ }),
 	} {
 		d := whole.Clone()
 		d.Put(last, text)
@@ -93,12 +94,14 @@ func TestDamageBesideAnotherVersion(t *testing.T) {
 
 // resealed returns a line with the checksums that belong to it now.
 func resealed(line []byte) []byte {
-	sum := func(b []byte) []byte { return appendHex32(nil, crc32.Checksum(b, castagnoli)) }
+	sum := func(b []byte) []byte {
+		return fmt.Appendf(nil, "%08x", crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
+	}
 	out := bytes.Clone(line)
 	if at := bytes.Index(out, []byte(`,"head_crc":"`)); at >= 0 {
 		copy(out[at+len(`,"head_crc":"`):], sum(out[:at]))
 	}
-	at := len(out) - 1 - sumBytes
+	at := len(out) - 1 - len(`,"crc":"01234567"}`)
 	copy(out[at+len(`,"crc":"`):], sum(out[:at]))
 	return out
 }

@@ -98,10 +98,8 @@ func (c content) differs(s *Store) string {
 		if err != nil || ok != exists || ok && !sameRecord(got, want) {
 			return fmt.Sprintf("Get(%q) = %v, %v, %v, want %v, %v", key, got, ok, err, want, exists)
 		}
-		if _, at := s.index.find(key); ok {
-			if size := s.index.table(at.slot).sizes[at.item]; int(size) != len(got.Value) {
-				return fmt.Sprintf("the index has the size %d for %q, want %d", size, key, len(got.Value))
-			}
+		if size := s.index.ValueSize(key); ok && size != len(got.Value) {
+			return fmt.Sprintf("the index has the size %d for %q, want %d", size, key, len(got.Value))
 		}
 	}
 	for slot, want := range digests {

@@ -6,12 +6,13 @@ import (
 	"sort"
 	"sync"
 
-	"ringkv/gateway/past"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/versionindex"
 )
 
-// A journal lists the records of a segment that has no catalog on disk yet: 16 bytes each, in the
-// order of the file. With it, a query for a few keys or for recent changes reads only these lines.
-// Building a catalog in memory instead would take most of a second for a full segment.
+// A journal lists the records of a segment that has no version index on disk yet: 16 bytes each, in
+// file order. With it, a query for a few keys or for recent changes reads only the matching lines.
+// Building an index in memory instead would take most of a second for a full segment.
 type journal struct {
 	mu      sync.Mutex // guards the rest
 	entries []journalEntry
@@ -21,13 +22,15 @@ type journal struct {
 }
 
 type journalEntry struct {
-	hlc  uint64 // of the version
-	hash uint32 // of the key
+	hlc  uint64 // Version.HLC of the record
+	hash uint32 // keyHash of its key
 	off  uint32
 }
 
 // journalSegments is how many segments keep their journal at most, the newest ones.
-const journalSegments = keysMost + 2
+const journalSegments = maxUnindexed + 2
+
+var seed = maphash.MakeSeed()
 
 func keyHash(key string) uint32 { return uint32(maphash.String(seed, key)) }
 
@@ -37,15 +40,15 @@ func (j *journal) add(batch []placed) {
 	defer j.mu.Unlock()
 	for i := range batch {
 		l := &batch[i]
-		if int64(l.off) < j.to { // complete has seen the segment's new size, and reads this line
+		if int64(l.Off) < j.to { // complete has seen the segment's new size, and reads this line
 			continue
 		}
 		if j.to == 0 {
-			j.from = int64(l.off)
+			j.from = int64(l.Off)
 		}
-		j.to = int64(l.off) + int64(l.size)
-		if l.kind == kindRecord {
-			j.entries = append(j.entries, journalEntry{l.Version.HLC, keyHash(l.Key), l.off})
+		j.to = int64(l.Off) + int64(l.Size)
+		if l.Kind == jsonl.KindRecord {
+			j.entries = append(j.entries, journalEntry{l.Version.HLC, keyHash(l.Key), l.Off})
 		}
 	}
 }
@@ -74,9 +77,9 @@ func (j *journal) complete(ctx context.Context, s *Store, src source) (
 	}
 	var head []journalEntry
 	src.size = from
-	if err := s.scan(context.WithoutCancel(ctx), &src, 0, func(c *change) {
-		if len(head) == 0 || head[len(head)-1].off != c.off { // the second change is its Origin
-			head = append(head, journalEntry{c.Version.HLC, keyHash(c.Key), c.off})
+	if err := s.scan(context.WithoutCancel(ctx), &src, 0, func(e *versionindex.Entry) {
+		if len(head) == 0 || head[len(head)-1].off != e.Off { // a line's second entry is for its Origin
+			head = append(head, journalEntry{e.Version.HLC, keyHash(e.Key), e.Off})
 		}
 	}); err != nil {
 		return nil, 0, err
@@ -97,23 +100,20 @@ func (j *journal) isEmpty() bool {
 	return j.to == 0
 }
 
-// journalMatches returns the indexes of the entries that may matter to an answer. It returns false
-// if there are more than limit.
-func journalMatches(entries []journalEntry, a *answer, limit int) (found []int, ok bool) {
+// journalMatches returns the indexes of the entries that may be of one of the keys or, if keys is
+// nil, of those with a version from that HLC on. It returns false if there are more than limit.
+func journalMatches(entries []journalEntry, keys []string, from uint64, limit int) (
+	found []int, ok bool,
+) {
 	if limit < 0 {
 		return nil, false
 	}
-	keys := a.keys
-	if a.Key != "" {
-		keys = []string{a.Key}
-	}
-	var maybe [1 << 12]bool // spares most entries the map
+	var maybe [1 << 12]bool // a filter that spares most entries the map lookup
 	hashes := make(map[uint32]bool, len(keys))
 	for _, key := range keys {
 		hash := keyHash(key)
 		hashes[hash], maybe[hash%uint32(len(maybe))] = true, true
 	}
-	from := a.From.HLC
 	for i, e := range entries {
 		if keys == nil && e.hlc >= from || maybe[e.hash%uint32(len(maybe))] && hashes[e.hash] {
 			if found = append(found, i); len(found) > limit {
@@ -124,39 +124,36 @@ func journalMatches(entries []journalEntry, a *answer, limit int) (found []int, 
 	return found, len(found) <= limit
 }
 
-// isNarrow reports whether a journal can tell which lines matter to an answer.
-func (a *answer) isNarrow() bool {
-	return a.Key != "" || a.keys != nil || a.selects != nil && a.Filter == past.Changed
-}
-
-// askJournal answers from the segment's journal, and reports whether it did. It declines once the
-// queries of this minute have cost half as much as bringing the catalog in memory up to date, which
-// is faster to search.
-func (r *recent) askJournal(ctx context.Context, s *Store, a *answer) (done bool, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	src, j := *a.in, &a.in.seg.journal
-	if r.upTo >= src.size || !a.isNarrow() || s.past.history == 0 || !src.active && j.isEmpty() {
+// searchJournal answers a query from the segment's journal, and reports whether it did. It declines
+// once the queries of this minute have cost half as much as extending the index in memory, which is
+// faster to search.
+func (m *memIndex) searchJournal(ctx context.Context, s *Store, src source,
+	c *versionindex.Collector) (done bool, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	j := &src.seg.journal
+	keys, narrow := c.Narrow()
+	if m.indexed >= src.size || !narrow || s.options.History == 0 || !src.active && j.isEmpty() {
 		return false, nil
 	}
 	entries, end, err := j.complete(ctx, s, src)
 	if err != nil {
 		return false, err
 	}
-	r.spent += 1 + len(entries)>>10 // to look at 1,024 entries costs less than to read a line
-	known := sort.Search(len(entries), func(i int) bool { return int64(entries[i].off) >= r.upTo })
-	found, ok := journalMatches(entries, a, (len(entries)-known)/2-r.spent)
+	m.journalCost += 1 + len(entries)>>10 // checking 1,024 entries costs less than reading a line
+	known := sort.Search(len(entries), func(i int) bool { return int64(entries[i].off) >= m.indexed })
+	found, ok := journalMatches(entries, keys, c.From.HLC, (len(entries)-known)/2-m.journalCost)
 	if !ok {
 		return false, nil
 	}
-	r.spent += len(found)
+	m.journalCost += len(found)
 	for n := 0; len(found) > 0 && err == nil; found = found[n:] {
 		for n = 1; n < len(found) && found[n] == found[0]+n; n++ { // neighbours share a read
 		}
 		if src.size = end; found[0]+n < len(entries) {
 			src.size = int64(entries[found[0]+n].off)
 		}
-		err = s.scan(ctx, &src, int64(entries[found[0]].off), a.add)
+		err = s.scan(ctx, &src, int64(entries[found[0]].off), c.Add)
 	}
 	return true, err
 }

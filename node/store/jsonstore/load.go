@@ -9,6 +9,8 @@ import (
 
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
 // loadAll reads the segments into the index, in order. If a line is missing and nobody knows what
@@ -27,9 +29,9 @@ func (s *Store) loadAll(files []*file) error {
 		}
 		s.active, unlisted = f.segment, l.unlisted
 	}
-	if slot, at, bad := s.index.badState(); bad && !s.options.ReadOnly {
+	if slot, at, bad := s.index.BadState(); bad && !s.options.ReadOnly {
 		return fmt.Errorf("%w: the state of slot %d in %s at byte %d can't be read",
-			store.ErrLost, slot, s.segments.get(at.seg).name(), at.off)
+			store.ErrLost, slot, s.segments.get(at.Seg).name(), at.Off)
 	}
 	return nil
 }
@@ -40,11 +42,11 @@ type loader struct {
 	f     *file
 	last  bool
 	alone bool // the next segment has no lines yet, so it doesn't prove that the seal is durable
-	*recovery
+	*jsonl.Recovery
 
-	seal     *seal
+	seal     *jsonl.Seal
 	sealAt   int64
-	unlisted int // the first segment with lines that its hint left out: see entry.oldest
+	unlisted int // the first segment with lines that its hint left out: see keydir.Index.Put
 }
 
 func (l *loader) load() error {
@@ -59,8 +61,8 @@ func (l *loader) load() error {
 		l.finishSealed(from)
 	}
 	switch {
-	case l.lost >= 0:
-		return fmt.Errorf("%w: a line at byte %d can't be read", store.ErrLost, l.lost)
+	case l.Lost >= 0:
+		return fmt.Errorf("%w: a line at byte %d can't be read", store.ErrLost, l.Lost)
 	case l.last:
 		return l.cutTornEnd(from)
 	case l.alone && l.seal != nil && !l.s.options.ReadOnly:
@@ -72,7 +74,7 @@ func (l *loader) load() error {
 // useHint loads what the segment's hint lists, and returns where the rest begins.
 func (l *loader) useHint() (int64, error) {
 	f := l.f
-	l.recovery = newRecovery(0, f.body, l.put)
+	l.Recovery = jsonl.NewRecovery(0, f.body, l.put)
 	if l.s.options.ReadOnly { // it only makes an Open faster, if nothing is missing
 		return f.body, nil
 	}
@@ -81,50 +83,46 @@ func (l *loader) useHint() (int64, error) {
 		return f.body, err
 	}
 	switch {
-	case h.size > f.bytes:
-		return 0, fmt.Errorf("%w (it had %d bytes and now has %d)", ErrMissing, h.size, f.bytes)
-	case h.sealed && l.last:
+	case h.Size > f.bytes:
+		return 0, fmt.Errorf("%w (it had %d bytes and now has %d)", ErrMissing, h.Size, f.bytes)
+	case h.Sealed && l.last:
 		return 0, fmt.Errorf("%w (there is no %s)", ErrMissing, segmentName(f.number+1))
 	}
 	end := make([]byte, 1)
-	if err := disk.ReadFull(f.file, end, h.size-1); err != nil || end[0] != '\n' {
+	if err := disk.ReadFull(f.file, end, h.Size-1); err != nil || end[0] != '\n' {
 		return f.body, err // somebody has changed the segment, so the hint's places are wrong
 	}
-	listed := uint64(0)
-	h.each(func(ln *line, off, size uint32) {
-		listed++
-		l.show(ln, location{f.id, off, size})
-	})
-	if listed < h.lines {
+	listed := l.s.index.LoadHint(f.id, h, l.reportDamage)
+	if listed < h.Lines {
 		l.unlisted = min(l.unlisted, f.number)
 	}
-	l.s.observe(h.newest)
-	f.lines, f.batch, f.hinted, f.segment.sealed = h.lines, h.batch, h.size, h.sealed
-	l.recovery = newRecovery(h.batch, h.size, l.put)
-	return h.size, nil
+	l.s.observe(h.Newest)
+	f.lines, f.batch, f.hinted, f.segment.sealed = h.Lines, h.Batch, h.Size, h.Sealed
+	l.Recovery = jsonl.NewRecovery(h.Batch, h.Size, l.put)
+	return h.Size, nil
 }
 
 // scan reads the lines from an offset on.
 func (l *loader) scan(from int64) error {
-	in := newLines(l.f.file, from, l.f.bytes)
+	in := jsonl.NewReader(l.f.file, from, l.f.bytes)
 	for {
-		p, err := in.next()
+		p, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
 			return err
-		case p.kind == kindForeign:
-			return foreign(l.f.name(), p.end())
-		case p.kind == kindSealed && p.end() == l.f.bytes:
-			end := p.seal
-			l.seal, l.sealAt = &end, p.off
-		case p.kind == kindSealed:
-			l.noteGap(p.off)
+		case p.Kind == jsonl.KindForeign:
+			return jsonl.ForeignError(l.f.name(), p.End())
+		case p.Kind == jsonl.KindSealed && p.End() == l.f.bytes:
+			end := p.Seal
+			l.seal, l.sealAt = &end, p.Off
+		case p.Kind == jsonl.KindSealed:
+			l.MarkGap(p.Off)
 		case !l.f.compacted:
-			l.feed(p)
-		case !p.headOK || l.twice(&p):
-			l.lost = p.off
+			l.Feed(p)
+		case !p.HeadOK || l.twice(&p):
+			l.Lost = p.Off
 		default:
 			l.put(p)
 		}
@@ -133,52 +131,42 @@ func (l *loader) scan(from int64) error {
 
 // twice reports whether the segment, which was compacted, already had a line of the same key.
 // Perhaps this one stands in the place of another.
-func (l *loader) twice(p *piece) bool {
-	switch p.kind {
-	case kindState:
-		return l.s.index.table(p.slot).lines[stateLine].seg == l.f.id
-	case kindDropped:
-		return l.s.index.table(p.slot).lines[droppedLine].seg == l.f.id
-	}
-	e, _ := l.s.index.find(p.Key)
-	return e.seg == l.f.id
-}
+func (l *loader) twice(p *jsonl.Piece) bool { return l.s.index.Locate(&p.Line).Seg == l.f.id }
 
 // put puts a line that counts into the index.
-func (l *loader) put(p piece) {
+func (l *loader) put(p jsonl.Piece) {
 	l.f.lines++
-	l.s.observe(p.newest())
-	p.oldest = uint32(min(l.f.number, l.unlisted))
-	l.show(&p.line, p.in(l.f.segment))
+	l.s.observe(p.Newest())
+	at := l.f.locate(&p)
+	l.s.index.Put(&p.Line, at, min(l.f.number, l.unlisted))
+	if !p.OK {
+		l.reportDamage(&p.Line, at)
+	}
 }
 
-// show lets readers see a line, be it damaged or not.
-func (l *loader) show(ln *line, at location) {
-	l.s.index.put(ln, at)
-	if ln.ok {
-		return
-	}
+// reportDamage counts and logs a damaged line, and has compaction rewrite its segment.
+func (l *loader) reportDamage(ln *jsonl.Line, at keydir.Location) {
 	l.f.damaged.Store(true)
-	if ln.kind == kindRecord {
+	if ln.Kind == jsonl.KindRecord {
 		l.s.damaged.Add(1)
 		l.s.log.Error("a value is damaged on disk: this node refuses its key until another "+
 			"replica has repaired it", "key", strings.Clone(ln.Key), "file", l.f.name(),
-			"offset", at.off)
+			"offset", at.Off)
 	}
 }
 
 // finishSealed ends a segment that was full: every byte of it was durable.
 func (l *loader) finishSealed(from int64) {
 	f := l.f
-	l.finish()
+	l.Finish()
 	f.size.Store(f.bytes)
-	f.batch = l.batch
+	f.batch = l.Batch
 	if f.segment.sealed && from == f.bytes {
 		return // the hint has vouched for all of it
 	}
 	f.segment.sealed = true
 	if l.seal == nil || l.seal.Lines != f.lines { // lines are missing without a trace
-		l.lost = max(l.lost, l.end)
+		l.Lost = max(l.Lost, l.End)
 		return
 	}
 	l.s.observe(l.seal.MaxVersion)
@@ -187,15 +175,15 @@ func (l *loader) finishSealed(from int64) {
 // cutTornEnd ends the segment that will be written to.
 func (l *loader) cutTornEnd(from int64) error {
 	f := l.f
-	f.size.Store(l.good)
-	f.batch = l.whole
+	f.size.Store(l.Good)
+	f.batch = l.Whole
 	if l.s.options.ReadOnly {
 		return nil
 	}
-	if l.good < f.bytes {
+	if l.Good < f.bytes {
 		l.s.log.Warn("the last write before a crash was torn and is cut off",
-			"file", f.name(), "offset", l.good, "bytes", f.bytes-l.good)
-		if err := f.file.Truncate(l.good); err != nil {
+			"file", f.name(), "offset", l.Good, "bytes", f.bytes-l.Good)
+		if err := f.file.Truncate(l.Good); err != nil {
 			return fmt.Errorf("cut off what was torn: %w", err)
 		}
 		if err := f.file.Sync(); err != nil {
@@ -204,11 +192,11 @@ func (l *loader) cutTornEnd(from int64) error {
 		l.s.options.At(PointRecoverCut)
 		return nil
 	}
-	start := max(l.start, from)
+	start := max(l.Start, from)
 	if start == f.body { // a process that was killed may not have synced the header either
 		start = 0
 	}
-	return l.rewrite(start, l.good)
+	return l.rewrite(start, l.Good)
 }
 
 // rewrite writes the last batch once more. Its sync may have failed before the restart. Then the

@@ -13,6 +13,9 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
+	"ringkv/node/store/jsonstore/internal/retention"
 )
 
 // madeFile exists once the store has had a segment. Without it, a directory with no segments is a
@@ -25,10 +28,10 @@ const madeFile = "store.json"
 // Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says.
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
-	s.log, s.clock = s.options.Log, newClock(s.options.Now)
-	s.past = newPast(s)
+	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)
+	s.newArchive()
 	s.newest.Store(&record.Version{})
-	s.index = newIndex(s.segments.addLive)
+	s.index = keydir.New(s.segments.addLive)
 	err := s.open()
 	if errors.Is(err, store.ErrLost) { // whoever reads this error may set the files aside
 		if other := s.findForeign(); errors.Is(other, store.ErrFormat) {
@@ -36,7 +39,7 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 		}
 	}
 	if err == nil && !s.options.ReadOnly {
-		s.startPast()
+		s.startHistory()
 		err = errors.Join(s.Failed(), s.openProbe())
 	}
 	if err != nil {
@@ -65,7 +68,7 @@ func (s *Store) open() error {
 		return err
 	}
 	if !s.options.ReadOnly {
-		s.past.load(names)
+		s.archive.Load(names)
 	}
 	made := slices.Contains(names, madeFile)
 	files, leftover, err := s.findSegments(names, made)
@@ -116,21 +119,21 @@ func (s *Store) findForeignIn(number int) (err error) {
 	if err := s.readEnds(f); errors.Is(err, store.ErrFormat) {
 		return err
 	}
-	for in := newLines(opened, 0, f.bytes); ; {
-		p, err := in.next()
+	for in := jsonl.NewReader(opened, 0, f.bytes); ; {
+		p, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
 			return err
-		case p.kind == kindForeign:
-			return foreign(f.name(), p.end())
+		case p.Kind == jsonl.KindForeign:
+			return jsonl.ForeignError(f.name(), p.End())
 		}
 	}
 }
 
 func (s *Store) makeFirst() error {
-	seg, err := s.createSegment(segmentName(1), 1, 1, false, s.clock.next())
+	seg, err := s.createSegment(segmentName(1), 1, 1, false, s.clock.Next())
 	if err != nil {
 		return err
 	}
@@ -144,17 +147,14 @@ type file struct {
 	*segment
 	torn   bool  // a crash came before its header was durable
 	body   int64 // where the lines begin
-	bytes  int64 // of the whole file
+	bytes  int64 // size of the whole file
 	sealed bool  // its last line says that a next segment exists
 }
 
 // empty reports whether nothing but the header was written.
 func (f *file) empty() bool { return f.bytes <= f.body }
 
-const (
-	headerLimit = 4 << 10
-	sealLimit   = 512
-)
+const sealLimit = 512
 
 // inspect opens a segment and reads its first and its last line.
 func (s *Store) inspect(number int) (*file, error) {
@@ -174,7 +174,8 @@ func (s *Store) readEnds(f *file) (err error) {
 	if f.bytes, err = f.file.Size(); err != nil {
 		return err
 	}
-	start, end := make([]byte, min(f.bytes, headerLimit)), make([]byte, min(f.bytes, sealLimit))
+	start := make([]byte, min(f.bytes, jsonl.MaxHeaderBytes))
+	end := make([]byte, min(f.bytes, sealLimit))
 	if err := disk.ReadFull(f.file, start, 0); err != nil {
 		return err
 	}
@@ -182,19 +183,20 @@ func (s *Store) readEnds(f *file) (err error) {
 		return err
 	}
 	if end, whole := bytes.CutSuffix(end, []byte{'\n'}); whole {
-		last := decodeLine(end[bytes.LastIndexByte(end, '\n')+1:])
-		if last.kind == kindForeign { // may be a seal, without which the next segment is a leftover
-			return foreign(f.name(), f.bytes)
+		last := jsonl.Decode(end[bytes.LastIndexByte(end, '\n')+1:])
+		// A foreign line may be a seal, without which the next segment would count as a leftover.
+		if last.Kind == jsonl.KindForeign {
+			return jsonl.ForeignError(f.name(), f.bytes)
 		}
-		f.sealed = last.kind == kindSealed
+		f.sealed = last.Kind == jsonl.KindSealed
 	}
 	return s.readHeader(f, start)
 }
 
 func (s *Store) readHeader(f *file, start []byte) error {
 	raw, rest, found := bytes.Cut(start, []byte{'\n'})
-	var h header
-	switch ok := found && isWhole(raw); {
+	var h jsonl.Header
+	switch ok := found && jsonl.ChecksumHolds(raw); {
 	case !ok && len(rest) == 0: // nobody has written to it yet
 		f.torn, f.body = true, f.bytes
 		return nil
@@ -206,8 +208,8 @@ func (s *Store) readHeader(f *file, start []byte) error {
 	}
 	err := json.Unmarshal(raw, &h)
 	switch {
-	case err != nil || h.Ringkv != "segment" || h.Format != format:
-		return fmt.Errorf("%w (its format is %d, not %d)", store.ErrFormat, h.Format, format)
+	case err != nil || h.Ringkv != "segment" || h.Format != jsonl.Format:
+		return fmt.Errorf("%w (its format is %d, not %d)", store.ErrFormat, h.Format, jsonl.Format)
 	case h.Disk != s.options.Disk:
 		return fmt.Errorf("%w (it is of node %s, disk %s; this is node %s, disk %s)",
 			ErrForeign, h.Node, h.Disk, s.options.Node, s.options.Disk)
@@ -216,8 +218,8 @@ func (s *Store) readHeader(f *file, start []byte) error {
 	}
 	f.body = int64(len(raw) + 1)
 	f.from, f.ident, f.compacted = h.From, h.ID, h.Compacted
-	f.made, _ = time.Parse(madeForm, h.Made) // missing in segments of programs that keep no past
-	s.clock.observe(f.made)
+	f.made, _ = time.Parse(jsonl.MadeLayout, h.Made) // a program without history leaves it out
+	s.clock.Observe(f.made)
 	s.observe(h.MaxVersion)
 	return nil
 }
@@ -297,7 +299,7 @@ func (s *Store) removeLeftovers(names []string, keep, leftover []*file) error {
 	for _, name := range names {
 		number, isHint := numberOf(name, "hint-", ".bin")
 		ours := strings.HasPrefix(name, "segment-") || strings.HasPrefix(name, "hint-") ||
-			strings.HasPrefix(name, keysPrefix) || strings.HasPrefix(name, pastPrefix)
+			retention.Owns(name)
 		if isHint && !kept[number] || ours && strings.HasSuffix(name, disk.TempSuffix) {
 			gone = append(gone, name)
 		}

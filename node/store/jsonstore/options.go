@@ -26,21 +26,21 @@ type Options struct {
 	// SegmentBytes is the size at which a new segment begins: 64 MiB. With larger ones there are
 	// fewer files, but compaction copies more at a time, and needs as much free space.
 	SegmentBytes int64
-	// Manual leaves compaction and hint files to calls of Compact, and nothing reads the disk
-	// through. Without it, goroutines do all of that.
+	// Manual leaves compaction and hint files to calls of Compact, and disables scrubbing.
+	// Without it, goroutines do all of that.
 	Manual bool
 	// ReadOnly has Open change nothing, and take what can be read of a damaged store: see Incomplete.
 	// Then only what reads may be called, and Close.
 	ReadOnly bool
-	// History is how long old values can be found in files named past-…, after compaction has left
-	// them out; 0 for not at all. HistoryBytes is how much room these files take at most.
+	// History is the retention period: how long old values stay in files named past-… after
+	// compaction has left them out. 0 disables history. HistoryBytes limits the size of these files.
 	History      time.Duration
 	HistoryBytes int64
-	// HistoryRoom returns how many more bytes the disk has for them, so that other programs have
-	// enough. If it's less than 0, old files go. Without it, the disk may run full.
+	// HistoryRoom returns how many more bytes history may take and still leave other programs
+	// enough. If it's negative, history is evicted. Without it, the disk may run full.
 	HistoryRoom func() int64
-	// HistoryBegan is since when only programs that keep old values have used the disk. Compaction
-	// writes older segments again, and then the past begins.
+	// HistoryBegan is since when only programs that keep history have used the disk. Compaction
+	// rewrites older segments, and then history begins.
 	HistoryBegan time.Time
 	// Now is time.Now by default.
 	Now func() time.Time
@@ -53,7 +53,6 @@ type Options struct {
 const (
 	defaultSegmentBytes = 64 << 20
 	maxBatchBytes       = 1 << 30 // encoded, so that offsets fit in 32 bits
-	maxKeyBytes         = 1<<16 - 1
 	keepBufferBytes     = 4 << 20 // a larger write buffer isn't kept
 )
 
@@ -67,7 +66,7 @@ const (
 	PointRotateSealed  = "rotate-sealed"
 	PointHintWritten   = "hint-written"
 	PointCompactCopied = "compact-copied" // the new file is durable under its temporary name
-	PointCompactLinked = "compact-linked" // the old files have their second names
+	PointCompactLinked = "compact-linked" // the replaced segments are retained as history
 	PointCompactNamed  = "compact-named"  // the new file has its own name
 	PointCompactSwung  = "compact-swung"  // readers use it
 	PointCompactDone   = "compact-done"   // the old files are gone

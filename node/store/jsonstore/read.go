@@ -12,25 +12,27 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
 // Get implements store.Store. It reads one line from the disk, and checks that it is the right one.
 func (s *Store) Get(key string) (record.Record, bool, error) {
-	var last location
+	var last keydir.Location
 	for {
 		if s.closed.Load() {
 			return record.Record{}, false, store.ErrClosed
 		}
-		e, ok := s.index.get(key)
+		e, ok := s.index.Get(key)
 		switch {
 		case !ok:
 			return record.Record{}, false, nil
-		case e.has(flagDamaged):
+		case e.Damaged():
 			return record.Record{}, false, fmt.Errorf("%w: %q", store.ErrCorrupt, key)
 		}
 		r, err := s.read(key, e)
-		if errors.Is(err, fs.ErrClosed) && e.location != last {
-			last = e.location // compaction has moved it meanwhile: look again
+		if errors.Is(err, fs.ErrClosed) && e.Location != last {
+			last = e.Location // compaction has moved it meanwhile: look again
 			continue
 		}
 		return r, err == nil, err
@@ -38,20 +40,22 @@ func (s *Store) Get(key string) (record.Record, bool, error) {
 }
 
 // read reads the record that e points to.
-func (s *Store) read(key string, e entry) (record.Record, error) {
-	l, err := s.readLine(e.location)
+func (s *Store) read(key string, e keydir.Entry) (record.Record, error) {
+	l, err := s.readLine(e.Location)
 	if err != nil {
 		return record.Record{}, fmt.Errorf("read %q: %w", key, err)
 	}
-	return s.check(&l, key, e.version, e.location)
+	return s.check(&l, key, e.Version, e.Location)
 }
 
 // check returns the record of a line that was read, if it is the right one.
-func (s *Store) check(l *line, key string, v record.Version, at location) (record.Record, error) {
-	if l.kind == kindForeign {
+func (s *Store) check(l *jsonl.Line, key string, v record.Version, at keydir.Location) (
+	record.Record, error,
+) {
+	if l.Kind == jsonl.KindForeign {
 		return record.Record{}, fmt.Errorf("read %q: %w", key, store.ErrFormat)
 	}
-	if !l.ok || l.kind != kindRecord || l.Key != key || l.Version != v {
+	if !l.OK || l.Kind != jsonl.KindRecord || l.Key != key || l.Version != v {
 		s.reportDamage(at)
 		return record.Record{}, fmt.Errorf("%w: %q", store.ErrCorrupt, key)
 	}
@@ -64,16 +68,16 @@ func (s *Store) check(l *line, key string, v record.Version, at location) (recor
 }
 
 // readLine reads a line. The error is fs.ErrClosed if compaction has moved it meanwhile.
-func (s *Store) readLine(at location) (line, error) {
-	seg := s.segments.get(at.seg)
+func (s *Store) readLine(at keydir.Location) (jsonl.Line, error) {
+	seg := s.segments.get(at.Seg)
 	if seg == nil {
-		return line{}, fs.ErrClosed
+		return jsonl.Line{}, fs.ErrClosed
 	}
-	raw := make([]byte, at.size)
-	if err := disk.ReadFull(seg.file, raw, int64(at.off)); err != nil {
-		return line{}, fmt.Errorf("%s at byte %d: %w", seg.name(), at.off, err)
+	raw := make([]byte, at.Size)
+	if err := disk.ReadFull(seg.file, raw, int64(at.Off)); err != nil {
+		return jsonl.Line{}, fmt.Errorf("%s at byte %d: %w", seg.name(), at.Off, err)
 	}
-	return decodeLine(raw[:len(raw)-1]), nil
+	return jsonl.Decode(raw[:len(raw)-1]), nil
 }
 
 // A read costs as much as some 32 KiB more in one that goes on anyway.
@@ -93,13 +97,13 @@ type reading struct {
 	*Store
 	keys   []store.Listed
 	fn     func(i int, r record.Record, err error) bool
-	values []byte // of records: they share some memory
+	values []byte // the buffer that the values of the records share
 }
 
 // A sought record is one of those that Read was asked for.
 type sought struct {
-	place int // in its keys
-	location
+	place int // index in reading.keys
+	keydir.Location
 }
 
 // Read implements store.Store.
@@ -107,24 +111,24 @@ func (s *Store) Read(keys []store.Listed, fn func(i int, r record.Record, err er
 	r := &reading{Store: s, keys: keys, fn: fn}
 	onDisk := make([]sought, 0, len(keys))
 	for i, k := range keys {
-		one := sought{i, location{k.Place.Segment, k.Place.Offset, k.Place.Size}}
-		if text := s.last.get(one.location); text == nil {
+		one := sought{i, keydir.Location{Seg: k.Place.Segment, Off: k.Place.Offset, Size: k.Place.Size}}
+		if text := s.last.get(one.Location); text == nil {
 			onDisk = append(onDisk, one)
-		} else if !r.show(one, text) {
+		} else if !r.deliver(one, text) {
 			return
 		}
 	}
 	slices.SortFunc(onDisk, func(a, b sought) int {
-		return cmp.Or(cmp.Compare(a.seg, b.seg), cmp.Compare(a.off, b.off))
+		return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 	})
 	for all := onDisk; len(all) > 0; {
-		n, end := 1, all[0].off+all[0].size
-		for n < len(all) && all[n].seg == all[0].seg && all[n].off <= end+readGap &&
-			all[n].off+all[n].size <= all[0].off+readMost {
-			end = all[n].off + all[n].size
+		n, end := 1, all[0].Off+all[0].Size
+		for n < len(all) && all[n].Seg == all[0].Seg && all[n].Off <= end+readGap &&
+			all[n].Off+all[n].Size <= all[0].Off+readMost {
+			end = all[n].Off + all[n].Size
 			n++
 		}
-		if !r.readSome(all[:n], int(end-all[0].off)) {
+		if !r.readSome(all[:n], int(end-all[0].Off)) {
 			return
 		}
 		all = all[n:]
@@ -140,11 +144,11 @@ func (r *reading) readSome(some []sought, bytes int) bool {
 		raw = make([]byte, bytes)
 	}
 	raw = raw[:bytes]
-	first, seg := some[0], r.segments.get(some[0].seg)
-	whole := seg != nil && disk.ReadFull(seg.file, raw, int64(first.off)) == nil
+	first, seg := some[0], r.segments.get(some[0].Seg)
+	whole := seg != nil && disk.ReadFull(seg.file, raw, int64(first.Off)) == nil
 	for _, one := range some {
 		if whole {
-			if !r.show(one, raw[one.off-first.off:][:one.size]) {
+			if !r.deliver(one, raw[one.Off-first.Off:][:one.Size]) {
 				return false
 			}
 			continue
@@ -157,10 +161,10 @@ func (r *reading) readSome(some []sought, bytes int) bool {
 	return true
 }
 
-// show calls fn with the record of a line.
-func (r *reading) show(one sought, text []byte) bool {
-	l, key := decodeLine(text[:len(text)-1]), r.keys[one.place]
-	rec, err := r.check(&l, key.Key, key.Version, one.location)
+// deliver calls fn with the record of a line.
+func (r *reading) deliver(one sought, text []byte) bool {
+	l, key := jsonl.Decode(text[:len(text)-1]), r.keys[one.place]
+	rec, err := r.check(&l, key.Key, key.Version, one.Location)
 	if n := len(rec.Value); r.values == nil || n > cap(r.values)-len(r.values) {
 		r.values = make([]byte, 0, max(n, 16<<10))
 	}

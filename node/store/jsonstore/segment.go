@@ -1,10 +1,8 @@
 package jsonstore
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -13,98 +11,39 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
-
-// format is the version of the files that this package reads and writes.
-const format = 4
-
-// A header is the first line of a segment.
-type header struct {
-	Ringkv  string `json:"ringkv"` // "segment"
-	Format  int    `json:"format"`
-	Node    string `json:"node"`
-	Disk    string `json:"disk"`
-	From    int    `json:"from"` // it stands for the segments From to Segment
-	Segment int    `json:"segment"`
-	// its lines are copies, so their places say nothing here
-	Compacted bool `json:"compacted"`
-	// random, new each time a segment of this number is written
-	ID         string         `json:"id"`
-	MaxVersion record.Version `json:"max_version"`
-	// When it was made, later than all before it. If a slot was dropped since, the file says
-	// nothing about its past.
-	Made string `json:"made"`
-}
-
-// madeForm always takes the same number of bytes.
-const madeForm = "2006-01-02T15:04:05.000Z"
-
-// A seal is the last line of a segment. It says that the segment is whole, and that a next one
-// exists.
-type seal struct {
-	Sealed     bool           `json:"sealed"`
-	Lines      uint64         `json:"lines"` // between the header and this
-	MaxVersion record.Version `json:"max_version"`
-}
-
-// ownLine encodes a header or a seal, with a checksum over all bytes before it.
-func ownLine(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err) // strings, numbers and versions can always be encoded
-	}
-	b = b[:len(b)-1]
-	return append(appendSum(b, crc32.Checksum(b, castagnoli)), '\n')
-}
-
-// isWhole reports whether the checksum at the end of a line holds for all of it.
-func isWhole(raw []byte) bool {
-	return len(raw) > sumBytes &&
-		hasSum(raw, crc32.Checksum(raw[:len(raw)-sumBytes], castagnoli))
-}
-
-// decodeOther reads a line without a head: a seal, what another version wrote, or damage.
-func decodeOther(raw []byte) (l line) {
-	switch {
-	case !isWhole(raw) || strings.HasPrefix(stringOf(raw), `{"ringkv":`): // a header isn't a line
-	case strings.HasPrefix(stringOf(raw), `{"sealed":true`) && json.Unmarshal(raw, &l.seal) == nil:
-		l.kind, l.headOK, l.ok = kindSealed, true, true
-	default:
-		l.kind = kindForeign
-	}
-	return l
-}
-
-// foreign is the error for a line that another version wrote, and that ends at that byte.
-func foreign(file string, end int64) error {
-	return fmt.Errorf("%w (its line before byte %d of %s is unknown here)", store.ErrFormat, end, file)
-}
 
 // A segment is one file of lines.
 type segment struct {
-	id        uint32 // in this process, from 1, never reused
+	id        uint32 // identifies it in this process: from 1, never reused
 	number    int    // its place in the order of segments, and its name
-	from      int    // see header
-	ident     string // header.ID
+	from      int    // Header.From
+	ident     string // Header.ID
 	made      time.Time
 	compacted bool
 	file      disk.File
 	size      atomic.Int64 // where the good lines end
 	live      atomic.Int64 // bytes that the index points to
-	lines     uint64       // guarded by who appends
-	batch     uint64       // the last batch in it; likewise
+	lines     uint64       // line count; guarded by whoever appends
+	batch     uint64       // number of the last batch; guarded like lines
 	sealed    bool         // it is full, and the next one exists
 	hinted    int64        // its size when its hint was written, or 0; guarded by maintenance
 	damaged   atomic.Bool  // a line was found damaged: compaction is to write the segment anew
 	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced
-	recent    recent
+	memIndex  memIndex
 	journal   journal
 }
 
 func (s *segment) name() string { return segmentName(s.number) }
+
+// locate returns the location of a piece that was read from the segment.
+func (s *segment) locate(p *jsonl.Piece) keydir.Location {
+	return keydir.Location{Seg: s.id, Off: uint32(p.Off), Size: uint32(p.Size)}
+}
 
 func segmentName(number int) string { return fmt.Sprintf("segment-%08d.jsonl", number) }
 func hintName(number int) string    { return fmt.Sprintf("hint-%08d.bin", number) }
@@ -117,22 +56,28 @@ func numberOf(name, prefix, suffix string) (int, bool) {
 	return n, found && ended && len(digits) >= 8 && err == nil && n > 0
 }
 
+// newHeader returns the header for a new file of this store, with a new ID and no segment number.
+func (s *Store) newHeader(made time.Time) jsonl.Header {
+	return jsonl.Header{
+		Ringkv: "segment", Format: jsonl.Format, Node: s.options.Node, Disk: s.options.Disk,
+		ID: fmt.Sprintf("%016x", rand.Uint64()), MaxVersion: s.MaxVersion(),
+		Made: made.Format(jsonl.MadeLayout),
+	}
+}
+
 // createSegment makes a file with a header, and syncs it. If it fails, it removes the file.
 func (s *Store) createSegment(
 	name string, from, number int, compacted bool, made time.Time,
 ) (*segment, error) {
-	h := header{
-		Ringkv: "segment", Format: format, Node: s.options.Node, Disk: s.options.Disk,
-		From: from, Segment: number, Compacted: compacted, ID: fmt.Sprintf("%016x", rand.Uint64()),
-		MaxVersion: s.MaxVersion(), Made: made.Format(madeForm),
-	}
+	h := s.newHeader(made)
+	h.From, h.Segment, h.Compacted = from, number, compacted
 	f, err := s.disk.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", name, err)
 	}
 	seg := &segment{number: number, from: from, ident: h.ID, made: made, compacted: compacted,
 		file: f}
-	text := ownLine(h)
+	text := jsonl.EncodeMeta(h)
 	if _, err = f.WriteAt(text, 0); err == nil {
 		if err = f.Sync(); err != nil {
 			err = fmt.Errorf("%w: %w", disk.ErrSync, err)
@@ -150,11 +95,11 @@ func (s *Store) discard(seg *segment, name string) error {
 	return errors.Join(seg.file.Close(), s.disk.Remove(name))
 }
 
-// segments are the open segments. Readers don't wait for who changes the list.
+// segments are the open segments. Readers don't wait for changes of the list.
 type segments struct {
-	mu    sync.Mutex                 // held by who changes the list
+	mu    sync.Mutex                 // held while the list is changed
 	byID  atomic.Pointer[[]*segment] // the index is the id; nil if the segment is gone
-	order atomic.Pointer[[]*segment] // those that are there, by number
+	order atomic.Pointer[[]*segment] // the existing segments, by number
 }
 
 func newSegments() *segments {
@@ -174,6 +119,15 @@ func (s *segments) get(id uint32) *segment {
 
 // list returns the segments in order.
 func (s *segments) list() []*segment { return *s.order.Load() }
+
+// idents returns the set of the segments' header IDs.
+func (s *segments) idents() map[string]bool {
+	all := map[string]bool{}
+	for _, seg := range s.list() {
+		all[seg.ident] = true
+	}
+	return all
+}
 
 // store makes byID the list. Ids are never reused, so it grows, and list must not walk it.
 func (s *segments) store(byID []*segment) {
@@ -225,7 +179,7 @@ func (s *segments) close() error {
 func (s *Store) rotateLocked() error {
 	full := s.active
 	number := full.number + 1
-	next, err := s.createSegment(segmentName(number), number, number, false, s.clock.next())
+	next, err := s.createSegment(segmentName(number), number, number, false, s.clock.Next())
 	if err != nil {
 		return s.refuse(err)
 	}
@@ -233,7 +187,7 @@ func (s *Store) rotateLocked() error {
 		return errors.Join(s.fail("sync the directory", err), next.file.Close())
 	}
 	s.options.At(PointRotateCreated)
-	text := ownLine(seal{Sealed: true, Lines: full.lines, MaxVersion: s.MaxVersion()})
+	text := jsonl.EncodeMeta(jsonl.Seal{Sealed: true, Lines: full.lines, MaxVersion: s.MaxVersion()})
 	if err := s.appendLocked(text); err != nil {
 		if s.Failed() != nil { // the seal may be there, and says that the next segment is
 			return errors.Join(err, next.file.Close())

@@ -12,6 +12,8 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/keydir"
+	"ringkv/node/store/jsonstore/internal/retention"
 )
 
 // Store implements store.Store with JSON Lines on a disk.
@@ -19,21 +21,21 @@ type Store struct {
 	disk     disk.Disk
 	options  Options
 	log      *slog.Logger
-	index    *index
+	index    *keydir.Index
 	segments *segments
-	clock    *clock
-	past     *oldFiles
-	last     lastLines
+	clock    *retention.Clock
+	archive  *retention.Archive
+	last     tailCache
 	newest   atomic.Pointer[record.Version]
 	damaged  atomic.Int64
 	failure  atomic.Pointer[error]
 	closed   atomic.Bool
-	partial  bool // Open has left out what it couldn't read
+	partial  bool // a read-only Open has skipped unreadable lines
 
-	probing sync.Mutex // held by the Check that is with the disk
-	probe   disk.File  // see Check
+	probing sync.Mutex // held while a Check waits for the disk
+	probe   disk.File  // the file that Check writes
 
-	// guards the end of the log: active, its size, lines and batch, and what follows
+	// commit guards the end of the log: the fields below, and size, lines and batch of active.
 	commit sync.Mutex
 	active *segment
 	buf    []byte
@@ -46,9 +48,9 @@ type Store struct {
 var _ store.Store = (*Store)(nil)
 
 // reportDamage marks the records that lie there as damaged, says so, and returns their keys.
-func (s *Store) reportDamage(at location) []string {
-	keys, fresh := s.index.markDamaged(at)
-	if seg := s.segments.get(at.seg); seg != nil {
+func (s *Store) reportDamage(at keydir.Location) []string {
+	keys, fresh := s.index.MarkDamaged(at)
+	if seg := s.segments.get(at.Seg); seg != nil {
 		seg.damaged.Store(true)
 	}
 	if fresh > 0 {
@@ -61,8 +63,8 @@ func (s *Store) reportDamage(at location) []string {
 
 // Head implements store.Store.
 func (s *Store) Head(key string) (store.Head, bool) {
-	e, ok := s.index.get(key)
-	return e.head(), ok
+	e, ok := s.index.Get(key)
+	return e.Head(), ok
 }
 
 // Heads implements store.Store. It sorts the keys of the whole slot each time it is called.
@@ -70,7 +72,7 @@ func (s *Store) Heads(slot int, after string, fn func(key string, h store.Head) 
 	if s.closed.Load() {
 		return store.ErrClosed
 	}
-	for _, key := range s.index.table(slot).after(after) {
+	for _, key := range s.index.Keys(slot, after) {
 		if h, ok := s.Head(key); ok && !fn(strings.Clone(key), h) {
 			return nil
 		}
@@ -80,13 +82,13 @@ func (s *Store) Heads(slot int, after string, fn func(key string, h store.Head) 
 
 // List implements store.Store.
 func (s *Store) List(prefix, after string, fn func(k store.Listed) bool) error {
-	s.index.order.complete(context.Background())
-	keys := make([]store.Listed, 0, listStep)
+	s.index.BuildOrder(context.Background())
+	keys := make([]store.Listed, 0, keydir.ListStep)
 	for last := after; ; {
 		if s.closed.Load() {
 			return store.ErrClosed
 		}
-		keys, last = s.index.order.after(prefix, last, keys[:0])
+		keys, last = s.index.List(prefix, last, keys[:0])
 		for _, k := range keys {
 			if !fn(k) {
 				return nil
@@ -99,32 +101,17 @@ func (s *Store) List(prefix, after string, fn func(k store.Listed) bool) error {
 }
 
 // Plain implements store.Store.
-func (s *Store) Plain(slot int) bool {
-	t := s.index.table(slot)
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for i := range t.entries {
-		if e := &t.entries[i]; !e.has(flagForgotten) && !e.head().Plain() {
-			return false
-		}
-	}
-	return !s.closed.Load()
-}
+func (s *Store) Plain(slot int) bool { return s.index.Plain(slot) && !s.closed.Load() }
 
 // Digest implements store.Store.
-func (s *Store) Digest(slot int) uint64 {
-	t := s.index.table(slot)
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.digest
-}
+func (s *Store) Digest(slot int) uint64 { return s.index.Digest(slot) }
 
 // SlotState implements store.Store.
-func (s *Store) SlotState(slot int) []byte {
-	t := s.index.table(slot)
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.state
+func (s *Store) SlotState(slot int) []byte { return s.index.SlotState(slot) }
+
+// Expired implements store.Store.
+func (s *Store) Expired(slot int, now int64, most int) []string {
+	return s.index.Expired(slot, now, most)
 }
 
 // MaxVersion implements store.Store.
@@ -141,13 +128,9 @@ func (s *Store) observe(v record.Version) {
 
 // Stats implements store.Store.
 func (s *Store) Stats() store.Stats {
-	st := store.Stats{
-		Keys:       int(s.index.keys.Load()),
-		Tombstones: int(s.index.deleted.Load()),
-		Damaged:    int(s.damaged.Load()),
-	}
-	past := s.past.shown.Load()
-	st.PastSince, st.PastBytes = past.since, past.bytes
+	keys, tombstones, _ := s.index.Counts()
+	st := store.Stats{Keys: int(keys), Tombstones: int(tombstones), Damaged: int(s.damaged.Load())}
+	st.PastSince, st.PastBytes = s.archive.Extent()
 	for _, seg := range s.segments.list() {
 		st.Segments++
 		st.LiveBytes += seg.live.Load()
@@ -185,7 +168,7 @@ func (s *Store) mayWork(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Disk returns the disk that the store is on. While there are old values, it isn't full.
+// Disk returns the disk that the store is on. When it is full, it evicts history to make room.
 func (s *Store) Disk() disk.Disk { return s.disk }
 
 // Incomplete reports whether lines are missing, and nobody knows of which keys. It is for a store

@@ -10,6 +10,7 @@ import (
 
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
 // TestRefusesFilesThatAreNotItsOwn does to a directory what people and restored copies do.
@@ -48,7 +49,7 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 			d.Put(s[1], a)
 		}, ErrForeign},
 		{"another node's segment", func(_ *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[1], withHeader(t, d.Bytes(s[1]), func(h *header) { h.Disk = "another" }))
+			d.Put(s[1], withHeader(t, d.Bytes(s[1]), func(h *jsonl.Header) { h.Disk = "another" }))
 		}, ErrForeign},
 		{"last segment shorter than its hint knows",
 			func(_ *testing.T, d *faulty.Disk, s []string) {
@@ -56,10 +57,10 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 				d.Put(s[len(s)-1], last[:bytes.LastIndexByte(last[:len(last)-1], '\n')+1])
 			}, ErrMissing},
 		{"an earlier format", func(t *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *header) { h.Format-- }))
+			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format-- }))
 		}, store.ErrFormat},
 		{"a later format", func(t *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *header) { h.Format++ }))
+			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format++ }))
 		}, store.ErrFormat},
 		{"a bit flipped in the format", func(_ *testing.T, d *faulty.Disk, s []string) {
 			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":4`), []byte(`"format":5`), 1))
@@ -82,15 +83,15 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 }
 
 // withHeader returns a segment whose header was changed, with the right checksum.
-func withHeader(t *testing.T, segment []byte, change func(*header)) []byte {
+func withHeader(t *testing.T, segment []byte, change func(*jsonl.Header)) []byte {
 	t.Helper()
 	raw, rest, _ := bytes.Cut(segment, []byte{'\n'})
-	var h header
-	if !isWhole(raw) || json.Unmarshal(raw, &h) != nil {
+	var h jsonl.Header
+	if !jsonl.ChecksumHolds(raw) || json.Unmarshal(raw, &h) != nil {
 		t.Fatal("no header")
 	}
 	change(&h)
-	return append(ownLine(h), rest...)
+	return append(jsonl.EncodeMeta(h), rest...)
 }
 
 // TestMakesUpForMissingHints opens without hint files, with those of other segments, and with
@@ -145,7 +146,7 @@ func TestStateWithLineEndsInItIsCompactedOnce(t *testing.T) {
 	if _, err := s.segments.list()[0].file.WriteAt([]byte("\nxxxx\nxx"), int64(at)); err != nil {
 		t.Fatal(err)
 	}
-	s.checkSlotLines(1)
+	s.scrubSlotLines(1)
 	if err := s.Compact(t.Context()); err != nil {
 		t.Fatal(err)
 	}

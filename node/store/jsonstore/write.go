@@ -8,10 +8,12 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
-// Apply implements store.Store. It does one write and one sync for the whole batch. The caller
-// gathers what belongs in one.
+// Apply implements store.Store. It is a group commit: one write and one sync for the whole batch,
+// which the caller gathers.
 func (s *Store) Apply(b store.Batch) error {
 	if err := s.checkBatch(b); err != nil {
 		return err
@@ -23,7 +25,7 @@ func (s *Store) Apply(b store.Batch) error {
 		return store.ErrClosed
 	case s.Failed() != nil || n == 0:
 		return s.Failed()
-	case s.active.size.Load() >= s.options.SegmentBytes || len(b.Drop) > 0: // see index.drop
+	case s.active.size.Load() >= s.options.SegmentBytes || len(b.Drop) > 0: // see keydir's drop
 		if err := s.rotateLocked(); err != nil {
 			return err
 		}
@@ -38,13 +40,13 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	s.active.lines += uint64(len(all))
 	s.active.batch++
-	if s.past.history > 0 {
+	if s.options.History > 0 {
 		s.active.journal.add(all)
 	}
 	s.options.At(PointSynced)
 	// Drops come last here: a record that was stored again is never missing meanwhile.
-	s.showLocked(all[len(b.Drop):])
-	s.showLocked(all[:len(b.Drop)])
+	s.publishLocked(all[len(b.Drop):])
+	s.publishLocked(all[:len(b.Drop)])
 	if len(b.Drop) > 0 {
 		s.background.wake() // there is something to compact
 	}
@@ -60,13 +62,13 @@ var errBatch = errors.New("batch can't be stored")
 func (s *Store) checkBatch(b store.Batch) error {
 	for i := range b.Records {
 		key := b.Records[i].Key
-		if len(key) == 0 || len(key) > maxKeyBytes {
+		if len(key) == 0 || len(key) > keydir.MaxKeyBytes {
 			return fmt.Errorf("%w: a key of %d bytes; 1 to %d are possible",
-				errBatch, len(key), maxKeyBytes)
+				errBatch, len(key), keydir.MaxKeyBytes)
 		}
-		if s.index.full(key) && !slices.Contains(b.Drop, hashring.SlotOf(key)) {
+		if s.index.Full(key) && !slices.Contains(b.Drop, hashring.SlotOf(key)) {
 			return fmt.Errorf("%w: the slot of %q has %d keys and takes no more",
-				store.ErrFull, key, maxEntries)
+				store.ErrFull, key, keydir.MaxEntries)
 		}
 	}
 	return nil
@@ -74,8 +76,8 @@ func (s *Store) checkBatch(b store.Batch) error {
 
 // A placed line is one with the place where it lies, or is going to.
 type placed struct {
-	line
-	location
+	jsonl.Line
+	keydir.Location
 }
 
 // encodeLocked fills buf with the lines of a batch. States come after records, so that a state
@@ -84,38 +86,37 @@ func (s *Store) encodeLocked(b store.Batch) []placed {
 	n := len(b.Drop) + len(b.Records) + len(b.Slots)
 	all := slices.Grow(s.placed[:0], n)
 	s.buf = s.buf[:0]
-	at := place{batch: s.active.batch + 1, of: uint32(n)}
+	at := jsonl.BatchPos{Batch: s.active.batch + 1, Of: uint32(n)}
 	end := uint32(s.active.size.Load())
-	add := func(l line) {
-		at.line++
-		l.place, l.ok, l.headOK = at, true, true
+	add := func(l jsonl.Line) {
+		at.Line++
+		l.Pos, l.OK, l.HeadOK = at, true, true
 		from := len(s.buf)
-		s.buf = l.appendTo(s.buf)
+		s.buf = l.AppendTo(s.buf)
 		size := uint32(len(s.buf) - from)
-		all = append(all, placed{l, location{s.active.id, end + uint32(from), size}})
+		loc := keydir.Location{Seg: s.active.id, Off: end + uint32(from), Size: size}
+		all = append(all, placed{l, loc})
 	}
 	for _, slot := range b.Drop {
-		add(line{kind: kindDropped, slot: slot})
+		add(jsonl.Line{Kind: jsonl.KindDropped, Slot: slot})
 	}
 	for i := range b.Records {
-		l := recordLine(b.Records[i])
-		l.oldest = uint32(s.active.number)
-		add(l)
+		add(jsonl.RecordLine(b.Records[i]))
 	}
 	for _, st := range b.Slots {
-		add(line{kind: kindState, slot: st.Slot, Record: record.Record{Value: st.State}})
+		add(jsonl.Line{Kind: jsonl.KindState, Slot: st.Slot, Record: record.Record{Value: st.State}})
 	}
 	s.placed = all
 	return all
 }
 
-// showLocked lets readers see what has become durable.
-func (s *Store) showLocked(all []placed) {
+// publishLocked lets readers see what has become durable.
+func (s *Store) publishLocked(all []placed) {
 	newest := record.Version{}
 	for i := range all {
 		l := &all[i]
-		s.index.put(&l.line, l.location)
-		newest = record.Later(newest, l.newest())
+		s.index.Put(&l.Line, l.Location, s.active.number)
+		newest = record.Later(newest, l.Newest())
 	}
 	s.observe(newest)
 }
@@ -129,7 +130,7 @@ func (s *Store) appendLocked(b []byte) error {
 			errBatch, len(b), maxBatchBytes)
 	}
 	if _, err := seg.file.WriteAt(b, seg.size.Load()); err != nil {
-		return s.takeBackLocked(err)
+		return s.rollBackLocked(err)
 	}
 	s.options.At(PointWritten)
 	if err := seg.file.Sync(); err != nil {
@@ -140,8 +141,8 @@ func (s *Store) appendLocked(b []byte) error {
 	return nil
 }
 
-// takeBackLocked cuts off what a failed write left behind. The segment is then as good as before.
-func (s *Store) takeBackLocked(cause error) error {
+// rollBackLocked cuts off what a failed write left behind. The segment is then as good as before.
+func (s *Store) rollBackLocked(cause error) error {
 	seg := s.active
 	if err := seg.file.Truncate(seg.size.Load()); err != nil {
 		return s.fail("cut a failed write off "+seg.name(), errors.Join(err, cause))

@@ -1,6 +1,6 @@
-// Package faulty is a disk in memory for tests. It fails if a test says so. If its power is cut, it
-// forgets what wasn't synced. A test can copy it at any moment, to see what a crash there would
-// leave.
+// Package faulty does fault injection for tests, with a disk in memory. Any call fails if a test
+// says so. If its power is cut, the disk forgets what wasn't synced. A test can copy it at any
+// moment, to see what a crash there would leave.
 //
 // Start reading at Before, Clone and PowerCut.
 package faulty
@@ -19,8 +19,8 @@ import (
 type Op struct {
 	N    int    // counted from 1 over the whole disk
 	Kind string // the method in small letters, without "At"
-	Name string // of the file, as it was opened
-	Len  int    // of what is read or written
+	Name string // the name under which the file was opened
+	Len  int    // bytes read or written
 }
 
 // Changes reports whether the call changes what is on the disk, or makes a change durable.
@@ -48,7 +48,7 @@ type Disk struct {
 	mu      sync.Mutex // guards everything below, and the files
 	names   map[string]*inode
 	durable map[string]*inode // what SyncDir made durable
-	pending []dirChange       // since then
+	pending []dirChange       // changes of names since the last SyncDir
 	count   int
 	before  func(Op) error
 }

@@ -1,0 +1,77 @@
+package jsonstore
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"ringkv/node/store"
+	"ringkv/node/store/jsonstore/internal/retention"
+)
+
+// This file connects the log to package retention. Reads of history are in pointintime.go.
+
+// newArchive sets up retention. From then on, the store evicts history when the disk is full.
+func (s *Store) newArchive() {
+	o := &s.options
+	s.archive = retention.New(retention.Options{Disk: s.disk, Clock: s.clock, Log: s.log, Fail: s.fail,
+		Period: o.History, MaxBytes: o.HistoryBytes, Room: o.HistoryRoom, Began: o.HistoryBegan})
+	if o.History > 0 && !o.ReadOnly {
+		s.disk = s.archive.EvictingDisk()
+	}
+}
+
+// startHistory resumes history as the last process left it.
+func (s *Store) startHistory() {
+	s.archive.Start(madeFile, s.segments.idents())
+	s.beginHistory()
+}
+
+// beginHistory lets history begin, unless some segments have to be rewritten first.
+func (s *Store) beginHistory() {
+	if s.options.History > 0 && !slices.ContainsFunc(s.segments.list(), s.predatesHistory) {
+		s.archive.Begin(s.MaxVersion().IsZero())
+	}
+}
+
+// predatesHistory reports whether a program that keeps no history has written to a segment. The
+// segment may then hold values whose tombstones were collected without a trace, so compaction has
+// to rewrite it.
+func (s *Store) predatesHistory(seg *segment) bool {
+	return s.options.History > 0 && seg.made.Before(s.options.HistoryBegan)
+}
+
+// retain adds segments to the archive. Compaction calls it before it replaces them.
+func (s *Store) retain(segs []*segment) error {
+	files := make([]retention.Segment, len(segs))
+	for i, seg := range segs {
+		files[i] = retention.Segment{Name: seg.name(), Number: seg.number, ID: seg.ident,
+			Made: seg.made, Size: seg.size.Load()}
+	}
+	return s.archive.Retain(files)
+}
+
+// KeepPast implements store.Store: it backfills history.
+func (s *Store) KeepPast(
+	ctx context.Context, since time.Time, lines iter.Seq2[store.OldLine, error],
+) (made time.Time, err error) {
+	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader)
+	for l, problem := range lines {
+		if err = errors.Join(problem, s.mayWork(ctx)); err == nil {
+			err = b.Add(l)
+		}
+		if err != nil {
+			break
+		}
+	}
+	if err == nil {
+		err = b.Commit()
+	}
+	if err != nil {
+		b.Abort()
+	}
+	s.background.wake() // to write version indexes
+	return b.Made(), err
+}

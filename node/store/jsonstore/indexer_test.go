@@ -1,0 +1,367 @@
+package jsonstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/node/store"
+	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/jsonstore/internal/retention"
+)
+
+func indexFiles(d *faulty.Disk) []string {
+	return slices.DeleteFunc(d.Names(), func(name string) bool {
+		return !strings.HasPrefix(name, keysPrefix)
+	})
+}
+
+// Each full file has an index, which goes with it. Without a history there are none.
+func TestVersionIndexesComeAndGo(t *testing.T) {
+	d, o := faulty.New(), small()
+	s := mustOpen(t, d, o)
+	for range 10 {
+		overwrite(t, s, 50)
+		if err := s.Compact(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		want := len(s.sealed()) + len(pastFiles(d))
+		if got := indexFiles(d); len(got) != want || want < 2 {
+			t.Fatalf("there are %q, want one for each of %d files", got, want)
+		}
+	}
+	d.Put(retention.IndexName("0123456789abcdef"), []byte("of a file that is gone"))
+	if mustOpen(t, d, o); d.Bytes(retention.IndexName("0123456789abcdef")) != nil {
+		t.Error("an index stays whose file is gone")
+	}
+	o.History = 0
+	none := mustOpen(t, d, o)
+	if err := none.Compact(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if left := indexFiles(d); len(left) > 0 {
+		t.Errorf("without a history there are %q", left)
+	}
+}
+
+// Indexes wait while there is no hurry: one comes each minute. A question gets the others at once.
+func TestVersionIndexesWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, o := faulty.New(), small()
+		o.SegmentBytes, o.HistoryBytes, o.Manual = 4<<10, 1<<30, false
+		s := mustOpen(t, d, o)
+		v := record.Version{}
+		fill := func(segments int) {
+			for range segments {
+				v.HLC++
+				r := record.Record{Key: fmt.Sprint("key", v.HLC), Version: v,
+					Value: make([]byte, 4<<10)}
+				if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		want := func(n int) {
+			t.Helper()
+			if synctest.Wait(); len(indexFiles(d)) != n {
+				t.Errorf("%d files have an index, want %d", len(indexFiles(d)), n)
+			}
+		}
+		fill(11) // the last one stays open
+		time.Sleep(4*indexInterval + indexInterval/2)
+		want(4)
+		pastOfK(t, s)
+		time.Sleep(indexInterval / 2)
+		want(10)
+		fill(maxUnindexed + 10)
+		time.Sleep(2 * indexInterval)
+		if got := len(s.unindexed()); got > maxUnindexed {
+			t.Errorf("%d files have no index, want %d at most", got, maxUnindexed)
+		}
+	})
+}
+
+// Once the store has failed, its log says so, and not each minute that no index can be written.
+func TestAFailedStoreSaysSoOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, o := faulty.New(), small()
+		var log bytes.Buffer
+		o.Manual, o.Log = false, slog.New(slog.NewTextHandler(&log, nil))
+		s := mustOpen(t, d, o)
+		_ = s.fail("test it", errors.New("the disk is broken"))
+		time.Sleep(10 * indexInterval)
+		if synctest.Wait(); strings.Count(log.String(), "\n") != 1 {
+			t.Errorf("the log says %s", &log)
+		}
+	})
+}
+
+// pastOfK returns what Past tells of the key k, as "1 2 3-damaged".
+func pastOfK(t *testing.T, s *Store) string {
+	t.Helper()
+	q := past.Query{Key: "k", To: at(99), Values: true, Most: 100}
+	lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+	if err != nil {
+		t.Fatal(err)
+	}
+	var told []string
+	for _, l := range lines {
+		damaged := ""
+		if l.Damaged {
+			damaged = "-damaged"
+		}
+		told = append(told, fmt.Sprint(l.Version.HLC, damaged))
+	}
+	return strings.Join(told, " ")
+}
+
+// Old lines are damaged in their value or in their key, before or after the index was written.
+func TestThePastKnowsOfDamage(t *testing.T) {
+	for _, c := range []struct {
+		what, text string
+		keys       bool
+		want       string
+	}{
+		{"a value", `"value":"2`, true, "1 2-damaged 3 4"},
+		{"a value, without an index", `"value":"2`, false, "1 2-damaged 3 4"},
+		{"a key", `:"k","version":"0000000000000002`, true, "1 2-damaged 3 4"},
+		{"a key, without an index", `:"k","version":"0000000000000002`, false, "4"},
+	} {
+		t.Run(c.what, func(t *testing.T) {
+			d, o := faulty.New(), small()
+			o.SegmentBytes = 6 << 10
+			s := mustOpen(t, d, o)
+			for i := range 4 { // the last one begins a second segment
+				r := record.Record{Key: "k", Version: record.Version{HLC: uint64(i + 1)},
+					Value: fmt.Appendf(nil, "%d%2500d", i+1, 0)}
+				if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := s.Compact(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			old := pastFiles(d)
+			if got := pastOfK(t, s); len(old) != 1 || got != "1 2 3 4" {
+				t.Fatalf("there are %q, and Past tells %s", old, got)
+			}
+			d.Flip(old[0], int64(bytes.Index(d.Bytes(old[0]), []byte(c.text))+len(c.text)-1), 1)
+			if !c.keys {
+				for _, name := range indexFiles(d) {
+					if err := d.Drop(name); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			since := s.Stats().PastSince
+			if got := pastOfK(t, s); got != c.want {
+				t.Errorf("Past tells %s, want %s", got, c.want)
+			}
+			if later := s.Stats().PastSince.After(since); later != (c.want == "4") {
+				t.Errorf("the past begins later: %v", later)
+			}
+		})
+	}
+}
+
+// Past goes on while files are written, replaced and removed.
+func TestThePastBesideCompaction(t *testing.T) {
+	d, o := faulty.New(), small()
+	s := mustOpen(t, d, o)
+	overwrite(t, s, 100)
+	asked := make(chan struct{})
+	go func() {
+		defer close(asked)
+		for range 300 {
+			newest := s.MaxVersion()
+			q := past.Query{Key: "k", To: at(math.MaxInt), Values: true, Most: 1000}
+			lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+			if err != nil || len(lines) == 0 || newest.After(lines[len(lines)-1].Version) {
+				t.Errorf("Past tells %d lines, %v, and not %v", len(lines), err, newest)
+				return
+			}
+			for i, l := range lines[1:] {
+				if l.Version.HLC != lines[i].Version.HLC+1 || len(l.Value) != 100 {
+					t.Errorf("%d bytes at %v come after %v", len(l.Value), l.Version,
+						lines[i].Version)
+				}
+			}
+		}
+	}()
+	for {
+		select {
+		case <-asked:
+			return
+		default:
+			overwrite(t, s, 20)
+		}
+	}
+}
+
+// A line of a segment is damaged, and nobody knows of which key. Past says so until compaction has
+// written the rest again.
+func TestThePastKnowsOfDamagedSegments(t *testing.T) {
+	d := faulty.New()
+	s := mustOpen(t, d, small())
+	overwrite(t, s, 3)
+	text := []byte(`:"k","version":"0000000000000002`)
+	d.Flip(s.active.name(), int64(bytes.Index(d.Bytes(s.active.name()), text)+len(text)-1), 1)
+	q := past.Query{To: at(99), Most: 10}
+	never := func(int) store.Counts { return store.Counts{} }
+	if lines, _, err := s.Past(t.Context(), q, never); !errors.Is(err, store.ErrCorrupt) {
+		t.Fatalf("Past tells %d lines, %v, want %v", len(lines), err, store.ErrCorrupt)
+	}
+	since := s.Stats().PastSince
+	overwrite(t, s, 10)
+	lines, _, err := s.Past(t.Context(), q, never)
+	if err != nil || len(lines) == 0 || !s.Stats().PastSince.After(since) {
+		t.Errorf("after compaction, Past tells %d lines since %v, %v", len(lines),
+			s.Stats().PastSince, err)
+	}
+}
+
+func indexBytes(d *faulty.Disk) (bytes int64) {
+	for _, name := range indexFiles(d) {
+		bytes += int64(len(d.Bytes(name)))
+	}
+	return bytes
+}
+
+// Indexes of what still counts leave half of the room to old values, also if small values need
+// larger ones than most. Compaction ends.
+func TestVersionIndexesLeaveRoom(t *testing.T) {
+	for _, size := range []int{1, 100} {
+		for limit := int64(5 << 9); limit <= 24<<10; limit += 5 << 9 {
+			d, o := faulty.New(), small()
+			o.SegmentBytes, o.HistoryBytes = 8<<10, limit
+			s := mustOpen(t, d, o)
+			for i := range 1000 {
+				r := record.Record{Key: fmt.Sprint("key", i), Value: make([]byte, size),
+					Version: record.Version{HLC: uint64(i + 1)}}
+				if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			err := s.Compact(ctx)
+			cancel()
+			if err != nil {
+				t.Fatalf("with %d bytes, Compact doesn't end: %v", limit, err)
+			}
+			overwrite(t, s, 200)
+			if got := indexBytes(d); got > limit/2 || limit > 20<<10 && len(pastFiles(d)) == 0 {
+				t.Errorf("values of %d bytes: of %d bytes, indexes have %d, beside %d old files",
+					size, limit, got, len(pastFiles(d)))
+			}
+		}
+	}
+}
+
+// A replica without the key promises a ballot, and then gets an earlier version by a repair.
+func TestPromisesHideNoLaterLine(t *testing.T) {
+	v := func(n uint64) record.Version { return record.Version{HLC: n, Writer: 9} }
+	for _, between := range []int{0, 100} { // then the lines lie in two files
+		s := mustOpen(t, faulty.New(), small())
+		for _, r := range []record.Record{{Key: "k", Ballot: v(7)},
+			{Key: "k", Version: v(6), Ballot: v(7), Value: []byte("six")}} {
+			if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
+				t.Fatal(err)
+			}
+			for i := range between {
+				other := record.Record{Key: fmt.Sprint("other", i), Version: v(uint64(i + 1))}
+				if err := s.Apply(store.Batch{Records: []record.Record{other}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := s.Compact(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		q := past.Query{Key: "k", From: at(10), To: at(10), Values: true, Most: 1}
+		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+		if err != nil || len(lines) != 1 || string(lines[0].Value) != "six" {
+			t.Errorf("%d lines between: k was %+v, %v, want six", between, lines, err)
+		}
+	}
+}
+
+// A page of a key's log costs a few reads of each file, wherever it begins, and however many
+// versions come after it.
+func TestLogsOfOneKeyCostLittle(t *testing.T) {
+	d, o := faulty.New(), small()
+	o.SegmentBytes, o.HistoryBytes = 100<<10, 1<<30
+	s := mustOpen(t, d, o)
+	const most, batches = 10, 100
+	for i := range batches {
+		b := store.Batch{}
+		for k := range 100 {
+			b.Records = append(b.Records, record.Record{Key: "k", Version: at(100*i + k + 1)})
+		}
+		if err := s.Apply(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.Compact(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	reads, files := 0, len(s.sources())
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" {
+			reads++
+		}
+		return nil
+	})
+	for _, after := range []int{0, 20 * batches, 90 * batches} {
+		q := past.Query{Key: "k", To: at(math.MaxInt), Most: most,
+			After: past.Place{Key: "k", Version: at(after)}}
+		reads = 0
+		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+		if err != nil || len(lines) != most || lines[0].Version != at(after+1) {
+			t.Fatalf("after %d: %d lines, %v", after, len(lines), err)
+		}
+		if reads > 6*files {
+			t.Errorf("after %d, %d lines take %d reads of %d files", after, most, reads, files)
+		}
+	}
+}
+
+// A gateway gives up the slowest of three nodes. If that began again each time, it would stay slow.
+func TestWhatWasReadForSomebodyWhoGaveUpIsKept(t *testing.T) {
+	d := faulty.New()
+	s := mustOpen(t, d, small())
+	for i := range 10 {
+		b := store.Batch{Records: []record.Record{{Key: "k", Version: at(i + 1)}}}
+		if err := s.Apply(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, giveUp := context.WithCancel(t.Context())
+	reads := 0
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" {
+			reads++
+			giveUp()
+		}
+		return nil
+	})
+	q := past.Query{Key: "k", To: at(math.MaxInt), Most: 100}
+	none := func(int) store.Counts { return store.Counts{} }
+	if _, _, err := s.Past(ctx, q, none); !errors.Is(err, context.Canceled) || reads == 0 {
+		t.Fatalf("after %d reads: %v, want an end before the answer", reads, err)
+	}
+	reads = 0
+	if lines, _, err := s.Past(t.Context(), q, none); err != nil || len(lines) != 10 || reads > 0 {
+		t.Errorf("the next one gets %d lines after %d reads, %v, want 10 after none",
+			len(lines), reads, err)
+	}
+}

@@ -1,0 +1,98 @@
+package keydir
+
+import (
+	"bytes"
+	"hash/crc32"
+	"testing"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+)
+
+// FuzzHint reads any bytes as a hint, with and without a good checksum.
+func FuzzHint(f *testing.F) {
+	h := Hint{SegmentID: "0123456789abcdef", Size: 500, Batch: 3, Lines: 2,
+		Newest: record.Version{HLC: 4, Writer: 5}}
+	h.addRecord(Entry{Version: record.Version{HLC: 4, Writer: 5}, Location: Location{1, 200, 100}},
+		"key", 5, 1_798_000_000)
+	h.addSlot(jsonl.KindState, 7, Location{1, 300, 50}, []byte(`{}`))
+	f.Add(h.Encode())
+	f.Add([]byte(hintMagic))
+	nothing := Hint{SegmentID: h.SegmentID, Size: 500, Newest: h.Newest}
+	nothing.addRecord(Entry{Version: h.Newest, Location: Location{1, 200, 0}}, "key", 0, 0)
+	f.Add(nothing.Encode())
+	f.Add((&Hint{SegmentID: h.SegmentID, Size: -1}).Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		for _, b := range [][]byte{b, withSum(b)} {
+			got := DecodeHint(b)
+			if got == nil {
+				continue
+			}
+			if got.Size < 0 {
+				t.Fatalf("it is of %d bytes", got.Size)
+			}
+			got.each(func(it *item) {
+				if it.at.Size == 0 || int64(it.at.Off)+int64(it.at.Size) > got.Size || it.Slot < 0 ||
+					it.Slot >= hashring.Slots || it.Kind == jsonl.KindRecord && len(it.Key) == 0 {
+					t.Fatalf("item %+v of %d bytes", it, got.Size)
+				}
+			})
+			if again := got.Encode(); !bytes.Equal(again, b) && b[len(hintMagic)+identLen+24] < 2 {
+				t.Fatalf("%x is written back as %x", b, again)
+			}
+		}
+	})
+}
+
+// withSum replaces the last four bytes by the right checksum.
+func withSum(b []byte) []byte {
+	if len(b) < hintFixed+4 {
+		return b
+	}
+	body := bytes.Clone(b[:len(b)-4])
+	copy(body, hintMagic)
+	return order.AppendUint32(body, crc32.Checksum(body, castagnoli))
+}
+
+// A hint of format 4 still spares reading its segment. It knows no sizes, and none is made up.
+func TestHintsWithoutSizes(t *testing.T) {
+	x := newIndex()
+	reload := func(change func(*Hint)) {
+		t.Helper()
+		h := &Hint{SegmentID: "0123456789abcdef", Size: 1000}
+		x.FillHint(1, h)
+		change(h)
+		x = newIndex()
+		if n := x.LoadHint(1, DecodeHint(h.Encode()), nil); n != 2 {
+			t.Fatalf("the hint lists %d lines, want 2", n)
+		}
+	}
+	want := func(a, b int) {
+		t.Helper()
+		x.BuildOrder(t.Context())
+		got, _ := x.List("", "", nil)
+		if len(got) != 2 || got[0].ValueSize != a || got[1].ValueSize != b {
+			t.Errorf("List = %+v, want the sizes %d and %d", got, a, b)
+		}
+	}
+	put(x, 1, record.Record{Key: "a", Value: []byte("\x00\xff\"")})
+	put(x, 1, record.Record{Key: "b"})
+	reload(func(*Hint) {})
+	want(3, 0)
+
+	reload(func(h *Hint) {
+		b := h.items
+		for h.items, h.old = nil, true; len(b) > 0; { // all are records
+			n := int(order.Uint32(b[9:]))
+			h.add(jsonl.KindRecord, Location{Off: order.Uint32(b[1:]), Size: order.Uint32(b[5:])},
+				n-sizeBytes)
+			h.items = append(h.items, b[itemFixed+sizeBytes:itemFixed+n]...)
+			b = b[itemFixed+n:]
+		}
+	})
+	want(-1, -1)
+	put(x, 1, record.Record{Key: "b", Value: []byte("new")})
+	reload(func(*Hint) {})
+	want(-1, 3)
+}

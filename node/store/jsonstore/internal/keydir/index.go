@@ -1,0 +1,238 @@
+package keydir
+
+import (
+	"iter"
+	"sync/atomic"
+
+	"ringkv/hashring"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+)
+
+// An Index knows where the newest line of each key and of each slot lies. It is safe for concurrent
+// use.
+type Index struct {
+	tables    [hashring.Slots]atomic.Pointer[table] // nil until first used
+	order     *keyOrder
+	addLive   func(seg uint32, bytes int64)
+	keys      atomic.Int64 // keys with a value
+	deleted   atomic.Int64 // tombstones
+	forgotten atomic.Int64 // tombstones of which only the line is left
+}
+
+// New returns an empty index. It calls addLive with the number of bytes of a segment that it begins
+// or ceases to point to.
+func New(addLive func(seg uint32, bytes int64)) *Index {
+	x := &Index{addLive: addLive}
+	x.order = newOrder(x.table)
+	return x
+}
+
+func (x *Index) table(slot int) *table {
+	if x.tables[slot].Load() == nil {
+		x.tables[slot].CompareAndSwap(nil, &table{})
+	}
+	return x.tables[slot].Load()
+}
+
+// lock locks a table for a change of its keys or entries. A read of one key locks only its table. A
+// list reads many tables, and locks only the order.
+func (x *Index) lock(t *table) {
+	x.order.mu.Lock()
+	t.mu.Lock()
+}
+
+func (x *Index) unlock(t *table) {
+	t.mu.Unlock()
+	x.order.mu.Unlock()
+}
+
+// all returns the tables that there are.
+func (x *Index) all() iter.Seq2[int, *table] {
+	return func(yield func(int, *table) bool) {
+		for slot := range x.tables {
+			if t := x.tables[slot].Load(); t != nil && !yield(slot, t) {
+				return
+			}
+		}
+	}
+}
+
+// Put makes l, which lies at loc, the newest line of its key or its slot. oldest is the number of
+// the first segment that may have a line of the key which the index hasn't seen, l included.
+func (x *Index) Put(l *jsonl.Line, loc Location, oldest int) { x.put(l, loc, uint32(oldest), 0) }
+
+// put is Put with further flags for the entry, which only a hint knows.
+func (x *Index) put(l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
+	switch l.Kind {
+	case jsonl.KindRecord:
+		e := Entry{Version: l.Version, Location: loc, oldest: oldest, flags: flags | flagsOf(l)}
+		slot := hashring.SlotOf(l.Key)
+		t := x.table(slot)
+		x.lock(t)
+		old, replaced := t.replaceLocked(l.Key, e, l.ValueSize(), l.Expires)
+		if !replaced {
+			t.addLocked(l.Key, &e, l.ValueSize(), l.Expires)
+			x.order.addLocked(slot, &e)
+		}
+		x.unlock(t)
+		x.account(&e, 1)
+		if replaced {
+			x.account(&old, -1)
+		}
+	case jsonl.KindState:
+		t := x.table(l.Slot)
+		t.mu.Lock()
+		t.stateBad = !l.OK
+		if l.OK {
+			t.state = append([]byte{}, l.Value...)
+		}
+		x.setSlotLineLocked(t, stateLine, loc)
+		t.mu.Unlock()
+	case jsonl.KindDropped:
+		x.drop(l.Slot, loc)
+	}
+}
+
+// flagsOf returns what the index remembers of a record, besides its version.
+func flagsOf(l *jsonl.Line) uint8 {
+	above := l.Ballot.After(l.Version)
+	return flagIf(l.Deleted, flagDeleted) | flagIf(l.Derived, flagDerived) |
+		flagIf(above || !l.Origin.IsZero(), flagMarked) | flagIf(!l.OK, flagDamaged) |
+		flagIf(!above && !l.Ballot.IsZero(), flagPromised) | flagIf(l.Expires != 0, flagExpires)
+}
+
+func flagIf(set bool, flag uint8) uint8 {
+	if set {
+		return flag
+	}
+	return 0
+}
+
+// drop takes out the records of a slot that lie in other segments than loc. A drop begins a
+// segment, so those are the older ones. When compaction has copied its line, only records that
+// count lie beside it.
+func (x *Index) drop(slot int, loc Location) {
+	t := x.table(slot)
+	x.lock(t)
+	defer x.unlock(t)
+	x.keepLocked(slot, t, func(e *Entry) bool { return e.Seg == loc.Seg })
+	x.setSlotLineLocked(t, droppedLine, loc)
+}
+
+// keepLocked makes the table of a slot again with the entries that keep wants. The keys of the
+// others stay until keyOrder.prune.
+func (x *Index) keepLocked(slot int, t *table, keep func(e *Entry) bool) {
+	entries, sizes := t.entries, t.sizes
+	t.entries, t.sizes, t.cells, t.digest = nil, nil, nil, 0
+	for i, e := range entries {
+		if keep(&e) {
+			t.appendLocked(e, sizes[i])
+			continue
+		}
+		x.account(&e, -1)
+		t.gone = append(t.gone, refOf(slot, &e))
+		if e.has(flagExpires) {
+			t.expiry.set(jsonl.StringOf(t.keys[e.key:e.key+uint32(e.keyLen)]), 0)
+		}
+	}
+}
+
+func (x *Index) setSlotLineLocked(t *table, which int, loc Location) {
+	old := t.lines[which]
+	t.lines[which] = loc
+	x.addLive(loc.Seg, int64(loc.Size))
+	x.addLive(old.Seg, -int64(old.Size))
+}
+
+// account adds an entry to the totals, by 1, or takes it away, by -1.
+func (x *Index) account(e *Entry, by int64) {
+	keys, deleted := e.count()
+	x.keys.Add(by * keys)
+	x.deleted.Add(by * deleted)
+	if e.has(flagForgotten) {
+		x.forgotten.Add(by)
+	}
+	x.addLive(e.Seg, by*int64(e.Size))
+}
+
+// Get returns the entry of key.
+func (x *Index) Get(key string) (e Entry, ok bool) {
+	e, at := x.find(key)
+	if at.item < 0 || e.has(flagForgotten) {
+		return Entry{}, false
+	}
+	return e, true
+}
+
+// ValueSize returns the length of the value of key, or -1 if the index doesn't know it.
+func (x *Index) ValueSize(key string) int {
+	t := x.table(hashring.SlotOf(key))
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if i := t.findLocked(key); i >= 0 {
+		return int(t.sizes[i])
+	}
+	return unknownSize
+}
+
+// Counts returns the numbers of keys with a value, of tombstones, and of forgotten tombstones whose
+// lines are still on disk.
+func (x *Index) Counts() (keys, tombstones, forgotten int64) {
+	return x.keys.Load(), x.deleted.Load(), x.forgotten.Load()
+}
+
+// Locate returns where the index has the newest line of the same kind, and the same key or slot,
+// as l. The location is zero if there is none.
+func (x *Index) Locate(l *jsonl.Line) Location {
+	switch l.Kind {
+	case jsonl.KindState:
+		return x.SlotLines(l.Slot)[stateLine]
+	case jsonl.KindDropped:
+		return x.SlotLines(l.Slot)[droppedLine]
+	}
+	e, _ := x.find(l.Key)
+	return e.Location
+}
+
+// Full reports whether the slot of key has no room for it.
+func (x *Index) Full(key string) bool {
+	t := x.table(hashring.SlotOf(key))
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return (len(t.entries) > MaxEntries || len(t.keys) > maxKeys) && t.findLocked(key) < 0
+}
+
+// find returns the entry of key, forgotten or not, and where the index keeps it. Its location is
+// zero if there is none.
+func (x *Index) find(key string) (e Entry, at Position) {
+	slot := hashring.SlotOf(key)
+	t := x.table(slot)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	i := t.findLocked(key)
+	if i >= 0 {
+		e = t.entries[i]
+	}
+	return e, Position{slot, i}
+}
+
+// MarkDamaged marks the records that lie there, in part at least, as damaged. It returns their
+// keys, and how many of them weren't known to be damaged.
+func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
+	for _, t := range x.all() {
+		x.lock(t)
+		for i := range t.entries {
+			e := &t.entries[i]
+			if e.Seg != at.Seg || e.Off >= at.Off+at.Size || e.Off+e.Size <= at.Off {
+				continue
+			}
+			keys = append(keys, t.keyOf(i))
+			if !e.has(flagDamaged) {
+				t.flagLocked(i, flagDamaged)
+				fresh++
+			}
+		}
+		x.unlock(t)
+	}
+	return keys, fresh
+}

@@ -1,0 +1,177 @@
+package keydir
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/google/btree"
+
+	"ringkv/hashring"
+	"ringkv/node/store"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+)
+
+// A keyOrder has the keys of all slots in the order of their bytes. So the next keys of a list lie
+// side by side, whatever their slots.
+//
+//	a ref ──► table of its slot ──► table.keys: …app/a app/b…
+//
+// The tree holds 8 bytes for each key, and compares the keys themselves.
+type keyOrder struct {
+	tables func(slot int) *table
+
+	mu     sync.Mutex // guards the rest, and all tables: see Index.lock
+	tree   *btree.BTreeG[ref]
+	sought string // the key that refSought stands for
+	slots  int    // the tree has the keys of so many slots: see step
+}
+
+// A ref says where a key lies: 16 bits for its slot, 16 for its length, 32 for table.keys.
+type ref uint64
+
+const refSought = ^ref(0)
+
+func refOf(slot int, e *Entry) ref { return ref(slot)<<48 | ref(e.keyLen)<<32 | ref(e.key) }
+
+func (r ref) slot() int { return int(r >> 48) }
+
+func newOrder(tables func(slot int) *table) *keyOrder {
+	o := &keyOrder{tables: tables}
+	o.tree = btree.NewG(64, func(a, b ref) bool {
+		return o.keyLocked(a) < o.keyLocked(b)
+	})
+	return o
+}
+
+func (o *keyOrder) keyLocked(r ref) string {
+	if r == refSought {
+		return o.sought
+	}
+	from, size := uint32(r), uint32(uint16(r>>32))
+	return jsonl.StringOf(o.tables(r.slot()).keys[from : from+size])
+}
+
+// addLocked adds a key, or leaves it to step.
+func (o *keyOrder) addLocked(slot int, e *Entry) {
+	if slot < o.slots {
+		o.tree.ReplaceOrInsert(refOf(slot, e))
+	}
+}
+
+// BuildOrder sorts the keys that a start has loaded, slot by slot, so that no write waits for long.
+// It takes 1.5 s for a million keys, which is why a start doesn't wait for it.
+func (x *Index) BuildOrder(ctx context.Context) {
+	for ctx.Err() == nil && x.order.step() {
+	}
+}
+
+// step adds the keys of one slot. It returns false if there is none left.
+func (o *keyOrder) step() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.slots == hashring.Slots {
+		return false
+	}
+	t := o.tables(o.slots)
+	for i := range t.entries {
+		o.tree.ReplaceOrInsert(refOf(o.slots, &t.entries[i]))
+	}
+	o.slots++
+	return true
+}
+
+const (
+	// ListStep is how many keys one call of List examines. Writes wait meanwhile.
+	ListStep  = 128
+	fetchStep = 32 // keys that are prefetched at a time
+)
+
+// List appends up to ListStep of the keys that begin with prefix and come after `after`. It returns
+// the last key that it has examined, empty if there are no more. BuildOrder must have finished.
+func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Listed, last string) {
+	o := x.order
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	refs := make([]ref, 0, ListStep)
+	o.sought = max(prefix, after)
+	o.tree.AscendGreaterOrEqual(refSought, func(r ref) bool {
+		refs = append(refs, r)
+		return len(refs) < ListStep
+	})
+	o.sought = ""
+	for some := range slices.Chunk(refs, fetchStep) {
+		o.prefetchLocked(some)
+		for _, r := range some {
+			key, t := o.keyLocked(r), o.tables(r.slot())
+			if !strings.HasPrefix(key, prefix) {
+				return keys, ""
+			}
+			if i := t.atLocked(uint32(r)); i >= 0 && !t.entries[i].has(flagForgotten) && key != after {
+				e := &t.entries[i]
+				keys = append(keys, store.Listed{Key: key, Slot: r.slot(), Head: e.Head(),
+					Place:     store.Place{Segment: e.Seg, Offset: e.Off, Size: e.Size},
+					ValueSize: int(t.sizes[i])})
+			}
+			last = key
+		}
+	}
+	if len(refs) < ListStep {
+		return keys, ""
+	}
+	return keys, last
+}
+
+// prefetchLocked makes the CPU fetch what a list needs of these keys, which lies all over the memory.
+// In loops as short as these, it waits for many keys at once.
+func (o *keyOrder) prefetchLocked(refs []ref) {
+	var tables [fetchStep]*table
+	for i, r := range refs {
+		tables[i] = o.tables(r.slot())
+	}
+	sum := 0
+	for i, r := range refs {
+		sum += int(tables[i].keys[uint32(r)])
+	}
+	for i, r := range refs {
+		if t := tables[i]; len(t.entries) > 0 {
+			guess := t.guessLocked(uint32(r))
+			sum += int(t.entries[guess].keyLen) + int(t.sizes[guess])
+		}
+	}
+	runtime.KeepAlive(sum)
+}
+
+// prune forgets the keys that are gone from a table. Mostly their bytes stay, so that those of the
+// other keys needn't move.
+func (o *keyOrder) prune(slot int, t *table) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.gone) == 0 {
+		return
+	}
+	for _, r := range t.gone {
+		if found, _ := o.tree.Get(r); found == r { // else the key has come back, to another place
+			o.tree.Delete(r)
+		}
+	}
+	t.gone = nil
+	size := 0
+	for i := range t.entries {
+		size += int(t.entries[i].keyLen)
+	}
+	if size > len(t.keys)/2 {
+		return
+	}
+	for i := range t.entries {
+		o.tree.Delete(refOf(slot, &t.entries[i]))
+	}
+	t.packLocked(size)
+	for i := range t.entries {
+		o.addLocked(slot, &t.entries[i])
+	}
+}

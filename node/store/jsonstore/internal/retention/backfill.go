@@ -1,0 +1,168 @@
+package retention
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/node/store"
+	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+)
+
+// ageBuckets is into how many ranges of age a backfill sorts its lines. Each range has one file, or
+// several if it outgrows a segment.
+const ageBuckets = 8
+
+// A Backfill stores history that was copied from other replicas, in files with segment number 0:
+//
+//	past-20261224T140500.123Z-00000000-9f86d081884c7d65.jsonl
+//
+// The lines in a file were superseded before the time in its name, so it expires together with this
+// node's own files of that age. It is valid for a slot only if the slot's state names the time at
+// which the backfill was made.
+//
+// Until Commit, the files have temporary names and reads ignore them. They already count towards the
+// size limit: if there is too little room, the oldest of all files are evicted.
+type Backfill struct {
+	archive     *Archive
+	since, made time.Time
+	fileBytes   int64
+	newHeader   func(made time.Time) jsonl.Header
+	files       [ageBuckets]backfillFile
+}
+
+type backfillFile struct {
+	name string // empty before the first line
+	at   time.Time
+	size int64  // bytes flushed so far
+	buf  []byte // lines that wait for the next flush
+}
+
+// NewBackfill begins a backfill of the history since a time, in files of about fileBytes at most.
+// newHeader returns a header with a new ID for each. End it with Commit or Abort before the next.
+func (a *Archive) NewBackfill(since time.Time, fileBytes int64,
+	newHeader func(made time.Time) jsonl.Header) *Backfill {
+	return &Backfill{archive: a, since: since, made: a.clock.Next(), fileBytes: fileBytes,
+		newHeader: newHeader}
+}
+
+// Made returns the time that identifies the backfill. It is in the header of each of its files.
+func (b *Backfill) Made() time.Time { return b.made }
+
+// Add appends a line to the file of those that were superseded at about the same time.
+func (b *Backfill) Add(l store.OldLine) error {
+	age, span := ageBuckets-1, b.made.Sub(b.since)/ageBuckets+1
+	if !l.Until.IsZero() {
+		age = int(max(0, min(l.Until.Sub(b.since)/span, ageBuckets-1)))
+	}
+	f := &b.files[age]
+	if f.name == "" {
+		h := b.newHeader(b.made)
+		f.at = b.since.Add(time.Duration(age+1) * span)
+		f.name, f.buf = fileName(f.at, 0, h.ID)+disk.TempSuffix, append(f.buf, jsonl.EncodeMeta(h)...)
+	}
+	if f.buf = appendLine(f.buf, l); int64(len(f.buf)) < min(b.fileBytes, syncBytes) {
+		return nil
+	}
+	err := b.flush(f)
+	if f.size >= b.fileBytes {
+		*f = backfillFile{buf: f.buf}
+	}
+	return err
+}
+
+// appendLine encodes an old value as a line of a segment. If the value is damaged on all nodes, the
+// line is written as damaged, too, so that no read returns the previous value in its place.
+func appendLine(b []byte, o store.OldLine) []byte {
+	l := jsonl.RecordLine(record.Record{Key: o.Key, Version: o.Version, Origin: o.Origin,
+		Deleted: o.Deleted, Expires: o.Expires, Type: string(o.Type), Flags: o.Flags, Value: o.Value})
+	l.Pos = jsonl.Unbatched
+	if b = l.AppendTo(b); o.Damaged {
+		copy(b[len(b)-len(`damaged!"}`)-1:], "damaged!") // in place of the checksum
+	}
+	return b
+}
+
+// flush writes the buffered lines of a file, unless the file was evicted meanwhile.
+func (b *Backfill) flush(f *backfillFile) error {
+	if len(f.buf) == 0 {
+		return nil
+	}
+	a := b.archive
+	defer a.Trim()
+	a.mu.Lock()
+	defer a.unlock()
+	if f.size == 0 && f.at.After(a.since) {
+		a.files = append(a.files, File{Name: f.name, Time: f.at, Made: b.made, seen: a.clock.uptime()})
+		slices.SortFunc(a.files, func(x, y File) int { return strings.Compare(x.Name, y.Name) })
+	}
+	i := slices.IndexFunc(a.files, func(o File) bool { return o.Name == f.name })
+	if i >= 0 {
+		if err := a.append(f); err != nil {
+			return err
+		}
+		a.files[i].Size += int64(len(f.buf))
+		a.bytes += int64(len(f.buf))
+	}
+	f.size, f.buf = f.size+int64(len(f.buf)), f.buf[:0]
+	return nil
+}
+
+func (a *Archive) append(f *backfillFile) (err error) {
+	open := a.disk.Open
+	if f.size == 0 {
+		open = a.disk.Create
+	}
+	file, err := open(f.name)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if _, err := file.WriteAt(f.buf, f.size); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return a.options.Fail("sync "+f.name, err)
+	}
+	return nil
+}
+
+// Commit makes the files durable under their final names. If it fails, call Abort.
+func (b *Backfill) Commit() error {
+	for i := range b.files {
+		if err := b.flush(&b.files[i]); err != nil {
+			return err
+		}
+	}
+	a := b.archive
+	a.mu.Lock()
+	defer a.unlock()
+	for i := range a.files {
+		if f := &a.files[i]; f.isTemporary() {
+			name := strings.TrimSuffix(f.Name, disk.TempSuffix)
+			if err := a.disk.Rename(f.Name, name); err != nil {
+				return err
+			}
+			f.Name = name
+		}
+	}
+	return a.commitLocked()
+}
+
+// Abort deletes the files that still have temporary names.
+func (b *Backfill) Abort() {
+	a := b.archive
+	a.mu.Lock()
+	defer a.unlock()
+	a.files = slices.DeleteFunc(a.files, func(f File) bool {
+		if !f.isTemporary() {
+			return false
+		}
+		_ = a.disk.Remove(f.Name) // if this fails, the next start does it
+		a.bytes -= f.Size
+		return true
+	})
+}

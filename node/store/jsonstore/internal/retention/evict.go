@@ -1,0 +1,82 @@
+package retention
+
+import "ringkv/node/store/disk"
+
+// An evictingDisk reacts to a full disk by evicting history, one file at a time, and retrying. So
+// history never causes a write to fail.
+type evictingDisk struct {
+	disk.Disk
+	archive *Archive
+}
+
+// EvictingDisk returns the disk through which the store should do all its writing.
+func (a *Archive) EvictingDisk() disk.Disk { return evictingDisk{a.disk, a} }
+
+type evictingFile struct {
+	disk.File
+	archive *Archive
+}
+
+// retryIfFull calls do until it no longer finds the disk full, or nothing is left to evict.
+func (a *Archive) retryIfFull(do func() error) error {
+	for {
+		if err := do(); !disk.IsFull(err) || !a.evictOldest(err) {
+			return err
+		}
+	}
+}
+
+// evictOldest deletes the oldest file or, if there is none, all version indexes. It returns false
+// if that fails, or if nothing is left.
+func (a *Archive) evictOldest(cause error) bool {
+	a.mu.Lock()
+	defer a.unlock()
+	if len(a.files) == 0 {
+		before := a.bytes
+		a.removeAllIndexesLocked()
+		return a.bytes < before
+	}
+	oldest := a.files[0]
+	err := a.removeOldestLocked(1)
+	a.log.Warn("the disk is full: old values are removed to make room", "file", oldest.Name,
+		"cause", cause, "error", err)
+	return err == nil
+}
+
+func (d evictingDisk) file(open func(string) (disk.File, error), name string) (disk.File, error) {
+	var f disk.File
+	err := d.archive.retryIfFull(func() (err error) {
+		f, err = open(name)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return evictingFile{f, d.archive}, nil
+}
+
+// Create implements disk.Disk.
+func (d evictingDisk) Create(name string) (disk.File, error) { return d.file(d.Disk.Create, name) }
+
+// Open implements disk.Disk.
+func (d evictingDisk) Open(name string) (disk.File, error) { return d.file(d.Disk.Open, name) }
+
+// Rename implements disk.Disk.
+func (d evictingDisk) Rename(from, to string) error {
+	return d.archive.retryIfFull(func() error { return d.Disk.Rename(from, to) })
+}
+
+// Link implements disk.Disk.
+func (d evictingDisk) Link(name, second string) error {
+	return d.archive.retryIfFull(func() error { return d.Disk.Link(name, second) })
+}
+
+// WriteAt implements disk.File.
+func (f evictingFile) WriteAt(p []byte, off int64) (int, error) {
+	for { // not retryIfFull, whose closure would be allocated for each write
+		n, err := f.File.WriteAt(p, off)
+		if !disk.IsFull(err) || !f.archive.evictOldest(err) {
+			return n, err
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package retention
+
+import (
+	"errors"
+	"io/fs"
+	"time"
+)
+
+const (
+	// TrimInterval is how often the owner of an Archive should call Trim.
+	TrimInterval = 10 * time.Minute
+	// clockMargin is how much longer than the retention period files stay. A clock that ran ahead
+	// dates a change too late, and until that time the line before it is needed.
+	clockMargin = time.Hour
+)
+
+// Trim deletes the files that have expired, and evicts the oldest ones while history exceeds its
+// size limit. A jump of the wall clock expires no file: the clock may come back, and the files
+// wouldn't.
+func (a *Archive) Trim() {
+	a.mu.Lock()
+	defer a.unlock()
+	kept := a.options.Period + clockMargin
+	oldest, uptime := a.clock.steady().Add(-kept), a.clock.uptime()
+	expired := func(f File) bool { return f.Time.Before(oldest) || uptime-f.seen > kept }
+	n, left, most := 0, a.bytes, a.limitLocked()
+	for ; n < len(a.files) && (left > most || expired(a.files[n])); n++ {
+		left -= a.files[n].Size + a.indexes[a.files[n].ID()]
+	}
+	if err := a.removeOldestLocked(n); err != nil {
+		a.log.Warn("can't remove old values", "error", err)
+	} else if left > most {
+		a.removeAllIndexesLocked()
+	}
+}
+
+// limitLocked returns how many bytes history may take at present.
+func (a *Archive) limitLocked() int64 { return min(a.options.MaxBytes, a.bytes+a.options.Room()) }
+
+// removeOldestLocked deletes the n oldest files and their version indexes, after the manifest has
+// given them up.
+func (a *Archive) removeOldestLocked(n int) error {
+	if n > 0 {
+		if err := a.truncateLocked(a.files[n-1].Time); err != nil {
+			return err
+		}
+	}
+	for ; n > 0; n-- {
+		f := a.files[0]
+		if err := a.disk.Remove(f.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		a.files, a.bytes = a.files[1:], a.bytes-f.Size
+		a.removeIndexLocked(f.ID())
+	}
+	if a.since.IsZero() || a.savedSince.Equal(a.since) {
+		return nil
+	}
+	return a.saveManifestLocked() // the disk may have had no room for it before
+}
+
+// removeAll deletes the history of a store that is to keep none.
+func (a *Archive) removeAll() {
+	a.mu.Lock()
+	defer a.unlock()
+	a.removeAllIndexesLocked()
+	// A power cut must not bring the manifest back: a later start with history would trust it.
+	if err := a.removeManifestLocked(); err != nil {
+		a.log.Warn("can't remove old values", "error", err)
+		return
+	}
+	for _, f := range a.files {
+		if err := a.disk.Remove(f.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			a.log.Warn("can't remove old values", "file", f.Name, "error", err)
+		}
+	}
+	a.files, a.extent = nil, extent{}
+}

@@ -1,0 +1,61 @@
+package versionindex
+
+import (
+	"cmp"
+	"strings"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+)
+
+// An Entry is one version of a key, and the location of the line that holds it.
+type Entry struct {
+	past.Line
+	// NoValue means that the line is a ballot alone, so the key had no value. Version is the ballot.
+	NoValue bool
+	// newest is the highest version that the line mentions. It is stored only if it isn't Version.
+	newest record.Version
+	// File is the number that Collector.StartFile gave the entry's file. It is not stored.
+	File        int
+	Off, Length uint32 // the byte range of the line in that file
+}
+
+// compare orders entries by key and version. Of several with one version, the last wins.
+//
+// A replica without the key may promise ballot 7, and then get version 6 by a repair. That line has
+// ballot 7, too. So a value comes after a ballot alone if its line mentions one as high.
+func (e *Entry) compare(o *Entry) int {
+	v, w := e.Version, o.Version
+	if e.NoValue != o.NoValue {
+		v, w = record.Later(v, e.newest), record.Later(w, o.newest)
+	}
+	return cmp.Or(strings.Compare(e.Key, o.Key), v.Compare(w), cmp.Compare(e.rank(), o.rank()))
+}
+
+func (e *Entry) rank() byte {
+	switch {
+	case e.NoValue:
+		return 0
+	case e.Damaged:
+		return 1
+	}
+	return 2
+}
+
+// EntriesOf calls fn with the entries for the line of a record. A value that was stored again under
+// a new version has a second entry at its Origin, since it was the key's value from then on.
+func EntriesOf(p *jsonl.Piece, fn func(*Entry)) {
+	e := Entry{Off: uint32(p.Off), Length: uint32(p.Size), NoValue: p.Version.IsZero(),
+		newest: p.Newest(),
+		Line: past.Line{Key: p.Key, Version: p.Version, Origin: p.Origin, Deleted: p.Deleted,
+			Expires: p.Expires, Size: len(p.Value), Damaged: !p.OK && !p.Deleted}}
+	if e.NoValue {
+		e.Version = p.Ballot
+	}
+	fn(&e)
+	if !e.Origin.IsZero() {
+		e.Version, e.Origin = e.Origin, record.Version{}
+		fn(&e)
+	}
+}

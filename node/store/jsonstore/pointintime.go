@@ -1,0 +1,198 @@
+package jsonstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"ringkv/gateway/past"
+	"ringkv/node/store"
+	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/retention"
+	"ringkv/node/store/jsonstore/internal/versionindex"
+)
+
+// Past implements store.Store: it is the point-in-time read. It searches a few blocks of each file's
+// version index, merges the entries into one page, and then reads the values of that page.
+func (s *Store) Past(ctx context.Context, q past.Query, counts func(slot int) store.Counts) (
+	[]past.Line, *past.Place, error,
+) {
+	for {
+		c := &versionindex.Collector{Query: q}
+		lines, err := s.readPage(ctx, c, counts)
+		switch {
+		case s.closed.Load():
+			return nil, nil, store.ErrClosed
+		case ctx.Err() != nil:
+			return nil, nil, ctx.Err()
+		case errors.Is(err, errMoved):
+			continue
+		case err != nil:
+			return nil, nil, fmt.Errorf("read old values: %w", err)
+		case len(lines) > 0 || c.Next() == nil || q.Filter != "":
+			return lines, c.Next(), nil
+		}
+		q.After = *c.Next() // later entries superseded everything on this page
+	}
+}
+
+func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
+	counts func(slot int) store.Counts) ([]past.Line, error) {
+	sources := s.sources()
+	searchAll := func(c *versionindex.Collector) error {
+		var src *source
+		valid := func(slot int) bool { return src.validFor(counts(slot)) }
+		for i := range sources {
+			src = sources[i]
+			c.StartFile(i, valid)
+			if err := s.search(ctx, src, c); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if selects := s.selector(&c.Query); selects != nil {
+		if found, err := c.SelectKeys(selects, searchAll); !found {
+			return nil, err
+		}
+	}
+	if err := searchAll(c); err != nil {
+		return nil, err
+	}
+	page := c.Page()
+	if err := s.readValues(ctx, c, sources, page); err != nil {
+		return nil, err
+	}
+	lines := make([]past.Line, len(page))
+	for i := range page {
+		lines[i] = page[i].Line
+	}
+	return lines, nil
+}
+
+// selector returns the test of whether an entry selects its key, or nil if all keys are wanted.
+// A filter that is unknown here selects all keys, as it does on nodes of earlier versions.
+func (s *Store) selector(q *past.Query) func(*versionindex.Entry) bool {
+	switch q.Filter {
+	case past.Changed:
+		return func(e *versionindex.Entry) bool { return e.Version.After(q.From) }
+	case past.Replaced:
+		return func(e *versionindex.Entry) bool {
+			if e.NoValue {
+				return false
+			}
+			h, ok := s.Head(e.Key)
+			if !ok || h.Damaged || e.Version.After(h.Version) {
+				return true
+			}
+			// A current record up to From hides all lines before it.
+			return e.Version != h.Version && h.Version.After(q.From)
+		}
+	}
+	return nil
+}
+
+// search gives the collector the entries of one file, by the cheapest means that the file has: its
+// version index on disk, its journal, an index in memory, or else a full scan.
+func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collector) error {
+	err := s.searchIndexFile(ctx, src, c)
+	if !errors.Is(err, versionindex.ErrUnusable) {
+		return err
+	}
+	if seg := src.seg; seg != nil {
+		if done, err := seg.memIndex.searchJournal(ctx, s, *src, c); done || err != nil {
+			return err
+		}
+		if src.recent {
+			return seg.memIndex.search(ctx, s, src, c)
+		}
+	}
+	signal(s.background.indexWanted)
+	return s.scan(ctx, src, 0, c.Add)
+}
+
+// searchIndexFile searches the version index on disk. It returns versionindex.ErrUnusable if there
+// is none that can be read.
+func (s *Store) searchIndexFile(ctx context.Context, src *source,
+	c *versionindex.Collector) (err error) {
+	if !s.archive.HasIndex(src.ident) {
+		return versionindex.ErrUnusable
+	}
+	name := retention.IndexName(src.ident)
+	defer func() {
+		if errors.Is(err, versionindex.ErrUnusable) {
+			s.log.Warn("a version index can't be used and is rebuilt", "file", name, "error", err)
+			s.archive.RemoveIndex(src.ident)
+		}
+	}()
+	f, err := s.archive.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %w", versionindex.ErrUnusable, err)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	index, err := versionindex.NewReader(f, size)
+	if err != nil {
+		return err
+	}
+	if err = index.Search(ctx, c); index.Outdated() {
+		s.archive.MarkIndexOutdated(src.ident)
+	}
+	return err
+}
+
+// readValues fills in the values that the query wants, reading them in the order on disk.
+func (s *Store) readValues(ctx context.Context, c *versionindex.Collector, sources []*source,
+	page []versionindex.Entry) error {
+	var all []*versionindex.Entry
+	for i := range page {
+		if e := &page[i]; !e.Deleted && !e.Damaged && c.WantsValue(e) {
+			all = append(all, e)
+		}
+	}
+	slices.SortFunc(all, func(a, b *versionindex.Entry) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Off, b.Off))
+	})
+	for n := 0; len(all) > 0; all = all[n:] {
+		for n = 1; n < len(all) && all[n].File == all[0].File; n++ {
+		}
+		src := sources[all[0].File]
+		err := s.withFile(src, func(f disk.File) error {
+			for _, e := range all[:n] {
+				if err := errors.Join(ctx.Err(), readValue(src, f, e)); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readValue fills in the value of an entry from its line, or marks the entry as damaged.
+func readValue(src *source, f disk.File, e *versionindex.Entry) error {
+	raw := make([]byte, e.Length)
+	if err := disk.ReadFull(f, raw, int64(e.Off)); err != nil {
+		return fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, err)
+	}
+	l := jsonl.Decode(raw[:len(raw)-1])
+	if !l.OK || l.Key != e.Key {
+		e.Damaged = true
+		return nil
+	}
+	e.Type, e.Flags, e.Value = []byte(l.Type), l.Flags, l.Value
+	return nil
+}
