@@ -117,6 +117,8 @@ var storeBugs = []bug{
 	{"old values removed as soon as nobody may ask for them",
 		"jsonstore/internal/retention/expire.go",
 		"a.options.Period + clockMargin", "a.options.Period"},
+	{"clock trusted after a start", "jsonstore/internal/retention/expiryclock.go",
+		"case gap <= maxTrustedGap:", "case gap <= maxTrustedGap || c != nil:"},
 	{"newest old values removed first", "jsonstore/internal/retention/expire.go",
 		"f := a.files[0]", "f := a.files[n-1]"},
 	{"write refused while there are old values", "jsonstore/internal/retention/evict.go",

@@ -44,6 +44,10 @@ type Archive struct {
 	savedSince time.Time        // the manifest's complete_since on disk; zero if there is no manifest
 	extent
 
+	expiry       expiryClock
+	expiryUptime time.Duration // the uptime at which expiry was last advanced
+	savedExpiry  time.Time     // expiry.Time in the manifest on disk
+
 	published atomic.Pointer[extent] // a copy of extent that is read without mu
 }
 
@@ -109,6 +113,9 @@ func (a *Archive) Start(existing string, segments map[string]bool) {
 	}
 	a.checkLinks(existing)
 	a.SweepIndexes(segments)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.advanceExpiryLocked() // before any file is dated by a clock that may be wrong
 }
 
 // checkLinks logs a warning if the file system has no hard links. Compaction then goes on without

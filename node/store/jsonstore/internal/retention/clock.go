@@ -31,6 +31,9 @@ func (c *Clock) steady() time.Time {
 	return steady
 }
 
+// latest returns the latest time that was given out or observed.
+func (c *Clock) latest() time.Time { return time.UnixMilli(c.last.Load()).UTC() }
+
 // Next returns the present, or a time just after the last one.
 func (c *Clock) Next() time.Time {
 	for {

@@ -15,13 +15,14 @@ const (
 )
 
 // Trim deletes the files that have expired, and evicts the oldest ones while history exceeds its
-// size limit. A jump of the wall clock expires no file: the clock may come back, and the files
-// wouldn't.
+// size limit. A jump of the wall clock expires no file, be it while the node runs or across a
+// restart: the clock may come back, and the files wouldn't. See expiryClock.
 func (a *Archive) Trim() {
 	a.mu.Lock()
 	defer a.unlock()
 	kept := a.options.Period + clockMargin
-	oldest, uptime := a.clock.steady().Add(-kept), a.clock.uptime()
+	a.advanceExpiryLocked()
+	oldest, uptime := a.expiry.Time.Add(-kept), a.clock.uptime()
 	expired := func(f File) bool { return f.Time.Before(oldest) || uptime-f.seen > kept }
 	n, left, most := 0, a.bytes, a.limitLocked()
 	for ; n < len(a.files) && (left > most || expired(a.files[n])); n++ {
@@ -32,6 +33,7 @@ func (a *Archive) Trim() {
 	} else if left > most {
 		a.removeAllIndexesLocked()
 	}
+	a.saveExpiryLocked()
 }
 
 // limitLocked returns how many bytes history may take at present.

@@ -22,6 +22,8 @@ type manifest struct {
 	Began time.Time `json:"began,omitzero"` // Options.Began when the manifest was written
 	// Files has the sizes of the files after Since, by name.
 	Files map[string]int64 `json:"files,omitempty"`
+	// Expiry is missing if an earlier release wrote the manifest. Those releases ignore it.
+	Expiry expiryClock `json:"expiry_clock,omitzero"`
 }
 
 const (
@@ -37,6 +39,7 @@ func (a *Archive) loadManifestLocked(unreadable time.Time) {
 		json.Unmarshal(text, &m) == nil &&
 		(m.Began.Equal(a.options.Began) || !m.Since.Before(a.options.Began)) {
 		a.since, a.savedSince = m.Since, m.Since
+		a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
 		if unreadable.After(a.since) {
 			a.since = unreadable
 		}
@@ -126,7 +129,18 @@ func (a *Archive) commitLocked() error {
 // saveManifestLocked writes the manifest. On a full disk it removes the manifest instead, which
 // needs no room. An error means that the previous manifest may still be there.
 func (a *Archive) saveManifestLocked() error {
-	m := manifest{a.since, a.options.Began, map[string]int64{}}
+	switch err := a.writeManifestLocked(); {
+	case err == nil:
+		return nil
+	case errors.Is(err, disk.ErrSync):
+		return a.options.Fail("write "+manifestName, err)
+	}
+	return a.removeManifestLocked()
+}
+
+func (a *Archive) writeManifestLocked() error {
+	a.advanceExpiryLocked()
+	m := manifest{a.since, a.options.Began, map[string]int64{}, a.expiry}
 	for _, f := range a.files {
 		if f.Time.After(a.since) && !f.isTemporary() {
 			m.Files[f.Name] = f.Size
@@ -137,13 +151,9 @@ func (a *Archive) saveManifestLocked() error {
 		err = disk.WriteFile(a.disk, manifestName, append(text, '\n'))
 	}
 	if err == nil {
-		a.savedSince = a.since
-		return nil
+		a.savedSince, a.savedExpiry = a.since, a.expiry.Time
 	}
-	if !errors.Is(err, disk.ErrSync) {
-		return a.removeManifestLocked()
-	}
-	return a.options.Fail("write "+manifestName, err)
+	return err
 }
 
 // removeManifestLocked removes the manifest durably.
