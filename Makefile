@@ -162,11 +162,13 @@ reference: ## regenerate deploy/docs/reference.md from the programs' help and me
 	go test -count=1 ./integration -run TestReferenceIsUpToDate -update
 
 # deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
-# apidiff exits with status 0 whatever it finds, so its output decides.
+# apidiff exits with status 0 whatever it finds, so its output decides. It also reports a main package
+# that has moved, though nobody can import one.
 apidiff:
 	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
 	@for api in deploy/lint/api/*.zip; do \
 		changes=$$(bin/lint/apidiff -m -incompatible $$api ringkv) || exit; \
+		changes=$$(echo "$$changes" | grep -vx -e "- package ringkv/gateway/ringkv: removed"); \
 		test -z "$$changes" || { printf '%s\n' "incompatible with $$api:" "$$changes" \
 			"Keep the released names as they were, and add new ones beside them." >&2; exit 1; }; \
 	done

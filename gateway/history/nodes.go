@@ -137,9 +137,9 @@ func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Qu
 
 func tooOld(coveredFrom record.Version) error {
 	if coveredFrom == past.Never {
-		return &past.TooOld{}
+		return &TooOld{}
 	}
-	return &past.TooOld{Since: coveredFrom.Moment()}
+	return &TooOld{Since: coveredFrom.Moment()}
 }
 
 // A reply is a node's answer, or its error.

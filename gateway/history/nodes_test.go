@@ -166,7 +166,7 @@ func TestNodes(t *testing.T) {
 
 // tell says in words what Changes returned.
 func tell(lines []past.Line, _ *past.Place, err error) string {
-	var old *past.TooOld
+	var old *history.TooOld
 	switch {
 	case errors.As(err, &old) && old.Since.IsZero():
 		return "known since never"
