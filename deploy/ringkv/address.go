@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,8 +23,11 @@ import (
 
 // This file chooses the gateway of a command, and applies Consul's environment variables to it.
 
-// defaultGateway is a variable so that tests can use a port of their own.
-var defaultGateway = "localhost:8001"
+// These are variables so that tests can use ports of their own.
+var (
+	defaultGateway = "localhost:8001"
+	agentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
+)
 
 // probeTimeout limits the request that tells a gateway from a Consul agent.
 const probeTimeout = 3 * time.Second
@@ -74,7 +78,7 @@ func fromConsulAddress(address, token string) (*client, error) {
 	switch {
 	case known && !isGateway:
 		return nil, nil
-	case !known && isAgentPort(u.Port()): // the gateway is needed most while Consul is down
+	case !known && slices.Contains(agentPorts, u.Port()): // the gateway is needed most while Consul is down
 		hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
 			"gateway at %s", api.HTTPAddrEnvName, u.Host, defaultGateway)
 		return nil, nil
@@ -84,8 +88,6 @@ func fromConsulAddress(address, token string) (*client, error) {
 	}
 	return c, err // a gateway that is down is no reason to work on another cluster
 }
-
-func isAgentPort(port string) bool { return port == "8500" || port == "8501" }
 
 // probe finds out whether a gateway or a node answers. Both have /status, and Consul doesn't.
 func (c *client) probe() (isGateway, known bool) {

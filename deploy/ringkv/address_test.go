@@ -71,6 +71,10 @@ func TestConsulsVariables(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	})
 	dead.Start()
+	deadAgent := httptest.NewServer(dead.Config.Handler)
+	defer deadAgent.Close()
+	defer func(before []string) { agentPorts = before }(agentPorts)
+	agentPorts = []string{deadAgent.URL[strings.LastIndex(deadAgent.URL, ":")+1:]}
 
 	dir, empty := t.TempDir(), filepath.Join(t.TempDir(), "empty")
 	ca := filepath.Join(dir, "ca.pem")
@@ -82,7 +86,8 @@ func TestConsulsVariables(t *testing.T) {
 	}
 	names := map[string]string{"CA": ca, "DIR": dir, "EMPTY": empty}
 	for name, s := range map[string]*httptest.Server{"USUAL": usual, "OTHER": other, "SECURE": secure,
-		"MUTUAL": mutual, "DEAD": dead, "AGENT": agent, "SECUREAGENT": secureAgent} {
+		"MUTUAL": mutual, "DEAD": dead, "AGENT": agent, "SECUREAGENT": secureAgent,
+		"DEADAGENT": deadAgent} {
 		names[name] = s.Listener.Addr().String()
 	}
 	const ssl = "CONSUL_HTTP_SSL=true "
@@ -96,6 +101,7 @@ func TestConsulsVariables(t *testing.T) {
 		{env: "CONSUL_HTTP_ADDR=$AGENT", out: "default"},
 		{env: "CONSUL_HTTP_ADDR=unix://$DIR/none", out: "default"},
 		{env: ssl + "CONSUL_HTTP_ADDR=$SECUREAGENT CONSUL_CACERT=$CA", out: "default"},
+		{env: "CONSUL_HTTP_ADDR=$DEADAGENT", out: "default"},
 		{env: "CONSUL_HTTP_ADDR=$DEAD", err: "(from CONSUL_HTTP_ADDR): start it"},
 
 		{env: ssl + "CONSUL_HTTP_ADDR=$SECURE CONSUL_CACERT=$CA", out: "secure"},
