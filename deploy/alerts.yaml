@@ -20,7 +20,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the keys are unavailable for reads and writes'
+          summary: '{{ $value | humanizePercentage }} of the keys are unavailable, or read-only because of full disks'
           page: deploy/docs/troubleshooting.md
           line: Keys can't be read or written
 

@@ -20,7 +20,7 @@ var (
 			"short (under-replicated) or down (keys are unavailable).",
 		[]string{"state"}, nil)
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
-		"Slots, out of 4096, whose keys this gateway can neither read nor write.", nil, nil)
+		"Slots, out of 4096, whose keys this gateway can't serve, or can only read.", nil, nil)
 )
 
 // A situation is what a gateway knows of the cluster without asking the nodes. A node that dies,

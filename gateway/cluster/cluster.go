@@ -25,7 +25,7 @@ type Level string
 const (
 	Well  Level = "well"  // all keys have all of their copies
 	Short Level = "short" // some keys lack copies
-	Down  Level = "down"  // some keys can be neither read nor written
+	Down  Level = "down"  // some keys can't be served, or can only be read
 )
 
 // A Status is what people see of a cluster.
@@ -42,7 +42,7 @@ type Status struct {
 	Todo     []Todo  `json:"todo"` // the most urgent first
 	// Limits are those that nodes or the gateway asked have reached recently. Todo has them, too.
 	Limits []Limit `json:"limits"`
-	// Unavailable is the number of slots, of 4,096, whose keys can be neither read nor written.
+	// Unavailable is the number of slots, of 4,096, whose keys can't be served, or can only be read.
 	Unavailable int `json:"unavailable_slots"`
 	// Awaited has the ids of the nodes without whose data a move can't end.
 	Awaited []string `json:"awaited"`
@@ -121,7 +121,7 @@ func Judge(f Facts) Status {
 	doc := f.View.Document()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
 		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
-		Unavailable: f.Copies.Silent, Awaited: []string{}}
+		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}}
 	short := 0 // slots that lack copies, and have the fewest
 	for slot, copies := range f.Copies.Slots {
 		if copies == s.Copies && copies < len(f.View.ReplicaSet(slot).Nodes) {
@@ -134,7 +134,7 @@ func Judge(f Facts) Status {
 		}
 	}
 	switch {
-	case f.Copies.Silent > 0:
+	case s.Unavailable > 0:
 		s.State = Down
 	case short > 0:
 		s.State = Short
@@ -159,6 +159,8 @@ func (s *Status) sentence(short, silent int) string {
 		return "No key can be read or written now: too few nodes answer."
 	case silent > 0:
 		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
+	case s.Unavailable > 0:
+		return part(s.Unavailable) + " can be read, but not written now: too many disks are full."
 	case s.Copies == 0: // all of their replicas were given up
 		return fmt.Sprintf("%s no whole copy. %s", have(short), other)
 	case short > 0 && s.Copies == 1: // the other replicas fetch each key that is asked for
@@ -250,11 +252,15 @@ func (f *Facts) advise(s *Status) {
 		add(fmt.Sprintf("start it with -replicas %d, as the others", s.Wanted),
 			"%s is left out, as it was started with -replicas %d", m.ID, m.Replicas)
 	}
+	for _, id := range f.Copies.FullDisks {
+		add("free some space, or give it a larger disk", "%s rejects writes, since its disk is full", id)
+	}
 	for _, n := range s.Nodes {
 		if n.Report == nil {
 			continue
 		}
-		if free := n.Free; free != nil && *free < n.Size/100*scarce {
+		full := slices.Contains(f.Copies.FullDisks, n.ID)
+		if free := n.Free; !full && free != nil && *free < n.Size/100*scarce {
 			add("give it a larger disk, or add a node", "%s has only %s of its disk free", n.ID,
 				bytes(*free))
 		}

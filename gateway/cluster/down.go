@@ -12,6 +12,7 @@ import (
 // adviseOnDown adds a Todo for each node that is down or fails a check, and for each earlier disk
 // that a handoff waits for.
 func (f *Facts) adviseOnDown(s *Status) {
+	noQuorum := f.Copies.Silent > 0
 	var todo []Todo
 	var gone []string // ids for kvnode remove
 	down := func(n placement.Node, trouble, do string) {
@@ -25,13 +26,13 @@ func (f *Facts) adviseOnDown(s *Status) {
 	const replaced = "%s runs without the data of its earlier disk"
 	const restore = "start it with that disk"
 	for _, n := range f.View.Down() {
-		if s.State == Down && slices.ContainsFunc(f.View.Joining(),
+		if noQuorum && slices.ContainsFunc(f.View.Joining(),
 			func(m placement.Member) bool { return m.ID == n.ID }) {
 			down(n.Node, fmt.Sprintf(replaced, n.ID), restore)
 			continue
 		}
 		do := "start it. If its disk is lost, start it without its data"
-		if s.State == Down { // an empty node would bring no key back
+		if noQuorum { // an empty node would bring no key back
 			do = "start it"
 		}
 		down(n.Node, n.ID+" is down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
@@ -52,7 +53,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
 		for i := range todo {
 			names, warning := gone[i], ""
-			if s.Unavailable > 0 { // they may be refused one by one
+			if noQuorum { // they may be refused one by one
 				names, warning = strings.Join(gone, " "), ". That can lose acknowledged writes"
 			}
 			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node" +

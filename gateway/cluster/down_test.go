@@ -20,6 +20,7 @@ type scene struct {
 	// as in "a:1". A node without one is empty.
 	running     string
 	unwell      string // answers, but says that its disk has failed
+	full        string // nodes that reject writes for lack of space
 	writeQuorum int
 
 	view *placement.View
@@ -40,10 +41,11 @@ func identities(words string) (all []string) {
 func (sc *scene) Silent(string) bool { return false }
 
 // Send answers as a node does that has promised the latest placement.
-func (sc *scene) Send(id, _ string, _ *wire.Request, _ time.Time, to chan<- wire.Reply) {
+func (sc *scene) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	words := strings.Fields(sc.running)
 	word := words[slices.IndexFunc(words, func(w string) bool { return w[:1] == id })]
-	report := &wire.SlotReport{Node: identities(word)[0]}
+	report := &wire.SlotReport{Node: identities(word)[0],
+		DiskFull: req.List.DiskState && strings.Contains(sc.full, id)}
 	_, copied, hasData := strings.Cut(word, ":")
 	for slot := range hashring.Slots {
 		h := wire.SlotHold{Slot: slot, Promised: sc.view.ReplicaSet(slot).Epoch}
@@ -157,6 +159,15 @@ func TestJudgement(t *testing.T) {
 		{"a disk has failed, and another node is down",
 			scene{generations: placements{"a b c"}, running: "a:0 b:0", unwell: "b"},
 			Down, "c", []string{"No key can", "b answers, and fails a check"}, ""},
+		{"one disk is full",
+			scene{generations: placements{"a b c"}, running: "a:0 b:0 c:0", full: "b"},
+			Well, "", []string{"No node may fail", "b rejects writes"}, ""},
+		{"two of three disks are full",
+			scene{generations: placements{"a b c"}, running: "a:0 b:0 c:0", full: "b c"},
+			Down, "", []string{"All keys can be read, but not written", "c rejects writes"}, ""},
+		{"one disk is full, and another node is down",
+			scene{generations: placements{"a b c d e"}, running: "a:0 b:0 c:0 d:0", full: "b"},
+			Down, "e", []string{"% of the keys can be read, but not written"}, ""},
 		{"there are fewer nodes than the write quorum",
 			scene{generations: placements{"a b"}, running: "a:0 b:0", writeQuorum: 3},
 			Down, "", []string{"No key can"}, ""},
@@ -179,7 +190,8 @@ func TestJudgement(t *testing.T) {
 					s.Unavailable, s.MoveLeft)
 			}
 			offers := strings.Contains(s.Text(), "kvnode remove")
-			if warns := strings.Contains(s.Text(), "can lose"); warns != (offers && s.State == Down) {
+			if warns := strings.Contains(s.Text(), "can lose"); warns != (offers && s.State == Down &&
+				tt.scene.full == "") {
 				t.Errorf("warns of lost writes: %v, in the state %s:\n%s", warns, s.State, s.Text())
 			}
 			for _, part := range tt.says {

@@ -18,7 +18,11 @@ type Copies struct {
 	// Silent is the number of slots whose keys can be neither read nor written: too few of their
 	// replicas answer, or those that do can't complete a handoff.
 	Silent int
-	// Spare is how many nodes may fail, whichever they are, until a slot is silent.
+	// ReadOnly is the number of other slots whose keys can be read and not written, because too many
+	// of their replicas have full disks. FullDisks has the ids of all nodes with one, sorted.
+	ReadOnly  int
+	FullDisks []string
+	// Spare is how many nodes may fail, whichever they are, until a slot is silent or read-only.
 	Spare int
 	// Answered has the nodes that answered, by id. A node of the placement counts only with the disk
 	// that the placement names.
@@ -52,7 +56,7 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 	deadline := time.Now().Add(timeout)
 	for _, id := range ids {
 		c.peers.Send(id, addrs[id], &wire.Request{Op: wire.OpList, Limit: 1, HeadOnly: true,
-			Generation: view.Generation()}, deadline, replies)
+			Generation: view.Generation(), List: wire.ListOptions{DiskState: true}}, deadline, replies)
 	}
 	s, answered := newListRound(view, c), map[string]bool{}
 	for range ids { // every request gets a reply, at the latest just after the deadline
@@ -94,12 +98,26 @@ func (s *listRound) copies() Copies {
 		for _, identity := range missing {
 			awaited[identity] = true
 		}
+		writable := up
+		for _, identity := range set.Nodes {
+			if a := s.parts[identity]; a != nil && a.DiskFull {
+				writable--
+			}
+		}
 		if blocked || up < need {
 			out.Silent++
-			up = 0
+			writable = 0
+		} else if writable < need {
+			out.ReadOnly++
 		}
-		out.Spare = max(min(out.Spare, min(up, whole)-need), 0)
+		out.Spare = max(min(out.Spare, min(writable, whole)-need), 0)
 	}
+	for _, a := range s.answers {
+		if a.DiskFull {
+			out.FullDisks = append(out.FullDisks, placement.NodeID(a.Node))
+		}
+	}
+	slices.Sort(out.FullDisks)
 	out.Awaited = slices.Sorted(maps.Keys(awaited))
 	return out
 }

@@ -84,7 +84,7 @@ func TestRequestRoundTrip(t *testing.T) {
 				1+r.IntN(MaxList), r.Uint64()
 			if r.IntN(2) == 0 {
 				want.List = ListOptions{Separator: string(randomBytes(r, MaxKey)), ShortPage: r.IntN(2) == 0,
-					Follow: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()}}
+					Follow: r.IntN(2) == 0, DiskState: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()}}
 			}
 		case OpWatch:
 			want.Prefix, want.Generation = r.IntN(2) == 0, r.Uint64N(3)
@@ -133,7 +133,7 @@ func TestResponseRoundTrip(t *testing.T) {
 		}
 		if r.IntN(2) == 0 {
 			want.Report = &SlotReport{Node: "n1", Promised: []*placement.ReplicaSet{},
-				Cursor: Cursor{r.Uint64(), r.Uint64()}, Epoch: r.Uint64()}
+				Cursor: Cursor{r.Uint64(), r.Uint64()}, Epoch: r.Uint64(), DiskFull: r.IntN(2) == 0}
 		}
 		id := r.Uint64()
 		var got Response

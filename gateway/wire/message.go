@@ -107,6 +107,8 @@ type ListOptions struct {
 	// Since, together with Follow, asks only for the keys that the node has stored since it returned
 	// this cursor. If the node can't name all of them in one answer, it returns the zero Cursor.
 	Since Cursor
+	// DiskState asks for SlotReport.DiskFull.
+	DiskState bool
 }
 
 // A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.
@@ -194,6 +196,8 @@ type SlotReport struct {
 	Cursor Cursor
 	// Epoch comes with a Cursor. It is the latest epoch that the node has promised in any slot.
 	Epoch uint64
+	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
+	DiskFull bool
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

@@ -133,7 +133,7 @@ func (c *codec) request(req *Request) {
 		c.uint16(&req.Limit)
 		c.uint64(&req.Generation)
 		if extended {
-			c.flags(&req.List.ShortPage, &req.List.Follow)
+			c.flags(&req.List.ShortPage, &req.List.Follow, &req.List.DiskState)
 			c.string(&req.List.Separator)
 			c.cursor(&req.List.Since)
 		}

@@ -132,7 +132,7 @@ func (p *SlotReport) check(maxValue int) error {
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
 	cursor := p.Cursor != Cursor{} // only a caller that speaks version 4 can have asked for a cursor
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &cursor)
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &cursor, &p.DiskFull)
 	if cursor {
 		c.cursor(&p.Cursor)
 		c.uint64(&p.Epoch)

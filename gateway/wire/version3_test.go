@@ -245,7 +245,8 @@ func TestVersion3OfTheAsker(t *testing.T) {
 				p, to := w.startPool(t, PoolOptions{}), make(chan Reply, 1)
 				req := x.request // with all that version 4 adds, which must stay behind
 				if req.Op == OpList {
-					req.List = ListOptions{Separator: "/", ShortPage: true, Follow: true, Since: Cursor{1, 2}}
+					req.List = ListOptions{Separator: "/", ShortPage: true, Follow: true, Since: Cursor{1, 2},
+						DiskState: true}
 				} else if req.Op == OpWatch {
 					req.Generation = 7
 				}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -93,6 +94,7 @@ func (b *batch) apply() error {
 	b.r.feeds.begin(b.out.Records)
 	err := b.r.store.Apply(b.out)
 	b.r.feeds.commit()
+	b.r.rejected.Store(errors.Is(err, store.ErrFull))
 	if err != nil {
 		undo()
 		return err

@@ -20,6 +20,9 @@ import (
 func (r *Replica) list(req *wire.Request) wire.Response {
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
+	if req.List.DiskState && r.opt.LowOnSpace != nil {
+		p.DiskFull = r.rejected.Load() && r.opt.LowOnSpace()
+	}
 	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
 		p.Cursor = r.feeds.open(req.Key)
 	}

@@ -52,6 +52,9 @@ type Options struct {
 	// MoveRate is how many bytes of keys and values a second are copied from others in the
 	// background; no bound if 0. Raising it moves slots sooner, and costs requests latency.
 	MoveRate int
+	// LowOnSpace, if given, reports whether the disk has next to no free space. The node tells the
+	// cluster status that its disk is full if this holds and the store has rejected the last write.
+	LowOnSpace func() bool
 	// Only, if given, says which slots this node looks after. A simulation leaves out most of them,
 	// since they are all alike.
 	Only func(slot int) bool
@@ -87,6 +90,7 @@ type Replica struct {
 	feeds    feeds
 	lists    listQueue
 	fetched  atomic.Int64    // bytes copied from other nodes, for Progress
+	rejected atomic.Bool     // the store rejected the last write with ErrFull
 	ctx      context.Context // context of the goroutines that Go starts; ends with Run
 	cancel   context.CancelFunc
 	work     sync.WaitGroup // tracks the goroutines that Go starts
