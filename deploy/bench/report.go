@@ -86,7 +86,7 @@ func (b *bench) tables(results []result) string {
 
 // headlineTable is the table in the project's README.
 func (b *bench) headlineTable(results []result) string {
-	columns, text := b.mainSystems(), "\n| Answers a second |"
+	columns, text := b.mainSystems(), "\n| Responses per second |"
 	for _, i := range columns {
 		text += " " + b.systems[i].name + " |"
 	}

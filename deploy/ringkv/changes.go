@@ -53,7 +53,7 @@ type tooOldError struct {
 }
 
 func (e *tooOldError) Error() string {
-	return "the past of these keys isn't known that far back: name " + e.next() + " or a later time"
+	return "the history of these keys doesn't reach that far back: name " + e.next() + " or a later time"
 }
 
 // next returns the first full second of the retained history, in a form that -since and -to take.

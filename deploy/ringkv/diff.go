@@ -30,7 +30,7 @@ shown from where they begin to differ.`,
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
 			if old, ok := errors.AsType[*tooOldError](err); ok {
-				hint("the past of these keys is known since %s: this begins there",
+				hint("the history of these keys begins at %s: comparing with that time",
 					shortTime(old.known))
 				err = diff(ctx, c, record.At(old.known))
 			}
