@@ -153,7 +153,7 @@ func versions() (all []string) {
 	for _, program := range [][2]string{{"consul", "version"}, {"bin/etcd", "--version"}} {
 		output, err := exec.Command(program[0], program[1]).CombinedOutput()
 		if line, _, _ := strings.Cut(string(output), "\n"); err == nil {
-			all = append(all, line)
+			all = append(all, strings.Replace(line, " Version:", "", 1))
 		}
 	}
 	return all
