@@ -53,7 +53,8 @@ func (n *node) restart(after time.Duration) {
 // run lets time pass, with a Trim every hour.
 func (n *node) run(d time.Duration) {
 	for ; d > 0; d -= time.Hour {
-		n.wall, n.uptime = n.wall.Add(time.Hour), n.uptime+time.Hour
+		step := min(d, time.Hour)
+		n.wall, n.uptime = n.wall.Add(step), n.uptime+step
 		n.Trim()
 	}
 }

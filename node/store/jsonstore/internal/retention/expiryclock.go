@@ -43,6 +43,8 @@ func (c *expiryClock) advance(elapsed, kept time.Duration, wall time.Time) (newG
 	case c.GapUntil.IsZero():
 		c.Gap, c.GapUntil = gap, c.Time.Add(kept)
 		return true
+	default:
+		c.Gap = min(c.Gap, gap) // a corrected clock may have disproved most of it
 	}
 	return false
 }
@@ -66,7 +68,11 @@ func (a *Archive) advanceExpiryLocked() {
 // saveExpiryLocked saves the expiry clock if the manifest's copy is stale. After a failure the
 // previous manifest stays, with which the next start keeps files longer at worst.
 func (a *Archive) saveExpiryLocked() {
-	if len(a.files) == 0 || a.since.IsZero() || a.expiry.Time.Sub(a.savedExpiry).Abs() < saveInterval {
+	interval := saveInterval
+	if !a.expiry.GapUntil.IsZero() { // only uptime counts, so a restart loses what wasn't saved
+		interval = TrimInterval / 2
+	}
+	if len(a.files) == 0 || a.since.IsZero() || a.expiry.Time.Sub(a.savedExpiry).Abs() < interval {
 		return
 	}
 	if err := a.writeManifestLocked(); errors.Is(err, disk.ErrSync) {

@@ -63,6 +63,31 @@ func TestAWrongClockAfterADowntimeExpiresNothing(t *testing.T) {
 	n.want("after 8 days", 0)
 }
 
+// A gap that a corrected clock has disproved isn't added when the clock goes wrong again.
+func TestADisprovedGapIsNotAdded(t *testing.T) {
+	n := newNode(t)
+	n.retain(1)
+	n.restart(365 * day)
+	n.run(time.Hour)
+	n.restart(-365*day + 3*time.Hour)
+	n.run(5 * day)
+	n.retain(1)
+	n.restart(365 * day)
+	n.run(3 * day)
+	n.want("3 days after the last file was retained", 1)
+}
+
+// A node that never runs for as long as saveInterval still expires its files.
+func TestShortRunsAddUp(t *testing.T) {
+	n := newNode(t)
+	n.retain(1)
+	for range 8 * 24 * 2 {
+		n.run(saveInterval / 2)
+		n.restart(day)
+	}
+	n.want("after 8 days of uptime", 0)
+}
+
 // Short downtimes count, even on a node that has written nothing for days.
 func TestShortDowntimesCount(t *testing.T) {
 	n := newNode(t)
