@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
@@ -170,6 +171,9 @@ func (it *item) decode(b []byte, old bool) bool {
 
 // FillHint adds to h all lines of segment seg that the index points to.
 func (x *Index) FillHint(seg uint32, h *Hint) {
+	// A hint may have tens of megabytes. To grow it step by step would allocate five times that, and
+	// would copy it while writes to a slot wait.
+	h.items = slices.Grow(h.items, x.hintSize(seg))
 	for slot, t := range x.all() {
 		t.mu.RLock()
 		for i := range t.entries {
@@ -185,6 +189,21 @@ func (x *Index) FillHint(seg uint32, h *Hint) {
 		}
 		t.mu.RUnlock()
 	}
+}
+
+// hintSize returns how many bytes FillHint would add now, at most.
+func (x *Index) hintSize(seg uint32) (size int) {
+	for _, t := range x.all() {
+		t.mu.RLock()
+		for i := range t.entries {
+			if t.entries[i].Seg == seg {
+				size += itemFixed + sizeBytes + recordFixed + len(t.keyOf(i))
+			}
+		}
+		size += 2*(itemFixed+2) + len(t.state)
+		t.mu.RUnlock()
+	}
+	return size
 }
 
 // LoadHint puts the lines that the hint of segment seg lists into the index, and returns how many

@@ -2,6 +2,7 @@ package keydir
 
 import (
 	"bytes"
+	"fmt"
 	"hash/crc32"
 	"testing"
 
@@ -53,6 +54,22 @@ func withSum(b []byte) []byte {
 	body := bytes.Clone(b[:len(b)-4])
 	copy(body, hintMagic)
 	return order.AppendUint32(body, crc32.Checksum(body, castagnoli))
+}
+
+func TestAHintIsAllocatedOnce(t *testing.T) {
+	x := newIndex()
+	var filled Hint
+	filled.Size = 1 << 30
+	for i := range 10_000 {
+		filled.addRecord(Entry{Location: Location{Off: uint32(i), Size: 1},
+			Version: record.Version{HLC: 1}}, fmt.Sprint("key", i), 1, 0)
+	}
+	if n := x.LoadHint(1, &filled, nil); n != 10_000 {
+		t.Fatalf("the index has %d keys, want 10,000", n)
+	}
+	if n := testing.AllocsPerRun(3, func() { x.FillHint(1, new(Hint)) }); n > 4 {
+		t.Errorf("a hint of 10,000 keys takes %v allocations, want 4 at most", n)
+	}
 }
 
 // A hint of format 4 still spares reading its segment. It knows no sizes, and none is made up.
