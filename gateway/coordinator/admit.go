@@ -46,7 +46,9 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 	if !a.places.TryAcquire(1) {
 		began := time.Now()
 		wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
+		c.queuedAt.Store(&began)
 		err := a.places.Acquire(wait, 1)
+		c.queuedAt.Store(new(time.Now()))
 		if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
 			a.limit.Reached() // only a long wait counts: a short one is normal in a burst
 		}
@@ -62,6 +64,16 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 	}
 	o.admitted = a
 	return o, nil
+}
+
+// renewUnderOverload gives the write of an operation a full timeout, once, if operations have
+// lately waited for admission. The read or prepare before it has then stood in the nodes' queues,
+// too. With only the rest of the time, the write would be carried out and still end in doubt.
+func (o *operation) renewUnderOverload() {
+	if at := o.c.queuedAt.Load(); at != nil && !o.renewed && o.began.Sub(*at) < o.c.opt.Timeout {
+		o.renewed = true
+		o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout)
+	}
 }
 
 // leave gives up the operation's place, if it still has one.

@@ -64,6 +64,37 @@ func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
 	})
 }
 
+// A write that reads or prepares first goes through the nodes' queues twice, which together take longer
+// than the timeout here. It isn't sent with so little time left that it ends in doubt.
+func TestOverloadLeavesNoSecondPhaseInDoubt(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, err := coordinator.New(c.view.Load, &bottleneck{cluster: c, free: map[string]time.Time{}},
+			record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var stored, inDoubt atomic.Int64
+		var clients sync.WaitGroup
+		for i := range 4000 {
+			clients.Go(func() {
+				time.Sleep(time.Duration(i) * time.Millisecond / 2) // fake time
+				_, err := co.PutIf(t.Context(), valued(fmt.Sprint(i), "v"),
+					func(record.Record) bool { return true })
+				if e, ok := errors.AsType[*coordinator.Error](err); err == nil {
+					stored.Add(1)
+				} else if !ok || !e.NoEffect {
+					inDoubt.Add(1)
+				}
+			})
+		}
+		clients.Wait()
+		if stored.Load() < 1024 || inDoubt.Load() > 0 {
+			t.Errorf("of 4,000 writes, %d are stored and %d in doubt, want over 1,024 and none",
+				stored.Load(), inDoubt.Load())
+		}
+	})
+}
+
 // Reads of a key whose replicas hang don't keep the places that other keys need.
 func TestAnUnavailableKeyHoldsUpNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -82,6 +82,7 @@ type Coordinator struct {
 
 	manyLists     *limits.Limit
 	reads, writes *admission
+	queuedAt      atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock

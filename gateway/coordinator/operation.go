@@ -18,6 +18,7 @@ type operation struct {
 	key      string
 	began    time.Time
 	deadline time.Time
+	renewed  bool       // the deadline was extended: see renewUnderOverload
 	admitted *admission // admission queue in which the operation holds a place; nil if none
 
 	set      *placement.ReplicaSet  // only replies of this set's epoch count towards a quorum
@@ -44,7 +45,7 @@ type operation struct {
 func (c *Coordinator) begin(ctx context.Context, key string) (*operation, error) {
 	now := time.Now()
 	o := &operation{c: c, ctx: ctx, key: key, began: now}
-	o.setDeadline(c.opt.Timeout)
+	o.extendDeadline(c.opt.Timeout)
 	if o.enter(nil); o.set == nil {
 		return nil, &Error{Err: ErrNoRing, NoEffect: true,
 			Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
@@ -52,9 +53,11 @@ func (c *Coordinator) begin(ctx context.Context, key string) (*operation, error)
 	return o, nil
 }
 
-// setDeadline gives the operation so much time since it began.
-func (o *operation) setDeadline(timeout time.Duration) {
-	o.deadline = o.began.Add(timeout)
+// extendDeadline gives the operation at least so much time since it began, within its context's.
+func (o *operation) extendDeadline(timeout time.Duration) {
+	if d := o.began.Add(timeout); d.After(o.deadline) {
+		o.deadline = d
+	}
 	if d, ok := o.ctx.Deadline(); ok && d.Before(o.deadline) {
 		o.deadline = d
 	}

@@ -16,7 +16,7 @@ func TestAPauseBeforeTheFirstBallotTakesTime(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := &operation{c: c, ctx: t.Context(), began: time.Now(), lane: new(lane), contended: true}
-		o.setDeadline(time.Second)
+		o.extendDeadline(time.Second)
 		if res := o.pause(); res != again || time.Since(o.began) == 0 {
 			t.Errorf("pause = %v after %v, want another try after a while", res, time.Since(o.began))
 		}

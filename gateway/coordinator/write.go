@@ -106,7 +106,10 @@ type attempt struct {
 
 func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
 	if size := len(rec.Value); size > record.LargeValue {
-		o.setDeadline(o.c.opt.Timeout + time.Duration(size)*time.Second/writeRate)
+		o.extendDeadline(o.c.opt.Timeout + time.Duration(size)*time.Second/writeRate)
+	}
+	if op != wire.OpWriteBack {
+		o.renewUnderOverload()
 	}
 	return &attempt{o: o, op: op, rec: rec, base: o.above, set: o.set,
 		restoring: op == wire.OpWriteBack}
