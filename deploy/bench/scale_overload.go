@@ -199,18 +199,23 @@ func (o *overload) send(ctx context.Context, clients int, d time.Duration, event
 	}
 	load := traffic{to: t.endpoint, clients: clients,
 		request: func(c *client) error { return o.kind.request(t, c) }}
-	var restart errgroup.Group
-	switch event {
-	case "restart":
-		restart.Go(func() error { return t.restartNode(ctx) })
-	case "join":
-		load.run(ctx, 2*o.step) // the cluster may be new, with cold caches and a small heap
-		if err := t.join(ctx); err != nil {
-			return f, err
-		}
+	if event == "" {
+		load.warmUp = min(d/3, o.step)
+		return load.runInto(ctx, d, into), nil
 	}
-	load.warmUp = min(d/3, o.step)
-	f = load.runInto(ctx, d, into)
+	// The event meets clients that are already running. If they began with it, the queue that they
+	// first fill would count as lost throughput.
+	defer load.start(ctx, into)()
+	pause(ctx, 2*o.step)
+	var restart errgroup.Group
+	if event == "restart" {
+		restart.Go(func() error { return t.restartNode(ctx) })
+	} else if err := t.join(ctx); err != nil {
+		return f, err
+	}
+	began, earlier := time.Now(), into.answers()
+	pause(ctx, d)
+	f.rate = float64(into.answers()-earlier) / time.Since(began).Seconds()
 	return f, restart.Wait()
 }
 
