@@ -160,7 +160,7 @@ func (s *Status) sentence(short, silent int) string {
 	case silent > 0:
 		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
 	case s.Unavailable > 0:
-		return part(s.Unavailable) + " can be read, but not written now: too many disks are full."
+		return part(s.Unavailable) + " can't be written now: too many disks are full."
 	case s.Copies == 0: // all of their replicas were given up
 		return fmt.Sprintf("%s no whole copy. %s", have(short), other)
 	case short > 0 && s.Copies == 1: // the other replicas fetch each key that is asked for

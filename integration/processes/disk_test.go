@@ -201,7 +201,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	if r := c.client.Do(t.Context(), "PUT", gateway, "/kv/new", &value); r.Status == 200 {
 		t.Fatalf("PUT with two full disks: %v", r)
 	}
-	await(cluster.Down, "All keys can be read, but not written")
+	await(cluster.Down, "All keys can't be written")
 	c.holds(t, "old", "1")
 	command(t, "mount", "-o", "remount,size=64m", dir)
 	await(cluster.Well, "One node may fail") // without a write that would show it
