@@ -35,10 +35,18 @@ import (
 )
 
 const (
-	retryEvery     = time.Second // retry interval for slots that failed to catch up
-	compareAbreast = 32          // slots whose digests are compared at a time
-	compareRounds  = 3           // comparisons are repeated, since concurrent writes make digests differ
-	copyAbreast    = 16          // slots in flight, which share syncs and round trips
+	retryEvery    = time.Second // retry interval for slots that failed to catch up
+	compareRounds = 3           // comparisons are repeated, since concurrent writes make digests differ
+	copyAbreast   = 16          // slots in flight, which share syncs and round trips
+
+	// compareAbreast slots compare their digests at a time. They share syncs and messages, and until a
+	// slot is compared, each request there takes extra round trips. So a high number costs least.
+	compareAbreast = 256
+	// compareSample slots must differ before comparing is given up as useless.
+	compareSample = 32
+	// slowStart is how long only one slot is copied at a time, while the other replicas compare
+	// theirs. Both together would add to the latency of requests.
+	slowStart = time.Second
 )
 
 // A Handoff catches up with slots for a replica. It is safe for concurrent use.
@@ -87,6 +95,10 @@ func (h *Handoff) round(ctx context.Context) error {
 	silent := &sync.Map{}
 	var g errgroup.Group // without a context: one slot that fails doesn't hold up another
 	g.SetLimit(copyAbreast)
+	starting, started := context.WithTimeout(ctx, slowStart)
+	for range copyAbreast - 1 { // each holds a place
+		g.Go(func() error { <-starting.Done(); return nil })
+	}
 	for slot := range hashring.Slots {
 		set := h.due(slot, view)
 		if set == nil || ctx.Err() != nil {
@@ -97,6 +109,7 @@ func (h *Handoff) round(ctx context.Context) error {
 		}
 		g.Go(func() error { return h.catchUp(ctx, slot, set, silent, false) })
 	}
+	started()
 	return g.Wait()
 }
 
@@ -129,7 +142,7 @@ func (h *Handoff) compareAll(ctx context.Context, view *placement.View) {
 		if set == nil || s == nil || s.InSync == nil || !s.InSync.Has(h.r.Self()) {
 			continue
 		}
-		if n := differ.Load(); n > compareAbreast && n > asked.Load()/2 {
+		if n := differ.Load(); n > compareSample && n > asked.Load()/2 {
 			break // this node was down, and nearly all slots differ
 		}
 		g.Go(func() error {
