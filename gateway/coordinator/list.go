@@ -16,6 +16,8 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 )
 
 // A Listed key has a value.
@@ -149,6 +151,7 @@ type listing struct {
 	halves  bool            // the first two nodes each send half of the values
 	pending int
 	replies chan wire.Reply
+	awaited bool // the list has waited for a later placement, which it does once
 }
 
 // next returns the keys of the next round that have a value, at most so many, and advances
@@ -214,6 +217,7 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 		if l.follow != nil {
 			s.cached = l.follow.cached
 		}
+		began := time.Now()
 		res := l.collect(s)
 		var keys []Entry
 		var unsure []int
@@ -231,6 +235,8 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 		// After again, some slots are moving to other nodes, which will know more soon. But asking an
 		// overloaded node again at once would only add to its load.
 		if res != again || l.overloaded || l.pause() != again {
+			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
+			l.timedOut = l.timedOut || len(l.notes) == 0 && time.Since(began) > l.c.opt.Timeout/8
 			return nil, nil, l.failed("too few nodes say which keys they hold")
 		}
 	}
@@ -309,6 +315,8 @@ func (l *listing) gather(s *listRound, all bool) result {
 			return answered
 		case l.pending > 0 && (widened || time.Since(wait.began) < listSlow):
 			continue
+		case l.pending == 0 && slices.ContainsFunc(open, s.isBehind) && l.awaitPlacement(s.view):
+			return again
 		case l.pending == 0 && l.learn(s, open):
 			judged = -1
 			continue
@@ -359,6 +367,19 @@ func (h *hedge) next(ctx context.Context, replies <-chan wire.Reply) (wire.Reply
 	}
 }
 
+// awaitPlacement reports whether a later placement than that of view arrives within a moment. It
+// usually does, and then spares each list a read in every slot that has moved: see learn.
+func (l *listing) awaitPlacement(view *placement.View) bool {
+	if !l.awaited {
+		l.awaited = true
+		for until := time.Now().Add(l.c.opt.Timeout / 16); l.c.view().Generation() == view.Generation() &&
+			l.ctx.Err() == nil && time.Now().Before(until) && until.Before(l.deadline); {
+			poll.Pause(l.ctx, 5*time.Millisecond)
+		}
+	}
+	return l.c.view().Generation() != view.Generation()
+}
+
 // learn finds the replica sets of slots that have moved on without this program. It may have lost
 // touch with Consul, or know a placement that Consul has lost since. A read of any key finds them,
 // since a node that refuses it names the set in which it acts. learn reports whether it found any.
@@ -373,7 +394,7 @@ func (l *listing) learn(s *listRound, slots []int) (learned bool) {
 			if err != nil {
 				return err
 			}
-			o.from, o.deadline = l.opt.From, l.deadline
+			o.from, o.began, o.deadline = l.opt.From, l.began, l.deadline
 			if _, err := o.queryQuorum(versions); err != nil {
 				return err
 			}
@@ -385,6 +406,7 @@ func (l *listing) learn(s *listRound, slots []int) (learned bool) {
 	}
 	if err := reads.Wait(); err != nil {
 		l.note("placement", err.Error())
+		l.overloaded = l.overloaded || errors.Is(err, ErrOverloaded)
 	}
 	return learned
 }

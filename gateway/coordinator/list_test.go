@@ -264,3 +264,44 @@ func TestListWithAnOldPlacement(t *testing.T) {
 		}
 	})
 }
+
+// readCounter counts the reads of single keys that a coordinator sends.
+type readCounter struct {
+	*cluster
+	reads atomic.Int64
+}
+
+func (r *readCounter) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if req.Op == wire.OpRead {
+		r.reads.Add(1)
+	}
+	r.cluster.Send(id, addr, req, deadline, to)
+}
+
+// A busy gateway hears of a placement a moment after the nodes. Its lists wait for that, rather than
+// each read a key in every slot that has moved.
+func TestAListWaitsForAPlacementThatIsOnItsWay(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "v")
+		c.add("d")
+		c.start("d")
+		c.passing(c.ids...)
+		old := c.view.Load()
+		c.moveTo("a", "b", "d")
+		c.wantInSync(time.Minute)
+		time.Sleep(time.Minute) // fake time, for all other slots
+		arrives, peers := time.Now().Add(60*time.Millisecond), &readCounter{cluster: c}
+		co, err := coordinator.New(func() *placement.View {
+			if time.Now().Before(arrives) {
+				return old
+			}
+			return c.view.Load()
+		}, peers, record.NewClock(time.Now, 2, 5*time.Second), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := listAll(t, co, "", 9); !slices.Equal(got, []string{"k"}) || peers.reads.Load() > 0 {
+			t.Errorf("List = %q after %d reads, want k and none", got, peers.reads.Load())
+		}
+	})
+}
