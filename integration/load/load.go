@@ -115,7 +115,7 @@ func (l *Load) await(t testing.TB, n int, how string, counts func(oracle.Op) boo
 		return got
 	}
 	want := count() + n
-	Eventually(t, patience, fmt.Sprintf("%d more operations have %s", n, how), func() error {
+	Eventually(t, waitLimit, fmt.Sprintf("%d more operations have %s", n, how), func() error {
 		if got := count(); got < want {
 			return fmt.Errorf("%d are missing; the last that failed: %v", want-got, failed)
 		}

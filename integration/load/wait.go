@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// patience is for a machine with other work to do. What is promised is checked elsewhere.
-const patience = 4 * time.Minute
+// waitLimit is for a machine with other work to do. What is promised is checked elsewhere.
+const waitLimit = 4 * time.Minute
 
-// Eventually calls try until it returns nil. After patience it fails the test with the last error.
-func Eventually(t testing.TB, patience time.Duration, what string, try func() error) {
+// Eventually calls try until it returns nil. After timeout it fails the test with the last error.
+func Eventually(t testing.TB, timeout time.Duration, what string, try func() error) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
 		err := try()
 		if err == nil {
 			return
 		}
 		if time.Now().After(end) || t.Context().Err() != nil {
-			t.Fatalf("not within %v: %s: %v", patience, what, err)
+			t.Fatalf("not within %v: %s: %v", timeout, what, err)
 		}
 	}
 }
@@ -31,7 +31,7 @@ func WaitWhole(t testing.TB, c *Client, target Target) {
 	nodes := target.Nodes()
 	WaitRing(t, c, target, nodes...)
 	for _, id := range nodes {
-		Eventually(t, patience, id+" holds all that it should", func() error {
+		Eventually(t, waitLimit, id+" holds all that it should", func() error {
 			var status struct {
 				Owned     int `json:"slots_owned"`
 				Unsettled int `json:"slots_unsettled"`
@@ -51,7 +51,7 @@ func WaitWhole(t testing.TB, c *Client, target Target) {
 func WaitRing(t testing.TB, c *Client, target Target, ids ...string) {
 	t.Helper()
 	for _, g := range target.Gateways() {
-		Eventually(t, patience, fmt.Sprintf("%s uses %v", g, ids), func() error {
+		Eventually(t, waitLimit, fmt.Sprintf("%s uses %v", g, ids), func() error {
 			addr := target.Address(t, g)
 			if r := c.Do(t.Context(), "GET", addr, "/readyz", nil); r.Status != 200 {
 				return fmt.Errorf("/readyz: %v", r)

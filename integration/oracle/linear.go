@@ -19,8 +19,8 @@ const (
 // 1990), by exhaustive search (Porcupine). Writes of unknown outcome may take effect at any time
 // after their call, or not at all; gets that weren't answered say nothing. It also fails if a key
 // has more operations or clients than the limits above, or if the search of one key takes longer
-// than patience. What a Loss leaves need not be the newest, but everybody sees the same of it.
-func CheckLinear(ops []Op, patience time.Duration) error {
+// than timeout. What a Loss leaves need not be the newest, but everybody sees the same of it.
+func CheckLinear(ops []Op, timeout time.Duration) error {
 	return eachKey("each key is linearizable", ops, func(v *violation, key string, ops []Op) {
 		ops = slices.DeleteFunc(ops, func(op Op) bool {
 			return op.Outcome == Failed || op.Kind == Get && op.Outcome != OK
@@ -34,14 +34,14 @@ func CheckLinear(ops []Op, patience time.Duration) error {
 				len(ops), len(clients), MaxLinearOps, MaxLinearClients)
 			return
 		}
-		if search(visible(ops), patience) == porcupine.Ok {
+		if search(visible(ops), timeout) == porcupine.Ok {
 			return
 		}
-		switch search(ops, patience) {
+		switch search(ops, timeout) {
 		case porcupine.Illegal:
 			v.add("no order explains %q:%s", key, listing(ops))
 		case porcupine.Unknown:
-			v.add("%q was not decided within %v", key, patience)
+			v.add("%q was not decided within %v", key, timeout)
 		}
 	})
 }
@@ -82,7 +82,7 @@ func visible(ops []Op) (some []Op) {
 }
 
 // search looks for an order of one key's operations.
-func search(ops []Op, patience time.Duration) porcupine.CheckResult {
+func search(ops []Op, timeout time.Duration) porcupine.CheckResult {
 	var events []porcupine.Operation
 	for _, op := range ops {
 		events = append(events, porcupine.Operation{
@@ -92,7 +92,7 @@ func search(ops []Op, patience time.Duration) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(porcupine.Model{
 		Init: func() any { return content{} },
 		Step: func(state, op, _ any) (bool, any) { return op.(Op).follows(state.(content)) },
-	}, events, patience)
+	}, events, timeout)
 }
 
 // content is what a key holds.
