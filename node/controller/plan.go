@@ -98,7 +98,7 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 	}
 	p.Detail = fmt.Sprintf("%d other nodes copy %s, which takes about %s at their -move-rate",
 		len(p.Nodes), units.BytesSize(float64(p.Bytes)),
-		units.HumanDuration(time.Duration(p.Seconds)*time.Second))
+		strings.TrimPrefix(units.HumanDuration(time.Duration(p.Seconds)*time.Second), "About "))
 	if p.Room = len(full) == 0; !p.Room {
 		p.Detail += ". There is no room for it on " + strings.Join(full, ", ") +
 			": add a node, or free some space first"

@@ -97,9 +97,10 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 	}
 }
 
-// timeToFill returns how long d takes to copy all slots, if each request to another node takes
-// network, and each request for values takes busy besides. It also returns the number of the latter.
-func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies int) {
+// timeToFill returns how long d takes to copy the slots that are left after the slow start, if each
+// request to another node takes network, and each request for values takes busy besides. It also
+// returns the number of the latter, after the slow start and during it.
+func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies, early int) {
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
@@ -107,7 +108,7 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")
 		}
 		var mu sync.Mutex
-		var first, last time.Time
+		var slowUntil, first, last time.Time
 		s.Interfere(func(from, _ string, req *wire.Request) *wire.Response {
 			if time.Sleep(network); from != "d" || req.Op != wire.OpCopy {
 				return nil
@@ -115,7 +116,12 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 			time.Sleep(busy)
 			mu.Lock()
 			defer mu.Unlock()
-			if last, copies = time.Now(), copies+1; copies == 1 {
+			if slowUntil.IsZero() {
+				slowUntil = time.Now().Add(time.Second)
+			}
+			if time.Now().Before(slowUntil) {
+				early++
+			} else if last, copies = time.Now(), copies+1; copies == 1 {
 				first = last
 			}
 			return nil
@@ -127,17 +133,21 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 		defer mu.Unlock()
 		took = last.Sub(first)
 	})
-	return took, copies
+	return took, copies, early
 }
 
 // Slots wait for the network side by side, and don't rest for it. Work on a busy node is spread out,
 // however many slots are in flight.
 func TestCopyingRestsForWorkAndNotForTheNetwork(t *testing.T) {
 	const step = 10 * time.Millisecond // fake time
-	if took, slots := timeToFill(t, step, 0); took > time.Duration(slots)*step/4 {
+	took, slots, early := timeToFill(t, step, 0)
+	if early > int(time.Second/step) {
+		t.Errorf("%d slots were copied in the first second, want one a round trip at most", early)
+	}
+	if took > time.Duration(slots)*step/4 {
 		t.Errorf("%d slots took %d round trips, want a quarter of one each at most", slots, took/step)
 	}
-	if took, slots := timeToFill(t, 0, step); took < time.Duration(slots)*step/5 {
+	if took, slots, _ := timeToFill(t, 0, step); slots < 100 || took < time.Duration(slots)*step/5 {
 		t.Errorf("%d slots took %d steps of work, want about four at a time", slots, took/step)
 	}
 }
