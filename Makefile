@@ -101,7 +101,7 @@ consul:
 
 # The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
 # first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 600.
-SEEDS := 60
+SEEDS := 24
 # These tests start real clusters, one after the other: they measure how long clients wait.
 CLUSTERS := go test -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
 # These play hours of several nodes. With the race detector they would take a third of `make verify`.
