@@ -80,7 +80,7 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 		}
 	}
 	switch args[0] {
-	case "__complete": // for the scripts of completionCommand
+	case "__complete": // the shell completion scripts call this hidden command
 		if len(args) == 3 {
 			return func(ctx context.Context) error { return complete(ctx, args[1], args[2], out) }, nil
 		}

@@ -186,9 +186,9 @@ type round struct {
 	initialFanout int
 	replyCount    int
 	pending       map[string]bool   // nodes that are still polled, by id: whether each passes its checks
-	notes         map[string]string // by id: why a node doesn't count for all of its slots
+	notes         map[string]string // why a node doesn't count for all of its slots, by node id
 
-	overloaded map[string]bool // by identity: whether the node last replied ErrOverloaded
+	overloaded map[string]bool // whether a node last replied ErrOverloaded, by identity
 	down       bool            // some node fails its checks, or has failed in another way
 }
 

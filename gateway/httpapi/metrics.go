@@ -18,7 +18,7 @@ type metrics struct {
 	seconds     *prometheus.HistogramVec
 	inflight    prometheus.Gauge
 	routePrefix string                // prefix of the route label in a subrouter: see Below
-	of          map[[2]string]*series // by route and method; complete before the first request
+	of          map[[2]string]*series // series by route and method, complete before the first request
 }
 
 // A series holds the metrics of one route and method, resolved in advance: a lookup by labels would

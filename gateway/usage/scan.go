@@ -41,7 +41,7 @@ func NewNodes(view func() *placement.View,
 type Scan struct {
 	nodes    *Nodes
 	prefix   string
-	failed   map[string]bool // by id: nodes that are too old, out of reach or moving data
+	failed   map[string]bool // ids of nodes that are too old, out of reach or moving data
 	rotation int             // selects the healthy nodes to leave out; advances after a failure
 }
 

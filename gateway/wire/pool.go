@@ -29,7 +29,7 @@ type PoolOptions struct {
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: the function Dial
 	DialTimeout time.Duration                                            // with handshake; 300 ms
 	Logger      *slog.Logger                                             // default: no logging
-	Registerer  prometheus.Registerer                                    // for one Pool only
+	Registerer  prometheus.Registerer                                    // registry for the metrics; two Pools can't share one
 	Limits      *limits.Set                                              // may be nil
 
 	yield func() // runtime.Gosched; tests slow it down to imitate a saturated program
