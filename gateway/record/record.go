@@ -19,6 +19,7 @@ type Record struct {
 	Flags   uint64 // a number that clients of Consul's KV store with the value
 	Expires int64  // Unix seconds from which on a replica deletes the value; 0 for never
 	Value   []byte
+	Lock    *Lock // nil for most records; a tombstone may have one, too
 
 	// Derived says that the writer had looked at what was there before: a compare-and-set, or a
 	// ballot read that has stored the value again. A plain PUT or DELETE is not derived.

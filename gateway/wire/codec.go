@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -77,6 +79,23 @@ func (c *codec) uint64(v *uint64) {
 	}
 }
 
+func (c *codec) int64(v *int64) {
+	bits := uint64(*v)
+	if c.uint64(&bits); c.reading {
+		*v = int64(bits)
+	}
+}
+
+func (c *codec) duration(d *time.Duration) { c.int64((*int64)(d)) }
+
+// optional returns the member that p points to. A reader gets a new one to fill.
+func optional[T any](c *codec, p **T) *T {
+	if c.reading {
+		*p = new(T)
+	}
+	return *p
+}
+
 func (c *codec) version(v *record.Version) {
 	c.uint64(&v.HLC)
 	c.uint64(&v.Writer)
@@ -142,7 +161,8 @@ func list[T any](c *codec, items *[]T, most int, tooMany error, item func(*T)) {
 func (c *codec) record(r *record.Record) {
 	origin, ballot := !r.Origin.IsZero(), !r.Ballot.IsZero()
 	flags, expires := r.Flags != 0, r.Expires != 0
-	c.flags(&r.Deleted, &r.Derived, &origin, &ballot, &flags, &expires)
+	lock := r.Lock != nil // version 3 of the protocol lacks this flag, and refuses the message
+	c.flags(&r.Deleted, &r.Derived, &origin, &ballot, &flags, &expires, &lock)
 	c.version(&r.Version)
 	if origin {
 		c.version(&r.Origin)
@@ -154,10 +174,10 @@ func (c *codec) record(r *record.Record) {
 		c.uint64(&r.Flags)
 	}
 	if expires {
-		seconds := uint64(r.Expires)
-		if c.uint64(&seconds); c.reading {
-			r.Expires = int64(seconds)
-		}
+		c.int64(&r.Expires)
+	}
+	if lock {
+		c.lock(optional(c, &r.Lock))
 	}
 	c.string(&r.Type)
 	if !c.reading {
@@ -171,6 +191,19 @@ func (c *codec) record(r *record.Record) {
 	if !c.owned {
 		r.Value = bytes.Clone(r.Value)
 	}
+}
+
+func (c *codec) lock(l *record.Lock) {
+	c.flags(&l.Delete)
+	c.string(&l.Session)
+	c.uint64(&l.Index)
+	c.duration(&l.Delay)
+	c.int64(&l.Until)
+}
+
+func (c *codec) parent(p *lineage.Parent) {
+	c.flags(&p.Derived)
+	c.version(&p.Version)
 }
 
 // valueInPlace writes the value of the last record, since other fields follow.

@@ -17,6 +17,9 @@ import (
 // Path is where a node's HTTP server takes the handshake: an HTTP/1.1 Upgrade (RFC 9110, 7.8).
 const Path = "/wire"
 
+// LocksVersion is the first version of the protocol that has locks and intents.
+const LocksVersion = 4
+
 const (
 	oldestVersion  = 3 // oldest protocol version that this program speaks
 	version        = 4 // newest protocol version that this program speaks
@@ -165,6 +168,9 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 		return t, newRefusal(http.StatusUpgradeRequired,
 			"this node speaks versions %s of the protocol, the asker %s: update the older one",
 			versions, orNone(get(headerVersions)))
+	}
+	if o.isOutdated(newest) {
+		return t, newRefusal(http.StatusUpgradeRequired, "this node %s", outdatedCaller)
 	}
 	if cluster := get(headerCluster); cluster != o.Cluster {
 		return t, newRefusal(http.StatusConflict,

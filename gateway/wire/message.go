@@ -16,7 +16,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -25,7 +27,8 @@ import (
 type Op uint8
 
 const (
-	// OpRead asks for the record of Key. With HeadOnly the value stays behind.
+	// OpRead asks for the record of Key. With HeadOnly the value stays behind. If a plain write is to
+	// follow that must not replace a lock, Ballot is its ceiling: see Request.Locking.
 	OpRead Op = 1 + iota
 	// OpWrite asks to store Record, a client's write.
 	OpWrite
@@ -62,8 +65,11 @@ const (
 	// on the connection. Such a request has no deadline once it has left. The node also answers
 	// when it promises a new epoch of a slot, for a prefix only if the epoch is above Generation.
 	OpWatch
+	// OpTrace asks for the lineage of Key from the version Ballot on, which was written in
+	// ReplicaSet. It promises nothing, and needs version 4 of the protocol.
+	OpTrace
 
-	lastOp = OpWatch
+	lastOp = OpTrace
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.
@@ -77,7 +83,7 @@ type Request struct {
 	Digest     uint64         // OpHandoff of a slot: digest of the sender's records
 	Record     record.Record  // OpWrite, OpWriteBack, OpAccept, OpRepair; Record.Key is Key
 	Base       record.Version // the newest version that the writer has seen
-	Ballot     record.Version // OpPrepare: the ballot; OpFence: the fence; OpCollect: the watermark
+	Ballot     record.Version // a ballot, fence, watermark or ceiling: see each Op
 	Limit      int            // OpList: page size, 1 to MaxList
 	Generation uint64         // OpList, OpWatch: generation of the sender's placement
 	HeadOnly   bool           // OpRead, OpHandoff, OpList: omit values
@@ -87,6 +93,15 @@ type Request struct {
 	// the first one. Nodes of f621583 ignore that. So some values don't come, and are read.
 	Even, Odd bool
 	List      ListOptions // options of OpList
+
+	// Parent, of OpAccept, is the record that the ballot found. Nodes of version 3 don't get it.
+	Parent *lineage.Parent
+	// Intent, of OpPrepare, makes the ballot one that no read may pass: until a record at or above it
+	// is stored, the replica doesn't say Accepted. Nodes of version 3 refuse it.
+	Intent bool
+	// Locking, with Intent, says that the ballot may acquire a lock. It must then be above the ceilings
+	// of all earlier reads, or else the answer is BelowCeiling.
+	Locking bool
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.
@@ -109,7 +124,13 @@ type ListOptions struct {
 	Since Cursor
 	// DiskState asks for SlotReport.DiskFull.
 	DiskState bool
+	// Pause asks the node to put off new lock acquisitions and semaphore updates below the prefix for
+	// so long, at most MaxPause, so that a repeated list finds them at rest. Nothing relies on it.
+	Pause time.Duration
 }
+
+// MaxPause is the longest ListOptions.Pause.
+const MaxPause = 250 * time.Millisecond
 
 // A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.
 type Cursor struct {
@@ -151,12 +172,17 @@ const (
 	BadRequest                    // the request breaks a rule of this protocol
 	Failed                        // the disk failed: the record may have been stored or not
 	Large                         // the Pool asks again, on the connection for large messages
+	// BelowCeiling refuses a Locking prepare, and names the ceiling. The ballot may be promised.
+	BelowCeiling
+
+	lastStatus = BelowCeiling
 )
 
 var statusText = map[Status]string{
 	OK: "ok", OldEpoch: "old epoch", Rejected: "a newer write exists", NotReady: "not ready",
 	NotReplica: "not a replica", TooFarAhead: "too far ahead", Full: "full",
 	Overloaded: "overloaded", BadRequest: "bad request", Failed: "failed", Large: "large",
+	BelowCeiling: "below the ceiling",
 }
 
 // String returns the status in words.
@@ -198,6 +224,10 @@ type SlotReport struct {
 	Epoch uint64
 	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
 	DiskFull bool
+	// Ceiling, for OpHandoff, is the highest that reads have named in the slot.
+	Ceiling record.Version
+	// Lineage answers OpTrace.
+	Lineage *lineage.Report
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same
@@ -280,6 +310,7 @@ var (
 	errNoKeys          = errors.New("a request about keys of a slot names none")
 	errTooManyKeys     = fmt.Errorf("a request about keys of a slot names more than %d", MaxPage)
 	errTypeTooLong     = fmt.Errorf("the content type is longer than %d bytes", MaxType)
+	errSessionTooLong  = fmt.Errorf("a session ID is longer than %d bytes", record.MaxSession)
 	errValueTooLarge   = errors.New("the value is larger than -max-value")
 	errTooManyReplicas = fmt.Errorf("the replica set has more than %d nodes", MaxReplicas)
 	errNodeIDTooLong   = fmt.Errorf("a node id is longer than %d bytes", MaxNodeID)

@@ -21,7 +21,7 @@ func (op Op) ofNode() bool { return op == OpStatus || op == OpList || op == OpWa
 // ofGateways reports whether gateways send requests of this op. Nodes send all.
 func (op Op) ofGateways() bool {
 	switch op {
-	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch:
+	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace:
 		return true
 	}
 	return false
@@ -60,6 +60,9 @@ func checkRecord(r *record.Record, maxValue int) error {
 	if len(r.Type) > MaxType {
 		return errTypeTooLong
 	}
+	if len(r.Holder()) > record.MaxSession {
+		return errSessionTooLong
+	}
 	if n := len(r.Value); n > maxValue {
 		return fmt.Errorf("%w: %d bytes, %d are accepted", errValueTooLarge, n, maxValue)
 	}
@@ -92,17 +95,32 @@ func (req *Request) size() int {
 
 // needsVersion4 reports whether req has fields that version 3 of the protocol lacks.
 func (req *Request) needsVersion4() bool {
-	return req.Op == OpList && req.List != ListOptions{} || req.Op == OpWatch && req.Generation != 0
+	switch req.Op {
+	case OpList:
+		return req.List != ListOptions{}
+	case OpWatch:
+		return req.Generation != 0
+	case OpRead:
+		return !req.Ballot.IsZero()
+	case OpPrepare:
+		return req.Intent
+	}
+	return req.Op == OpAccept && req.Parent != nil
 }
 
-// inVersion returns req without the fields that this version of the protocol lacks.
+// inVersion returns req without the optional fields that this version of the protocol lacks. Intents
+// and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
 	if version >= 4 || !req.needsVersion4() {
 		return req
 	}
 	old := *req
-	if old.List = (ListOptions{}); req.Op == OpWatch {
+	old.List, old.Parent = ListOptions{}, nil
+	switch req.Op {
+	case OpWatch:
 		old.Generation = 0
+	case OpRead: // no lock is set before the node has restarted, and it then assumes the highest ceiling
+		old.Ballot = record.Version{}
 	}
 	return &old
 }
@@ -136,18 +154,29 @@ func (c *codec) request(req *Request) {
 			c.flags(&req.List.ShortPage, &req.List.Follow, &req.List.DiskState)
 			c.string(&req.List.Separator)
 			c.cursor(&req.List.Since)
+			c.duration(&req.List.Pause)
 		}
 	case OpWatch:
 		if extended {
 			c.uint64(&req.Generation)
 		}
-	case OpFence, OpCollect:
+	case OpRead:
+		if extended {
+			c.version(&req.Ballot)
+		}
+	case OpFence, OpCollect, OpTrace:
 		c.version(&req.Ballot)
 	case OpPrepare:
 		c.version(&req.Ballot)
 		c.version(&req.Base)
+		if extended {
+			c.flags(&req.Intent, &req.Locking)
+		}
 	case OpWrite, OpWriteBack, OpAccept, OpRepair:
 		c.version(&req.Base)
+		if extended && req.Op == OpAccept {
+			c.parent(optional(c, &req.Parent))
+		}
 		if c.record(&req.Record); c.reading {
 			req.Record.Key = req.Key
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -23,6 +24,15 @@ func (resp *Response) check(maxValue int) error {
 		return resp.Report.check(maxValue)
 	}
 	return nil
+}
+
+// inVersion3 leaves out the one member of version 4 that is sent without being asked for.
+func (resp *Response) inVersion3() {
+	if resp.Report != nil && !resp.Report.Ceiling.IsZero() {
+		old := *resp.Report
+		old.Ceiling = record.Version{}
+		resp.Report = &old
+	}
 }
 
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
@@ -69,7 +79,7 @@ func decodeResponse(
 		return err
 	}
 	// Status of a later version: the write may have been stored.
-	if resp.Status < OK || resp.Status > Large {
+	if resp.Status < OK || resp.Status > lastStatus {
 		resp.Detail = cutText(fmt.Sprintf("unknown status %d: %s", resp.Status, resp.Detail))
 		resp.Status = Failed
 	}
@@ -131,11 +141,21 @@ func (p *SlotReport) check(maxValue int) error {
 // report names the fields of p.
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
-	cursor := p.Cursor != Cursor{} // only a caller that speaks version 4 can have asked for a cursor
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &cursor, &p.DiskFull)
+	cursor, ceiling, traced := p.Cursor != Cursor{}, !p.Ceiling.IsZero(), p.Lineage != nil
+	extended := cursor || p.DiskFull || ceiling || traced // these are members of version 4
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
+	if extended {
+		c.flags(&cursor, &p.DiskFull, &ceiling, &traced)
+	}
 	if cursor {
 		c.cursor(&p.Cursor)
 		c.uint64(&p.Epoch)
+	}
+	if ceiling {
+		c.version(&p.Ceiling)
+	}
+	if traced {
+		c.lineage(optional(c, &p.Lineage))
 	}
 	c.string(&p.Node)
 	c.replicaSet(&p.InSync)
@@ -174,4 +194,16 @@ func (c *codec) report(p *SlotReport) {
 			c.uint64(&h.Since)
 		})
 	}
+}
+
+func (c *codec) lineage(r *lineage.Report) {
+	c.flags(&r.Complete)
+	c.version(&r.Floor)
+	list(c, &r.Links, lineage.MaxLinks, errMalformed, func(link *lineage.Link) {
+		parent := link.Parent != nil
+		c.flags(&link.Accepted, &parent)
+		if c.version(&link.Version); parent {
+			c.parent(optional(c, &link.Parent))
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -109,7 +110,8 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	delete(d.above, key)
 	d.r.Options().Metrics.Repaired("damage", 1)
 	for _, other := range others {
-		req := &wire.Request{Op: wire.OpAccept, ReplicaSet: set, Key: key, Record: rec, Base: above}
+		req := &wire.Request{Op: wire.OpAccept, ReplicaSet: set, Key: key, Record: rec, Base: above,
+			Parent: lineage.ParentOf(newest)}
 		_, _ = d.r.Ask(ctx, other, req) // anti-entropy catches up a replica that misses it
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -20,6 +21,9 @@ type batch struct {
 	records map[string]int // index in out.Records, by key
 	dropped map[int]*State // slots in out.Drop, with their state right after the drop
 	out     store.Batch
+
+	links    []lineage.Event // for the lineage log, once the batch is durable
+	promised map[string]bool // keys of which only the ballot changes, so that no watch has to end
 }
 
 var yes = wire.Response{Status: wire.OK}
@@ -48,12 +52,38 @@ func (b *batch) held(key string, whole bool) (record.Record, error) {
 
 // stage puts a record into the batch, in place of an older one of its key.
 func (b *batch) stage(rec record.Record) {
+	if b.r.opt.NoLocks {
+		rec.Lock = nil
+	}
+	b.out.Upgrade = b.out.Upgrade || rec.Lock != nil
+	delete(b.promised, rec.Key)
 	if place, staged := b.records[rec.Key]; staged {
 		b.out.Records[place] = rec
 		return
 	}
 	b.records[rec.Key] = len(b.out.Records)
 	b.out.Records = append(b.out.Records, rec)
+}
+
+// stageBallot is stage for a record that differs from what is held only in its ballot.
+func (b *batch) stageBallot(rec record.Record) {
+	_, staged := b.records[rec.Key]
+	unchanged := !staged || b.promised[rec.Key]
+	if b.stage(rec); unchanged {
+		if b.promised == nil {
+			b.promised = map[string]bool{}
+		}
+		b.promised[rec.Key] = true
+	}
+}
+
+// changed returns the staged records that have more than a new ballot.
+func (b *batch) changed() []record.Record {
+	if len(b.promised) == 0 {
+		return b.out.Records
+	}
+	return slices.DeleteFunc(slices.Clone(b.out.Records),
+		func(rec record.Record) bool { return b.promised[rec.Key] })
 }
 
 // promise promises the replica set, unless that or a later one is promised already.
@@ -90,6 +120,9 @@ func (b *batch) apply() error {
 		b.out.Slots = append(b.out.Slots, store.SlotState{Slot: slot, State: b.states[slot].text()})
 	}
 	b.out.Date = b.dateDrops
+	if b.out.Upgrade {
+		b.r.upgraded.Store(true) // before an older program can read what is stored
+	}
 	undo := b.hideDropped()
 	b.r.feeds.begin(b.out.Records)
 	err := b.r.store.Apply(b.out)
@@ -118,6 +151,6 @@ func (b *batch) apply() error {
 			b.r.opt.Clock.Observe(record.Later(b.out.Records[i].Version, b.out.Records[i].Ballot))
 		}
 	}
-	b.r.watches.changed(b.out.Records, moved)
+	b.r.watches.changed(b.changed(), moved)
 	return nil
 }

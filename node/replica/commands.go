@@ -91,6 +91,9 @@ func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.Replica
 	watermark record.Version, missed bool) error {
 	return r.within(ctx, slot, set, 0, func(b *batch, s *State) error {
 		next := s.caughtUp(watermark, missed)
+		if ceiling := r.ceiling(slot); ceiling.After(r.highestCeiling()) {
+			next.Ceiling = ceiling
+		}
 		b.setState(slot, next)
 		if next.Watermark.After(s.Watermark) {
 			b.keepBallots(slot, next.Watermark)
@@ -108,6 +111,7 @@ func (r *Replica) Replace(ctx context.Context, slot int, set *placement.ReplicaS
 		}
 		r.accepted.forget(rec.Key)
 		r.recent.forget(rec.Key)
+		b.link(slot, rec, nil)
 		b.stage(rec)
 		return nil
 	})

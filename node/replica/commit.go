@@ -119,6 +119,9 @@ func (r *Replica) gather(first *item) []*item {
 func (r *Replica) commit(items []*item) {
 	b := r.judge(items...)
 	err := b.apply()
+	for i := 0; i < len(b.links) && err == nil; i++ {
+		r.lineage.Add(b.links[i])
+	}
 	for _, it := range items {
 		// An answer may rest on what stood before it in the batch. Without that, it may need no
 		// write, as a read of what is here.
@@ -153,6 +156,10 @@ func (r *Replica) answer(it *item) {
 		r.await(req, it.respond)
 	case req != nil && ok && req.Op == wire.OpRead:
 		r.read(req, it.respond)
+	case req != nil && ok && req.Op == wire.OpTrace:
+		it.respond(r.trace(req))
+	case req != nil && ok && req.Op == wire.OpPrepare && r.belowCeiling(req):
+		it.respond(r.ceilingRefusal(req)) // a read came while the ballot was on its way to the disk
 	case req != nil && ok && (reports(req.Op) || req.Op == wire.OpFence):
 		// A page takes long to look up, and many are asked for at a time.
 		if !r.Go(func(context.Context) { r.report(req, it.respond) }) {

@@ -170,7 +170,7 @@ func (r *Replica) changes(req *wire.Request) wire.Response {
 		// A record that is gone by now, or not yet stored, has a ballot and no version. The gateway
 		// can conclude nothing from that, and reads the key.
 		named := record.Record{Key: key, Ballot: record.Version{HLC: 1}}
-		if err := replace(&named, rec, err); err != nil {
+		if err := replace(&named, r.withoutPassedBallot(rec), err); err != nil {
 			return unreadable(err)
 		}
 		p.Records = append(p.Records, named)

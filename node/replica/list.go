@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/store"
 )
@@ -55,6 +56,8 @@ const (
 	listBytes = 512 << 10
 	// recordBytes is the most that a record takes in an answer, besides key, type and value.
 	recordBytes = 96
+	// maxLockBytes is the most that a record's lock adds to that.
+	maxLockBytes = 32 + record.MaxSession
 	// minShortPage is the least number of keys with which a page ends because of its values. Values
 	// that fill a page sooner are faster to read one by one, many at a time.
 	minShortPage = 128
@@ -102,8 +105,8 @@ func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 }
 
 // names fills p with the records that req asks for. Types come with values only. The store has
-// nearly all names and versions in memory. Only values, and records with an Origin or a later
-// Ballot, are read from disk.
+// nearly all names and versions in memory. Only values, and marked records,
+// are read from disk.
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	view := r.View()
 	p.Records = make([]record.Record, 0, min(req.Limit, 1024))
@@ -116,7 +119,7 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		}
 		size += recordBytes + len(k.Key)
 		if k.Marked || k.Damaged {
-			marked = append(marked, len(p.Records))
+			marked, size = append(marked, len(p.Records)), size+maxLockBytes
 		} else if r.sendsValue(req, view, k.Slot, k.Head) {
 			valueBytes += int(k.Place.Size) // the line on disk is longer than type and value
 			if short && size+valueBytes > listBytes {
@@ -138,7 +141,7 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		}
 		var rec record.Record
 		rec, err = r.Stored(p.Records[place].Key, false)
-		err = replace(&p.Records[place], rec, err)
+		err = replace(&p.Records[place], r.withoutPassedBallot(rec), err)
 	}
 	if err != nil {
 		return err
@@ -151,6 +154,18 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		return err == nil
 	})
 	return err
+}
+
+// withoutPassedBallot returns rec for a list. If reads may pass its ballot, so may lists.
+func (r *Replica) withoutPassedBallot(rec record.Record) record.Record {
+	if !rec.Ballot.After(rec.Version) || rec.Version.IsZero() {
+		return rec
+	}
+	if s := r.State(hashring.SlotOf(rec.Key)); s != nil &&
+		r.accepted.counts(rec.Key, rec.Version, rec.Ballot, s.Promised.Epoch) {
+		rec.Ballot = record.Version{}
+	}
+	return rec
 }
 
 // replace puts what was read from disk in the place of what memory knew.

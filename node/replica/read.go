@@ -17,6 +17,13 @@ func (r *Replica) large(req *wire.Request) bool {
 // read answers from what is durable. The committer first promises a replica set that is new.
 func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 	slot := slotOf(req)
+	if ceiling := req.Ballot; !ceiling.IsZero() { // before the store is read: see ceilings.go
+		if ceiling.After(r.highestCeiling()) {
+			respond(clocksDiffer)
+			return
+		}
+		r.RaiseCeiling(slot, ceiling)
+	}
 	for {
 		s := r.State(slot)
 		switch answer := r.admit(slot, s, req.ReplicaSet, req.Key); answer.Status {
@@ -64,8 +71,15 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 		return clocksDiffer
 	case !MayPromise(key, req.Ballot):
 		return rejected(key)
+	case req.Intent && b.r.opt.NoLocks:
+		return wire.Response{Status: wire.BadRequest, Detail: "runs with -format 4, which has no locks"}
+	case b.r.belowCeiling(req):
+		return b.r.ceilingRefusal(req)
 	}
-	if key.Accepted {
+	if req.Intent { // from now on, this replica counts for no read of what it holds
+		b.r.accepted.forget(req.Key)
+		b.out.Upgrade = true
+	} else if key.Accepted {
 		b.r.accepted.note(req.Key, key.Version, req.ReplicaSet.Epoch)
 	}
 	answer := wire.Response{Status: wire.OK, Accepted: key.Accepted}
@@ -73,7 +87,7 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 	answer.Record.Ballot = record.Version{}
 	if req.Ballot.After(own.Ballot) {
 		own.Ballot = req.Ballot
-		b.stage(own)
+		b.stageBallot(own)
 	}
 	return answer
 }

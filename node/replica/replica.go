@@ -25,6 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/limits"
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -58,6 +59,9 @@ type Options struct {
 	// Only, if given, says which slots this node looks after. A simulation leaves out most of them,
 	// since they are all alike.
 	Only func(slot int) bool
+	// NoLocks keeps the store in the format of releases without locks, as on the way back to one: the
+	// node refuses intents, and stores records without their Lock.
+	NoLocks bool
 }
 
 // A Handoff gets single keys of a slot that this node hasn't caught up with.
@@ -85,6 +89,10 @@ type Replica struct {
 
 	accepted accepted
 	recent   recent
+	lineage  *lineage.Log // only the committer may use it
+	ceilings ceilings
+	pauses   pauses
+	upgraded atomic.Bool // see Upgraded
 	watches  watches
 	pace     pace
 	feeds    feeds
@@ -117,7 +125,10 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		opt.Metrics = NewMetrics(nil)
 	}
 	r := &Replica{opt: opt, self: placement.Identity(opt.ID, opt.Disk), store: st, handoff: alone{},
-		queue: make(chan *item, opt.Queue)}
+		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion())}
+	if formats, ok := st.(store.Upgradable); ok {
+		r.upgraded.Store(formats.Upgraded())
+	}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
 	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
@@ -144,6 +155,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 			}
 		}
 		r.slots[slot].Store(s)
+		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.highestCeiling()))
 	}
 	if opt.Clock != nil {
 		opt.Clock.Observe(st.MaxVersion())
@@ -167,6 +179,10 @@ func (r *Replica) Options() Options { return r.opt }
 
 // Self returns this node's identity, as replica sets name it.
 func (r *Replica) Self() string { return r.self }
+
+// Upgraded reports whether this node has ever stored a lock or promised an intent: see
+// wire.ServerOptions.
+func (r *Replica) Upgraded() bool { return r.upgraded.Load() }
 
 // Store returns what this replica stores. It is for reading only.
 func (r *Replica) Store() store.Store { return r.store }
@@ -204,11 +220,14 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	case wire.OpStatus:
 		respond(r.status())
 	case wire.OpList:
+		r.pauses.begin(req.Key, req.List.Pause)
 		r.startList(req, respond)
 	case wire.OpRead:
 		r.read(req, respond)
 	case wire.OpHandoff, wire.OpCopy:
 		r.report(req, respond)
+	case wire.OpPrepare:
+		r.enqueueAfterPause(req, respond)
 	default:
 		r.enqueueRequest(req, respond)
 	}
@@ -242,7 +261,7 @@ func wrong(req *wire.Request) string {
 		if req.Record.Key != req.Key || req.Record.Version.IsZero() {
 			return "was sent a record without a version, or of another key"
 		}
-	case wire.OpRead, wire.OpHandoff, wire.OpFence, wire.OpCollect:
+	case wire.OpRead, wire.OpHandoff, wire.OpFence, wire.OpCollect, wire.OpTrace:
 	default:
 		return fmt.Sprintf("doesn't know operation %d: run one version everywhere", req.Op)
 	}

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -21,6 +22,20 @@ func (b *batch) request(req *wire.Request) wire.Response {
 	if betweenReplicas(req.Op) {
 		return b.upkeep(slot, req)
 	}
+	if req.Op == wire.OpTrace {
+		return yes // it is answered after the batch
+	}
+	logged := len(b.links)
+	answer := b.inEpoch(slot, req)
+	if req.Op == wire.OpAccept && req.Parent != nil && len(b.links) == logged {
+		b.links = append(b.links,
+			lineage.Event{Key: req.Key, Version: req.Record.Version, Parent: req.Parent})
+	}
+	return answer
+}
+
+// inEpoch judges a request that acts in the replica set which it names.
+func (b *batch) inEpoch(slot int, req *wire.Request) wire.Response {
 	if err := b.r.checkSet(slot, b.state(slot), req.ReplicaSet); err != nil {
 		return notReady("can't tell whether the request is meant for this cluster: " + err.Error())
 	}
@@ -61,6 +76,7 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 		b.r.accepted.forget(req.Key)
 		b.r.recent.note(req.Key, own.Version, key.Version,
 			tenure{rec.Version, true, req.ReplicaSet.Epoch})
+		b.link(slot, rec, req.Parent)
 		b.stage(rec)
 		return yes
 	}

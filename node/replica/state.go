@@ -43,6 +43,9 @@ type State struct {
 	// Dropped is when the slot's records were last dropped. Older files of the store aren't valid
 	// history of the slot: keys may have been deleted while this node was no replica.
 	Dropped time.Time `json:"dropped,omitzero"`
+	// Ceiling is one that came with the slot, if it is above what a restart assumes: see ceilings.go.
+	// Only locks depend on it, so an older program may ignore it.
+	Ceiling record.Version `json:"ceiling,omitzero"`
 }
 
 // Copied records a completed backfill of a slot's history. Backfilled files count only with this

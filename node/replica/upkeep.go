@@ -72,7 +72,9 @@ func (b *batch) merge(slot int, rec record.Record) error {
 	} else if rec, err = b.held(rec.Key, true); err != nil { // keep the record, with its value
 		return err
 	}
-	rec.Ballot = ballot
+	if rec.Ballot = ballot; newer {
+		b.link(slot, rec, nil)
+	}
 	b.stage(rec)
 	return nil
 }

@@ -43,8 +43,8 @@ type Head struct {
 	Version record.Version
 	Deleted bool
 	Derived bool
-	// Marked is set if the record has an Origin, or a Ballot above its Version. Get tells which.
-	// Few records are marked.
+	// Marked is set if the record has an Origin, a Lock, or a Ballot above its Version. Get tells
+	// which. Few records are marked.
 	Marked bool
 	// Promised is set if the record has a Ballot up to its Version.
 	Promised bool
@@ -82,6 +82,15 @@ type Batch struct {
 	// of the drop: files whose header has an earlier time are no longer part of these slots'
 	// history. Date may change the States of Slots.
 	Date func(time.Time)
+	// Upgrade makes the store one of the format that has locks, if it isn't yet, so that releases
+	// without locks don't open it any more. It must be set if a record has a Lock.
+	Upgrade bool
+}
+
+// An Upgradable Store stays in the format of earlier releases until a Batch has Upgrade.
+type Upgradable interface {
+	// Upgraded reports whether that has happened, also before a restart.
+	Upgraded() bool
 }
 
 // Counts selects the files that make up the history of a slot.

@@ -1,0 +1,58 @@
+package replica
+
+import (
+	"math"
+	"sync/atomic"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+)
+
+// This file keeps a plain write from replacing a lock that its gateway hasn't seen.
+//
+//	PUT       read, with ceiling 7: no lock                      write at 7
+//	acquire                                   prepare 6: refused            prepare 8, accept
+//
+// PUT /v1/kv/ reads the key, and writes it without a ballot if there is no lock. The read names the
+// version of that write, its ceiling. A lock that comes later must be above it, and so replaces the
+// write instead of being replaced. A lock that came earlier is an intent, which the read doesn't pass.
+//
+// A read raises the ceiling and then looks at the store. The committer stores the intent and then
+// looks at the ceiling again. So one of the two sees the other.
+//
+// Ceilings cost no write to the disk. A node that starts assumes the highest one that it may have
+// taken, which needs a clock that doesn't go back across the restart. They move with their slot.
+
+// ceilings has the HLC of the highest ceiling of each slot.
+type ceilings [hashring.Slots]atomic.Uint64
+
+// highestCeiling returns the highest ceiling that a read may name now.
+func (r *Replica) highestCeiling() record.Version { return record.At(r.opt.Now().Add(r.opt.MaxSkew)) }
+
+// RaiseCeiling keeps locks in a slot above v.
+func (r *Replica) RaiseCeiling(slot int, v record.Version) {
+	for c := &r.ceilings[slot]; ; {
+		if was := c.Load(); was >= v.HLC || c.CompareAndSwap(was, v.HLC) {
+			return
+		}
+	}
+}
+
+// ceiling returns the version that locks in a slot have to be above, zero if there is none.
+func (r *Replica) ceiling(slot int) record.Version {
+	if hlc := r.ceilings[slot].Load(); hlc != 0 {
+		return record.Version{HLC: hlc, Writer: math.MaxUint64}
+	}
+	return record.Version{}
+}
+
+// belowCeiling reports whether a prepare may set a lock that a plain write would replace unseen.
+func (r *Replica) belowCeiling(req *wire.Request) bool {
+	return req.Locking && !req.Ballot.After(r.ceiling(slotOf(req)))
+}
+
+func (r *Replica) ceilingRefusal(req *wire.Request) wire.Response {
+	return wire.Response{Status: wire.BelowCeiling, Version: r.ceiling(slotOf(req)),
+		Detail: "expects a newer write"}
+}
