@@ -50,6 +50,11 @@ type Watcher interface {
 	List(ctx context.Context, prefix string, done func(watch.Summary) bool) (watch.Summary, error)
 }
 
+// Sessions looks up sessions in Consul. *sessions.Consul implements it, and documents the method.
+type Sessions interface {
+	Look(ctx context.Context, id string) (lock record.Lock, alive bool, err error)
+}
+
 // Options configure the routes.
 type Options struct {
 	Store   Store
@@ -62,6 +67,12 @@ type Options struct {
 	Consul   http.Handler
 	InConsul func(key string) bool
 	Readers  *readers.Readers // records the clients of blocking queries; may be nil
+	// Sessions knows Consul's sessions. Without it, requests for locks are answered 501.
+	Sessions Sessions
+	// Outdated returns a sentence that names a program of the cluster which doesn't know locks and
+	// intents, or "" if all do. Requests that need them are answered 501 until then. With an error,
+	// it can't tell for want of Consul. It is called for each such request, and may be nil.
+	Outdated func(ctx context.Context) (string, error)
 	// ReadOnly, if it isn't empty, leaves out everything that writes, and /v1/txn. It tells clients
 	// why. Of a Store, Get and List are enough.
 	ReadOnly string

@@ -85,7 +85,7 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 	answer := wire.Response{Status: wire.OK, Accepted: key.Accepted}
 	answer.Record, answer.Collected = Seen(own, b.state(slot).Watermark)
 	answer.Record.Ballot = record.Version{}
-	if req.Ballot.After(own.Ballot) {
+	if req.Ballot.After(own.Ballot) || req.Intent { // change feeds name every intent
 		own.Ballot = req.Ballot
 		b.stageBallot(own)
 	}
