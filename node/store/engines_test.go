@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"reflect"
 	"testing"
 
 	"ringkv/gateway/record"
@@ -69,6 +70,8 @@ var questions = []struct {
 	{"AreSlotStatesKept", areSlotStatesKept},
 	{"DoesMaxVersionNeverGoBack", doesMaxVersionNeverGoBack},
 	{"AreMarksKept", areMarksKept},
+	{"AreLocksKept", areLocksKept},
+	{"IsAnUpgradeForGood", isAnUpgradeForGood},
 	{"AreExpiredKeysKnown", areExpiredKeysKnown},
 	{"DoesDropForget", doesDropForget},
 	{"IsADropOneWithItsBatch", isADropOneWithItsBatch},
@@ -153,8 +156,8 @@ func (s *subject) wantsNone(key string) {
 func headOf(r record.Record) store.Head {
 	above := r.Ballot.After(r.Version)
 	return store.Head{Version: r.Version, Deleted: r.Deleted, Derived: r.Derived,
-		Marked: above || !r.Origin.IsZero(), Promised: !above && !r.Ballot.IsZero(),
-		Large: len(r.Value) > record.LargeValue}
+		Marked:   above || !r.Origin.IsZero() || r.Lock != nil,
+		Promised: !above && !r.Ballot.IsZero(), Large: len(r.Value) > record.LargeValue}
 }
 
 // same compares records as they are kept: a tombstone has a version and no more of a value, and no
@@ -166,7 +169,7 @@ func same(got, want record.Record) bool {
 	return got.Key == want.Key && got.Version == want.Version && got.Deleted == want.Deleted &&
 		got.Type == want.Type && got.Flags == want.Flags && got.Expires == want.Expires &&
 		got.Derived == want.Derived && got.Origin == want.Origin && got.Ballot == want.Ballot &&
-		string(got.Value) == string(want.Value)
+		string(got.Value) == string(want.Value) && reflect.DeepEqual(got.Lock, want.Lock)
 }
 
 func put(key, value string, version uint64) record.Record {

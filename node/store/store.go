@@ -83,7 +83,7 @@ type Batch struct {
 	// history. Date may change the States of Slots.
 	Date func(time.Time)
 	// Upgrade makes the store one of the format that has locks, if it isn't yet, so that releases
-	// without locks don't open it any more. It must be set if a record has a Lock.
+	// without locks don't open it any more. A record with a Lock has the same effect.
 	Upgrade bool
 }
 

@@ -78,7 +78,7 @@ func TestDamageBesideAnotherVersion(t *testing.T) {
 	line := jsonl.EncodeMeta(map[string]int{"lease": 1})
 	for what, text := range map[string][]byte{
 		"a line":   slices.Concat(firstLine, []byte{'\n'}, line, lines),
-		"a header": withHeader(t, known, func(h *jsonl.Header) { h.Format++ }),
+		"a header": withHeader(t, known, func(h *jsonl.Header) { h.Format = jsonl.LocksFormat + 1 }),
 	} {
 		d := whole.Clone()
 		d.Put(last, text)

@@ -24,6 +24,8 @@ func FuzzReplay(f *testing.F) {
 	both := two.AppendTo(one.AppendTo(nil))
 	f.Add([]byte{0x11, 0x21, 0x32, 0x36, 0xff, 0x41}, both, false)
 	f.Add([]byte{0x11, 0x36, 0x41, 0xfe, 0x51, 0x51}, append(both, make([]byte, 40)...), true)
+	one.Lock = &record.Lock{Session: "s", Index: 1}
+	f.Add([]byte{}, one.AppendTo(nil), false)
 	f.Add([]byte{}, []byte("{}\n\n\x00{\"sealed\":true}\n"), true)
 	f.Fuzz(func(t *testing.T, places, rest []byte, sealed bool) {
 		body := append(linesAt(places), rest...)
@@ -104,6 +106,7 @@ func FuzzOperationsWithCrashes(f *testing.F) {
 	f.Add(bytes.Repeat([]byte{9, 10, 241, 250, 240, 254}, 8), uint64(2))
 	f.Add(bytes.Repeat([]byte{3, 7, 215, 11, 225, 230, 241, 228, 3, 250, 210, 241, 254}, 8),
 		uint64(3))
+	f.Add(bytes.Repeat([]byte{3, 7, 209, 252, 11, 225, 241, 3, 250, 246, 254}, 8), uint64(4))
 	f.Fuzz(func(t *testing.T, steps []byte, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		d := faulty.New()
@@ -122,6 +125,9 @@ func FuzzOperationsWithCrashes(f *testing.F) {
 			case b >= 220:
 				s.do, s.upTo = "forget", version
 				s.slot = hashring.SlotOf(scriptKey(rng.IntN(scriptKeys)))
+			case b == 209:
+				version += firstLock
+				s.batch.Upgrade = true
 			case b >= 210:
 				s.batch.Drop = []int{hashring.SlotOf(scriptKey(rng.IntN(scriptKeys)))}
 			default:

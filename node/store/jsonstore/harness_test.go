@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -80,6 +81,7 @@ func (c content) digests() map[int]uint64 {
 const (
 	scriptKeys  = 25
 	scriptSlots = 3
+	firstLock   = 100 // the version from which on records may have a lock, which upgrades the store
 )
 
 func scriptKey(i int) string { return fmt.Sprintf("key-%d", i) }
@@ -118,14 +120,15 @@ func (c content) differs(s *Store) string {
 func headOf(r record.Record) store.Head {
 	above := r.Ballot.After(r.Version)
 	return store.Head{Version: r.Version, Deleted: r.Deleted, Derived: r.Derived,
-		Marked: above || !r.Origin.IsZero(), Promised: !above && !r.Ballot.IsZero(),
-		Large: len(r.Value) > record.LargeValue}
+		Marked:   above || !r.Origin.IsZero() || r.Lock != nil,
+		Promised: !above && !r.Ballot.IsZero(), Large: len(r.Value) > record.LargeValue}
 }
 
 func sameRecord(a, b record.Record) bool {
 	return a.Key == b.Key && a.Version == b.Version && a.Deleted == b.Deleted && a.Type == b.Type &&
 		a.Flags == b.Flags && a.Expires == b.Expires && string(a.Value) == string(b.Value) &&
-		a.Derived == b.Derived && a.Origin == b.Origin && a.Ballot == b.Ballot
+		a.Derived == b.Derived && a.Origin == b.Origin && a.Ballot == b.Ballot &&
+		reflect.DeepEqual(a.Lock, b.Lock)
 }
 
 // A step of a script is a batch to apply, or something else to do.
@@ -181,6 +184,9 @@ func scriptRecord(rng *rand.Rand, version uint64) record.Record {
 	case 1:
 		r.Derived = true
 		r.Origin, r.Ballot = record.Version{HLC: version / 2}, record.Version{HLC: version + 1}
+	}
+	if version >= firstLock && version%4 == 0 {
+		r.Lock = &record.Lock{Session: fmt.Sprint("s", version), Index: version}
 	}
 	if rng.IntN(5) == 0 {
 		r.Deleted = true

@@ -133,7 +133,7 @@ func (s *Store) findForeignIn(number int) (err error) {
 }
 
 func (s *Store) makeFirst() error {
-	seg, err := s.createSegment(segmentName(1), 1, 1, false, s.clock.Next())
+	seg, err := s.createSegment(segmentName(1), jsonl.Format, 1, 1, false, s.clock.Next())
 	if err != nil {
 		return err
 	}
@@ -208,8 +208,9 @@ func (s *Store) readHeader(f *file, start []byte) error {
 	}
 	err := json.Unmarshal(raw, &h)
 	switch {
-	case err != nil || h.Ringkv != "segment" || h.Format != jsonl.Format:
-		return fmt.Errorf("%w (its format is %d, not %d)", store.ErrFormat, h.Format, jsonl.Format)
+	case err != nil || h.Ringkv != "segment" || h.Format < jsonl.Format || h.Format > jsonl.LocksFormat:
+		return fmt.Errorf("%w (its format is %d, not %d or %d)",
+			store.ErrFormat, h.Format, jsonl.Format, jsonl.LocksFormat)
 	case h.Disk != s.options.Disk:
 		return fmt.Errorf("%w (it is of node %s, disk %s; this is node %s, disk %s)",
 			ErrForeign, h.Node, h.Disk, s.options.Node, s.options.Disk)
@@ -217,7 +218,7 @@ func (s *Store) readHeader(f *file, start []byte) error {
 		return fmt.Errorf("%w (it is segment %d under another name)", ErrForeign, h.Segment)
 	}
 	f.body = int64(len(raw) + 1)
-	f.from, f.ident, f.compacted = h.From, h.ID, h.Compacted
+	f.format, f.from, f.ident, f.compacted = h.Format, h.From, h.ID, h.Compacted
 	f.made, _ = time.Parse(jsonl.MadeLayout, h.Made) // a program without history leaves it out
 	s.clock.Observe(f.made)
 	s.observe(h.MaxVersion)

@@ -63,7 +63,7 @@ func (s *Store) scrubSlotLines(slot int) {
 		seg.damaged.Store(true)
 		s.commit.Lock()
 		if seg == s.active && s.mayWork(context.Background()) == nil {
-			err = s.rotateLocked()
+			err = s.rotateLocked(s.format())
 		}
 		s.commit.Unlock()
 		if err != nil {

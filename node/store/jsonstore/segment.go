@@ -23,6 +23,7 @@ type segment struct {
 	number    int    // its place in the order of segments, and its name
 	from      int    // Header.From
 	ident     string // Header.ID
+	format    int    // Header.Format
 	made      time.Time
 	compacted bool
 	file      disk.File
@@ -59,7 +60,7 @@ func numberOf(name, prefix, suffix string) (int, bool) {
 // newHeader returns the header for a new file of this store, with a new ID and no segment number.
 func (s *Store) newHeader(made time.Time) jsonl.Header {
 	return jsonl.Header{
-		Ringkv: "segment", Format: jsonl.Format, Node: s.options.Node, Disk: s.options.Disk,
+		Ringkv: "segment", Format: s.format(), Node: s.options.Node, Disk: s.options.Disk,
 		ID: fmt.Sprintf("%016x", rand.Uint64()), MaxVersion: s.MaxVersion(),
 		Made: made.Format(jsonl.MadeLayout),
 	}
@@ -67,16 +68,16 @@ func (s *Store) newHeader(made time.Time) jsonl.Header {
 
 // createSegment makes a file with a header, and syncs it. If it fails, it removes the file.
 func (s *Store) createSegment(
-	name string, from, number int, compacted bool, made time.Time,
+	name string, format, from, number int, compacted bool, made time.Time,
 ) (*segment, error) {
 	h := s.newHeader(made)
-	h.From, h.Segment, h.Compacted = from, number, compacted
+	h.Format, h.From, h.Segment, h.Compacted = format, from, number, compacted
 	f, err := s.disk.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", name, err)
 	}
-	seg := &segment{number: number, from: from, ident: h.ID, made: made, compacted: compacted,
-		file: f}
+	seg := &segment{number: number, from: from, ident: h.ID, format: format, made: made,
+		compacted: compacted, file: f}
 	text := jsonl.EncodeMeta(h)
 	if _, err = f.WriteAt(text, 0); err == nil {
 		if err = f.Sync(); err != nil {
@@ -172,14 +173,14 @@ func (s *segments) close() error {
 	return errors.Join(errs...)
 }
 
-// rotateLocked seals the active segment and begins the next one.
+// rotateLocked seals the active segment and begins the next one, of that format.
 //
 // The next one is durable, name included, before the seal is written. The seal is durable before
 // the next one gets a record. So a seal without a next segment means that a file is missing.
-func (s *Store) rotateLocked() error {
+func (s *Store) rotateLocked(format int) error {
 	full := s.active
 	number := full.number + 1
-	next, err := s.createSegment(segmentName(number), number, number, false, s.clock.Next())
+	next, err := s.createSegment(segmentName(number), format, number, number, false, s.clock.Next())
 	if err != nil {
 		return s.refuse(err)
 	}

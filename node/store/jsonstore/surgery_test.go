@@ -60,7 +60,7 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format-- }))
 		}, store.ErrFormat},
 		{"a later format", func(t *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format++ }))
+			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format += 2 }))
 		}, store.ErrFormat},
 		{"a bit flipped in the format", func(_ *testing.T, d *faulty.Disk, s []string) {
 			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":4`), []byte(`"format":5`), 1))
@@ -137,7 +137,7 @@ func TestStateWithLineEndsInItIsCompactedOnce(t *testing.T) {
 	}
 	s := r.store
 	s.commit.Lock()
-	err := s.rotateLocked()
+	err := s.rotateLocked(s.format())
 	s.commit.Unlock()
 	if err != nil {
 		t.Fatal(err)

@@ -20,13 +20,15 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	s.commit.Lock()
 	defer s.commit.Unlock()
-	switch n := len(b.Records) + len(b.Drop) + len(b.Slots); {
+	format, empty := s.formatFor(b), len(b.Records)+len(b.Drop)+len(b.Slots) == 0
+	switch {
 	case s.closed.Load():
 		return store.ErrClosed
-	case s.Failed() != nil || n == 0:
+	case s.Failed() != nil || empty && format == s.active.format:
 		return s.Failed()
-	case s.active.size.Load() >= s.options.SegmentBytes || len(b.Drop) > 0: // see keydir's drop
-		if err := s.rotateLocked(); err != nil {
+	case format != s.active.format, s.active.size.Load() >= s.options.SegmentBytes,
+		len(b.Drop) > 0: // see keydir's drop
+		if err := s.rotateLocked(format); err != nil || empty {
 			return err
 		}
 	}

@@ -99,7 +99,10 @@ func (s *scanner) head() (l Line, ok bool) {
 		l.Expires = int64(expires)
 	}
 	l.Derived = s.literal(`,"derived":true`)
-	ok = s.version(`,"origin":"`, &l.Origin) && s.version(`,"ballot":"`, &l.Ballot)
+	if !s.version(`,"origin":"`, &l.Origin) || !s.version(`,"ballot":"`, &l.Ballot) {
+		return l, false
+	}
+	l.Lock, ok = s.lock()
 	return l, ok && s.place(&l.Pos)
 }
 

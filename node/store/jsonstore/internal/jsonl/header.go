@@ -10,8 +10,11 @@ import (
 	"ringkv/node/store"
 )
 
-// Format is the number of the segment format that this package reads and writes.
-const Format = 4
+// The segment formats that this package reads and writes.
+const (
+	Format      = 4
+	LocksFormat = 5 // adds the member lock to the lines of records
+)
 
 // MaxHeaderBytes is how much of a file has to be read to find its header.
 const MaxHeaderBytes = 4 << 10

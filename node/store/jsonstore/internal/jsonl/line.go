@@ -117,7 +117,8 @@ func (l *Line) appendRecordHead(b []byte) []byte {
 		b = append(b, `,"derived":true`...)
 	}
 	b = appendVersionField(b, `,"origin":"`, l.Origin)
-	return appendVersionField(b, `,"ballot":"`, l.Ballot)
+	b = appendVersionField(b, `,"ballot":"`, l.Ballot)
+	return appendLock(b, l.Lock)
 }
 
 // appendVersionField appends a field that is left out if the version is zero.

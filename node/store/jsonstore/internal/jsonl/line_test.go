@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"ringkv/gateway/record"
@@ -54,6 +56,29 @@ func FuzzRecordLine(f *testing.F) {
 		if !got.OK || got.Pos != want.Pos ||
 			fmt.Sprintf("%+v", got.Record) != fmt.Sprintf("%+v", want.Record) {
 			t.Fatalf("%q is read as %+v, want %+v", raw, got, want)
+		}
+	})
+}
+
+// FuzzLock does the same with the lock of a value or a tombstone.
+func FuzzLock(f *testing.F) {
+	f.Add("adf4238a-882b-9ddc-4a9d-5b6758e4159e", uint64(2), true, int32(15000), int64(0), false)
+	f.Add("", uint64(0), false, int32(0), int64(0), true)
+	f.Add("\"}\xff", uint64(1<<64-1), false, int32(-1), int64(-1), true)
+	f.Fuzz(func(t *testing.T, session string, index uint64, deletes bool, delay int32, until int64,
+		deleted bool) {
+		r := sample
+		r.Deleted, r.Lock = deleted, &record.Lock{Session: session, Index: index, Delete: deletes,
+			Delay: time.Duration(delay) * time.Millisecond, Until: until}
+		want := lineAt(r, Unbatched)
+		raw := bytes.TrimSuffix(want.AppendTo(nil), []byte{'\n'})
+		got := Decode(raw)
+		if !json.Valid(raw) || !got.OK || !reflect.DeepEqual(got.Record, want.Record) {
+			t.Fatalf("%q is read as %+v with the lock %+v, want %+v", raw, got, got.Lock, r.Lock)
+		}
+		raw[bytes.Index(raw, []byte(`"index":`))+len(`"index":`)] ^= 1
+		if Decode(raw).HeadOK {
+			t.Fatalf("the damaged lock in %q is believed", raw)
 		}
 	})
 }

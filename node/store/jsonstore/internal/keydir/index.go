@@ -96,8 +96,9 @@ func (x *Index) put(l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
 // flagsOf returns what the index remembers of a record, besides its version.
 func flagsOf(l *jsonl.Line) uint8 {
 	above := l.Ballot.After(l.Version)
+	marked := above || !l.Origin.IsZero() || l.Lock != nil
 	return flagIf(l.Deleted, flagDeleted) | flagIf(l.Derived, flagDerived) |
-		flagIf(above || !l.Origin.IsZero(), flagMarked) | flagIf(!l.OK, flagDamaged) |
+		flagIf(marked, flagMarked) | flagIf(!l.OK, flagDamaged) |
 		flagIf(!above && !l.Ballot.IsZero(), flagPromised) | flagIf(l.Expires != 0, flagExpires)
 }
 

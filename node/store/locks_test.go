@@ -1,0 +1,77 @@
+package store_test
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/node/store"
+)
+
+func areLocksKept(s *subject) {
+	s.open()
+	held, released := put("held", "v", 1), put("released", "", 2)
+	held.Lock = &record.Lock{Session: "adf4238a-882b-9ddc-4a9d-5b6758e4159e", Index: 1<<64 - 1,
+		Delete: true, Delay: 15 * time.Second}
+	released.Lock = &record.Lock{Index: 2}
+	delayed, ended := tombstone("delayed", 3), tombstone("ended", 4)
+	delayed.Lock, ended.Lock = &record.Lock{Until: 1_798_000_000_123}, &record.Lock{}
+	cleared := put("cleared", "v", 6)
+	before := put(cleared.Key, "v", 5)
+	before.Lock = held.Lock
+	all := []record.Record{held, released, delayed, ended, cleared}
+	s.apply(before)
+	s.apply(all...)
+	for range 3 {
+		for _, r := range all {
+			s.wants(r)
+		}
+		s.wantsDigests()
+		if err := s.store.Compact(context.Background()); err != nil {
+			s.Fatalf("Compact: %v", err)
+		}
+		s.reopen()
+	}
+	for _, r := range []record.Record{delayed, ended} {
+		if err := s.store.Forget(hashring.SlotOf(r.Key), r.Version); err != nil {
+			s.Fatalf("Forget: %v", err)
+		}
+		s.wantsNone(r.Key)
+	}
+}
+
+func isAnUpgradeForGood(s *subject) {
+	locked := put("k", "v", 2)
+	locked.Lock = &record.Lock{}
+	for _, b := range []store.Batch{
+		{Upgrade: true}, {Upgrade: true, Records: []record.Record{put("k", "v", 2)}},
+		{Records: []record.Record{locked}},
+	} {
+		s := &subject{T: s.T, opener: s.again(s.T)}
+		s.open()
+		wants := func(upgraded bool) {
+			s.Helper()
+			for range 2 {
+				if got := s.store.(store.Upgradable).Upgraded(); got != upgraded {
+					s.Fatalf("with the batch %+v: Upgraded() = %v, want %v", b, got, upgraded)
+				}
+				s.reopen()
+			}
+		}
+		s.apply(put("k", "v", 1))
+		wants(false)
+		if err := s.store.Apply(b); err != nil {
+			s.Fatalf("Apply: %v", err)
+		}
+		wants(true)
+		// Nothing is left of the batch after this.
+		if err := s.store.Apply(store.Batch{Drop: []int{hashring.SlotOf("k")}}); err != nil {
+			s.Fatalf("Apply: %v", err)
+		}
+		if err := s.store.Compact(context.Background()); err != nil {
+			s.Fatalf("Compact: %v", err)
+		}
+		wants(true)
+	}
+}
