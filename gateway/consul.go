@@ -17,7 +17,7 @@ import (
 func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher) error {
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
-		Readers: new(readers.Readers)}
+		Readers: new(readers.Readers), Outdated: g.Outdated()}
 	if g.Consul != nil {
 		agent, err := consulproxy.New(g.Consul.Config(), int64(g.MaxValue), g.Log)
 		if err != nil {
@@ -25,6 +25,7 @@ func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.C
 		}
 		agent.DeclareLimits(g.Limits)
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
+		keys.Sessions = g.Sessions
 	}
 	consulkv.Mount(router, keys)
 	router.Get("/readers", (&readersHandler{g, router, keys.Readers, keys.IsNewest}).show)

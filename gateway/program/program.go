@@ -5,10 +5,11 @@
 // The package does not parse flags (see package settings) and defines no routes.
 //
 // Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
-// TLS.
+// TLS, and outdated.go finds programs that are too old for locks.
 package program
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ import (
 	"ringkv/gateway/identity"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
+	"ringkv/gateway/sessions"
 	"ringkv/gateway/settings"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
@@ -45,8 +47,8 @@ import (
 // shutdownTimeout is how long a graceful shutdown waits for requests in flight.
 const shutdownTimeout = 15 * time.Second
 
-// A Program holds the components of a running node or gateway. Consul, Registrar and Datacenter are
-// nil with a fixed list of nodes.
+// A Program holds the components of a running node or gateway. Consul, Sessions, Registrar and
+// Datacenter are nil with a fixed list of nodes.
 type Program struct {
 	settings.Flags
 	Log        *slog.Logger
@@ -59,6 +61,7 @@ type Program struct {
 	Pool       *wire.Pool  // carries requests to nodes
 	Source     *membership.Source
 	Consul     *settings.Consul
+	Sessions   *sessions.Consul
 	Registrar  *registry.Registrar
 	Datacenter func() string      // returns the name of Consul's datacenter
 	Access     *access.Control    // authenticates and authorizes clients
@@ -67,6 +70,8 @@ type Program struct {
 
 	// FolderCache is watch.Options.CacheBytes for Coordinate.
 	FolderCache int64
+	// WireVersion is the version of the wire protocol that the program announces to the cluster.
+	WireVersion int
 
 	certificate *identity.Certificate // the HTTPS certificate; nil without one
 	hangups     chan os.Signal
@@ -114,7 +119,7 @@ func newProgram(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
-		Listener: listener, certificate: cert, isNode: isNode}
+		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.LocksVersion}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
 		IsNode: isNode, Limits: p.Limits})
@@ -183,6 +188,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
+		p.Sessions = sessions.New(p.Consul.Client)
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 	}
@@ -192,11 +198,13 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 }
 
 // Register prepares the registration in Consul, which Serve then maintains. It sets the address of
-// self, and the hash of the key for mutual TLS. For seen, see registry.Options.
+// self, the hash of the key for mutual TLS, and WireVersion unless self names one. For seen, see
+// registry.Options.
 func (p *Program) Register(self *registry.Desired, seen func() bool) (err error) {
 	if p.Identity != nil {
 		self.Meta["key"] = p.Identity.Hash
 	}
+	self.Wire = cmp.Or(self.Wire, p.WireVersion)
 	self.Addr, err = settings.Advertise(p.Advertise, p.Addr, p.Port, p.Consul.Host)
 	if err != nil {
 		return err

@@ -205,6 +205,9 @@ func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case strings.HasSuffix(r.URL.Path, "/v1/agent/self"): // agent:read is optional
 		return resp, nil
+	case strings.Contains(r.URL.Path, "/v1/session/"):
+		// Each session has a path of its own, and package sessions provokes denials on purpose.
+		return resp, nil
 	case resp.StatusCode == http.StatusForbidden:
 		text, err := io.ReadAll(resp.Body)
 		if err = errors.Join(err, resp.Body.Close()); err != nil {

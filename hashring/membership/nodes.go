@@ -80,6 +80,13 @@ func listNodes(list []string, probe Probe, log *slog.Logger) *Nodes {
 	return n
 }
 
+// speaks notes the wire version of a node of a fixed list, for the next snapshot.
+func (n *Nodes) speaks(id string, wire int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.known[id].Wire = wire
+}
+
 // take takes in what Consul says.
 func (n *Nodes) take(r Registrations) {
 	members, ignored := newest(r.Entries)

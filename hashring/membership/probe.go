@@ -18,13 +18,19 @@ import (
 
 const probesAtOnce = 64 // bounds sockets and goroutines, however long the list
 
+// WireHeader is the header in which a node's health check names its version of the wire protocol.
+const WireHeader = "Ringkv-Wire"
+
 // A Probe asks a node itself whether it serves under its id. It returns nil if so, and otherwise
 // what was wrong: no answer, another id, starting, draining, broken. It is safe for concurrent use.
 type Probe func(ctx context.Context, m placement.Member) error
 
 // NewHTTPProbe returns a Probe that asks GET /health-check?node=<id>, with a fresh connection each
 // time, since an open one says nothing about whether new ones are accepted.
-func NewHTTPProbe() Probe {
+func NewHTTPProbe() Probe { return newHTTPProbe(func(string, int) {}) }
+
+// newHTTPProbe is NewHTTPProbe, and reports the wire version of each node that serves.
+func newHTTPProbe(speaks func(id string, wire int)) Probe {
 	client := &http.Client{
 		Transport: &http.Transport{
 			DisableKeepAlives:      true,
@@ -53,6 +59,7 @@ func NewHTTPProbe() Probe {
 			reason, _, _ := strings.Cut(string(body), "\n")
 			return fmt.Errorf("%s at %s answers %d: %q", m.ID, m.Addr, resp.StatusCode, reason)
 		}
+		speaks(m.ID, parseWire(resp.Header.Get(WireHeader)))
 		return nil
 	}
 }

@@ -115,8 +115,8 @@ func FromList(list []string, o Options) (*Source, error) {
 	}
 	documents := new(poll.Latest[placement.Document])
 	documents.Publish(doc)
-	nodes := listNodes(list, NewHTTPProbe(), o.Log)
-	nodes.lag = o.Lag
+	nodes := listNodes(list, nil, o.Log)
+	nodes.probe, nodes.lag = newHTTPProbe(nodes.speaks), o.Lag
 	s := newSource(&nodes.Latest, documents, o)
 	s.Outage = func() time.Time { return time.Time{} }
 	s.Problem = func() error { return nil }

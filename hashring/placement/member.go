@@ -15,6 +15,7 @@ type Member struct {
 	Disk     string // identity of its data directory, empty where it is not known
 	Key      string // hash of its key for TLS, empty if it has none: see package identity
 	Replicas int    // copies of each key it was started with, 0 where it is not known
+	Wire     int    // newest version of the wire protocol that it offers, 0 where it is not known
 
 	// Failing says that Consul doesn't recommend the node: one of its checks fails, whoever made
 	// that check, or the node isn't registered any more.

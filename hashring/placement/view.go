@@ -28,6 +28,7 @@ type View struct {
 type peer struct {
 	Replica
 	since time.Time // when it was first seen not passing; zero while it passes
+	wire  int       // Member.Wire as it was last seen
 }
 
 // NewView joins doc and snap. The error says what is wrong with doc.
@@ -62,6 +63,11 @@ func (v *View) meet(prev *View) {
 		p, old := peer{Replica: v.replica(n.ID, n.Disk)}, prev.peers[n.ID]
 		if v.snap.Member(n.ID) == nil { // no longer registered, and perhaps still there
 			p.Addr = old.Addr
+		}
+		if m := v.snap.Member(n.ID); m != nil && m.Disk == n.Disk {
+			p.wire = m.Wire
+		} else {
+			p.wire = old.wire
 		}
 		if !p.Passing {
 			if p.since = old.since; old.since.IsZero() {
@@ -134,6 +140,7 @@ type RingNode struct {
 	Share float64 // part of all copies that it should hold, 0 to 1; all nodes' add up to 1
 	// when this process first saw that it doesn't pass, or has another disk; zero while it passes
 	Since time.Time
+	Wire  int // Member.Wire as this process last saw it; 0 if it never has
 }
 
 // Nodes returns the nodes of the placement that pass, sorted by id.
@@ -147,7 +154,7 @@ func (v *View) nodes(passing bool) []RingNode {
 	for _, n := range v.tables.doc.Nodes {
 		if p := v.peers[n.ID]; p.Passing == passing {
 			out = append(out, RingNode{Node: n, Addr: p.Addr, Slots: v.tables.ring.Count(n.ID),
-				Share: v.tables.ring.Share(n.ID), Since: p.since})
+				Share: v.tables.ring.Share(n.ID), Since: p.since, Wire: p.wire})
 		}
 	}
 	return out

@@ -16,6 +16,9 @@ import (
 
 const ttl = "15s" // the TTL check expires after three heartbeats
 
+// WireMeta is the key of the service metadata that holds Desired.Wire.
+const WireMeta = "wire"
+
 // Desired is what should stand in Consul. It doesn't change while the program runs.
 type Desired struct {
 	Service string // name that all instances share, such as ringkv-node
@@ -27,6 +30,7 @@ type Desired struct {
 	Weight   int           // share of the ring; default 1
 	Interval time.Duration // interval of the HTTP check, at least 1 s; default 1 s
 	Timeout  time.Duration // timeout of the HTTP check; default 500 ms
+	Wire     int           // newest version of the wire protocol on offer; 0 names none
 
 	host string // host part of Addr
 	port int
@@ -56,6 +60,11 @@ func (d *Desired) complete() error {
 	host, port, err := net.SplitHostPort(d.Addr)
 	if err != nil {
 		return err // net names the address
+	}
+	if d.Wire != 0 {
+		meta := map[string]string{WireMeta: strconv.Itoa(d.Wire)}
+		maps.Copy(meta, d.Meta)
+		d.Meta = meta
 	}
 	d.host = host
 	d.port, err = strconv.Atoi(port)

@@ -15,6 +15,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,6 +24,7 @@ import (
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 	"ringkv/gateway/usage"
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
@@ -48,6 +50,8 @@ type Node struct {
 	Destroy    func()                            // kills the process at once
 	MayDestroy Access
 
+	// WireVersion is named in a header of /health-check, for programs that have no Consul to ask.
+	WireVersion int
 	// OutOfSync says why the node lacks some of its data; empty if it has all. Without it, the node
 	// has no route /in-sync.
 	OutOfSync func() string
@@ -64,7 +68,7 @@ func New(n Node) *httpapi.Router {
 	r := httpapi.NewRouter(n.Registry, n.Log)
 	r.Names, r.Access, r.HTTPS, r.Limits = n.Names, n.Access, n.HTTPS, n.LimitSet
 	httpapi.MountKV(r, n.Coordinator, n.Limits)
-	r.Open.Get("/health-check", httpapi.Health(n.Health))
+	r.Open.With(n.nameWireVersion).Get("/health-check", httpapi.Health(n.Health))
 	if n.OutOfSync != nil {
 		r.Open.Get("/in-sync", httpapi.Health(n.syncPage))
 	}
@@ -90,6 +94,11 @@ func New(n Node) *httpapi.Router {
 	here.Handle(http.MethodPost, "/lost", n.lost)
 	r.Mount(http.MethodGet, "/wire", n.Wire)
 	return r
+}
+
+func (n *Node) nameWireVersion(w http.ResponseWriter, _ *http.Request) error {
+	w.Header().Set(membership.WireHeader, strconv.Itoa(n.WireVersion))
+	return nil
 }
 
 // syncPage is the health page, which is ready only if the node also has its data.

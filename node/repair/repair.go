@@ -3,6 +3,7 @@
 //   - antientropy.go compares digests, and brings each replica to the newest records;
 //   - tombstones.go garbage-collects tombstones;
 //   - expiry.go deletes keys whose TTL has expired;
+//   - unlock.go frees the locks of sessions that have ended;
 //   - damage.go replaces corrupt records, which reads or the store's scrub have found;
 //   - backfill.go copies the history of slots that this node has taken over;
 //   - drop.go frees slots that have moved to other nodes.

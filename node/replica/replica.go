@@ -92,6 +92,7 @@ type Replica struct {
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
 	pauses   pauses
+	locked   Locked
 	upgraded atomic.Bool // see Upgraded
 	watches  watches
 	pace     pace
@@ -133,6 +134,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		"check its disk; if that is healthy, write less or add nodes")
 	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
 		"have clients watch fewer different folders")
+	r.locked.holders, r.locked.First = map[string]string{}, make(chan struct{}, 1)
 	r.lists.turns = make(chan struct{}, listsAtOnce)
 	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",
 		"have clients list less often or watch instead; more nodes add no capacity for lists")

@@ -1,0 +1,182 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/registry"
+)
+
+// This file decides whether the cluster may use locks and intents: only if no program is too old
+// for them.
+//
+//	a node is old, or was when last seen           no
+//	else, a node has stored locks already          yes: it was decided before, and nodes enforce it
+//	else, a node of the placement was never seen   no
+//	else, Consul lists an old gateway              no
+//	else                                           yes
+//
+// The first line comes from the view, and always applies. The others take requests, which are made
+// on demand, and never again after a yes.
+
+const (
+	recheckAfter   = time.Second     // how long a no, or an error, is cached
+	checkTimeout   = 2 * time.Second // for asking the nodes, and again for asking Consul
+	nodesAskedOnce = 16              // nodes that are asked at a time
+)
+
+// Outdated returns the function for consulkv.Options.Outdated. Call it after Follow.
+func (p *Program) Outdated() func(context.Context) (string, error) {
+	nodes := nodeclient.New(p.Dial)
+	c := &versionCheck{view: p.Source.View, turn: make(chan struct{}, 1),
+		hasLocks: func(ctx context.Context, m placement.Member) bool {
+			var status struct {
+				Locks bool `json:"locks_used"`
+			}
+			return nodes.Status(ctx, m, &status) == nil && status.Locks
+		},
+		oldGateway: func(context.Context) (string, error) { return "", nil },
+	}
+	if p.Consul != nil {
+		c.oldGateway = func(ctx context.Context) (string, error) {
+			return oldGateway(ctx, p.Consul.Client, GatewayService(p.Service))
+		}
+	}
+	return c.outdated
+}
+
+// A versionCheck finds programs that are too old for locks. It is safe for concurrent use.
+type versionCheck struct {
+	view       func() *placement.View
+	hasLocks   func(context.Context, placement.Member) bool // false if the node doesn't answer
+	oldGateway func(context.Context) (string, error)        // a sentence about one; "" for none
+
+	nodes  atomic.Pointer[nodeVersions]
+	passed atomic.Bool // ask has said yes
+
+	turn  chan struct{} // held while asking; guards the rest
+	asked time.Time     // when ask last returned
+	why   string
+	err   error
+}
+
+// nodeVersions is what one view says against locks, in sentences.
+type nodeVersions struct {
+	view         *placement.View
+	old, unknown string
+}
+
+func (c *versionCheck) outdated(ctx context.Context) (string, error) {
+	view := c.view()
+	if view == nil {
+		return "", errors.New("no nodes are known yet: wait until they pass checks, or see /health-check")
+	}
+	nodes := c.nodes.Load()
+	if nodes == nil || nodes.view != view {
+		nodes = versionsOf(view)
+		c.nodes.Store(nodes)
+	}
+	if nodes.old != "" || c.passed.Load() {
+		return nodes.old, nil
+	}
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return nodes.unknown, ctx.Err()
+	}
+	if !c.passed.Load() && time.Since(c.asked) >= recheckAfter {
+		// Other requests get this answer too, so it doesn't end with this request's context.
+		c.why, c.err = c.ask(context.WithoutCancel(ctx), nodes)
+		c.asked = time.Now()
+		c.passed.Store(c.why == "" && c.err == nil)
+	}
+	return c.why, c.err
+}
+
+func versionsOf(view *placement.View) *nodeVersions {
+	v := &nodeVersions{view: view}
+	note := func(id string, version int) {
+		switch {
+		case version == 0 && v.unknown == "":
+			v.unknown = fmt.Sprintf("node %s is down, and may be too old for locks and for transactions "+
+				"that check other keys: start it, or remove it from the cluster", id)
+		case version != 0 && version < wire.LocksVersion && v.old == "":
+			v.old = fmt.Sprintf("node %s is too old for locks and for transactions that check other "+
+				"keys, or runs with -format 4: upgrade it, or restart it without that flag", id)
+		}
+	}
+	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
+		note(n.ID, n.Wire)
+	}
+	for _, m := range view.Members() { // also nodes that are joining or leaving
+		if m.Passing() && m.Wire != 0 {
+			note(m.ID, m.Wire)
+		}
+	}
+	return v
+}
+
+// ask decides for a cluster in which no node is known to be old.
+func (c *versionCheck) ask(ctx context.Context, nodes *nodeVersions) (string, error) {
+	if c.anyHasLocks(ctx, nodes.view) {
+		return "", nil
+	}
+	if nodes.unknown != "" {
+		return nodes.unknown, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	return c.oldGateway(ctx)
+}
+
+// anyHasLocks reports whether a node says that it has ever stored a lock or promised an intent.
+func (c *versionCheck) anyHasLocks(ctx context.Context, view *placement.View) bool {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	var found atomic.Bool
+	var asking errgroup.Group
+	asking.SetLimit(nodesAskedOnce)
+	for _, n := range view.Nodes() {
+		m := placement.Member{Member: hashring.Member{ID: n.ID}, Disk: n.Disk, Addr: n.Addr}
+		asking.Go(func() error {
+			if ctx.Err() == nil && c.hasLocks(ctx, m) {
+				found.Store(true)
+				cancel()
+			}
+			return nil
+		})
+	}
+	_ = asking.Wait() // none returns an error
+	return found.Load()
+}
+
+// oldGateway returns a sentence about a registered gateway that names no wire version, or "". One
+// that fails its checks counts too: it may be frozen, or cut off from its agent only.
+func oldGateway(ctx context.Context, client *api.Client, service string) (string, error) {
+	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in ServiceMeta", registry.WireMeta)}
+	old, meta, err := client.Catalog().Service(service, "", query.WithContext(ctx))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("ask Consul whether all gateways know locks: %w", err)
+	case len(old) > 0:
+		return fmt.Sprintf("gateway %s on %s is too old for locks and for transactions that check "+
+			"other keys: upgrade it or, if it is gone, deregister it from Consul",
+			old[0].ServiceID, old[0].Node), nil
+	case meta.ResultsFilteredByACLs:
+		return "", fmt.Errorf("can't tell whether all gateways know locks: ringkv's own Consul token "+
+			`needs service %q { policy = "read" } and node_prefix "" { policy = "read" }`, service)
+	}
+	return "", nil
+}

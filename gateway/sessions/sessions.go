@@ -1,0 +1,130 @@
+// Package sessions asks Consul which sessions are alive. Sessions stay in Consul, and the locks that
+// they hold are in ringkv's records, so a wrong "ended" would take a lock from its holder.
+//
+//	GET /v1/session/info/ID?consistent    has it        alive
+//	                                      lacks it      ended, or hidden by ACLs:
+//	PUT /v1/session/renew/ID                  404       ended
+//	                                          403       hidden: ErrHidden
+//
+// The package creates and destroys no sessions: clients do that, through package consulproxy. Start
+// reading at Consul.Look.
+package sessions
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/record"
+)
+
+const (
+	// maxLookups bounds concurrent lookups. An agent accepts 200 connections from one address, which
+	// this program shares with its proxy, its token checks and the machine's other programs.
+	maxLookups = 16
+	// lookupTimeout bounds a lookup, with its wait for a turn. It outlasts the 7 s for which Consul
+	// holds a request during an election.
+	lookupTimeout = 10 * time.Second
+	// listWait is the duration of a blocking query for the list of sessions.
+	listWait = time.Minute
+	// maxLockDelay is the longest lock delay that Consul applies, whatever a session asks for.
+	maxLockDelay = time.Minute
+)
+
+// ErrHidden is wrapped by the error about a session that this program's token may not read.
+var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add " +
+	`session_prefix "" { policy = "read" } to the policies of nodes and gateways`)
+
+// A Consul looks up sessions with the program's own token. It is safe for concurrent use.
+type Consul struct {
+	api     *api.Session
+	lookups chan struct{} // semaphore with one element per lookup in flight
+}
+
+// New returns the sessions of the agent that client talks to.
+func New(client *api.Client) *Consul {
+	return &Consul{api: client.Session(), lookups: make(chan struct{}, maxLookups)}
+}
+
+// Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session
+// as given, Delete and Delay. Only alive == false with a nil error means that the session has ended,
+// or never existed. An id that is no UUID gets the error text of Consul's ?acquire.
+func (c *Consul) Look(ctx context.Context, id string) (lock record.Lock, alive bool, err error) {
+	switch {
+	case id == "":
+		return lock, false, errors.New("raft apply failed: missing session")
+	case !isUUID(id):
+		return lock, false, fmt.Errorf("raft apply failed: invalid session %.128q", id)
+	}
+	session, err := c.find(ctx, id)
+	if err != nil {
+		return lock, false, fmt.Errorf("ask Consul for the session %s: %w", id, err)
+	}
+	if session == nil {
+		return lock, false, nil
+	}
+	return record.Lock{Session: id, Delete: session.Behavior == api.SessionBehaviorDelete,
+		Delay: min(max(session.LockDelay, 0), maxLockDelay).Truncate(time.Millisecond)}, true, nil
+}
+
+// find returns a session, or nil if it has ended.
+func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	select {
+	case c.lookups <- struct{}{}:
+		defer func() { <-c.lookups }()
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%d earlier lookups are still unanswered: %w", maxLookups, ctx.Err())
+	}
+	session, meta, err := c.api.Info(id, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	switch {
+	case err != nil || session != nil:
+		return session, err
+	case meta.ResultsFilteredByACLs:
+		return nil, ErrHidden
+	}
+	// Consul doesn't tell the anonymous token that it has filtered a result. A renewal checks for the
+	// session before it checks the token. It can't keep an abandoned session alive: a token that may
+	// renew may also read, so it gets here only if the session or the right has just appeared.
+	session, _, err = c.api.Renew(id, new(api.WriteOptions).WithContext(ctx))
+	if status := (api.StatusError{}); errors.As(err, &status) && status.Code == http.StatusForbidden {
+		return nil, ErrHidden
+	}
+	return session, err
+}
+
+// List returns the IDs of the sessions that the token may read, and the list's index. With an index
+// other than 0, it is a blocking query. A session that it lacks may be alive: ask Look.
+func (c *Consul) List(ctx context.Context, index uint64) (ids []string, next uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, listWait+listWait/16+lookupTimeout) // Consul adds jitter
+	defer cancel()
+	all, meta, err := c.api.List((&api.QueryOptions{WaitIndex: index, WaitTime: listWait}).WithContext(ctx))
+	if err != nil {
+		return nil, 0, fmt.Errorf("ask Consul for the list of sessions: %w", err)
+	}
+	ids = make([]string, len(all))
+	for i, session := range all {
+		ids[i] = session.ID
+	}
+	return ids, meta.LastIndex, nil
+}
+
+// isUUID reports whether id has the form of a session's ID, in either case.
+func isUUID(id string) bool {
+	const form = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"
+	return len(id) == len(form) && form == strings.Map(func(r rune) rune {
+		switch {
+		case strings.ContainsRune("0123456789abcdefABCDEF", r):
+			return 'x'
+		case r == '-':
+			return r
+		}
+		return '?'
+	}, id)
+}
