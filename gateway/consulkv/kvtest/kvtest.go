@@ -18,12 +18,22 @@ import (
 func Run(t *testing.T, consul, ringkv string) { RunTable(t, requests, consul, ringkv) }
 
 // RunTable sends requests that are written as in requests.txt.
-func RunTable(t *testing.T, table, consul, ringkv string) { run(t, table, consul, ringkv, "") }
+func RunTable(t *testing.T, table, consul, ringkv string) {
+	run(t, table, store{addr: consul}, store{addr: ringkv})
+}
 
-func run(t *testing.T, table, consul, ringkv, token string) {
+// A store is one of the two that are compared.
+type store struct {
+	addr     string
+	sessions string // host:port at which its sessions are created
+	token    string // may do everything; empty without ACLs
+	prefix   string // the keys that are deleted before each block
+}
+
+func run(t *testing.T, table string, consul, ringkv store) {
 	for _, b := range parse(t, table) {
 		t.Run(b.name, func(t *testing.T) {
-			want, got := newClient(t, consul, token), newClient(t, ringkv, token)
+			want, got := newClient(t, consul), newClient(t, ringkv)
 			for _, r := range b.rows {
 				want.send(r)
 				got.send(r)
@@ -78,8 +88,9 @@ func clip(s string) string {
 
 // A client sends requests to one of both.
 type client struct {
+	store
 	t       *testing.T
-	addr    string
+	ids     map[string]string // of the sessions, by their names in the table
 	answers []answer
 	indexes map[string]uint64 // ModifyIndex by key, as last seen
 	seen    []uint64          // every ModifyIndex seen so far
@@ -94,12 +105,12 @@ type answer struct {
 }
 
 // newClient returns a client of a store that it has emptied, if need be by a token.
-func newClient(t *testing.T, addr, token string) *client {
-	c := &client{t: t, addr: addr, indexes: map[string]uint64{}}
-	c.send(row{method: http.MethodDelete, target: "/v1/kv/?recurse",
-		header: [2]string{"X-Consul-Token", token}})
+func newClient(t *testing.T, s store) *client {
+	c := &client{store: s, t: t, ids: map[string]string{}, indexes: map[string]uint64{}}
+	c.send(row{method: http.MethodDelete, target: "/v1/kv/" + s.prefix + "?recurse",
+		header: [2]string{"X-Consul-Token", s.token}})
 	if a := c.answers[0]; a.status != http.StatusOK {
-		t.Fatalf("delete all keys of %s: %d %s", addr, a.status, a.body)
+		t.Fatalf("delete all keys of %s: %d %s", s.addr, a.status, a.body)
 	}
 	c.answers = nil
 	return c
@@ -110,7 +121,11 @@ var transport = &http.Transport{DisableCompression: true}
 
 func (c *client) send(r row) {
 	c.t.Helper()
-	target, body := expand(r.target, c.indexes), expand(r.body, c.indexes)
+	if r.method == "BEGIN" || r.method == "END" {
+		c.changeSession(r)
+		return
+	}
+	target, body := c.withIDs(expand(r.target, c.indexes)), c.withIDs(expand(r.body, c.indexes))
 	req, err := http.NewRequestWithContext(c.t.Context(), r.method, "http://"+c.addr,
 		strings.NewReader(body))
 	if err != nil {
@@ -131,7 +146,7 @@ func (c *client) send(r row) {
 		c.t.Fatalf("%s: %v", clip(r.line), err)
 	}
 	c.answers = append(c.answers, answer{row: r, status: resp.StatusCode, header: resp.Header,
-		body: string(text), took: time.Since(began)})
+		body: c.withNames(string(text)), took: time.Since(began)})
 	c.learn(text)
 }
 
