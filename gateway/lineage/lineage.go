@@ -42,8 +42,8 @@ type Link struct {
 // A Report is what one replica knows of a key, from the write in question on.
 type Report struct {
 	Links []Link
-	// Complete says that Links has every such version that the replica has stored, and that the
-	// replica still acts in the epoch of the write.
+	// Complete says that Links has every such version that the replica has stored, that the replica
+	// still acts in the epoch of the write, and that its write fence is below the write.
 	Complete bool
 	// Floor is the replica's newest version or ballot. It accepts nothing below that any more.
 	Floor record.Version
@@ -93,17 +93,20 @@ func Resolve(w Write, chosen record.Record, reports []Report) Outcome {
 		return Committed
 	case last == skips:
 		return Rejected
-	case w.Plain && w.AskedFirst && last == overwritten:
+	}
+	// So many replicas that refuse a version keep it from every quorum.
+	veto := w.Replicas - w.Replicas/2
+	// A version that no report names is ruled out by replicas that have reached chosen. They also show
+	// that the parents end at a real write: a GC watermark looks the same, but makes reports incomplete.
+	certain := last == overwritten && count(reports, func(i int) bool {
+		return reports[i].Complete && !chosen.Version.After(reports[i].Floor)
+	}) >= veto
+	switch {
+	case w.Plain && w.AskedFirst && certain:
 		return Committed // it counts as just before the other plain write: see replica.Overlapped
 	case w.Plain:
 		return Unknown // replicas keep no links of plain writes
 	}
-	// So many replicas that refuse a version keep it from every quorum.
-	veto := w.Replicas - w.Replicas/2
-	// A version that no report names is ruled out by replicas that have reached chosen.
-	certain := last == overwritten && count(reports, func(i int) bool {
-		return reports[i].Complete && !chosen.Version.After(reports[i].Floor)
-	}) >= veto
 	for v, n := range t.nodes {
 		if n.descent == skips || n.descent == overwritten || v.After(chosen.Version) {
 			continue
@@ -132,7 +135,7 @@ func count(reports []Report, counts func(i int) bool) (n int) {
 
 // A tree is the links of all reports together.
 type tree struct {
-	write record.Version
+	write Write
 	nodes map[record.Version]*node
 }
 
@@ -143,7 +146,7 @@ type node struct {
 }
 
 func newTree(w Write, reports []Report) *tree {
-	t := &tree{w.Version, map[record.Version]*node{w.Version: {}}}
+	t := &tree{w, map[record.Version]*node{w.Version: {}}}
 	for i, report := range reports {
 		for _, link := range report.Links {
 			n := t.nodes[link.Version]
@@ -161,8 +164,8 @@ func newTree(w Write, reports []Report) *tree {
 	}
 	for _, v := range slices.SortedFunc(maps.Keys(t.nodes), record.Version.Compare) { // parents first
 		switch n := t.nodes[v]; {
-		case !v.After(t.write):
-			n.descent = t.descentOf(&Parent{Version: v})
+		case !v.After(w.Version):
+			n.descent = t.descentOf(&Parent{Version: v, Derived: true})
 		case n.parent != nil:
 			n.descent = t.descentOf(n.parent)
 		}
@@ -172,9 +175,10 @@ func newTree(w Write, reports []Report) *tree {
 
 func (t *tree) descentOf(p *Parent) descent {
 	switch n := t.nodes[p.Version]; {
-	case p.Version == t.write:
+	// A GC watermark is never derived, and may have the version of a ballot that was only promised.
+	case p.Version == t.write.Version && (p.Derived || t.write.Plain):
 		return reaches
-	case t.write.After(p.Version):
+	case t.write.Version.After(p.Version):
 		return skips
 	case !p.Derived:
 		return overwritten

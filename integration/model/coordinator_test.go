@@ -1,6 +1,9 @@
 package model
 
-import "ringkv/gateway/record"
+import (
+	"ringkv/gateway/lineage"
+	"ringkv/gateway/record"
+)
 
 type kind string
 
@@ -10,13 +13,15 @@ const (
 	writeBack kind = "write back"
 	prepare   kind = "prepare"
 	accept    kind = "accept"
+	trace     kind = "trace"     // asks for a lineage.Report
 	handOver  kind = "hand over" // one node asks another, to catch up
 )
 
 type request struct {
 	kind       kind
 	epoch      int
-	value      value // of prepare, only the version
+	value      value           // of prepare and trace, only the version
+	parent     *lineage.Parent // of accept
 	askedFirst bool
 	again      bool // the value was there before: clients can't tell whether it is stored again
 }
@@ -37,8 +42,9 @@ type reply struct {
 	accepted  bool // the value counts as accepted; of a rejected write: it did before
 	neverHeld bool // of a rejected write: it was never held, and never will be
 	collected bool
-	above     record.Version // a new version must be above this
-	disk      disk           // of handOver
+	above     record.Version  // a new version must be above this
+	disk      disk            // of handOver
+	report    *lineage.Report // of trace
 }
 
 // A gateway stamps versions with a clock of its own.
@@ -60,6 +66,8 @@ type operation struct {
 	sent  *request // the latest
 	heard set      // nodes that have answered it
 	open  int      // copies of the present value that may be stored, or may be yet
+
+	chosen value // what the latest ballot has committed
 }
 
 type result int
@@ -80,8 +88,10 @@ func (o *operation) version(above record.Version) record.Version {
 }
 
 // send sends a request to all replicas.
-func (o *operation) send(q request) {
-	q.epoch = o.epoch
+func (o *operation) send(q request) { o.sendIn(o.epoch, q) }
+
+func (o *operation) sendIn(epoch int, q request) {
+	q.epoch = epoch
 	o.sent, o.heard, o.round = &q, 0, o.round+1
 	for id := range o.w.nodes {
 		o.sendTo(id)
@@ -89,7 +99,7 @@ func (o *operation) send(q request) {
 }
 
 func (o *operation) sendTo(id int) {
-	if o.replicas().has(id) && !o.heard.has(id) {
+	if o.w.sets[o.sent.epoch].has(id) && !o.heard.has(id) {
 		o.open++
 		m := message{op: o, round: o.round, node: id, request: o.sent}
 		o.w.net = append(o.w.net, m)
@@ -193,7 +203,7 @@ func (o *operation) put(text string, askFirst bool) result {
 		}
 		v := value{version: o.version(f.above), text: text}
 		q := request{kind: write, value: v, askedFirst: askFirst || o.w.without == askedFirst}
-		if r := o.store(q); r != unseen {
+		if r := o.store(q); r != unseen || o.givesUp() {
 			return r
 		}
 		askFirst = true
@@ -222,12 +232,18 @@ func (o *operation) change(f func(found value) value) (value, result) {
 		if again {
 			next.origin = before.value.known()
 		}
-		r = o.store(request{kind: accept, value: next, again: again})
-		if r == committed || r == unknown {
+		r = o.store(request{kind: accept, value: next, again: again, parent: before.value.asParent()})
+		if r == committed {
+			o.chosen = next
+		}
+		if r == committed || r == unknown || r == unseen && !again && o.givesUp() {
 			return before.value, r
 		}
 	}
 }
+
+// givesUp says whether an unseen write ends as "not committed", instead of being tried again.
+func (o *operation) givesUp() bool { return o.w.rng.IntN(3) == 0 }
 
 func same(found value) value { return found }
 
@@ -237,6 +253,7 @@ func (o *operation) store(q request) result {
 	for {
 		elsewhere := o.open // copies in earlier epochs
 		o.send(q)
+		q.epoch = o.epoch
 		accepted, refused, neverHeld, moved := 0, 0, 0, false
 		all, majority := o.replicas().size(), o.replicas().majority()
 		for !moved {
@@ -252,7 +269,7 @@ func (o *operation) store(q request) result {
 			case lost && o.heard.size() == all && o.open == 0:
 				return unseen
 			case lost && o.heard.size() == all:
-				return o.resolve(q.value)
+				return o.resolve(q)
 			}
 			r, inTime := o.next()
 			switch {
@@ -260,6 +277,8 @@ func (o *operation) store(q request) result {
 				return unknown
 			case r.status == slow && q.again:
 				return preempted
+			case r.status == slow && refused > 0 && (q.kind == accept || refused > all-majority):
+				return o.resolve(q)
 			case r.status == slow:
 			case r.status == ok:
 				accepted++
@@ -276,16 +295,4 @@ func (o *operation) store(q request) result {
 			}
 		}
 	}
-}
-
-// resolve finds out what became of a value that some replicas may hold and too many refused.
-func (o *operation) resolve(v value) result {
-	now, r := o.change(same)
-	switch {
-	case r == committed && now.known() == v.version:
-		return committed
-	case r == committed && v.version.After(now.known()):
-		return unseen
-	}
-	return unknown
 }

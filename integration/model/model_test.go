@@ -6,7 +6,7 @@ import (
 )
 
 var (
-	runs = flag.Int("runs", 20_000, "how `many` random histories to play; rare rules need 200000")
+	runs = flag.Int("runs", 20_000, "how `many` random histories to play")
 	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
 )
 
@@ -45,42 +45,58 @@ const (
 	acceptMismatch rule = "a compare-and-set that fails stores again what it found"
 	fenceFirst     rule = "all replicas refuse old writes before any forgets a tombstone"
 	allHoldTheSame rule = "all replicas hold the same before any forgets a tombstone"
+
+	chosenFirst   rule = "the lineage of a write is traced from a record that a majority has accepted"
+	logRestarts   rule = "a report is incomplete after a restart"
+	logFence      rule = "a report is incomplete at or below the write fence"
+	logEpoch      rule = "a report is incomplete in another epoch"
+	linksUnproven rule = "below a ballot, a copy isn't reported as accepted"
+	traceAsked    rule = "a write is traced to just before a newer one only if it asked first"
+	markIsNoWrite rule = "a watermark at the version of a write is not that write"
 )
 
-// TestRules leaves out one rule at a time. Some history must show the damage.
+// TestRules leaves out one rule at a time. Some history must show the damage. Each row has the seed of
+// one. If a change of the model has made that harmless, further seeds of its scene are searched.
 func TestRules(t *testing.T) {
 	for _, row := range []struct {
 		rule rule
-		runs int // so many show it for certain
+		seed int
 	}{
-		{catchUp, 2_000},
-		{hearMajorities, 20_000},
-		{foundersOnly, 5_000},
-		{newDiskNewNode, 20_000},
-		{leaveLast, 5_000},
-		{readAccepted, 2_000},
-		{askedFirst, 2_000},
-		{keepVersion, 5_000},
-		{ballotsHide, 20_000},
-		{restartsForget, 200_000},
-		{ballotsOnDisk, 200_000},
-		{copiesUnproven, 200_000},
-		{acceptMismatch, 5_000},
-		{fenceFirst, 20_000},
-		{allHoldTheSame, 20_000},
+		{catchUp, 664},
+		{hearMajorities, 15981},
+		{foundersOnly, 293},
+		{newDiskNewNode, 10296},
+		{leaveLast, 9405},
+		{readAccepted, 83},
+		{askedFirst, 1147},
+		{keepVersion, 227},
+		{ballotsHide, 227},
+		{restartsForget, 4143},
+		{ballotsOnDisk, 4372},
+		{copiesUnproven, 113914},
+		{acceptMismatch, 419},
+		{fenceFirst, 1158},
+		{allHoldTheSame, 1054},
+		{chosenFirst, 68371},
+		{logRestarts, 148},
+		{logFence, 22998},
+		{logEpoch, 1269},
+		{linksUnproven, 73162},
+		{traceAsked, 14691},
+		{markIsNoWrite, 13678},
 	} {
 		t.Run(string(row.rule), func(t *testing.T) {
 			t.Parallel()
-			if row.runs > *runs {
-				t.Skipf("needs -runs %d", row.runs)
-			}
-			for seed := range row.runs {
-				if err := play(seed, row.rule, nil); err != nil {
-					t.Logf("found by seed %d", seed)
+			for i := range *runs {
+				if seed := row.seed + i*len(scenes); play(seed, row.rule, nil) != nil {
+					if i > 0 {
+						t.Logf("put seed %d in the place of %d", seed, row.seed)
+					}
 					return
 				}
 			}
-			t.Errorf("%d histories without this rule are all linearizable: is it needed?", row.runs)
+			t.Errorf("%d histories without this rule are all linearizable: is it needed? "+
+				"Search with more -runs, and -v", *runs)
 		})
 	}
 }

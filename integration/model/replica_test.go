@@ -3,6 +3,7 @@ package model
 import (
 	"math/bits"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/node/replica"
 )
@@ -61,6 +62,7 @@ type memory struct {
 	acceptedIn    int      // the epoch in which this node accepted the value; none for a copy
 	held          []tenure // the latest versions held, without a gap
 	since         record.Version
+	trail
 }
 
 // A tenure is a version that a node held.
@@ -86,6 +88,12 @@ func (d *disk) seen() (v value, collected bool) {
 
 // serve answers a request. ready is false while the request has to wait.
 func (n *node) serve(q *request, w *world) (r reply, ready bool) {
+	if q.kind == trace {
+		return reply{status: ok, report: n.report(q, w)}, true
+	}
+	if q.parent != nil { // whatever becomes of the accept
+		n.note(lineage.Event{Version: q.value.version, Parent: q.parent})
+	}
 	if q.epoch < n.epoch {
 		return reply{status: oldEpoch, epoch: n.epoch}, true
 	}
@@ -123,7 +131,7 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 	})
 	switch verdict {
 	case replica.Accept:
-		n.store(q.value, n.epoch)
+		n.store(q.value, n.epoch, w)
 	case replica.Reject:
 		r.status = rejected
 		r.accepted, r.neverHeld = n.everHeld(q.value.version, w)
@@ -145,7 +153,11 @@ func (n *node) everHeld(v record.Version, w *world) (accepted, never bool) {
 }
 
 // store puts a newer value in the place of the one that is there.
-func (n *node) store(v value, acceptedIn int) {
+func (n *node) store(v value, acceptedIn int, w *world) {
+	if v.derived {
+		n.note(lineage.Event{Version: v.version, Stored: true, Epoch: uint64(n.epoch),
+			Accepted: !n.ballot.After(v.version) || w.without == linksUnproven})
+	}
 	switch {
 	case len(n.held) == 0:
 		before, _ := n.seen()
@@ -158,9 +170,9 @@ func (n *node) store(v value, acceptedIn int) {
 }
 
 // merge copies another node's value if it is newer.
-func (n *node) merge(other value) {
+func (n *node) merge(other value, w *world) {
 	if own, _ := n.seen(); other.version.After(own.version) {
-		n.store(other, none)
+		n.store(other, none, w)
 	}
 }
 
@@ -192,10 +204,11 @@ func (n *node) catchUp(w *world) {
 			return
 		}
 	}
-	for _, other := range n.answers {
+	for id := range w.nodes { // in a fixed order, so that a seed plays the same history each time
+		other := n.answers[id]
 		v, _ := other.seen()
-		n.merge(v)
 		n.ballot = later(n.ballot, other.ballot)
+		n.merge(v, w)
 		n.fence = later(n.fence, other.fence)
 		n.nextWatermark = later(n.nextWatermark, other.watermark)
 	}
@@ -222,6 +235,9 @@ func (n *node) collected(watermark record.Version) {
 // restart takes away what is in memory.
 func (n *node) restart(w *world) {
 	n.up, n.memory = true, memory{acceptedIn: none}
+	if w.without != logRestarts {
+		n.forgotten = n.value.version
+	}
 	if w.without == ballotsOnDisk {
 		n.ballot = record.Version{}
 	}
@@ -238,5 +254,5 @@ func (n *node) leave(w *world) {
 		}
 	}
 	n.disk = disk{epoch: n.epoch, inSync: none, history: 1 << n.epoch, fence: n.fence}
-	n.memory = memory{acceptedIn: none}
+	n.memory = memory{acceptedIn: none, trail: n.trail}
 }

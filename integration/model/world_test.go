@@ -27,12 +27,29 @@ type world struct {
 	clients  []*client
 	now      int64
 
-	newest  int // percentage of messages that overtake older ones
-	faults  bool
+	newest int // percentage of messages that overtake older ones
+	faults bool
+	scene
 	lost    bool       // a disk was lost; no more than one is
 	collect *coroutine // of tombstones; nil if none was
 	stop    func()     // ends it
+
+	traced [3]int // by lineage.Outcome: the writes of which only the replicas' reports could tell
 }
+
+// A scene makes some things frequent. Rare mistakes need much of what they are about.
+type scene struct {
+	races    bool // writers begin close together, and think early that replicas are slow
+	restarts bool // nodes restart at once
+	moves    bool // there are several epochs
+	deletes  bool // writers delete, and tombstones are collected early
+	stalls   bool // some messages wait for long, and replicas copy from each other early
+	calm     bool // no message is lost, and there is no restart, second epoch or collection
+}
+
+// scenes are played in turn: a seed's remainder chooses one.
+var scenes = [...]scene{{}, {}, {races: true, stalls: true}, {races: true}, {races: true, restarts: true},
+	{races: true, moves: true}, {races: true, deletes: true}, {restarts: true, stalls: true}}
 
 // A message is a request on its way, or its reply.
 type message struct {
@@ -43,6 +60,7 @@ type message struct {
 	request  *request
 	answered bool
 	reply    reply
+	stalled  int // so many more times it stays where it is, when its turn comes
 }
 
 // A coroutine goes on until it waits, each time it is called.
@@ -59,16 +77,31 @@ type client struct {
 	operation
 	noted    oracle.Op
 	askFirst bool
+	deletes  bool // a compare-and-set that deletes k
 	resume   coroutine
 	stop     func()
 }
 
 // play plays one history, and returns an error if clients can tell that k has several copies.
 func play(seed int, without rule, log func(string, ...any)) error {
+	w := newWorld(seed, scenes[seed%len(scenes)])
+	w.without, w.log = without, log
+	w.run()
+	return w.check()
+}
+
+func newWorld(seed int, s scene) *world {
 	rng := rand.New(rand.NewPCG(uint64(seed), 1))
-	w := &world{rng: rng, without: without, log: log, nodes: make([]node, 3+rng.IntN(3))}
-	w.newest, w.faults = 30*rng.IntN(4), rng.IntN(2) == 0
-	for range 1 + rng.IntN(1+rng.IntN(5)) {
+	w := &world{rng: rng, scene: s, nodes: make([]node, 3+rng.IntN(3))}
+	w.newest, w.faults = 30*rng.IntN(4), rng.IntN(2) == 0 && !s.calm
+	epochs := 1 + rng.IntN(1+rng.IntN(5))
+	switch {
+	case s.moves:
+		epochs++
+	case s != scene{}:
+		epochs = 1
+	}
+	for range epochs {
 		var replicas set
 		for size := 3 + rng.IntN(4)/3; replicas.size() < min(size, len(w.nodes)); {
 			replicas |= 1 << rng.IntN(len(w.nodes))
@@ -84,6 +117,12 @@ func play(seed int, without rule, log func(string, ...any)) error {
 	for id := 1; id <= 3; id++ { // 0 is for watermarks: no two versions are the same
 		w.gateways = append(w.gateways, gateway{id: id, clock: uint64(rng.IntN(60))})
 	}
+	return w
+}
+
+// run lets clients send their requests.
+func (w *world) run() {
+	rng := w.rng
 	kinds := []oracle.Kind{oracle.Put, oracle.Get}
 	for kind := oracle.Put; kind <= oracle.Cas; kind++ {
 		for range rng.IntN(4) {
@@ -91,12 +130,26 @@ func play(seed int, without rule, log func(string, ...any)) error {
 		}
 	}
 	pause := []int{2, 8, 20, 40}[rng.IntN(4)]
-	for range 200 + rng.IntN(600) {
+	if w.races {
+		kinds, pause = append(kinds, oracle.Put, oracle.Cas, oracle.Cas), 4+pause/2
+	}
+	if w.deletes {
+		kinds = append(kinds, oracle.Delete, oracle.Delete)
+	}
+	steps := 200 + rng.IntN(600)
+	if w.stalls {
+		steps *= 2
+	}
+	for range steps {
 		if len(w.clients) < 8 && rng.IntN(pause) == 0 {
 			w.begin(kinds[rng.IntN(len(kinds))])
 		}
 		w.step()
 	}
+}
+
+// check ends the history, and judges it.
+func (w *world) check() error {
 	err := w.heal()
 	if w.stop != nil {
 		w.stop()
@@ -104,7 +157,11 @@ func play(seed int, without rule, log func(string, ...any)) error {
 	var ops []oracle.Op
 	for _, c := range w.clients {
 		c.stop()
-		ops = append(ops, c.noted)
+		op := c.noted
+		if c.deletes && (op.Found || op.Outcome != oracle.OK) { // the oracle knows no conditional one
+			op.Kind, op.Value = oracle.Delete, ""
+		}
+		ops = append(ops, op)
 	}
 	return errors.Join(err, oracle.CheckLinear(ops, time.Minute))
 }
@@ -129,6 +186,7 @@ func (w *world) begin(kind oracle.Kind) *client {
 		other := w.clients[w.rng.IntN(len(w.clients))].noted
 		if c.noted.Absent = other.Kind == oracle.Cas || other.Value == ""; !c.noted.Absent {
 			c.noted.Wanted = other.Value
+			c.deletes = w.deletes && w.rng.IntN(2) == 0
 		}
 		fallthrough
 	case oracle.Put:
@@ -153,7 +211,9 @@ func (c *client) run() {
 	case oracle.Cas:
 		var before value
 		before, r = c.change(func(v value) value {
-			if v.text == op.Wanted {
+			if v.text == op.Wanted && c.deletes {
+				v.text = ""
+			} else if v.text == op.Wanted {
 				v.text = op.Value
 			}
 			return v
@@ -165,6 +225,8 @@ func (c *client) run() {
 	if r == committed {
 		c.w.now++
 		c.noted.Outcome, c.noted.Return = oracle.OK, c.w.now
+	} else if r == unseen {
+		c.noted.Outcome = oracle.Failed
 	}
 	c.w.logf("%v", c.noted)
 }
@@ -181,17 +243,31 @@ func (w *world) step() {
 	n := &w.nodes[rng.IntN(len(w.nodes))]
 	inSync := n.up && n.inSync != none && n.inSync == n.epoch
 	switch x := rng.IntN(100); {
+	case x < 5 && w.restarts && n.up:
+		n.restart(w)
+	case x < 5 && w.deletes && inSync:
+		w.collectSome(n)
+	case x < 10 && w.stalls && inSync:
+		if other := &w.nodes[rng.IntN(len(w.nodes))]; other.inSync == n.epoch && other.epoch == n.epoch {
+			v, _ := other.seen()
+			n.merge(v, w)
+		}
 	case x < 72 && len(w.net) > 0:
 		i := rng.IntN(len(w.net))
 		if rng.IntN(100) < w.newest {
 			i = len(w.net) - 1 - rng.IntN(min(len(w.net), 3))
 		}
-		if w.faults && rng.IntN(12) == 0 {
+		if m := &w.net[i]; w.stalls && m.stalled == 0 && rng.IntN(5) == 0 {
+			m.stalled = rng.IntN(60)
+		}
+		if w.net[i].stalled > 0 {
+			w.net[i].stalled--
+		} else if w.faults && rng.IntN(12) == 0 {
 			w.net = slices.Delete(w.net, i, i+1)
 		} else {
 			w.deliver(i)
 		}
-	case x < 74:
+	case x < 74 && (!w.moves || rng.IntN(2) == 0):
 		w.latest = min(w.latest+1, len(w.sets)-1)
 	case x < 77:
 		w.learn(n, rng.IntN(w.latest+1))
@@ -216,18 +292,40 @@ func (w *world) step() {
 		for range 4 {
 			(*w.collect)()
 		}
-	case x < 94 && inSync && n.value.text == "" && rng.IntN(3) == 0:
-		if w.stop != nil {
-			w.stop()
-		}
-		epoch, upTo := n.epoch, record.Version{HLC: n.value.version.HLC + uint64(rng.IntN(20))}
-		next, stop := start(func(wait func() bool) { w.collectTombstones(epoch, upTo, wait) })
-		w.collect, w.stop = &next, stop
+	case x < 94 && inSync && n.value.text == "" && rng.IntN(3) == 0 && !w.calm:
+		w.beginCollection(n)
 	case x >= 94 && len(w.clients) > 0:
-		if c := w.clients[rng.IntN(len(w.clients))]; rng.IntN(4) == 0 {
+		if c := w.clients[rng.IntN(len(w.clients))]; rng.IntN(4) == 0 || w.races && rng.IntN(2) == 0 {
 			c.tell(message{reply: reply{status: slow}})
 		} else {
 			c.sendTo(n.id)
+		}
+	}
+}
+
+// beginCollection stops the collection that is under way, and begins another. As on real nodes, the
+// watermark is the version or the ballot of a tombstone, which may be another key's.
+func (w *world) beginCollection(n *node) {
+	if w.stop != nil {
+		w.stop()
+	}
+	epoch, upTo := n.epoch, record.Version{HLC: n.value.version.HLC + uint64(w.rng.IntN(20))}
+	if n.value.text == "" && w.rng.IntN(3) == 0 {
+		upTo = later(n.value.version, n.ballot)
+	}
+	next, stop := start(func(wait func() bool) { w.collectTombstones(epoch, upTo, wait) })
+	w.collect, w.stop = &next, stop
+}
+
+// collectSome takes a collection a few steps further, or begins one.
+func (w *world) collectSome(n *node) {
+	if w.collect == nil {
+		w.beginCollection(n)
+	}
+	for range 6 {
+		if _, more := (*w.collect)(); !more {
+			w.collect = nil
+			return
 		}
 	}
 }
@@ -285,7 +383,7 @@ func (w *world) handedOver(n *node, m message) {
 		n.answers[m.node] = m.reply.disk
 	case m.reply.disk.inSync == n.epoch: // anti-entropy
 		v, _ := m.reply.disk.seen()
-		n.merge(v)
+		n.merge(v, w)
 	}
 }
 
@@ -327,7 +425,7 @@ func (w *world) collectTombstones(epoch int, upTo record.Version, wait func() bo
 	}
 	level := func(n *node) {
 		if w.without != allHoldTheSame {
-			n.merge(newest)
+			n.merge(newest, w)
 		}
 	}
 	_ = all(fence) && all(level) && all(func(n *node) { n.collected(upTo) })
