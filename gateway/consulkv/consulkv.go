@@ -6,8 +6,8 @@
 //
 // Its responses are tested against a real Consul: see kvtest. The differences are in
 // deploy/docs/consul.md.
-// It doesn't implement sessions and locks, whose keys stay in Consul, or the rest of Consul's API
-// (see package consulproxy).
+// Locks are in locks.go. Their sessions stay Consul's, as does the rest of its API (see package
+// consulproxy).
 //
 // Start reading at kv in this file, then at get in onekey.go.
 package consulkv

@@ -35,8 +35,7 @@ func (s *server) deleteAll(ctx context.Context, q *query) error {
 			}
 			group.Go(func() error {
 				defer s.deleting.Release(1)
-				_, _, err := s.Store.Delete(ctx, k.Key)
-				return err
+				return s.deleteKey(ctx, k.Key)
 			})
 		}
 		return group.Wait()

@@ -15,8 +15,8 @@ import (
 // appendEntry appends what a key holds, as clients of Consul see it. index is its ModifyIndex, and
 // its CreateIndex. The members have Consul's order, and ringkv's own come last.
 func appendEntry(b []byte, r record.Record, index uint64) []byte {
-	b = append(b, `{"LockIndex":0,"Key":`...)
-	b = appendString(b, r.Key)
+	b = strconv.AppendUint(append(b, `{"LockIndex":`...), r.LockIndex(), 10)
+	b = appendString(append(b, `,"Key":`...), r.Key)
 	b = append(b, `,"Flags":`...)
 	b = strconv.AppendUint(b, r.Flags, 10)
 	if len(r.Value) == 0 {
@@ -24,6 +24,9 @@ func appendEntry(b []byte, r record.Record, index uint64) []byte {
 	} else {
 		b = append(b, `,"Value":"`...)
 		b = append(base64.StdEncoding.AppendEncode(b, r.Value), '"')
+	}
+	if holder := r.Holder(); holder != "" {
+		b = appendString(append(b, `,"Session":`...), holder)
 	}
 	b = append(b, `,"CreateIndex":`...)
 	start := len(b)

@@ -18,9 +18,6 @@ var errNoKey = badRequest("Missing key name")
 // consistent are the options of all reads, even if the client asks for ?stale: see parseRead.
 var consistent coordinator.ReadOptions
 
-const locksInConsul = "locks are kept in Consul: add this key's prefix to -consul-keys of the " +
-	"gateway. A key that only has to expire can be written with ?ttl=30s"
-
 // get answers with what one key holds.
 func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	if q.key == "" {
@@ -110,9 +107,6 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err != nil {
 		return err
 	}
-	if q.has("acquire") || q.has("release") {
-		return notSupported(locksInConsul)
-	}
 	if err := q.client.May(r.Context(), access.Write, q.key); err != nil {
 		return err
 	}
@@ -124,6 +118,9 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	ctx := r.Context()
+	if q.has("acquire") || q.has("release") {
+		return s.lock(ctx, w, q, rec)
+	}
 	stored, inOneStep := true, conditional || rec.Expires != 0
 	if !inOneStep {
 		_, err = s.Store.Replace(ctx, rec, func(present record.Record) bool {
@@ -188,9 +185,11 @@ func matches(held record.Record, cas uint64) bool {
 }
 
 // replacement returns what to store in place of held, nil if rec has nothing new. If only the
-// expiry time is new, the value keeps its index.
+// expiry time is new, the value keeps its index. Without a Lock, rec keeps the holder and resets
+// the LockIndex.
 func replacement(held, rec record.Record) *record.Record {
-	if held.Exists() && held.Flags == rec.Flags && bytes.Equal(held.Value, rec.Value) {
+	sameLock := held.LockIndex() == rec.LockIndex() && (rec.Lock == nil || held.Holder() == rec.Holder())
+	if held.Exists() && sameLock && held.Flags == rec.Flags && bytes.Equal(held.Value, rec.Value) {
 		if held.Expires == 0 && rec.Expires == 0 {
 			return nil
 		}
@@ -234,12 +233,19 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 			deleted, err = false, nil
 		}
 	default:
-		_, _, err = s.Store.Delete(ctx, q.key)
+		err = s.deleteKey(ctx, q.key)
 	}
 	if err != nil {
 		return err
 	}
 	return answerJSON(w, q, http.StatusOK, strconv.AppendBool(nil, deleted))
+}
+
+// deleteKey deletes a key with its lock. Unlike Store.Delete, it leaves a lock delay in force.
+func (s *server) deleteKey(ctx context.Context, key string) error {
+	_, err := s.Store.Replace(ctx, record.Record{Key: key, Deleted: true},
+		func(present record.Record) bool { return !present.Exists() })
+	return err
 }
 
 // toConsul has Consul serve the request.

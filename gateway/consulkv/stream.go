@@ -32,6 +32,9 @@ type lister struct {
 	most      int               // maximum number of names in the response
 	snapshot  *folders.Snapshot // replaces the store, unless it is nil or oversized
 
+	unorderedOnly bool // a list that has to be in order ends with errOrdered
+	ordered       bool // the first pass has met an ordered record
+
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
 	names   int    // number of names found so far
@@ -43,6 +46,12 @@ type lister struct {
 
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
+
+// errOrdered says that a list has ordered records, for which one pass isn't enough.
+var errOrdered = errors.New("a lock in this folder changed while it was listed: try again")
+
+// mustBeOrdered reports whether an ordered record ends the list with errOrdered.
+func (l *lister) mustBeOrdered() bool { return l.unorderedOnly && l.summary.Keys <= folders.MaxOrdered }
 
 // newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
@@ -70,6 +79,9 @@ func (l *lister) stream(w http.ResponseWriter) error {
 		return fresh.stream(w)
 	} else if err != nil {
 		return err
+	}
+	if l.ordered && l.mustBeOrdered() {
+		return errOrdered
 	}
 	if l.more {
 		w.Header().Set("X-Consul-NextToken", base64.RawURLEncoding.EncodeToString([]byte(l.last)))
@@ -99,6 +111,7 @@ func (l *lister) count(after string) error {
 		if err != nil {
 			return err
 		}
+		l.ordered = l.ordered || page.Ordered
 		for _, k := range page.Keys {
 			l.summary.Add(k.Key, k.Version)
 		}
@@ -207,6 +220,9 @@ func (l *lister) send(a *array) error {
 		l.freeHead()
 		page, err := l.page(max(after, l.behind(sent)), pageSize, !l.q.has("keys"))
 		var keys []coordinator.Listed
+		if err == nil && page.Ordered && l.mustBeOrdered() {
+			return errOrdered
+		}
 		if err == nil {
 			keys, err = l.visible(page.Keys, sent)
 		}

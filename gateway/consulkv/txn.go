@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -18,8 +19,8 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A transaction is a list of operations, and their results. If one of them writes, all are on one
-// key. txn_http.go has the HTTP handler.
+// A transaction is a list of operations, and their results. Those that write are all on one key.
+// txn_http.go has the HTTP handler, and txn_run.go reads and writes the keys.
 type transaction struct {
 	ops             consul.TxnOps // every operation has KV set
 	results         []result
@@ -28,6 +29,9 @@ type transaction struct {
 	hidden          map[int]bool // operations that read what the client may not see
 	reportsFiltered bool         // the response says that ACLs filtered some results
 	room            int          // bytes of -max-inflight reserved for the values in results
+
+	expires  int64                  // expiry time of a written value, from ?ttl of a lock request
+	sessions map[string]record.Lock // the locks that living sessions would take, by ID
 }
 
 // A result is what the key held after an operation, and its index.
@@ -112,87 +116,63 @@ func (t *transaction) authorize(ctx context.Context, client access.Client) error
 	return nil
 }
 
-// checkSupported refuses what ringkv can't do in one step.
-func (t *transaction) checkSupported() error {
-	reads := t.reads()
-	for _, op := range t.ops {
-		switch verb := op.KV.Verb; {
-		case verb == consul.KVLock, verb == consul.KVUnlock, verb == consul.KVCheckSession:
-			return notSupported(locksInConsul)
-		case verb == consul.KVGetTree:
-			return notSupported("ringkv can't read a whole tree at one moment: name the keys, or ask " +
-				"for a list with ?recurse")
-		case verb == consul.KVDeleteTree, !reads && op.KV.Key != t.ops[0].KV.Key:
-			return notSupported("ringkv changes one key at a time: send a request for each key, or " +
-				"keep what belongs together in one value, such as a JSON object")
-		}
-		if err := checkLimits(op.KV.Key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// keys returns the keys that the operations name, each once.
-func (t *transaction) keys() (keys []string) {
-	for _, op := range t.ops {
-		keys = append(keys, op.KV.Key)
-	}
-	slices.Sort(keys)
-	return slices.Compact(keys)
-}
-
-// applyReads carries out a read-only transaction on a snapshot.
-func (t *transaction) applyReads(held map[string]record.Record) {
+// apply carries out the operations on what the keys hold, one after the other. It returns the new
+// record of the written key, nil if nothing changes or an operation fails. It may be called again.
+func (t *transaction) apply(held map[string]record.Record) (written *record.Record) {
+	t.results, t.failed = nil, nil
 	for i, op := range t.ops {
 		if t.hidden[i] {
 			continue
 		}
-		now, index := held[op.KV.Key], uint64(0)
-		if now.Exists() {
-			index = now.Known().Index()
+		now := held[op.KV.Key]
+		if written != nil && written.Key == op.KV.Key {
+			now = *written
 		}
-		if _, what := step(now, index, op.KV); what != "" {
-			t.fail(i, "%s", what)
-		} else {
-			t.addResult(op.KV, now, index)
-		}
-	}
-}
-
-// apply carries out the operations on what the key holds, one after the other. It returns what the
-// key holds afterwards, and whether any of them changed it. It may be called again.
-func (t *transaction) apply(held record.Record) (now record.Record, changed bool) {
-	t.results, t.failed = nil, nil
-	now = held
-	for i, op := range t.ops {
-		kv := op.KV
-		index := uint64(0)
-		switch {
-		case now.Exists() && changed:
-			index = notYet
-		case now.Exists():
-			index = now.Known().Index()
-		}
-		next, what := step(now, index, kv)
+		next, what := t.step(now, op.KV)
 		if what != "" {
 			t.fail(i, "%s", what)
 			continue
 		}
 		if next != nil {
-			now, changed, index = *next, true, notYet
-			now.Version = noVersion
+			if next.Lock == nil {
+				next.Lock = now.LockAfterWrite(next.Deleted, time.Now())
+			}
+			if next.Lock == nil && now.Lock != nil && now.Version == noVersion {
+				next.Lock = &record.Lock{} // or the store would keep the lock that has just ended
+			}
+			next.Version = noVersion
+			written, now = next, *next
 		}
-		t.addResult(kv, now, index)
+		t.addResult(op.KV, now)
 	}
-	return now, changed
+	if len(t.failed) > 0 {
+		return nil
+	}
+	return written
 }
 
-// step returns what an operation puts in place of now, nil for no change, or why it fails. index is
-// that of now, 0 if there is no value.
-func step(now record.Record, index uint64, op *consul.KVTxnOp) (next *record.Record, what string) {
-	set := record.Record{Key: op.Key, Value: op.Value, Flags: op.Flags}
+// indexOf returns the index of a record within a transaction, 0 if it has no value.
+func indexOf(rec record.Record) uint64 {
+	switch {
+	case !rec.Exists():
+		return 0
+	case rec.Version == noVersion:
+		return notYet
+	}
+	return rec.Known().Index()
+}
+
+// step returns what an operation puts in place of now, nil for no change, or why it fails.
+func (t *transaction) step(now record.Record, op *consul.KVTxnOp) (next *record.Record, what string) {
+	set := record.Record{Key: op.Key, Value: op.Value, Flags: op.Flags, Expires: t.expires}
+	index := indexOf(now)
 	switch stale := index != op.Index; op.Verb {
+	case consul.KVLock:
+		return t.acquire(now, set, op.Session)
+	case consul.KVUnlock:
+		return release(now, set, op.Session)
+	case consul.KVCheckSession:
+		return nil, checkSession(now, op)
 	case consul.KVCAS:
 		if stale {
 			return nil, fmt.Sprintf("failed to set key %q, index is stale", op.Key)
@@ -235,14 +215,16 @@ func step(now record.Record, index uint64, op *consul.KVTxnOp) (next *record.Rec
 
 // addResult adds the result of an operation, if its verb has one. now is what the key holds after
 // it.
-func (t *transaction) addResult(op *consul.KVTxnOp, now record.Record, index uint64) {
+func (t *transaction) addResult(op *consul.KVTxnOp, now record.Record) {
+	index := indexOf(now)
 	now.Key = op.Key
 	switch op.Verb {
 	case consul.KVGetOrEmpty, consul.KVGet:
 		if index == 0 {
 			now, index = record.Record{Key: op.Key, Flags: op.Flags}, op.Index // as Consul does
 		}
-	case consul.KVSet, consul.KVCAS, consul.KVCheckIndex:
+	case consul.KVSet, consul.KVCAS, consul.KVCheckIndex, consul.KVLock, consul.KVUnlock,
+		consul.KVCheckSession:
 		now.Value = nil
 	default:
 		return

@@ -2,7 +2,6 @@ package consulkv
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,13 +10,11 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/record"
 )
 
 const maxOperations = 128 // limit of operations in a transaction, as in Consul
 
-// txn serves /v1/txn: operations on one key, which happen in one step or not at all, or reads of many
-// keys at one moment.
+// txn serves /v1/txn: operations that happen at one moment or not at all, and write one key at most.
 func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	q, err := parse(w, r, "PUT")
 	if err != nil {
@@ -126,31 +123,4 @@ func (s *server) isHere(ops consul.TxnOps) (bool, error) {
 			"is kept in Consul: send two")
 	}
 	return here == len(ops), nil
-}
-
-// run carries out the operations.
-func (s *server) run(ctx context.Context, t *transaction) error {
-	if err := t.checkSupported(); err != nil {
-		return err
-	}
-	if t.reads() {
-		now, err := s.snapshot(ctx, t.keys())
-		if t.room = now.room; err == nil {
-			t.applyReads(now.held)
-		}
-		return err
-	}
-	_, after, err := s.Store.Change(ctx, t.ops[0].KV.Key, func(held record.Record) *record.Record {
-		next, changed := t.apply(held)
-		if !changed || len(t.failed) > 0 {
-			return nil
-		}
-		return &next
-	})
-	for i := range t.results {
-		if r := &t.results[i]; r.index == notYet {
-			r.index, r.Version, r.Origin = after.Known().Index(), after.Version, after.Origin
-		}
-	}
-	return err
 }

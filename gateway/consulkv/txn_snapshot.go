@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/limits"
@@ -33,7 +34,9 @@ type snapshot struct {
 // snapshot reads keys until none has changed from one time to the next. Then all held these values
 // at the moment between. To read each key once isn't enough: of two writes, it may show the later one
 // alone. Deletions have versions, too, so a key that came and went is noticed.
-func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) {
+func (s *server) snapshot(ctx context.Context, keys []string, opt coordinator.ReadOptions) (
+	snapshot, error,
+) {
 	if reads := min(len(keys), snapshotReads); reads > 1 {
 		if err := s.snapshots.Enter(ctx, reads); err != nil {
 			return snapshot{}, err
@@ -42,7 +45,7 @@ func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) 
 	}
 	var before map[string]record.Version
 	for range snapshotTries {
-		now, err := s.readAll(ctx, keys)
+		now, err := s.readAll(ctx, keys, opt)
 		versions := now.versions()
 		if err != nil || len(keys) == 1 || maps.Equal(versions, before) {
 			return now, err
@@ -54,26 +57,33 @@ func (s *server) snapshot(ctx context.Context, keys []string) (snapshot, error) 
 		"say what they hold at one moment: try again, or read fewer")
 }
 
-func (s *server) readAll(ctx context.Context, keys []string) (now snapshot, err error) {
+func (s *server) readAll(ctx context.Context, keys []string, opt coordinator.ReadOptions) (
+	now snapshot, err error,
+) {
 	now.held = make(map[string]record.Record, len(keys))
 	var mu sync.Mutex // guards now
+	read := func(ctx context.Context, key string) error {
+		rec, err := s.Store.Get(ctx, key, opt)
+		if err != nil {
+			return err
+		}
+		if err := s.values.Take(len(rec.Value)); err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		now.held[key] = rec
+		now.room += len(rec.Value)
+		return nil
+	}
+	if len(keys) == 1 { // as in each fenced write, which is spared a goroutine
+		err = read(ctx, keys[0])
+		return now, err
+	}
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(snapshotReads)
 	for _, key := range keys {
-		reads.Go(func() error {
-			rec, err := s.Store.Get(ctx, key, consistent)
-			if err != nil {
-				return err
-			}
-			if err := s.values.Take(len(rec.Value)); err != nil {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			now.held[key] = rec
-			now.room += len(rec.Value)
-			return nil
-		})
+		reads.Go(func() error { return read(ctx, key) })
 	}
 	err = reads.Wait() // now is complete only after Wait
 	return now, err

@@ -56,6 +56,9 @@ func (r *reader) read(keys []coordinator.Listed) (int, error) {
 		}
 		reads.Go(func() error {
 			rec, err := r.Store.Get(ctx, k.Key, consistent)
+			if err == nil && rec.Ordered() && r.mustBeOrdered() { // it has been locked since the first pass
+				return errOrdered
+			}
 			if full[i] = r.values.Take(len(rec.Value)); full[i] == nil {
 				room.Add(int64(len(rec.Value)))
 				values[i] = rec

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -48,7 +49,13 @@ func (c *Coordinator) changeIf(ctx context.Context, rec record.Record, holds Con
 // Change replaces what key holds by f of it, in one step. f returns nil for no change. It has no
 // effects, and may be called more than once. Both records have the versions by which clients know
 // them. If f gives its record an Origin, clients go on knowing the value by that version.
+// If f gives it no Lock, the key keeps its lock: see record.LockAfterWrite.
 func (c *Coordinator) Change(ctx context.Context, key string,
+	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
+	return c.change(ctx, key, nil, f)
+}
+
+func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
 	o, err := c.admit(ctx, c.writes, key)
 	if err != nil {
@@ -56,6 +63,7 @@ func (c *Coordinator) Change(ctx context.Context, key string,
 	}
 	defer o.leave()
 	defer c.opt.Metrics.wrote(time.Now())
+	o.intent = intent
 	return o.changeInTurn(f, record.Version{})
 }
 
@@ -81,13 +89,14 @@ func preconditionFailed(present record.Record) error {
 // replica alone may have held it, and the next read would find something older.
 //
 // If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
-// first tries a plain read, which will do if it finds a version above floor, and f changes nothing.
+// first tries a plain read, which will do if it finds floor or a later version, and f changes
+// nothing.
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
-	for {
-		if o.contended {
-			if rec, ok := o.peek(); ok && rec.Version.After(floor) && f(rec) == nil {
+	for o.above = record.Later(o.above, floor); ; {
+		if o.contended && !o.checksOthers() {
+			if rec, ok := o.peek(); ok && !floor.After(rec.Version) && f(rec) == nil {
 				return rec, rec, nil
 			}
 		}
@@ -104,14 +113,16 @@ func (o *operation) change(
 			continue
 		}
 		if next != nil {
-			after = *next
+			if after = *next; after.Lock == nil {
+				after.Lock = before.LockAfterWrite(after.Deleted, time.Now())
+			}
 		} else { // clients know a value by its first version, however often it is stored again
 			after = before
 			after.Origin, after.Deleted = before.Known(), !before.Exists()
 		}
-		after.Key, after.Version = o.key, found.ballot
+		after.Key, after.Version, after.Derived = o.key, found.ballot, true
 		a := o.attempt(wire.OpAccept, after)
-		a.restoring = next == nil
+		a.restoring, a.parent = next == nil, lineage.ParentOf(before)
 		res := a.run()
 		if res == committed {
 			o.above = record.Later(o.above, after.Version)
@@ -129,7 +140,7 @@ func (o *operation) peek() (rec record.Record, ok bool) {
 	o.closeGate()
 	for range tries {
 		f, err := o.queryQuorum(allValues)
-		if err != nil || f.copied {
+		if err != nil || f.pending {
 			break
 		}
 		if len(f.accepted) >= o.w {
@@ -141,23 +152,6 @@ func (o *operation) peek() (rec record.Record, ok bool) {
 
 // nothing is the change of a ballot read: it returns what the key holds, for certain.
 func nothing(record.Record) *record.Record { return nil }
-
-// Replace is a Put that reads the key first. If keep says so of what is there, it writes nothing
-// and returns the version by which clients know that. The new version has a later Index than the
-// one before.
-func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
-	keep func(present record.Record) bool) (record.Version, error) {
-	o, err := c.admit(ctx, c.writes, rec.Key)
-	if err != nil {
-		return record.Version{}, err
-	}
-	defer o.leave()
-	present, err := o.read()
-	if err != nil || keep(present) {
-		return present.Known(), err
-	}
-	return o.write(rec, true)
-}
 
 // Delete removes key, and returns the tombstone's version once W replicas hold it durably. deleted
 // says whether there was a value. If there was none, Delete writes nothing. Errors as for Put.
@@ -173,7 +167,7 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (
 	if err != nil {
 		return record.Version{}, false, err
 	}
-	if !f.record.Exists() && (f.collected || len(f.accepted) >= o.w) {
+	if !f.record.Exists() && f.isChosen(o.w) {
 		return f.record.Version, false, nil
 	}
 	v, err = o.write(record.Record{Key: key, Deleted: true}, true)

@@ -25,7 +25,7 @@ type Cursor struct {
 	// epoch is the latest that a node has promised. A view before that lacks replica sets.
 	epoch uint64
 
-	recheck bool
+	recheck, ordered bool
 }
 
 // A feed is a position in the change feed of one node.
@@ -45,6 +45,9 @@ const maxUnsettled = 256
 // stores anything, or promises an epoch above the generation that the gateway knew before the read.
 // Watches on these nodes aren't enough then: the folder has to be polled.
 func (c *Cursor) Recheck() bool { return c != nil && c.recheck }
+
+// Ordered is Page.Ordered for the Cursor of a Scan.
+func (c *Cursor) Ordered() bool { return c != nil && c.ordered }
 
 // unusable is a ballot above every version, so a record that has it never settles a key. Nodes send
 // it without a version for a record that they can't read.

@@ -69,7 +69,8 @@ func (r *feedRead) collect() result {
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
 				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(),
 				HeadOnly: !r.opt.Values,
-				List:     wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at},
+				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at,
+					Pause: r.opt.Pause},
 			}, r.deadline, replies)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -29,6 +30,8 @@ type FollowOptions struct {
 	ReadOptions
 	// Cached returns what the copy has of a key, and the zero Entry if it has no value. May be nil.
 	Cached func(key string) Entry
+	// Pause asks the nodes to keep the ordered records at rest for so long: see wire.ListOptions.
+	Pause time.Duration
 }
 
 const (
@@ -45,7 +48,8 @@ const (
 // With a separator, the Cursor is only good for Recheck.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached}}
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached},
+		quiet: opt.Pause}
 	for {
 		keys, err := c.scanRound(ctx, l)
 		if err == nil {
@@ -55,6 +59,7 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 			return nil, err
 		}
 		if l.after == "" {
+			l.follow.cursor.ordered = l.ordered
 			return l.follow.cursor, nil
 		}
 	}

@@ -92,7 +92,7 @@ func (ls *lanes) leave(key string, l *lane) {
 }
 
 // changeInTurn is change for an operation that may not have the key's turn yet. f is nil for a read.
-// The outcome of another operation's ballot will do only if that ballot is above floor.
+// The outcome of another operation's ballot will do only if that is floor or later.
 func (o *operation) changeInTurn(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
@@ -100,7 +100,9 @@ func (o *operation) changeInTurn(
 	if isRead {
 		f = nothing
 	}
-	if o.lane != nil { // the operation already has the turn, and is resolving its own accept
+	// The operation may have the turn already, and be resolving its own accept. Or its caller has the
+	// turn of another key, for which the one that has this turn may be waiting.
+	if o.lane != nil || o.underIntent {
 		return o.change(f, floor)
 	}
 	o.openGate() // the gate may still be closed after a yielded turn, and the next holder needs it
@@ -113,8 +115,8 @@ func (o *operation) changeInTurn(
 		// The key held that record at some moment of that ballot, and so of this operation. But a
 		// watcher must hear it from the nodes that it watches.
 		last := l.last.Load()
-		if last.began.After(o.began) && last.record.Version.After(floor) && o.from == nil &&
-			(isRead || o.lane != nil) && f(last.record) == nil {
+		if last.began.After(o.began) && !floor.After(last.record.Version) && o.from == nil &&
+			(isRead || o.lane != nil && !o.checksOthers()) && f(last.record) == nil {
 			o.above = record.Later(o.above, last.record.Version)
 			return last.record, last.record, nil
 		}
@@ -172,7 +174,7 @@ func (o *operation) noTurn() *Error {
 // before the version is made, so that versions leave in their order. If the gate stays closed for
 // long, the operation goes on without it.
 func (o *operation) closeGate() {
-	if o.gated != nil || !o.c.lanes.has(o.key) {
+	if o.gated != nil || o.underIntent || !o.c.lanes.has(o.key) {
 		return
 	}
 	l := o.c.lanes.join(o.key) // so that the next ballot finds the same gate

@@ -33,6 +33,8 @@ type Entry struct {
 	// Stored is the version of the record on the replicas, also of a tombstone. It is above Version
 	// if a value was stored again, perhaps with another expiry time.
 	Stored record.Version
+	// Ordered is record.Record.Ordered, also of a tombstone.
+	Ordered bool
 }
 
 // Deleted reports whether the key has no value.
@@ -40,7 +42,8 @@ func (e Entry) Deleted() bool { return e.Version.IsZero() }
 
 // entryOf returns the Entry for a settled record. It has no Record.
 func entryOf(key string, rec *record.Record) Entry {
-	e := Entry{Listed: Listed{Key: key}, Stored: rec.Version}
+	e := Entry{Listed: Listed{Key: key}, Stored: rec.Version,
+		Ordered: rec.Lock != nil || record.IsSemaphoreKey(key)}
 	if rec.Exists() {
 		e.Version = rec.Known()
 	}
@@ -60,6 +63,8 @@ func Keys(listed []Listed) []string {
 type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
+	// Ordered says that the page's range has an ordered record or tombstone: see record.Record.Ordered.
+	Ordered bool
 }
 
 const (
@@ -104,7 +109,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 		if err != nil {
 			return Page{}, err
 		}
-		page.Keys, page.Next = slices.Grow(page.Keys, len(keys)), l.after
+		page.Keys, page.Next, page.Ordered = slices.Grow(page.Keys, len(keys)), l.after, l.ordered
 		for _, k := range keys {
 			if page.Keys = append(page.Keys, k.Listed); k.Record != nil {
 				size += len(k.Record.Value)
@@ -139,10 +144,12 @@ type listing struct {
 	prefix string
 	after  string // the next list round starts after this key; empty after the last round
 	opt    ReadOptions
-	follow *follower // nil unless this is a Scan
+	follow *follower     // nil unless this is a Scan
+	quiet  time.Duration // see FollowOptions.Pause
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
+	ordered    bool // some round has had an ordered record or tombstone
 
 	// The rest describes the round that is being read.
 	*operation
@@ -165,6 +172,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if err != nil {
 		return nil, err
 	}
+	l.ordered = l.ordered || slices.ContainsFunc(keys, func(e Entry) bool { return e.Ordered })
 	if l.follow != nil {
 		l.follow.scanned(s, keys)
 	}
@@ -445,11 +453,12 @@ func (l *listing) send(s *listRound, id, addr string, slots int) {
 		Even:     l.halves && place == 0,
 		Odd:      l.halves && place == 1,
 		List: wire.ListOptions{Separator: s.separator, ShortPage: l.opt.Values,
-			Follow: l.follow != nil && l.follow.cursor == nil && l.opt.Separator == ""},
+			Follow: l.follow != nil && l.follow.cursor == nil && l.opt.Separator == "", Pause: l.quiet},
 	}, l.deadline, l.replies)
 }
 
-// settle reads the keys at the places in unsure, on which the nodes disagree.
+// settle reads the keys at the places in unsure, on which the nodes disagree. Their Stored is the
+// floor of the read.
 func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
@@ -459,7 +468,7 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 				return err
 			}
 			defer c.settling.Release(1)
-			rec, err := c.Get(ctx, keys[i].Key, opt)
+			rec, err := c.get(ctx, keys[i].Key, opt, keys[i].Stored)
 			if keys[i] = entryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec
 			}

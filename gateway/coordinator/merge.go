@@ -46,7 +46,9 @@ func (s *listRound) keys() (keys []Entry, unsure []int) {
 		}
 		newest, settled := s.newest(parts, key)
 		e := entryOf(key, newest)
-		if !settled {
+		if ballot := s.openBallot(parts, key, newest); !ballot.IsZero() {
+			e, unsure = Entry{Listed: Listed{Key: key}, Stored: ballot}, append(unsure, len(keys))
+		} else if !settled {
 			if e, settled = s.unchanged(parts, key); !settled {
 				e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))
 			}
@@ -57,6 +59,24 @@ func (s *listRound) keys() (keys []Entry, unsure []int) {
 			s.skipSubfolder(parts, key)
 		}
 	}
+}
+
+// openBallot returns the highest ballot that a node names above the records of a cached key, zero
+// if there is none. It may be an intent that has yet to reach a quorum. This node won't name the key
+// again when it does, so the read of the key has to wait for the ballot's end, or bring it about.
+func (s *listRound) openBallot(parts []part, key string, newest *record.Record) (ballot record.Version) {
+	if s.cached == nil {
+		return ballot
+	}
+	for _, p := range parts {
+		if p.held != nil && p.held.Ballot != unusable && p.held.Ballot != wire.NotStored {
+			ballot = record.Later(ballot, p.held.Ballot)
+		}
+	}
+	if !ballot.After(newest.Version) || !ballot.After(s.cached(key).Stored) {
+		return record.Version{}
+	}
+	return ballot
 }
 
 // takeFirst moves the records of the first key that is left to held, and returns that key. It is

@@ -26,6 +26,12 @@ type operation struct {
 	w        int                    // replicas that a read asks, and that must hold what it returns
 	from     func(node string) bool // selects the nodes that may be asked; nil for all
 
+	intent      *Intent        // the operation's ballots are intents; nil if they aren't
+	underIntent bool           // see ReadOptions.UnderIntent
+	barrier     record.Version // a ceiling that kept the last intent from its quorum
+	ceiling     record.Version // named by reads, and not exceeded by the write; zero for none
+	reserved    record.Version // a version for the write that was made before the read
+
 	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
 	mayBeThere bool     // the client's write is, or may be, on some disk
@@ -61,6 +67,14 @@ func (o *operation) extendDeadline(timeout time.Duration) {
 	if d, ok := o.ctx.Deadline(); ok && d.Before(o.deadline) {
 		o.deadline = d
 	}
+}
+
+// allowToFinish gives a write that has been sent half a timeout from now, until restore is called.
+// Without it, a write that got its turn at the last moment would end as unknown.
+func (o *operation) allowToFinish() (restore func()) {
+	deadline := o.deadline
+	o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout/2)
+	return func() { o.deadline = deadline }
 }
 
 // writeRate is how many bytes a second of a large value are brought to the disks at least. Others

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -22,6 +23,9 @@ type ReadOptions struct {
 	// Separator has a list return only the first key of each subfolder: see wire.Subfolder. Its
 	// cost then follows from the number of subfolders, and not from the keys in them.
 	Separator string
+	// UnderIntent must be set for the reads that ChangeWithIntent's function makes. They don't queue
+	// behind the ballots of this coordinator, which may be waiting for the caller's own.
+	UnderIntent bool
 }
 
 // Get returns the record of key. If there is no value, the record has the zero Version (the key was
@@ -30,36 +34,56 @@ type ReadOptions struct {
 // The record is the newest that was acknowledged when Get was called, or one that was under way. A
 // write quorum holds it, so that no later Get returns anything older. Errors are *Error.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
+	return c.get(ctx, key, opt, record.Version{})
+}
+
+// get is Get for a record that is stored under floor or a later version: see operation.read.
+func (c *Coordinator) get(ctx context.Context, key string, opt ReadOptions, floor record.Version) (
+	record.Record, error,
+) {
 	o, err := c.admit(ctx, c.reads, key)
 	if err != nil {
 		return record.Record{}, err
 	}
 	defer o.leave()
-	o.from = opt.From
+	o.from, o.underIntent = opt.From, opt.UnderIntent
 	if opt.Stale {
 		f, err := o.queryQuorum(anyValue)
 		return f.record, err
 	}
 	defer c.opt.Metrics.readTook(o.began)
-	return o.read()
+	return o.read(oneValue, floor)
 }
 
+// ballotPauses is how often a read pauses for the writer of a ballot, about 14 ms in all, before it
+// takes a ballot of its own. Without that, readers would abort every intent that they meet.
+const ballotPauses = 3
+
 // read returns the newest record of the key that a write quorum holds. If fewer replicas hold it,
-// read repair writes it back to the others first.
-func (o *operation) read() (record.Record, error) {
-	rejections := 0
-	for q := oneValue; ; q = allValues {
+// read repair writes it back to the others first. If first is versions, the value may be left out.
+//
+// A read doesn't pass an intent, nor the ballot floor: it waits for their writer, or ends by a later
+// ballot. Read repair won't do, since the replica with the intent may hold an older record.
+func (o *operation) read(first question, floor record.Version) (record.Record, error) {
+	rejections, pauses := 0, 0
+	for q := first; ; q = allValues {
 		f, err := o.queryQuorum(q)
+		early := floor.After(f.record.Version)
+		complete := f.value || !f.record.Exists()
 		switch {
 		case err != nil:
 			return record.Record{}, err
-		case f.record.Exists() && !f.value: // the newest value wasn't sent: ask for all values
-			continue
-		case f.collected || len(f.accepted) >= o.w:
+		case f.isChosen(o.w) && !early && (complete || first == versions):
 			return f.record, nil
-		case o.from == nil && o.c.lanes.has(o.key): // a ballot is in flight, which this read can share
+		case !complete: // the newest value wasn't sent: ask for all values
+			continue
+		case o.from == nil && !o.underIntent && o.c.lanes.has(o.key): // it can share a ballot in flight
 			o.contended = true
-		case !f.copied: // read repair
+		case f.pending || early:
+			if pauses++; pauses <= ballotPauses && o.pause() == again {
+				continue
+			}
+		default: // read repair
 			o.c.opt.Metrics.repairs.Inc()
 			a := o.attempt(wire.OpWriteBack, f.record)
 			a.accepted = f.accepted
@@ -75,7 +99,10 @@ func (o *operation) read() (record.Record, error) {
 			}
 		}
 		// This ends in spite of writes and half-done writes that keep a plain read from ending.
-		_, rec, err := o.changeInTurn(nil, record.Version{})
+		if !o.ceiling.IsZero() { // an earlier outcome could lack a lock that isn't above the ceiling
+			floor = o.above
+		}
+		_, rec, err := o.changeInTurn(nil, floor)
 		return rec, err
 	}
 }
@@ -97,9 +124,17 @@ type found struct {
 	record    record.Record
 	value     bool           // record includes its value
 	accepted  []string       // replicas that have accepted exactly this version, in this epoch
-	copied    bool           // others hold a copy, perhaps below a ballot of an earlier epoch
 	collected bool           // all replicas know that the key is deleted
 	ballot    record.Version // the ballot that the replicas promised
+
+	// pending says that some replica holds its record below an intent, or has only copied it and has
+	// promised a ballot that may not have seen it.
+	pending bool
+}
+
+// isChosen reports whether a read may return the record as it is.
+func (f *found) isChosen(quorum int) bool {
+	return len(f.accepted) >= quorum || f.collected && !f.pending
 }
 
 // errPreempted says that a ballot wasn't promised, and that it is time for another try.
@@ -139,28 +174,33 @@ func (o *operation) queryQuorum(q question) (found, error) {
 func (o *operation) queryOnce(q question, need int, candidates, reserve []placement.Replica) (
 	found, result,
 ) {
-	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: q == versions}
+	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: q == versions,
+		Ballot: o.ceiling}
 	first, rest := candidates[:need], candidates[need:]
 	f := found{accepted: make([]string, 0, need)}
 	if q == promise {
 		o.c.opt.Metrics.ballots.Inc()
 		first, rest = candidates, nil
 		o.closeGate()
+		o.passCeiling()
 		o.prepared = time.Now()
 		f.ballot = o.c.clock.Next(o.above)
 		req.Op, req.Ballot, req.Base = wire.OpPrepare, f.ballot, o.above
+		req.Intent, req.Locking = o.intent != nil, o.intent != nil && o.intent.Locking
 	}
 	r := o.round(req, rest, reserve)
 	defer r.end()
 	r.send(first[0], req)
 	others := req
 	if q == oneValue && need > 1 {
-		others = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true}
+		others = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true,
+			Ballot: o.ceiling}
 	}
 	for _, replica := range first[1:] {
 		r.send(replica, others)
 	}
-	preempted := 0 // replicas that have promised a later ballot, or hold something newer
+	preempted := 0  // replicas that have promised a later ballot, hold something newer, or expect it
+	outbid := false // one of them has a later ballot or record
 	for f.answers < need {
 		reply, res := r.next()
 		if res == rejected { // a higher ballot may get through without the slow replicas
@@ -171,16 +211,24 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 		}
 		switch reply.Response.Status {
 		case wire.OK: // the first replica asked, and any substitute, sends its value
-			f.add(reply.Node, &reply.Response, !others.HeadOnly || !isOne(first[1:], reply.Node))
+			f.add(reply.Node, &reply.Response, !others.HeadOnly ||
+				!req.HeadOnly && !isOne(first[1:], reply.Node))
 			resp := &reply.Response
 			o.above = record.Later(o.above, record.Later(resp.Record.Version, resp.Version))
-		case wire.Rejected:
+		case wire.Rejected, wire.BelowCeiling:
+			// The ceiling of a node that has restarted lies seconds ahead, and passing it pushes the
+			// clocks forward. So the next ballot does that only if nothing else was in the way.
+			o.barrier = record.Later(o.barrier, reply.Response.Version)
+			if outbid = outbid || reply.Response.Status == wire.Rejected; outbid {
+				o.barrier = record.Version{}
+			}
 			if preempted++; preempted > len(o.replicas)-need {
 				return f, r.missed()
 			}
 			r.hasty = true
 		}
 	}
+	o.barrier = record.Version{}
 	return f, answered
 }
 
@@ -191,19 +239,20 @@ func isOne(replicas []placement.Replica, id string) bool {
 // add counts in what a replica holds. value says whether the value came along.
 func (f *found) add(node string, resp *wire.Response, value bool) {
 	f.answers++
+	f.pending = f.pending || !resp.Accepted
 	switch c := resp.Record.Version.Compare(f.record.Version); {
 	case c < 0:
 		return
 	case c > 0:
-		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot}
+		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot, pending: f.pending}
 	}
+	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // a node with -format 4 has stored it without
 	if f.record.Version.IsZero() || value {
 		f.record, f.value = resp.Record, value
 	}
+	f.record.Lock = lock
 	f.collected = f.collected || resp.Collected
 	if resp.Accepted {
 		f.accepted = append(f.accepted, node)
-	} else {
-		f.copied = true
 	}
 }

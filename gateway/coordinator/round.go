@@ -36,7 +36,6 @@ type round struct {
 	pending int                 // replies that are still to come
 	waiting uint64              // bit i is set while a reply of o.replicas[i] is pending
 	hasty   bool                // a newer record exists, so slow replicas aren't awaited
-	ended   bool                // a replica has refused an accept since its epoch is over
 
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
 	// replica is asked again only after it has replied: there is always room.
@@ -143,7 +142,6 @@ func (r *round) next() (wire.Reply, result) {
 		}
 		r.wait = min(2*r.wait, maxWait)
 		r.timer.Reset(min(r.wait, left))
-		r.yieldTurn()
 		r.hedge()
 	}
 	return wire.Reply{}, r.missed()
@@ -175,6 +173,10 @@ func (r *round) take(reply *wire.Reply) result {
 	if resp.CaughtUp {
 		o.c.catchingUp.add(reply.Node, catchUpTime)
 	}
+	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead { // see Coordinator.Replace
+		o.ceiling = record.Version{}
+		return again
+	}
 	switch resp.Status {
 	case wire.OK:
 		o.excuse(reply.Node)
@@ -183,7 +185,7 @@ func (r *round) take(reply *wire.Reply) result {
 		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
 			return o.follow(resp.ReplicaSet)
 		}
-		r.ended = true
+	case wire.BelowCeiling: // see operation.queryOnce
 	case wire.Rejected:
 		o.contended = true
 		if !o.prepared.IsZero() {
@@ -255,16 +257,5 @@ func (r *round) missed() result {
 	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w {
 		return gaveUp
 	}
-	if len(r.failed) > 0 || r.full > 0 {
-		r.yieldTurn()
-	}
 	return r.o.pause()
-}
-
-// yieldTurn ends the turn of an accept that one replica has rejected while another one doesn't answer.
-// Such an accept may wait for that one until its deadline, and the key must go on meanwhile.
-func (r *round) yieldTurn() {
-	if r.req.Op == wire.OpAccept && (r.o.contended || r.ended) {
-		r.o.endTurn()
-	}
 }

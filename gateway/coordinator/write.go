@@ -1,13 +1,13 @@
 package coordinator
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -15,14 +15,14 @@ import (
 
 // Put stores rec under a new version, and returns that once W replicas hold the record durably.
 // rec.Value must not be changed afterwards. Errors are *Error. Without NoEffect, the write may have
-// happened, or may still happen.
+// happened, or may still happen. Put doesn't look at what is there, so it ends the key's lock.
 func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
 	defer o.leave()
-	if o.healthy() {
+	if rec.Lock = nil; o.healthy() {
 		c.opt.Metrics.fast.Inc()
 		return o.write(rec, false)
 	}
@@ -46,12 +46,14 @@ func (o *operation) healthy() bool {
 
 // write stores rec under a new version, and under a higher one if that is rejected. askedFirst:
 // since the operation began, a quorum has said which versions it holds.
-func (o *operation) write(rec record.Record, askedFirst bool) (record.Version, error) {
+func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version, err error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
 	defer o.openGate()
 	for {
 		o.closeGate()
-		rec.Version = o.c.clock.Next(o.above)
+		if rec.Version, err = o.nextVersion(); err != nil {
+			return record.Version{}, err
+		}
 		a := o.attempt(wire.OpWrite, rec)
 		a.askedFirst = askedFirst
 		res := a.run()
@@ -90,7 +92,8 @@ type attempt struct {
 	o          *operation
 	op         wire.Op
 	rec        record.Record
-	base       record.Version // newest version known when rec.Version was chosen
+	base       record.Version  // newest version known when rec.Version was chosen
+	parent     *lineage.Parent // what the ballot of an accept found
 	askedFirst bool
 	restoring  bool // clients already see this record, so storing it again is harmless
 
@@ -118,6 +121,9 @@ func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
 // run sends the record until it is certain what became of it. If the result is rejected, the
 // record has no effect and never will. It may be tried under a higher version.
 func (a *attempt) run() result {
+	if a.op == wire.OpAccept && !a.restoring && time.Now().Before(a.o.deadline) {
+		defer a.o.allowToFinish()()
+	}
 	for {
 		switch res := a.send(); {
 		case res == again:
@@ -151,13 +157,13 @@ func (a *attempt) send() result {
 		return gaveUp
 	}
 	if len(a.accepted)+len(replicas) < a.needs() {
-		if a.restoring && len(a.rejected) > 0 { // a newer record exists, and can be read instead
+		if a.overtaken() {
 			return rejected
 		}
 		return gaveUp
 	}
 	req := &wire.Request{Op: a.op, ReplicaSet: o.set, Key: o.key, Record: a.rec, Base: a.base,
-		AskedFirst: a.askedFirst}
+		Parent: a.parent, AskedFirst: a.askedFirst}
 	r := o.round(req, nil, reserve)
 	for _, replica := range replicas {
 		r.send(replica, req)
@@ -200,10 +206,15 @@ func (a *attempt) collect(r *round) result {
 			return res
 		}
 		a.count(reply)
-		r.hasty = a.restoring && len(a.rejected) > 0
+		r.hasty = a.overtaken()
 	}
 	return committed
 }
+
+// overtaken reports whether something newer is in the way, so that it is quicker to read the key
+// than to wait for slow replicas. Only a plain write waits: their answers may be all that tells
+// its outcome.
+func (a *attempt) overtaken() bool { return a.op != wire.OpWrite && len(a.rejected) > 0 }
 
 // count counts one reply.
 func (a *attempt) count(reply wire.Reply) {
@@ -237,38 +248,4 @@ func (a *attempt) noEffect() bool { return !a.stored && !a.doubtful }
 func (a *attempt) neverSeen() bool {
 	n := len(a.o.replicas)
 	return a.op == wire.OpWrite && !a.earlier && a.never >= n-majority(n)+1
-}
-
-// lookUp finds out what became of a record that some replicas may hold and too many have rejected.
-// It stores again what the key holds, under a version above the record.
-func (a *attempt) lookUp() result {
-	held, _, err := a.o.changeInTurn(nil, a.rec.Version)
-	switch {
-	case err != nil:
-		return unknown
-	case held.Known() == a.rec.Version && a.o.w >= a.needs():
-		return committed
-	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
-		// The key is known by that version with the record and without it: only its contents tell.
-		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
-			bytes.Equal(held.Value, a.rec.Value) && a.o.w >= a.needs() {
-			return committed
-		}
-	case a.rec.Version.After(held.Known()): // all replicas will reject the record from now on
-		return rejected
-	}
-	return unknown // the record may have come just before what is there now
-}
-
-// failure says honestly what is known of a record that W replicas didn't accept.
-func (a *attempt) failure(res result) *Error {
-	if a.restoring {
-		return a.o.failure(len(a.accepted), a.o.w, "hold the newest value")
-	}
-	if res != unknown && !a.doubtful {
-		return a.o.failure(len(a.accepted), a.needs(), "stored it")
-	}
-	e := a.o.failure(len(a.accepted), a.needs(), "are known to have stored it")
-	e.Err = ErrOutcomeUnknown
-	return e
 }

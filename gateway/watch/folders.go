@@ -6,6 +6,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/record"
 )
 
 // List is Key for all keys that begin with prefix.
@@ -63,6 +64,13 @@ func (w *Watcher) Cached(ctx context.Context, spec folders.Spec) (*folders.Snaps
 	return f.Read(ctx, f.Now())
 }
 
+// Current is Cached for a list that only the cache can answer. It never returns nil without an error.
+func (w *Watcher) Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
+	f := w.cache.Open(spec)
+	defer f.Close()
+	return f.Read(ctx, f.Now())
+}
+
 // withoutFeeds lets folders be cached from a Store that can only list them.
 type withoutFeeds struct{ Store }
 
@@ -78,7 +86,8 @@ func (s withoutFeeds) Scan(ctx context.Context, prefix string, opt coordinator.F
 		}
 		keys := make([]coordinator.Entry, len(listed.Keys))
 		for i, k := range listed.Keys {
-			keys[i] = coordinator.Entry{Listed: k, Stored: k.Version}
+			keys[i] = coordinator.Entry{Listed: k, Stored: k.Version,
+				Ordered: record.IsSemaphoreKey(k.Key) || k.Record != nil && k.Record.Ordered()}
 		}
 		after = listed.Next
 		if opt.Values, err = page(keys, after); err != nil || after == "" {

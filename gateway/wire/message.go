@@ -203,6 +203,9 @@ const (
 // NoType stands in lists for no type. Older nodes leave out all types there.
 const NoType = " "
 
+// NotStored is the Ballot by which a list of changes names a key that has no record at the moment.
+var NotStored = record.Version{HLC: 1}
+
 // A SlotReport is what a node holds of a slot at one moment.
 type SlotReport struct {
 	Node      string                  // the node's identity, since another node may have had its address

@@ -169,7 +169,7 @@ func (r *Replica) changes(req *wire.Request) wire.Response {
 		}
 		// A record that is gone by now, or not yet stored, has a ballot and no version. The gateway
 		// can conclude nothing from that, and reads the key.
-		named := record.Record{Key: key, Ballot: record.Version{HLC: 1}}
+		named := record.Record{Key: key, Ballot: wire.NotStored}
 		if err := replace(&named, r.withoutPassedBallot(rec), err); err != nil {
 			return unreadable(err)
 		}

@@ -71,7 +71,7 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 		rec.Ballot = own.Ballot // a write doesn't change this replica's promise
 		rec.Derived = rec.Derived || req.Op == wire.OpAccept
 		if plain {
-			rec.Derived, rec.Origin = false, record.Version{}
+			rec.Derived, rec.Origin, rec.Lock = false, record.Version{}, nil
 		}
 		b.r.accepted.forget(req.Key)
 		b.r.recent.note(req.Key, own.Version, key.Version,

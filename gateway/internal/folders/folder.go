@@ -124,7 +124,7 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 	u := newUpdate(f, last, from)
 	err := errNoRoom
 	if !f.oversized() {
-		if err = u.run(ctx); errors.Is(err, errNoRoom) {
+		if err = u.runInOrder(ctx); errors.Is(err, errNoRoom) {
 			f.giveUpCaching()
 		}
 	}

@@ -37,9 +37,10 @@ type Snapshot struct {
 	// Oversized says that the folder doesn't fit into the cache, so only its Summary is known.
 	Oversized bool
 
-	cache *Cache
-	bytes int64 // total size of Chunks
-	refs  atomic.Int32
+	cache   *Cache
+	bytes   int64  // total size of Chunks
+	ordered uint64 // sum of the hashes of the ordered records: see update.runInOrder
+	refs    atomic.Int32
 }
 
 // A Chunk is a run of keys, and the unit that a change replaces. It is immutable and never empty.
@@ -49,6 +50,7 @@ type Chunk struct {
 
 	entries []entry // one for each key
 	hash    uint32
+	ordered uint64
 	bytes   int64
 	refs    atomic.Int32 // number of snapshots that share the chunk
 }
@@ -57,6 +59,7 @@ type entry struct {
 	version, stored record.Version // see coordinator.Entry
 	hash            uint32
 	end             uint32 // offset in Chunk.Encoded
+	ordered         bool
 }
 
 const (
@@ -116,7 +119,8 @@ func (s *Snapshot) lookUp(key string) coordinator.Entry {
 		return coordinator.Entry{}
 	}
 	e := s.Chunks[n].entries[i]
-	return coordinator.Entry{Listed: coordinator.Listed{Key: key, Version: e.version}, Stored: e.stored}
+	return coordinator.Entry{Listed: coordinator.Listed{Key: key, Version: e.version}, Stored: e.stored,
+		Ordered: e.ordered}
 }
 
 // Page returns up to limit keys behind after, without their values, as Coordinator.List would.
@@ -219,6 +223,9 @@ func (s *Snapshot) pack(items []item) bool {
 			c.Encoded = append(c.Encoded, it.encoded...)
 			it.end = uint32(len(c.Encoded))
 			c.Keys[i], c.entries[i], c.hash = it.key, it.entry, c.hash+it.hash
+			if it.ordered {
+				c.ordered += uint64(it.hash) + 1
+			}
 		}
 		s.add(c)
 		items, left = items[n:], left-size
@@ -230,4 +237,5 @@ func (s *Snapshot) add(c *Chunk) {
 	c.refs.Add(1)
 	s.Chunks = append(s.Chunks, c)
 	s.Keys, s.Hash, s.bytes = s.Keys+len(c.Keys), s.Hash+c.hash, s.bytes+c.bytes
+	s.ordered += c.ordered
 }

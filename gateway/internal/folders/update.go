@@ -3,6 +3,7 @@ package folders
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -25,12 +26,15 @@ type update struct {
 	opt    coordinator.FollowOptions
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
+
+	empty    bool // no pass has been made yet, also not for an earlier snapshot
+	unlocked bool // this pass may have found a deletion that is ordered
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
 	u := &update{cache: f.cache, spec: f.spec}
 	if last == nil || last.Oversized {
-		u.next = f.cache.newSnapshot()
+		u.next, u.empty = f.cache.newSnapshot(), true
 	} else {
 		u.next, u.cursor = last.retain(), f.cursor
 	}
@@ -60,7 +64,7 @@ func (u *update) run(ctx context.Context) error {
 	var changes []coordinator.Entry
 	for _, e := range keys {
 		if old := u.next.lookUp(e.Key); old.Stored != e.Stored && !(old.Deleted() && e.Deleted()) {
-			changes = append(changes, e)
+			changes, u.unlocked = append(changes, e), u.unlocked || e.Deleted() && e.Ordered
 		}
 	}
 	return u.apply(ctx, changes)
@@ -71,13 +75,14 @@ func (u *update) run(ctx context.Context) error {
 func (u *update) scan(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
 	u.opt.Values = u.needsValues() && u.next.Keys == 0
-	after := ""
+	after, deleted := "", u.empty // a first pass can't tell since when keys have been deleted
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, upTo string) (values bool, err error) {
 			changes := u.next.diff(keys, after, upTo)
-			after = upTo
+			after, deleted = upTo, deleted || slices.ContainsFunc(changes, coordinator.Entry.Deleted)
 			return u.needsValues() && len(changes) > len(keys)/8, u.apply(ctx, changes)
 		})
+	u.unlocked = u.unlocked || deleted && u.cursor.Ordered()
 	return err
 }
 
@@ -163,7 +168,7 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 			defer u.cache.reading.Release(1)
 			rec, err := u.cache.store.Get(ctx, e.Key, coordinator.ReadOptions{From: u.opt.From})
 			*e = coordinator.Entry{Listed: coordinator.Listed{Key: e.Key, Record: &rec},
-				Stored: rec.Version}
+				Stored: rec.Version, Ordered: rec.Ordered()}
 			if rec.Exists() {
 				e.Version = rec.Known()
 			}
@@ -174,7 +179,7 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 		return 0, 0, err
 	}
 	for _, e := range read {
-		largest = max(largest, len(e.Record.Value))
+		largest, u.unlocked = max(largest, len(e.Record.Value)), u.unlocked || e.Deleted() && e.Ordered
 	}
 	return n, largest, nil
 }
@@ -189,7 +194,8 @@ func (u *update) encode(changes []coordinator.Entry) []item {
 	b := make([]byte, 0, size)
 	for i, e := range changes {
 		items[i] = item{key: e.Key,
-			entry: entry{version: e.Version, stored: e.Stored, hash: Hash(e.Key, e.Version)}}
+			entry: entry{version: e.Version, stored: e.Stored, hash: Hash(e.Key, e.Version),
+				ordered: e.Ordered}}
 		if u.spec.Format != nil && !e.Deleted() {
 			name, _ := wire.Subfolder(e.Key, u.spec.Prefix, u.spec.Separator)
 			start := len(b)

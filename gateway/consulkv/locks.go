@@ -1,0 +1,127 @@
+package consulkv
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// This file has the lock operations. The lock is part of the key's record (see record.Lock), and
+// Consul only says whether a session lives. So releasing and checking a lock need no Consul. Nodes
+// free the keys of sessions that have ended: see package repair.
+
+// lock serves ?acquire and ?release, as a transaction of one operation.
+func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, rec record.Record) error {
+	op := &consul.KVTxnOp{Verb: consul.KVUnlock, Session: q.Get("release"), Key: rec.Key,
+		Value: rec.Value, Flags: rec.Flags}
+	if q.has("acquire") {
+		op.Verb, op.Session = consul.KVLock, q.Get("acquire")
+	}
+	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires}
+	if err := s.run(ctx, t); err != nil {
+		return err
+	}
+	if len(t.failed) > 0 && !strings.HasPrefix(t.failed[0].What, refusal) {
+		return status500(httpapi.BadRequest, "raft apply failed: "+t.failed[0].What)
+	}
+	return answerJSON(w, q, http.StatusOK, strconv.AppendBool(nil, len(t.failed) == 0))
+}
+
+// refusal begins the failures for which ?acquire and ?release answer false. The others are errors.
+const refusal = "failed to "
+
+// acquire is transaction.step for a lock operation. set has the new value.
+func (t *transaction) acquire(now, set record.Record, session string) (*record.Record, string) {
+	lock, alive := t.sessions[session]
+	switch holder := now.Holder(); {
+	case now.Delayed(time.Now()):
+		return nil, fmt.Sprintf(refusal+"lock key %q due to lock delay", set.Key)
+	case session == "":
+		return nil, "missing session"
+	case !alive:
+		return nil, fmt.Sprintf("invalid session %q", session)
+	case holder == session:
+		lock.Index = now.LockIndex()
+	case holder == "":
+		lock.Index = now.LockIndex() + 1
+	default:
+		return nil, fmt.Sprintf(refusal+"lock key %q, lock is already held", set.Key)
+	}
+	set.Lock = &lock
+	return replacement(now, set), ""
+}
+
+// release is transaction.step for an unlock operation, which also stores a value.
+func release(now, set record.Record, session string) (*record.Record, string) {
+	switch {
+	case session == "":
+		return nil, "missing session"
+	case now.Holder() != session:
+		return nil, fmt.Sprintf(refusal+"unlock key %q, lock isn't held, or is held by another session",
+			set.Key)
+	}
+	set.Lock = &record.Lock{Index: now.LockIndex()}
+	return &set, ""
+}
+
+// checkSession returns why a check-session operation fails, "" if it doesn't.
+func checkSession(now record.Record, op *consul.KVTxnOp) string {
+	switch {
+	case !now.Exists():
+		return fmt.Sprintf("failed to check session, key %q doesn't exist", op.Key)
+	case now.Holder() != op.Session:
+		return fmt.Sprintf("failed session check for key %q, current session %q != %.64q", op.Key,
+			now.Holder(), op.Session)
+	}
+	return ""
+}
+
+// prepareToAcquire asks Consul for the sessions of the lock operations, and frees the key if its
+// holder has ended. If a read shows that a single operation fails, it returns refused, and no ballot
+// disturbs the holder.
+func (s *server) prepareToAcquire(ctx context.Context, t *transaction, key string) (
+	refused bool, err error,
+) {
+	t.sessions = map[string]record.Lock{}
+	asked := map[string]bool{"": true}
+	for _, op := range t.ops {
+		if id := op.KV.Session; op.KV.Verb == consul.KVLock && !asked[id] {
+			lock, alive, err := s.Sessions.Look(ctx, id)
+			if asked[id] = true; err != nil {
+				return false, sessionError(err)
+			}
+			if alive {
+				t.sessions[id] = lock
+			}
+		}
+	}
+	held, err := s.Store.Get(ctx, key, consistent)
+	if err != nil {
+		return false, err
+	}
+	holder := held.Holder()
+	if _, own := t.sessions[holder]; holder != "" && !own {
+		if _, alive, err := s.Sessions.Look(ctx, holder); err != nil {
+			return false, sessionError(err)
+		} else if !alive {
+			_, held, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
+				return held.AfterSessionEnd(holder, time.Now())
+			})
+			if err != nil {
+				return false, err
+			}
+		}
+	}
+	return len(t.ops) == 1 && t.apply(map[string]record.Record{key: held}) == nil, nil
+}
+
+// sessionError is the answer if Consul can't say whether a session lives. Nothing was written.
+func sessionError(err error) error { return status500(httpapi.NotReady, err.Error()) }

@@ -1,0 +1,45 @@
+package folders
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/wire"
+)
+
+// MaxOrdered is the number of keys up to which a list with values keeps ordered records in order.
+const MaxOrdered = 10_000
+
+const (
+	passesBeforePause = 3
+	orderTimeout      = 2 * time.Second // no further pass begins after this, once there were minPasses
+	minPasses         = 8
+)
+
+// runInOrder is run, repeated until a pass finds the ordered records as the pass before left them.
+//
+// One pass reads its keys at different moments. It may find a semaphore's .lock with a new holder, and
+// yet miss the key that this holder locked before, so that the client would evict the holder. If .lock
+// is the same in the next pass, that pass began after it was written, and has all earlier writes.
+func (u *update) runInOrder(ctx context.Context) error {
+	for pass, began := 1, time.Now(); ; pass++ {
+		before, passBegan := u.next.ordered, time.Now()
+		u.unlocked = false
+		if err := u.run(ctx); err != nil {
+			return err
+		}
+		u.empty = false
+		if !u.needsValues() || u.next.Keys > MaxOrdered || u.next.ordered == before && !u.unlocked {
+			return nil
+		}
+		if pass >= minPasses && time.Since(began) > orderTimeout {
+			return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
+				Detail: "the locks in this folder change faster than it can be listed: try again, " +
+					"or list a smaller folder"}
+		}
+		if pass >= passesBeforePause { // long enough for the ballots under way to end, and for two passes
+			u.opt.Pause = min(3*time.Since(passBegan)+time.Duration(pass)*5*time.Millisecond, wire.MaxPause)
+		}
+	}
+}
