@@ -5,9 +5,9 @@
 //	/v1/kv/locks/a             Consul, with -consul-keys locks/
 //	/v1/health/…, /ui/, …      Consul
 //
-// It is not for remote clients. An agent's API can register services and run checks, so the proxy
-// serves only local requests: see httpapi.FromLoopback. It forwards the client's ACL token, never
-// the gateway's.
+// An agent's API can register services and run checks, so the proxy serves only local requests (see
+// httpapi.FromLoopback), except for the sessions that remote clients need for locks (see remote.go).
+// It forwards the client's ACL token, never the gateway's.
 //
 // Start reading at Proxy.ServeHTTP. routes.go decides which paths are forwarded.
 package consulproxy
@@ -31,8 +31,8 @@ import (
 )
 
 const (
-	// maxRequests bounds concurrent requests. An agent accepts 200 connections from one address, and
-	// other programs on this machine need some.
+	// maxRequests bounds the concurrent requests of local clients. An agent accepts 200 connections
+	// from one address, and remote clients and other programs on this machine need some.
 	maxRequests = 128
 	// maxWait bounds the wait for a response. Consul answers a blocking query after at most 10
 	// minutes, plus a sixteenth of that as jitter.
@@ -46,6 +46,9 @@ type Proxy struct {
 	limit    *limits.Limit // reports when inflight is full
 	maxBody  int64
 	reverse  httputil.ReverseProxy
+
+	queries, calls        chan struct{} // like inflight: see maxRemoteQueries and maxSessionCalls
+	queryLimit, callLimit *limits.Limit
 }
 
 // New returns a proxy to an agent. Bodies of requests may have up to maxBody bytes.
@@ -63,20 +66,27 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	if strings.HasPrefix(config.Address, "/") { // a unix socket, for which any host name will do
 		agent.Host = "localhost"
 	}
-	p := &Proxy{agent: address, inflight: make(chan struct{}, maxRequests), maxBody: maxBody}
+	p := &Proxy{agent: address, inflight: make(chan struct{}, maxRequests), maxBody: maxBody,
+		queries: make(chan struct{}, maxRemoteQueries), calls: make(chan struct{}, maxSessionCalls)}
 	p.reverse = httputil.ReverseProxy{
-		Transport:    transport,
-		Rewrite:      func(r *httputil.ProxyRequest) { rewrite(r, agent) },
-		ErrorHandler: p.handleError,
-		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		Transport:      transport,
+		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },
+		ModifyResponse: keepNodeName,
+		ErrorHandler:   p.handleError,
+		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	return p, nil
 }
 
-// DeclareLimits adds the proxy's limit to set. Call it before the proxy serves.
+// DeclareLimits adds the proxy's limits to set. Call it before the proxy serves.
 func (p *Proxy) DeclareLimits(set *limits.Set) {
 	p.limit = set.Declare("consul_requests", maxRequests, "requests passed on to Consul",
 		"have clients ask a Consul agent for everything but keys")
+	p.queryLimit = set.Declare("session_queries", maxRemoteQueries,
+		"lists of sessions and blocking queries on them from remote clients",
+		"have clients ask a Consul agent for them, or add a gateway")
+	p.callLimit = set.Declare("session_calls", maxSessionCalls,
+		"other requests about sessions from remote clients", "check Consul's latency, or add a gateway")
 }
 
 // rewrite directs a request to the agent. An agent that gets no ACL token uses its own default
@@ -87,9 +97,13 @@ func rewrite(r *httputil.ProxyRequest, agent *url.URL) {
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // even if invalid: Consul reports that
 	r.Out.Header.Set("X-Consul-Token", cmp.Or(httpapi.HeaderToken(r.Out.Header), "anonymous"))
 	r.Out.Header.Del("Expect") // the gateway itself sends 100 Continue
+	if isAdmittedRemote(r.In) && r.In.URL.Path == selfPath {
+		r.Out.Header.Del("Accept-Encoding") // keepNodeName has to read the response
+	}
 }
 
-// ServeHTTP forwards a local request, and streams the response.
+// ServeHTTP forwards a local request, or a remote one that Mount has admitted, and
+// streams the response.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if httpapi.CleanPath(r.URL.Path) == "/v1/snapshot" { // a snapshot would be mistaken for a backup
 		refuse(w, r, http.StatusNotImplemented, "a snapshot of Consul has none of ringkv's keys: "+
@@ -97,20 +111,26 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"snapshot of Consul itself, set CONSUL_HTTP_ADDR to its agent: here that is "+p.agent)
 		return
 	}
-	if !httpapi.FromLoopback(r) {
-		refuse(w, r, http.StatusForbidden, "only programs on the gateway's own machine may "+
-			"use Consul through it, and not through a proxy: ask a Consul agent instead")
+	if isAdmittedRemote(r) {
+		if err := bufferBody(w, r); errors.As(err, new(*http.MaxBytesError)) {
+			p.handleError(w, r, err)
+			return
+		} else if err != nil {
+			refuse(w, r, http.StatusBadRequest, "the request's body can't be read: "+err.Error())
+			return
+		}
+	} else if !httpapi.FromLoopback(r) {
+		refuse(w, r, http.StatusForbidden, "except for sessions, only programs on the gateway's own "+
+			"machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
 		return
 	}
-	select {
-	case p.inflight <- struct{}{}:
-		defer func() { <-p.inflight }()
-	default:
-		p.limit.Reached()
+	places := p.takePlace(r)
+	if places == nil {
 		refuse(w, r, http.StatusInternalServerError,
 			"too many requests to Consul are under way here: try again, or ask a Consul agent")
 		return
 	}
+	defer func() { <-places }()
 	if r.Body != nil {
 		r.Body = http.MaxBytesReader(w, r.Body, p.maxBody)
 	}
@@ -124,6 +144,33 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, r, http.StatusInternalServerError,
 			"too many clients wait for changes here: try again, or ask a Consul agent")
 	}
+}
+
+// takePlace returns the semaphore of which it has taken a place for r, nil if there was none.
+func (p *Proxy) takePlace(r *http.Request) chan struct{} {
+	places, limit := p.inflight, p.limit
+	remote, short := isAdmittedRemote(r), isForLocks(r) && isShortCall(r)
+	if remote && short {
+		places, limit = p.calls, p.callLimit
+	} else if remote {
+		places, limit = p.queries, p.queryLimit
+	}
+	select {
+	case places <- struct{}{}:
+		return places
+	default:
+	}
+	if short { // also of a local client, whose places may all be held by blocking queries
+		ctx, cancel := context.WithTimeout(r.Context(), callWait)
+		defer cancel()
+		select {
+		case p.calls <- struct{}{}:
+			return p.calls
+		case <-ctx.Done():
+		}
+	}
+	limit.Reached()
+	return nil
 }
 
 // handleError responds when Consul didn't. It uses status 500, the only one on which Consul's

@@ -124,7 +124,7 @@ func TestRefusals(t *testing.T) {
 	}
 	want("a PUT", send(h, "PUT /v1/x", strings.Repeat("v", maxBody)), 200, "")
 	want("a large PUT", send(h, "PUT /v1/x", strings.Repeat("v", maxBody+1)), 413, "too large")
-	r := httptest.NewRequest("GET", "/v1/agent/self", nil)
+	r := httptest.NewRequest("GET", "/v1/agent/members", nil)
 	r.RemoteAddr = "10.0.0.7:1234"
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
@@ -197,9 +197,9 @@ func TestTimeForAnswersBeginsWithThem(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.reverse.Transport = roundTrip(func(*http.Request) (*http.Response, error) {
+		p.reverse.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
 			time.Sleep(10 * time.Minute)
-			return &http.Response{StatusCode: 200, Body: http.NoBody}, nil
+			return &http.Response{StatusCode: 200, Body: http.NoBody, Request: r}, nil
 		})
 		r := httptest.NewRequestWithContext(t.Context(), "GET",
 			"/v1/catalog/nodes?index=7&wait=10m", nil)

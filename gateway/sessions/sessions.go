@@ -42,13 +42,13 @@ var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add
 
 // A Consul looks up sessions with the program's own token. It is safe for concurrent use.
 type Consul struct {
-	api     *api.Session
+	client  *api.Client
 	lookups chan struct{} // semaphore with one element per lookup in flight
 }
 
 // New returns the sessions of the agent that client talks to.
 func New(client *api.Client) *Consul {
-	return &Consul{api: client.Session(), lookups: make(chan struct{}, maxLookups)}
+	return &Consul{client: client, lookups: make(chan struct{}, maxLookups)}
 }
 
 // Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session
@@ -82,7 +82,8 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%d earlier lookups are still unanswered: %w", maxLookups, ctx.Err())
 	}
-	session, meta, err := c.api.Info(id, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	query := &api.QueryOptions{RequireConsistent: true}
+	session, meta, err := c.client.Session().Info(id, query.WithContext(ctx))
 	switch {
 	case err != nil || session != nil:
 		return session, err
@@ -92,11 +93,20 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	// Consul doesn't tell the anonymous token that it has filtered a result. A renewal checks for the
 	// session before it checks the token. It can't keep an abandoned session alive: a token that may
 	// renew may also read, so it gets here only if the session or the right has just appeared.
-	session, _, err = c.api.Renew(id, new(api.WriteOptions).WithContext(ctx))
-	if status := (api.StatusError{}); errors.As(err, &status) && status.Code == http.StatusForbidden {
+	var renewed []*api.SessionEntry // Session.Renew would return the status only as text
+	_, err = c.client.Raw().Write("/v1/session/renew/"+id, nil, &renewed,
+		new(api.WriteOptions).WithContext(ctx))
+	switch status := (api.StatusError{}); {
+	case errors.As(err, &status) && status.Code == http.StatusNotFound:
+		return nil, nil
+	case status.Code == http.StatusForbidden:
 		return nil, ErrHidden
+	case err != nil:
+		return nil, err
+	case len(renewed) == 0 || renewed[0] == nil:
+		return nil, errors.New("the response to a renewal has no session")
 	}
-	return session, err
+	return renewed[0], nil
 }
 
 // List returns the IDs of the sessions that the token may read, and the list's index. With an index
@@ -104,7 +114,8 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 func (c *Consul) List(ctx context.Context, index uint64) (ids []string, next uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listWait+listWait/16+lookupTimeout) // Consul adds jitter
 	defer cancel()
-	all, meta, err := c.api.List((&api.QueryOptions{WaitIndex: index, WaitTime: listWait}).WithContext(ctx))
+	query := &api.QueryOptions{WaitIndex: index, WaitTime: listWait}
+	all, meta, err := c.client.Session().List(query.WithContext(ctx))
 	if err != nil {
 		return nil, 0, fmt.Errorf("ask Consul for the list of sessions: %w", err)
 	}

@@ -129,7 +129,7 @@ func instance(id string, edit ...func(*api.ServiceEntry)) *api.ServiceEntry {
 
 func TestConsulQueryReadsEntries(t *testing.T) {
 	whole := placement.Member{Member: hashring.Member{ID: "n1", Weight: 4, Zone: "z"}, Addr: "10.0.0.2:5000",
-		Disk: "d-n1", Replicas: 3}
+		Disk: "d-n1", Replicas: 3, Wire: 3}
 	with := func(f func(*placement.Member)) placement.Member { m := whole; f(&m); return m }
 	failing := with(func(m *placement.Member) { m.Failing = true })
 	type edit = func(*api.ServiceEntry)
@@ -160,6 +160,8 @@ func TestConsulQueryReadsEntries(t *testing.T) {
 				CheckID: "_service_maintenance:ringkv-node-n1", Status: api.HealthCritical,
 			})
 		}, Entry{Member: failing, Created: 3}, ""},
+		{"a wire version", meta("wire", "4"),
+			Entry{Member: with(func(m *placement.Member) { m.Wire = 4 }), Created: 3}, ""},
 		{"no id", meta("node_id", ""), Entry{}, "node_id is missing"},
 		{"id with a space", meta("node_id", "n 1"), Entry{}, "can't be shown"},
 		{"id with a control character", meta("node_id", "n\x1b[2J"), Entry{}, "can't be shown"},

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"ringkv/hashring"
+	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
 )
 
@@ -95,5 +98,28 @@ func TestAskingManyIsBounded(t *testing.T) {
 		if err == nil || err.Error() != all[i].ID {
 			t.Fatalf("answer %d is of %v", i, err)
 		}
+	}
+}
+
+func TestNodesOfAListNameTheirWireVersion(t *testing.T) {
+	for header, want := range map[string]int{"": 3, "4": 4} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(WireHeader, header)
+		}))
+		s, err := FromList([]string{node.Listener.Addr().String()},
+			Options{Replicas: 1, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		running.Go(func() { _ = s.Run(ctx) }) // it returns nil
+		consultest.Await(t, "the node passes", func() bool { return len(passing(s.View())) == 1 })
+		if got := s.View().Nodes()[0].Wire; got != want {
+			t.Errorf("with the header %q, the node speaks %d, want %d", header, got, want)
+		}
+		cancel()
+		running.Wait()
+		node.Close()
 	}
 }

@@ -1,0 +1,101 @@
+package consulproxy
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"ringkv/gateway/httpapi"
+)
+
+// This file has what remote clients may ask of Consul: what locks need, and nothing else.
+
+const (
+	sessionPath = "/v1/session/"
+	selfPath    = "/v1/agent/self"
+
+	// Remote clients have places of their own, so that they can't crowd out local ones. Those for
+	// blocking queries and lists, which a client can hold for long, are apart from those for short
+	// calls, so that they can't keep a session from being renewed.
+	maxRemoteQueries = 16
+	maxSessionCalls  = 16
+	// callWait is how long a short call waits for a place. Consul's lock client gives up if it can't
+	// create its session at the first attempt.
+	callWait = 5 * time.Second
+	// maxRemoteBody bounds a remote request's body, which is read before the request takes a place.
+	maxRemoteBody = 16 << 10
+	// maxSelf bounds the agent's description of itself.
+	maxSelf = 4 << 20
+)
+
+// remoteKey marks the context of a remote request that admitRemote has let in.
+type remoteKey struct{}
+
+func isAdmittedRemote(r *http.Request) bool { return r.Context().Value(remoteKey{}) != nil }
+
+// isForLocks reports whether a request is one that remote clients may send. Its path must be clean
+// and free of escapes, so that no agent can take it for another one.
+func isForLocks(r *http.Request) bool {
+	path := r.URL.EscapedPath()
+	return !strings.Contains(path, "%") && path == httpapi.CleanPath(path) &&
+		(strings.HasPrefix(path, sessionPath) || path == selfPath && r.Method == http.MethodGet)
+}
+
+// isShortCall reports whether a request for locks gets a small response without waiting.
+func isShortCall(r *http.Request) bool {
+	return !r.URL.Query().Has("index") && !strings.HasPrefix(r.URL.Path, sessionPath+"list") &&
+		!strings.HasPrefix(r.URL.Path, sessionPath+"node")
+}
+
+// admitRemote authenticates a remote client as for keys, and then has consul serve it. What the
+// client's token may do with sessions is for Consul to say.
+func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWriter,
+	r *http.Request) error {
+	client, err := router.Client(r)
+	if err == nil && !client.Free() {
+		err = client.Valid(r.Context())
+	}
+	if err != nil {
+		problem := httpapi.ProblemOf(err)
+		// Consul's clients retry on 500, and not on 503.
+		refuse(w, r, min(problem.Outcome.Status, http.StatusInternalServerError), problem.Detail)
+		return problem.Outcome
+	}
+	consul.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), remoteKey{}, true)))
+	return nil
+}
+
+// bufferBody reads a request's body into memory, so that a slow sender holds no place.
+func bufferBody(w http.ResponseWriter, r *http.Request) error {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRemoteBody))
+	if err == nil {
+		r.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	return err
+}
+
+// keepNodeName cuts the agent's description of itself down to Config.NodeName for remote clients.
+// The rest is the agent's configuration.
+func keepNodeName(resp *http.Response) error {
+	if !isAdmittedRemote(resp.Request) || !strings.HasSuffix(resp.Request.URL.Path, selfPath) ||
+		resp.StatusCode != http.StatusOK {
+		return nil
+	}
+	var self struct{ Config struct{ NodeName string } }
+	err := json.NewDecoder(io.LimitReader(resp.Body, maxSelf)).Decode(&self)
+	if err = errors.Join(err, resp.Body.Close()); err != nil {
+		return fmt.Errorf("read its response to %s: %w", selfPath, err)
+	}
+	body, err := json.Marshal(self)
+	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	resp.Header = http.Header{"Content-Type": {"application/json"},
+		"Content-Length": {strconv.Itoa(len(body))}}
+	return err
+}

@@ -1,0 +1,118 @@
+package consulproxy
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/access/accesstest"
+)
+
+// sendRemote is send for a client behind a proxy, which counts as remote.
+func sendRemote(h http.Handler, line, body string, header ...string) *httptest.ResponseRecorder {
+	return send(h, line, body, append(header, "X-Forwarded-For", "10.0.0.7")...)
+}
+
+func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
+	const self = `{"Config":{"NodeName":"n1","Datacenter":"dc1"},"DebugConfig":{}}`
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		switch token := r.Header.Get("X-Consul-Token"); {
+		case r.URL.Path != selfPath:
+			_, _ = io.WriteString(w, "forwarded "+token+" "+string(body))
+		case token == "anonymous":
+			http.Error(w, "Permission denied", http.StatusForbidden)
+		case r.Header.Get("Accept-Encoding") != "":
+			_, _ = io.WriteString(w, "compressed")
+		default:
+			_, _ = io.WriteString(w, self)
+		}
+	}))
+	defer agent.Close()
+	h := through(t, agent.URL)
+	for _, tt := range []struct {
+		line, token, body string
+		code              int
+		text              string
+	}{
+		{"PUT /v1/session/create", "app", "{}", 200, "forwarded app {}"},
+		{"PUT /v1/session/renew/a", "", "", 200, "forwarded anonymous"},
+		{"GET /v1/session/list?index=1", "app", "", 200, "forwarded app"},
+		{"PUT /v1/session/create", "app", strings.Repeat("x", maxRemoteBody+1), 413, "too large"},
+		{"GET /v1/agent/self", "app", "", 200, `{"Config":{"NodeName":"n1"}}`},
+		{"GET /v1/agent/self", "", "", 403, "Permission denied"},
+		{"PUT /v1/agent/self", "app", "", 403, "own machine"},
+		{"GET /v1/agent/self/", "app", "", 403, "own machine"},
+		{"GET /v1/agent/%73elf", "app", "", 403, "own machine"},
+		{"GET /v1/agent/members", "app", "", 403, "own machine"},
+		{"GET /v1/sessions", "app", "", 403, "own machine"},
+		{"GET /v1/session/%2e%2e/agent/members", "app", "", 403, "own machine"},
+		{"GET /v1/session/..%2Fagent/members", "app", "", 403, "own machine"},
+		{"GET /v1/session/../agent/members", "app", "", 307, ""},
+		{"GET /ui/", "app", "", 403, "own machine"},
+	} {
+		w := sendRemote(h, tt.line, tt.body, "X-Consul-Token", tt.token, "Accept-Encoding", "gzip")
+		if w.Code != tt.code || !strings.Contains(w.Body.String(), tt.text) {
+			t.Errorf("%s = %d %.100q, want %d %q", tt.line, w.Code, w.Body, tt.code, tt.text)
+		}
+	}
+	if w := send(h, "GET /v1/agent/self", "", "X-Consul-Token", "app"); w.Body.String() != self {
+		t.Errorf("a local client gets %q of the agent, want all", w.Body)
+	}
+
+	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"app": {}}))
+	for token, want := range map[string]int{"app": 200, "unknown": 403} {
+		if w := sendRemote(h, "PUT /v1/session/create", "", "X-Consul-Token", token); w.Code != want {
+			t.Errorf("with -trust none, the token %q gets %d %q, want %d", token, w.Code, w.Body, want)
+		}
+	}
+	h.Access = accesstest.Start(t, "loopback", nil)
+	if w := sendRemote(h, "PUT /v1/session/create", ""); w.Code != 403 {
+		t.Errorf("a client that may not use keys gets %d %q, want 403", w.Code, w.Body)
+	}
+}
+
+func TestBlockingQueriesCrowdOutNobodyElse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := New(consul.DefaultConfig(), maxBody, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed := make(chan struct{})
+		p.reverse.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Has("index") {
+				<-changed
+			}
+			return &http.Response{StatusCode: 200, Body: http.NoBody, Request: r}, nil
+		})
+		h := mounted(p)
+		var clients sync.WaitGroup
+		want := func(what string, w *httptest.ResponseRecorder, code int) {
+			t.Helper()
+			if w.Code != code {
+				t.Errorf("%s = %d %q, want %d", what, w.Code, w.Body, code)
+			}
+		}
+		for range 2 * maxRequests {
+			clients.Go(func() { sendRemote(h, "GET /v1/session/info/a?index=1", "") })
+		}
+		synctest.Wait()
+		want("one more remote query", sendRemote(h, "GET /v1/session/list", ""), 500)
+		want("a remote renewal", sendRemote(h, "PUT /v1/session/renew/a", ""), 200)
+		want("a local request", send(h, "GET /v1/catalog/nodes", ""), 200)
+		for range maxRequests {
+			clients.Go(func() { send(h, "GET /v1/catalog/nodes?index=1", "") })
+		}
+		synctest.Wait()
+		want("a local renewal", send(h, "PUT /v1/session/renew/a", ""), 200)
+		close(changed)
+		clients.Wait()
+	})
+}

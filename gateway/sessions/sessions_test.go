@@ -1,0 +1,136 @@
+package sessions
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring/membership/consultest"
+)
+
+const someID = "c41fefd8-6186-0bf9-86f1-2ac2e65f5085"
+
+// A fakeAgent answers each request with a status and a body.
+type fakeAgent func(*http.Request) (int, string)
+
+func (f fakeAgent) RoundTrip(r *http.Request) (*http.Response, error) {
+	status, body := f(r)
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body)),
+		Header: http.Header{"X-Consul-Index": {"1"}, "X-Consul-Lastcontact": {"0"}}}, nil
+}
+
+func (f fakeAgent) sessions(t *testing.T) *Consul {
+	t.Helper()
+	client, err := api.NewClient(&api.Config{Address: "localhost:1", HttpClient: &http.Client{Transport: f}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(client)
+}
+
+func TestOnlyTwoAnswersTogetherEndASession(t *testing.T) {
+	for _, tt := range []struct {
+		info, renew   int
+		alive, failed bool
+	}{
+		{200, 404, false, false},
+		{200, 200, true, false},
+		{200, 403, false, true},
+		{200, 500, false, true},
+		{500, 404, false, true},
+		{404, 404, false, true},
+	} {
+		_, alive, err := fakeAgent(func(r *http.Request) (int, string) {
+			if r.Method == http.MethodPut {
+				return tt.renew, `[{"ID":"` + someID + `"}]`
+			}
+			if !r.URL.Query().Has("consistent") {
+				t.Errorf("%s isn't a consistent read", r.URL)
+			}
+			return tt.info, "[]"
+		}).sessions(t).Look(t.Context(), someID)
+		if alive != tt.alive || (err != nil) != tt.failed {
+			t.Errorf("%+v: Look = %v, %v", tt, alive, err)
+		}
+	}
+}
+
+func TestMalformedIDsNeverReachConsul(t *testing.T) {
+	c := fakeAgent(func(r *http.Request) (int, string) {
+		t.Errorf("Consul is asked for %s", r.URL)
+		return 500, ""
+	}).sessions(t)
+	for _, id := range []string{"bad", "../list", someID + "0", "x" + someID[1:], someID[:35] + "-"} {
+		want := `raft apply failed: invalid session "` + id + `"`
+		if _, _, err := c.Look(t.Context(), id); err == nil || err.Error() != want {
+			t.Errorf("Look(%q) = %v, want %s", id, err, want)
+		}
+	}
+}
+
+func TestLookupsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int32
+		c := fakeAgent(func(r *http.Request) (int, string) {
+			asked.Add(1)
+			<-r.Context().Done()
+			return 200, "[]"
+		}).sessions(t)
+		var clients sync.WaitGroup
+		for range 3 * maxLookups {
+			clients.Go(func() {
+				if _, _, err := c.Look(t.Context(), someID); err == nil {
+					t.Error("a Consul that hangs has ended a session")
+				}
+			})
+		}
+		if synctest.Wait(); asked.Load() != maxLookups {
+			t.Errorf("%d requests at once, want %d", asked.Load(), maxLookups)
+		}
+		clients.Wait()
+	})
+}
+
+func TestRealConsulWithACLs(t *testing.T) {
+	agent := consultest.StartACL(t)
+	create := func(entry *api.SessionEntry) string {
+		id, _, err := agent.Client.Session().CreateNoChecks(entry, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	living := strings.ToUpper(create(&api.SessionEntry{Behavior: "delete", LockDelay: time.Hour}))
+	ended := create(nil)
+	if _, err := agent.Client.Session().Destroy(ended, nil); err != nil {
+		t.Fatal(err)
+	}
+	reader := New(agent.NewClient(agent.Grant(`session_prefix "" { policy = "read" }`).SecretID))
+	want := record.Lock{Session: living, Delete: true, Delay: time.Minute}
+	if lock, alive, err := reader.Look(t.Context(), living); lock != want || !alive || err != nil {
+		t.Errorf("a living session: %+v, %v, %v, want %+v", lock, alive, err, want)
+	}
+	if _, alive, err := reader.Look(t.Context(), ended); alive || err != nil {
+		t.Errorf("an ended session: %v, %v", alive, err)
+	}
+	if ids, _, err := reader.List(t.Context(), 0); len(ids) != 1 || err != nil {
+		t.Errorf("List = %q, %v, want the living session", ids, err)
+	}
+	for _, token := range []string{"", agent.Grant(`node_prefix "" { policy = "read" }`).SecretID} {
+		if _, _, err := New(agent.NewClient(token)).Look(t.Context(), living); !errors.Is(err, ErrHidden) {
+			t.Errorf("with the token %q, which may not read sessions: %v, want ErrHidden", token, err)
+		}
+	}
+}
