@@ -83,9 +83,10 @@ func decodeKV(object strictjson.Value, kv *consul.KVTxnOp) error {
 			return v.Uint(&kv.Flags)
 		case "Index":
 			return v.Uint(&kv.Index)
+		case "Session":
+			return v.String(&kv.Session)
 		}
-		// Session, Namespace and Partition are only type-checked: session verbs are refused later, and
-		// the other two belong to Consul Enterprise.
+		// Namespace and Partition are only type-checked: they belong to Consul Enterprise.
 		return v.Want('"')
 	})
 }

@@ -152,7 +152,7 @@ func FuzzOperations(f *testing.F) {
 				continue
 			}
 			if op.KV != nil {
-				op.KV.Session, op.KV.Namespace, op.KV.Partition = "", "", ""
+				op.KV.Namespace, op.KV.Partition = "", ""
 			}
 			want = append(want, &consul.TxnOp{KV: op.KV})
 		}
