@@ -14,7 +14,7 @@ import (
 // An event is a line of /log/.
 type event struct {
 	Key     string
-	Change  string // put, delete or expire
+	Change  string // put, lock, unlock, delete or expire
 	Size    int64
 	Version record.Version
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
@@ -30,7 +30,8 @@ type event struct {
 	Expired bool // the value's TTL has run out
 }
 
-func (e event) put() bool { return e.Change == "put" }
+// put reports whether the event stored a value, as a change of the key's lock does, too.
+func (e event) put() bool { return e.Change == "put" || e.Change == "lock" || e.Change == "unlock" }
 
 // log requests the events of a key, or of all keys in a folder. If since is zero, it requests the
 // whole retained history.

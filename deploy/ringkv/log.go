@@ -19,7 +19,8 @@ var logCommand = command{
 
 A folder ends in a slash. Without KEY, all keys are shown. Each line has the time,
 the kind of change, the size, the key and the beginning of the value. Lines are
-grouped by key, oldest first: pipe them through sort for chronological order.`,
+grouped by key, oldest first: pipe them through sort for chronological order.
+The change is lock or unlock if a write gave the key a new holder, or freed it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
 		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+

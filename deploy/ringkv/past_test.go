@@ -113,7 +113,7 @@ func (p *past) serve(w http.ResponseWriter, r *http.Request) {
 				line := map[string]any{"key": x.key, "time": x.version.Moment(),
 					"change": cmp.Or(x.change, "put"), "size": len(x.value), "version": x.version}
 				most, _ := strconv.Atoi(r.URL.Query().Get("values"))
-				if x.change == "" && len(x.value) <= most {
+				if (x.change == "" || strings.HasSuffix(x.change, "lock")) && len(x.value) <= most {
 					line["type"], line["expires"], line["known"] = x.kind, x.ends, x.known
 					line["flags"] = x.flags
 					if line["value"] = x.value; !utf8.ValidString(x.value) {
@@ -256,6 +256,13 @@ func TestMoments(t *testing.T) {
 	}
 }
 
+// anElection changes the lock of a key, and not its value.
+var anElection = []write{
+	{key: "leader", version: ago(70), value: "a"},
+	{key: "leader", version: ago(6), value: "a", change: "lock"},
+	{key: "leader", version: ago(5), value: "a", change: "unlock"},
+}
+
 func TestLogAndDiff(t *testing.T) {
 	inUTC(t)
 	config := strings.Repeat("server_name example.com;\n", 4000) // which takes two pieces
@@ -304,6 +311,10 @@ func TestLogAndDiff(t *testing.T) {
 			{key: "f", version: ago(5), value: "1", flags: 7}},
 			"2000-01-01T10:50:00.0000000Z	put	1	f	\"1\"\n" +
 				"2000-01-01T11:55:00.0000000Z	put	1	f	\"1\" (flags 7)\n"},
+		{"locks, in the log", logCommand, "-since 1h leader", anElection,
+			"2000-01-01T11:54:00.0000000Z	lock	1	leader	\"a\"\n" +
+				"2000-01-01T11:55:00.0000000Z	unlock	1	leader	\"a\"\n"},
+		{"only the lock has changed", diffCommand, "leader", anElection, ""},
 		{"bytes", diffCommand, "-since 1h b", []write{{key: "b", version: ago(70), value: ""},
 			{key: "b", version: ago(5), value: "\xff\x00"}},
 			"2000-01-01T11:55:00.0000000Z	b	\"\"	2 B \"\\xff\\x00\"\n"},
@@ -388,8 +399,10 @@ func TestUndo(t *testing.T) {
 		{name: "a value that was stored again", key: "twice",
 			want: "twice	put back	changed 11:30:00	\"1\", is \"2\" now\n1 of 1 key changed\n"},
 		{name: "nothing to do", key: "app/still"},
+		{name: "only the lock has changed", key: "leader"},
 	} {
 		p := aDay()
+		p.writes = append(p.writes, anElection...)
 		p.before, p.after = tt.before, tt.after
 		out, err := undoAll(t, p, tt.key, func() error {
 			if tt.change != nil {

@@ -108,7 +108,7 @@ func (f *fake) PutIf(_ context.Context, rec record.Record, holds coordinator.Con
 	}
 	v = record.At(time.Now())
 	f.lines = append(f.lines, past.Line{Key: rec.Key, Version: v, Deleted: rec.Deleted,
-		Expires: rec.Expires, Type: []byte(rec.Type), Flags: rec.Flags, Value: rec.Value})
+		Expires: rec.Expires, Type: []byte(rec.Type), Flags: rec.Flags, Value: rec.Value, Lock: rec.Lock})
 	return v, nil
 }
 

@@ -147,7 +147,7 @@ func (s *server) query(ctx context.Context, q past.Query) ([]past.Line, *past.Pl
 
 // sizeOf returns about how many bytes of memory lines take.
 func sizeOf(lines []past.Line) (bytes int) {
-	const lineBytes = 160 // size of the past.Line struct
+	const lineBytes = 168 // size of the past.Line struct
 	for i := range lines {
 		bytes += lineBytes + len(lines[i].Key) + len(lines[i].Value)
 	}
@@ -188,7 +188,7 @@ func (s *server) forEachPage(ctx context.Context, q past.Query, do func([]past.L
 
 func recordOf(l past.Line) record.Record {
 	return record.Record{Key: l.Key, Version: l.Version, Origin: l.Origin, Deleted: l.Deleted,
-		Expires: l.Expires, Type: string(l.Type), Flags: l.Flags, Value: l.Value}
+		Expires: l.Expires, Type: string(l.Type), Flags: l.Flags, Value: l.Value, Lock: l.Lock}
 }
 
 // clientError translates an error of a Source for clients. Its outcome is never unknown, since a

@@ -170,7 +170,8 @@ func keysOf(lines []past.Line) []string {
 	return keys
 }
 
-// A changeLog turns lines, which arrive in order, into log entries: put, delete and expire.
+// A changeLog turns lines, which arrive in order, into log entries: put, delete and expire. A put
+// is called lock if it gives the key a new holder, and unlock if it leaves the key without its holder.
 type changeLog struct {
 	past.Query
 	before past.Line // the previous line, without its value
@@ -202,11 +203,23 @@ func (c *changeLog) next(l past.Line) string {
 	case recordOf(l).Known() == recordOf(before).Known(), l.Deleted && before.Deleted:
 		return ""
 	case !l.Deleted:
-		return "put"
+		return c.kindOfWrite(before, l)
 	case before.Expires != 0 && before.Expires <= l.Version.Time().Unix():
 		return "expire"
 	}
 	return "delete"
+}
+
+// kindOfWrite returns the kind of change for a line with a value. What came before the key's line at
+// From is unknown, so that one is a put even if it has a holder.
+func (c *changeLog) kindOfWrite(before, l past.Line) string {
+	switch holder := recordOf(l).Holder(); {
+	case holder == recordOf(before).Holder(), !l.Version.After(c.From):
+		return "put"
+	case holder == "":
+		return "unlock"
+	}
+	return "lock"
 }
 
 // appendLine appends one log entry. Its version is the one from which /at/ shows the change. For a
@@ -225,6 +238,9 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 		b = append(b, '"')
 	}
 	b = append(v.AppendText(append(b, `,"version":"`...)), '"')
+	if holder := recordOf(l).Holder(); holder != "" {
+		b = httpapi.AppendString(append(b, `,"session":`...), holder)
+	}
 	if !l.Deleted && !l.Damaged && c.Values && l.Size <= c.Largest {
 		b = appendValue(b, l, v)
 	}

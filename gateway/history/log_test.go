@@ -97,7 +97,8 @@ func summary(t *testing.T, body []byte) string {
 			Size        *int
 			Version     record.Version
 		}
-		if err := json.Unmarshal(line, &l); err != nil || (l.Size != nil) != (l.Change == "put") {
+		if err := json.Unmarshal(line, &l); err != nil ||
+			(l.Size == nil) != (l.Change == "delete" || l.Change == "expire") {
 			t.Fatalf("%s: %v", line, err)
 		}
 		lines = append(lines, fmt.Sprint(l.Key, " ", l.Change, " ", l.Version.Time().Sub(noon).Minutes()))

@@ -16,7 +16,8 @@ func (s *server) mountUndo() {
 	s.router.Keys(undoPath).Handle(http.MethodPost, undoPath, httpapi.Keyed(undoPath, s.undo))
 }
 
-// undo restores the value that a key had at a point in time, with one conditional write.
+// undo restores the value that a key had at a point in time, with one conditional write. The write
+// names no lock, so the Store treats the present one as for any other write, and no old one returns.
 func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error {
 	holds, err := httpapi.Precondition(r)
 	if err != nil {

@@ -34,6 +34,7 @@ func TestPast(t *testing.T) {
 		"a value is restored":       restoresValue,
 		"a restore conflicts":       restoreConflicts,
 		"a deleted key is restored": restoresDeletedKey,
+		"locks are shown":           seesLocks,
 		"only the end has changed":  seesTheEnd,
 		"unsaved input is kept":     keepsText,
 		"flags aren't lost":         keepsFlags,
@@ -105,6 +106,18 @@ func restoresDeletedKey(u *user) {
 	u.click("details[open] .save")
 	u.await(`all('#value pre').join().includes('5432') && all('#folder li').join() === 'x,y'`)
 	u.holds("app/x", old)
+}
+
+func seesLocks(u *user) {
+	u.put("app/x", old)
+	u.put("app/x", faulty)
+	u.mu.Lock()
+	u.lines["app/x"][0].Lock = &record.Lock{Session: "s", Index: 1}
+	u.mu.Unlock()
+	u.open("app/x")
+	u.await(`/ unlocked 18 B,.* locked 18 B/.test(all('summary').join())`)
+	u.click("details.lock summary")
+	u.await(`all('mark').join() === '5432,5433'`)
 }
 
 // Both sizes are displayed as the same number of KiB.

@@ -91,6 +91,9 @@ type Line struct {
 	Size    int            `json:"size,omitempty"`    // length of the value in bytes
 	Damaged bool           `json:"damaged,omitempty"` // the value is corrupt on this node
 
+	// Lock is nil for most lines. Programs of release 0.3 neither send nor read it.
+	Lock *record.Lock `json:"lock,omitempty"`
+
 	// These are set only if the query asks for values.
 	Type  []byte `json:"type,omitempty"` // content type; may not be valid UTF-8
 	Flags uint64 `json:"flags,omitempty"`

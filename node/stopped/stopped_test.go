@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -151,6 +152,25 @@ func TestTheNewestRecordCounts(t *testing.T) {
 	w.expect("a b c", "k=2 m=1 n=7", 0)
 	w.expect("a b", "k=2 m=1", 0)
 	w.expect("a", "k=1 l=5 m=1", hashring.Slots)
+}
+
+func TestLocksAreNotExported(t *testing.T) {
+	w, locked := newWorld(t), value("k", 1)
+	want := keyfile.AppendLine(nil, locked)
+	locked.Lock = &record.Lock{Session: "s", Index: 1}
+	w.write("a", inSync("0 a"), locked)
+	c, err := Open([]string{w.path("a")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var got []byte
+	if _, err := c.Each("", func(r record.Record) error {
+		got = keyfile.AppendLine(got, r)
+		return nil
+	}); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the export is %s, %v, want %s", got, err, want)
+	}
 }
 
 // b and c have forgotten that l was deleted at 6. It must not come back from a, which was away.

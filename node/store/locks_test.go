@@ -2,8 +2,10 @@ package store_test
 
 import (
 	"context"
+	"reflect"
 	"time"
 
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
@@ -28,6 +30,7 @@ func areLocksKept(s *subject) {
 			s.wants(r)
 		}
 		s.wantsDigests()
+		s.wantsInThePast(append(all, before))
 		if err := s.store.Compact(context.Background()); err != nil {
 			s.Fatalf("Compact: %v", err)
 		}
@@ -38,6 +41,18 @@ func areLocksKept(s *subject) {
 			s.Fatalf("Forget: %v", err)
 		}
 		s.wantsNone(r.Key)
+	}
+}
+
+// wantsInThePast checks that a query without values finds the lock of each record.
+func (s *subject) wantsInThePast(records []record.Record) {
+	s.Helper()
+	for _, r := range records {
+		q := past.Query{Key: r.Key, From: r.Version, To: r.Version, Most: 1}
+		lines, _, err := s.store.Past(s.Context(), q, never)
+		if err != nil || len(lines) != 1 || !reflect.DeepEqual(lines[0].Lock, r.Lock) {
+			s.Fatalf("Past(%+v) = %+v, %v, want the lock %+v", q, lines, err, r.Lock)
+		}
 	}
 }
 

@@ -9,7 +9,7 @@ import { describe, box, button, hexDump, download } from './value.js';
 export async function compare(change, container, done, conflict = false) {
   let then, now;
   try {
-    [then, now] = await Promise.all([change.change !== 'put' ? absent(change.key)
+    [then, now] = await Promise.all([!change.hasValue ? absent(change.key)
       : read(change.key, previewBytes, {}, `at/${change.at}/`), readCurrent(change.key)]);
   } catch (problem) {
     container.replaceChildren(make('p', { role: 'alert' }, conflict ? 'Nothing was written. ' : '',

@@ -36,8 +36,8 @@ export function historyOf(key, container) {
         : `There are too many changes to show those before ${local(since)}. Use "ringkv log".`;
     }
     newest = found.at(-1) ?? newest;
-    if (found.length > 0 && newest.change !== 'put') { // a deleted key opens at its last value
-      list.querySelector('.put')?.setAttribute('open', '');
+    if (found.length > 0 && !newest.hasValue) { // a deleted key opens at its last value
+      list.querySelector('.put, .lock, .unlock')?.setAttribute('open', '');
     }
   }
   container.addEventListener('shown', () => update().catch((problem) => {
@@ -47,7 +47,7 @@ export function historyOf(key, container) {
   return make('section', { id: 'changes' }, make('h3', {}, 'History'), message, list, more);
 }
 
-const words = { put: 'put', delete: 'deleted', expire: 'expired' };
+const words = { put: 'put', lock: 'locked', unlock: 'unlocked', delete: 'deleted', expire: 'expired' };
 
 // row returns the entry for one change. It expands to the key's value at that time.
 function row(change, container) {
@@ -55,7 +55,7 @@ function row(change, container) {
   const inside = make('div');
   const line = make('details', { class: change.change }, make('summary', {},
     make('time', { datetime: change.time, title: change.time }, time), ` ${words[change.change]} `,
-    make('span', {}, change.change === 'put' ? size(change.size) : '')), inside);
+    make('span', {}, change.hasValue ? size(change.size) : '')), inside);
   const done = async () => {
     line.open = false;
     await showWritten(change.key, container, `Restored the version of ${time}.`, true);

@@ -27,7 +27,8 @@ async function readSome(key, since) {
     if (done || changes.length > maxChanges) {
       await reader.cancel();
       const start = answer.headers.get('Ringkv-Since');
-      return { changes: changes.map((change) => ({ ...change, at: atOf(change, start) })),
+      return { changes: changes.map((change) => ({ ...change, at: atOf(change, start),
+        hasValue: 'size' in change })),
         all: done, since: start, now: Date.parse(answer.headers.get('Date')) };
     }
     const lines = (rest + value).split('\n');

@@ -81,7 +81,16 @@ func (e *Entry) appendRest(b []byte) []byte {
 	if e.newest.After(e.Version) {
 		b = appendOrdered(b, e.newest)
 	}
+	if e.rank() == rankLocked {
+		b = appendLock(b, e.Lock)
+	}
 	return b
+}
+
+func appendLock(b []byte, l *record.Lock) []byte {
+	b = append(binary.AppendUvarint(b, uint64(len(l.Session))), l.Session...)
+	b = append(binary.AppendUvarint(b, l.Index), flagIf(l.Delete, 1))
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(l.Delay)), uint64(l.Until))
 }
 
 const orderedBytes = 16 + 1 // a version and the flags byte

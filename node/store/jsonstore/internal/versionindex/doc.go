@@ -19,11 +19,13 @@
 //	footer  | data end: 4 | root: 4 | "ringkv keys 2\n" | CRC32C of these: 4 |
 //	block   | length of the entries: 4 | CRC32C of the entries: 4 | entry | entry | … |
 //	entry   | shared: v | unshared: v | key suffix | version: 16 | flags: 1 |
-//	        | offset: v | length: v | value size: v | origin: 16 | expires: v | newest: 16 |
+//	        | offset: v | length: v | value size: v | origin: 16 | expires: v | newest: 16 | lock |
+//	lock    | session length: v | session | index: v | delete: 1 | delay: v | until: v |
 //
 // Numbers of 4 bytes are little-endian, v is a uvarint, and versions are big-endian so that their
 // bytes sort. Keys are prefix-compressed: shared counts the bytes in common with the previous key
-// of the block. The last three fields are present only if their flag is set.
+// of the block. The last four fields are present only if the flags say so. Only the index of a
+// segment of format 5 has locks, and release 3b7a25c never opens that.
 //
 // In an index block, the origin field holds the newest version in the block that the entry points
 // to, so that a search for recent changes can skip that block. Release 3b7a25c ignores this field,

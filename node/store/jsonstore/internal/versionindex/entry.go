@@ -33,14 +33,19 @@ func (e *Entry) compare(o *Entry) int {
 	return cmp.Or(strings.Compare(e.Key, o.Key), v.Compare(w), cmp.Compare(e.rank(), o.rank()))
 }
 
+// rankLocked is the rank of an undamaged line with a lock. Only such an entry stores its lock.
+const rankLocked = 3
+
 func (e *Entry) rank() byte {
 	switch {
 	case e.NoValue:
 		return 0
 	case e.Damaged:
 		return 1
+	case e.Lock == nil:
+		return 2
 	}
-	return 2
+	return rankLocked
 }
 
 // EntriesOf calls fn with the entries for the line of a record. A value that was stored again under
@@ -49,7 +54,7 @@ func EntriesOf(p *jsonl.Piece, fn func(*Entry)) {
 	e := Entry{Off: uint32(p.Off), Length: uint32(p.Size), NoValue: p.Version.IsZero(),
 		newest: p.Newest(),
 		Line: past.Line{Key: p.Key, Version: p.Version, Origin: p.Origin, Deleted: p.Deleted,
-			Expires: p.Expires, Size: len(p.Value), Damaged: !p.OK && !p.Deleted}}
+			Expires: p.Expires, Size: len(p.Value), Damaged: !p.OK && !p.Deleted, Lock: p.Lock}}
 	if e.NoValue {
 		e.Version = p.Ballot
 	}

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"time"
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -215,6 +216,10 @@ func (p *parser) entry() (e Entry) {
 	}
 	if flags&flagNewest > 0 {
 		e.newest = p.version()
+	}
+	if flags/flagRank == rankLocked {
+		e.Lock = &record.Lock{Session: string(p.take(p.uint())), Index: p.uint(), Delete: p.uint() == 1,
+			Delay: time.Duration(p.uint()), Until: int64(p.uint())}
 	}
 	return e
 }
