@@ -29,7 +29,7 @@ type storage struct {
 func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 	if cfg.store == "memory" {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
-		st := jsonstore.InMemory(jsonstore.Options{Log: log})
+		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks()})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
@@ -51,6 +51,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		return err
 	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
+		NoLocks: cfg.noLocks(),
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
 		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})

@@ -127,9 +127,6 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	}
 	r := &Replica{opt: opt, self: placement.Identity(opt.ID, opt.Disk), store: st, handoff: alone{},
 		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion())}
-	if formats, ok := st.(store.Upgradable); ok {
-		r.upgraded.Store(formats.Upgraded())
-	}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
 	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
@@ -184,7 +181,10 @@ func (r *Replica) Self() string { return r.self }
 
 // Upgraded reports whether this node has ever stored a lock or promised an intent: see
 // wire.ServerOptions.
-func (r *Replica) Upgraded() bool { return r.upgraded.Load() }
+func (r *Replica) Upgraded() bool {
+	formats, ok := r.store.(store.Upgradable) // a backfill upgrades the store without a batch
+	return r.upgraded.Load() || ok && formats.Upgraded()
+}
 
 // Store returns what this replica stores. It is for reading only.
 func (r *Replica) Store() store.Store { return r.store }

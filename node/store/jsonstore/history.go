@@ -59,7 +59,13 @@ func (s *Store) KeepPast(
 ) (made time.Time, err error) {
 	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader)
 	for l, problem := range lines {
-		if err = errors.Join(problem, s.mayWork(ctx)); err == nil {
+		if s.options.NoLocks {
+			l.Lock = nil
+		}
+		if err = errors.Join(problem, s.mayWork(ctx)); err == nil && l.Lock != nil && !s.Upgraded() {
+			err = s.Apply(store.Batch{Upgrade: true})
+		}
+		if err == nil {
 			err = b.Add(l)
 		}
 		if err != nil {

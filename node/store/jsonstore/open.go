@@ -25,7 +25,8 @@ const madeFile = "store.json"
 // Open opens the store in d, or makes one if there is none. The caller keeps d, with its lock,
 // until after Close.
 //
-// Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says.
+// Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says. With
+// Options.NoLocks also store.ErrCorrupt.
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
 	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)
@@ -40,6 +41,12 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 	}
 	if err == nil && !s.options.ReadOnly {
 		s.startHistory()
+		if s.options.NoLocks && s.Upgraded() && s.Failed() == nil {
+			if err := errors.Join(s.downgrade(), s.segments.close()); err != nil {
+				return nil, err
+			}
+			return Open(d, options)
+		}
 		err = errors.Join(s.Failed(), s.openProbe())
 	}
 	if err != nil {

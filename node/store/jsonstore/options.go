@@ -32,6 +32,9 @@ type Options struct {
 	// ReadOnly has Open change nothing, and take what can be read of a damaged store: see Incomplete.
 	// Then only what reads may be called, and Close.
 	ReadOnly bool
+	// NoLocks keeps the store in the format of releases without locks. Open rewrites an upgraded store
+	// without them, KeepPast leaves them out, and Apply refuses a batch that would upgrade.
+	NoLocks bool
 	// History is the retention period: how long old values stay in files named past-… after
 	// compaction has left them out. 0 disables history. HistoryBytes limits the size of these files.
 	History      time.Duration

@@ -61,10 +61,12 @@ func numberOf(name, prefix, suffix string) (int, bool) {
 func (s *Store) newHeader(made time.Time) jsonl.Header {
 	return jsonl.Header{
 		Ringkv: "segment", Format: s.format(), Node: s.options.Node, Disk: s.options.Disk,
-		ID: fmt.Sprintf("%016x", rand.Uint64()), MaxVersion: s.MaxVersion(),
+		ID: newFileID(), MaxVersion: s.MaxVersion(),
 		Made: made.Format(jsonl.MadeLayout),
 	}
 }
+
+func newFileID() string { return fmt.Sprintf("%016x", rand.Uint64()) }
 
 // createSegment makes a file with a header, and syncs it. If it fails, it removes the file.
 func (s *Store) createSegment(

@@ -62,6 +62,10 @@ func (s *Store) Apply(b store.Batch) error {
 var errBatch = errors.New("batch can't be stored")
 
 func (s *Store) checkBatch(b store.Batch) error {
+	if s.options.NoLocks && s.formatFor(b) != jsonl.Format {
+		return fmt.Errorf("%w: it needs format %d, and the store is kept in format %d",
+			errBatch, jsonl.LocksFormat, jsonl.Format)
+	}
 	for i := range b.Records {
 		key := b.Records[i].Key
 		if len(key) == 0 || len(key) > keydir.MaxKeyBytes {

@@ -77,6 +77,9 @@ func (l *Line) AppendTo(b []byte) []byte {
 	return append(appendSum(b, crc32.Update(sum, castagnoli, b[head:])), '\n')
 }
 
+// MarkDamaged spoils the checksum of the last line in b, so that it is read as having a damaged value.
+func MarkDamaged(b []byte) { copy(b[len(b)-len(`damaged!"}`)-1:], "damaged!") }
+
 // appendSum ends a line. sum is over all that comes before.
 func appendSum(b []byte, sum uint32) []byte {
 	b = append(b, `,"crc":"`...)

@@ -35,14 +35,16 @@ type Backfill struct {
 }
 
 type backfillFile struct {
-	name string // empty before the first line
-	at   time.Time
-	size int64  // bytes flushed so far
-	buf  []byte // lines that wait for the next flush
+	name   string // empty before the first line
+	format int
+	at     time.Time
+	size   int64  // bytes flushed so far
+	buf    []byte // lines that wait for the next flush
 }
 
 // NewBackfill begins a backfill of the history since a time, in files of about fileBytes at most.
-// newHeader returns a header with a new ID for each. End it with Commit or Abort before the next.
+// newHeader returns a header with a new ID for each, and of jsonl.LocksFormat from the first line with
+// a lock on. End it with Commit or Abort before the next.
 func (a *Archive) NewBackfill(since time.Time, fileBytes int64,
 	newHeader func(made time.Time) jsonl.Header) *Backfill {
 	return &Backfill{archive: a, since: since, made: a.clock.Next(), fileBytes: fileBytes,
@@ -59,9 +61,15 @@ func (b *Backfill) Add(l store.OldLine) error {
 		age = int(max(0, min(l.Until.Sub(b.since)/span, ageBuckets-1)))
 	}
 	f := &b.files[age]
+	if l.Lock != nil && f.format < jsonl.LocksFormat { // the line needs another file
+		if err := b.flush(f); err != nil {
+			return err
+		}
+		*f = backfillFile{buf: f.buf}
+	}
 	if f.name == "" {
 		h := b.newHeader(b.made)
-		f.at = b.since.Add(time.Duration(age+1) * span)
+		f.format, f.at = h.Format, b.since.Add(time.Duration(age+1)*span)
 		f.name, f.buf = fileName(f.at, 0, h.ID)+disk.TempSuffix, append(f.buf, jsonl.EncodeMeta(h)...)
 	}
 	if f.buf = appendLine(f.buf, l); int64(len(f.buf)) < min(b.fileBytes, syncBytes) {
@@ -78,10 +86,11 @@ func (b *Backfill) Add(l store.OldLine) error {
 // line is written as damaged, too, so that no read returns the previous value in its place.
 func appendLine(b []byte, o store.OldLine) []byte {
 	l := jsonl.RecordLine(record.Record{Key: o.Key, Version: o.Version, Origin: o.Origin,
-		Deleted: o.Deleted, Expires: o.Expires, Type: string(o.Type), Flags: o.Flags, Value: o.Value})
+		Deleted: o.Deleted, Expires: o.Expires, Type: string(o.Type), Flags: o.Flags, Value: o.Value,
+		Lock: o.Lock})
 	l.Pos = jsonl.Unbatched
 	if b = l.AppendTo(b); o.Damaged {
-		copy(b[len(b)-len(`damaged!"}`)-1:], "damaged!") // in place of the checksum
+		jsonl.MarkDamaged(b)
 	}
 	return b
 }

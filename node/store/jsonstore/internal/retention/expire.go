@@ -61,6 +61,21 @@ func (a *Archive) removeOldestLocked(n int) error {
 	return a.saveManifestLocked() // the disk may have had no room for it before
 }
 
+// RemoveAbove durably deletes the files of a later format, and all before them, so that history
+// begins after the last one. Call it before any file is added.
+func (a *Archive) RemoveAbove(format int) error {
+	a.mu.Lock()
+	defer a.unlock()
+	n := len(a.files)
+	for n > 0 && a.files[n-1].format <= format {
+		n--
+	}
+	if err := a.removeOldestLocked(n); err != nil {
+		return err
+	}
+	return a.disk.SyncDir()
+}
+
 // removeAll deletes the history of a store that is to keep none.
 func (a *Archive) removeAll() {
 	a.mu.Lock()

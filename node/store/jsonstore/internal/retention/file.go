@@ -22,6 +22,8 @@ type File struct {
 	Time time.Time // when it was replaced; the retention period counts from here
 	Made time.Time // Header.Made
 	Size int64
+	// format is Header.Format. It is known only for the files that Load has found.
+	format int
 	// seen is the uptime at which this process found or made the file. It lets a file expire whose
 	// Time is years in the future, because a clock was once so far ahead.
 	seen time.Duration
@@ -58,7 +60,7 @@ func (f File) IsBackfill() bool { return strings.Contains(f.Name, "-00000000-") 
 // isTemporary reports whether a backfill is still writing the file.
 func (f File) isTemporary() bool { return strings.HasSuffix(f.Name, disk.TempSuffix) }
 
-// inspect sets Size and Made from the disk. What can't be read stays zero.
+// inspect sets Size, Made and format from the disk. What can't be read stays zero.
 func (f *File) inspect(d disk.Disk) {
 	opened, err := d.Open(f.Name)
 	if err != nil {
@@ -71,5 +73,6 @@ func (f *File) inspect(d disk.Disk) {
 	var h jsonl.Header
 	if jsonl.ChecksumHolds(raw) && json.Unmarshal(raw, &h) == nil {
 		f.Made, _ = time.Parse(jsonl.MadeLayout, h.Made)
+		f.format = h.Format
 	}
 }
