@@ -24,7 +24,7 @@ import (
 //	a node is old, or was when last seen           no
 //	else, a node has stored locks already          yes: it was decided before, and nodes enforce it
 //	else, a node of the placement was never seen   no
-//	else, Consul lists an old gateway              no
+//	else, Consul lists a running old gateway       no
 //	else                                           yes
 //
 // The first line comes from the view, and always applies. The others take requests, which are made
@@ -110,11 +110,11 @@ func versionsOf(view *placement.View) *nodeVersions {
 	note := func(id string, version int) {
 		switch {
 		case version == 0 && v.unknown == "":
-			v.unknown = fmt.Sprintf("node %s is down, and may be too old for locks and for transactions "+
-				"that check other keys: start it, or remove it from the cluster", id)
+			v.unknown = fmt.Sprintf("node %s is down, and may be too old: start it, or remove it "+
+				"from the cluster", id)
 		case version != 0 && version < wire.LocksVersion && v.old == "":
-			v.old = fmt.Sprintf("node %s is too old for locks and for transactions that check other "+
-				"keys, or runs with -format 4: upgrade it, or restart it without that flag", id)
+			v.old = fmt.Sprintf("node %s is too old, or runs with -format 4: upgrade it, or restart "+
+				"it without that flag", id)
 		}
 	}
 	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
@@ -163,18 +163,20 @@ func (c *versionCheck) anyHasLocks(ctx context.Context, view *placement.View) bo
 }
 
 // oldGateway returns a sentence about a registered gateway that names no wire version, or "". One
-// that fails its checks counts too: it may be frozen, or cut off from its agent only.
+// that fails only one of its checks counts too: it may still serve.
 func oldGateway(ctx context.Context, client *api.Client, service string) (string, error) {
-	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in ServiceMeta", registry.WireMeta)}
-	old, meta, err := client.Catalog().Service(service, "", query.WithContext(ctx))
-	switch {
-	case err != nil:
+	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", registry.WireMeta)}
+	old, meta, err := client.Health().Service(service, "", false, query.WithContext(ctx))
+	if err != nil {
 		return "", fmt.Errorf("ask Consul whether all gateways know locks: %w", err)
-	case len(old) > 0:
-		return fmt.Sprintf("gateway %s on %s is too old for locks and for transactions that check "+
-			"other keys: upgrade it or, if it is gone, deregister it from Consul",
-			old[0].ServiceID, old[0].Node), nil
-	case meta.ResultsFilteredByACLs:
+	}
+	for _, e := range old {
+		if e.Service != nil && e.Node != nil && !registry.HasEnded(e) {
+			return fmt.Sprintf("gateway %s on %s is too old: upgrade it or, if it is gone, deregister "+
+				"it from Consul", e.Service.ID, e.Node.Node), nil
+		}
+	}
+	if meta.ResultsFilteredByACLs {
 		return "", fmt.Errorf("can't tell whether all gateways know locks: ringkv's own Consul token "+
 			`needs service %q { policy = "read" } and node_prefix "" { policy = "read" }`, service)
 	}

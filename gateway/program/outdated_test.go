@@ -112,8 +112,8 @@ func TestConsulIsAskedRarely(t *testing.T) {
 func TestOldGatewaysInARealConsul(t *testing.T) {
 	agent := consultest.StartACL(t)
 	const service, nodes = "ringkv-gateway", `node_prefix "" { policy = "read" } `
-	register := func(id string, meta map[string]string) {
-		_, err := agent.Client.Catalog().Register(&api.CatalogRegistration{Node: "host",
+	register := func(id string, meta map[string]string, checks ...*api.HealthCheck) {
+		_, err := agent.Client.Catalog().Register(&api.CatalogRegistration{Node: "host", Checks: checks,
 			Address: "127.0.0.1", Service: &api.AgentService{ID: id, Service: service, Meta: meta}}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -121,15 +121,21 @@ func TestOldGatewaysInARealConsul(t *testing.T) {
 	}
 	reader := agent.NewClient(agent.Grant(nodes + `service "ringkv-gateway" { policy = "read" }`).SecretID)
 	register("g1", map[string]string{"wire": "4"})
-	if why, err := oldGateway(t.Context(), reader, service); why != "" || err != nil {
-		t.Errorf("with a new gateway: %q, %v", why, err)
+	critical := func(id, check, output string) *api.HealthCheck {
+		return &api.HealthCheck{ServiceID: id, CheckID: id + check, Status: api.HealthCritical, Output: output}
 	}
-	register("g2", map[string]string{"version": "0.3"})
+	register("stopped", nil, critical("stopped", ":ttl", "The process has ended."))
+	register("killed", nil, critical("killed", ":ttl", ""), critical("killed", ":http", ""))
+	if why, err := oldGateway(t.Context(), reader, service); why != "" || err != nil {
+		t.Errorf("with a new gateway, and old ones that have ended: %q, %v", why, err)
+	}
+	register("g2", map[string]string{"version": "0.3"}, critical("g2", ":ttl", "TTL expired"))
 	if why, err := oldGateway(t.Context(), reader, service); !strings.Contains(why, "g2") || err != nil {
 		t.Errorf("with an old gateway: %q, %v, want its name", why, err)
 	}
 	blind := agent.NewClient(agent.Grant(nodes).SecretID)
-	if _, err := oldGateway(t.Context(), blind, service); err == nil || !strings.Contains(err.Error(), "needs") {
+	_, err := oldGateway(t.Context(), blind, service)
+	if err == nil || !strings.Contains(err.Error(), "needs") {
 		t.Errorf("with a token that doesn't see gateways: %v, want the rule to add", err)
 	}
 }

@@ -137,6 +137,24 @@ func (r *Registrar) Drain(ctx context.Context, forGood bool) error {
 	return r.takeOut(ctx, forGood) // again, in case a registration arrived late
 }
 
+// endedText is the last output of the TTL check, in every release.
+const endedText = "The process has ended."
+
+// HasEnded reports whether the program of a registration has said that it ends, or fails both of its
+// checks. Such a registration may stay for good, if the agent's token can't deregister it.
+func HasEnded(e *api.ServiceEntry) bool {
+	failing := 0
+	for _, check := range e.Checks {
+		own := check.CheckID == e.Service.ID+":http" || check.CheckID == e.Service.ID+":ttl"
+		if own && check.Status == api.HealthCritical {
+			if failing++; failing == 2 || check.Output == endedText {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // takeOut tries once. The program turns critical first, since Consul accepts the end of a service
 // only if the agent's own token has node:write.
 func (r *Registrar) takeOut(ctx context.Context, forGood bool) error {
@@ -147,8 +165,7 @@ func (r *Registrar) takeOut(ctx context.Context, forGood bool) error {
 	if err != nil || have == nil {
 		return err
 	}
-	err = r.agent.UpdateTTL(ctx, r.desired.ttlCheckID(), api.HealthCritical,
-		"The process has ended.")
+	err = r.agent.UpdateTTL(ctx, r.desired.ttlCheckID(), api.HealthCritical, endedText)
 	if shared(id, checks) && !forGood {
 		return err
 	}
