@@ -433,10 +433,9 @@ func TestAChangeThatKeepsItsVersionTakesEffectOnce(t *testing.T) {
 	const ours, theirs = 4_000_000_000, 4_000_000_001
 	for name, row := range map[string]struct {
 		expires int64 // after the other gateway's ballot
-		want    error
 	}{
-		"it is still there": {ours, nil},
-		"it is replaced":    {theirs, coordinator.ErrOutcomeUnknown},
+		"it is still there": {ours},
+		"it is replaced":    {theirs},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -472,8 +471,8 @@ func TestAChangeThatKeepsItsVersionTakesEffectOnce(t *testing.T) {
 					tries++
 					return expiring(held, ours)
 				})
-				if !errors.Is(err, row.want) || tries > 1 {
-					t.Errorf("Change = %v after %d tries, want %v after one", err, tries, row.want)
+				if err != nil || tries > 1 {
+					t.Errorf("Change = %v after %d tries, want success after one", err, tries)
 				}
 				rec, err := other.Get(t.Context(), "k", coordinator.ReadOptions{})
 				if err != nil || rec.Expires != row.expires {

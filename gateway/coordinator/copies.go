@@ -69,7 +69,7 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 			answered[reply.Node] = true
 		}
 		if !unwell[report.Node] { // a node whose disk has failed still lists keys from memory
-			s.add(report)
+			s.Add(report)
 		}
 	}
 	out := s.copies()
@@ -80,27 +80,27 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 // copies counts the nodes that hold each slot. While a slot moves, those that it leaves count as well:
 // they keep it until the new ones have all of it.
 func (s *listRound) copies() Copies {
-	out, awaited := Copies{Spare: len(s.view.Replicas(0))}, map[string]bool{}
+	out, awaited := Copies{Spare: len(s.View.Replicas(0))}, map[string]bool{}
 	for slot := range hashring.Slots {
 		if !s.c.opt.Only(slot) {
 			continue
 		}
-		set := s.view.ReplicaSet(slot)
+		set := s.View.ReplicaSet(slot)
 		whole, base := 0, uint64(0)
-		for _, a := range s.answers {
-			if h, ok := a.hold(slot, set); ok && h.Whole {
+		for _, a := range s.Parts {
+			if h, ok := a.Hold(slot, set); ok && h.Whole {
 				whole, base = whole+1, max(base, h.Since)
 			}
 		}
 		out.Slots[slot] = min(whole, len(set.Nodes))
-		up, need := s.answering(set), max(s.c.quorum(len(set.Nodes)), s.c.opt.WriteQuorum)
-		blocked, missing := s.handoffBlocked(slot, base, whole > 0)
+		up, need := s.Answering(set), max(s.c.quorum(len(set.Nodes)), s.c.opt.WriteQuorum)
+		blocked, missing := s.HandoffBlocked(slot, base, whole > 0)
 		for _, identity := range missing {
 			awaited[identity] = true
 		}
 		writable := up
 		for _, identity := range set.Nodes {
-			if a := s.parts[identity]; a != nil && a.DiskFull {
+			if a := s.Parts[identity]; a != nil && a.DiskFull {
 				writable--
 			}
 		}
@@ -112,7 +112,7 @@ func (s *listRound) copies() Copies {
 		}
 		out.Spare = max(min(out.Spare, min(writable, whole)-need), 0)
 	}
-	for _, a := range s.answers {
+	for _, a := range s.Parts {
 		if a.DiskFull {
 			out.FullDisks = append(out.FullDisks, placement.NodeID(a.Node))
 		}
@@ -120,44 +120,4 @@ func (s *listRound) copies() Copies {
 	slices.Sort(out.FullDisks)
 	out.Awaited = slices.Sorted(maps.Keys(awaited))
 	return out
-}
-
-// answering returns how many members of a replica set have answered.
-func (s *listRound) answering(set *placement.ReplicaSet) (n int) {
-	for _, identity := range set.Nodes {
-		if s.parts[identity] != nil {
-			n++
-		}
-	}
-	return n
-}
-
-// handoffBlocked reports whether replicas that aren't in sync are unable to fetch the slot's keys,
-// and which earlier replicas they wait for. If they are able to, they serve requests meanwhile.
-//
-// It follows survey.complete in package handoff. base is the latest epoch in which an answering
-// node was in sync, if any was. Each earlier replica set from there on needs a majority, or all of
-// its members that weren't given up. A slot that nobody holds begins empty once somebody was given
-// up and all others answer.
-func (s *listRound) handoffBlocked(slot int, base uint64, held bool) (
-	blocked bool, missing []string,
-) {
-	history, givenUp := s.view.History(slot), false
-	for i, set := range history {
-		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {
-			continue
-		}
-		var silent []string
-		for _, identity := range set.Nodes {
-			if s.view.Document().IsLost(identity) {
-				givenUp = true
-			} else if s.parts[identity] == nil {
-				silent = append(silent, identity)
-			}
-		}
-		if !held || s.answering(set) < majority(len(set.Nodes)) {
-			missing = append(missing, silent...)
-		}
-	}
-	return len(missing) > 0 || !held && !givenUp, missing
 }

@@ -138,26 +138,3 @@ func (c *Coordinator) coversByCount(view *placement.View, generation uint64,
 	}
 	return enough, true
 }
-
-// generation returns the oldest placement whose replica sets may still acknowledge writes, as far
-// as the answers tell.
-func (s *listRound) generation() uint64 {
-	oldest := s.view.Generation()
-	for slot, acting := range s.acting {
-		var epoch uint64
-		switch {
-		case acting != nil:
-			epoch = acting.Epoch
-		case s.moving[slot]:
-			epoch, _ = s.base(slot, s.view.ReplicaSet(slot))
-		default:
-			continue
-		}
-		for _, set := range s.view.History(slot) {
-			if set.Epoch > epoch {
-				oldest = min(oldest, set.Epoch-1)
-			}
-		}
-	}
-	return oldest
-}

@@ -45,7 +45,7 @@ func (r *feedRead) read() error {
 // scanMayHelp reports whether a list could succeed where the feeds haven't. It can use nodes that
 // have no feed, and it needs no replica sets that are fenced off by now.
 func (r *feedRead) scanMayHelp() bool {
-	doc := r.s.view.Document()
+	doc := r.s.View.Document()
 	return r.since.generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
 		func(n placement.Node) bool {
 			_, has := r.next.feeds[placement.Identity(n.ID, n.Disk)]
@@ -57,7 +57,7 @@ func (r *feedRead) scanMayHelp() bool {
 func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
 	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
-		for _, n := range r.s.view.Down() {
+		for _, n := range r.s.View.Down() {
 			r.noteAs(down, n.ID, "is not passing its check")
 		}
 		return again
@@ -67,7 +67,7 @@ func (r *feedRead) collect() result {
 		for ; asked < upTo; asked++ {
 			r.pending++
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
-				Key: r.key, Limit: wire.MaxList, Generation: r.s.view.Generation(),
+				Key: r.key, Limit: wire.MaxList, Generation: r.s.View.Generation(),
 				HeadOnly: !r.opt.Values,
 				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at,
 					Pause: r.opt.Pause},
@@ -88,12 +88,12 @@ func (r *feedRead) collect() result {
 				continue
 			}
 		}
-		if judged != len(r.s.parts) && r.covers(func(id string) bool { return r.s.parts[id] != nil }) {
+		if judged != len(r.s.Parts) && r.covers(func(id string) bool { return r.s.Parts[id] != nil }) {
 			return answered
 		}
-		judged = len(r.s.parts)
+		judged = len(r.s.Parts)
 		sendTo(len(nodes))
-		stuck := len(r.s.parts) > 0 && time.Since(wait.began) > max(wait.late, r.c.opt.Timeout/4)
+		stuck := len(r.s.Parts) > 0 && time.Since(wait.began) > max(wait.late, r.c.opt.Timeout/4)
 		if r.pending == 0 || stuck && r.scanMayHelp() {
 			return again
 		}
@@ -101,7 +101,7 @@ func (r *feedRead) collect() result {
 }
 
 func (r *feedRead) covers(has func(identity string) bool) bool {
-	return r.c.covers(r.s.view, r.since.generation, has)
+	return r.c.covers(r.s.View, r.since.generation, has)
 }
 
 // candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
@@ -109,7 +109,7 @@ func (r *feedRead) covers(has func(identity string) bool) bool {
 // turns, unless the caller has chosen the nodes.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.feeds))
-	located, turn := r.s.view.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
+	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
 	for i := range all {
 		i = (i + turn) % len(all)
 		n := located[i]
@@ -124,7 +124,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
 	if r.opt.From == nil && first > 0 {
-		if enough, _ := r.c.coversByCount(r.s.view, r.since.generation, func(identity string) bool {
+		if enough, _ := r.c.coversByCount(r.s.View, r.since.generation, func(identity string) bool {
 			return slices.Contains(identities[:first-1], identity)
 		}); enough {
 			first--
@@ -150,14 +150,14 @@ func (r *feedRead) add(reply wire.Reply) {
 	}
 	answer := *p
 	answer.Records = position.with(p.Records)
-	r.s.add(&answer)
+	r.s.Add(&answer)
 	r.next.epoch = max(r.next.epoch, p.Epoch)
 }
 
 // awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
 // this program did. The placement that has them is usually on its way.
 func (r *feedRead) awaitPlacement() error {
-	if r.next.epoch <= r.s.view.Generation() {
+	if r.next.epoch <= r.s.View.Generation() {
 		return nil
 	}
 	for r.c.view().Generation() < r.next.epoch {
@@ -165,11 +165,11 @@ func (r *feedRead) awaitPlacement() error {
 			return ErrCursorLost
 		}
 	}
-	r.s.view = r.c.view()
-	for _, p := range r.s.parts {
+	r.s.View = r.c.view()
+	for _, p := range r.s.Parts {
 		p.Same = false // Same referred to the previous placement
 	}
-	if !r.covers(func(identity string) bool { return r.s.parts[identity] != nil }) {
+	if !r.covers(func(identity string) bool { return r.s.Parts[identity] != nil }) {
 		return ErrCursorLost
 	}
 	return nil

@@ -87,19 +87,19 @@ type follower struct {
 // keeps its feed: nobody knows what the others had stored before their positions.
 func (f *follower) scanned(s *listRound, keys []Entry) {
 	if f.cursor == nil {
-		f.cursor = &Cursor{feeds: map[string]feed{}, generation: s.generation()}
-		for identity, p := range s.parts {
+		f.cursor = &Cursor{feeds: map[string]feed{}, generation: s.Generation()}
+		for identity, p := range s.Parts {
 			if p.Cursor != (wire.Cursor{}) {
 				f.cursor.feeds[identity] = feed{at: p.Cursor}
 				f.cursor.epoch = max(f.cursor.epoch, p.Epoch)
 			}
 		}
 		// A node that hasn't answered may not have the watch yet.
-		f.cursor.recheck = !s.c.covers(s.view, f.cursor.generation,
-			func(identity string) bool { return s.parts[identity] != nil })
+		f.cursor.recheck = !s.c.covers(s.View, f.cursor.generation,
+			func(identity string) bool { return s.Parts[identity] != nil })
 	}
 	for identity, position := range f.cursor.feeds {
-		p := s.parts[identity]
+		p := s.Parts[identity]
 		if p != nil {
 			position.unsettled = append(position.unsettled, unsettled(p.Records, keys)...)
 			f.cursor.recheck = f.cursor.recheck || len(position.unsettled) > 0
@@ -116,12 +116,12 @@ func (f *follower) awaits(s *listRound, asked map[string]bool) bool {
 	if f == nil || s.separator != "" {
 		return false
 	}
-	return slices.ContainsFunc(s.view.Nodes(), func(n placement.RingNode) bool {
+	return slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
 		identity := placement.Identity(n.ID, n.Disk)
 		if f.cursor != nil && f.cursor.feeds[identity].at == (wire.Cursor{}) {
 			return false
 		}
-		return asked[n.ID] && s.parts[identity] == nil
+		return asked[n.ID] && s.Parts[identity] == nil
 	})
 }
 
@@ -146,15 +146,15 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err := c.settle(ctx, keys, unsure, opt.ReadOptions); err != nil {
 		return nil, nil, err
 	}
-	for identity, p := range r.s.parts {
+	for identity, p := range r.s.Parts {
 		position := feed{at: p.Cursor, unsettled: unsettled(p.Records, keys)}
 		r.next.recheck = r.next.recheck || len(position.unsettled) > 0
 		if r.next.feeds[identity] = position; len(position.unsettled) > maxUnsettled {
 			delete(r.next.feeds, identity)
 		}
 	}
-	if r.s.quick() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
-		r.next.generation = r.s.view.Generation()
+	if r.s.Quick() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
+		r.next.generation = r.s.View.Generation()
 	}
 	return keys, r.next, nil
 }

@@ -255,13 +255,13 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 // If all nodes are well, some aren't asked at first, in turns: each slot has a quorum without them.
 // But if there are more nodes than replicas, each has other values.
 func (l *listing) collect(s *listRound) result {
-	nodes, all := s.view.Nodes(), len(s.view.Document().Nodes)
+	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked, l.pending = map[string]bool{}, 0
-	l.replies = make(chan wire.Reply, all+len(s.view.Members()))
+	l.replies = make(chan wire.Reply, all+len(s.View.Members()))
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
-	alike := all == len(s.view.Replicas(0)) // every node holds every slot
+	alike := all == len(s.View.Replicas(0)) // every node holds every slot
 	if l.follow == nil && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
-		enough -= s.spare()
+		enough -= s.Spare()
 	}
 	l.halves = alike && l.opt.Values && len(nodes) > 1
 	for i := range enough {
@@ -274,7 +274,7 @@ func (l *listing) collect(s *listRound) result {
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
 func (l *listing) askRemaining(s *listRound) bool {
 	before := len(l.asked)
-	for _, n := range s.view.Nodes() {
+	for _, n := range s.View.Nodes() {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return len(l.asked) > before
@@ -290,7 +290,7 @@ func (l *listing) gather(s *listRound, all bool) result {
 	defer wait.stop()
 	var open []int
 	judged, widened := -1, false // judged is the number of answers from which open was computed
-	for !s.quick() || all && l.pending > 0 {
+	for !s.Quick() || all && l.pending > 0 {
 		if l.pending > 0 {
 			reply, res := wait.next(l.ctx, l.replies)
 			if res == gaveUp {
@@ -301,36 +301,36 @@ func (l *listing) gather(s *listRound, all bool) result {
 					l.noteReply(reply)
 					l.overloaded = l.overloaded || reply.Response.Status == wire.Overloaded
 				} else {
-					s.add(reply.Response.Report)
+					s.Add(reply.Response.Report)
 				}
 				continue
 			}
 			if l.follow.awaits(s, l.asked) && time.Since(wait.began) < l.c.opt.Timeout/4 {
 				continue
 			}
-			if s.quick() {
+			if s.Quick() {
 				break
 			}
 		}
 		if l.askRemaining(s) {
 			continue
 		}
-		if judged != len(s.parts) {
-			open, judged, widened = s.judge(), len(s.parts), false
+		if judged != len(s.Parts) {
+			open, judged, widened = s.Judge(), len(s.Parts), false
 		}
 		switch {
 		case len(open) == 0:
 			return answered
 		case l.pending > 0 && (widened || time.Since(wait.began) < listSlow):
 			continue
-		case l.pending == 0 && slices.ContainsFunc(open, s.isBehind) && l.awaitPlacement(s.view):
+		case l.pending == 0 && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
 			return again
 		case l.pending == 0 && l.learn(s, open):
 			judged = -1
 			continue
 		}
 		// Earlier replicas may have left the placement, and others may serve though they don't pass.
-		for _, n := range s.replicas(open) {
+		for _, n := range s.Replicas(open) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
 		if widened = true; l.pending == 0 {
@@ -392,10 +392,10 @@ func (l *listing) awaitPlacement(view *placement.View) bool {
 // touch with Consul, or know a placement that Consul has lost since. A read of any key finds them,
 // since a node that refuses it names the set in which it acts. learn reports whether it found any.
 func (l *listing) learn(s *listRound, slots []int) (learned bool) {
-	var mu sync.Mutex // guards s.later and learned
+	var mu sync.Mutex // guards s.Later and learned
 	var reads errgroup.Group
 	reads.SetLimit(listReads)
-	isKnown := func(slot int) bool { return !s.isBehind(slot) }
+	isKnown := func(slot int) bool { return !s.IsBehind(slot) }
 	for _, slot := range slices.DeleteFunc(slices.Clone(slots), isKnown) {
 		reads.Go(func() error {
 			o, err := l.c.begin(l.ctx, someKeys()[slot])
@@ -408,7 +408,7 @@ func (l *listing) learn(s *listRound, slots []int) (learned bool) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			s.later[slot], learned = o.set, true
+			s.Later[slot], learned = o.set, true
 			return nil
 		})
 	}
@@ -448,7 +448,7 @@ func (l *listing) send(s *listRound, id, addr string, slots int) {
 	mean := part * float64(l.wanted)
 	limit := 16 + int(mean+4*math.Sqrt(mean*(1-part)))
 	l.c.peers.Send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
-		Limit: min(limit, wire.MaxList), Generation: s.view.Generation(),
+		Limit: min(limit, wire.MaxList), Generation: s.View.Generation(),
 		HeadOnly: !l.opt.Values || l.halves && place > 1,
 		Even:     l.halves && place == 0,
 		Odd:      l.halves && place == 1,

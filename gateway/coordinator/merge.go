@@ -1,18 +1,38 @@
 package coordinator
 
 import (
+	"slices"
 	"strings"
 
+	"ringkv/gateway/internal/coverage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/placement"
 )
 
 // This file merges the nodes' answers to a list, key by key.
 
+// A listRound is one round of a list: what each node has reported for one range of keys. It works
+// out which keys a quorum has settled, and which have to be read one by one.
+type listRound struct {
+	*coverage.Survey
+	c *Coordinator
+
+	prefix, separator string                 // set if nodes may skip subfolders
+	cached            func(key string) Entry // see FollowOptions; may be nil
+	changes           bool                   // the answers come from change feeds
+
+	skipped []string // keys behind which nodes may have left out the rest of a subfolder
+}
+
+func newListRound(view *placement.View, c *Coordinator) *listRound {
+	return &listRound{Survey: coverage.New(view, c.quorum, c.opt.Only), c: c}
+}
+
 // end returns the last key up to which all answers are complete. It is empty if they have all keys.
 func (s *listRound) end() (end string) {
-	for _, p := range s.parts {
+	for _, p := range s.Parts {
 		if p.More {
 			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
 				end = last
@@ -33,8 +53,8 @@ type part struct {
 // the places of keys that have to be read, since no version is settled.
 func (s *listRound) keys() (keys []Entry, unsure []int) {
 	end, most := s.end(), 0
-	parts := make([]part, 0, len(s.parts))
-	for _, p := range s.parts {
+	parts := make([]part, 0, len(s.Parts))
+	for _, p := range s.Parts {
 		parts = append(parts, part{node: p.Node, rest: p.Records})
 		most = max(most, len(p.Records))
 	}
@@ -118,25 +138,21 @@ func (s *listRound) skipSubfolder(parts []part, key string) {
 // noRecord is older than all others.
 var noRecord record.Record
 
-// newest returns the newest record of key among the replicas that are in sync. That is settled if a
-// quorum holds the same. A record below a promised ballot proves nothing, and isn't counted.
+// newest returns the newest record of key among the replicas that are in sync, or among all if its
+// slot is moving. That is settled if a quorum holds the same. A record below a promised ballot proves
+// nothing, and isn't counted.
 func (s *listRound) newest(parts []part, key string) (newest *record.Record, settled bool) {
 	var slot int
-	set := s.view.ReplicaSet(0) // all slots have the same number of replicas
-	if !s.plain {
+	set, all := s.View.ReplicaSet(0), s.Plain() // all slots have the same number of replicas
+	if !all {
 		slot = hashring.SlotOf(key)
-		if set = s.view.ReplicaSet(slot); s.acting != nil && s.acting[slot] != nil {
-			set = s.acting[slot]
-		}
-		if s.moving != nil && s.moving[slot] {
-			return &noRecord, false
-		}
+		set = s.Acting(slot)
+		all = set == nil
 	}
 	newest, same := &noRecord, 0
 	for i := range parts {
 		rec := parts[i].held
-		if rec == nil || !s.plain && !s.inSync(parts[i].node, slot, set) ||
-			newest.Version.After(rec.Version) {
+		if rec == nil || !all && !s.InSync(parts[i].node, slot, set) || newest.Version.After(rec.Version) {
 			continue
 		}
 		if rec.Version.After(newest.Version) {
@@ -148,7 +164,15 @@ func (s *listRound) newest(parts []part, key string) (newest *record.Record, set
 			same++
 		}
 	}
-	return newest, same >= s.c.quorum(len(set.Nodes))
+	if set != nil {
+		return newest, same >= s.c.quorum(len(set.Nodes))
+	}
+	return newest, s.Spans(slot, func(identity string) bool {
+		return slices.ContainsFunc(parts, func(p part) bool {
+			return p.node == identity && p.held != nil && p.held.Version == newest.Version &&
+				!p.held.Ballot.After(p.held.Version)
+		})
+	})
 }
 
 // unchanged returns what the caller has cached of key, if the answers show that this is still
@@ -173,10 +197,10 @@ func (s *listRound) unchanged(parts []part, key string) (cached Entry, ok bool) 
 		return cached, true
 	}
 	slot := hashring.SlotOf(key)
-	set := s.view.ReplicaSet(slot)
-	base, known := s.base(slot, set)
+	set := s.View.ReplicaSet(slot)
+	base, known := s.Base(slot, set)
 	for _, p := range parts {
-		h, holds := s.hold(p.node, slot, set)
+		h, holds := s.Hold(p.node, slot, set)
 		if known && holds && h.Whole && h.Since == base && p.held != nil &&
 			p.held.Version == cached.Stored {
 			return cached, true

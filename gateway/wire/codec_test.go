@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -67,7 +69,18 @@ func randomRecord(r *rand.Rand, key string) record.Record {
 	if r.IntN(2) == 0 {
 		rec.Expires = r.Int64()
 	}
+	if r.IntN(2) == 0 {
+		rec.Lock = &record.Lock{Session: string(randomBytes(r, record.MaxSession)), Index: r.Uint64(),
+			Delete: r.IntN(2) == 0, Delay: time.Duration(r.Int64()), Until: r.Int64()}
+	}
 	return rec
+}
+
+func randomParent(r *rand.Rand) *lineage.Parent {
+	if r.IntN(2) == 0 {
+		return nil
+	}
+	return &lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
 }
 
 func TestRequestRoundTrip(t *testing.T) {
@@ -84,16 +97,25 @@ func TestRequestRoundTrip(t *testing.T) {
 				1+r.IntN(MaxList), r.Uint64()
 			if r.IntN(2) == 0 {
 				want.List = ListOptions{Separator: string(randomBytes(r, MaxKey)), ShortPage: r.IntN(2) == 0,
-					Follow: r.IntN(2) == 0, DiskState: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()}}
+					Follow: r.IntN(2) == 0, DiskState: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()},
+					Pause: time.Duration(r.Int64())}
 			}
 		case OpWatch:
 			want.Prefix, want.Generation = r.IntN(2) == 0, r.Uint64N(3)
-		case OpFence, OpCollect:
+		case OpRead:
+			if r.IntN(2) == 0 {
+				want.Ballot = randomVersion(r)
+			}
+		case OpFence, OpCollect, OpTrace:
 			want.Ballot = randomVersion(r)
 		case OpPrepare:
-			want.Ballot, want.Base = randomVersion(r), randomVersion(r)
+			want.Ballot, want.Base, want.Intent = randomVersion(r), randomVersion(r), r.IntN(2) == 0
+			want.Locking = want.Intent && r.IntN(2) == 0
 		case OpWrite, OpWriteBack, OpAccept, OpRepair:
 			want.Record, want.Base = randomRecord(r, want.Key), randomVersion(r)
+		}
+		if want.Op == OpAccept {
+			want.Parent = randomParent(r)
 		}
 		if want.Op == OpCopy {
 			for range 1 + r.IntN(MaxPage) {
@@ -134,6 +156,14 @@ func TestResponseRoundTrip(t *testing.T) {
 		if r.IntN(2) == 0 {
 			want.Report = &SlotReport{Node: "n1", Promised: []*placement.ReplicaSet{},
 				Cursor: Cursor{r.Uint64(), r.Uint64()}, Epoch: r.Uint64(), DiskFull: r.IntN(2) == 0}
+		}
+		if want.Report != nil && r.IntN(2) == 0 {
+			traced := &lineage.Report{Complete: r.IntN(2) == 0, Floor: randomVersion(r)}
+			for range r.IntN(4) {
+				traced.Links = append(traced.Links,
+					lineage.Link{Version: randomVersion(r), Parent: randomParent(r), Accepted: r.IntN(2) == 0})
+			}
+			want.Report.Ceiling, want.Report.Lineage = randomVersion(r), traced
 		}
 		id := r.Uint64()
 		var got Response
@@ -334,7 +364,7 @@ func TestFramesOfAnySize(t *testing.T) {
 }
 
 func TestUnknownStatusLeavesItOpen(t *testing.T) {
-	for _, status := range []Status{0, Large + 1, 255} {
+	for _, status := range []Status{0, lastStatus + 1, 255} {
 		var got Response
 		body := responseFrame(nil, 1,
 			&Response{Status: status, Detail: "why"})[headerSize+1+idSize:]

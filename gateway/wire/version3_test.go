@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -246,7 +247,11 @@ func TestVersion3OfTheAsker(t *testing.T) {
 				req := x.request // with all that version 4 adds, which must stay behind
 				if req.Op == OpList {
 					req.List = ListOptions{Separator: "/", ShortPage: true, Follow: true, Since: Cursor{1, 2},
-						DiskState: true}
+						DiskState: true, Pause: time.Second}
+				} else if req.Op == OpRead {
+					req.Ballot = record.Version{HLC: 3}
+				} else if req.Op == OpAccept {
+					req.Parent = &lineage.Parent{Derived: true}
 				} else if req.Op == OpWatch {
 					req.Generation = 7
 				}

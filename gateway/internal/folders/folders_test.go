@@ -25,6 +25,7 @@ type fake struct {
 	clock   uint64
 	changed map[string]bool // since the last read; nil if the cursor is lost
 	broken  error
+	during  func(opt coordinator.FollowOptions) // called by Changes between naming keys and reading them
 
 	calls, values int // that were made; that were sent
 }
@@ -55,7 +56,8 @@ func (f *fake) entries(keys []string, values bool) (entries []coordinator.Entry)
 	defer f.mu.Unlock()
 	for i, key := range keys {
 		rec := f.records[key]
-		e := coordinator.Entry{Listed: coordinator.Listed{Key: key}, Stored: rec.Version}
+		e := coordinator.Entry{Listed: coordinator.Listed{Key: key}, Stored: rec.Version,
+			Ordered: rec.Ordered()}
 		if rec.Exists() {
 			if e.Version = rec.Version; values && i%50 != 7 {
 				e.Record = &rec
@@ -111,6 +113,9 @@ func (f *fake) Changes(_ context.Context, _ string, since *coordinator.Cursor,
 	changed, known, err := f.begin()
 	if err == nil && !known {
 		err = coordinator.ErrCursorLost
+	}
+	if f.during != nil {
+		f.during(opt)
 	}
 	return f.entries(changed, opt.Values), since, err
 }

@@ -71,15 +71,15 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 			if hold != nil {
 				report.Holds = []wire.SlotHold{*hold}
 			}
-			s.add(report)
+			s.Add(report)
 		}
-		open, got := s.judge(), "settled"
+		open, got := s.Judge(), "settled"
 		switch {
 		case len(open) > 0:
 			got = "open"
-		case s.moving[slot]:
+		case s.Acting(slot) == nil:
 			got = "named"
-		case s.acting[slot] != nil:
+		case s.Acting(slot).Epoch == 0:
 			got = "settled in epoch 0"
 		}
 		if got != c.want {
@@ -111,16 +111,72 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	}
 	s := newListRound(view, three(func(int) bool { return true }))
 	held := []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}
-	s.add(&wire.SlotReport{Node: "a", Same: true, Records: held})
-	if open := s.judge(); len(open) != hashring.Slots {
+	s.Add(&wire.SlotReport{Node: "a", Same: true, Records: held})
+	if open := s.Judge(); len(open) != hashring.Slots {
 		t.Fatalf("one of three nodes is enough for %d slots", hashring.Slots-len(open))
 	}
-	s.add(&wire.SlotReport{Node: "b", Same: true, Records: held})
-	if !s.quick() {
+	s.Add(&wire.SlotReport{Node: "b", Same: true, Records: held})
+	if !s.Quick() {
 		t.Fatal("two of three nodes aren't enough")
 	}
 	if keys, unsure := s.keys(); len(keys) != 1 || len(unsure) != 0 {
 		t.Errorf("%d keys, of which %d have to be read, want 1 and none", len(keys), len(unsure))
+	}
+}
+
+// d joins a, b and c. All have promised the new epoch, and none is in sync in it yet. A key is settled
+// if the replicas that stay agree on it. With c instead of one of them, the new replicas may lack it.
+func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
+	var nodes []placement.Node
+	for _, id := range []string{"a", "b", "c", "d"} {
+		nodes = append(nodes, placement.Node{ID: id, Weight: 1})
+	}
+	first, err := placement.First(nodes[:3], 3, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := placement.Next(first, []placement.Node{nodes[0], nodes[1], nodes[3]}, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	view, err := placement.NewView(next, &placement.Snapshot{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	slot := hashring.SlotOf("k")
+	v5 := record.Record{Key: "k", Version: record.Version{HLC: 5}}
+	v7, promised := record.Record{Key: "k", Version: record.Version{HLC: 7}}, v5
+	promised.Ballot = v7.Version
+	type holds = map[string]record.Record
+	for name, c := range map[string]struct {
+		held    holds
+		settled bool
+	}{
+		"those that stay agree":       {holds{"a": v5, "b": v5}, true},
+		"only the old set agrees":     {holds{"a": v5, "c": v5}, false},
+		"only the new set agrees":     {holds{"a": v5, "d": v5}, false},
+		"a majority of each agrees":   {holds{"a": v5, "c": v5, "d": v5}, true},
+		"the new one has a later one": {holds{"a": v5, "b": v5, "d": v7}, false},
+		"one has promised a ballot":   {holds{"a": v5, "b": promised}, false},
+	} {
+		s := newListRound(view, three(func(n int) bool { return n == slot }))
+		for _, n := range nodes {
+			report := &wire.SlotReport{Node: n.ID, Same: true,
+				Holds: []wire.SlotHold{{Slot: slot, Promised: 1, Whole: true}}}
+			if n.ID == "d" {
+				report.Holds[0] = wire.SlotHold{Slot: slot, Promised: 1, Since: 1}
+			}
+			if rec, has := c.held[n.ID]; has {
+				report.Records = []record.Record{rec}
+			}
+			s.Add(report)
+		}
+		if open := s.Judge(); len(open) > 0 || s.Acting(slot) != nil {
+			t.Fatalf("%s: the slot isn't moving, or its keys aren't named", name)
+		}
+		if _, unsure := s.keys(); (len(unsure) == 0) != c.settled {
+			t.Errorf("%s: %d keys have to be read, want settled to be %v", name, len(unsure), c.settled)
+		}
 	}
 }
 

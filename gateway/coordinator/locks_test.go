@@ -1,0 +1,227 @@
+package coordinator_test
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+func never(record.Record) bool { return false }
+
+func mustAcquire(t *testing.T, co *coordinator.Coordinator, key string) record.Version {
+	t.Helper()
+	_, after, err := co.ChangeWithIntent(t.Context(), key, coordinator.Intent{Locking: true},
+		func(record.Record) (*record.Record, error) {
+			return &record.Record{Value: []byte("leader"), Lock: &record.Lock{Session: "s", Index: 1}}, nil
+		})
+	if err != nil {
+		t.Error(err)
+	}
+	return after.Version
+}
+
+func wantHolder(t *testing.T, co *coordinator.Coordinator, key, want string) {
+	t.Helper()
+	rec, err := co.Get(t.Context(), key, coordinator.ReadOptions{})
+	if err != nil || rec.Holder() != want {
+		t.Errorf("%s is held by %q, %v, want %q", key, rec.Holder(), err, want)
+	}
+}
+
+func TestWhichWritesKeepALock(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		mustAcquire(t, co, "k")
+		if _, err := co.Replace(t.Context(), valued("k", "replaced"), never); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := co.PutIf(t.Context(), valued("k", "changed"), present); err != nil {
+			t.Fatal(err)
+		}
+		wantValue(t, co, "k", "changed")
+		wantHolder(t, co, "k", "s")
+		mustPut(t, co, "k", "put")
+		wantHolder(t, co, "k", "")
+	})
+}
+
+// A Replace has found no lock, and its write is delayed. A gateway whose clock is behind acquires the
+// lock meanwhile, also after the nodes have forgotten the ceiling or handed the key over.
+func TestALateWriteDoesNotReplaceALock(t *testing.T) {
+	for name, meanwhile := range map[string]func(*cluster){
+		"nothing else happens": func(*cluster) {},
+		"all nodes restart": func(c *cluster) {
+			for _, id := range c.ids {
+				c.restart(id)
+			}
+		},
+		"the key moves": func(c *cluster) {
+			for _, id := range []string{"d", "e", "f"} {
+				c.add(id)
+				c.start(id)
+			}
+			c.moveTo("d", "e", "f")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				ahead, behind := c.coordinator(1, 2*time.Second, coordinator.Options{}),
+					c.coordinator(2, 0, coordinator.Options{})
+				var once sync.Once
+				_, err := ahead.Replace(t.Context(), valued("k", "late"), func(record.Record) bool {
+					once.Do(func() { meanwhile(c); mustAcquire(t, behind, "k") })
+					return false
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				wantHolder(t, behind, "k", "s")
+			})
+		})
+	}
+}
+
+// Only one node has restarted, so the lock needn't be above the ceiling that it assumes.
+func TestOneRestartPushesNoClock(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.restart("a")
+		v := mustAcquire(t, c.coordinator(1, 0, coordinator.Options{}), "k")
+		if ahead := time.Until(v.Time()); ahead > 0 {
+			t.Errorf("the lock's version lies %v ahead", ahead)
+		}
+	})
+}
+
+// Plain writes raise the key's ceiling all the time.
+func TestALockGetsThroughPlainWrites(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var done atomic.Bool
+		var writers sync.WaitGroup
+		for writer := range 3 {
+			co := c.connected(1+writer, 0)
+			for range 8 {
+				writers.Go(func() {
+					for i := 0; !done.Load() && i < 1000; i++ {
+						if _, err := co.Replace(t.Context(), valued("k", fmt.Sprint(i)), never); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+		}
+		time.Sleep(100 * time.Millisecond) // fake time
+		co := c.connected(0, 0)
+		mustAcquire(t, co, "k")
+		done.Store(true)
+		writers.Wait()
+		wantHolder(t, co, "k", "s")
+	})
+}
+
+// A gateway freezes between the check of a fenced write and its accept. Whoever reads the key
+// meanwhile must end that try: what it has seen is what the next try finds.
+func TestNoReadPassesAnIntent(t *testing.T) {
+	for name, read := range map[string]func(*mirror){
+		"a read":        func(m *mirror) { wantValue(m.t, m.co, "app/0000", "v") },
+		"a list":        func(m *mirror) { listAll(m.t, m.co, "app/", 10) },
+		"a cached list": func(m *mirror) { _, _ = m.follow() },
+		"a scan":        func(m *mirror) { m.scan() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				m, tries := newMirror(t, c, 1), 0
+				_, _, err := c.coordinator(2, 0, coordinator.Options{}).ChangeWithIntent(t.Context(), "app/0000",
+					coordinator.Intent{Checks: true}, func(record.Record) (*record.Record, error) {
+						if tries++; tries > 1 {
+							return nil, nil // the lock is lost by now
+						}
+						read(m)
+						return &record.Record{Value: []byte("late")}, nil
+					})
+				if err != nil {
+					t.Fatal(err)
+				}
+				wantValue(t, m.co, "app/0000", "v")
+			})
+		})
+	}
+}
+
+// Two transactions of one gateway each check the key that the other one writes.
+func TestIntentsThatCheckEachOther(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, began := c.connected(0, 0), time.Now()
+		var both sync.WaitGroup
+		var written atomic.Int32
+		for key, other := range map[string]string{"x": "y", "y": "x"} {
+			both.Go(func() {
+				_, after, err := co.ChangeWithIntent(t.Context(), key, coordinator.Intent{Checks: true},
+					func(record.Record) (*record.Record, error) {
+						rec, err := co.Get(t.Context(), other, coordinator.ReadOptions{UnderIntent: true})
+						if rec.Exists() {
+							return nil, err
+						}
+						return &record.Record{Value: []byte("first")}, err
+					})
+				if err != nil {
+					t.Error(err)
+				}
+				if after.Exists() {
+					written.Add(1)
+				}
+			})
+		}
+		both.Wait()
+		if took := time.Since(began); written.Load() != 1 || took > time.Second { // fake time
+			t.Errorf("%d keys are written after %v, want one", written.Load(), took)
+		}
+	})
+}
+
+// Clients of five gateways count a key up. Each write that says no has no effect, and none is in doubt.
+func TestAContendedConditionalWriteIsNeverUnknown(t *testing.T) {
+	for name, trouble := range map[string]func(*cluster){
+		"all is well":       func(*cluster) {},
+		"a replica is down": func(c *cluster) { c.set("c", func(n *testNode) { n.down = true }) },
+		"plain writes": func(c *cluster) {
+			co := c.coordinator(9, 0, coordinator.Options{})
+			for range 100 {
+				_, _ = co.Put(c.t.Context(), valued("k", "0"))
+				time.Sleep(2 * time.Millisecond) // fake time
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				var clients sync.WaitGroup
+				var acknowledged, unknown atomic.Int64
+				clients.Go(func() { trouble(c) })
+				for writer := range uint64(5) {
+					co := c.coordinator(1+writer, 0, coordinator.Options{})
+					for range 2 {
+						clients.Go(func() {
+							for range 30 {
+								a, u := count(t, co)
+								acknowledged.Add(int64(a))
+								unknown.Add(int64(u))
+							}
+						})
+					}
+				}
+				clients.Wait()
+				if traces := c.count(wire.OpTrace); unknown.Load() > 0 || traces == 0 {
+					t.Errorf("%d writes are unknown, after %d traces", unknown.Load(), traces)
+				}
+				if name != "plain writes" {
+					wantValue(t, c.coordinator(8, 0, coordinator.Options{}), "k", fmt.Sprint(acknowledged.Load()))
+				}
+			})
+		})
+	}
+}

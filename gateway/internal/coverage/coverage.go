@@ -1,0 +1,295 @@
+// Package coverage works out, slot by slot, what the nodes' answers to a list are worth: whether they
+// name every key, and whose records count towards a quorum. It sends nothing and merges no keys:
+// package coordinator does.
+//
+// Usually each slot is in sync on the replicas that the placement names. Then a key is settled if a
+// quorum of them holds the same version. While a slot moves, there are two more cases:
+//
+//	epoch 3: A B C     epoch 4: A D E     D and E have yet to copy what A, B and C hold
+//
+// If A and B haven't heard of epoch 4, nobody acts in it yet. What A and B agree on is settled, as
+// before.
+//
+// Once A has promised epoch 4, the answers first have to name all keys. A and B are a majority of
+// epoch 3, and A and D are one of epoch 4. So whatever was acknowledged is on one of these three. A
+// key is settled if quorums of both epochs hold the same version, and otherwise has to be read.
+//
+// Start reading at Survey.Quick, then Survey.Judge.
+package coverage
+
+import (
+	"slices"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// A Survey is the answers of some nodes to one request.
+type Survey struct {
+	View  *placement.View
+	Parts map[string]*Answer            // the answers, by the node's placement.Identity
+	Later map[int]*placement.ReplicaSet // replica sets that the view doesn't know yet, by slot
+
+	quorum func(replicas int) int
+	only   func(slot int) bool
+
+	answers []*Answer // the same answers, in order of arrival
+	plain   bool      // every answering node holds exactly what the placement says
+
+	// These are indexed by slot. They are nil until Judge has run.
+	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
+	moving []bool                  // slots that no single replica set speaks for
+}
+
+// New returns a Survey without answers. quorum says how many of some replicas must hold the same, and
+// only which slots are looked at.
+func New(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Survey {
+	return &Survey{View: view, Parts: map[string]*Answer{}, Later: map[int]*placement.ReplicaSet{},
+		quorum: quorum, only: only}
+}
+
+// An Answer is what one node says.
+type Answer struct {
+	*wire.SlotReport
+	places []uint16 // index in Holds plus one, by slot; built on first use
+}
+
+// Add adds what one node says.
+func (s *Survey) Add(report *wire.SlotReport) {
+	a := &Answer{SlotReport: report}
+	s.Parts[report.Node], s.answers = a, append(s.answers, a)
+}
+
+// Quick reports whether each slot must have a quorum, without a look at the slots. Say slots have
+// three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
+// placement says. What Judge found before the last answers came doesn't count any more.
+func (s *Survey) Quick() bool {
+	nodes, well := s.View.Document().Nodes, 0
+	for _, n := range nodes {
+		p := s.Parts[placement.Identity(n.ID, n.Disk)]
+		if p != nil && p.Same && len(p.Holds) == 0 {
+			well++
+		}
+	}
+	if len(nodes)-well > s.Spare() {
+		return false
+	}
+	s.acting, s.moving, s.plain = nil, nil, well == len(s.Parts)
+	return true
+}
+
+// Spare returns how many nodes may be missing.
+func (s *Survey) Spare() int {
+	n := len(s.View.Replicas(0))
+	return n - s.quorum(n)
+}
+
+// Judge returns the slots of which too little is known. It fills s.acting and s.moving.
+func (s *Survey) Judge() (open []int) {
+	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
+	s.plain = false
+	for slot := range hashring.Slots {
+		if !s.only(slot) {
+			continue
+		}
+		set := s.View.ReplicaSet(slot)
+		if s.acts(slot, set) {
+			continue
+		}
+		for _, known := range s.sets(slot) {
+			if s.acts(slot, known) {
+				s.acting[slot] = known
+			}
+		}
+		if s.acting[slot] != nil {
+			continue
+		}
+		if s.moving[slot] = true; !s.named(slot, set) {
+			open = append(open, slot)
+		}
+	}
+	return open
+}
+
+// sets returns the replica sets that a slot is known to have had, the latest last.
+func (s *Survey) sets(slot int) []*placement.ReplicaSet {
+	known := s.View.History(slot)
+	if later := s.Later[slot]; later != nil {
+		known = append(known, later)
+	}
+	return known
+}
+
+// IsBehind reports whether a node acts in a later epoch of the slot than the view knows, and nobody
+// has said yet which nodes that has.
+func (s *Survey) IsBehind(slot int) bool {
+	set := s.View.ReplicaSet(slot)
+	for _, a := range s.answers {
+		if h, ok := a.Hold(slot, set); ok && h.Promised > set.Epoch {
+			return s.Later[slot] == nil
+		}
+	}
+	return false
+}
+
+// acts reports whether a quorum of a slot's replica set has answered, holds all of the slot, and
+// has promised no later epoch.
+func (s *Survey) acts(slot int, set *placement.ReplicaSet) bool {
+	inSync := 0
+	for _, identity := range set.Nodes {
+		if s.InSync(identity, slot, set) {
+			inSync++
+		}
+	}
+	return inSync >= s.quorum(len(set.Nodes))
+}
+
+// InSync reports whether a replica has answered, holds all of its slot, and acts in that epoch.
+func (s *Survey) InSync(identity string, slot int, set *placement.ReplicaSet) bool {
+	h, ok := s.Hold(identity, slot, s.View.ReplicaSet(slot))
+	return ok && h.Whole && h.Promised == set.Epoch && h.Since == set.Epoch
+}
+
+// Hold returns what a node has reported of a slot. ok is false if it hasn't answered, or isn't one
+// of the slot's replicas and holds nothing of it.
+func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (
+	h wire.SlotHold, ok bool,
+) {
+	if a := s.Parts[identity]; a != nil {
+		return a.Hold(slot, set)
+	}
+	return h, false
+}
+
+// Hold is Survey.Hold for this node.
+func (a *Answer) Hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
+	if a.places == nil && len(a.Holds) > 0 {
+		a.places = make([]uint16, hashring.Slots)
+		for i, h := range a.Holds {
+			if h.Slot < hashring.Slots {
+				a.places[h.Slot] = uint16(i + 1)
+			}
+		}
+	}
+	switch {
+	case a.places != nil && a.places[slot] > 0:
+		return a.Holds[a.places[slot]-1], true
+	case a.Same && set.Has(a.Node):
+		return wire.SlotHold{Promised: set.Epoch, Since: set.Epoch, Whole: true}, true
+	}
+	return h, false
+}
+
+// named reports whether the answers name each key of the slot that was acknowledged. That takes
+// answers from a majority of the latest epoch in which one of the nodes was in sync, and from a
+// majority of each epoch after it.
+func (s *Survey) named(slot int, set *placement.ReplicaSet) bool {
+	base, ok := s.Base(slot, set)
+	if !ok {
+		return false
+	}
+	history := s.View.History(slot)
+	for i, past := range history {
+		if i+1 < len(history) && history[i+1].Epoch <= base {
+			continue // this replica set ended before the base epoch
+		}
+		told := 0
+		for _, identity := range past.Nodes {
+			if h, ok := s.Hold(identity, slot, set); ok && h.Since <= past.Epoch {
+				told++
+			}
+		}
+		if told < majority(len(past.Nodes)) {
+			return false
+		}
+	}
+	return true
+}
+
+// Base returns the latest epoch in which one of the nodes was in sync in a slot. ok is false if none
+// ever was, or if one has promised a later epoch than that of set.
+func (s *Survey) Base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
+	for _, a := range s.answers {
+		h, holds := a.Hold(slot, set)
+		if holds && h.Promised > set.Epoch { // the node knows a later placement
+			return 0, false
+		}
+		if holds && h.Whole {
+			epoch, ok = max(epoch, h.Since), true
+		}
+	}
+	return epoch, ok
+}
+
+// Replicas returns all present and former replicas of these slots that can be asked.
+func (s *Survey) Replicas(slots []int) (nodes []placement.Replica) {
+	all := new(placement.ReplicaSet)
+	for _, slot := range slots {
+		for _, set := range s.sets(slot) {
+			for _, identity := range set.Nodes {
+				if !all.Has(identity) {
+					all.Nodes = append(all.Nodes, identity)
+				}
+			}
+		}
+	}
+	return slices.DeleteFunc(s.View.Locate(all),
+		func(n placement.Replica) bool { return n.Addr == "" })
+}
+
+// Generation returns the oldest placement whose replica sets may still acknowledge writes, as far
+// as the answers tell.
+func (s *Survey) Generation() uint64 {
+	oldest := s.View.Generation()
+	for slot, acting := range s.acting {
+		var epoch uint64
+		switch {
+		case acting != nil:
+			epoch = acting.Epoch
+		case s.moving[slot]:
+			epoch, _ = s.Base(slot, s.View.ReplicaSet(slot))
+		default:
+			continue
+		}
+		for _, set := range s.View.History(slot) {
+			if set.Epoch > epoch {
+				oldest = min(oldest, set.Epoch-1)
+			}
+		}
+	}
+	return oldest
+}
+
+// Plain reports whether every node that has answered holds what the placement says. The records of
+// all of them count then, whatever the slot. It is valid after Quick or Judge.
+func (s *Survey) Plain() bool { return s.plain }
+
+// Acting returns the replica set whose nodes in sync speak for a slot, nil if the slot is moving.
+func (s *Survey) Acting(slot int) *placement.ReplicaSet {
+	switch {
+	case s.moving != nil && s.moving[slot]:
+		return nil
+	case s.acting != nil && s.acting[slot] != nil:
+		return s.acting[slot]
+	}
+	return s.View.ReplicaSet(slot)
+}
+
+// Spans reports whether some nodes include a quorum of every replica set that may have acted in a
+// moving slot. No write can have been acknowledged without one of them, and every read will ask one.
+func (s *Survey) Spans(slot int, has func(identity string) bool) bool {
+	base, ok := s.Base(slot, s.View.ReplicaSet(slot))
+	for _, set := range slices.Backward(s.View.History(slot)) {
+		there := 0
+		for _, identity := range set.Nodes {
+			if has(identity) {
+				there++
+			}
+		}
+		if ok = ok && there >= s.quorum(len(set.Nodes)); !ok || set.Epoch <= base {
+			return ok
+		}
+	}
+	return false // the placement's log doesn't reach back to the base epoch
+}

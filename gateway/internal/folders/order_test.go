@@ -1,0 +1,62 @@
+package folders
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"ringkv/gateway/coordinator"
+)
+
+// A contender writes its key and then .lock, while a pass is under way that reads only .lock.
+func TestAListThatShowsAnOrderedRecordShowsAllBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		store.put("sem/.lock", "nobody")
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "sem/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+
+		store.put("sem/.lock", "a")
+		store.during = func(coordinator.FollowOptions) {
+			store.during = nil
+			store.put("sem/b", "contender")
+			store.put("sem/.lock", "a, b")
+		}
+		read(t, store, f).Release() // compares the snapshot with the store
+
+		calls := store.calls
+		store.put("sem/plain", "v")
+		read(t, store, f).Release()
+		if passes := store.calls - calls; passes != 1 {
+			t.Errorf("a change of a plain key takes %d passes, want 1", passes)
+		}
+	})
+}
+
+func TestAListOfBusyLocksAsksForAPause(t *testing.T) {
+	for _, obeys := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			store := newFake()
+			store.put("sem/.lock", "0")
+			c := New(store, 1<<20, nil, nil)
+			defer c.Close()
+			f := c.Open(Spec{Prefix: "sem/", Format: pairs})
+			defer f.Close()
+			read(t, store, f).Release()
+			store.during = func(opt coordinator.FollowOptions) {
+				if opt.Pause == 0 || !obeys {
+					store.put("sem/.lock", fmt.Sprint(store.calls))
+				}
+			}
+			store.during(coordinator.FollowOptions{})
+			s, err := f.Read(t.Context(), f.Now())
+			if s.Release(); obeys && err != nil || !obeys && !errors.Is(err, coordinator.ErrOverloaded) {
+				t.Errorf("with nodes that pause (%v), the list ends with %v", obeys, err)
+			}
+		})
+	}
+}
