@@ -29,7 +29,8 @@ type operation struct {
 	intent      *Intent        // the operation's ballots are intents; nil if they aren't
 	underIntent bool           // see ReadOptions.UnderIntent
 	barrier     record.Version // a ceiling that kept the last intent from its quorum
-	ceiling     record.Version // named by reads, and not exceeded by the write; zero for none
+	ceiling     record.Version // named by reads; zero for none, or once a replica has refused it
+	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read
 
 	above      record.Version // highest version that replicas reported; a new one must exceed it

@@ -24,7 +24,7 @@ func (a *attempt) lookUp() result {
 	outcome := lineage.Unknown
 	switch {
 	case err != nil:
-	case held.Known() == a.rec.Version:
+	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted: // not a watermark at the ballot
 		outcome = lineage.Committed
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
 		// The key is known by that version with the record and without it.

@@ -46,6 +46,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if o.ceiling.IsZero() || present.Locked(time.Now()) {
 			break
 		}
+		o.limit = o.ceiling
 		if v, err := o.write(rec, true); err != errAboveCeiling {
 			return v, err
 		}
@@ -68,7 +69,7 @@ func (o *operation) nextVersion() (record.Version, error) {
 	if o.reserved = (record.Version{}); v.HLC <= o.above.HLC {
 		v = o.c.clock.Next(o.above)
 	}
-	if !o.ceiling.IsZero() && v.After(o.ceiling) {
+	if !o.limit.IsZero() && v.After(o.limit) {
 		return v, errAboveCeiling
 	}
 	return v, nil
