@@ -120,7 +120,7 @@ func TestLostIncrementsAreAnError(t *testing.T) {
 			io.WriteString(w, `[{"Flags":0,"Value":""}]`)
 		}
 	})
-	_, err := increments(t.Context(), forgetful, "k", 2, 300*time.Millisecond)
+	_, err := increments(t.Context(), []endpoint{forgetful}, "k", 2, 300*time.Millisecond)
 	if err == nil {
 		t.Error("increments() = nil with a server that stores nothing")
 	}

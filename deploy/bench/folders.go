@@ -55,7 +55,7 @@ func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) 
 	case "watch-folder":
 		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), b.each)
 	case "cas":
-		f, err = increments(ctx, to, l.key(3, 0), w.clients, b.each)
+		f, err = increments(ctx, []endpoint{to}, l.key(3, 0), w.clients, b.each)
 	default:
 		var t *tally
 		f, t = traffic{to: to, clients: w.clients, request: func(c *client) error {
@@ -100,19 +100,19 @@ func deliveries(ctx context.Context, target *watched, d time.Duration) (figures,
 }
 
 // increments has all clients raise one counter with ?cas. Only tries that win count, and the
-// counter must have risen by as many.
+// counter must have risen by as many. The clients are spread over the endpoints.
 func increments(
-	ctx context.Context, to endpoint, key string, clients int, d time.Duration,
+	ctx context.Context, to []endpoint, key string, clients int, d time.Duration,
 ) (figures, error) {
-	judge := to.client(ctx)
+	judge := to[0].client(ctx)
 	judge.timeout = 10 * time.Second
 	defer judge.close()
 	if err := judge.put(key, 0); err != nil {
 		return figures{}, err
 	}
 	var wins atomic.Int64
-	f, t := traffic{to: to, clients: clients, request: func(c *client) error {
-		for {
+	f, t := traffic{clients: clients, request: func(c *client) error {
+		for c.endpoint = to[c.id%len(to)]; ; {
 			if won, err := c.increment(key); err != nil {
 				return err
 			} else if won {

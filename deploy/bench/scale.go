@@ -37,6 +37,8 @@ var scenarios = []scenario{
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
+	{"counter", (*scale).counter, 4 * time.Minute},
+	{"fenced", (*scale).fenced, 3 * time.Minute},
 	{"single", (*scale).singleKeys, 3 * time.Minute},
 }
 

@@ -129,14 +129,23 @@ func (b *bench) mainSystems() (columns []int) {
 
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
 func (b *bench) startConsul() (system, error) {
+	servers, err := startConsulServers(b.dir, b.start)
+	return system{name: "Consul KV",
+		url: func(ctx context.Context) (string, error) {
+			addr, err := leader(ctx, servers)
+			return "http://" + addr + "/v1/kv/", err
+		}}, err
+}
+
+// startConsulServers starts three servers with their data below dir.
+func startConsulServers(dir string, start func(process.Command) error) (servers []process.Consul, err error) {
 	ports, err := process.FreePorts(9)
 	if err != nil {
-		return system{}, err
+		return nil, err
 	}
-	var servers []process.Consul
 	for i := range 3 {
 		c := process.Consul{
-			Name: fmt.Sprintf("consul-%d", i+1), Dir: b.dir, Ports: [3]int(ports[3*i : 3*i+3]),
+			Name: fmt.Sprintf("consul-%d", i+1), Dir: dir, Ports: [3]int(ports[3*i : 3*i+3]),
 			Args: []string{
 				"-bootstrap-expect=3", "-retry-join=" + process.Loopback(ports[2]),
 				"-retry-interval=1s",
@@ -145,18 +154,14 @@ func (b *bench) startConsul() (system, error) {
 		}
 		command, err := c.Command()
 		if err == nil {
-			err = b.start(command)
+			err = start(command)
 		}
 		if err != nil {
-			return system{}, err
+			return nil, err
 		}
 		servers = append(servers, c)
 	}
-	return system{name: "Consul KV",
-		url: func(ctx context.Context) (string, error) {
-			addr, err := leader(ctx, servers)
-			return "http://" + addr + "/v1/kv/", err
-		}}, nil
+	return servers, nil
 }
 
 // leader returns the HTTP address of the server that leads, once all servers are there.

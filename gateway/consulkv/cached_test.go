@@ -117,6 +117,31 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 	}
 }
 
+// One pass isn't enough for a semaphore, so even its first list is made in the cache, or not at all.
+func TestAListWithOrderedRecordsIsNeverStreamed(t *testing.T) {
+	for bytes, want := range map[int64]int{1: http.StatusInternalServerError, 32 << 20: http.StatusOK} {
+		synctest.Test(t, func(t *testing.T) {
+			f, passes := newFake(), 0
+			f.fill("app/.lock", "app/a")
+			f.before = func(op, _ string) error {
+				if op == "list" {
+					passes++
+				}
+				return nil
+			}
+			r, _ := withCache(t, f, bytes)
+			got := do(r, "GET", "app/?recurse&token=all", "")
+			if got.Code != want || passes < 3 {
+				t.Errorf("with a cache of %d bytes: %d %s after %d passes, want %d", bytes, got.Code, got.Body,
+					passes, want)
+			}
+			if got := do(r, "GET", "app/?keys&token=all", ""); got.Code != http.StatusOK {
+				t.Errorf("with a cache of %d bytes, ?keys = %d %s", bytes, got.Code, got.Body)
+			}
+		})
+	}
+}
+
 func TestWaitingClientsShareOneRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()

@@ -142,10 +142,11 @@ func (f *fake) List(_ context.Context, prefix, after string, limit int,
 			keys[i].Record = &rec
 		}
 	}
+	ordered := slices.ContainsFunc(keys, func(k coordinator.Listed) bool { return record.IsSemaphoreKey(k.Key) })
 	if len(keys) <= limit {
-		return coordinator.Page{Keys: keys}, nil
+		return coordinator.Page{Keys: keys, Ordered: ordered}, nil
 	}
-	return coordinator.Page{Keys: keys[:limit], Next: keys[limit-1].Key}, nil
+	return coordinator.Page{Keys: keys[:limit], Next: keys[limit-1].Key, Ordered: ordered}, nil
 }
 
 func (f *fake) list(prefix string) ([]coordinator.Listed, chan struct{}) {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -321,6 +322,33 @@ func TestVersion3OfTheNode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A released gateway would overwrite locks, whether it connects before the node stores one or after.
+func TestAnUpgradedNodeRefusesVersion3(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork()
+		var upgraded atomic.Bool
+		w.startNode(t, "n1", "a:1", ServerOptions{Upgraded: upgraded.Load}, never)
+		for _, connected := range []bool{true, false} {
+			conn, err := w.dial(t.Context(), "a:1")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			if say(t, conn, handshakeV3(false)); connected {
+				expect(t, conn, welcomeV3)
+				upgraded.Store(true)
+				say(t, conn, exchangesV3[0].asked)
+			}
+			if err := conn.SetReadDeadline(time.Now().Add(time.Second)); err != nil {
+				t.Fatal(err)
+			}
+			if got, _ := io.ReadAll(conn); !strings.Contains(string(got), outdatedCaller) {
+				t.Errorf("the gateway (connected before: %v) hears %q", connected, got)
+			}
+		}
+	})
 }
 
 func TestVersion3OfARefusal(t *testing.T) {

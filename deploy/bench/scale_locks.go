@@ -1,0 +1,119 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"ringkv/deploy/process"
+)
+
+// deployConsulServers starts three Consul servers as a reference. Their leader is asked.
+func (s *scale) deployConsulServers(ctx context.Context) (*deployment, error) {
+	d, err := s.newDeployment(setup{})
+	if err != nil {
+		return nil, err
+	}
+	servers, err := startConsulServers(d.dir, func(c process.Command) error { return d.start(&d.agent, c) })
+	if err != nil {
+		return nil, err
+	}
+	return d, process.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
+		if d.addr, err = leader(ctx, servers); err != nil {
+			return err
+		}
+		return process.Ask(ctx, "PUT", "http://"+d.addr+"/v1/kv/ready", "", nil)
+	}, d.agent...)
+}
+
+// counter has clients of three gateways raise one key with ?cas. No request may fail.
+func (s *scale) counter(ctx context.Context) error {
+	own, err := s.deploy(ctx, setup{})
+	if err != nil {
+		return err
+	}
+	gateways := []endpoint{own.endpoint}
+	for range 2 {
+		addr, err := own.addGateway(ctx)
+		if err != nil {
+			return err
+		}
+		gateways = append(gateways, endpoint{addr: addr})
+	}
+	one, err := s.deployConsul(ctx, layout{})
+	if err != nil {
+		return err
+	}
+	three, err := s.deployConsulServers(ctx)
+	if err != nil {
+		return err
+	}
+	for _, clients := range []int{2, 8, 32} {
+		rounds, err := inTurns([]*deployment{own, one, three}, sized(s, 5, 1),
+			func(d *deployment) (figures, error) {
+				to := []endpoint{d.endpoint}
+				if d == own {
+					to = gateways
+				}
+				// Each round has a key of its own: requests of the last one may still be under way.
+				return increments(ctx, to, fmt.Sprint("counter/", rand.Uint64()), clients, time.Second)
+			})
+		if err != nil {
+			return fmt.Errorf("%d clients: %w", clients, err)
+		}
+		what, wins := fmt.Sprintf("%d clients: increments", clients), perSecond(median(rounds[0], rate))
+		s.compare(what, wins, "one Consul server", perSecond(median(rounds[1], rate)), "≥ 0.5")
+		s.compare(what, wins, "three", perSecond(median(rounds[2], rate)), "≥ 1")
+	}
+	s.note("failed requests and unknown outcomes", "0", "0") // any would have ended the scenario
+	return nil
+}
+
+// fenced sends writes as Vault's leader does: each checks that its session still holds a lock.
+func (s *scale) fenced(ctx context.Context) error {
+	own, err := s.deploy(ctx, setup{})
+	if err != nil {
+		return err
+	}
+	three, err := s.deployConsulServers(ctx)
+	if err != nil {
+		return err
+	}
+	all, sessions := []*deployment{own, three}, map[*deployment]string{}
+	for _, d := range all {
+		err := process.Await(ctx, "a session holds the lock", func(ctx context.Context) error {
+			var session struct{ ID string }
+			base := "http://" + d.addr + "/v1/"
+			if err := process.Ask(ctx, "PUT", base+"session/create", `{"NodeChecks":[]}`, &session); err != nil {
+				return err
+			}
+			sessions[d] = session.ID
+			return process.Ask(ctx, "PUT", base+"kv/vault/core/lock?acquire="+session.ID, "", nil)
+		}, d.servers()...)
+		if err != nil {
+			return err
+		}
+	}
+	encoded := base64.StdEncoding.EncodeToString([]byte(value))
+	rounds, err := inTurns(all, sized(s, 7, 1), func(d *deployment) (figures, error) {
+		f, t := traffic{to: d.endpoint, clients: 128, warmUp: 300 * time.Millisecond,
+			request: func(c *client) error { // the flags make each write a change
+				_, err := c.do("PUT", "/v1/txn", fmt.Sprintf(
+					`[{"KV":{"Verb":"check-session","Key":"vault/core/lock","Session":%q}},`+
+						`{"KV":{"Verb":"set","Key":"vault/logical/%d","Flags":%d,"Value":%q}}]`,
+					sessions[d], rand.IntN(10_000), rand.Uint32(), encoded))
+				return err
+			}}.run(ctx, 1500*time.Millisecond)
+		pause(ctx, 300*time.Millisecond) // for the work that the load has left behind
+		return f, t.err()
+	})
+	if err == nil {
+		s.compare("writes of 128 clients", perSecond(median(rounds[0], rate)), "three Consul servers",
+			perSecond(median(rounds[1], rate)), "≥ 1.1")
+	}
+	return err
+}

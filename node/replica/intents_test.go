@@ -1,0 +1,82 @@
+package replica_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+func (f *fixture) acquiring(key string, ballot record.Version) *wire.Request {
+	return &wire.Request{Op: wire.OpPrepare, ReplicaSet: f.replicas(key), Key: key, Ballot: ballot,
+		Intent: true, Locking: true}
+}
+
+func (f *fixture) readUpTo(key string, ceiling record.Version) *wire.Request {
+	return &wire.Request{Op: wire.OpRead, ReplicaSet: f.replicas(key), Key: key, Ballot: ceiling}
+}
+
+// The read doesn't see the intent, which isn't on disk yet. So the intent has to see the ceiling.
+func TestACeilingCountsUntilTheIntentIsDurable(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		st := newStore()
+		f := start(t, st, true)
+		st.gate = make(chan struct{})
+		promise := f.send(f.acquiring("k", ver(6)))
+		synctest.Wait()
+		f.want(f.readUpTo("k", ver(7)), wire.OK)
+		close(st.gate)
+		if r := <-promise; r.Status != wire.BelowCeiling || !r.Version.After(ver(7)) {
+			t.Errorf("the prepare gets %v, and has to be above %v", r.Status, r.Version)
+		}
+		f.want(f.acquiring("k", ver(8)), wire.OK)
+	})
+}
+
+// A restart assumes no higher ceiling than that.
+func TestACeilingTooFarAheadIsRefused(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.want(f.readUpTo("k", record.At(time.Now().Add(time.Minute))), wire.TooFarAhead)
+		f.want(f.acquiring("k", ver(1)), wire.OK)
+	})
+}
+
+func TestAnIntentUpgradesTheNodeAndWakesNoWatch(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		st := newStore()
+		f := start(t, st, true)
+		told, _ := f.watch("k", false)
+		if f.Upgraded() {
+			t.Error("a new node is upgraded")
+		}
+		f.want(f.acquiring("k", ver(5)), wire.OK)
+		if len(told) > 0 || !f.Upgraded() || !st.Upgraded() {
+			t.Errorf("%d watches are told; upgraded: %v, on disk: %v", len(told), f.Upgraded(), st.Upgraded())
+		}
+		f.want(f.request(wire.OpAccept, "k", ver(5), "v"), wire.OK)
+		if len(told) != 1 {
+			t.Error("the accept doesn't end the watch")
+		}
+	})
+}
+
+func TestAListPausesAcquisitionsAndThenLetsThemRun(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		const pause = 100 * time.Millisecond
+		list := &wire.Request{Op: wire.OpList, Key: "sem/", Limit: 1, List: wire.ListOptions{Pause: pause}}
+		for i, c := range []struct {
+			key  string
+			want time.Duration // of fake time
+		}{{"other", 0}, {"sem/a", pause}, {"sem/a", 0}} {
+			f.want(list, wire.OK)
+			began := time.Now()
+			if f.want(f.acquiring(c.key, ver(1+i)), wire.OK); time.Since(began) != c.want {
+				t.Errorf("prepare %d, of %s, takes %v, want %v", i, c.key, time.Since(began), c.want)
+			}
+		}
+	})
+}
