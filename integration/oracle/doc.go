@@ -9,6 +9,10 @@
 //	CheckVersions   versions follow real time
 //	CheckPast       reads of the past show what was answered then, and go on doing so
 //	CheckValues     values are whole, and belong to the key they came from
+//	CheckLocks      a lock and the keys that it fences have one order, as in Consul
+//	CheckFreed      the locks of ended sessions are gone in the end
+//	CheckSemaphore  a semaphore never had more holders than its limit
+//	CheckDecided    no conditional write ended with an unknown outcome
 //	Measure         how much failed, and for how long
 //
 // Histories begin with every key absent. No two puts of one key write the same value, if MakeValue

@@ -33,7 +33,8 @@ func staysAfter(apart time.Duration) time.Duration {
 // apart, that of the history included. A read shows a write that began before that time, and no
 // later one was answered before it. After ten seconds, all reads of that time show the same.
 //
-// Writes of unknown outcome may appear or not. So may one of several writes at once.
+// Writes of unknown outcome may appear or not. So may one of several writes at once, and a Cas
+// without effect until the next write: one replica may have stored it before it lost its race.
 func CheckPast(ops []Op, reads []PastRead, apart time.Duration) error {
 	byKey := map[string][]PastRead{}
 	for _, r := range reads {
@@ -43,6 +44,9 @@ func CheckPast(ops []Op, reads []PastRead, apart time.Duration) error {
 		writes := []Op{{Kind: Delete, Key: key, Call: math.MinInt64, Return: math.MinInt64, Outcome: OK}}
 		for _, op := range ops {
 			if op.writes() {
+				writes = append(writes, op)
+			} else if op.Kind == Cas {
+				op.Outcome = Failed
 				writes = append(writes, op)
 			}
 		}

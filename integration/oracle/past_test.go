@@ -18,6 +18,7 @@ func TestCheckPast(t *testing.T) {
 		put(1, "a", 10, 11), put(1, "b", 20, 21), del(1, 30, 31), put(1, "c", 40, 41),
 		put(1, "perhaps", 50, 51).but(Unknown), put(1, "never", 55, 56).but(Failed),
 		put(1, "d", 60, 62), put(2, "e", 61, 63),
+		{Kind: Cas, Key: "k", Value: "lost", Call: 33, Return: 34, Outcome: OK},
 	} {
 		op.Call, op.Return = op.Call*s, op.Return*s
 		ops = append(ops, op)
@@ -40,6 +41,8 @@ func TestCheckPast(t *testing.T) {
 		{"a lost deletion", false, 0, []PastRead{was("b", 35, 99)}},
 		{"what nobody wrote", false, 0, []PastRead{was("x", 35, 99)}},
 		{"what failed", false, 0, []PastRead{was("never", 57, 99)}},
+		{"a cas that lost its race", true, 0, []PastRead{was("lost", 35, 99), was("", 35, 99)}},
+		{"a lost cas after the next write", false, 0, []PastRead{was("lost", 45, 99)}},
 		{"what may have failed", true, 0, []PastRead{was("perhaps", 57, 99), was("c", 57, 99)}},
 		{"two at once", true, 0, []PastRead{was("d", 62, 99), was("e", 62, 99)}},
 		{"it changes", false, 0, []PastRead{was("a", 21, 99), was("b", 21, 99)}},
