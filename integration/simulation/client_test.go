@@ -23,7 +23,7 @@ type client struct {
 	number int
 	frozen bool          // it sees nothing new
 	lag    time.Duration // mean time until it sees something new
-	wakes  [2]chan struct{}
+	wakes  [3]chan struct{}
 }
 
 func (c *consul) client(by *process) *client {
@@ -86,6 +86,7 @@ func (c *consul) heal() {
 	c.setDown(false)
 	c.mu.Lock()
 	clear(c.flapping)
+	c.hidesSessions = false
 	var names []string
 	for _, cl := range c.clients {
 		cl.lag = time.Millisecond
@@ -99,8 +100,8 @@ func (c *consul) heal() {
 }
 
 // reach takes the time of one way to Consul or back, and fails where there is none.
-func (cl *client) reach(ctx context.Context, from, to string) error {
-	d, arrives, cut := cl.c.w.net.travel(subject{from: from, to: to})
+func (cl *client) reach(ctx context.Context, way subject) error {
+	d, arrives, cut := cl.c.w.net.travel(way)
 	if err := sleep(ctx, d); err != nil {
 		return err
 	}
@@ -129,8 +130,13 @@ func (cl *client) awake(ctx context.Context) error {
 	}
 }
 
-func (cl *client) there(ctx context.Context) error { return cl.reach(ctx, cl.by.m.name, "consul") }
-func (cl *client) back(ctx context.Context) error  { return cl.reach(ctx, "consul", cl.by.m.name) }
+func (cl *client) there(ctx context.Context) error {
+	return cl.reach(ctx, subject{from: cl.by.m.name, to: "consul"})
+}
+
+func (cl *client) back(ctx context.Context) error {
+	return cl.reach(ctx, subject{from: "consul", to: cl.by.m.name})
+}
 
 // wait returns the catalog that this client sees, once a part of it has a higher index than asked
 // for, or the wait is over.

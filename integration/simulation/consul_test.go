@@ -9,10 +9,11 @@ import (
 
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/integration/oracle"
 )
 
-// A consul is all of Consul that the programs use: registrations with their checks, and one key.
-// Each program sees it through a client of its own.
+// A consul is all of Consul that the programs use: registrations with their checks, one key, and
+// sessions. Each program sees it through a client of its own.
 type consul struct {
 	w   *world
 	rng *rand.Rand
@@ -27,6 +28,9 @@ type consul struct {
 	flapping map[string]bool // nodes whose checks fail every other time
 	flip     bool
 	parsed   map[string]*placement.Document // by their text
+
+	sessions      oracle.Sessions // all that there ever were
+	hidesSessions bool            // the tokens of programs may not read them
 }
 
 // A catalog is what Consul holds at one moment. It is immutable.
@@ -37,6 +41,8 @@ type catalog struct {
 	value      []byte                      // of the placement's key
 	modified   uint64                      // index at which that was written; 0 without a key
 	valueAt    uint64                      // index of the last change to the key, or its removal
+	sessions   []string                    // IDs of the living sessions
+	sessionsAt uint64                      // index of the last change to them
 }
 
 // A part of the catalog has an index of its own. It is the place of its watcher in client.wakes.
@@ -45,21 +51,19 @@ type part int
 const (
 	theServices part = iota
 	thePlacement
+	theSessions
 )
 
 // changedAt returns the index of the last change to a part.
 func (c *catalog) changedAt(p part) uint64 {
-	if p == theServices {
-		return c.servicesAt
-	}
-	return c.valueAt
+	return [...]uint64{c.servicesAt, c.valueAt, c.sessionsAt}[p]
 }
 
 func newConsul(w *world) *consul {
 	return &consul{
 		w: w, rng: w.random("consul"), flapping: map[string]bool{},
 		now:    &catalog{index: 5, servicesAt: 5, valueAt: 5},
-		parsed: map[string]*placement.Document{},
+		parsed: map[string]*placement.Document{}, sessions: oracle.Sessions{},
 	}
 }
 
@@ -80,6 +84,7 @@ func (c *consul) publishLocked(next *catalog) {
 	if c.rng.IntN(4) == 0 {
 		c.past = append(c.past, c.now)
 	}
+	c.noteSessionsLocked(next)
 	c.now = next
 	c.changes++
 	number := c.changes

@@ -74,6 +74,9 @@ func (w *world) beginExpiring(t *target, kind oracle.Kind, key, value string) ru
 // concludeExpiring reads the keys once all must have expired. A put through a machine whose clock
 // was an hour ahead has an hour more.
 func (w *world) concludeExpiring() {
+	if w.plan.locks { // such a run has no keys that expire
+		return
+	}
 	late := w.plan.ahead + w.plan.skew + maxSkew
 	time.Sleep(longestTTL + late)
 	for _, g := range w.gateways {

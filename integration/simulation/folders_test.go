@@ -16,16 +16,15 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 )
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
-func consulAPI(co *coordinator.Coordinator, changes *watch.Watcher) http.Handler {
+func consulAPI(co *coordinator.Coordinator, options consulkv.Options) http.Handler {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(r, co, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	consulkv.Mount(r, consulkv.Options{Store: co, Watcher: changes})
+	consulkv.Mount(r, options)
 	return r
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/record"
@@ -58,7 +59,7 @@ func (g *gateway) start() {
 		watching.CacheBytes = w.plan.cacheBytes
 	}
 	changes := watch.New(watching)
-	api := consulAPI(co, changes)
+	api := consulAPI(co, consulkv.Options{Store: co, Watcher: changes, Sessions: cl.sessions()})
 	then := &history.Nodes{View: source.View, Ask: w.askNode(p), Timeout: 5 * time.Second,
 		Random: w.random(purpose + " past").Float64}
 	g.mu.Lock()

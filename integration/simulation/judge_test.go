@@ -13,6 +13,9 @@ type outcome struct {
 	ops  []oracle.Op
 	used int64               // when all began to be written once more
 	held map[string][]string // by key, the values of its replicas
+
+	freed     int64        // when all locks had to be free
+	judgeRace func() error // see race
 }
 
 // conclude reads and writes everything once more, and notes what there is to judge.
@@ -24,8 +27,14 @@ func (w *world) conclude() *outcome {
 	w.wantAllTold(time.Second)
 	w.sight()
 	w.readAll()
-	w.readLately()
-	return &outcome{w.history.Ops(), used, w.heldByAll()}
+	o := &outcome{ops: w.history.Ops(), used: used, held: w.heldByAll()}
+	if w.locks != nil {
+		o.freed = w.locks.conclude()
+	} else {
+		w.readLately()
+	}
+	o.judgeRace = w.race()
+	return o
 }
 
 // judge holds all promises against the history and the disks. The search for an order may take
@@ -51,10 +60,14 @@ func (w *world) judge(o *outcome) {
 		{"a register after any loss", oracle.CheckRegister(last)},
 		{"expired", w.checkExpiring()},
 		{"the past", w.checkPast(o.ops)},
+		{"a race in the healed cluster", o.judgeRace()},
 	} {
 		if check.err != nil {
 			w.fail("%s: %v", check.what, check.err)
 		}
+	}
+	if w.locks != nil {
+		w.locks.judge(o.freed)
 	}
 	if len(w.failures) > 0 {
 		return

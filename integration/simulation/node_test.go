@@ -176,6 +176,7 @@ func (n *node) run(p *process) error {
 		func() error { return n.leave(p, k) },
 		func() error { return n.watchDisk(p, parts) },
 		st.compact,
+		func() error { return repair.Unlock(p.ctx, data, co, cl.sessions()) },
 	)
 	w.lives.Go(func() {
 		committed := make(chan error, 1)

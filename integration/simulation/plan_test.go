@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"ringkv/hashring"
@@ -48,6 +49,7 @@ type plan struct {
 
 	oldNodes   int   // so many of the nodes speak only version 3 of the wire protocol
 	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
+	locks      bool  // users use locks instead of plain keys: see lockRun
 }
 
 // A mix says how many of twenty operations are of which kind; the others are reads.
@@ -100,7 +102,21 @@ func newPlan(rng *rand.Rand) *plan {
 		}
 	}
 	p.oldNodes, p.cacheBytes = pick(rng, 0, 0, 0, 0, 1, 3), pick[int64](rng, 0, 0, 0, 1, 6<<10)
+	if p.locks = p.slots != nil && rng.IntN(3) == 0; p.locks {
+		p.oldNodes, p.cacheBytes = 0, 0 // locks need new nodes, and their lists room in the cache
+		p.kinds = append(p.kinds, kind{"hide sessions", hideSessions})
+	}
 	return p
+}
+
+// slotsOfKeys returns the slots of the keys, each once.
+func (p *plan) slotsOfKeys() (slots []int) {
+	for _, key := range p.keys {
+		if !slices.Contains(slots, slotOf(key)) {
+			slots = append(slots, slotOf(key))
+		}
+	}
+	return slots
 }
 
 // has reports whether the run has the slot. Most runs have only a few slots: all are alike, and a

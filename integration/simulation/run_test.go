@@ -43,19 +43,29 @@ func (w *world) run() (o *outcome) {
 	var running sync.WaitGroup
 	w.lives.Go(func() { w.consul.run(done) })
 	w.lives.Go(func() { w.tend(done) })
+	waiting, stopWaiting := context.WithCancel(context.Background())
+	if w.plan.locks {
+		w.locks = newLockRun(waiting, w)
+	}
 	w.start()
 	for i := range users {
 		running.Go(func() { w.use(i, stop) })
 	}
-	for i := range expiringKeys {
-		running.Go(func() { w.useExpiring(i, stop) })
-	}
-	waiting, stopWaiting := context.WithCancel(context.Background())
-	for _, waiter := range w.waiters {
-		w.lives.Go(func() { waiter.run(waiting) })
-	}
 	var pastReader sync.WaitGroup
-	pastReader.Go(func() { w.usePast(waiting.Done()) })
+	if w.plan.locks {
+		for i := range contenders {
+			running.Go(func() { w.locks.semaphore.contend(i, stop) })
+		}
+	} else {
+		for i := range expiringKeys {
+			running.Go(func() { w.useExpiring(i, stop) })
+		}
+		w.waiters = newWaiters(w)
+		for _, waiter := range w.waiters {
+			w.lives.Go(func() { waiter.run(waiting) })
+		}
+		pastReader.Go(func() { w.usePast(waiting.Done()) })
+	}
 	if !w.plan.early {
 		w.converge(false)
 	}

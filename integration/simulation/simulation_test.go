@@ -22,7 +22,8 @@ var (
 	worker   = flag.Uint64("worker", 0, "for the test's own processes: run every `n`th seed")
 	fewSlots = flag.Bool("fewslots", false,
 		"leave out one seed in 50, which has all slots and takes as long as the others together")
-	digest = flag.Bool("digest", false, "print a digest of each trace")
+	onlyLocks = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
+	digest    = flag.Bool("digest", false, "print a digest of each trace")
 )
 
 // TestSimulation runs seeds, each in a world of its own. It spreads them over processes with one
@@ -62,7 +63,7 @@ func runWorker(ctx context.Context, first, last, step uint64, more ...string) (s
 		"-test.run=^TestSimulation$", "-test.timeout=0", "-test.v=true",
 		fmt.Sprint("-worker=", step), fmt.Sprint("-seed=", *oneSeed),
 		fmt.Sprint("-from=", first), fmt.Sprint("-seeds=", last-first+1),
-		fmt.Sprint("-fewslots=", *fewSlots),
+		fmt.Sprint("-fewslots=", *fewSlots), fmt.Sprint("-locks=", *onlyLocks),
 	}
 	cmd := exec.CommandContext(ctx, os.Args[0], append(args, more...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
@@ -79,7 +80,8 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 	began := time.Now()
 	var all effort
 	for s := first; s <= last; s += step {
-		if *fewSlots && newPlan((&world{seed: s}).random("plan")).slots == nil {
+		p := newPlan((&world{seed: s}).random("plan"))
+		if *fewSlots && p.slots == nil || *onlyLocks && !p.locks {
 			continue
 		}
 		w := simulate(t, s)
@@ -96,11 +98,15 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 		}
 	}
 	t.Logf("%v, in %v", &all, time.Since(began).Round(time.Second))
-	if all.runs > 10 && (all.acked < 100*all.runs ||
-		min(all.lists, all.told, all.compacted, all.past) < 10*all.runs) {
+	plain, locks := all.runs-all.locks.runs, all.locks
+	if plain > 7 && (all.acked < 100*plain ||
+		min(all.lists, all.told, all.compacted, all.past) < 10*plain) {
 		t.Fatal("so few operations were acknowledged that it shows nothing")
 	}
-	if all.runs > 10 && min(all.fast, all.twoPhase, all.retried, all.never) == 0 {
+	if locks.runs > 3 && min(locks.acquired, locks.fenced, locks.turns, locks.frozen) < locks.runs {
+		t.Fatal("so few requests for locks succeeded that it shows nothing")
+	}
+	if plain > 7 && min(all.fast, all.twoPhase, all.retried, all.never) == 0 {
 		t.Fatal("no write took one of the ways to write, so the runs say nothing about it")
 	}
 }
@@ -117,10 +123,14 @@ type effort struct {
 	lists, told, compacted                   int // see world
 	past, refused                            int // questions about the past
 	served, unserved                         int // statuses that reads confirmed
+	locks                                    lockEffort
 }
 
 func (e *effort) add(w *world) {
 	e.runs++
+	if w.locks != nil {
+		e.locks.add(w.locks)
+	}
 	e.placements += w.written
 	ok, unknown, failed := w.outcomes()
 	e.acked, e.unknown, e.failed = e.acked+ok, e.unknown+unknown, e.failed+failed
@@ -157,10 +167,10 @@ func (e *effort) String() string {
 		"writes: %d fast, %d in two phases, %d retried; "+
 		"rejections: %d say never held, %d accepted; "+
 		"%d complete lists, waiting clients were told of %d changes; %d compactions; "+
-		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not",
+		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved)
+		e.past, e.refused, e.served, e.unserved, e.locks)
 }
 
 // TestRepeats runs each of some seeds until it has made the same trace twice: what can't be

@@ -94,6 +94,10 @@ func (w *world) operate(rng *rand.Rand, user, n int, key string) {
 }
 
 func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key string) {
+	if w.locks != nil {
+		w.locks.operate(t, rng, user, key)
+		return
+	}
 	what := rng.IntN(20)
 	mix := w.plan.mix
 	if t == nil || !w.take(key) {

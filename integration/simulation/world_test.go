@@ -27,6 +27,7 @@ type world struct {
 	nodes    []*node
 	gateways []*gateway
 	waiters  []*waiter
+	locks    *lockRun // nil unless the plan has locks
 	history  *oracle.History
 	expiring *oracle.History // of keys that expire
 	registry *prometheus.Registry
@@ -88,7 +89,6 @@ func newWorld(seed uint64) *world {
 	for i := range w.plan.gateways {
 		w.gateways = append(w.gateways, &gateway{machine: machine{w: w, name: fmt.Sprint("g", i)}})
 	}
-	w.waiters = newWaiters(w)
 	return w
 }
 

@@ -1,0 +1,66 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"ringkv/integration/oracle"
+)
+
+// race lets all users at the same keys at once, in the healed cluster. Messages overtake each other,
+// but every replica answers, so no conditional write may end with an unknown outcome. It returns what
+// judges the answers.
+func (w *world) race() (judge func() error) {
+	rng := w.random("race")
+	slot := pick(rng, w.plan.slotsOfKeys()...)
+	key, book := keyInSlot("race%d", slot), newRequestBook(w)
+	f := w.newFolder(book, slot)
+	slow := pick(rng, 0, time.Millisecond, 3*time.Millisecond)
+	for _, g := range w.gateways {
+		for _, n := range w.nodes {
+			w.net.set(g.name, n.name, func(l *link) { l.slow = slow })
+		}
+	}
+	defer w.net.heal()
+	var racing sync.WaitGroup
+	for user := range mostFlying {
+		own, t := fork(rng), w.gateways[user%len(w.gateways)].target()
+		racing.Go(func() {
+			for range 5 {
+				time.Sleep(exponential(own, time.Millisecond))
+				if w.locks != nil {
+					f.operate(t, own, user)
+				} else {
+					w.raceOnce(t, own, user, key)
+				}
+			}
+		})
+	}
+	racing.Wait()
+	var ops []oracle.Op
+	for _, op := range w.history.Ops() {
+		if op.Key == key {
+			ops = append(ops, op)
+		}
+	}
+	return func() error {
+		return errors.Join(oracle.CheckDecided(ops, book.all()), oracle.CheckLinear(ops, time.Minute),
+			oracle.CheckLocks(book.all(), w.consul.allSessions(), time.Millisecond))
+	}
+}
+
+// raceOnce does a conditional write, or now and then a plain one, which cuts the key's lineage.
+func (w *world) raceOnce(t *target, rng *rand.Rand, user int, key string) {
+	value := fmt.Sprint("v", w.serial())
+	switch rng.IntN(8) {
+	case 0:
+		w.put(t, user, key, value)
+	case 1:
+		w.remove(t, user, key)
+	default:
+		w.swap(t, user, key, value)
+	}
+}
