@@ -50,6 +50,15 @@ func testNode() Node {
 	}
 }
 
+func TestHealthCheckNamesTheWireVersion(t *testing.T) {
+	n, w := testNode(), httptest.NewRecorder()
+	n.WireVersion = 4
+	New(n).ServeHTTP(w, httptest.NewRequest("GET", "/health-check", nil))
+	if got := w.Header().Get("Ringkv-Wire"); got != "4" {
+		t.Errorf("the header names the version %q, want 4", got)
+	}
+}
+
 // serve serves h as the program does until the test ends, and returns its address.
 func serve(t *testing.T, h http.Handler) string {
 	t.Helper()
