@@ -47,7 +47,7 @@ func (t *transaction) acquire(now, set record.Record, session string) (*record.R
 	case session == "":
 		return nil, "missing session"
 	case !alive:
-		return nil, fmt.Sprintf("invalid session %q", session)
+		return nil, fmt.Sprintf("invalid session %.128q", session)
 	case holder == session:
 		lock.Index = now.LockIndex()
 	case holder == "":

@@ -53,13 +53,10 @@ func New(client *api.Client) *Consul {
 
 // Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session
 // as given, Delete and Delay. Only alive == false with a nil error means that the session has ended,
-// or never existed. An id that is no UUID gets the error text of Consul's ?acquire.
+// or never existed. Consul isn't asked about an id that is no UUID: no session has one.
 func (c *Consul) Look(ctx context.Context, id string) (lock record.Lock, alive bool, err error) {
-	switch {
-	case id == "":
-		return lock, false, errors.New("raft apply failed: missing session")
-	case !isUUID(id):
-		return lock, false, fmt.Errorf("raft apply failed: invalid session %.128q", id)
+	if !isUUID(id) {
+		return lock, false, nil
 	}
 	session, err := c.find(ctx, id)
 	if err != nil {

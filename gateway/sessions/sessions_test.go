@@ -73,9 +73,8 @@ func TestMalformedIDsNeverReachConsul(t *testing.T) {
 		return 500, ""
 	}).sessions(t)
 	for _, id := range []string{"bad", "../list", someID + "0", "x" + someID[1:], someID[:35] + "-"} {
-		want := `raft apply failed: invalid session "` + id + `"`
-		if _, _, err := c.Look(t.Context(), id); err == nil || err.Error() != want {
-			t.Errorf("Look(%q) = %v, want %s", id, err, want)
+		if _, alive, err := c.Look(t.Context(), id); alive || err != nil {
+			t.Errorf("Look(%q) = %v, %v, want a session that doesn't exist", id, alive, err)
 		}
 	}
 }
