@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
+	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
 )
@@ -120,6 +121,7 @@ func TestTokensOpenKeys(t *testing.T) {
 		c.expect(t, c.Address(t, name), question{"", "GET /kv/app/x", 200})
 	}
 	c.expectClosed(t, "n1")
+	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
 }
 
 // All ways to ask for a key need the right to it, wherever the token stands.

@@ -30,29 +30,51 @@ func TestClientsOfConsul(t *testing.T) {
 	t.Run("any request to a node", func(t *testing.T) {
 		kvtest.Run(t, other.Addr, c.Address(t, "n1"))
 	})
-	t.Run("consul lock", func(t *testing.T) { lockThrough(t, c) })
+	t.Run("locks", func(t *testing.T) { kvtest.RunLocks(t, other.Addr, gateway, gateway) })
+	t.Run("locks at a node", func(t *testing.T) {
+		kvtest.RunLocks(t, other.Addr, c.Address(t, "n1"), c.Consul.Addr)
+	})
 	t.Run("consul watch", func(t *testing.T) { watchPrefix(t, c) })
 	t.Run("the tests of consul/api", func(t *testing.T) { runTestsOfAPI(t, c) })
+	t.Run("-consul-keys", func(t *testing.T) { lockInConsul(t, c) })
 }
 
-// runTestsOfAPI runs tests that Consul's makers wrote for Consul.
+// runTestsOfAPI runs the unchanged tests that Consul's makers wrote for keys, and with -long also
+// those for locks and semaphores.
 func runTestsOfAPI(t *testing.T, c *Cluster) {
+	path := program("consul-api.test")
+	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +
+		"Keys_DeleteRecurse|AcquireRelease)|KVClientTxn"
+	if *long { // all 27 of kv_test.go, lock_test.go and semaphore_test.go
+		runTheirTests(t, c, path, 25, "-test.run=^TestAPI_("+keys+"|Lock.*|Semaphore.*)$", "-test.skip=OneShot")
+		// These two allow a request 250 ms, so the others must not compete for the CPU.
+		runTheirTests(t, c, path, 2, "-test.run=^TestAPI_(Lock|Semaphore)OneShot$")
+	} else {
+		runTheirTests(t, c, path, 9, "-test.run=^TestAPI_("+keys+")$")
+	}
+	c.expectNoKeysInConsul(t)
+}
+
+// runTheirTests runs another project's test program against g1, and expects that many tests to pass.
+// A test that starts a Consul gets ../clients/consul.
+func runTheirTests(t *testing.T, c *Cluster, path string, want int, args ...string) {
+	t.Helper()
 	dir := t.TempDir()
-	err := os.Symlink(program("consul-stand-in"), filepath.Join(dir, "consul"))
-	if err != nil {
+	if err := os.Symlink(program("consul-stand-in"), filepath.Join(dir, "consul")); err != nil {
 		t.Fatal(err)
 	}
-	const tests = "^TestAPI_Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|" +
-		"WatchList|Keys_DeleteRecurse)$"
-	cmd := exec.CommandContext(t.Context(), program("consul-api.test"), "-test.run", tests,
-		"-test.v", "-test.parallel=7")
+	cmd := exec.CommandContext(t.Context(), path,
+		append(args, "-test.v", "-test.timeout=4m", fmt.Sprint("-test.parallel=", want))...)
 	cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "CONSUL="+consulProgram(t),
-		"GATEWAY="+c.Address(t, "g1"))
+		"GATEWAY="+c.Address(t, "g1"), "TMPDIR="+dir)
 	out, err := cmd.CombinedOutput()
-	if passed := bytes.Count(out, []byte("\n--- PASS")); err != nil || passed != 7 {
-		t.Errorf("%d tests pass (%v), want 7:\n%s", passed, err, out)
+	if passed := bytes.Count(out, []byte("\n--- PASS")); err != nil || passed != want {
+		t.Errorf("%d tests pass (%v), want %d:\n%s", passed, err, want, chatter.ReplaceAll(out, nil))
 	}
 }
+
+// chatter is what such a program prints about each test and each Consul that it starts.
+var chatter = regexp.MustCompile(`(?m)^(=== |.*freeport: |.*CONFIG JSON: |.*test cmd args: ).*\n`)
 
 func consulProgram(t *testing.T) string {
 	t.Helper()
@@ -114,20 +136,22 @@ kv delete -recurse copy
 kv get -keys
 `
 
-// lockThrough uses what is Consul's own through a gateway: its locks, and all but its keys.
-func lockThrough(t *testing.T, c *Cluster) {
+// lockInConsul uses what is Consul's own through a gateway: the keys of -consul-keys, and all but keys.
+func lockInConsul(t *testing.T, c *Cluster) {
 	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=locks/,*/.lock")
 	c.WaitWhole(t)
-	for command, want := range map[string]string{
-		"lock locks/a echo got": "got\n",
-		"lock app/a echo got":   "got\n", // in app/a/.lock, as Terraform does
-		"members":               "alive",
-	} {
-		cmd := exec.CommandContext(t.Context(), consulProgram(t), strings.Fields(command)...)
+	run := func(want string, args ...string) {
+		cmd := exec.CommandContext(t.Context(), consulProgram(t), args...)
 		cmd.Env = append(os.Environ(), "CONSUL_HTTP_ADDR="+c.Address(t, "g2"))
 		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
-			t.Errorf("consul %s prints %s (%v), want %q", command, out, err, want)
+			t.Errorf("consul %s prints %s (%v), want %q", args, out, err, want)
 		}
+	}
+	run("alive", "members")
+	for _, prefix := range []string{"locks/a", "app/a"} { // the latter by */.lock, as Terraform does
+		// While it holds the lock, the command asks Consul itself for the key.
+		run(prefix+"/.lock", "lock", "-shell=false", prefix,
+			consulProgram(t), "kv", "get", "-http-addr", c.Consul.Addr, "-keys", prefix+"/")
 	}
 }
 

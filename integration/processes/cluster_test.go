@@ -43,6 +43,8 @@ type Options struct {
 	Consul *consultest.Agent // one of its own without ACLs if nil
 	// Grouped runs each program under a group id of its own, by which firewall rules tell it apart.
 	Grouped bool
+	// Advertise returns the address at which others reach a node that listens at addr; nil means addr.
+	Advertise func(addr string) string
 }
 
 // A Cluster is Consul, nodes n1, n2 and so on, and gateways g1, g2 and so on.
@@ -118,6 +120,9 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 	if c.options.Away {
 		needApart(t)
 		addr, advertised = fmt.Sprint(":", ports[0]), fmt.Sprint(away, ":", ports[0])
+	}
+	if c.options.Advertise != nil && strings.HasPrefix(name, "n") {
+		advertised = c.options.Advertise(addr)
 	}
 	command := process.Command{
 		Name: name, Path: filepath.Join(c.options.Programs, "kvgateway"),

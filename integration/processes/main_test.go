@@ -12,6 +12,10 @@
 //	damage_test.go    the files of a dead node are damaged
 //	mix_test.go       any three of these at once
 //	clients_test.go   programs that know Consul's KV use ringkv
+//	locks_test.go     locks have no more holders than allowed, and fence a leader that stalls
+//	counter_test.go   contended conditional writes always learn their outcome
+//	tools_test.go     Vault's storage backend and Terraform keep their keys and locks in ringkv
+//	patroni_test.go   Patroni fails over, and never has two primaries
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
@@ -23,8 +27,9 @@
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
-// `go test` runs survive_test.go, clients_test.go, run_test.go and the first test of
-// access_test.go, and with -long all. `make soak` runs mix_test.go for an hour.
+// `go test` runs survive_test.go, clients_test.go, locks_test.go, counter_test.go, run_test.go and the
+// first test of access_test.go. With -long it runs all but tools_test.go and patroni_test.go, which
+// are for `make tools`. `make soak` runs mix_test.go for an hour.
 //
 // Some tests need root on Linux: they use a network and mounts of their own, which end with them. A
 // test that this machine doesn't allow is skipped, and says so in capitals. With CI=true it fails.
@@ -61,7 +66,8 @@ const (
 )
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
-const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|TestTokensOpenKeys"
+const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|TestTokensOpenKeys|" +
+	"TestLocksAndCounters"
 
 func TestMain(m *testing.M) {
 	flag.Parse()

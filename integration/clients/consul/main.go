@@ -1,16 +1,25 @@
-// Consul takes the place of the program consul in the tests of consul/api. They start
+// Consul takes the place of the program consul in the tests of consul/api and of Terraform. They start
 // `consul agent -config-file FILE`, and expect Consul's API on the HTTP port that FILE names.
 // There they get the gateway at $GATEWAY. All other commands go to the real program, $CONSUL.
+//
+// Each test expects a Consul of its own, and those of locks and semaphores all use keys below test/.
+// So this program renames that folder to test-PID/ in requests, and back in responses.
 package main
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
-	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"os"
+	"strings"
 	"syscall"
+	"time"
 )
 
 func main() {
@@ -25,30 +34,31 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	log.Fatal(serve(fmt.Sprintf("127.0.0.1:%d", config.Ports.HTTP)))
+	go exitWithParent()
+	log.Fatal(http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", config.Ports.HTTP), newProxy()))
 }
 
-func serve(addr string) error {
-	listener, err := net.Listen("tcp", addr)
-	if err != nil {
-		return err
+// exitWithParent is for Terraform's tests, which never stop their Consul.
+func exitWithParent() {
+	for parent := os.Getppid(); os.Getppid() == parent; {
+		time.Sleep(100 * time.Millisecond)
 	}
-	for {
-		client, err := listener.Accept()
-		if err != nil {
-			return err
-		}
-		gateway, err := net.Dial("tcp", os.Getenv("GATEWAY"))
-		if err != nil {
-			return err
-		}
-		go forward(client, gateway)
-		go forward(gateway, client)
-	}
+	os.Exit(0)
 }
 
-// forward ends when either side closes its connection, and then closes both.
-func forward(from, to net.Conn) {
-	_, _ = io.Copy(to, from)
-	_, _ = from.Close(), to.Close()
+func newProxy() http.Handler {
+	own := fmt.Sprintf("test-%d/", os.Getpid())
+	return &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: os.Getenv("GATEWAY")})
+			r.Out.URL.Path = strings.Replace(r.Out.URL.Path, "/v1/kv/test/", "/v1/kv/"+own, 1)
+		},
+		ModifyResponse: func(r *http.Response) error {
+			body, err := io.ReadAll(r.Body)
+			err = errors.Join(err, r.Body.Close())
+			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"`+own), []byte(`"test/`))))
+			r.Header.Del("Content-Length")
+			return err
+		},
+	}
 }

@@ -1,0 +1,244 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/integration/load"
+)
+
+// runCounters has clients of all gateways increment one key. Each write is told whether it took effect,
+// and what it is told is true.
+func runCounters(t *testing.T, c *Cluster) {
+	const increments = 25
+	for _, clients := range []int{2, 8, 32} {
+		for _, by := range []string{"cas", "If-Match", "both beside PUTs"} {
+			t.Run(fmt.Sprintf("%d clients by %s", clients, by), func(t *testing.T) {
+				k := startCounter(t, c, clients, by)
+				k.await(t, increments)
+				k.finish(t)
+			})
+		}
+	}
+	t.Run("while a node joins", func(t *testing.T) {
+		// Several keys, so that the new node becomes a replica of some.
+		var counters []*counter
+		for _, by := range []string{"cas", "If-Match", "both", "both beside PUTs"} {
+			counters = append(counters, startCounter(t, c, 3, by))
+		}
+		c.Start(t, "n4")
+		c.WaitRing(t, c.Nodes()...)
+		if *long { // otherwise the test ends in the midst of the rebalance
+			c.WaitWhole(t)
+		}
+		for _, k := range counters {
+			k.await(t, increments)
+		}
+		for _, k := range counters {
+			k.finish(t)
+		}
+	})
+}
+
+// A tally is the value of a counter. A plain PUT begins a new series, from 0.
+type tally struct {
+	Series, Count int
+	Writer        string // is different in each attempt
+}
+
+type counter struct {
+	client  *load.Client
+	key     string
+	gateway string
+	ctx     context.Context // ends the clients, each after its current request
+	stop    context.CancelFunc
+	clients *errgroup.Group
+
+	mu         sync.Mutex // guards what follows
+	written    map[tally]bool
+	read       map[tally]bool
+	increments int
+	conflicts  int
+	refusals   int
+}
+
+func startCounter(t *testing.T, c *Cluster, clients int, by string) *counter {
+	k := &counter{client: c.client, gateway: c.Address(t, "g1"), written: map[tally]bool{},
+		read: map[tally]bool{}, key: fmt.Sprintf("counter/%d-%s", clients, strings.ReplaceAll(by, " ", "-"))}
+	k.ctx, k.stop = context.WithCancel(t.Context())
+	k.clients, k.ctx = errgroup.WithContext(k.ctx)
+	t.Cleanup(func() { k.stop(); _ = k.clients.Wait() })
+	if err := k.put(k.gateway, "/kv/", tally{}); err != nil {
+		t.Fatal(err)
+	}
+	gateways := c.Gateways()
+	for i := range clients {
+		gateway := c.Address(t, gateways[i%len(gateways)])
+		cas := by == "cas" || by != "If-Match" && i%2 == 0
+		k.clients.Go(func() (err error) {
+			for attempt := 0; err == nil && k.ctx.Err() == nil; attempt++ {
+				err = k.increment(gateway, cas, fmt.Sprint(i, "/", attempt))
+			}
+			return err
+		})
+	}
+	if strings.HasSuffix(by, "PUTs") {
+		gateway := c.Address(t, gateways[len(gateways)-1])
+		k.clients.Go(func() error { return k.reset(gateway) })
+	}
+	return k
+}
+
+// reset begins a new series by a plain PUT whenever it finds that the counter was incremented.
+func (k *counter) reset(gateway string) error {
+	for series := 1; k.ctx.Err() == nil; {
+		now, _, err := k.get(gateway, false)
+		if err == nil && now.Count > 0 {
+			err = k.put(gateway, []string{"/kv/", "/v1/kv/"}[series%2], tally{Series: series})
+			series++
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// send repeats a request that is refused without effect, as happens on a busy machine. If it had an
+// effect after all, the repetition conflicts with it, and finish notices.
+func (k *counter) send(method, gateway, path string, value *tally, headers ...string) load.Reply {
+	var body *string
+	if value != nil {
+		text, _ := json.Marshal(value) // numbers and a string always can be encoded
+		body = new(string(text))
+	}
+	for end := time.Now().Add(patience); ; {
+		r := k.client.Do(context.WithoutCancel(k.ctx), method, gateway, path, body, headers...)
+		refused := r.Error == "overloaded" && r.Outcome == "none" ||
+			r.Status == 500 && strings.HasSuffix(strings.TrimSpace(r.Text), "(overloaded)")
+		if !refused || time.Now().After(end) {
+			return r
+		}
+		k.mu.Lock()
+		k.refusals++
+		k.mu.Unlock()
+	}
+}
+
+func (k *counter) put(gateway, route string, value tally) error {
+	if r := k.send("PUT", gateway, route+k.key, &value); r.Status != 200 {
+		return fmt.Errorf("PUT %s%s = %v", route, k.key, r)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.written[value] = true
+	return nil
+}
+
+// get returns the value with its ModifyIndex, or else with its version.
+func (k *counter) get(gateway string, index bool) (value tally, version string, err error) {
+	path := "/kv/" + k.key
+	if index {
+		path = "/v1/kv/" + k.key
+	}
+	r := k.send("GET", gateway, path, nil)
+	text, version := []byte(r.Value), r.Version
+	var pairs []struct {
+		Value       []byte
+		ModifyIndex uint64
+	}
+	if index && json.Unmarshal([]byte(r.Text), &pairs) == nil && len(pairs) == 1 {
+		text, version = pairs[0].Value, fmt.Sprint(pairs[0].ModifyIndex)
+	}
+	if r.Status != 200 || json.Unmarshal(text, &value) != nil {
+		return tally{}, "", fmt.Errorf("GET %s = %v", path, r)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.read[value] = true
+	return value, version, nil
+}
+
+// increment makes one attempt. Any answer but yes or no is an error.
+func (k *counter) increment(gateway string, cas bool, writer string) error {
+	value, version, err := k.get(gateway, cas)
+	if err != nil {
+		return err
+	}
+	value.Count, value.Writer = value.Count+1, writer
+	path, headers := "/kv/"+k.key, []string{`If-Match: "` + version + `"`}
+	if cas {
+		path, headers = "/v1/kv/"+k.key+"?cas="+version, nil
+	}
+	r := k.send("PUT", gateway, path, &value, headers...)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch answer := strings.TrimSpace(r.Text); {
+	case r.Status == 200 && (r.Success || answer == "true"):
+		k.written[value] = true
+		k.increments++
+	case r.Status == 412, r.Status == 200 && answer == "false":
+		k.conflicts++
+	default:
+		return fmt.Errorf("PUT %s %s = %v", path, headers, r)
+	}
+	return nil
+}
+
+// await returns after that many more increments, or when a client has failed.
+func (k *counter) await(t *testing.T, increments int) {
+	k.mu.Lock()
+	increments += k.increments
+	k.mu.Unlock()
+	load.Eventually(t, patience, k.key+" is incremented", func() error {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if k.increments < increments && k.ctx.Err() == nil {
+			return fmt.Errorf("%d of %d increments", k.increments, increments)
+		}
+		return nil
+	})
+}
+
+// finish stops the clients, and compares what they were told with what they have read.
+func (k *counter) finish(t *testing.T) {
+	k.stop()
+	if err := k.clients.Wait(); err != nil {
+		t.Error(err)
+		return
+	}
+	last, _, err := k.get(k.gateway, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("%s: %d increments, %d conflicts, %d plain PUTs, %d refusals", k.key, k.increments, k.conflicts,
+		last.Series, k.refusals)
+	for value := range k.read {
+		if !k.written[value] {
+			t.Errorf("%s was %+v, whose writer was told that it had failed", k.key, value)
+		}
+	}
+	acknowledged, highest := map[int]int{}, map[int]int{} // by series
+	for value := range k.written {
+		acknowledged[value.Series]++
+		highest[value.Series] = max(highest[value.Series], value.Count)
+	}
+	for series, count := range highest {
+		if acknowledged[series]-1 != count {
+			t.Errorf("%s: %d increments of series %d count to %d", k.key,
+				acknowledged[series]-1, series, count)
+		}
+	}
+	if newest := len(highest) - 1; last.Series != newest || last.Count != highest[newest] {
+		t.Errorf("%s ends as %+v, want series %d and count %d", k.key, last, newest, highest[newest])
+	}
+}
