@@ -56,7 +56,7 @@ func Unlock(ctx context.Context, r *replica.Replica, c *coordinator.Coordinator,
 	u.listChanged = u.list.Subscribe()
 	for {
 		select {
-		case <-r.Locked().First:
+		case <-r.Locked().First():
 			u.whileLocked(ctx)
 		case <-ctx.Done():
 			return nil
@@ -93,7 +93,7 @@ func (u *unlocker) whileLocked(ctx context.Context) {
 	began := time.Now()
 	poll.Every(ctx, unlockEvery, u.listChanged, func(ctx context.Context) {
 		// Locks that come and go quickly share one blocking query.
-		if u.r.Locked().Each(nil) == 0 && time.Since(began) >= unlockEvery {
+		if u.r.Locked().Len() == 0 && time.Since(began) >= unlockEvery {
 			cancel()
 		} else if err := u.round(ctx); err != nil && ctx.Err() == nil {
 			u.warn(&u.warned, "some locks can't be checked or freed yet", err)

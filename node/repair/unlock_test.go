@@ -240,12 +240,12 @@ func TestLocksAreFoundAfterARestartAndLeaveWithTheirSlot(t *testing.T) {
 		c.Kill(z)
 		c.Start(z)
 		synctest.Wait()
-		if n := c.Nodes[z].Locked().Each(nil); n != 1 {
+		if n := c.Nodes[z].Locked().Len(); n != 1 {
 			t.Errorf("%d locks after a restart, want 1", n)
 		}
 		c.Move("a", "b", "d")
 		time.Sleep(time.Minute)
-		if old, next := c.Nodes[z].Locked().Each(nil), c.Nodes["d"].Locked().Each(nil); old != 0 || next != 1 {
+		if old, next := c.Nodes[z].Locked().Len(), c.Nodes["d"].Locked().Len(); old != 0 || next != 1 {
 			t.Errorf("the old replica has %d locks and the new one %d, want 0 and 1", old, next)
 		}
 	})

@@ -132,7 +132,7 @@ func (b *batch) apply() error {
 		undo()
 		return err
 	}
-	b.r.locked.apply(b)
+	b.r.locked.Apply(&b.out)
 	var moved []move
 	for slot, s := range b.states {
 		before := b.r.slots[slot].Swap(s)

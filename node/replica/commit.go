@@ -54,9 +54,7 @@ func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response))
 // Run is the committer. It returns when ctx is done and everything that was queued is answered.
 func (r *Replica) Run(ctx context.Context) error {
 	r.dateStates()
-	if _, knows := r.store.(store.Upgradable); !knows || r.Upgraded() {
-		r.Go(r.findLocked)
-	}
+	r.Go(func(ctx context.Context) { r.locked.Load(ctx, r.store) })
 	for {
 		select {
 		case it := <-r.queue:

@@ -30,6 +30,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/lockset"
 	"ringkv/node/store"
 )
 
@@ -92,7 +93,7 @@ type Replica struct {
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
 	pauses   pauses
-	locked   Locked
+	locked   *lockset.Set
 	upgraded atomic.Bool // see Upgraded
 	watches  watches
 	pace     pace
@@ -126,12 +127,11 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		opt.Metrics = NewMetrics(nil)
 	}
 	r := &Replica{opt: opt, self: placement.Identity(opt.ID, opt.Disk), store: st, handoff: alone{},
-		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion())}
+		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion()), locked: lockset.New()}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
 	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
 		"have clients watch fewer different folders")
-	r.locked.holders, r.locked.First = map[string]string{}, make(chan struct{}, 1)
 	r.lists.turns = make(chan struct{}, listsAtOnce)
 	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",
 		"have clients list less often or watch instead; more nodes add no capacity for lists")
@@ -185,6 +185,9 @@ func (r *Replica) Upgraded() bool {
 	formats, ok := r.store.(store.Upgradable) // a backfill upgrades the store without a batch
 	return r.upgraded.Load() || ok && formats.Upgraded()
 }
+
+// Locked returns the keys that have a holder. Those of earlier runs appear soon after Run begins.
+func (r *Replica) Locked() *lockset.Set { return r.locked }
 
 // Store returns what this replica stores. It is for reading only.
 func (r *Replica) Store() store.Store { return r.store }
