@@ -19,6 +19,7 @@
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
+//	wayback_test.go   locks wait for the upgrade, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die

@@ -27,7 +27,7 @@ const (
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
 // Nobody who reads, writes, lists or watches notices. Nodes go first one time, and gateways the
-// other time.
+// other time. With -long, the cluster uses locks before it goes back for the last time.
 func TestUpgrade(t *testing.T) {
 	t.Run(lastRelease, func(t *testing.T) { upgradeFrom(t, lastRelease) })
 	t.Run(beforeTrust, func(t *testing.T) {
@@ -41,20 +41,43 @@ func TestUpgrade(t *testing.T) {
 func upgradeFrom(t *testing.T, release string) {
 	old, today := buildReleased(t, release), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old})
-	for _, step := range []struct {
+	type step struct {
 		name, programs string
 		replace        func(t *testing.T, programs string)
-	}{
+	}
+	noLocks := func(at, reason string) func(*testing.T, string) {
+		return func(t *testing.T, _ string) {
+			l := load.Start(t, c, load.Steady, c.Gateways()...)
+			l.Fault("a lock is refused")
+			c.expectNoLocks(t, at, reason)
+			l.Continue(t, load.Rate/4)
+			l.Judge(t, load.Promise{})
+		}
+	}
+	steps := []step{
 		{"nodes", today, c.replaceNodes},
+		{"old gateways prevent locks", "", noLocks("n1", "gateway ")},
 		{"an old node joins", old, c.join},
 		{"then gateways", today, c.replaceGateways},
+		{"the old node prevents locks", "", noLocks("g1", "node n4 is too old")},
 		{"nodes back", old, c.replaceNodesInARace},
 		{"a new node joins", today, c.join},
 		{"then gateways back", old, c.replaceGateways},
 		{"gateways", today, c.replaceGateways},
 		{"then nodes", today, c.replaceNodesInARace},
-		{"only nodes back", old, c.replaceNodes},
-	} {
+	}
+	back := []step{{"only nodes back", old, c.replaceNodes}}
+	if *long && release == lastRelease {
+		back = []step{
+			{"the first locks", "", c.lockKeys},
+			{"an old gateway is refused", old, c.refuseOldGateway},
+			{"an old node refuses the data", old, c.refuseOldNode},
+			{"nodes with format 4", today, c.dropLocks},
+			back[0],
+			{"values are there", "", c.expectValuesWithoutLocks},
+		}
+	}
+	for _, step := range append(steps, back...) {
 		t.Run(step.name, func(t *testing.T) { step.replace(t, step.programs) })
 	}
 }
