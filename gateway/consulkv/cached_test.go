@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -118,25 +119,36 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 }
 
 // One pass isn't enough for a semaphore, so even its first list is made in the cache, or not at all.
-func TestAListWithOrderedRecordsIsNeverStreamed(t *testing.T) {
-	for bytes, want := range map[int64]int{1: http.StatusInternalServerError, 32 << 20: http.StatusOK} {
+// A folder that merely has one somewhere below is streamed if it doesn't fit.
+func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
+	for name, c := range map[string]struct {
+		cache         int64
+		path          string
+		large         bool
+		status, least int // the status, and the passes that it takes at least
+	}{
+		"it fits":                {32 << 20, "app/?recurse", false, http.StatusOK, 3},
+		"the cache is full":      {1, "app?recurse", false, http.StatusOK, 5},
+		"it is too large":        {1, "app/?recurse", true, http.StatusInternalServerError, 1},
+		"its parent is as large": {1, "?recurse", true, http.StatusOK, 1},
+		"only its names":         {1, "app/?keys", true, http.StatusOK, 1},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			f, passes := newFake(), 0
 			f.fill("app/.lock", "app/a")
+			for i := 0; c.large && i < 4; i++ {
+				_, _ = f.Put(t.Context(), record.Record{Key: fmt.Sprint("app/", i), Value: make([]byte, 1<<20)})
+			}
 			f.before = func(op, _ string) error {
 				if op == "list" {
 					passes++
 				}
 				return nil
 			}
-			r, _ := withCache(t, f, bytes)
-			got := do(r, "GET", "app/?recurse&token=all", "")
-			if got.Code != want || passes < 3 {
-				t.Errorf("with a cache of %d bytes: %d %s after %d passes, want %d", bytes, got.Code, got.Body,
-					passes, want)
-			}
-			if got := do(r, "GET", "app/?keys&token=all", ""); got.Code != http.StatusOK {
-				t.Errorf("with a cache of %d bytes, ?keys = %d %s", bytes, got.Code, got.Body)
+			r, _ := withCache(t, f, c.cache)
+			if got := do(r, "GET", c.path+"&token=all", ""); got.Code != c.status || passes < c.least {
+				t.Errorf("%s: %d %.99s after %d passes, want %d after %d", name, got.Code, got.Body, passes,
+					c.status, c.least)
 			}
 		})
 	}

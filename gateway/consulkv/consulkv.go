@@ -70,8 +70,8 @@ type Options struct {
 	// Sessions knows Consul's sessions. Without it, requests for locks are answered 501.
 	Sessions Sessions
 	// Outdated returns a sentence that names a program of the cluster which doesn't know locks and
-	// intents, or "" if all do. Requests that need them are answered 501 until then. With an error,
-	// it can't tell for want of Consul. It is called for each such request, and may be nil.
+	// intents, or "" if all do. Requests that need them are answered 501 until then. Once locks
+	// are in use, it must answer without Consul. It is called for each such request, and may be nil.
 	Outdated func(ctx context.Context) (string, error)
 	// ReadOnly, if it isn't empty, leaves out everything that writes, and /v1/txn. It tells clients
 	// why. Of a Store, Get and List are enough.

@@ -20,13 +20,13 @@ type folderCache interface {
 	Folder(ctx context.Context, spec folders.Spec,
 		done func(watch.Summary) bool) (*folders.Snapshot, error)
 	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
-	Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
+	Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error)
 }
 
 // list answers with the names of all keys that have a common prefix, or with all of each. The answer
 // comes from the folder cache if it can (cached.go), and is otherwise streamed from the nodes
 // (stream.go). Both give the same index and the same bytes. Only the cache keeps ordered records in
-// their order, so a stream that meets one hands over to it.
+// their order, so a stream that meets one hands over to it, if the folder fits.
 //
 // With a separator, only the first key of each subfolder is read, and only that counts for the index.
 // But a subfolder shows if the client may read any of its keys. So if it may not read one of the
@@ -74,15 +74,18 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 		if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
 			return err
 		}
-		if snapshot, err = cache.Current(r.Context(), spec); err != nil {
+		if snapshot, err = cache.Current(r.Context(), spec, l.semaphore); err != nil {
 			return err
+		}
+		if snapshot == nil && l.semaphore {
+			return status500(httpapi.Overloaded, "this folder has a semaphore, whose list is made in the "+
+				"folder cache, and it doesn't fit: raise -folder-cache, or keep other keys elsewhere")
+		}
+		if snapshot == nil {
+			return s.newLister(r, q, false, nil).stream(w)
 		}
 	}
 	defer snapshot.Release()
-	if snapshot.Oversized {
-		return status500(httpapi.Overloaded, "these keys have locks among them, so the list is made in "+
-			"the folder cache, which has no room for it: raise -folder-cache, or list a smaller folder")
-	}
 	v, err := filter(r.Context(), q, snapshot)
 	if err != nil {
 		return err

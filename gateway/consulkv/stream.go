@@ -34,6 +34,7 @@ type lister struct {
 
 	unorderedOnly bool // a list that has to be in order ends with errOrdered
 	ordered       bool // the first pass has met an ordered record
+	semaphore     bool // it has met the .lock of a semaphore that has the list's prefix
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
@@ -114,6 +115,9 @@ func (l *lister) count(after string) error {
 		l.ordered = l.ordered || page.Ordered
 		for _, k := range page.Keys {
 			l.summary.Add(k.Key, k.Version)
+			if rest := k.Key[len(l.q.key):]; page.Ordered && (rest == ".lock" || rest == "/.lock") {
+				l.semaphore = true
+			}
 		}
 		keys, err := l.visible(page.Keys, l.last)
 		if err != nil {

@@ -30,7 +30,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 			"(-nodes). A key that only has to expire can be written with ?ttl=30s")
 	}
 	if locks || intent.Checks {
-		if err := s.checkUpgraded(ctx, intent.Locking); err != nil {
+		if err := s.checkUpgraded(ctx); err != nil {
 			return err
 		}
 	}
@@ -81,9 +81,8 @@ func (t *transaction) keys() (written string, checked []string, err error) {
 	return written, checked, nil
 }
 
-// checkUpgraded refuses a request that needs locks or intents while some program lacks them. If Consul
-// can't tell, only a request that acquires is refused: those of holders have to go on.
-func (s *server) checkUpgraded(ctx context.Context, acquires bool) error {
+// checkUpgraded refuses a request that needs locks or intents while some program lacks them, or may.
+func (s *server) checkUpgraded(ctx context.Context) error {
 	if _, ok := s.Store.(intentStore); !ok {
 		return notSupported("this store has no locks, and no transactions on several keys that write")
 	}
@@ -94,7 +93,7 @@ func (s *server) checkUpgraded(ctx context.Context, acquires bool) error {
 	case outdated != "":
 		return notSupported("locks, and writes that check other keys, work once all nodes and gateways " +
 			"are upgraded: " + outdated)
-	case err != nil && acquires:
+	case err != nil:
 		return sessionError(err)
 	}
 	return nil

@@ -109,6 +109,11 @@ func (o *operation) change(
 		}
 		before = found.record
 		next := f(before)
+		o.renewUnderOverload()
+		late := o.checksOthers() && next != nil && !time.Now().Before(o.deadline)
+		if late { // there is no time to find out what becomes of the write, but the intent has to end
+			next, o.timedOut = nil, true
+		}
 		if next != nil && found.ballot.HLC <= before.Version.HLC { // they would share a Consul index
 			continue
 		}
@@ -124,6 +129,9 @@ func (o *operation) change(
 		a := o.attempt(wire.OpAccept, after)
 		a.restoring, a.parent = next == nil, lineage.ParentOf(before)
 		res := a.run()
+		if late {
+			return before, before, o.failed("reading the other keys of the transaction took too long")
+		}
 		if res == committed {
 			o.above = record.Later(o.above, after.Version)
 			return before, after, nil
@@ -134,17 +142,23 @@ func (o *operation) change(
 	}
 }
 
-// peek returns what the key holds if a write quorum agrees on that, within a few tries.
+// peek returns what the key holds if a write quorum agrees on that, within a few tries. It waits while
+// others are busy with an intent.
 func (o *operation) peek() (rec record.Record, ok bool) {
 	const tries = 3
-	o.closeGate()
-	for range tries {
+	o.awaited, o.waits = o.above, 1 // the operation has paused for that already
+	for try := 0; try < tries; {
+		o.closeGate()
 		f, err := o.queryQuorum(allValues)
-		if err != nil || f.pending {
-			break
-		}
-		if len(f.accepted) >= o.w {
+		switch {
+		case err != nil:
+			return rec, false
+		case len(f.accepted) >= o.w:
 			return f.record, true
+		case !f.pending:
+			try++
+		case !o.awaitBallot(1):
+			return rec, false
 		}
 	}
 	return rec, false

@@ -45,12 +45,31 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 // then, since the key must be at rest meanwhile.
 func (o *operation) checksOthers() bool { return o.intent != nil && o.intent.Checks }
 
-// passCeiling has the next ballot exceed a ceiling that replicas have named. In a busy slot that
-// rises all the time, so the ballot leads it by more than a try takes.
-func (o *operation) passCeiling() {
+// nextBallot returns the ballot for the next prepare, and the version that it follows.
+//
+// If a ceiling was in the way, the ballot leads it by more than a try takes, since in a busy slot it
+// rises all the time. That ballot doesn't come from the clock, or the ceilings of this coordinator's
+// own reads would overtake it at once.
+func (o *operation) nextBallot() (ballot, base record.Version) {
+	ballot, base = o.c.clock.Next(o.above), o.above
 	if !o.barrier.IsZero() {
 		ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
-		o.above = record.Later(o.above, record.At(o.barrier.Moment().Add(ahead)))
-		o.barrier = record.Version{}
+		if past := record.At(o.barrier.Moment().Add(ahead)); past.After(ballot) {
+			ballot = record.Version{HLC: past.HLC + 1, Writer: ballot.Writer ^ ballot.HLC}
+			base, o.barrier = past, record.Version{}
+		}
 	}
+	return ballot, base
+}
+
+// awaitBallot pauses for the writer of the highest ballot that replicas have named. It returns false
+// once that ballot has stayed the same for so many pauses: its writer may be gone, and it is time for
+// a ballot of this operation. While ballots keep coming, somebody is at work, and thousands of
+// readers that all took their own would preempt each other for ever.
+func (o *operation) awaitBallot(pauses int) bool {
+	if o.above != o.awaited {
+		o.awaited, o.waits = o.above, 0
+	}
+	o.waits++
+	return o.waits <= pauses && o.pause() == again
 }

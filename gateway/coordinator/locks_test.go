@@ -10,6 +10,8 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/node/store"
 )
 
 func never(record.Record) bool { return false }
@@ -224,4 +226,97 @@ func TestAContendedConditionalWriteIsNeverUnknown(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slowStore takes 3 ms of fake time for an fsync.
+type slowStore struct{ store.Store }
+
+func (s slowStore) Apply(b store.Batch) error {
+	time.Sleep(3 * time.Millisecond)
+	return s.Store.Apply(b)
+}
+
+func (c *cluster) slowDisks() {
+	for _, id := range c.ids {
+		c.kill(id)
+		c.nodes[id].store = slowStore{c.nodes[id].store}
+		c.start(id)
+	}
+	time.Sleep(2 * record.DefaultMaxSkew) // fake time; the ceilings that a restart assumes are past
+}
+
+// The reads that raise the slot's ceiling during each fsync are those of the acquiring gateway itself.
+func TestALockGetsThroughTheWritesOfItsOwnGateway(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.slowDisks()
+		neighbour := ""
+		for i := 0; hashring.SlotOf(neighbour) != hashring.SlotOf("k"); i++ {
+			neighbour = fmt.Sprint("n", i)
+		}
+		co := c.connected(1, 0)
+		var done atomic.Bool
+		var writers sync.WaitGroup
+		for range 2 {
+			writers.Go(func() {
+				for !done.Load() {
+					_, _ = co.Replace(t.Context(), valued(neighbour, "x"), func(record.Record) bool { return true })
+				}
+			})
+		}
+		time.Sleep(20 * time.Millisecond) // fake time
+		v := mustAcquire(t, co, "k")
+		done.Store(true)
+		writers.Wait()
+		if prepares, ahead := c.count(wire.OpPrepare), time.Until(v.Time()); prepares > 12 ||
+			ahead > 100*time.Millisecond {
+			t.Errorf("the lock takes %d prepares, and its version lies %v ahead", prepares, ahead)
+		}
+	})
+}
+
+// A gateway is frozen behind its intent, and 4,000 others read the key. One of their ballots must win.
+func TestAFleetGetsPastAnAbandonedIntent(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.slowDisks()
+		co := c.coordinator(1, 0, coordinator.Options{})
+		mustPut(t, co, "k", "v")
+		var failed atomic.Int64
+		fleet := sync.OnceFunc(func() {
+			var readers sync.WaitGroup
+			for i := range uint64(4000) {
+				reader := c.coordinator(10+i, 0, coordinator.Options{})
+				readers.Go(func() {
+					time.Sleep(time.Duration(i) * 50 * time.Microsecond) // fake time
+					if _, err := reader.Get(t.Context(), "k", coordinator.ReadOptions{}); err != nil {
+						failed.Add(1)
+					}
+				})
+			}
+			readers.Wait()
+		})
+		_, _, _ = co.ChangeWithIntent(t.Context(), "k", coordinator.Intent{Checks: true},
+			func(record.Record) (*record.Record, error) { fleet(); return nil, nil })
+		if prepares := c.count(wire.OpPrepare); failed.Load() > 0 || prepares > 3000 {
+			t.Errorf("%d reads fail, after %d prepares", failed.Load(), prepares)
+		}
+	})
+}
+
+// The check takes all of the time. The write isn't sent, and no intent is left for readers to wait for.
+func TestASlowCheckLeavesNothingInDoubt(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		mustPut(t, co, "k", "v")
+		_, _, err := co.ChangeWithIntent(t.Context(), "k", coordinator.Intent{Checks: true},
+			func(record.Record) (*record.Record, error) {
+				time.Sleep(3 * time.Second) // fake time
+				return &record.Record{Value: []byte("late")}, nil
+			})
+		wantError(t, err, coordinator.ErrOverloaded, true, "took too long")
+		c.messages.Wait()
+		prepares := c.count(wire.OpPrepare)
+		if wantValue(t, co, "k", "v"); c.count(wire.OpPrepare) != prepares {
+			t.Error("the next read needs a ballot")
+		}
+	})
 }

@@ -35,6 +35,8 @@ type operation struct {
 
 	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
+	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
+	waits      int
 	mayBeThere bool     // the client's write is, or may be, on some disk
 	overloaded bool     // a replica reported overload in this round, or its queue was full
 	timedOut   bool     // a round has ended at the deadline

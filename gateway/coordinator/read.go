@@ -65,7 +65,7 @@ const ballotPauses = 3
 // A read doesn't pass an intent, nor the ballot floor: it waits for their writer, or ends by a later
 // ballot. Read repair won't do, since the replica with the intent may hold an older record.
 func (o *operation) read(first question, floor record.Version) (record.Record, error) {
-	rejections, pauses := 0, 0
+	rejections := 0
 	for q := first; ; q = allValues {
 		f, err := o.queryQuorum(q)
 		early := floor.After(f.record.Version)
@@ -80,7 +80,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		case o.from == nil && !o.underIntent && o.c.lanes.has(o.key): // it can share a ballot in flight
 			o.contended = true
 		case f.pending || early:
-			if pauses++; pauses <= ballotPauses && o.pause() == again {
+			if o.awaitBallot(ballotPauses) {
 				continue
 			}
 		default: // read repair
@@ -182,10 +182,8 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 		o.c.opt.Metrics.ballots.Inc()
 		first, rest = candidates, nil
 		o.closeGate()
-		o.passCeiling()
-		o.prepared = time.Now()
-		f.ballot = o.c.clock.Next(o.above)
-		req.Op, req.Ballot, req.Base = wire.OpPrepare, f.ballot, o.above
+		f.ballot, req.Base = o.nextBallot()
+		req.Op, req.Ballot, o.prepared = wire.OpPrepare, f.ballot, time.Now()
 		req.Intent, req.Locking = o.intent != nil, o.intent != nil && o.intent.Locking
 	}
 	r := o.round(req, rest, reserve)
@@ -228,7 +226,9 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 			r.hasty = true
 		}
 	}
-	o.barrier = record.Version{}
+	if q == promise { // the accept follows the same version as its prepare did
+		o.barrier, o.above = record.Version{}, record.Later(o.above, req.Base)
+	}
 	return f, answered
 }
 

@@ -64,11 +64,14 @@ func (w *Watcher) Cached(ctx context.Context, spec folders.Spec) (*folders.Snaps
 	return f.Read(ctx, f.Now())
 }
 
-// Current is Cached for a list that only the cache can answer. It never returns nil without an error.
-func (w *Watcher) Current(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error) {
-	f := w.cache.Open(spec)
-	defer f.Close()
-	return f.Read(ctx, f.Now())
+// Current is Cached for a list that needs the cache even the first time. It returns nil if the folder
+// doesn't fit. A vital one then gets a place in a small reserve, which no watch can fill.
+func (w *Watcher) Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error) {
+	s, err := w.cache.Current(ctx, spec)
+	if s == nil && err == nil && vital {
+		return w.reserve.Current(ctx, spec)
+	}
+	return s, err
 }
 
 // withoutFeeds lets folders be cached from a Store that can only list them.

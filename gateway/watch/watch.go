@@ -89,6 +89,8 @@ type Watcher struct {
 	cache *folders.Cache
 	feeds bool // the Store follows change feeds, and knows when watches aren't enough
 
+	reserve *folders.Cache // see Current
+
 	readingKeys, readingFolders *semaphore.Weighted
 	manyTopics                  *limits.Limit
 
@@ -96,6 +98,9 @@ type Watcher struct {
 	topics map[target]*topic
 	unused map[target]*topic // the topics without clients
 }
+
+// reserveBytes is room for the lists of some hundred semaphores at a time, besides Options.CacheBytes.
+const reserveBytes = 4 << 20
 
 // New returns a Watcher, which must be closed.
 func New(opt Options) *Watcher {
@@ -105,6 +110,7 @@ func New(opt Options) *Watcher {
 	}
 	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{}, feeds: feeds,
 		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
+		reserve:     folders.New(store, reserveBytes, nil, nil),
 		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
 	w.manyTopics = opt.Limits.Declare("watched_names", maxTopics, "watched keys and folders",
 		"spread the watching clients over more gateways")
@@ -120,6 +126,7 @@ func (w *Watcher) Close() {
 	w.mu.Unlock()
 	w.parts.Wait()
 	w.cache.Close()
+	w.reserve.Close()
 }
 
 // Key waits until done accepts what key holds, and returns that. If the deadline of ctx passes, Key

@@ -132,6 +132,22 @@ func (c *Cache) OpenRepeated(spec Spec) *Folder {
 	return c.openLocked(spec)
 }
 
+// Current returns a snapshot of a folder from a read that begins now, or nil if the folder doesn't
+// fit. The caller releases the snapshot.
+func (c *Cache) Current(ctx context.Context, spec Spec) (*Snapshot, error) {
+	f := c.Open(spec)
+	defer f.Close()
+	if f.oversized() {
+		return nil, nil
+	}
+	s, err := f.Read(ctx, f.Now())
+	if err == nil && s.Oversized {
+		s.Release()
+		return nil, nil
+	}
+	return s, err
+}
+
 func (c *Cache) openLocked(spec Spec) *Folder {
 	f := c.folders[spec]
 	if f == nil {
