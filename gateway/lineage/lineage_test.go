@@ -76,8 +76,10 @@ func TestResolve(t *testing.T) {
 			[]Report{complete(8, own), complete(8, own), complete(8)}, Unknown},
 		{"two of four are a veto", ofFour, plain(8), []Report{complete(8), complete(8)}, Rejected},
 
-		{"a plain write is a parent", put, ballot(9), []Report{partial(9, accepted(9, plain(5)))}, Committed},
-		{"a plain write is skipped", asked, ballot(9), []Report{partial(9, accepted(9, plain(3)))}, Rejected},
+		{"a plain write is a parent", put, ballot(9),
+			[]Report{partial(9, accepted(9, plain(5)))}, Committed},
+		{"a plain write is skipped", asked, ballot(9),
+			[]Report{partial(9, accepted(9, plain(3)))}, Rejected},
 		{"a plain write is overwritten", put, plain(8), []Report{complete(8), complete(8)}, Unknown},
 		{"one that asked first is overwritten", asked, plain(8),
 			[]Report{complete(8), complete(8)}, Committed},

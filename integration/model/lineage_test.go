@@ -109,10 +109,13 @@ func TestOutcomesAreKnown(t *testing.T) {
 	for seed := range max(*runs/20, 1000) {
 		w := newWorld(seed, scene{races: true, calm: true})
 		w.run()
-		open := func(c *client) bool { return c.noted.Kind == oracle.Cas && c.noted.Outcome == oracle.Unknown }
+		open := func(c *client) bool {
+			return c.noted.Kind == oracle.Cas && c.noted.Outcome == oracle.Unknown
+		}
 		for steps := 0; slices.ContainsFunc(w.clients, open); steps++ {
 			if steps == 100_000 {
-				t.Fatalf("seed %d: unknown outcome: %v", seed, w.clients[slices.IndexFunc(w.clients, open)].noted)
+				t.Fatalf("seed %d: unknown outcome: %v", seed,
+					w.clients[slices.IndexFunc(w.clients, open)].noted)
 			}
 			w.step()
 		}
@@ -124,6 +127,6 @@ func TestOutcomesAreKnown(t *testing.T) {
 		}
 	}
 	if traced[lineage.Committed] == 0 || traced[lineage.Rejected] == 0 {
-		t.Errorf("unknown, committed and rejected by reports: %v; the histories have too few races", traced)
+		t.Errorf("unknown, committed and rejected by reports: %v: too few races", traced)
 	}
 }

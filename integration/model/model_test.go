@@ -2,6 +2,7 @@ package model
 
 import (
 	"flag"
+	"runtime/debug"
 	"testing"
 )
 
@@ -9,6 +10,11 @@ var (
 	runs = flag.Int("runs", 20_000, "how `many` random histories to play")
 	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
 )
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // histories make much garbage, and keep nothing
+	m.Run()
+}
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {

@@ -1,0 +1,111 @@
+package locks
+
+import (
+	"flag"
+	"runtime/debug"
+	"testing"
+)
+
+var (
+	runs = flag.Int("runs", 8_000, "how `many` random histories to play")
+	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
+)
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // histories make much garbage, and keep nothing
+	m.Run()
+}
+
+// TestHistories plays the protocol as it is.
+func TestHistories(t *testing.T) {
+	if *only >= 0 {
+		if err := play(*only, "", t.Logf); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	t.Parallel()
+	for seed := range *runs {
+		if err := play(seed, "", nil); err != nil {
+			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
+		}
+	}
+}
+
+// A rule of the protocol can be left out.
+type rule string
+
+const (
+	intentStops      rule = "no read passes an intent"
+	collectedStops   rule = "nor does a read of a collected tombstone"
+	noRepairPast     rule = "a read that has met an intent doesn't end by read repair"
+	checkUnderIntent rule = "checked keys are read while the intent stands"
+	checkTwice       rule = "several checked keys are read twice"
+
+	writeKeepsLock  rule = "a write that finds a lock takes a ballot"
+	aboveCeiling    rule = "a lock's ballot is above the ceiling"
+	afterSync       rule = "a replica compares with the ceiling again after the fsync"
+	ceilingRestarts rule = "a node that restarts assumes the highest ceiling"
+	ceilingMoves    rule = "ceilings move with their slot"
+	belowCeiling    rule = "a plain write doesn't exceed its ceiling"
+	refusedCeiling  rule = "a write whose ceiling is refused takes a ballot"
+	ceilingStays    rule = "a ceiling binds the write even if a replica refuses it in a later read"
+	sharedIsRecent  rule = "a read with a ceiling shares no ballot below what it has seen"
+
+	askLeader    rule = "a session has ended only if a consistent read lacks it"
+	askRenew     rule = "and only if a renewal gets 404"
+	silenceKeeps rule = "a Consul that doesn't answer ends no session"
+	freeIfHeld   rule = "a key is freed only if it still has that session"
+	lookAgain    rule = "nodes look at their locks again and again"
+
+	listAgain rule = "a list is repeated until its ordered records stay the same"
+)
+
+// TestRules leaves out one rule at a time. Some history must show the damage. Each row has the seed of
+// one. If a change of the model has made that harmless, further seeds of its scene are searched.
+func TestRules(t *testing.T) {
+	for _, row := range []struct {
+		rule rule
+		seed int
+	}{
+		{intentStops, 33},
+		{collectedStops, 234},
+		{noRepairPast, 345959},
+		{checkUnderIntent, 33},
+		{checkTwice, 446},
+		{writeKeepsLock, 81},
+		{aboveCeiling, 771},
+		{afterSync, 4379},
+		{ceilingRestarts, 7292},
+		{ceilingMoves, 19268},
+		{belowCeiling, 511},
+		{refusedCeiling, 132},
+		{ceilingStays, 9042},
+		{sharedIsRecent, 7289},
+		{askLeader, 245},
+		{askRenew, 115},
+		{silenceKeeps, 835},
+		{freeIfHeld, 465},
+		{lookAgain, 45},
+		{listAgain, 157},
+	} {
+		t.Run(string(row.rule), func(t *testing.T) {
+			t.Parallel()
+			for i := range *runs {
+				seed := row.seed + i*len(scenes)
+				if err := play(seed, row.rule, nil); err != nil {
+					if i > 0 {
+						t.Logf("put seed %d in the place of %d", seed, row.seed)
+					}
+					t.Log(err)
+					if err := play(seed, "", nil); err != nil {
+						t.Errorf("seed %d is wrong with the rule, too: %v", seed, err)
+					}
+					return
+				}
+			}
+			t.Errorf("%d histories without this rule are all right: is it needed? "+
+				"Search with more -runs, and -v", *runs)
+		})
+	}
+}
