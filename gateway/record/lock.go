@@ -16,14 +16,14 @@ import (
 // Only records that a lock operation wrote have a Lock, and their successors while it is in force.
 // Like its record, a Lock is never changed once made.
 type Lock struct {
-	Session string // ID of the Consul session that holds the lock; empty if it is free
-	Index   uint64 // Consul's LockIndex: acquisitions since the last plain write
+	Session string `json:"session,omitempty"` // ID of the Consul session that holds the lock, if any
+	Index   uint64 `json:"index,omitempty"`   // Consul's LockIndex: acquisitions since the last plain write
 
 	// These are copied from the session, since nobody can ask for them once it has ended.
-	Delete bool          // the session's end deletes the key, instead of releasing it
-	Delay  time.Duration // the session's lock delay, in whole milliseconds
+	Delete bool          `json:"delete,omitempty"`   // the session's end deletes the key
+	Delay  time.Duration `json:"delay_ns,omitempty"` // the session's lock delay, in whole milliseconds
 
-	Until int64 // end of a running lock delay in Unix milliseconds; 0 for none
+	Until int64 `json:"until_ms,omitempty"` // end of a running lock delay in Unix time; 0 for none
 }
 
 // MaxSession is the length of the longest session ID that a Lock may have.
