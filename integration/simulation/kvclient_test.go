@@ -60,10 +60,13 @@ func (b *requestBook) sendAfter(ctx context.Context, t *target, r oracle.Request
 	b.w.trace.note(t.by.m.name, "begins: %v", r)
 	answer := httptest.NewRecorder()
 	t.api.ServeHTTP(answer, b.encode(waiting, r, index))
-	if b.w.awaitAwake(t) && ctx.Err() == nil {
+	if ctx.Err() != nil { // this leaves no trace: clients that give up together end in any order
+		return r, index
+	}
+	if b.w.awaitAwake(t) {
 		b.decode(&r, answer)
 	} else {
-		r.Detail = "the process died, or the client gave up"
+		r.Detail = "the process died"
 	}
 	r.Return = b.w.history.Now()
 	b.w.trace.note(t.by.m.name, "ends: %v", r)

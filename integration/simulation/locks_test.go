@@ -24,14 +24,15 @@ type lockRun struct {
 	book      *requestBook
 	semaphore *semaphore
 	waiting   context.Context // of the clients that wait for changes
-	ambushes  *rand.Rand
-	freezing  atomic.Bool // mayFreeze has frozen a gateway; two could wait for each other
+	chance    *rand.Rand      // of mayFreeze
+	freezing  atomic.Bool     // see seize
 
 	mu      sync.Mutex // guards the rest
 	bySlot  map[int]*folder
 	folders []*folder
 	told    map[string]map[string]oracle.Entry // what waiting clients last saw, by their key or folder
 	frozen  int                                // gateways that mayFreeze has frozen
+	trap    *trap                              // nil for none
 }
 
 const (
@@ -42,7 +43,7 @@ const (
 )
 
 func newLockRun(waiting context.Context, w *world) *lockRun {
-	l := &lockRun{w: w, book: newRequestBook(w), waiting: waiting, ambushes: w.random("ambushes"),
+	l := &lockRun{w: w, book: newRequestBook(w), waiting: waiting, chance: w.random("freezes"),
 		bySlot: map[int]*folder{}, told: map[string]map[string]oracle.Entry{}}
 	l.semaphore = newSemaphore(l.book)
 	return l
@@ -55,6 +56,11 @@ func (l *lockRun) folderOf(slot int) *folder {
 	if f := l.bySlot[slot]; f != nil && (!f.usedUp() || len(l.folders) >= mostFolders) {
 		return f
 	}
+	return l.addFolderLocked(slot)
+}
+
+// addFolderLocked begins a folder, and a client that waits for its changes.
+func (l *lockRun) addFolderLocked(slot int) *folder {
 	f := l.w.newFolder(l.book, slot)
 	l.bySlot[slot], l.folders = f, append(l.folders, f)
 	read := oracle.Request{Client: firstWaiter, Verb: oracle.Read, Key: f.lock}
@@ -95,9 +101,17 @@ func (l *lockRun) await(read oracle.Request) {
 	}
 }
 
-// conclude ends all sessions. Their locks must be freed and waiting clients told, though nobody writes
-// the keys any more. It returns the time since which that should be so.
+// conclude lays each ambush where no other fault spoils it, and then ends all sessions. Their locks must
+// be freed and waiting clients told, though nobody writes the keys any more. It returns the time since
+// which that should be so.
 func (l *lockRun) conclude() (freed int64) {
+	rng := l.w.random("last ambushes")
+	for _, a := range ambushes {
+		l.mu.Lock()
+		f := l.addFolderLocked(pick(rng, l.w.plan.slotsOfKeys()...))
+		l.mu.Unlock()
+		l.lay(a, rng, f)
+	}
 	l.w.consul.endSessions(l.w.consul.livingSessions()...)
 	for end := time.Now().Add(freedWithin); time.Now().Before(end); {
 		time.Sleep(toldWithin)

@@ -104,7 +104,8 @@ func newPlan(rng *rand.Rand) *plan {
 	p.oldNodes, p.cacheBytes = pick(rng, 0, 0, 0, 0, 1, 3), pick[int64](rng, 0, 0, 0, 1, 6<<10)
 	if p.locks = p.slots != nil && rng.IntN(3) == 0; p.locks {
 		p.oldNodes, p.cacheBytes = 0, 0 // locks need new nodes, and their lists room in the cache
-		p.kinds = append(p.kinds, kind{"hide sessions", hideSessions})
+		p.kinds = append(p.kinds, kind{"hide sessions", hideSessions},
+			kind{"ambush", ambushOne}, kind{"ambush", ambushOne})
 	}
 	return p
 }

@@ -25,6 +25,11 @@ func (w *world) race() (judge func() error) {
 		}
 	}
 	defer w.net.heal()
+	if w.locks != nil { // the race begins with a lock delay, now that all clocks are right
+		session := w.consul.createSession(rng.IntN(2) == 0, 20*time.Millisecond)
+		f.write(w.gateways[0].target(), oracle.Request{Verb: oracle.Acquire, Key: f.lock, Session: session})
+		w.consul.endSessions(session)
+	}
 	var racing sync.WaitGroup
 	for user := range mostFlying {
 		own, t := fork(rng), w.gateways[user%len(w.gateways)].target()
