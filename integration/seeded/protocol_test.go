@@ -69,7 +69,7 @@ var protocolBugs = []testedBug{
 	{bug{"refused write-back counted as held", "gateway/coordinator/write.go",
 		"case resp.Status == wire.OK, a.op",
 		"case resp.Status == wire.OK, a.op == wire.OpWriteBack && resp.Status == wire.Rejected, a.op"},
-		"./integration/simulation -run ^TestSimulation$ -seeds 100"},
+		"./integration/simulation -run ^TestSimulation$ -seeds 150"},
 	{bug{"ballots left behind by a handoff", "node/replica/pages.go",
 		"d.Newest = record.Newer(d.Newest, rec)",
 		`rec.Ballot = record.Version{}
@@ -248,8 +248,8 @@ var protocolBugs = []testedBug{
 	{bug{"write tried under another version while a copy is stored", "gateway/coordinator/write.go",
 		"return !a.stored && !a.doubtful }", "return true }"},
 		"./gateway/coordinator -run TestNoUpdateIsLost|TestLinearizable"},
-	{bug{"partial write reported as nothing", "gateway/coordinator/write.go",
-		"if res != unknown && !a.doubtful {", "if res != unknown {"},
+	{bug{"partial write reported as nothing", "gateway/coordinator/outcome.go",
+		"if res != unknown && !a.doubtful ||", "if res != unknown ||"},
 		"./gateway/coordinator -run LeavesTheOutcomeUnknown|LeaveTheOutcomeUnknown"},
 	{bug{"body cut short stored as a value", "gateway/httpapi/body.go",
 		`case err != nil:
@@ -271,11 +271,11 @@ var protocolBugs = []testedBug{
 	{bug{"what one replica alone holds is listed", "gateway/coordinator/merge.go",
 		"return newest, same >= s.c.quorum(len(set.Nodes))", "return newest, same >= 1"},
 		"./gateway/coordinator -run TestListShowsNothing"},
-	{bug{"replica that has freed its slot counted", "gateway/coordinator/listround.go",
+	{bug{"replica that has freed its slot counted", "gateway/internal/coverage/coverage.go",
 		"ok && h.Since <= past.Epoch {",
-		"ok || s.parts[identity] != nil && h.Since <= past.Epoch {"},
+		"ok || s.Parts[identity] != nil && h.Since <= past.Epoch {"},
 		"./gateway/coordinator -run TestNames"},
-	{bug{"one of the earlier replicas is enough", "gateway/coordinator/listround.go",
+	{bug{"one of the earlier replicas is enough", "gateway/internal/coverage/coverage.go",
 		"if told < majority(len(past.Nodes)) {", "if told < 1 {"},
 		"./gateway/coordinator -run TestNames"},
 
@@ -287,31 +287,31 @@ var protocolBugs = []testedBug{
 		`t.changed = false
 		recheck, err := t.read(ctx, nil)
 		t.arm()`},
-		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
+		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"lost connection taken for silence", "gateway/watch/topic.go",
 		"t.changed = true", "t.changed = t.changed || reply.Err == nil"},
-		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
+		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"message during a read dropped", "gateway/watch/topic.go",
 		"t.take(ctx, pause, false)",
 		`for len(t.replies) > 0 {
 			delete(t.armed, (<-t.replies).Node)
 		}
 		t.take(ctx, pause, false)`},
-		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
+		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"unsettled record forgotten", "gateway/coordinator/feedread.go",
 		"answer.Records = position.with(p.Records)", "answer.Records = p.Records"},
 		"./gateway/coordinator -run TestChangesHaveAWrite"},
 	{bug{"unknown epoch ignored", "gateway/coordinator/feedread.go",
-		"if r.next.epoch <= r.s.view.Generation() {", "if true {"},
+		"if r.next.epoch <= r.s.View.Generation() {", "if true {"},
 		"./gateway/coordinator -run TestChangesWithAnOldPlacement"},
 	{bug{"one change feed is enough", "gateway/coordinator/cursor.go",
 		"return spare >= 0", "return spare >= -1"},
 		"./gateway/coordinator -run TestChangesOutlive"},
 	{bug{"cached folder served without a read", "gateway/watch/folders.go",
 		"return f.Read(ctx, f.Now())", "return f.Read(ctx, 0)"},
-		"./integration/simulation -run ^TestSimulation$ -seeds 20"},
+		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"nobody told of a later epoch", "node/replica/batch.go",
-		"changed(b.out.Records, moved)", "changed(b.out.Records, moved[:0])"},
+		"changed(b.changed(), moved)", "changed(b.changed(), moved[:0])"},
 		"./node/replica -run TestWatchesAreToldOfALaterEpoch"},
 }
 

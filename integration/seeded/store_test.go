@@ -73,7 +73,7 @@ var storeBugs = []bug{
 	{"damage forgotten by a hint", "jsonstore/internal/keydir/hint.go",
 		"&^flagForgotten)", "&^(flagForgotten|flagDamaged))"},
 	{"drop without a segment of its own", "jsonstore/write.go",
-		" || len(b.Drop) > 0: // see", ": // see"},
+		"len(b.Drop) > 0: // see", "false: // see"},
 	{"drop not written", "jsonstore/write.go",
 		"for _, slot := range b.Drop {", "for _, slot := range b.Drop[:0] {"},
 	{"drop left out of a hint", "jsonstore/internal/keydir/hint.go",

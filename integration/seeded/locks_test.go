@@ -1,0 +1,114 @@
+package seeded
+
+import "testing"
+
+// lockSeeds runs the seeds of the simulation that have locks, until one fails.
+const lockSeeds = "./integration/simulation -run ^TestSimulation$ -locks -seeds 100"
+
+// lockBugs are in locks, in the writes that they fence, and in the outcome of a lost race.
+var lockBugs = []testedBug{
+	// A fenced write lands after the next holder has read its key.
+	{bug{"intent passed by reads", "node/replica/read.go",
+		`b.r.accepted.forget(req.Key)
+		b.out.Upgrade = true
+	} else if key.Accepted {`,
+		`b.out.Upgrade = true
+	}
+	if key.Accepted {`},
+		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
+	{bug{"intent on a collected key passed by reads", "gateway/coordinator/read.go",
+		"f.collected && !f.pending", "f.collected"},
+		lockSeeds},
+	{bug{"intent passed by read repair", "gateway/coordinator/read.go",
+		"case f.pending || early:", "case early:"},
+		"./gateway/coordinator -run TestIntentsThatCheckEachOther"},
+	{bug{"intent passed by lists", "node/replica/list.go",
+		"r.accepted.counts(rec.Key, rec.Version, rec.Ballot, s.Promised.Epoch) {",
+		"s.Promised.Epoch+1 > 0 {"},
+		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
+	{bug{"intent passed by cached lists", "gateway/coordinator/merge.go",
+		"if !ballot.After(newest.Version) || ", "if true || "},
+		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
+	{bug{"checked keys read before the intent", "gateway/consulkv/txn_run.go",
+		"if intent == (coordinator.Intent{}) {",
+		`if early, err := s.snapshot(ctx, checked, consistent); intent.Checks && err == nil {
+		_, after, err = s.Store.(intentStore).ChangeWithIntent(ctx, key, intent,
+			func(held record.Record) (*record.Record, error) {
+				early.held[key] = held
+				return t.apply(early.held), nil
+			})
+		return after, err
+	}
+	if intent == (coordinator.Intent{}) {`},
+		lockSeeds},
+
+	// A write takes a lock from its holder.
+	{bug{"lock dropped by a conditional write", "gateway/coordinator/change.go",
+		"after.Lock = before.LockAfterWrite(", "_ = before.LockAfterWrite("},
+		"./gateway/coordinator -run TestWhichWritesKeepALock"},
+	{bug{"lock that a plain write has read is replaced", "gateway/coordinator/replace.go",
+		" || present.Locked(time.Now())", ""},
+		"./gateway/coordinator -run TestWhichWritesKeepALock"},
+	{bug{"ceiling not noted", "node/replica/read.go",
+		"r.RaiseCeiling(slot, ceiling)", ""},
+		"./gateway/coordinator -run TestALateWriteDoesNot"},
+	{bug{"ceiling exceeded by its own write", "gateway/coordinator/replace.go",
+		"o.limit = o.ceiling", ""},
+		"./gateway/coordinator -run TestARefusedCeiling"},
+	{bug{"ceiling not compared after the fsync", "node/replica/commit.go",
+		"wire.OpPrepare && r.belowCeiling(req):", "wire.OpPrepare && false:"},
+		"./node/replica -run TestACeilingCountsUntil"},
+	{bug{"ceiling forgotten by a restart", "node/replica/replica.go",
+		"record.Later(s.Ceiling, r.highestCeiling())", "s.Ceiling"},
+		"./gateway/coordinator -run TestALateWriteDoesNot"},
+	{bug{"ceiling left behind by a handoff", "node/handoff/quorum.go",
+		"c.h.r.RaiseCeiling(c.slot, resp.Report.Ceiling)", ""},
+		"./gateway/coordinator -run TestALateWriteDoesNot"},
+
+	// A lock is freed while its session lives, or acquired too early.
+	{bug{"session ended by a stale read", "gateway/sessions/sessions.go",
+		"RequireConsistent: true", "AllowStale: true"},
+		"./gateway/sessions -run TestOnlyTwoAnswers"},
+	{bug{"hidden session taken for ended", "gateway/sessions/sessions.go",
+		"case err != nil || session != nil:", "case meta != nil || err != nil:"},
+		"./gateway/sessions -run TestOnlyTwoAnswers"},
+	{bug{"session ended by the list alone", "node/repair/unlock.go",
+		"alive || err != nil {", "alive && err != nil {"},
+		"./node/repair -run TestTheListAlone"},
+	{bug{"next holder's lock freed by a node", "node/repair/unlock.go",
+		"if !strings.EqualFold(held.Holder(), session) {", "if false {"},
+		"./node/repair -run TestALockThatChangesHands"},
+	{bug{"next holder's lock freed by a contender", "gateway/consulkv/locks.go",
+		"held.AfterSessionEnd(holder, ", "held.AfterSessionEnd(held.Holder(), "},
+		lockSeeds},
+	{bug{"lock delay not minded", "gateway/consulkv/locks.go",
+		"case now.Delayed(time.Now()):", "case false:"},
+		lockSeeds},
+
+	// A list shows a semaphore's holder without its key.
+	{bug{"list with new locks not repeated", "gateway/internal/folders/order.go",
+		"u.next.ordered == before && !u.unlocked {", "before+1 != 0 {"},
+		"./gateway/internal/folders -run TestAListThatShows"},
+	{bug{"list with locks streamed", "gateway/consulkv/list.go",
+		`l.unorderedOnly = !q.has("keys")`, ""},
+		"./gateway/consulkv -run TestTheListOfASemaphore"},
+
+	// A write that has lost a race gets the wrong outcome, or none.
+	{bug{"lineage not asked for", "gateway/coordinator/outcome.go",
+		"try < traceTries && ", "try < 0 && "},
+		"./gateway/coordinator -run TestAContendedConditionalWrite"},
+	{bug{"write that its successors skip taken for committed", "gateway/lineage/lineage.go",
+		"case last == reaches:", "case last == reaches, last == skips:"},
+		"./gateway/lineage"},
+	{bug{"one replica rules a version out", "gateway/lineage/lineage.go",
+		"veto := w.Replicas - w.Replicas/2", "veto := 1"},
+		"./gateway/lineage"},
+	{bug{"lineage from before a restart taken for complete", "gateway/lineage/log.go",
+		"l.lost[slot] = newest", "_ = slot"},
+		"./gateway/lineage"},
+}
+
+func TestEachBugOfLocksIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, lockBugs)
+}
