@@ -135,6 +135,14 @@ integration: consul ## run all tests with real containers and processes: 18 minu
 containers: consul ## break containers, their disks and their network
 	go test -count=1 -timeout 40m -tags integration ./integration/containers -args -long
 
+.PHONY: tools
+tools: consul ## run Patroni, Terraform and Vault's storage backend on ringkv
+	@command -v patroni >/dev/null && ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || \
+		{ echo "this needs Patroni: apt-get install patroni python3-consul postgresql" >&2; exit 1; }
+	integration/clients/build.sh bin/tools
+	go test -count=1 -timeout 20m -v -tags integration ./integration/processes -run '^TestTool' \
+		-args -tools $(CURDIR)/bin/tools
+
 MINUTES ?= 60
 soak: consul ## break three things at once, again and again, for MINUTES=60
 	go test -count=1 -timeout 0 -v -tags integration ./integration/processes \

@@ -46,7 +46,8 @@ func runTestsOfAPI(t *testing.T, c *Cluster) {
 	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +
 		"Keys_DeleteRecurse|AcquireRelease)|KVClientTxn"
 	if *long { // all 27 of kv_test.go, lock_test.go and semaphore_test.go
-		runTheirTests(t, c, path, 25, "-test.run=^TestAPI_("+keys+"|Lock.*|Semaphore.*)$", "-test.skip=OneShot")
+		runTheirTests(t, c, path, 25, "-test.run=^TestAPI_("+keys+"|Lock.*|Semaphore.*)$",
+			"-test.skip=OneShot")
 		// These two allow a request 250 ms, so the others must not compete for the CPU.
 		runTheirTests(t, c, path, 2, "-test.run=^TestAPI_(Lock|Semaphore)OneShot$")
 	} else {

@@ -72,8 +72,9 @@ type counter struct {
 }
 
 func startCounter(t *testing.T, c *Cluster, clients int, by string) *counter {
-	k := &counter{client: c.client, gateway: c.Address(t, "g1"), written: map[tally]bool{},
-		read: map[tally]bool{}, key: fmt.Sprintf("counter/%d-%s", clients, strings.ReplaceAll(by, " ", "-"))}
+	key := fmt.Sprintf("counter/%d-%s", clients, strings.ReplaceAll(by, " ", "-"))
+	k := &counter{client: c.client, key: key, gateway: c.Address(t, "g1"), written: map[tally]bool{},
+		read: map[tally]bool{}}
 	k.ctx, k.stop = context.WithCancel(t.Context())
 	k.clients, k.ctx = errgroup.WithContext(k.ctx)
 	t.Cleanup(func() { k.stop(); _ = k.clients.Wait() })

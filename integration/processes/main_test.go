@@ -67,8 +67,8 @@ const (
 )
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
-const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|TestTokensOpenKeys|" +
-	"TestLocksAndCounters"
+const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
+	"TestTokensOpenKeys|TestLocksAndCounters"
 
 func TestMain(m *testing.M) {
 	flag.Parse()

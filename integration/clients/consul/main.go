@@ -56,7 +56,8 @@ func newProxy() http.Handler {
 		ModifyResponse: func(r *http.Response) error {
 			body, err := io.ReadAll(r.Body)
 			err = errors.Join(err, r.Body.Close())
-			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"`+own), []byte(`"test/`))))
+			body = bytes.ReplaceAll(body, []byte(`"`+own), []byte(`"test/`))
+			r.Body = io.NopCloser(bytes.NewReader(body))
 			r.Header.Del("Content-Length")
 			return err
 		},
