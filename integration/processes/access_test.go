@@ -104,6 +104,7 @@ func tokenHeader(token *api.ACLToken) string { return "X-Consul-Token: " + token
 // Where Consul has ACLs, programs on other machines need a token, and a node hears only programs
 // that Consul lists.
 func TestTokensOpenKeys(t *testing.T) {
+	t.Parallel()
 	c := newGuarded(t, "loopback", Options{})
 	app := tokenHeader(c.Consul.Grant(appRules))
 	for _, name := range []string{"g1", "n1"} {
