@@ -30,8 +30,9 @@ const (
 	// lookupTimeout bounds a lookup, with its wait for a turn. It outlasts the 7 s for which Consul
 	// holds a request during an election.
 	lookupTimeout = 10 * time.Second
-	// listWait is the duration of a blocking query for the list of sessions.
-	listWait = time.Minute
+	// listWait is the duration of a blocking query for the list of sessions. If the query is lost without
+	// an error, no lock is freed for about as long.
+	listWait = 15 * time.Second
 	// maxLockDelay is the longest lock delay that Consul applies, whatever a session asks for.
 	maxLockDelay = time.Minute
 )
