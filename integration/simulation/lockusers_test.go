@@ -31,7 +31,7 @@ type folder struct {
 
 // newFolder returns a folder whose lock is in a slot. One of its other keys is in the next slot.
 func (w *world) newFolder(book *requestBook, slot int) *folder {
-	f := &folder{book: book, name: fmt.Sprint("f", w.serial()%1000, "/"), left: writesPerFolder}
+	f := &folder{book: book, name: fmt.Sprint("f", w.serial(), "/"), left: writesPerFolder}
 	slots := w.plan.slotsOfKeys()
 	next := slots[(slices.Index(slots, slot)+1)%len(slots)]
 	f.lock = keyInSlot(f.name+"lock%d", slot)
