@@ -94,10 +94,21 @@ func preconditionFailed(present record.Record) error {
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
-	for o.above = record.Later(o.above, floor); ; {
-		if o.contended && !o.checksOthers() {
-			if rec, ok := o.peek(); ok && !floor.After(rec.Version) && f(rec) == nil {
+	o.above = record.Later(o.above, floor)
+	for yielded := false; ; {
+		if o.contended {
+			o.c.hot.lose(o.key)
+		}
+		if (o.contended || o.c.hot.has(o.key)) && !o.checksOthers() {
+			rec, ok := o.peek()
+			if ok && !floor.After(rec.Version) && f(rec) == nil {
+				o.c.hot.lose(o.key)
 				return rec, rec, nil
+			}
+			if ok && !yielded && o.above.After(rec.Version) { // another ballot is under way: let it end
+				if yielded = true; o.pause() == again {
+					continue
+				}
 			}
 		}
 		found, err := o.queryQuorum(promise)
@@ -122,6 +133,7 @@ func (o *operation) change(
 				after.Lock = before.LockAfterWrite(after.Deleted, time.Now())
 			}
 		} else { // clients know a value by its first version, however often it is stored again
+			o.c.hot.lose(o.key)
 			after = before
 			after.Origin, after.Deleted = before.Known(), !before.Exists()
 		}
@@ -131,6 +143,9 @@ func (o *operation) change(
 		res := a.run()
 		if late {
 			return before, before, o.failed("reading the other keys of the transaction took too long")
+		}
+		if res == committed && next != nil {
+			o.c.hot.win(o.key)
 		}
 		if res == committed {
 			o.above = record.Later(o.above, after.Version)

@@ -78,6 +78,7 @@ type Coordinator struct {
 	settling *semaphore.Weighted // bounds the single-key reads of all lists and cached folders
 	listed   atomic.Uint32       // counts lists, to rotate the nodes that are asked
 	lanes    lanes               // per-key queues for the keys with a ballot in flight
+	hot      hotKeys             // the keys that are read before a ballot
 	rounds   sync.Pool           // finished *round values, for reuse
 
 	manyLists     *limits.Limit

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -18,6 +20,8 @@ import (
 //     that began after it did. One ballot answers all of those that wait, and reads don't have to
 //     wait for their turn to get it.
 //   - Plain writes aren't sent between a prepare and its accept. They don't wait for each other.
+//   - A key on which a ballot has lately been in vain is read before the next one. A condition that
+//     fails then costs no fsync, and preempts nobody.
 //
 // The replicas' rules decide as before: the order here only saves work. Ballots of different
 // coordinators still meet, and back off: see operation.pause.
@@ -46,6 +50,36 @@ type lanes struct {
 	mu    sync.Mutex   // guards byKey
 	byKey map[string]*lane
 	limit *limits.Limit // reports timeouts while waiting for a turn
+}
+
+// hotKeys remembers the keys on which ballots were in vain, as far as they fit: each has one place,
+// which another may take. The zero hotKeys is empty. It is safe for concurrent use.
+type hotKeys [256]atomic.Pointer[hotKey]
+
+type hotKey struct {
+	key  string
+	lost time.Time // when a condition last failed, or another write was in the way
+	won  bool      // a write has succeeded since
+}
+
+const hotTime = time.Second
+
+func (h *hotKeys) place(key string) *atomic.Pointer[hotKey] { return &h[uint8(xxhash.Sum64String(key))] }
+
+func (h *hotKeys) has(key string) bool {
+	k := h.place(key).Load()
+	return k != nil && k.key == key && time.Since(k.lost) < hotTime
+}
+
+func (h *hotKeys) lose(key string) { h.place(key).Store(&hotKey{key: key, lost: time.Now()}) }
+
+// win forgets a key at its second success in a row, so that a steady winner is spared the read.
+func (h *hotKeys) win(key string) {
+	if k := h.place(key).Load(); k != nil && k.key == key && k.won {
+		h.place(key).Store(nil)
+	} else if k != nil && k.key == key {
+		h.place(key).Store(&hotKey{key, k.lost, true})
+	}
 }
 
 func declareTurnWait(opt Options) *limits.Limit {
