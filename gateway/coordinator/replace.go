@@ -43,7 +43,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if err != nil || keep(present) {
 			return present.Known(), err
 		}
-		if o.ceiling.IsZero() || present.Locked(time.Now()) {
+		if o.ceiling.IsZero() || present.Lock != nil && present.Locked(time.Now()) {
 			break
 		}
 		o.limit = o.ceiling

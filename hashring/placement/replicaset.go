@@ -2,6 +2,7 @@ package placement
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"ringkv/hashring"
@@ -17,6 +18,23 @@ type ReplicaSet struct {
 // Equal reports whether c and d are the same replica set.
 func (c *ReplicaSet) Equal(d *ReplicaSet) bool {
 	return c == d || c != nil && d != nil && c.Epoch == d.Epoch && slices.Equal(c.Nodes, d.Nodes)
+}
+
+// Shared interns replica sets. Thousands of slots have the same few, which then stay in the CPU's
+// cache, and compare by their address. It is not safe for concurrent use.
+type Shared map[string]*ReplicaSet
+
+// Of returns the first set that it was given and that equals c, which may be nil.
+func (s Shared) Of(c *ReplicaSet) *ReplicaSet {
+	if c == nil {
+		return nil
+	}
+	name := strconv.FormatUint(c.Epoch, 10) + " " + strings.Join(c.Nodes, " ")
+	if known := s[name]; known.Equal(c) {
+		return known
+	}
+	s[name] = c
+	return c
 }
 
 // Has reports whether the node of this identity is one of the replicas.
@@ -51,7 +69,13 @@ type tables struct {
 	gens    []Entry         // the known generations, oldest first; the last one is doc's own
 	history [][]*ReplicaSet // the replica sets of each slot, oldest first
 	ring    *hashring.Ring  // the ring of the current generation
-	places  [][]int         // each slot's replicas, as indexes into doc.Nodes
+	groups  []*group
+}
+
+// A group is the slots that share a replica set now.
+type group struct {
+	slots  []int
+	places []int // the replicas, as indexes into doc.Nodes
 }
 
 // newTables computes the tables of doc. prev may be nil. With the tables of the document before,
@@ -65,12 +89,17 @@ func newTables(doc *Document, prev *tables) *tables {
 	for i, n := range doc.Nodes {
 		place[Identity(n.ID, n.Disk)] = i
 	}
+	bySet := map[*ReplicaSet]*group{}
 	for slot := range t.history {
-		places := make([]int, 0, doc.Replicas)
-		for _, identity := range t.replicaSet(slot).Nodes {
-			places = append(places, place[identity])
+		set := t.replicaSet(slot)
+		if bySet[set] == nil {
+			g := new(group)
+			for _, identity := range set.Nodes {
+				g.places = append(g.places, place[identity])
+			}
+			bySet[set], t.groups = g, append(t.groups, g)
 		}
-		t.places = append(t.places, places)
+		bySet[set].slots = append(bySet[set].slots, slot)
 	}
 	return t
 }
@@ -139,6 +168,7 @@ func (t *tables) add(i int) {
 		identity[n.ID] = Identity(n.ID, n.Disk)
 	}
 	gap := i > 0 && t.gens[i-1].Generation+1 != g.Generation
+	shared := Shared{}
 	for slot, sets := range t.history {
 		ids := ring.Replicas(slot)
 		nodes := make([]string, len(ids))
@@ -148,7 +178,7 @@ func (t *tables) add(i int) {
 		if k := len(sets); k > 0 && !gap && slices.Equal(sets[k-1].Nodes, nodes) {
 			continue
 		}
-		t.history[slot] = append(sets, &ReplicaSet{Epoch: g.Generation, Nodes: nodes})
+		t.history[slot] = append(sets, shared.Of(&ReplicaSet{Epoch: g.Generation, Nodes: nodes}))
 	}
 }
 

@@ -86,19 +86,22 @@ func (v *View) replica(id, disk string) Replica {
 	return Replica{ID: id}
 }
 
-// fill sets the replicas of all slots, in one piece of memory.
+// fill sets the replicas of all slots, in one piece of memory. Slots with the same set share them.
 func (v *View) fill() {
+	doc := v.tables.doc
 	nodes := make([]Replica, 0, len(v.peers))
-	for _, n := range v.tables.doc.Nodes {
+	for _, n := range doc.Nodes {
 		nodes = append(nodes, v.peers[n.ID].Replica)
 	}
-	all := make([]Replica, 0, hashring.Slots*v.tables.doc.Replicas)
-	for slot, places := range v.tables.places {
+	all := make([]Replica, 0, len(v.tables.groups)*doc.Replicas)
+	for _, group := range v.tables.groups {
 		from := len(all)
-		for _, place := range places {
+		for _, place := range group.places {
 			all = append(all, nodes[place])
 		}
-		v.replicas[slot] = all[from:len(all):len(all)]
+		for _, slot := range group.slots {
+			v.replicas[slot] = all[from:len(all):len(all)]
+		}
 	}
 }
 

@@ -30,6 +30,14 @@ type ceilings [hashring.Slots]atomic.Uint64
 // highestCeiling returns the highest ceiling that a read may name now.
 func (r *Replica) highestCeiling() record.Version { return record.At(r.opt.Now().Add(r.opt.MaxSkew)) }
 
+// allowsCeiling reports whether a read may name v. Most reads are spared a look at the clock.
+func (r *Replica) allowsCeiling(v record.Version) bool {
+	if v.HLC > r.allowed.Load() {
+		r.allowed.Store(r.highestCeiling().HLC)
+	}
+	return v.HLC <= r.allowed.Load()
+}
+
 // RaiseCeiling keeps locks in a slot above v.
 func (r *Replica) RaiseCeiling(slot int, v record.Version) {
 	for c := &r.ceilings[slot]; ; {

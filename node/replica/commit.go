@@ -3,8 +3,11 @@ package replica
 import (
 	"context"
 	"errors"
+	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/poll"
 	"ringkv/node/store"
 )
 
@@ -49,6 +52,25 @@ func (r *Replica) enqueue(it *item) {
 
 func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response)) {
 	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), respond: respond})
+}
+
+// enqueueAfterPause hands a prepare to the committer, once no list needs its key at rest. Releases
+// don't wait: there are no more of them than acquisitions.
+func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Response)) {
+	var wait time.Duration
+	if req.Locking || record.IsSemaphoreKey(req.Key) {
+		wait = r.pauses.Enter(req.Key)
+	}
+	if wait == 0 {
+		r.enqueueRequest(req, respond)
+	} else if !r.Go(func(ctx context.Context) {
+		defer r.pauses.Leave()
+		poll.Pause(ctx, wait)
+		r.enqueueRequest(req, respond)
+	}) {
+		r.pauses.Leave()
+		respond(stopping)
+	}
 }
 
 // Run is the committer. It returns when ctx is done and everything that was queued is answered.

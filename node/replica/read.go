@@ -18,7 +18,7 @@ func (r *Replica) large(req *wire.Request) bool {
 func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 	slot := slotOf(req)
 	if ceiling := req.Ballot; !ceiling.IsZero() { // before the store is read: see ceilings.go
-		if ceiling.After(r.highestCeiling()) {
+		if !r.allowsCeiling(ceiling) {
 			respond(clocksDiffer)
 			return
 		}

@@ -31,6 +31,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/internal/lockset"
+	"ringkv/node/internal/pauses"
 	"ringkv/node/store"
 )
 
@@ -92,7 +93,8 @@ type Replica struct {
 	recent   recent
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
-	pauses   pauses
+	allowed  atomic.Uint64 // HLC of the last result of highestCeiling in a read
+	pauses   pauses.Set
 	locked   *lockset.Set
 	upgraded atomic.Bool // see Upgraded
 	watches  watches
@@ -139,6 +141,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	if opt.MoveRate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(opt.MoveRate), max(opt.MoveRate, 1<<20))
 	}
+	shared := placement.Shared{}
 	for slot := range r.slots {
 		text := st.SlotState(slot)
 		if text == nil {
@@ -153,6 +156,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 				return nil, fmt.Errorf("forget the tombstones of slot %d: %w", slot, err)
 			}
 		}
+		s.Promised, s.InSync = shared.Of(s.Promised), shared.Of(s.InSync)
 		r.slots[slot].Store(s)
 		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.highestCeiling()))
 	}
@@ -225,7 +229,7 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	case wire.OpStatus:
 		respond(r.status())
 	case wire.OpList:
-		r.pauses.begin(req.Key, req.List.Pause)
+		r.pauses.Begin(req.Key, req.List.Pause)
 		r.startList(req, respond)
 	case wire.OpRead:
 		r.read(req, respond)

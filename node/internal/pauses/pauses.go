@@ -1,0 +1,73 @@
+// Package pauses lets a list of busy locks end. Such a list is repeated until the locks are at rest. If
+// they change faster than a pass takes, it asks the nodes for a pause: they put off the ballots that
+// would change them. Writers then have as long without a pause. No promise depends on any of this.
+package pauses
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	"ringkv/gateway/wire"
+)
+
+const (
+	maxPauses = 64   // prefixes with a pause at a time; lists of further ones get none
+	maxPutOff = 4096 // requests that wait for the end of a pause; further ones don't wait
+)
+
+// A Set is the pauses of a node. The zero value has none, and is safe for concurrent use.
+type Set struct {
+	mu       sync.Mutex // guards the rest
+	byPrefix map[string]pause
+	putOff   int
+}
+
+type pause struct {
+	ends time.Time
+	next time.Time // the end of the writers' turn, before which no other pause of the prefix begins
+}
+
+// Begin begins a pause of the keys with a prefix, unless it is the writers' turn.
+func (ps *Set) Begin(prefix string, length time.Duration) {
+	if length <= 0 {
+		return
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	now, length := time.Now(), min(length, wire.MaxPause)
+	for prefix, p := range ps.byPrefix {
+		if !p.next.After(now) {
+			delete(ps.byPrefix, prefix)
+		}
+	}
+	if _, has := ps.byPrefix[prefix]; has || len(ps.byPrefix) == maxPauses {
+		return
+	}
+	if ps.byPrefix == nil {
+		ps.byPrefix = map[string]pause{}
+	}
+	ps.byPrefix[prefix] = pause{now.Add(length), now.Add(2 * length)}
+}
+
+// Enter returns how long a ballot of key has to wait. If that is above 0, the caller calls Leave.
+func (ps *Set) Enter(key string) (wait time.Duration) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for prefix, p := range ps.byPrefix {
+		if ps.putOff < maxPutOff && strings.HasPrefix(key, prefix) {
+			wait = max(wait, time.Until(p.ends))
+		}
+	}
+	if wait > 0 {
+		ps.putOff++
+	}
+	return wait
+}
+
+// Leave ends a wait that Enter has begun.
+func (ps *Set) Leave() {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.putOff--
+}
