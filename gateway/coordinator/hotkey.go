@@ -64,7 +64,9 @@ type hotKey struct {
 
 const hotTime = time.Second
 
-func (h *hotKeys) place(key string) *atomic.Pointer[hotKey] { return &h[uint8(xxhash.Sum64String(key))] }
+func (h *hotKeys) place(key string) *atomic.Pointer[hotKey] {
+	return &h[uint8(xxhash.Sum64String(key))]
+}
 
 func (h *hotKeys) has(key string) bool {
 	k := h.place(key).Load()

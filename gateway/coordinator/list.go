@@ -156,6 +156,7 @@ type listing struct {
 	wanted  int             // approximate number of keys to fetch
 	asked   map[string]bool // nodes that were sent the request, by id
 	halves  bool            // the first two nodes each send half of the values
+	patient bool            // slow nodes are worth waiting for
 	pending int
 	replies chan wire.Reply
 	awaited bool // the list has waited for a later placement, which it does once
@@ -232,7 +233,8 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 		if res == answered {
 			keys, unsure = s.keys()
 		}
-		if len(unsure) > listReads && l.askRemaining(s) { // one node is far behind; others may not be
+		// One node is far behind, as a new one is. Another answer costs less than so many reads.
+		if l.patient = len(unsure) > listReads; l.patient && (l.askRemaining(s) || l.awaitsLiving(s)) {
 			if res = l.gather(s, true); res == answered {
 				keys, unsure = s.keys()
 			}
@@ -256,7 +258,7 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 // But if there are more nodes than replicas, each has other values.
 func (l *listing) collect(s *listRound) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
-	l.asked, l.pending = map[string]bool{}, 0
+	l.asked, l.pending, l.patient = map[string]bool{}, 0, false
 	l.replies = make(chan wire.Reply, all+len(s.View.Members()))
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
 	alike := all == len(s.View.Replicas(0)) // every node holds every slot
@@ -278,6 +280,13 @@ func (l *listing) askRemaining(s *listRound) bool {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return len(l.asked) > before
+}
+
+// awaitsLiving reports whether an answer is still to come from a node that answers other requests.
+func (l *listing) awaitsLiving(s *listRound) bool {
+	return l.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
+		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.c.peers.Silent(n.ID)
+	})
 }
 
 // gather takes in answers until there is a quorum of every slot. If all are wanted, it waits for the
@@ -305,7 +314,8 @@ func (l *listing) gather(s *listRound, all bool) result {
 				}
 				continue
 			}
-			if l.follow.awaits(s, l.asked) && time.Since(wait.began) < l.c.opt.Timeout/4 {
+			if (l.follow.awaits(s, l.asked) || l.patient && l.awaitsLiving(s)) &&
+				time.Since(wait.began) < l.c.opt.Timeout/4 {
 				continue
 			}
 			if s.Quick() {

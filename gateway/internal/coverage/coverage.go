@@ -40,6 +40,8 @@ type Survey struct {
 	// These are indexed by slot. They are nil until Judge has run.
 	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
 	moving []bool                  // slots that no single replica set speaks for
+
+	members map[*placement.ReplicaSet][]*Answer // during Judge: the answers of each set's nodes
 }
 
 // New returns a Survey without answers. quorum says how many of some replicas must hold the same, and
@@ -88,7 +90,7 @@ func (s *Survey) Spare() int {
 // Judge returns the slots of which too little is known. It fills s.acting and s.moving.
 func (s *Survey) Judge() (open []int) {
 	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
-	s.plain = false
+	s.plain, s.members = false, map[*placement.ReplicaSet][]*Answer{}
 	for slot := range hashring.Slots {
 		if !s.only(slot) {
 			continue
@@ -136,19 +138,32 @@ func (s *Survey) IsBehind(slot int) bool {
 // acts reports whether a quorum of a slot's replica set has answered, holds all of the slot, and
 // has promised no later epoch.
 func (s *Survey) acts(slot int, set *placement.ReplicaSet) bool {
-	inSync := 0
-	for _, identity := range set.Nodes {
-		if s.InSync(identity, slot, set) {
-			inSync++
+	members, known := s.members[set]
+	if !known {
+		for _, identity := range set.Nodes {
+			if a := s.Parts[identity]; a != nil {
+				members = append(members, a)
+			}
+		}
+		s.members[set] = members
+	}
+	placed, missing := s.View.ReplicaSet(slot), s.quorum(len(set.Nodes))
+	for _, a := range members {
+		if h, ok := a.hold(slot, placed, set == placed); ok && isInSync(h, set) {
+			missing--
 		}
 	}
-	return inSync >= s.quorum(len(set.Nodes))
+	return missing <= 0
+}
+
+func isInSync(h wire.SlotHold, set *placement.ReplicaSet) bool {
+	return h.Whole && h.Promised == set.Epoch && h.Since == set.Epoch
 }
 
 // InSync reports whether a replica has answered, holds all of its slot, and acts in that epoch.
 func (s *Survey) InSync(identity string, slot int, set *placement.ReplicaSet) bool {
 	h, ok := s.Hold(identity, slot, s.View.ReplicaSet(slot))
-	return ok && h.Whole && h.Promised == set.Epoch && h.Since == set.Epoch
+	return ok && isInSync(h, set)
 }
 
 // Hold returns what a node has reported of a slot. ok is false if it hasn't answered, or isn't one
@@ -164,6 +179,11 @@ func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (
 
 // Hold is Survey.Hold for this node.
 func (a *Answer) Hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
+	return a.hold(slot, set, false)
+}
+
+// hold is Hold. member says that the node is known to be one of the set, which saves comparing names.
+func (a *Answer) hold(slot int, set *placement.ReplicaSet, member bool) (h wire.SlotHold, ok bool) {
 	if a.places == nil && len(a.Holds) > 0 {
 		a.places = make([]uint16, hashring.Slots)
 		for i, h := range a.Holds {
@@ -175,7 +195,7 @@ func (a *Answer) Hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok 
 	switch {
 	case a.places != nil && a.places[slot] > 0:
 		return a.Holds[a.places[slot]-1], true
-	case a.Same && set.Has(a.Node):
+	case a.Same && (member || set.Has(a.Node)):
 		return wire.SlotHold{Promised: set.Epoch, Since: set.Epoch, Whole: true}, true
 	}
 	return h, false
