@@ -105,10 +105,10 @@ func (o *operation) change(
 				o.c.hot.lose(o.key)
 				return rec, rec, nil
 			}
-			if ok && !yielded && o.above.After(rec.Version) { // another ballot is under way: let it end
-				if yielded = true; o.pause() == again {
-					continue
-				}
+			if ok && !yielded && o.above.After(rec.Version) { // another ballot is under way
+				yielded = true
+				o.yield()
+				continue
 			}
 		}
 		found, err := o.queryQuorum(promise)

@@ -138,6 +138,14 @@ func (o *operation) pause() result {
 	return again
 }
 
+// yield waits about as long as a ballot takes, so that another coordinator's may end. Unlike pause, it
+// is no backoff: the ballot may as well have been given up long ago.
+func (o *operation) yield() {
+	o.openGate()
+	wait := min(max(o.ballotTime, 2*time.Millisecond), o.c.opt.HedgeAfter, time.Until(o.deadline)/4)
+	poll.Pause(o.ctx, wait/2+time.Duration(o.c.opt.Random()*float64(wait)))
+}
+
 // candidates returns the replicas that pass their checks. Those likely to answer soon come first.
 // The reserve is asked only if the others are too few, or fail: Consul doesn't recommend those
 // replicas, but they may serve all the same.

@@ -183,7 +183,7 @@ func TestCrowdsOnOneKey(t *testing.T) {
 	}
 }
 
-func TestFailedConditionsShareABallot(t *testing.T) {
+func TestFailedConditionsShareARead(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.connected(0, 0)
 		present := mustPut(t, co, "k", "v")
@@ -198,8 +198,9 @@ func TestFailedConditionsShareABallot(t *testing.T) {
 			})
 		}
 		clients.Wait()
-		if ballots := c.count(wire.OpPrepare) / 3; ballots != 2 {
-			t.Errorf("%d ballots, want one for the first client, and one for all that came later", ballots)
+		if ballots, reads := c.count(wire.OpPrepare)/3, c.count(wire.OpRead)/2; ballots != 1 || reads != 1 {
+			t.Errorf("%d ballots and %d reads, want a ballot for the first client, and a read for all that "+
+				"came later", ballots, reads)
 		}
 	})
 }
