@@ -106,7 +106,7 @@ func (r *feedRead) covers(has func(identity string) bool) bool {
 
 // candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
 // to ask at first. Nodes that are unlikely to answer are left for later. So is a spare one, in
-// turns, unless the caller has chosen the nodes.
+// turns, unless the caller has chosen the nodes, or wants all of them to pause at the same time.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
@@ -123,7 +123,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		}
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
-	if r.opt.From == nil && first > 0 {
+	if r.opt.From == nil && r.opt.Pause == 0 && first > 0 {
 		if enough, _ := r.c.coversByCount(r.s.View, r.since.generation, func(identity string) bool {
 			return slices.Contains(identities[:first-1], identity)
 		}); enough {
