@@ -47,7 +47,7 @@ var lockBugs = []testedBug{
 		"after.Lock = before.LockAfterWrite(", "_ = before.LockAfterWrite("},
 		"./gateway/coordinator -run TestWhichWritesKeepALock"},
 	{bug{"lock that a plain write has read is replaced", "gateway/coordinator/replace.go",
-		" || present.Locked(time.Now())", ""},
+		" || present.Lock != nil && present.Locked(time.Now())", ""},
 		"./gateway/coordinator -run TestWhichWritesKeepALock"},
 	{bug{"ceiling not noted", "node/replica/read.go",
 		"r.RaiseCeiling(slot, ceiling)", ""},
