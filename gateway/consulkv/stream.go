@@ -34,7 +34,7 @@ type lister struct {
 
 	unorderedOnly bool // a list that has to be in order ends with errOrdered
 	ordered       bool // the first pass has met an ordered record
-	semaphore     bool // it has met the .lock of a semaphore that has the list's prefix
+	semaphore     bool // the listed prefix is a semaphore's own: its .lock key exists
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys

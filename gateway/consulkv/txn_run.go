@@ -27,7 +27,8 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 	locks := intent.Locking || t.has(consul.KVUnlock) || t.has(consul.KVCheckSession)
 	if locks && s.Sessions == nil {
 		return notSupported("locks need Consul's sessions, and ringkv runs without Consul here " +
-			"(-nodes). A key that only has to expire can be written with ?ttl=30s")
+			"(-nodes): start nodes and gateways with Consul, as `make run` does. A key that only has to " +
+			"expire can be written with ?ttl=30s")
 	}
 	if locks || intent.Checks {
 		if err := s.checkUpgraded(ctx); err != nil {

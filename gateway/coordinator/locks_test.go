@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -317,6 +318,36 @@ func TestASlowCheckLeavesNothingInDoubt(t *testing.T) {
 		prepares := c.count(wire.OpPrepare)
 		if wantValue(t, co, "k", "v"); c.count(wire.OpPrepare) != prepares {
 			t.Error("the next read needs a ballot")
+		}
+	})
+}
+
+// Only a takes the accept before a plain write replaces it. Then a and b restart, and forget who had
+// accepted what. All nodes are up, so the error must not blame one that is down.
+func TestAnUnknownOutcomeNamesItsCause(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, other := c.coordinator(1, 0, coordinator.Options{}), c.coordinator(2, 0, coordinator.Options{})
+		mustPut(t, co, "k", "v")
+		c.messages.Wait()
+		forgotten := make(chan struct{})
+		for _, id := range []string{"b", "c"} {
+			c.nodes[id].before(wire.OpAccept, func() { <-forgotten })
+		}
+		var race sync.WaitGroup
+		defer race.Wait()
+		race.Go(func() {
+			defer close(forgotten)
+			time.Sleep(10 * time.Millisecond) // fake time
+			if _, err := other.Put(t.Context(), valued("k", "plain")); err != nil {
+				t.Error(err)
+			}
+			c.restart("a")
+			c.restart("b")
+		})
+		_, err := co.PutIf(t.Context(), valued("k", "conditional"), present)
+		if wantError(t, err, coordinator.ErrOutcomeUnknown, false, "has restarted"); strings.Contains(
+			fmt.Sprint(err), "that are down") {
+			t.Errorf("all nodes are up, and the error is: %v", err)
 		}
 	})
 }

@@ -23,8 +23,8 @@ import (
 
 // A Parent is the record that a ballot found, and on which its own record was built.
 type Parent struct {
-	Version record.Version // the version under which it was stored; zero if the key had none
-	Derived bool           // it has a parent of its own, unlike a plain write
+	Version record.Version // the version under which the record was stored; zero if the key had none
+	Derived bool           // a ballot wrote the record, so the chain of parents goes on
 }
 
 // ParentOf returns rec as the parent of a successor.
@@ -55,7 +55,7 @@ const MaxLinks = 8192
 // A Write is the one whose outcome is in question.
 type Write struct {
 	Version    record.Version
-	Plain      bool // it is not the accept of a ballot
+	Plain      bool // the write was sent without a ballot
 	AskedFirst bool // a plain write whose version is above all that were acknowledged when it began
 	Replicas   int  // size of the replica set to which it was sent
 }
@@ -103,7 +103,8 @@ func Resolve(w Write, chosen record.Record, reports []Report) Outcome {
 	}) >= veto
 	switch {
 	case w.Plain && w.AskedFirst && certain:
-		return Committed // it counts as just before the other plain write: see replica.Overlapped
+		// The write is linearized just before the plain write that replaced it: see replica.Overlapped.
+		return Committed
 	case w.Plain:
 		return Unknown // replicas keep no links of plain writes
 	}

@@ -18,8 +18,8 @@ type Event struct {
 	// Stored says that the replica holds the version now. One that it refuses is worth logging, too:
 	// the replica that stored it may be down when somebody asks.
 	Stored   bool
-	Accepted bool   // it was stored below no ballot
-	Epoch    uint64 // the epoch in which it was stored
+	Accepted bool   // the replica had promised no later ballot when it stored the version
+	Epoch    uint64 // the epoch in which the version was stored
 }
 
 // A Log is the latest Events of one node, in a ring buffer. It is not safe for concurrent use.

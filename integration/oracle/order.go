@@ -26,14 +26,14 @@ type step struct {
 	*Request
 	shows []string // the keys that it reads
 	after *step    // the step that must come first; nil for none
-	taken bool     // it has its place in the order
+	taken bool     // the step is part of the linearization being tried
 }
 
 type orderSearch struct {
 	sessions Sessions
 	skew     time.Duration
 	keys     []string
-	steps    []*step // by Call
+	steps    []*step // all steps, sorted by invocation time
 
 	state   map[string]cell
 	cellIDs map[cell]uint64 // short names for the keys of tried

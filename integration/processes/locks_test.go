@@ -49,11 +49,7 @@ func TestLocksAndCounters(t *testing.T) {
 // consulClient returns a client of Consul's API that asks a gateway.
 func (c *Cluster) consulClient(t *testing.T, gateway string) *api.Client {
 	t.Helper()
-	client, err := api.NewClient(&api.Config{Address: c.Address(t, gateway)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return client
+	return apiAt(t, c.Address(t, gateway))
 }
 
 // expectNoKeysInConsul checks that Consul has no keys but the cluster's own.

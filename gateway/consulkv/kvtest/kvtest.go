@@ -90,7 +90,7 @@ func clip(s string) string {
 type client struct {
 	store
 	t       *testing.T
-	ids     map[string]string // of the sessions, by their names in the table
+	ids     map[string]string // session IDs, keyed by the names that the table uses
 	answers []answer
 	indexes map[string]uint64 // ModifyIndex by key, as last seen
 	seen    []uint64          // every ModifyIndex seen so far
