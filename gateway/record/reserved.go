@@ -1,0 +1,27 @@
+package record
+
+import "strings"
+
+// These are the keys in which ringkv stores its own state. Every other key below ReservedPrefix is a
+// client's, because released versions let clients use any name.
+const (
+	ReservedPrefix = ".ringkv/"
+	// FoldersKey holds the ownership table of a migration from Consul's KV. Only gateways write it.
+	FoldersKey = ReservedPrefix + "folders"
+	// BackupKey describes the last successful backup.
+	BackupKey = ReservedPrefix + "backup"
+	// WritersPrefix is the folder whose keys say which client is behind the Writer of a version.
+	WritersPrefix = ReservedPrefix + "writers/"
+)
+
+// Reserved reports whether key holds ringkv's own state.
+func Reserved(key string) bool {
+	return strings.HasPrefix(key, ReservedPrefix) &&
+		(key == FoldersKey || key == BackupKey || strings.HasPrefix(key, WritersPrefix))
+}
+
+// Hidden reports whether a list, export or log of prefix leaves key out. Reserved keys show only to
+// those who ask for their folder.
+func Hidden(prefix, key string) bool {
+	return Reserved(key) && !strings.HasPrefix(prefix, ReservedPrefix)
+}
