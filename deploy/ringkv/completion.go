@@ -7,14 +7,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
+	"ringkv/deploy/internal/shell"
 	"ringkv/gateway/settings"
 )
 
@@ -60,31 +57,16 @@ const (
 var errShellCompletesFiles = &settings.Exit{Status: 3}
 
 // complete prints the candidates for the last word of a line, in the form that a script documents.
-func complete(ctx context.Context, shell, text string, out io.Writer) error {
-	line := splitLine(text)
-	if line.redirected {
+func complete(ctx context.Context, name, text string, out io.Writer) error {
+	line := shell.Split(text)
+	if line.Redirected {
 		return errShellCompletesFiles
 	}
-	found, err := candidates(ctx, line.words, line.current)
+	found, err := candidates(ctx, line.Words, line.Current)
 	if err != nil {
 		return err
 	}
-	var lines strings.Builder
-	for _, word := range found {
-		rest, ok := strings.CutPrefix(word, line.current)
-		// Within `...`, shells remove one level of backslashes, so no quoting of these two is safe.
-		if !ok || strings.ContainsAny(word, "`\\") || !utf8.ValidString(word) ||
-			strings.ContainsFunc(word, isInvisible) {
-			continue
-		}
-		if shell == "bash" {
-			word, ok = line.quoteForBash(rest)
-		}
-		if ok {
-			lines.WriteString("+" + word + "\n")
-		}
-	}
-	_, err = io.WriteString(out, lines.String())
+	_, err = io.WriteString(out, line.Offer(found, name == "bash"))
 	return err
 }
 
@@ -122,7 +104,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 	case (name == "KEY" || name == "PREFIX") && !settings.Given(flags)["data"]:
 		return keyNames(ctx, *address, current)
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
-		return markedFiles(current), nil
+		return shell.MarkedFiles(current), nil
 	case name == "FILE":
 		return nil, errShellCompletesFiles
 	case name == "SHELL":
@@ -158,83 +140,4 @@ func keyNames(ctx context.Context, address, prefix string) (names []string, err 
 		return nil
 	})
 	return names, err
-}
-
-// markedFiles returns the entries of the directory in a word such as @dir/na. Shells don't look for
-// a file name after an @, and don't expand a ~ there.
-func markedFiles(word string) (found []string) {
-	dir, base := filepath.Split(word[1:])
-	entries, _ := os.ReadDir(dir + ".") // what can't be read isn't offered
-	for _, entry := range entries {
-		name := dir + entry.Name()
-		if !strings.HasPrefix(entry.Name(), base) || base == "" && entry.Name()[0] == '.' {
-			continue
-		}
-		if info, err := os.Stat(name); err == nil && info.IsDir() {
-			name += "/"
-		}
-		found = append(found, "@"+name)
-	}
-	return found
-}
-
-// A commandLine is what a user has typed up to the cursor. Quotes are removed from its words, and
-// nothing is expanded.
-type commandLine struct {
-	words      []string // before the current one, without redirections
-	current    string
-	redirected bool // the current word is the file of a redirection
-	quote      byte // the quote that is open at the cursor, or 0
-	escaped    bool // the line ends in a backslash
-}
-
-func splitLine(text string) (l commandLine) {
-	inWord := false
-	for _, c := range []byte(text) {
-		switch {
-		case l.escaped:
-			if l.quote == '"' && !strings.ContainsRune("$`\"\\", rune(c)) {
-				l.current += `\`
-			}
-			l.current, l.escaped = l.current+string([]byte{c}), false
-		case c == '\\' && l.quote != '\'':
-			l.escaped, inWord = true, true
-		case l.quote != 0 && c == l.quote:
-			l.quote = 0
-		case l.quote == 0 && (c == '\'' || c == '"'):
-			l.quote, inWord = c, true
-		case l.quote == 0 && strings.ContainsRune(" \t\n<>", rune(c)):
-			if inWord && !l.redirected {
-				l.words = append(l.words, l.current)
-			}
-			l.redirected = c == '<' || c == '>' || l.redirected && !inWord
-			l.current, inWord = "", false
-		default:
-			l.current, inWord = l.current+string([]byte{c}), true
-		}
-	}
-	return l
-}
-
-// quoteForBash returns what to type at the cursor so that the current word gains exactly rest. bash
-// inserts candidates as they are, and anybody who can write a key chooses their text. ok is false if
-// rest has a character that is special within the open quotes.
-func (l commandLine) quoteForBash(rest string) (typed string, ok bool) {
-	switch l.quote {
-	case '\'':
-		return rest, !strings.Contains(rest, "'")
-	case '"':
-		return rest, !strings.ContainsAny(rest, `$"!`) && !l.escaped
-	}
-	for _, r := range rest {
-		if r < utf8.RuneSelf && !unicode.IsLetter(r) && !unicode.IsDigit(r) &&
-			!strings.ContainsRune("/._-", r) {
-			typed += `\`
-		}
-		typed += string(r)
-	}
-	if l.escaped { // bash has inserted the backslash that several candidates began with
-		return strings.CutPrefix(typed, `\`)
-	}
-	return typed, true
 }

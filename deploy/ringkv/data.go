@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
@@ -27,7 +28,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 			"without, add -incomplete",
 			max(1, 100*slots/hashring.Slots), strings.Join(nodes, ", "))
 	}
-	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), newKeyCounter(c.out), 0
+	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), output.NewKeyCounter(c.out), 0
 	damaged, err := cluster.Each(c.arg(), func(rec record.Record) error {
 		if keys++; keys%1000 == 0 {
 			_ = bar.Set(keys) // fails only if the terminal is gone
@@ -35,7 +36,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		if ctx.Err() != nil {
 			return errors.New("stopped before the end, so keys are missing: export them again")
 		}
-		_, err := out.Write(escapeJSON(keyfile.AppendLine(out.AvailableBuffer(), rec), c.out))
+		_, err := out.Write(output.EscapeJSON(keyfile.AppendLine(out.AvailableBuffer(), rec), c.out))
 		return err
 	})
 	if len(damaged) > 0 {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 )
 
@@ -41,7 +42,7 @@ shown from where they begin to differ.`,
 
 func diff(ctx context.Context, c call, since record.Version) error {
 	const head = "CHANGED\tKEY\tWAS\tIS\n"
-	printed, err := printRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
+	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := c.gateway.compare(ctx, ch.Was, ch.Is)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 )
 
@@ -68,7 +69,7 @@ type exporter struct {
 
 func export(ctx context.Context, c call) error {
 	e := exporter{gateway: c.gateway, prefix: c.arg(), to: c.out,
-		out: bufio.NewWriterSize(c.out, 256<<10), bar: newKeyCounter(c.out)}
+		out: bufio.NewWriterSize(c.out, 256<<10), bar: output.NewKeyCounter(c.out)}
 	err := c.gateway.retry(ctx, func() (bool, error) {
 		before := e.keys
 		err := e.copy(ctx)
@@ -109,7 +110,7 @@ func (e *exporter) copy(ctx context.Context) error {
 			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
 		}
 		e.keys++
-		_, err := e.out.Write(escapeJSON(line, e.to))
+		_, err := e.out.Write(output.EscapeJSON(line, e.to))
 		return err
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 )
 
@@ -49,7 +50,7 @@ func (c *client) failureOf(r request, resp *http.Response) *failure {
 	case isJSON && f.answer.Error != "not_found":
 		f.transient, f.noEffect = f.Retryable, f.Outcome == "none"
 	case isConsulText && status != http.StatusNotFound:
-		f.Detail = strings.TrimSpace(string(forTerminal(body[:min(len(body), 1000)])))
+		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
 		f.transient = errorName.MatchString(f.Detail)
 		f.noEffect = status < 500 || status == http.StatusNotImplemented ||
 			f.transient && !strings.Contains(f.Detail, "a write may have happened")

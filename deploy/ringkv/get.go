@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"ringkv/deploy/internal/output"
 )
 
 var getCommand = command{
@@ -38,8 +40,8 @@ func runGet(ctx context.Context, c call) error {
 	} else if err != nil {
 		return fmt.Errorf("get %s: %w", printable(c.arg()), err)
 	}
-	if isTerminal(c.out) {
-		value = forTerminal(value)
+	if output.IsTerminal(c.out) {
+		value = output.ForTerminal(value)
 	}
 	_, err = c.out.Write(value)
 	return err

@@ -16,6 +16,8 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/deploy/internal/input"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
@@ -61,19 +63,19 @@ var errLikelyBase64 = errors.New("all values look like base64, as in the entries
 
 func runImport(ctx context.Context, c call, replace, asText bool) error {
 	hint("importing through the gateway %s", c.gateway)
-	in, err := openInput(ctx, c.args)
+	in, err := input.Open(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
 		return errImportStopped
 	} else if err != nil {
 		return err
 	}
-	defer in.close()
+	defer in.Close()
 	survey, err := validate(ctx, in, asText)
 	if err != nil {
 		return err
 	}
-	bar := newProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
-	text := progressbar.NewReader(in.reader(ctx), bar)
+	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
+	text := progressbar.NewReader(in.Reader(ctx), bar)
 	i := importer{gateway: c.gateway, inflight: semaphore.NewWeighted(maxInflight)}
 	if replace {
 		i.query = url.Values{"replace": {""}}
@@ -104,10 +106,10 @@ func runImport(ctx context.Context, c call, replace, asText bool) error {
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
 // would do harm: the next import skips those keys, though the corrected file may have other values
 // for them.
-func validate(ctx context.Context, in *input, asText bool) (*keyfile.Survey, error) {
+func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
 	slashed := ""
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
-		return keyfile.NewReader(in.reader(ctx), maxLine)
+		return keyfile.NewReader(in.Reader(ctx), maxLine)
 	}, func(rec *record.Record) error {
 		// A line with a version is from ringkv's own export, so its slash is meant.
 		if rec.Version.IsZero() && strings.HasPrefix(rec.Key, "/") {
@@ -120,7 +122,7 @@ func validate(ctx context.Context, in *input, asText bool) (*keyfile.Survey, err
 		return nil, errImportStopped
 	case survey.Err != nil:
 		return nil, fmt.Errorf("line %d: %w. Nothing was stored", survey.ErrLine, survey.Err)
-	case survey.Keys == 0 && in.piped:
+	case survey.Keys == 0 && in.Piped:
 		return nil, errors.New("the input has no keys: the command before the pipe has failed, or " +
 			"found none")
 	case survey.Keys == 0:

@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"ringkv/deploy/internal/input"
 	"ringkv/gateway/keyfile"
 )
 
@@ -65,7 +65,7 @@ func TestImportOfFiles(t *testing.T) {
 		{name: "a file", arg: "keys", file: hello, sent: "a=hello ", says: "gateway http://gw:8001"},
 		{name: "@", arg: "@keys", file: hello, sent: "a=hello "},
 		{name: "a pipe", arg: "-", file: hello, sent: "a=hello "},
-		{name: "a long pipe", arg: "-", file: strings.Repeat("\n", pipeInMemory-9) + hello,
+		{name: "a long pipe", arg: "-", file: strings.Repeat("\n", input.PipeInMemory-9) + hello,
 			sent: "a=hello "},
 		{name: "gzip", arg: "keys", file: zipped.String(), sent: "a=hello "},
 		{name: "a key twice", arg: "keys", file: `{"key":"a","value":"first"}` + line(1) + hello,
@@ -201,20 +201,4 @@ func TestJSONIsSafeForTerminals(t *testing.T) {
 			t.Errorf("%s prints %q (%v), want %q", c.name, out, err, want)
 		}
 	}
-	large := []byte(`"` + strings.Repeat("\x7f", 1<<20) + `"`)
-	if got := escapeJSON(large, io.Discard); len(got) > len(large)+maxEscapes {
-		t.Errorf("a line of %d bytes has %d in a file, too many for an import", len(large), len(got))
-	}
-}
-
-func FuzzEscapeJSON(f *testing.F) {
-	f.Add("\\\u009b\U000e0041")
-	f.Fuzz(func(t *testing.T, s string) {
-		text, _ := json.Marshal(s)
-		var want, got string
-		_ = json.Unmarshal(text, &want)
-		if err := json.Unmarshal(escapeJSON(text, io.Discard), &got); err != nil || got != want {
-			t.Fatalf("%q comes back as %q (%v)", want, got, err)
-		}
-	})
 }

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"ringkv/deploy/internal/input"
 )
 
 // A session runs commands as a shell does, and checks how they end.
@@ -309,19 +311,10 @@ func TestPutEndsWhileItWaitsForItsValue(t *testing.T) {
 	never, _ := io.Pipe()
 	defer never.Close()
 	ctx, interrupt := context.WithCancel(t.Context())
-	in, stop := interruptible(ctx, never)
+	in, stop := input.Interruptible(ctx, never)
 	defer stop()
 	interrupt()
 	if _, err := io.ReadAll(in); !errors.Is(err, context.Canceled) {
 		t.Errorf("an interrupted read ends with %v", err)
-	}
-}
-
-func TestValuesAreSafeForTerminals(t *testing.T) {
-	for value, want := range map[string]string{"": "\n", "a\n": "a\n", "é\t\\ \ufffd": "é\t\\ \ufffd\n",
-		"\x1b[2J\r\n\xff\u009b\u202e": `\x1b[2J\r` + "\n" + `\xff\u009b\u202e` + "\n"} {
-		if got := string(forTerminal([]byte(value))); got != want {
-			t.Errorf("forTerminal(%q) = %q, want %q", value, got, want)
-		}
 	}
 }

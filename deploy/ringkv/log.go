@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 )
 
@@ -46,7 +47,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	out, printed := bufio.NewWriter(c.out), 0
 	err = eachLine(resp.Body, func(line []byte) error {
 		printed++
-		_, err := out.Write(escapeJSON(line, c.out))
+		_, err := out.Write(output.EscapeJSON(line, c.out))
 		return err
 	})
 	return c.explainEmptyHistory(ctx, since, printed, cmp.Or(err, out.Flush()))
@@ -54,7 +55,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 
 func logText(ctx context.Context, c call, since record.Version) error {
 	const head = "TIME\tCHANGE\tSIZE\tKEY\tVALUE\n"
-	printed, err := printRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
+	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		var last event
 		return c.events(ctx, since, func(e event) error {
 			ch := change{Is: e}

@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"ringkv/deploy/internal/output"
 )
 
 var lsCommand = command{
@@ -45,7 +47,7 @@ func runLs(ctx context.Context, c call, recursive bool) error {
 	err := l.each(ctx, func(name string) error {
 		printed++
 		sawFolder = sawFolder || name == c.arg()+"/"
-		if strings.ContainsFunc(name, isInvisible) {
+		if strings.ContainsFunc(name, output.IsInvisible) {
 			name = strconv.Quote(name)
 		}
 		_, err := out.WriteString(name + "\n")

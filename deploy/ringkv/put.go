@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 
+	"ringkv/deploy/internal/input"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
 	"ringkv/gateway/settings"
 )
@@ -79,12 +81,12 @@ func runPut(ctx context.Context, c call, query url.Values) error {
 func readValue(ctx context.Context, args []string) ([]byte, error) {
 	from := os.Stdin
 	switch {
-	case len(args) == 0 && isTerminal(from):
+	case len(args) == 0 && output.IsTerminal(from):
 		return nil, &settings.UsageError{Problem: "name a VALUE or an @FILE, or pipe the value in. " +
 			"For an empty value, write ''"}
 	case len(args) == 0:
 	case args[0] == "-":
-		if isTerminal(from) {
+		if output.IsTerminal(from) {
 			hint("type the value, and Ctrl-D after it")
 		}
 	case strings.HasPrefix(args[0], "@"):
@@ -98,7 +100,7 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	default:
 		return []byte(args[0]), nil
 	}
-	in, stop := interruptible(ctx, from)
+	in, stop := input.Interruptible(ctx, from)
 	defer stop()
 	value, err := io.ReadAll(io.LimitReader(in, maxValue+1))
 	switch {

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"text/tabwriter"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/settings"
 )
@@ -33,7 +34,7 @@ func status(ctx context.Context, c call, asJSON bool) error {
 	if err != nil {
 		return &settings.Exit{Status: 3, Err: err}
 	}
-	if text = escapeJSON(text, c.out); !asJSON {
+	if text = output.EscapeJSON(text, c.out); !asJSON {
 		text = []byte(s.Text())
 	}
 	if _, err := c.out.Write(text); err != nil {

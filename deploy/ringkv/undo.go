@@ -15,6 +15,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -86,9 +87,9 @@ func undo(ctx context.Context, c call, to record.Version,
 	}
 	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
 	u, confirmed := &undoRun{call: c, to: to}, false
-	_, err := printRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
+	_, err := output.PrintRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
 		u.add = add
-		printed, err := printRows(ctx, c.out, "", requestConcurrency, func(add func(change) error) error {
+		printed, err := output.PrintRows(ctx, c.out, "", requestConcurrency, func(add func(change) error) error {
 			return c.changes(ctx, to, add)
 		}, u.plan)
 		err = c.explainEmptyHistory(ctx, to, printed, err)
@@ -101,7 +102,7 @@ func undo(ctx context.Context, c call, to record.Version,
 			err = confirm(ctx, "Change "+count(u.todo, "key")+"? [y/N] ")
 		}
 		confirmed = err == nil
-		u.bar = newProgress(int64(u.todo), nil, progressbar.OptionShowCount())
+		u.bar = output.NewProgress(int64(u.todo), nil, progressbar.OptionShowCount())
 		return err
 	}, u.do)
 	if confirmed {
@@ -165,7 +166,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 
 // confirmOnTerminal prompts the user, and returns an error unless the answer is yes.
 func confirmOnTerminal(ctx context.Context, question string) error {
-	if !isTerminal(os.Stdin) {
+	if !output.IsTerminal(os.Stdin) {
 		return errors.New("there is no terminal to ask at. Add -yes if you are sure")
 	}
 	fmt.Fprint(os.Stderr, question)

@@ -1,4 +1,5 @@
-package main
+// Package input reads a file or standard input so that it can be read several times, and interrupted.
+package input
 
 import (
 	"bytes"
@@ -9,22 +10,24 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+
+	"ringkv/deploy/internal/output"
 )
 
-// pipeInMemory is how many bytes from a pipe are kept in memory. More go to a temporary file.
-const pipeInMemory = 32 << 20
+// PipeInMemory is how many bytes from a pipe are kept in memory. More go to a temporary file.
+const PipeInMemory = 32 << 20
 
-// An input is the file of an import. It can be read several times, even if it comes from a pipe.
-type input struct {
+// A File is the file of an import. It can be read several times, even if it comes from a pipe.
+type File struct {
 	*io.SectionReader
-	piped bool
-	files []*os.File // the files that close has to close
+	Piped bool
+	files []*os.File // the files that Close has to close
 }
 
-// openInput opens what the arguments name: standard input for none or "-", else a file. As for
+// Open opens what the arguments name: standard input for none or "-", else a file. As for
 // `consul kv import`, its name may have an @ before it.
-func openInput(ctx context.Context, args []string) (*input, error) {
-	in, file := new(input), os.Stdin
+func Open(ctx context.Context, args []string) (*File, error) {
+	in, file := new(File), os.Stdin
 	if len(args) > 0 && args[0] != "-" {
 		var err error
 		file, err = os.Open(args[0])
@@ -44,26 +47,27 @@ func openInput(ctx context.Context, args []string) (*input, error) {
 		in.SectionReader = io.NewSectionReader(file, start, info.Size()-start)
 		return in, nil
 	}
-	if isTerminal(file) {
-		hint("type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
+	if output.IsTerminal(file) {
+		fmt.Fprintln(os.Stderr,
+			"ringkv: type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
 	}
 	if err := in.copyFrom(ctx, file); err != nil {
-		in.close()
+		in.Close()
 		return nil, err
 	}
 	return in, nil
 }
 
 // copyFrom buffers everything that comes from a pipe or a terminal.
-func (in *input) copyFrom(ctx context.Context, from io.Reader) error {
-	pipe, stop := interruptible(ctx, from)
+func (in *File) copyFrom(ctx context.Context, from io.Reader) error {
+	pipe, stop := Interruptible(ctx, from)
 	defer stop()
-	start, err := io.ReadAll(io.LimitReader(pipe, pipeInMemory))
-	in.SectionReader, in.piped = io.NewSectionReader(bytes.NewReader(start), 0, int64(len(start))), true
-	if err != nil || len(start) < pipeInMemory {
+	start, err := io.ReadAll(io.LimitReader(pipe, PipeInMemory))
+	in.SectionReader, in.Piped = io.NewSectionReader(bytes.NewReader(start), 0, int64(len(start))), true
+	if err != nil || len(start) < PipeInMemory {
 		return err
 	}
-	file, err := tempFile()
+	file, err := output.TempFile()
 	if err == nil {
 		var size int64
 		size, err = io.Copy(file, io.MultiReader(in.SectionReader, pipe))
@@ -75,8 +79,8 @@ func (in *input) copyFrom(ctx context.Context, from io.Reader) error {
 	return nil
 }
 
-// interruptible returns a reader of from that fails once ctx is done, even while from blocks.
-func interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func()) {
+// Interruptible returns a reader of from that fails once ctx is done, even while from blocks.
+func Interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func()) {
 	pipe, feed := io.Pipe()
 	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
 		_, err := io.Copy(feed, from)
@@ -89,12 +93,13 @@ func interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func(
 	}
 }
 
-// reader reads the input from its beginning, until ctx is done.
-func (in *input) reader(ctx context.Context) io.Reader {
+// Reader reads the input from its beginning, until ctx is done.
+func (in *File) Reader(ctx context.Context) io.Reader {
 	return contextReader{ctx, io.NewSectionReader(in, 0, in.Size())}
 }
 
-func (in *input) close() {
+// Close releases the file and its temporary copy.
+func (in *File) Close() {
 	for _, file := range in.files {
 		_ = file.Close() // nothing is read from it afterwards
 	}
@@ -110,16 +115,4 @@ func (s contextReader) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	return s.in.Read(b)
-}
-
-// tempFile returns a file that is gone once it is closed.
-func tempFile() (*os.File, error) {
-	file, err := os.CreateTemp("", "ringkv-")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(file.Name()); err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }

@@ -1,4 +1,6 @@
-package main
+// Package output prints what ringkv has to say: tables, progress bars, and other people's text in a form
+// that is safe for a terminal.
+package output
 
 import (
 	"bytes"
@@ -14,10 +16,10 @@ import (
 // the largest value and 64 KiB, and an escape is up to six times as long as its character.
 const maxEscapes = 32 << 10
 
-// escapeJSON returns JSON that means the same, and that is safe to print to out: characters that
+// EscapeJSON returns JSON that means the same, and that is safe to print to out: characters that
 // control a terminal, reorder text or can't be seen are escaped. That includes files and pipes,
 // which often end on a terminal, too.
-func escapeJSON(text []byte, out io.Writer) []byte {
+func EscapeJSON(text []byte, out io.Writer) []byte {
 	var escaped []byte
 	copied, unlimited := 0, false
 	for i := 0; i < len(text); {
@@ -26,13 +28,13 @@ func escapeJSON(text []byte, out io.Writer) []byte {
 			continue
 		}
 		r, size := utf8.DecodeRune(text[i:])
-		if isInvisible(r) {
+		if IsInvisible(r) {
 			escaped, copied = append(escaped, text[copied:i]...), i+size
 			for _, unit := range utf16.AppendRune(nil, r) {
 				escaped = fmt.Appendf(escaped, `\u%04x`, unit)
 			}
 			if !unlimited && len(escaped)-copied > maxEscapes {
-				if unlimited = isTerminal(out); !unlimited {
+				if unlimited = IsTerminal(out); !unlimited {
 					return text
 				}
 			}
@@ -45,18 +47,18 @@ func escapeJSON(text []byte, out io.Writer) []byte {
 	return append(escaped, text[copied:]...)
 }
 
-// isInvisible reports whether a character controls a terminal, reorders text or can't be seen.
-func isInvisible(r rune) bool {
+// IsInvisible reports whether a character controls a terminal, reorders text or can't be seen.
+func IsInvisible(r rune) bool {
 	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
 }
 
-// forTerminal returns text that ends with a newline and is safe to print. Invalid UTF-8 and invisible
+// ForTerminal returns text that ends with a newline and is safe to print. Invalid UTF-8 and invisible
 // characters other than tab and newline become escapes such as \x1b.
-func forTerminal(text []byte) []byte {
+func ForTerminal(text []byte) []byte {
 	safe := make([]byte, 0, len(text)+1)
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
-		if r == utf8.RuneError && size == 1 || isInvisible(r) && r != '\n' && r != '\t' {
+		if r == utf8.RuneError && size == 1 || IsInvisible(r) && r != '\n' && r != '\t' {
 			quoted := strconv.Quote(string(text[:size]))
 			safe = append(safe, quoted[1:len(quoted)-1]...)
 		} else {

@@ -1,27 +1,29 @@
-package main
+package output
 
 import (
 	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"os"
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// printRows prints a row for each item that fill adds, once fill has ended without an error. Making
+// PrintRows prints a row for each item that fill adds, once fill has ended without an error. Making
 // a row may take requests, so up to concurrency rows are made at a time. Empty rows aren't counted.
 // A terminal gets a header and aligned columns, and other outputs get tab-separated columns.
-func printRows[T any](ctx context.Context, to io.Writer, header string, concurrency int,
+func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurrency int,
 	fill func(add func(T) error) error, row func(context.Context, T) (string, error),
 ) (printed int, err error) {
 	var out interface {
 		io.Writer
 		Flush() error
 	} = bufio.NewWriter(to)
-	if isTerminal(to) {
+	if IsTerminal(to) {
 		out = tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 		_, _ = io.WriteString(out, header) // Flush reports a failure
 	}
@@ -53,7 +55,7 @@ func printRows[T any](ctx context.Context, to io.Writer, header string, concurre
 // spool collects the items that fill adds in a temporary file, since they may not fit in memory. If
 // fill succeeds, spool passes them to do in batches.
 func spool[T any](fill func(add func(T) error) error, do func([]T) error) error {
-	file, err := tempFile()
+	file, err := TempFile()
 	if err != nil {
 		return err
 	}
@@ -82,4 +84,16 @@ func spool[T any](fill func(add func(T) error) error, do func([]T) error) error 
 		added -= len(batch)
 	}
 	return nil
+}
+
+// TempFile returns a file that is gone once it is closed.
+func TempFile() (*os.File, error) {
+	file, err := os.CreateTemp("", "ringkv-")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
 }
