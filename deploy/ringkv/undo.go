@@ -145,7 +145,10 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	}
 	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
+	skip := was.expired || ch.Is.Key == record.FoldersKey
 	switch {
+	case ch.Is.Key == record.FoldersKey:
+		do, why, text = "leave alone", "only gateways write it", was.String()
 	case was.expired:
 		do, why, text = "leave alone", "its ttl is over", was.String()
 	case is.tag == "":
@@ -155,7 +158,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if was.expired {
+	if skip {
 		u.skipped++
 	} else {
 		u.todo++

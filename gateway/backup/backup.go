@@ -31,9 +31,18 @@ type Store interface {
 		opt coordinator.ReadOptions) (coordinator.Page, error)
 }
 
+// A Reader is the part of a Store that an export needs. Its pages may exceed their limit. A listed
+// record without a Type is read again: see wire.NoType.
+type Reader interface {
+	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
+	List(ctx context.Context, prefix, after string, limit int,
+		opt coordinator.ReadOptions) (coordinator.Page, error)
+}
+
 type server struct {
 	router   *httpapi.Router
-	keys     Store
+	source   Reader // serves exports and /du
+	keys     Store  // serves imports
 	values   *httpapi.Values
 	inConsul func(key string) bool
 	usage    *usage.Nodes // if nil, /du reads all values
@@ -59,12 +68,21 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 	if inConsul == nil {
 		inConsul = func(string) bool { return false }
 	}
-	s := &server{router: r, keys: store, values: r.Values(), inConsul: inConsul, usage: sums,
-		exporting: admission.New(maxExports, "exports", r.Limits.Declare("exports", maxExports,
-			"exports at a time", "spread them over time, or over more gateways")),
-		importing: admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,
-			"import requests at a time", "run fewer imports at once"))}
-	r.Handle(http.MethodGet, "/export", s.export)
+	s := mountExport(r, store)
+	s.keys, s.inConsul, s.usage = store, inConsul, sums
+	s.importing = admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,
+		"import requests at a time", "run fewer imports at once"))
 	r.Handle(http.MethodPost, "/import", s.serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
+}
+
+// MountExport adds only /export. It is for a subrouter, such as that of point-in-time reads.
+func MountExport(r *httpapi.Router, source Reader) { mountExport(r, source) }
+
+func mountExport(r *httpapi.Router, source Reader) *server {
+	s := &server{router: r, source: source, values: r.Values(),
+		exporting: admission.New(maxExports, "exports", r.Limits.Declare("exports", maxExports,
+			"exports at a time", "spread them over time, or over more gateways"))}
+	r.Handle(http.MethodGet, "/export", s.export)
+	return s
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -78,9 +79,11 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 // eachPage calls do with the keys of each page, if the client may read them all.
 func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
 	do func(context.Context, []coordinator.Listed) error) error {
+	inConsul, _ := httpapi.ConsulKeys(ctx)
 	for {
-		page, err := e.keys.List(ctx, prefix, after, pageSize, opt)
+		page, err := e.source.List(ctx, prefix, after, pageSize, opt)
 		if err == nil {
+			page.Keys = slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return inConsul(k.Key) })
 			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
 		}
 		if err == nil {
@@ -155,7 +158,7 @@ func (e *exporter) read(ctx context.Context, keys []coordinator.Listed) ([]recor
 		}
 		rec, key := &records[n], keys[n].Key
 		group.Go(func() (err error) {
-			*rec, err = e.keys.Get(ctx, key, coordinator.ReadOptions{})
+			*rec, err = e.source.Get(ctx, key, coordinator.ReadOptions{})
 			return err
 		})
 	}

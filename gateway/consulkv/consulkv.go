@@ -135,6 +135,11 @@ func (s *server) kv(w http.ResponseWriter, r *http.Request) error {
 	if q.has("ttl") && r.Method != http.MethodPut {
 		return badRequest("ttl goes with a PUT: it says when the new value expires")
 	}
+	if r.Method != http.MethodGet {
+		if err := httpapi.CheckWritable(q.key); err != nil {
+			return err
+		}
+	}
 	if s.InConsul(q.key) {
 		if q.has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")

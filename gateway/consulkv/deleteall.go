@@ -3,11 +3,13 @@ package consulkv
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 )
 
 // maxDeletes is how many keys all recursive deletes together delete at a time. Each takes two round
@@ -15,7 +17,7 @@ import (
 const maxDeletes = 512
 
 // deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
-// one of them.
+// one of them. It spares hidden keys, which lists leave out, and always record.FoldersKey.
 func (s *server) deleteAll(ctx context.Context, q *query) error {
 	check, err := q.client.AuthorizePrefix(ctx, access.Write, q.key, nil)
 	if err != nil {
@@ -50,6 +52,8 @@ func (s *server) eachPage(ctx context.Context, q *query, check access.KeyCheck,
 		if err != nil {
 			return err
 		}
+		page.Keys = slices.DeleteFunc(page.Keys,
+			func(k coordinator.Listed) bool { return k.Key == record.FoldersKey })
 		if err = check(ctx, coordinator.Keys(page.Keys)); err == nil {
 			err = do(page.Keys)
 		}

@@ -7,6 +7,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
 )
 
@@ -21,6 +22,9 @@ type intentStore interface {
 func (s *server) run(ctx context.Context, t *transaction) error {
 	written, checked, err := t.keys()
 	if err != nil {
+		return err
+	}
+	if err := httpapi.CheckWritable(written); err != nil {
 		return err
 	}
 	intent := coordinator.Intent{Checks: written != "" && len(checked) > 0, Locking: t.has(consul.KVLock)}

@@ -156,5 +156,5 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if r.s.Quick() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
 		r.next.generation = r.s.View.Generation()
 	}
-	return keys, r.next, nil
+	return withoutHidden(prefix, keys), r.next, nil
 }

@@ -85,7 +85,8 @@ const (
 // List returns the keys that begin with prefix and come after `after`: limit of them, or all if
 // there are fewer. With opt.Values, a page also ends once its values are large. Each key is as Get
 // would find it: no older than what was acknowledged before the call, and no later read finds
-// anything older. If some keys can't be known, List returns an error.
+// anything older. If some keys can't be known, List returns an error. Like Scan and Changes, it
+// leaves out the keys that are record.Hidden.
 //
 //	node a: x at 5, y at 7     Both hold x at 5: that is settled.
 //	node b: x at 5, y at 8     One of them is behind with y. So List reads y, as Get does.
@@ -177,7 +178,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if l.follow != nil {
 		l.follow.scanned(s, keys)
 	}
-	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.end()
+	keys, l.after = slices.DeleteFunc(withoutHidden(l.prefix, keys), Entry.Deleted), s.end()
 	if l.opt.Separator != "" {
 		keys = l.firstOfSubfolders(keys, s.skipped)
 	}
@@ -190,12 +191,17 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 			l.after = wire.Behind(folder)
 		}
 	}
+	l.after = record.SkipHidden(l.prefix, l.after)
 	return keys, nil
+}
+
+func withoutHidden(prefix string, keys []Entry) []Entry {
+	return slices.DeleteFunc(keys, func(e Entry) bool { return record.Hidden(prefix, e.Key) })
 }
 
 // firstOfSubfolders keeps only the first key of each subfolder. skipped are the keys behind which
 // some node may have left out the rest of their subfolder. If such a key has turned out to be
-// deleted, nobody knows yet whether its subfolder has others, so the round ends there.
+// deleted or hidden, nobody knows yet whether its subfolder has others, so the round ends there.
 func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
 	name := func(key string) string {
 		name, _ := wire.Subfolder(key, l.prefix, l.opt.Separator)
@@ -209,7 +215,7 @@ func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
 			upTo++
 		}
 		if upTo == 0 || name(keys[upTo-1].Key) != name(key) {
-			l.after, l.exhaustive = key, true
+			l.after, l.exhaustive = key, !record.Hidden(l.prefix, key)
 			return keys[:upTo]
 		}
 	}

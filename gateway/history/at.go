@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/backup"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -29,6 +30,7 @@ func (s *server) mountAt() {
 	})
 	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
 		ReadOnly: "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
+	backup.MountExport(r, exportReader{s})
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }
 
@@ -146,7 +148,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 				return page, err
 			}
 		}
-		lines, next, err := s.Source.Changes(ctx, q)
+		lines, next, err := s.visibleChanges(ctx, q)
 		if err != nil {
 			return page, clientError(err)
 		}
@@ -154,13 +156,8 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 			if l.Deleted {
 				continue
 			}
-			rec := recordOf(l)
-			listed := coordinator.Listed{Key: l.Key, Version: rec.Known()}
-			if q.Values && !l.Damaged {
-				listed.Record = &rec
-			}
 			size += sizeOf(lines[i : i+1])
-			page.Keys = append(page.Keys, listed)
+			page.Keys = append(page.Keys, listedOf(l, q.Values))
 		}
 		switch n := len(page.Keys); {
 		case n > limit:

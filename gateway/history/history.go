@@ -1,6 +1,7 @@
 // Package history serves point-in-time reads, the change log of keys, and undo:
 //
 //	GET  /at/TIME/kv/KEY     /kv/KEY as of TIME; also /at/TIME/v1/kv/…   (at.go)
+//	GET  /at/TIME/export     /export as of TIME                          (export.go)
 //	GET  /log/KEY            the changes of a key, or of a folder        (log.go)
 //	POST /undo/KEY?to=TIME   restores the value that the key had then    (undo.go)
 //
@@ -36,6 +37,7 @@ package history
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -142,7 +144,23 @@ func (s *server) query(ctx context.Context, q past.Query) ([]past.Line, *past.Pl
 		return nil, nil, err
 	}
 	defer release()
-	return s.Source.Changes(ctx, q)
+	return s.visibleChanges(ctx, q)
+}
+
+// visibleChanges is Source.Changes without the keys that a query for a prefix leaves out: hidden ones,
+// and those that Consul owns during a migration. So a page may be empty, and still have a next one.
+func (s *server) visibleChanges(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+	lines, next, err := s.Source.Changes(ctx, q)
+	if q.Key != "" || err != nil {
+		return lines, next, err
+	}
+	if next != nil {
+		next = &past.Place{Key: record.SkipHidden(q.Prefix, next.Key), Version: next.Version}
+	}
+	inConsul, _ := httpapi.ConsulKeys(ctx)
+	return slices.DeleteFunc(lines, func(l past.Line) bool {
+		return record.Hidden(q.Prefix, l.Key) || inConsul(l.Key)
+	}), next, nil
 }
 
 // sizeOf returns about how many bytes of memory lines take.
@@ -158,6 +176,9 @@ func sizeOf(lines []past.Line) (bytes int) {
 func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 	rec record.Record, err error,
 ) {
+	if err := refuseNotAdopted(ctx, key); err != nil {
+		return rec, err
+	}
 	err = s.forEachPage(ctx, past.Query{Key: key, From: at, To: at, Values: true, Most: 1},
 		func(lines []past.Line) error {
 			for _, l := range lines {
@@ -191,6 +212,16 @@ func recordOf(l past.Line) record.Record {
 		Expires: l.Expires, Type: string(l.Type), Flags: l.Flags, Value: l.Value, Lock: l.Lock}
 }
 
+// listedOf returns the list entry of a line that isn't deleted. values says that the line has its value.
+func listedOf(l past.Line, values bool) coordinator.Listed {
+	rec := recordOf(l)
+	listed := coordinator.Listed{Key: l.Key, Version: rec.Known()}
+	if values && !l.Damaged {
+		listed.Record = &rec
+	}
+	return listed
+}
+
 // clientError translates an error of a Source for clients. Its outcome is never unknown, since a
 // query writes nothing.
 func clientError(err error) error {
@@ -211,6 +242,15 @@ func (s *server) refuseConsulKey(key string) error {
 	if s.InConsul(key) {
 		return httpapi.NotSupported.WithDetail(
 			"this key is stored in Consul (-consul-keys), which has no history")
+	}
+	return nil
+}
+
+// refuseNotAdopted returns an error for a key that Consul owns during a migration.
+func refuseNotAdopted(ctx context.Context, key string) error {
+	if inConsul, _ := httpapi.ConsulKeys(ctx); inConsul(key) {
+		return httpapi.NotSupported.WithDetail(
+			"this key is still in Consul, which has no history: see ringkv folders")
 	}
 	return nil
 }

@@ -56,6 +56,10 @@ func Keyed(
 ) Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		key, err := PathKey(r, prefix)
+		writes := r.Method != http.MethodGet && r.Method != http.MethodHead
+		if err == nil && writes {
+			err = CheckWritable(key)
+		}
 		if err = cmp.Or(checkParameters(r), err); err == nil {
 			err = h(w, r, key)
 		}
@@ -67,7 +71,7 @@ func Keyed(
 		}
 		p := *ProblemOf(err)
 		p.Key = key
-		p.Unknown = p.Unknown && r.Method != http.MethodGet && r.Method != http.MethodHead
+		p.Unknown = p.Unknown && writes
 		return &p
 	}
 }

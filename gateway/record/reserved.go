@@ -25,3 +25,13 @@ func Reserved(key string) bool {
 func Hidden(prefix, key string) bool {
 	return Reserved(key) && !strings.HasPrefix(prefix, ReservedPrefix)
 }
+
+// SkipHidden returns where a list of prefix goes on that has read up to the key after. If that is one
+// of the many hidden keys below WritersPrefix, it is a position behind them all: keys are UTF-8, which
+// has no byte 0xff.
+func SkipHidden(prefix, after string) string {
+	if Hidden(prefix, after) && strings.HasPrefix(after, WritersPrefix) {
+		return WritersPrefix + "\xff"
+	}
+	return after
+}

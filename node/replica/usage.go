@@ -103,12 +103,13 @@ func (t *tally) add(k store.Listed) bool {
 	if !t.q.First && t.q.Until != "" && k.Key > t.q.Until {
 		return false
 	}
-	if k.Damaged {
+	hidden := record.Hidden(t.q.Prefix, k.Key)
+	if k.Damaged && !hidden {
 		t.err = fmt.Errorf("%w: %q", store.ErrCorrupt, k.Key)
 		return false
 	}
 	// Tombstones count for nothing: replicas forget them at different times.
-	if !k.Deleted && !k.Version.IsZero() {
+	if !k.Deleted && !k.Version.IsZero() && !hidden {
 		s := t.share(k.Slot)
 		t.answer.Balance += uint64(s.weight) * store.Fingerprint(k.Key, k.Version, false)
 		if s.counts {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -167,5 +168,36 @@ func TestUsageReadsSizesThatTheIndexLacks(t *testing.T) {
 			c.SetReplica(id, r)
 		}
 		c.wantSums("no size is known")
+	})
+}
+
+func TestUsageLeavesOutHiddenKeys(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := &census{Cluster: replicatest.New(t, repair.Options{}, "a", "b", "c"),
+			values: map[string]string{}}
+		time.Sleep(10 * time.Second) // fake time
+		for _, folder := range []string{record.WritersPrefix, record.ReservedPrefix} {
+			i := 0
+			for !c.Only(hashring.SlotOf(fmt.Sprint(folder, i))) {
+				i++
+			}
+			c.put(fmt.Sprint(folder, i), "v")
+		}
+		for prefix, want := range map[string]int64{"": 1, record.ReservedPrefix: 2} {
+			a, err := c.Nodes["a"].Usage(usage.Query{Prefix: prefix, First: true,
+				Generation: c.View.Load().Generation(),
+				Without:    slices.DeleteFunc(slices.Clone(c.View.Load().ReplicaSet(0).Nodes),
+					func(identity string) bool { return strings.HasPrefix(identity, "a") })})
+			if err != nil {
+				t.Fatal(err)
+			}
+			keys := int64(0)
+			for _, f := range a.Folders {
+				keys += f.Keys
+			}
+			if keys != want {
+				t.Errorf("%q has %d keys, want %d", prefix, keys, want)
+			}
+		}
 	})
 }

@@ -15,6 +15,7 @@ const pageSize = 4096
 
 // Each calls fn with the value of each key that begins with prefix, in the order of the keys, until
 // fn returns an error. It returns the keys whose value is damaged on all disks that have it.
+// It leaves out the keys that are record.Hidden.
 func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []string, err error) {
 	for after := ""; ; {
 		keys, more, err := c.keys(prefix, after)
@@ -22,6 +23,9 @@ func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []s
 			return damaged, err
 		}
 		for _, key := range keys {
+			if record.Hidden(prefix, key) {
+				continue
+			}
 			rec, err := c.newest(key)
 			switch {
 			case errors.Is(err, store.ErrCorrupt):

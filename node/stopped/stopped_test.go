@@ -154,6 +154,12 @@ func TestTheNewestRecordCounts(t *testing.T) {
 	w.expect("a", "k=1 l=5 m=1", hashring.Slots)
 }
 
+func TestHiddenKeysAreNotExported(t *testing.T) {
+	w := newWorld(t)
+	w.write("a", inSync("0 a"), value(record.FoldersKey, 1), value(".ringkv/x", 2))
+	w.expect("a", ".ringkv/x=2", 0)
+}
+
 func TestLocksAreNotExported(t *testing.T) {
 	w, locked := newWorld(t), value("k", 1)
 	want := keyfile.AppendLine(nil, locked)
