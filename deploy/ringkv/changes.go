@@ -18,6 +18,7 @@ type event struct {
 	Size    int64
 	Version record.Version
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
+	By      author         // zero if the gateway doesn't know
 
 	// The gateway sends these only with small values.
 	Value       *string

@@ -19,8 +19,10 @@ var logCommand = command{
   ringkv log -since 1h app/ | sort
 
 A folder ends in a slash. Without KEY, all keys are shown. Each line has the time,
-the kind of change, the size, the key and the beginning of the value. Lines are
-grouped by key, oldest first: pipe them through sort for chronological order.
+the kind of change, the size, the key, who made the change, and the beginning of
+the value. Who is the description of the client's token and its address, or - if
+that isn't known. Lines are grouped by key, oldest first: pipe them through sort
+for chronological order.
 The change is lock or unlock if a write gave the key a new holder, or freed it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
@@ -54,7 +56,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 }
 
 func logText(ctx context.Context, c call, since record.Version) error {
-	const head = "TIME\tCHANGE\tSIZE\tKEY\tVALUE\n"
+	const head = "TIME\tCHANGE\tSIZE\tKEY\tBY\tVALUE\n"
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		var last event
 		return c.events(ctx, since, func(e event) error {
@@ -83,8 +85,29 @@ func logText(ctx context.Context, c call, since record.Version) error {
 				v.text += v.metadataDiff(was)
 			}
 		}
-		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\n",
-			timestamp(e.Version), e.Change, e.Size, printable(e.Key), v.text), nil
+		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\t%s\n",
+			timestamp(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
 	})
 	return c.explainEmptyHistory(ctx, since, printed, err)
+}
+
+// An author is the client that made a change.
+type author struct{ Client, Accessor, Description string }
+
+// String returns the column BY, which is short and safe to print.
+func (a author) String() string {
+	const most = 40 // characters of a part; an accessor and an IPv6 address fit
+	part := func(text string) string {
+		if runes := []rune(text); len(runes) > most {
+			text = string(runes[:most-1]) + "…"
+		}
+		return printable(text)
+	}
+	switch token := cmp.Or(a.Description, a.Accessor); {
+	case a.Client == "":
+		return "-"
+	case token != "":
+		return part(token) + ", " + part(a.Client)
+	}
+	return part(a.Client)
 }

@@ -44,6 +44,7 @@ type write struct {
 	flags   uint64
 	ends    int64          // Unix seconds
 	known   record.Version // in the ETag; zero if that is version
+	by      author
 }
 
 // A past is a gateway that answers as the documents say.
@@ -112,6 +113,9 @@ func (p *past) serve(w http.ResponseWriter, r *http.Request) {
 				isFolder && strings.HasPrefix(x.key, key) {
 				line := map[string]any{"key": x.key, "time": x.version.Moment(),
 					"change": cmp.Or(x.change, "put"), "size": len(x.value), "version": x.version}
+				if x.by != (author{}) {
+					line["by"] = x.by
+				}
 				most, _ := strconv.Atoi(r.URL.Query().Get("values"))
 				if (x.change == "" || strings.HasSuffix(x.change, "lock")) && len(x.value) <= most {
 					line["type"], line["expires"], line["known"] = x.kind, x.ends, x.known
@@ -274,19 +278,19 @@ func TestLogAndDiff(t *testing.T) {
 		want   string
 	}{
 		{"a key", logCommand, "app/db/host", nil,
-			"2000-01-01T10:30:00.0000000Z	put	12	app/db/host	\"db1.internal\"\n" +
-				"2000-01-01T11:40:00.0000000Z	delete	0	app/db/host	-\n"},
+			"2000-01-01T10:30:00.0000000Z	put	12	app/db/host	-	\"db1.internal\"\n" +
+				"2000-01-01T11:40:00.0000000Z	delete	0	app/db/host	-	-\n"},
 		{"a value from before the past is known", logCommand, "app/still", nil,
-			"2000-01-01T08:40:00.0000000Z	put	5	app/still	\"still\"\n"},
+			"2000-01-01T08:40:00.0000000Z	put	5	app/still	-	\"still\"\n"},
 		{"a folder", logCommand, "-since 19m app/", nil, "" +
-			"2000-01-01T11:42:00.0000000Z	put	4	app/db/port	\"5433\"\n" +
-			"2000-01-01T11:53:00.0000000Z	put	2	app/flag	\"on\" (text/html)\n" +
-			"2000-01-01T11:48:00.0000000Z	put	1	app/new	\"x\"\n" +
-			"2000-01-01T11:49:00.0000000Z	put	5	app/new	\"\\x1b[31m\"\n" +
-			"2000-01-01T11:45:00.0000000Z	put	5	app/same	\"other\"\n" +
-			"2000-01-01T11:46:00.0000000Z	put	4	app/same	\"same\"\n" +
-			"2000-01-01T11:47:00.0000000Z	put	1	app/short	\"x\"\n" +
-			"2000-01-01T11:48:00.0000000Z	delete	0	app/short	-\n"},
+			"2000-01-01T11:42:00.0000000Z	put	4	app/db/port	-	\"5433\"\n" +
+			"2000-01-01T11:53:00.0000000Z	put	2	app/flag	-	\"on\" (text/html)\n" +
+			"2000-01-01T11:48:00.0000000Z	put	1	app/new	-	\"x\"\n" +
+			"2000-01-01T11:49:00.0000000Z	put	5	app/new	-	\"\\x1b[31m\"\n" +
+			"2000-01-01T11:45:00.0000000Z	put	5	app/same	-	\"other\"\n" +
+			"2000-01-01T11:46:00.0000000Z	put	4	app/same	-	\"same\"\n" +
+			"2000-01-01T11:47:00.0000000Z	put	1	app/short	-	\"x\"\n" +
+			"2000-01-01T11:48:00.0000000Z	delete	0	app/short	-	-\n"},
 		{"JSON", logCommand, "-json food", nil, `{"change":"put","key":"food","size":1,` +
 			`"time":"2000-01-01T11:48:00Z","version":"` + ago(12).String() + "\"}\n"},
 		{"an hour", diffCommand, "", nil, "" +
@@ -309,20 +313,31 @@ func TestLogAndDiff(t *testing.T) {
 		{"only flags differ, in the log", logCommand, "f", []write{
 			{key: "f", version: ago(70), value: "1"},
 			{key: "f", version: ago(5), value: "1", flags: 7}},
-			"2000-01-01T10:50:00.0000000Z	put	1	f	\"1\"\n" +
-				"2000-01-01T11:55:00.0000000Z	put	1	f	\"1\" (flags 7)\n"},
+			"2000-01-01T10:50:00.0000000Z	put	1	f	-	\"1\"\n" +
+				"2000-01-01T11:55:00.0000000Z	put	1	f	-	\"1\" (flags 7)\n"},
 		{"locks, in the log", logCommand, "-since 1h leader", anElection,
-			"2000-01-01T11:54:00.0000000Z	lock	1	leader	\"a\"\n" +
-				"2000-01-01T11:55:00.0000000Z	unlock	1	leader	\"a\"\n"},
+			"2000-01-01T11:54:00.0000000Z	lock	1	leader	-	\"a\"\n" +
+				"2000-01-01T11:55:00.0000000Z	unlock	1	leader	-	\"a\"\n"},
 		{"only the lock has changed", diffCommand, "leader", anElection, ""},
 		{"bytes", diffCommand, "-since 1h b", []write{{key: "b", version: ago(70), value: ""},
 			{key: "b", version: ago(5), value: "\xff\x00"}},
 			"2000-01-01T11:55:00.0000000Z	b	\"\"	2 B \"\\xff\\x00\"\n"},
+		{"who", logCommand, "w", []write{
+			{key: "w", version: ago(4), by: author{"10.0.0.7", "id", "deploy-bot"}},
+			{key: "w", version: ago(3), change: "delete", by: author{"::1", "id", ""}},
+			{key: "w", version: ago(2), by: author{Client: "\x1b[2J"}},
+			{key: "w", version: ago(1), change: "delete",
+				by: author{"::1", "id", "\x1b[2J\t\n\u202e" + strings.Repeat("é", 9000)}}},
+			"2000-01-01T11:56:00.0000000Z	put	0	w	deploy-bot, 10.0.0.7	\"\"\n" +
+				"2000-01-01T11:57:00.0000000Z	delete	0	w	id, ::1	-\n" +
+				"2000-01-01T11:58:00.0000000Z	put	0	w	\"\\x1b[2J\"	\"\"\n" +
+				"2000-01-01T11:59:00.0000000Z	delete	0	w	\"\\x1b[2J\\t\\n\\u202e" + strings.Repeat("é", 32) +
+				"…\", ::1	-\n"},
 		{"odd names", logCommand, "-since 1h odd/", []write{
 			{key: "odd//a b", version: ago(5), value: "1"},
 			{key: "odd/%2F?#;+é\u202e", version: ago(5), value: "2"}},
-			"2000-01-01T11:55:00.0000000Z	put	1	\"odd/%2F?#;+é\\u202e\"	\"2\"\n" +
-				"2000-01-01T11:55:00.0000000Z	put	1	odd//a b	\"1\"\n"},
+			"2000-01-01T11:55:00.0000000Z	put	1	\"odd/%2F?#;+é\\u202e\"	-	\"2\"\n" +
+				"2000-01-01T11:55:00.0000000Z	put	1	odd//a b	-	\"1\"\n"},
 	} {
 		p := aDay()
 		p.writes = append(p.writes, tt.writes...)

@@ -112,6 +112,7 @@ func (s *server) prepareToAcquire(ctx context.Context, t *transaction, key strin
 		if _, alive, err := s.Sessions.Look(ctx, holder); err != nil {
 			return false, sessionError(err)
 		} else if !alive {
+			ctx := record.WithoutAuthor(ctx) // the session's end frees the key, and not this client
 			_, held, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
 				return held.AfterSessionEnd(holder, time.Now())
 			})

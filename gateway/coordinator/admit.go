@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/limits"
+	"ringkv/gateway/record"
 )
 
 // This file is the admission control for operations on single keys. Without it, thousands of clients
@@ -62,7 +63,9 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 		a.places.Release(1)
 		return nil, err
 	}
-	o.admitted = a
+	if o.admitted = a; a == c.writes {
+		o.author = record.AuthorOf(ctx)
+	}
 	return o, nil
 }
 

@@ -95,6 +95,7 @@ func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
 	o.above = record.Later(o.above, floor)
+	defer func(author record.Author) { o.author = author }(o.author)
 	for yielded := false; ; {
 		if o.contended {
 			o.c.hot.lose(o.key)
@@ -126,6 +127,10 @@ func (o *operation) change(
 			next, o.timedOut = nil, true
 		}
 		if next != nil && found.ballot.HLC <= before.Version.HLC { // they would share a Consul index
+			continue
+		}
+		if next == nil && before.Version.IsZero() && o.author != nil && !late {
+			o.author = nil // the tombstone has no Origin, so history would take it for the client's delete
 			continue
 		}
 		if next != nil {

@@ -56,10 +56,13 @@ func (o *operation) nextBallot() (ballot, base record.Version) {
 		ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
 		if past := record.At(o.barrier.Moment().Add(ahead)); past.After(ballot) {
 			ballot = record.Version{HLC: past.HLC + 1, Writer: ballot.Writer ^ ballot.HLC}
+			if o.author != nil { // a Writer that is used only once would need a note of its own
+				ballot = o.c.clock.Lead(past)
+			}
 			base, o.barrier = past, record.Version{}
 		}
 	}
-	return ballot, base
+	return ballot.By(o.author), base
 }
 
 // awaitBallot pauses for the writer of the highest ballot that replicas have named. It returns false

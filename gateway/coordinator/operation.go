@@ -21,6 +21,8 @@ type operation struct {
 	renewed  bool       // the deadline was extended: see renewUnderOverload
 	admitted *admission // admission queue in which the operation holds a place; nil if none
 
+	author record.Author // the client whose tag is in the versions of the operation; nil for none
+
 	set      *placement.ReplicaSet  // only replies of this set's epoch count towards a quorum
 	replicas []placement.Replica    // members of set, in ring order
 	w        int                    // replicas that a read asks, and that must hold what it returns

@@ -36,7 +36,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	if rec.Deleted {
 		first = versions
 	}
-	o.reserved = c.clock.Next(record.Version{})
+	o.reserved = c.clock.Next(record.Version{}).By(o.author)
 	o.ceiling = o.reserved
 	for range ceilingTries {
 		present, err := o.read(first, record.Version{})
@@ -67,7 +67,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 func (o *operation) nextVersion() (record.Version, error) {
 	v := o.reserved
 	if o.reserved = (record.Version{}); v.HLC <= o.above.HLC {
-		v = o.c.clock.Next(o.above)
+		v = o.c.clock.Next(o.above).By(o.author)
 	}
 	if !o.limit.IsZero() && v.After(o.limit) {
 		return v, errAboveCeiling

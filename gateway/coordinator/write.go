@@ -121,6 +121,9 @@ func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
 // run sends the record until it is certain what became of it. If the result is rejected, the
 // record has no effect and never will. It may be tried under a higher version.
 func (a *attempt) run() result {
+	if a.o.author != nil && !a.restoring {
+		a.o.author.Writes(a.rec.Version)
+	}
 	if a.op == wire.OpAccept && (a.o.checksOthers() || !a.restoring && time.Now().Before(a.o.deadline)) {
 		defer a.o.allowToFinish()()
 	}

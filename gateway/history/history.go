@@ -42,6 +42,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -80,6 +81,7 @@ type Options struct {
 	Datacenter func() string         // see consulkv.Options
 	InConsul   func(key string) bool // selects keys in Consul, which have no history; may be nil
 	MaxSkew    time.Duration         // -max-clock-skew, or zero for the default: see past.Margin
+	Notes      writers.Reader        // reads the notes of who wrote a version; if nil, logs name nobody
 }
 
 type server struct {

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -108,13 +109,13 @@ func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query,
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")
-	c, sent := changeLog{Query: q}, time.Now()
+	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes)}, time.Now()
 	return s.forEachLogPage(ctx, q, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
 		}
 		h.Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // a quorum covers it
-		if err := c.write(w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
+		if err := c.write(ctx, w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
 			return err
 		}
 		sent = time.Now()
@@ -175,13 +176,22 @@ func keysOf(lines []past.Line) []string {
 type changeLog struct {
 	past.Query
 	before past.Line // the previous line, without its value
+	names  *writers.Names
 }
 
-func (c *changeLog) write(w io.Writer, lines []past.Line) (err error) {
+func (c *changeLog) write(ctx context.Context, w io.Writer, lines []past.Line) (err error) {
+	kinds := make([]string, len(lines))
+	var numbers []uint64
+	for i, l := range lines {
+		if kinds[i] = c.next(l); c.hasAuthor(l, kinds[i]) {
+			numbers = append(numbers, recordOf(l).Known().Writer)
+		}
+	}
+	c.names.Load(ctx, numbers)
 	var text []byte
-	for _, l := range lines {
-		if what := c.next(l); what != "" {
-			text = c.appendLine(text, l, what)
+	for i, l := range lines {
+		if kinds[i] != "" {
+			text = c.appendLine(text, l, kinds[i])
 		}
 	}
 	if len(text) > 0 { // until the first write, an error can still set the status
@@ -222,6 +232,13 @@ func (c *changeLog) kindOfWrite(before, l past.Line) string {
 	return "lock"
 }
 
+// hasAuthor reports whether a change was made by the writer of the version by which clients know its
+// value. It wasn't if a ballot has stored an older state again, over a write that had lost a race:
+// neither that state's writer nor the ballot's has asked for that.
+func (c *changeLog) hasAuthor(l past.Line, what string) bool {
+	return what != "" && what != "expire" && (recordOf(l).Known() == l.Version || !l.Version.After(c.From))
+}
+
 // appendLine appends one log entry. Its version is the one from which /at/ shows the change. For a
 // value from before From, that is its original version, however often it was stored again.
 func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
@@ -240,6 +257,9 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	b = append(v.AppendText(append(b, `,"version":"`...)), '"')
 	if holder := recordOf(l).Holder(); holder != "" {
 		b = httpapi.AppendString(append(b, `,"session":`...), holder)
+	}
+	if by := c.names.JSON(v.Writer); by != "" && c.hasAuthor(l, what) {
+		b = append(append(b, `,"by":`...), by...)
 	}
 	if !l.Deleted && !l.Damaged && c.Values && l.Size <= c.Largest {
 		b = appendValue(b, l, v)

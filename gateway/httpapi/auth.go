@@ -71,7 +71,7 @@ func (r *Router) Client(req *http.Request) (access.Client, error) {
 	if r.Access == nil {
 		return access.Client{}, nil
 	}
-	from := access.Request{Token: tokenOf(req)}
+	from := access.Request{Token: TokenOf(req)}
 	if r.Access.Trust.On() {
 		from.Trusted, from.Doubt = r.trusts(req)
 		from.Plain = r.HTTPS && !OverTLS(req) && isRemote(req)
@@ -95,9 +95,9 @@ func (r *Router) trusts(req *http.Request) (sure bool, doubt string) {
 	return true, ""
 }
 
-// tokenOf returns the Consul ACL token of a request, empty for none. Like Consul, it looks at
+// TokenOf returns the Consul ACL token of a request, empty for none. Like Consul, it looks at
 // ?token=, then at X-Consul-Token, then at Authorization: Bearer.
-func tokenOf(r *http.Request) string {
+func TokenOf(r *http.Request) string {
 	if r.URL.RawQuery != "" {
 		if token, _ := parameter(r, "token"); token != "" {
 			return token

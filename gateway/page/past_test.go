@@ -35,6 +35,7 @@ func TestPast(t *testing.T) {
 		"a restore conflicts":       restoreConflicts,
 		"a deleted key is restored": restoresDeletedKey,
 		"locks are shown":           seesLocks,
+		"writers are named":         seesWriters,
 		"only the end has changed":  seesTheEnd,
 		"unsaved input is kept":     keepsText,
 		"flags aren't lost":         keepsFlags,
@@ -118,6 +119,16 @@ func seesLocks(u *user) {
 	u.await(`/ unlocked 18 B,.* locked 18 B/.test(all('summary').join())`)
 	u.click("details.lock summary")
 	u.await(`all('mark').join() === '5432,5433'`)
+}
+
+func seesWriters(u *user) {
+	u.put("app/x", old)
+	u.put(record.WritersPrefix+"0000000000000001", `{"client":"<i>10.0.0.7","gateway":"gw","accessor":"id",
+		"description":"<img src=x onerror=window.hacked=1>\u202e`+strings.Repeat("W", 5000)+`"}`)
+	u.open("app/x")
+	u.await(`/ by <img src=x onerror=window.hacked=1>‹202E›W+…, <i>10.0.0.7$/.test(all('summary')[0])`)
+	u.await(`document.querySelector('.by').title === 'Token id, through gateway gw' && !window.hacked`)
+	u.await(`document.documentElement.scrollWidth <= innerWidth`)
 }
 
 // Both sizes are displayed as the same number of KiB.
@@ -283,7 +294,7 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 	t.Helper()
 	f, r := newFake(), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-	history.Mount(r, history.Options{Source: f, Store: f})
+	history.Mount(r, history.Options{Source: f, Store: f, Notes: f})
 	r.Get("/v1/kv/", f.names)
 	r.Get("/traffic", func(w http.ResponseWriter, _ *http.Request) error {
 		return httpapi.JSON(w, http.StatusOK, map[string][]traffic.Point{

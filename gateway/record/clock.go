@@ -1,6 +1,8 @@
 package record
 
 import (
+	"math/bits"
+	"slices"
 	"sync"
 	"time"
 )
@@ -22,6 +24,8 @@ type Clock struct {
 	mu   sync.Mutex // guards what follows
 	near series     // ordinary versions
 	far  series     // successors of versions that lie too far ahead
+
+	leads []uint64 // the times that Lead has returned and near may not have reached, sorted
 }
 
 // NewClock returns a clock that reads the time from now. writer must be random, and of this process
@@ -46,6 +50,22 @@ func (c *Clock) Next(after Version) Version {
 		s = &c.far // has its own writer, since near reaches the same numbers one day
 	}
 	return s.next(max(wall, after.HLC+1), max(wall, after.HLC)+c.skew)
+}
+
+// Lead returns a version just after `after` and the clock's own time, without pushing the clock
+// there. These versions are in no order, and share a Writer that those of Next don't have.
+func (c *Clock) Lead(after Version) Version {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	reached, _ := slices.BinarySearch(c.leads, c.near.last+1)
+	c.leads = c.leads[reached:]
+	at := max(after.HLC, c.near.last) + 1
+	i, _ := slices.BinarySearch(c.leads, at)
+	for ; i < len(c.leads) && c.leads[i] == at; i++ {
+		at++
+	}
+	c.leads = slices.Insert(c.leads, i, at)
+	return Version{at, bits.Reverse64(renamed(c.near.writer))}
 }
 
 // Observe pushes the clock to v, so that the next version is later, unless v is too far ahead.

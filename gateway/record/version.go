@@ -13,7 +13,8 @@ import (
 //
 // HLC is a hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014): the time since
 // 1970 in steps of 1/2,048 ms. A clock that would give one step twice takes the next one. Each
-// process draws a random Writer when it starts, so that two writes never share a version.
+// process draws a random Writer when it starts, so that two writes never share a version. A gateway
+// mixes its client's tag into that (see Author), so a Writer doesn't identify a process.
 type Version struct {
 	HLC    uint64
 	Writer uint64

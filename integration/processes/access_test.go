@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -123,6 +124,59 @@ func TestTokensOpenKeys(t *testing.T) {
 	}
 	c.expectClosed(t, "n1")
 	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
+	t.Run("who changed it", func(t *testing.T) { c.expectNamed(t, app) })
+}
+
+// expectNamed changes a key in each way that a gateway offers. The log names the token, also once that
+// is deleted, to a reader without any right on ringkv's own keys.
+func (c *Cluster) expectNamed(t *testing.T, reader string) {
+	acl, addr := c.Consul.Client.ACL(), c.Away(t, "g1")
+	rights := c.Consul.Grant(appRules)
+	token, _, err := acl.TokenCreate(&api.ACLToken{Description: "deploy-bot", Policies: rights.Policies}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	session, _, err := c.Consul.Client.Session().CreateNoChecks(nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := c.ask(t, addr, tokenHeader(token), "PUT /kv/app/by")
+	var stored struct{ Version string }
+	if err := json.Unmarshal([]byte(first.Text), &stored); err != nil {
+		t.Fatal(first, err)
+	}
+	changes := [][]string{
+		{"DELETE", "/kv/app/by", ""},
+		{"POST", "/undo/app/by?to=" + stored.Version, "", "If-None-Match: *"},
+		{"DELETE", "/v1/kv/app/by?recurse", ""},
+		{"PUT", "/v1/kv/app/by?cas=0", "cas"},
+		{"PUT", "/v1/kv/app/by", "plain"},
+		{"PUT", "/v1/kv/app/by?acquire=" + session, "locked"},
+		{"PUT", "/v1/kv/app/by?release=" + session, "released"},
+		{"PUT", "/v1/txn", `[{"KV":{"Verb":"delete","Key":"app/by"}}]`},
+		{"POST", "/import", `{"key":"app/by","value":"imported"}`},
+	}
+	for _, ch := range changes {
+		r := c.client.Do(t.Context(), ch[0], addr, ch[1], &ch[2], append(ch[3:], tokenHeader(token))...)
+		if r.Status != 200 {
+			t.Fatalf("%v = %v", ch, r)
+		}
+	}
+	by := `"accessor":"` + token.AccessorID + `","description":"deploy-bot"}`
+	named := func() error {
+		r := c.ask(t, addr, reader, "GET /log/app/by")
+		if strings.Count(r.Text, by) != 1+len(changes) || strings.Contains(r.Text, token.SecretID) {
+			return fmt.Errorf("the log is %s, want %d lines with %s", r.Text, 1+len(changes), by)
+		}
+		return nil
+	}
+	load.Eventually(t, patience, "the log names the token", named)
+	if _, err := acl.TokenDelete(token.AccessorID, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := named(); err != nil {
+		t.Error(err)
+	}
 }
 
 // All ways to ask for a key need the right to it, wherever the token stands.

@@ -1,6 +1,6 @@
 // Shows the history of a key: a list of its changes, each of which can be restored.
 import { compare } from './compare.js';
-import { make, size } from './dom.js';
+import { make, size, visible } from './dom.js';
 import { readLog } from './log.js';
 import { button, notice, showWritten } from './value.js';
 
@@ -49,13 +49,25 @@ export function historyOf(key, container) {
 
 const words = { put: 'put', lock: 'locked', unlock: 'unlocked', delete: 'deleted', expire: 'expired' };
 
+// author returns the nodes that say who made a change, none if that isn't known. The token's name is
+// isolated, so that right-to-left text in it can't reorder the address.
+function author(by) {
+  if (!by) {
+    return [];
+  }
+  const token = by.description || by.accessor;
+  const title = `${by.accessor ? `Token ${by.accessor}, through` : 'Through'} gateway ${by.gateway}`;
+  return [make('span', { class: 'by', title }, ' by ',
+    ...(token ? [make('bdi', {}, ...visible(token)), ', '] : []), ...visible(by.client))];
+}
+
 // row returns the entry for one change. It expands to the key's value at that time.
 function row(change, container) {
   const time = local(change.time);
   const inside = make('div');
   const line = make('details', { class: change.change }, make('summary', {},
     make('time', { datetime: change.time, title: change.time }, time), ` ${words[change.change]} `,
-    make('span', {}, change.hasValue ? size(change.size) : '')), inside);
+    make('span', {}, change.hasValue ? size(change.size) : ''), ...author(change.by)), inside);
   const done = async () => {
     line.open = false;
     await showWritten(change.key, container, `Restored the version of ${time}.`, true);

@@ -1,7 +1,7 @@
 // Reads the change log of a key from /log/.
 import { requestWithToken, pathOf } from './api.js';
 
-const maxChanges = 10_000; // about 1.5 MB
+const maxChanges = 10_000; // about 3 MB
 
 // readLog returns the changes of a key, oldest first: those since a version, or all if it's empty.
 // If they are too many, it returns those of the last hour, and all is false.

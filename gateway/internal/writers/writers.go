@@ -1,0 +1,80 @@
+// Package writers lets history say who changed a key, without a field in records:
+//
+//	PUT from 10.0.0.7 with token t    tag = hash(10.0.0.7, t)
+//	its version                       TIME-NUMBER, where NUMBER = the gateway's Writer XOR tag
+//	once a day, in the background     .ringkv/writers/NUMBER = {"client":"10.0.0.7","accessor":…}
+//	GET /log/                         reads that note, and adds it to the version's line as "by"
+//
+// The hash has a key that never leaves the process, so a number tells nothing about a token. The
+// package is no audit log: a note may be missing, and a write never waits for one.
+//
+// Start reading at Notes.Tag. notes.go stores the notes, and names.go reads them.
+package writers
+
+import (
+	"context"
+	"hash/maphash"
+	"net/http"
+	"strings"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// Tag wraps h so that the context of a request that may change keys has a record.Author.
+func (n *Notes) Tag(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if changesKeys(r) {
+			n.addAuthor(r)
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// addAuthor changes r in place, which spares each write a copy of the request on the heap.
+func (n *Notes) addAuthor(r *http.Request) {
+	c := client{hostOf(r.RemoteAddr), httpapi.TokenOf(r)}
+	*r = *r.WithContext(&author{r.Context(), c, n, maphash.Comparable(n.seed, c)})
+}
+
+// changesKeys reports whether a request's writes are its client's own. Those of other routes, such as
+// an operator's commands, may copy values that somebody else has written.
+func changesKeys(r *http.Request) bool {
+	path := r.URL.Path
+	return r.Method != http.MethodGet && r.Method != http.MethodHead &&
+		(strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
+			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/"))
+}
+
+// hostOf returns the IP address in a RemoteAddr, also in one that httpapi.TrustLoopback has marked.
+func hostOf(remote string) string {
+	host := remote[:max(strings.LastIndexByte(remote, ':'), 0)]
+	host = host[strings.LastIndexByte(host, ' ')+1:]
+	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
+}
+
+type client struct{ address, token string }
+
+// An author is the record.Author of a request. It also is the request's context, so that tagging takes
+// one allocation.
+type author struct {
+	context.Context
+	client
+	notes *Notes
+	tag   uint64
+}
+
+// Value implements context.Context.
+func (a *author) Value(key any) any {
+	if _, ok := key.(record.AuthorKey); ok {
+		return a
+	}
+	return a.Context.Value(key)
+}
+
+// Tag implements record.Author.
+func (a *author) Tag() uint64 { return a.tag }
+
+// Writes implements record.Author. The number is taken from the version, since a clock has several
+// Writers over time.
+func (a *author) Writes(v record.Version) { a.notes.add(v.Writer, a.client) }
