@@ -145,9 +145,9 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	}
 	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
-	skip := was.expired || ch.Is.Key == record.FoldersKey
+	skip := was.expired || record.Protected(ch.Is.Key)
 	switch {
-	case ch.Is.Key == record.FoldersKey:
+	case record.Protected(ch.Is.Key):
 		do, why, text = "leave alone", "only gateways write it", was.String()
 	case was.expired:
 		do, why, text = "leave alone", "its ttl is over", was.String()

@@ -17,7 +17,7 @@ import (
 const maxDeletes = 512
 
 // deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
-// one of them. It spares hidden keys, which lists leave out, and always record.FoldersKey.
+// one of them. It spares hidden keys, which lists leave out, and always protected ones.
 func (s *server) deleteAll(ctx context.Context, q *query) error {
 	check, err := q.client.AuthorizePrefix(ctx, access.Write, q.key, nil)
 	if err != nil {
@@ -53,7 +53,7 @@ func (s *server) eachPage(ctx context.Context, q *query, check access.KeyCheck,
 			return err
 		}
 		page.Keys = slices.DeleteFunc(page.Keys,
-			func(k coordinator.Listed) bool { return k.Key == record.FoldersKey })
+			func(k coordinator.Listed) bool { return record.Protected(k.Key) })
 		if err = check(ctx, coordinator.Keys(page.Keys)); err == nil {
 			err = do(page.Keys)
 		}

@@ -10,7 +10,7 @@ import (
 
 func TestClientsCannotWriteTheOwnershipTable(t *testing.T) {
 	f := newFake()
-	f.fill(record.FoldersKey, ".ringkv/foo")
+	f.fill(record.FoldersKey, ".ringkv/writers/1", ".ringkv/foo")
 	before, _ := f.now(record.FoldersKey)
 	h := newRouter(f, Options{})
 	txn := func(verb string) string { return `[{"KV":{"Verb":"` + verb + `","Key":".ringkv/folders"}}]` }
@@ -32,6 +32,10 @@ func TestClientsCannotWriteTheOwnershipTable(t *testing.T) {
 		{"PUT", "/kv/.ringkv/backup", "x", 200},
 		{"DELETE", "/v1/kv/.ringkv/?recurse", "", 200},
 		{"GET", "/kv/.ringkv/foo", "", 404},
+		{"PUT", "/kv/.ringkv/writers/1", "x", 403},
+		{"PUT", "/v1/kv/.ringkv/writers/2", "x", 403},
+		{"DELETE", "/v1/kv/.ringkv/writers/?recurse", "", 403},
+		{"GET", "/kv/.ringkv/writers/1", "", 200},
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(tt.method, tt.path, strings.NewReader(tt.body)))

@@ -10,8 +10,12 @@ import (
 
 // CheckWritable refuses a client's write of a key that only gateways may write.
 func CheckWritable(key string) error {
-	if key != record.FoldersKey {
+	if !record.Protected(key) {
 		return nil
+	}
+	if key != record.FoldersKey {
+		return Forbidden.WithDetail("the keys below " + record.WritersPrefix + " say who changed a key, " +
+			"and only gateways write them: leave them out. They expire by themselves")
 	}
 	return Forbidden.WithDetail(record.FoldersKey + " says which folders are in Consul, and only " +
 		"gateways write it: leave this key out. ringkv adopt and ringkv release change it")

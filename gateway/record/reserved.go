@@ -20,6 +20,9 @@ func Reserved(key string) bool {
 		(key == FoldersKey || key == BackupKey || strings.HasPrefix(key, WritersPrefix))
 }
 
+// Protected reports whether only gateways may write key.
+func Protected(key string) bool { return key == FoldersKey || strings.HasPrefix(key, WritersPrefix) }
+
 // Hidden reports whether a list, export or log of prefix leaves key out. Reserved keys show only to
 // those who ask for their folder.
 func Hidden(prefix, key string) bool {
