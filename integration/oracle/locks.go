@@ -19,7 +19,8 @@ import (
 //     keys are those with a session or a lock index, and the .lock of a semaphore.
 //   - A lock delay is shorter by up to skew, the most that two clocks differ. It may be any longer.
 //
-// Each write of unknown outcome doubles the orders to try. A folder with too many fails the check.
+// The search is exponential in the writes that overlap on one key, and in those of unknown outcome that
+// could explain the same refusals. A folder with too many fails the check.
 func CheckLocks(requests []Request, sessions Sessions, skew time.Duration) error {
 	v := &violation{promise: "a lock and the keys that it fences are linearizable together"}
 	folders := map[string][]Request{}
@@ -35,7 +36,7 @@ func CheckLocks(requests []Request, sessions Sessions, skew time.Duration) error
 		s := newOrderSearch(folders[folder], sessions, skew)
 		switch {
 		case s.explains():
-		case len(s.tried) >= maxTried:
+		case s.tried >= maxTried:
 			v.add("%q was not decided within %d steps", folder, maxTried)
 		default:
 			v.add("no order explains %q. The longest ends before\n%v\nof:%s", folder, s.stuckAt,

@@ -2,7 +2,6 @@ package oracle
 
 import (
 	"cmp"
-	"encoding/binary"
 	"maps"
 	"slices"
 	"strings"
@@ -11,8 +10,9 @@ import (
 
 // This file is the search of CheckLocks (Wing and Gong, 1993, with Lowe's cache of dead ends).
 // Porcupine can't do it: the end of a session is no request, and may free a key any number of times.
+// prune.go keeps it from trying orders that differ in nothing that matters.
 
-// maxTried bounds the memory of a search: how many dead ends it may meet.
+// maxTried bounds the memory of a search: how many positions it may try.
 const maxTried = 500_000
 
 // A cell is what Consul holds for one key.
@@ -24,9 +24,16 @@ type cell struct {
 // A step is a request, or the part of a list that happens at one moment.
 type step struct {
 	*Request
-	shows []string // the keys that it reads
+	uses  []string // the keys that it shows, checks or writes
 	after *step    // the step that must come first; nil for none
 	taken bool     // the step is part of the linearization being tried
+}
+
+// A move changes one key. It is a write, or the end of the session that holds the key.
+type move struct {
+	step *step // nil for the end of a session
+	key  string
+	next cell
 }
 
 type orderSearch struct {
@@ -36,14 +43,15 @@ type orderSearch struct {
 	steps    []*step // all steps, sorted by invocation time
 
 	state   map[string]cell
-	cellIDs map[cell]uint64 // short names for the keys of tried
-	tried   map[string]bool
-	stuckAt *Request // the latest answer that no order got past
+	cellIDs map[cell]uint64     // short names for use in positions
+	visited map[string][][]byte // by position, each set of unknown writes with which it was reached
+	tried   int                 // the number of those sets
+	stuckAt *Request            // the latest answer that no order got past
 }
 
 func newOrderSearch(requests []Request, sessions Sessions, skew time.Duration) *orderSearch {
 	s := &orderSearch{sessions: sessions, skew: skew, state: map[string]cell{},
-		cellIDs: map[cell]uint64{}, tried: map[string]bool{}}
+		cellIDs: map[cell]uint64{}, visited: map[string][][]byte{}}
 	for _, r := range requests {
 		if r.Verb != List {
 			s.keys = append(s.keys, r.Key)
@@ -66,14 +74,19 @@ func newOrderSearch(requests []Request, sessions Sessions, skew time.Duration) *
 func (s *orderSearch) add(r *Request) {
 	first := &step{Request: r}
 	s.steps = append(s.steps, first)
+	if r.Verb != List {
+		first.uses = []string{r.Key}
+		for _, c := range r.If {
+			first.uses = append(first.uses, c.Key)
+		}
+		return
+	}
 	for _, key := range s.keys {
 		e, found := r.Seen[key]
-		ordered := e.Session != "" || e.LockIndex > 0 || found && strings.HasSuffix(key, "/.lock")
-		switch {
-		case r.Verb == Read && key == r.Key, r.Verb == List && ordered:
-			first.shows = append(first.shows, key)
-		case r.Verb == List:
-			s.steps = append(s.steps, &step{Request: r, shows: []string{key}, after: first})
+		if e.Session != "" || e.LockIndex > 0 || found && strings.HasSuffix(key, "/.lock") {
+			first.uses = append(first.uses, key)
+		} else {
+			s.steps = append(s.steps, &step{Request: r, uses: []string{key}, after: first})
 		}
 	}
 }
@@ -100,20 +113,18 @@ func (s *orderSearch) explains() bool {
 		return true
 	}
 	if s.stuckAt == nil || due.Return > s.stuckAt.Return {
-		s.stuckAt = due
+		s.stuckAt = due.Request
 	}
-	position := s.position()
-	if s.tried[position] || len(s.tried) >= maxTried {
-		return false
-	}
-	s.tried[position] = true
-	return s.explainsAfterWrite(ready, OK) || s.explainsAfterSessionEnd(due.Return) ||
-		s.explainsAfterWrite(ready, Unknown)
+	// All successors are visited before any is explored. Otherwise the search would reach the effect of
+	// one unknown write by way of each subset of the others first.
+	moves := slices.DeleteFunc(s.moves(ready, s.relevantKeys(ready, due), due.Return),
+		func(m move) bool { return !s.with(m, s.visit) })
+	return slices.ContainsFunc(moves, func(m move) bool { return s.with(m, s.explains) })
 }
 
-// ready returns the steps that may come next, and the request with the earliest answer that has no
-// place yet. That is nil if all have one.
-func (s *orderSearch) ready() (ready []*step, due *Request) {
+// ready returns the steps that may come next, and the one among them with the earliest answer. That is
+// nil if all answers have their place.
+func (s *orderSearch) ready() (ready []*step, due *step) {
 	for _, st := range s.steps {
 		if due != nil && st.Call > due.Return {
 			break
@@ -122,76 +133,57 @@ func (s *orderSearch) ready() (ready []*step, due *Request) {
 			continue
 		}
 		if ready = append(ready, st); st.Outcome == OK && (due == nil || st.Return < due.Return) {
-			due = st.Request
+			due = st
 		}
 	}
 	return ready, due
 }
 
-// position names the steps that are taken, and the state.
-func (s *orderSearch) position() string {
-	b := make([]byte, len(s.steps)/8+1)
-	for i, st := range s.steps {
-		if st.taken {
-			b[i/8] |= 1 << (i % 8)
+// moves returns what may happen to some keys by some time, the likeliest first: acknowledged writes,
+// ends of sessions, and writes of unknown outcome.
+func (s *orderSearch) moves(ready []*step, keys []string, by int64) []move {
+	var acknowledged, ends, unknown []move
+	for _, st := range ready {
+		if st.reads() || st.Refused || !slices.Contains(keys, st.Key) || !s.mayWrite(st.Request) {
+			continue
+		}
+		if m := (move{st, st.Key, written(s.state[st.Key], st.Request)}); st.Outcome == OK {
+			acknowledged = append(acknowledged, m)
+		} else {
+			unknown = append(unknown, m)
 		}
 	}
-	for _, key := range s.keys {
-		id, known := s.cellIDs[s.state[key]]
-		if !known {
-			id = uint64(len(s.cellIDs))
-			s.cellIDs[s.state[key]] = id
+	for _, key := range keys {
+		if c := s.state[key]; c.Session != "" && s.sessions[c.Session].Ended <= by {
+			ends = append(ends, move{nil, key, freed(c, s.sessions[c.Session])})
 		}
-		b = binary.AppendUvarint(b, id)
 	}
-	return string(b)
+	return slices.Concat(acknowledged, ends, unknown)
 }
 
-// explainsAfterWrite tries each ready write with that outcome as the next step.
-func (s *orderSearch) explainsAfterWrite(ready []*step, outcome Outcome) bool {
-	return slices.ContainsFunc(ready, func(st *step) bool {
-		if st.reads() || st.Refused || st.Outcome != outcome || !s.mayWrite(st.Request) {
-			return false
-		}
-		st.taken = true
-		defer func() { st.taken = false }()
-		return s.explainsWith(st.Key, written(s.state[st.Key], st.Request))
-	})
-}
-
-// explainsAfterSessionEnd tries to free each key whose holder has ended by some time.
-func (s *orderSearch) explainsAfterSessionEnd(by int64) bool {
-	return slices.ContainsFunc(s.keys, func(key string) bool {
-		c := s.state[key]
-		holder := s.sessions[c.Session]
-		if c.Session == "" || holder.Ended > by {
-			return false
-		}
-		if holder.Delay > 0 {
-			c.delayedBy = c.Session
-		}
-		if c.Session = ""; holder.Delete {
-			c.Entry = Entry{}
-		}
-		return s.explainsWith(key, c)
-	})
-}
-
-func (s *orderSearch) explainsWith(key string, next cell) bool {
-	was := s.state[key]
-	s.state[key] = next
-	defer func() { s.state[key] = was }()
-	return s.explains()
+// with makes a move, calls f, and takes the move back.
+func (s *orderSearch) with(m move, f func() bool) bool {
+	was := s.state[m.key]
+	s.state[m.key] = m.next
+	defer func() { s.state[m.key] = was }()
+	if m.step != nil {
+		m.step.taken = true
+		defer func() { m.step.taken = false }()
+	}
+	return f()
 }
 
 // fitsUnchanged reports whether st is a read or a refusal that the state explains.
 func (s *orderSearch) fitsUnchanged(st *step) bool {
 	if st.reads() {
-		return !slices.ContainsFunc(st.shows, func(key string) bool {
-			return s.state[key].Entry != st.Seen[key]
-		})
+		return s.firstMismatch(st) < 0
 	}
 	return st.Refused && (!s.holds(st.Request) || st.Verb == Acquire && s.state[st.Key].delayedBy != "")
+}
+
+// firstMismatch returns the index in st.uses of a key that isn't as the read st shows it, or -1.
+func (s *orderSearch) firstMismatch(st *step) int {
+	return slices.IndexFunc(st.uses, func(key string) bool { return s.state[key].Entry != st.Seen[key] })
 }
 
 // holds reports whether the conditions of a write hold.
@@ -237,6 +229,17 @@ func written(c cell, r *Request) cell {
 		c.Session, c.delayedBy = r.Session, ""
 	case Release:
 		c.Session = ""
+	}
+	return c
+}
+
+// freed returns what the end of its holder makes of a key.
+func freed(c cell, holder Session) cell {
+	if holder.Delay > 0 {
+		c.delayedBy = c.Session
+	}
+	if c.Session = ""; holder.Delete {
+		c.Entry = Entry{}
 	}
 	return c
 }
