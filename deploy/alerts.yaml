@@ -145,3 +145,13 @@ groups:
           summary: '{{ $labels.instance }} keeps reaching the capacity limit {{ $labels.limit }}'
           page: deploy/docs/troubleshooting.md
           line: '"reached the limit"'
+
+      # The metric is 0 if there never was a backup.
+      - alert: RingkvBackupOld
+        expr: time() - max(ringkv_backup_timestamp_seconds) > 26 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'No backup has succeeded in the last 26 hours'
+          page: deploy/docs/troubleshooting.md
+          line: The last backup is old, or there is none

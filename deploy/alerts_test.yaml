@@ -137,3 +137,22 @@ tests:
       - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing"})'
         eval_time: 20m
         exp_samples: []
+
+  # Time begins at 0 here. The gateway h has yet to read the note.
+  - name: backups begin late, and end
+    interval: 5m
+    input_series:
+      - {series: 'ringkv_backup_timestamp_seconds{instance="g"}', values: '0x335 100800x330'} # at 28h
+      - {series: 'ringkv_backup_timestamp_seconds{instance="h"}', values: '0x666'}
+    alert_rule_test:
+      - eval_time: 27h
+        alertname: RingkvBackupOld
+        exp_alerts: &old
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 'No backup has succeeded in the last 26 hours'
+              page: deploy/docs/troubleshooting.md
+              line: The last backup is old, or there is none
+      - {eval_time: 29h, alertname: RingkvBackupOld, exp_alerts: []}
+      - {eval_time: 53h50m, alertname: RingkvBackupOld, exp_alerts: []}
+      - {eval_time: 54h30m, alertname: RingkvBackupOld, exp_alerts: *old}

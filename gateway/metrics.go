@@ -120,6 +120,6 @@ func (o *overview) judge(view *placement.View) *cluster.Status {
 // own registry, which package traffic reads every few seconds.
 func (o *overview) scraped() *prometheus.Registry {
 	all := prometheus.NewRegistry()
-	all.MustRegister(o.Metrics, &o.exported)
+	all.MustRegister(o.Metrics, &o.exported, &o.backup)
 	return all
 }

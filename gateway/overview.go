@@ -26,10 +26,11 @@ type overview struct {
 	last   shared[*cluster.Status]
 
 	exported statusMetrics
+	backup   lastBackup
 }
 
 func newOverview(g *gateway, nodes *nodeclient.Client, requests *coordinator.Coordinator) *overview {
-	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies,
+	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
 		last: newShared[*cluster.Status]()}
 	o.exported.observe, o.exported.judge = o.observe, o.judge
 	return o
@@ -45,7 +46,9 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent()}
 		var about situation
+		var backup *cluster.Backup
 		var asking sync.WaitGroup
+		asking.Go(func() { backup = o.backup.get(ctx, 0) })
 		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
@@ -58,6 +61,7 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		}
 		asking.Wait()
 		status := cluster.Judge(facts)
+		status.Backup = backup
 		if about.view == view {
 			o.exported.note(about, &status)
 		}

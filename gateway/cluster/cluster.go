@@ -46,6 +46,8 @@ type Status struct {
 	Unavailable int `json:"unavailable_slots"`
 	// Awaited has the ids of the nodes without whose data a move can't end.
 	Awaited []string `json:"awaited"`
+	// Backup is the last successful backup, and null if none is known.
+	Backup *Backup `json:"backup"`
 }
 
 // A Node is one row of the table.

@@ -34,6 +34,9 @@ func (s *Status) Text() string {
 	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	_, _ = io.WriteString(table, rows.String()) // a Builder takes everything
 	_ = table.Flush()
+	if s.Backup != nil {
+		fmt.Fprintf(b, "\n%s\n", s.Backup.sentence(time.Now()))
+	}
 	if s.Move != nil {
 		fmt.Fprintf(b, "\nRebalancing because %s: %.0f %% done", s.Move.Why, 100*s.Move.Progress)
 		if left := s.Left(); left > 0 {

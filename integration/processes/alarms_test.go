@@ -167,10 +167,12 @@ func (p *prometheus) query(expr string) (names []string, err error) {
 	return names, err
 }
 
-// await waits until exactly these alarms fire, apart from those that depend on the test's machine.
+// await waits until exactly these alarms fire, apart from those that depend on the test's machine, and
+// the one on backups, of which the cluster has none.
 func (p *prometheus) await(t *testing.T, want ...string) {
 	t.Helper()
-	const firing = `ALERTS{alertstate="firing",alertname!~"Ringkv(DiskNearlyFull|Slow|RebalanceStuck)"}`
+	const firing = `ALERTS{alertstate="firing",` +
+		`alertname!~"Ringkv(DiskNearlyFull|Slow|RebalanceStuck|BackupOld)"}`
 	load.Eventually(t, patience, fmt.Sprint("the alarms are ", want), func() error {
 		got, err := p.query(firing)
 		if err == nil && !slices.Equal(got, want) {

@@ -186,7 +186,7 @@ func TestUsageLeavesOutHiddenKeys(t *testing.T) {
 		for prefix, want := range map[string]int64{"": 1, record.ReservedPrefix: 2} {
 			a, err := c.Nodes["a"].Usage(usage.Query{Prefix: prefix, First: true,
 				Generation: c.View.Load().Generation(),
-				Without:    slices.DeleteFunc(slices.Clone(c.View.Load().ReplicaSet(0).Nodes),
+				Without: slices.DeleteFunc(slices.Clone(c.View.Load().ReplicaSet(0).Nodes),
 					func(identity string) bool { return strings.HasPrefix(identity, "a") })})
 			if err != nil {
 				t.Fatal(err)

@@ -35,6 +35,7 @@ function showCluster(cluster) {
     find('#summary').textContent = cluster.summary;
   }
   showMove(cluster);
+  showBackup(cluster.backup);
   showTodo(cluster.todo);
   find('#overview').hidden = cluster.nodes.length === 0;
   showNodes(cluster.nodes);
@@ -51,6 +52,27 @@ function showMove({ move, move_left_seconds: left, awaited }) {
     find('#move').textContent =
       `Rebalancing because ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.${blocked}`;
   }
+}
+
+function showBackup(backup) {
+  const line = find('#backup');
+  line.hidden = !backup;
+  if (backup) {
+    const keys = `${integer.format(backup.keys)} ${backup.keys === 1 ? 'key' : 'keys'}`;
+    const text = `Last backup: ${ago(new Date(backup.time))}, ${keys}.`;
+    line.title = backup.name;
+    if (changed(line, text)) {
+      line.textContent = text;
+    }
+  }
+}
+
+function ago(time) {
+  const minutes = (Date.now() - time) / 60000;
+  const [count, unit] = minutes >= 48 * 60 ? [minutes / (24 * 60), 'day']
+    : minutes >= 120 ? [minutes / 60, 'hour'] : [minutes, 'minute'];
+  return minutes < 1 ? 'less than a minute ago'
+    : new Intl.RelativeTimeFormat('en').format(-Math.floor(count), unit);
 }
 
 function showTodo(todo) {

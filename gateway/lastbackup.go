@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// maxBackupNoteAge is how long scrapes reuse the description of the last backup.
+const maxBackupNoteAge = 15 * time.Second
+
+var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
+	"Unix time of the last successful ringkv backup, or 0 if there was none.", nil, nil)
+
+// lastBackup reads record.BackupKey, but only when somebody asks: there may be thousands of gateways,
+// and the key has three replicas.
+type lastBackup struct {
+	keys httpapi.Reader
+
+	mu    sync.Mutex // guards the rest, and is held during a read
+	asked time.Time  // when the last read began
+	note  *cluster.Backup
+}
+
+// get returns the last backup, or nil if none is known. It reads the key unless it has tried that within
+// maxAge. If the read fails, the last result stands.
+func (l *lastBackup) get(ctx context.Context, maxAge time.Duration) *cluster.Backup {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); now.Sub(l.asked) >= maxAge {
+		l.asked = now
+		ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
+		defer cancel()
+		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
+			l.note = cluster.ParseBackup(rec.Value, now)
+		}
+	}
+	return l.note
+}
+
+// Describe implements prometheus.Collector.
+func (l *lastBackup) Describe(to chan<- *prometheus.Desc) { to <- backupDesc }
+
+// Collect implements prometheus.Collector.
+func (l *lastBackup) Collect(to chan<- prometheus.Metric) {
+	seconds := 0.0
+	if b := l.get(context.Background(), maxBackupNoteAge); b != nil {
+		seconds = float64(b.Time.Unix())
+	}
+	to <- prometheus.MustNewConstMetric(backupDesc, prometheus.GaugeValue, seconds)
+}
