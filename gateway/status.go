@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/program"
 	"ringkv/hashring"
@@ -19,6 +20,8 @@ type gateway struct {
 	cfg   config
 	id    string
 	moves *moves
+
+	migration *migration.Migration // nil without -from-consul
 }
 
 // mount adds the routes for status, health checks and the ring.

@@ -160,6 +160,13 @@ func clientOf(u *url.URL, token string) (c *client, err error) {
 	return &client{url: *u, token: token, http: http.Client{Transport: transport}}, nil
 }
 
+// waitWithoutLimit lifts idleTimeout for the header of responses. Call it before the first request.
+func (c *client) waitWithoutLimit() {
+	if transport, ok := c.http.Transport.(*http.Transport); ok {
+		transport.ResponseHeaderTimeout = 0
+	}
+}
+
 // consulTLS returns the TLS settings that `consul kv` takes from the environment.
 func consulTLS() (*tls.Config, error) {
 	verify, err := boolVariable(api.HTTPSSLVerifyEnvName, true)

@@ -20,6 +20,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
@@ -55,6 +56,15 @@ type Sessions interface {
 	Look(ctx context.Context, id string) (lock record.Lock, alive bool, err error)
 }
 
+// A Migration decides for each request whether Consul or ringkv has its keys: see -from-consul. It
+// calls local, perhaps more than once for a read, to have this package serve the request.
+type Migration interface {
+	ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error
+	// ServeTxn gets the body of a transaction, and its decoded operations.
+	ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
+		local httpapi.Handler) error
+}
+
 // Options configure the routes.
 type Options struct {
 	Store   Store
@@ -67,6 +77,8 @@ type Options struct {
 	Consul   http.Handler
 	InConsul func(key string) bool
 	Readers  *readers.Readers // records the clients of blocking queries; may be nil
+	// Migration is nil unless folders are moving in from Consul.
+	Migration Migration
 	// Sessions knows Consul's sessions. Without it, requests for locks are answered 501.
 	Sessions Sessions
 	// Outdated returns a sentence that names a program of the cluster which doesn't know locks and
@@ -109,9 +121,14 @@ func Mount(r *httpapi.Router, o Options) {
 	r.Any("/v1/txn", s.txn)
 }
 
-// kv serves /v1/kv/. It checks a request in the same order as Consul, so that a request with two
-// mistakes gets the same answer.
+// kv serves /v1/kv/.
 func (s *server) kv(w http.ResponseWriter, r *http.Request) error {
+	return s.serveKV(w, r, s.Migration)
+}
+
+// serveKV checks a request in the same order as Consul, so that a request with two mistakes gets the
+// same answer. Then migration routes it, unless that is nil.
+func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migration) error {
 	if err := checkPrintable(r.URL.Path); err != nil {
 		return err
 	}
@@ -145,6 +162,10 @@ func (s *server) kv(w http.ResponseWriter, r *http.Request) error {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")
 		}
 		return s.toConsul(w, r)
+	}
+	if migration != nil {
+		return migration.ServeKV(w, r, q.key,
+			func(w http.ResponseWriter, r *http.Request) error { return s.serveKV(w, r, nil) })
 	}
 	if q.client, err = s.router.Client(r); err != nil {
 		return err

@@ -17,10 +17,23 @@ import (
 // and grows. Lists stay below keys, since some clients skip entries that aren't above the list's
 // index.
 
+// FirstIndex is the lowest index that ringkv gives out, other than 1 for a key without a value. Those
+// in between come from Consul.
+const FirstIndex = 1 << 32
+
 const (
-	firstOfLists = 1 << 32
+	firstOfLists = FirstIndex
 	endOfLists   = 1 << 48
 )
+
+// ownIndex replaces an index of Consul, which a client has kept while it changed its address. An odd
+// one would pass for "the client knows that there is no value", and it would miss a deletion.
+func ownIndex(client uint64) uint64 {
+	if client > 1 && client < FirstIndex {
+		return FirstIndex
+	}
+	return client
+}
 
 // keyIndex returns the index of what a key holds, for a client that has the index `client`. If that
 // is the same, nothing has changed for the client.
@@ -31,9 +44,9 @@ func keyIndex(client uint64, r record.Record) uint64 {
 	return r.Known().Index()
 }
 
-// listIndex is keyIndex for a list. It returns the client's index if that ends in the list's hash,
+// ListIndex is keyIndex for a list. It returns the client's index if that ends in the list's hash,
 // else the next higher number that does. It begins again when the numbers of lists are used up.
-func listIndex(client uint64, list watch.Summary) uint64 {
+func ListIndex(client uint64, list watch.Summary) uint64 {
 	if list.Keys == 0 {
 		return client | 1
 	}

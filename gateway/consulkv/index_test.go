@@ -30,9 +30,9 @@ func TestListIndex(t *testing.T) {
 		{"still nothing", 5<<32 | 0x11, 0, 0, 5<<32 | 0x11},
 	}
 	for _, tt := range tests {
-		got := listIndex(tt.client, watch.Summary{Keys: tt.keys, Hash: tt.hash})
+		got := ListIndex(tt.client, watch.Summary{Keys: tt.keys, Hash: tt.hash})
 		if got != tt.want {
-			t.Errorf("%s: listIndex(%#x, %d keys with %#x) = %#x, want %#x",
+			t.Errorf("%s: ListIndex(%#x, %d keys with %#x) = %#x, want %#x",
 				tt.name, tt.client, tt.keys, tt.hash, got, tt.want)
 		}
 	}

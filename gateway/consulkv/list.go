@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/http"
+	"net/url"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/folders"
@@ -98,7 +99,7 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 }
 
 // listChanged reports whether a list is not the one that the client's index stands for.
-func (q *query) listChanged(list watch.Summary) bool { return listIndex(q.index, list) != q.index }
+func (q *query) listChanged(list watch.Summary) bool { return ListIndex(q.index, list) != q.index }
 
 // awaitFolder returns the folder once it has changed, or at once if the client doesn't wait. It may
 // return nil then: see watch.Watcher.Cached.
@@ -144,7 +145,7 @@ func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *quer
 
 // setListMeta sets the headers of a list. hidden says that the client may not read some of its keys.
 func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden bool) {
-	setMeta(w, listIndex(q.index, list))
+	setMeta(w, ListIndex(q.index, list))
 	if hidden && !q.client.Anonymous() { // Consul hides this from anonymous clients, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}
 	}
@@ -155,14 +156,16 @@ func (q *query) emptyIsNotFound() bool {
 	return !q.has("next_token") && !(q.has("keys") && q.key == "")
 }
 
-// separator returns the text behind which names are cut, empty if none is. Like Consul, it also takes
-// the old misspelling.
-func (q *query) separator() string {
+func (q *query) separator() string { return SeparatorOf(q.Values) }
+
+// SeparatorOf returns the text behind which a list cuts names, empty if there is none. Like Consul, it
+// also takes the old misspelling.
+func SeparatorOf(q url.Values) string {
 	separator := q.Get("seperator")
-	if q.has("separator") {
+	if q.Has("separator") {
 		separator = q.Get("separator")
 	}
-	if !q.has("keys") || len(separator) > httpapi.MaxKey {
+	if !q.Has("keys") || len(separator) > httpapi.MaxKey {
 		return ""
 	}
 	return separator

@@ -115,7 +115,7 @@ func (q *query) parseWait() error {
 		if err != nil {
 			return badRequest("Invalid index")
 		}
-		q.index = index
+		q.index = ownIndex(index)
 	}
 	return nil
 }

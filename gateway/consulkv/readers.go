@@ -26,7 +26,7 @@ func (s *server) trackReader(w http.ResponseWriter, r *http.Request, q *query) f
 func (o *Options) IsNewest(ctx context.Context, r readers.Reader) (is bool, err error) {
 	if r.Prefix {
 		_, err = o.Watcher.List(ctx, r.Key, func(l watch.Summary) bool {
-			is = listIndex(r.Index, l) == r.Index
+			is = ListIndex(r.Index, l) == r.Index
 			return true
 		})
 		return is, err

@@ -40,6 +40,16 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if s.Migration == nil {
+		return s.serveTxn(w, r, q, body, ops)
+	}
+	return s.Migration.ServeTxn(w, r, body, ops,
+		func(w http.ResponseWriter, r *http.Request) error { return s.serveTxn(w, r, q, body, ops) })
+}
+
+// serveTxn runs the operations that txn has decoded from body.
+func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body []byte,
+	ops consul.TxnOps) (err error) {
 	switch here, err := s.isHere(ops); {
 	case err != nil:
 		return err

@@ -47,6 +47,9 @@ type Proxy struct {
 	maxBody  int64
 	reverse  httputil.ReverseProxy
 
+	url             *url.URL
+	short, blocking *http.Transport // for Send
+
 	queries, calls        chan struct{} // like inflight: see maxRemoteQueries and maxSessionCalls
 	queryLimit, callLimit *limits.Limit
 }
@@ -68,6 +71,8 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	}
 	p := &Proxy{agent: address, inflight: make(chan struct{}, maxRequests), maxBody: maxBody,
 		queries: make(chan struct{}, maxRemoteQueries), calls: make(chan struct{}, maxSessionCalls)}
+	p.url = agent
+	p.short, p.blocking = sendTransports(transport)
 	p.reverse = httputil.ReverseProxy{
 		Transport:      transport,
 		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },

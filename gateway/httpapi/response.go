@@ -80,8 +80,8 @@ func RequireHTTP11(r *http.Request) error {
 }
 
 // Begun reports whether a part of the response was written, so that its headers can't change any
-// more. w must be the writer that a Handler got.
-func Begun(w http.ResponseWriter) bool { return w.(gin.ResponseWriter).Written() }
+// more. w must be the writer that a Handler got, or have the same method Written.
+func Begun(w http.ResponseWriter) bool { return w.(interface{ Written() bool }).Written() }
 
 // lengthFrom is the body size from which Content-Length is set explicitly. net/http sets it for
 // shorter bodies.

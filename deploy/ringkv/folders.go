@@ -1,0 +1,171 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"ringkv/gateway/settings"
+)
+
+// This file has the commands of a migration from Consul's KV.
+
+var adoptCommand = moveCommand("adopt", "ringkv", "moves FOLDER from Consul's KV into ringkv, while it is in use", `
+  ringkv adopt app/
+  ringkv adopt -all
+
+All gateways need the same -from-consul, and all clients of the folder have to use
+gateways. The old keys stay in Consul. A folder with a held lock doesn't move.`)
+
+var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Consul's KV, while it is in use", `
+  ringkv release app/
+  ringkv release -all
+
+It replaces the folder in Consul, including what was written there since ringkv adopt.
+A folder with a held lock, a ttl or a value above 512 KB doesn't move.`)
+
+func moveCommand(name, to, about, more string) command {
+	return command{name: name, args: "[FOLDER]", about: about,
+		more: more + `
+The plan is printed first, and needs confirmation. If the move fails or is interrupted,
+the folder stays where it was. With ACLs, this needs an operator's token.`,
+		prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
+			yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
+			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
+				"the switch, from 1s to 5m. A large folder needs more")
+			return func(ctx context.Context, c call) error {
+				switch {
+				case *all && len(c.args) > 0:
+					return &settings.UsageError{Problem: "-all means all folders: leave out FOLDER, or -all"}
+				case !*all && !strings.HasSuffix(c.arg(), "/"): // an unset variable must not mean all keys
+					return &settings.UsageError{Problem: "name a folder with its slash, as in ringkv " + name +
+						" app/. For all keys, write ringkv " + name + " -all"}
+				case *hold < time.Second || *hold > 5*time.Minute:
+					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
+				}
+				return moveFolder(ctx, c, url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}, *yes)
+			}
+		}}
+}
+
+// lostWrites are the keys of adopted folders that were written in Consul since.
+type lostWrites struct {
+	Names []string `json:"written_in_consul"`
+	Count int      `json:"written_in_consul_count"`
+}
+
+func (l lostWrites) lines(consequence string) (text string) {
+	for _, key := range l.Names {
+		text += printable(key) + " was written in Consul after the switch" + consequence + "\n"
+	}
+	if more := l.Count - len(l.Names); more > 0 {
+		text += "… and " + count(more, "more key") + "\n"
+	}
+	return text
+}
+
+func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
+	var result struct {
+		Already               bool
+		Keys, Copies, Deletes int
+		lostWrites
+		Held float64 `json:"held_seconds"`
+	}
+	c.gateway.waitWithoutLimit() // a move takes as long as its folder is large
+	post := func() error {
+		_, err := c.gateway.fetchJSON(ctx, request{method: http.MethodPost, path: "/folders", query: query}, &result)
+		return err
+	}
+	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
+	query.Set("plan", "")
+	if err := post(); err != nil {
+		return err
+	}
+	if !result.Already {
+		if _, err := fmt.Fprintf(c.out, "%s%s: %d to copy, %d to delete in %s.\n", result.lines(", and will be replaced"),
+			count(result.Keys, "key"), result.Copies, result.Deletes, store); err != nil {
+			return err
+		}
+		if !yes {
+			if err := confirmOnTerminal(ctx, "Move it? [y/N] "); err != nil {
+				return fmt.Errorf("nothing was moved: %w", err)
+			}
+		}
+		query.Del("plan")
+		err := post()
+		if f, ok := errors.AsType[*failure](err); ok && f.noEffect {
+			return fmt.Errorf("%s was not moved: %w", folder, err)
+		} else if err != nil {
+			return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)
+		}
+	}
+	text := fmt.Sprintf("%s is in %s. Requests waited %.1f s.\n", folder, store, result.Held)
+	if result.Already {
+		text = fmt.Sprintf("%s is in %s already.\n", folder, store)
+	}
+	_, err := io.WriteString(c.out, text)
+	return err
+}
+
+func storeName(in string) string { return printable(strings.Replace(in, "consul", "Consul", 1)) }
+
+var foldersCommand = command{
+	name: "folders", run: listFolders,
+	about: "shows which folders are in Consul's KV, and which in ringkv",
+	more: `
+A key belongs to the longest folder that contains it; * stands for all others. The exit
+status is 1 if something needs attention: a key of an adopted folder that was written in
+Consul, where gateways no longer look, or a gateway with another -from-consul. With ACLs,
+this needs an operator's token.`,
+}
+
+func listFolders(ctx context.Context, c call) error {
+	var report struct {
+		Folders map[string]struct {
+			In    string
+			Since time.Time
+		}
+		Move *struct{ Folder, To string }
+		lostWrites
+		OtherGateways []string `json:"other_gateways"`
+		ConsulError   string   `json:"consul_error"`
+	}
+	if _, err := c.gateway.fetchJSON(ctx, request{path: "/folders"}, &report); err != nil {
+		return err
+	}
+	rows := "FOLDER\tIN\tSINCE\n"
+	for _, folder := range slices.Sorted(maps.Keys(report.Folders)) {
+		f := report.Folders[folder]
+		rows += printable(cmp.Or(folder, "*")) + "\t" + storeName(f.In) + "\t" + f.Since.Local().Format(time.DateTime) + "\n"
+	}
+	if m := report.Move; m != nil {
+		rows += fmt.Sprintf("%s is moving to %s, or its move was interrupted\n",
+			printable(cmp.Or(m.Folder, "*")), storeName(m.To))
+	}
+	rows += report.lines("")
+	for _, id := range report.OtherGateways {
+		rows += "gateway " + printable(id) + " has another -from-consul\n"
+	}
+	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
+	_, err := io.WriteString(table, rows)
+	switch err = cmp.Or(err, table.Flush()); {
+	case err != nil:
+		return err
+	case report.ConsulError != "":
+		return fmt.Errorf("writes in Consul and other gateways weren't checked: %s", printable(report.ConsulError))
+	case report.Count > 0 || len(report.OtherGateways) > 0:
+		return &settings.Exit{Status: 1}
+	}
+	return nil
+}

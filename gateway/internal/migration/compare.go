@@ -1,0 +1,296 @@
+package migration
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// This file compares a folder in both stores, in constant memory.
+
+const (
+	pageSize = 1000
+	// readsAtOnce bounds the reads of values that are too large to come with a page.
+	readsAtOnce = 16
+	// A batch of writes ends at one of these limits. Its keys have to fit into MoverKey.
+	batchKeys       = 1000
+	batchKeyBytes   = 48 << 10
+	batchValueBytes = 4 << 20
+	// maxConsulValue is the default of Consul's kv_max_value_size.
+	maxConsulValue = 512 << 10
+)
+
+// pass compares the folder in both stores, and calls write with batches of the changes that make the
+// new store equal to the old one. write may be nil. pass returns an error if some key can't move.
+func (v *mover) pass(ctx context.Context, write func(context.Context, []record.Record) error) (
+	res result, err error,
+) {
+	var batch []record.Record
+	keyBytes, valueBytes := 0, 0
+	flush := func() (err error) {
+		if len(batch) > 0 && write != nil {
+			err = write(ctx, batch)
+		}
+		batch, keyBytes, valueBytes = nil, 0, 0
+		return err
+	}
+	v.consulIndex = 0
+	for _, folder := range outermost(v.parts()) {
+		err := v.eachKey(ctx, folder, func(theirs *consul.KVPair, ours *record.Record) error {
+			change, err := v.changeFor(ctx, theirs, ours, &res)
+			if change == nil || err != nil {
+				return err
+			}
+			if change.Deleted {
+				res.Deletes++
+			} else {
+				res.Copies++
+			}
+			batch = append(batch, *change)
+			keyBytes, valueBytes = keyBytes+len(change.Key), valueBytes+len(change.Value)
+			if len(batch) == batchKeys || keyBytes >= batchKeyBytes || valueBytes >= batchValueBytes {
+				return flush()
+			}
+			return nil
+		})
+		if err != nil {
+			return result{}, err
+		}
+	}
+	return res, flush()
+}
+
+// changeFor returns what to write to the new store for one key, nil if nothing. Either copy may be nil.
+func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *record.Record, res *result) (
+	*record.Record, error,
+) {
+	same := theirs != nil && ours != nil && theirs.Flags == ours.Flags && bytes.Equal(theirs.Value, ours.Value)
+	if v.To == inConsul {
+		if theirs != nil && !same {
+			res.note(v.layout, theirs)
+		}
+		if ours == nil {
+			return &record.Record{Key: theirs.Key, Deleted: true}, nil
+		}
+		res.Keys++
+		// A session that a direct client of Consul has put on the old copy would survive a write.
+		if err := v.checkForConsul(ctx, ours, theirs); err != nil || same {
+			return nil, err
+		}
+		return ours, nil
+	}
+	if ours != nil {
+		v.saw(ours.Version)
+	}
+	if theirs == nil {
+		return &record.Record{Key: ours.Key, Deleted: true}, nil
+	}
+	res.Keys++
+	if err := v.checkForRingkv(ctx, theirs); err != nil {
+		return nil, err
+	}
+	rec := &record.Record{Key: theirs.Key, Flags: theirs.Flags, Value: theirs.Value}
+	if v.keepsLockIndex && theirs.LockIndex > 0 {
+		rec.Lock = &record.Lock{Index: theirs.LockIndex}
+	}
+	if same && ours.Expires == 0 && ours.Holder() == "" && ours.LockIndex() == rec.LockIndex() {
+		return nil, nil
+	}
+	return rec, nil
+}
+
+// saw notes a version that ringkv has of the folder.
+func (v *mover) saw(version record.Version) {
+	if t := version.Moment(); t.After(v.newest) {
+		v.newest = t
+	}
+}
+
+func (v *mover) checkForRingkv(ctx context.Context, p *consul.KVPair) error {
+	switch most := v.Router.Values().MaxValue; {
+	case p.Session != "":
+		return v.heldLock(ctx, p.Key, p.Session)
+	case len(p.Key) > httpapi.MaxKey:
+		return refuse("the key %.150q… has %d bytes, and ringkv takes %d: rename it, or delete it",
+			p.Key, len(p.Key), httpapi.MaxKey)
+	case strings.ContainsRune(p.Key, utf8.RuneError): // Consul's JSON has this for each invalid byte
+		return refuse("the key %.150q is not valid UTF-8: rename it, or delete it", p.Key)
+	case int64(len(p.Value)) > most:
+		return refuse("the value of %.150q has %d bytes: raise -max-value, which is %d", p.Key, len(p.Value), most)
+	}
+	return nil
+}
+
+func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
+	switch {
+	case rec.Holder() != "":
+		return v.heldLock(ctx, rec.Key, rec.Holder())
+	case old != nil && old.Session != "":
+		return v.heldLock(ctx, rec.Key, old.Session)
+	case rec.Delayed(time.Now()):
+		return refuse("the lock %.150q has lost its session, and Consul wouldn't keep its lock delay: "+
+			"start again after %s", rec.Key, time.UnixMilli(rec.Lock.Until+999).UTC().Format(time.RFC3339))
+	case rec.Expires != 0:
+		return refuse("the key %.150q has a ttl, and keys in Consul don't expire: write it without one, "+
+			"or delete it", rec.Key)
+	case len(rec.Value) > maxConsulValue:
+		return refuse("the value of %.150q has %d bytes, and Consul takes 512 KB: make it smaller, or "+
+			"delete it", rec.Key, len(rec.Value))
+	}
+	return nil
+}
+
+// heldLock returns the refusal for a lock that a session holds. The session tells who that is.
+func (v *mover) heldLock(ctx context.Context, key, session string) error {
+	var found []struct{ Name, Node string }
+	holder := "the program with the session " + session
+	// Without the right to read sessions, the ID has to do.
+	if v.agent.get(ctx, url.URL{Path: "/v1/session/info/" + session}, &found) == nil && len(found) > 0 {
+		holder = toolOf(found[0].Name) + " on the node " + clipped(found[0].Node) + " (session " + session + ")"
+	}
+	return refuse("the lock %.100q is held, and a held lock can't move: stop %s, or keep its keys in Consul "+
+		"with -consul-keys", key, holder)
+}
+
+// toolOf names the program that gives its sessions this name.
+func toolOf(session string) string {
+	switch {
+	case session == consul.DefaultLockSessionName || session == consul.DefaultSemaphoreSessionName:
+		return "consul lock, or the program that uses Consul's Go client,"
+	case session == "Vault Lock":
+		return "Vault"
+	case strings.HasPrefix(session, "Consul lock for "):
+		return "consul lock (" + clipped(session) + ")"
+	case session == "":
+		return "the program with a nameless session"
+	}
+	return "the program that calls itself " + clipped(session)
+}
+
+// eachKey calls do with the copies that both stores have of each moving key of a folder, in order.
+func (v *mover) eachKey(ctx context.Context, folder string,
+	do func(theirs *consul.KVPair, ours *record.Record) error) error {
+	list, err := v.agent.list(ctx, folder, url.Values{"recurse": {""}, "consistent": {""}})
+	if err != nil {
+		return err
+	}
+	defer list.close()
+	if list.filtered() {
+		return httpapi.Forbidden.WithDetail("the token can't read all keys of this folder in Consul, and " +
+			"the others would be left behind: use a token that can")
+	}
+	if v.consulIndex = max(v.consulIndex, list.index()); v.To == inRingkv && v.consulIndex >= consulkv.FirstIndex {
+		return errIndexTooHigh
+	}
+	var theirs *consul.KVPair
+	advance := func() error {
+		for {
+			next := new(consul.KVPair)
+			if more, err := list.next(next); !more {
+				theirs = nil
+				return err
+			}
+			if v.moves(next.Key) && !v.Pinned(next.Key) {
+				theirs = next
+				return nil
+			}
+		}
+	}
+	// upTo passes on Consul's keys that come before key, or all if key is empty.
+	upTo := func(key string) (err error) {
+		for err == nil && theirs != nil && (key == "" || theirs.Key < key) {
+			if err = do(theirs, nil); err == nil {
+				err = advance()
+			}
+		}
+		return err
+	}
+	if err := advance(); err != nil {
+		return err
+	}
+	for k, err := range v.listed(ctx, v.layout, folder, v.moves, true) {
+		if err == nil {
+			err = upTo(k.Key)
+		}
+		if err == nil && (theirs == nil || theirs.Key != k.Key) {
+			err = do(nil, k.Record)
+		} else if err == nil {
+			if err = do(theirs, k.Record); err == nil {
+				err = advance()
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return upTo("")
+}
+
+var errIndexTooHigh = refuse("Consul's index has passed 2^32, so its indexes can't be told from ringkv's, " +
+	"and waiting clients could miss changes: stop the writers, and copy the keys with ringkv import")
+
+// listed yields ringkv's keys in a folder that are wanted and not pinned. wanted must say the same of
+// all keys with one entry in l, so that the others can be skipped unread. With values, each key has
+// its Record.
+func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted func(key string) bool,
+	values bool) iter.Seq2[coordinator.Listed, error] {
+	return func(yield func(coordinator.Listed, error) bool) {
+		for after := ""; ; {
+			page, err := m.Store.List(ctx, folder, after, pageSize, coordinator.ReadOptions{Values: values})
+			if err != nil {
+				yield(coordinator.Listed{}, err)
+				return
+			}
+			keys := slices.DeleteFunc(page.Keys,
+				func(k coordinator.Listed) bool { return !wanted(k.Key) || m.Pinned(k.Key) })
+			for some := range slices.Chunk(keys, readsAtOnce) {
+				if values {
+					if err := m.readValues(ctx, some); err != nil {
+						yield(coordinator.Listed{}, err)
+						return
+					}
+				}
+				for _, k := range some {
+					if (!values || k.Record.Exists()) && !yield(k, nil) {
+						return
+					}
+				}
+				clear(some) // frees the values
+			}
+			if after = page.Next; after == "" {
+				return
+			}
+			if !wanted(after) {
+				after = max(after, l.skip(after))
+			}
+		}
+	}
+}
+
+// readValues sets the Record of the keys that lack one.
+func (m *Migration) readValues(ctx context.Context, keys []coordinator.Listed) error {
+	var reads errgroup.Group
+	for i, k := range keys {
+		if k.Record == nil {
+			reads.Go(func() error {
+				rec, err := m.Store.Get(ctx, k.Key, consistent)
+				keys[i].Record = &rec
+				return err
+			})
+		}
+	}
+	return reads.Wait()
+}

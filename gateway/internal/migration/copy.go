@@ -1,0 +1,255 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// This file writes to the new store. A write may arrive long after its mover has died, when another
+// mover has switched the folder. So each mover fences off the writes of all earlier ones.
+
+const (
+	writesAtOnce = 128 // to ringkv, where they share fsyncs
+	txnsAtOnce   = 4   // to Consul
+	// Consul before 1.14 takes 64 operations in a transaction. Its body may have 512 KB.
+	maxTxnOps   = 64
+	maxTxnBytes = 500 << 10
+	// fenceTries bounds the races for MoverKey, which earlier movers can each win once or twice.
+	fenceTries = 5
+)
+
+// A moverNote is the value of MoverKey. It is kept in Consul and not in the table, which all gateways
+// read for every request.
+type moverNote struct {
+	ID    string   `json:"id"`
+	Doubt []string `json:"doubt,omitempty"` // keys whose writes to ringkv may still be on their way
+}
+
+// takeFence makes sure that no write of an earlier mover takes effect from now on.
+func (v *mover) takeFence(ctx context.Context) (err error) {
+	for range fenceTries {
+		var found []consul.KVPair
+		if err := v.agent.get(ctx, keyURL(v.MoverKey), &found); err != nil {
+			return v.moverKeyError(err)
+		}
+		// After the read, so that a mover that was replaced can't take the note of its successor.
+		if err := v.confirm(ctx); err != nil {
+			return err
+		}
+		var last moverNote
+		if v.fence = 0; len(found) > 0 {
+			v.fence = found[0].ModifyIndex
+			_ = json.Unmarshal(found[0].Value, &last) // if no mover wrote it, it names no keys
+		}
+		if err := v.settle(ctx, last.Doubt); err != nil {
+			return err
+		}
+		if err = v.note(ctx, nil); !errors.Is(err, errTakenOver) {
+			break
+		}
+	}
+	if err == nil && v.To == inRingkv && v.fence >= consulkv.FirstIndex {
+		return errIndexTooHigh
+	}
+	return err
+}
+
+// settle stores the keys again as they are. That takes a ballot, and replicas refuse the writes of
+// earlier ballots from then on.
+func (v *mover) settle(ctx context.Context, keys []string) error {
+	writes, ctx := errgroup.WithContext(ctx)
+	writes.SetLimit(writesAtOnce)
+	for _, key := range keys {
+		writes.Go(func() error {
+			_, _, err := v.Store.Change(ctx, key, func(held record.Record) *record.Record {
+				held.Origin, held.Deleted = held.Known(), !held.Exists()
+				return &held
+			})
+			return err
+		})
+	}
+	return writes.Wait()
+}
+
+// note replaces the value of MoverKey, unless another mover has written it.
+func (v *mover) note(ctx context.Context, doubt []string) error {
+	value, err := json.Marshal(moverNote{v.ID, doubt})
+	if err != nil {
+		return err
+	}
+	v.fence, err = v.agent.txn(ctx, &consul.KVTxnOp{Verb: consul.KVCAS, Key: v.MoverKey, Index: v.fence, Value: value})
+	return v.moverKeyError(txnError(err))
+}
+
+func (v *mover) moverKeyError(err error) error {
+	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		return httpapi.Forbidden.WithDetail("a move needs a token with key:write on " + v.MoverKey +
+			" in Consul: set CONSUL_HTTP_TOKEN to an operator's token")
+	}
+	return err
+}
+
+// txnError explains the rollback of a transaction whose first operation checks the fence.
+func txnError(err error) error {
+	refused, ok := errors.AsType[*rollback](err)
+	switch {
+	case !ok:
+		return err
+	case refused.denied():
+		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
+	case refused.OpIndex == 0:
+		return errTakenOver
+	}
+	return refuse("Consul refuses a write: %s", refused.What)
+}
+
+// requireToken refuses an anonymous move if Consul has ACLs. Consul doesn't tell an anonymous client
+// that a list lacks keys.
+func (v *mover) requireToken(ctx context.Context) error {
+	if v.agent.header.Get(tokenHeader) != anonymous {
+		return nil
+	}
+	resp, err := v.agent.send(ctx, http.MethodGet, url.URL{Path: "/v1/acl/token/self"}, nil, nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	switch {
+	case resp.StatusCode == http.StatusUnauthorized: // ACLs are off
+		return nil
+	case resp.StatusCode >= http.StatusInternalServerError:
+		return refusalOf(resp)
+	}
+	return httpapi.Forbidden.WithDetail("Consul has ACLs, and wouldn't say which keys it hides from a " +
+		"client without a token: set CONSUL_HTTP_TOKEN to an operator's token")
+}
+
+// write stores a batch of changes in the new store.
+func (v *mover) write(ctx context.Context, batch []record.Record) error {
+	if v.To == inConsul {
+		return v.writeToConsul(ctx, batch)
+	}
+	return v.writeToRingkv(ctx, batch)
+}
+
+// writeToRingkv notes the keys in MoverKey, and then writes each by a ballot. Between the promise and
+// the write it confirms the move. So a successor finds the key in the note, and settles it by a
+// later ballot.
+func (v *mover) writeToRingkv(ctx context.Context, batch []record.Record) error {
+	keys := make([]string, len(batch))
+	for i, rec := range batch {
+		keys[i] = rec.Key
+	}
+	if err := v.note(ctx, keys); err != nil {
+		return err
+	}
+	versions := make([]record.Version, len(batch))
+	writes, running := errgroup.WithContext(ctx)
+	writes.SetLimit(writesAtOnce)
+	for i, rec := range batch {
+		writes.Go(func() error {
+			var lost error
+			_, after, err := v.Store.Change(running, rec.Key, func(held record.Record) *record.Record {
+				if lost = v.confirm(running); lost != nil {
+					return nil
+				}
+				next := rec
+				if next.Lock == nil && held.Lock != nil { // without a Lock, the old copy's would stay
+					next.Lock = new(record.Lock)
+				}
+				return &next
+			})
+			versions[i] = after.Version
+			return cmp.Or(err, lost)
+		})
+	}
+	err := writes.Wait()
+	for _, version := range versions {
+		v.saw(version)
+	}
+	return err
+}
+
+// writeToConsul writes by transactions that check the fence.
+func (v *mover) writeToConsul(ctx context.Context, batch []record.Record) error {
+	txns, ctx := errgroup.WithContext(ctx)
+	txns.SetLimit(txnsAtOnce)
+	var ops []*consul.KVTxnOp
+	size := 0
+	flush := func() {
+		if some := ops; len(some) > 0 {
+			txns.Go(func() error {
+				_, err := v.fenced(ctx, some...)
+				return err
+			})
+		}
+		ops, size = nil, 0
+	}
+	for _, rec := range batch {
+		op := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
+		if rec.Deleted {
+			op.Verb = consul.KVDelete
+		}
+		// As JSON, a byte of a key takes up to six.
+		encoded := 128 + 6*len(rec.Key) + base64.StdEncoding.EncodedLen(len(rec.Value))
+		if encoded > maxTxnBytes {
+			txns.Go(func() error { return v.writeLarge(ctx, rec) })
+			continue
+		}
+		if len(ops) == maxTxnOps-1 || size+encoded > maxTxnBytes {
+			flush()
+		}
+		ops, size = append(ops, op), size+encoded
+	}
+	flush()
+	return txns.Wait()
+}
+
+// fenced runs a transaction unless another mover has taken over.
+func (v *mover) fenced(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {
+	check := &consul.KVTxnOp{Verb: consul.KVCheckIndex, Key: v.MoverKey, Index: v.fence}
+	index, err = v.agent.txn(ctx, append([]*consul.KVTxnOp{check}, ops...)...)
+	return index, txnError(err)
+}
+
+// writeLarge writes a value that is too large for a transaction. A PUT can't check the fence, so it
+// replaces a placeholder that was written under the fence. Any later mover overwrites that.
+func (v *mover) writeLarge(ctx context.Context, rec record.Record) error {
+	index, err := v.fenced(ctx, &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key,
+		Value: []byte("ringkv release is copying this value: " + v.ID)})
+	if err != nil {
+		return err
+	}
+	query := url.Values{"cas": {strconv.FormatUint(index, 10)}, "flags": {strconv.FormatUint(rec.Flags, 10)}}
+	resp, err := v.agent.send(ctx, http.MethodPut, keyURL(rec.Key), query, rec.Value)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return refuse("the value of %.150q can't be written: %v", rec.Key, refusalOf(resp))
+	}
+	var stored bool
+	if err := json.NewDecoder(io.LimitReader(resp.Body, 16)).Decode(&stored); err != nil || stored {
+		return unreadable(err)
+	}
+	return refuse("somebody else writes %.150q in Consul: stop that program, and start again", rec.Key)
+}
+
+// clipped quotes a name that a client chose, cut to fit into an error.
+func clipped(name string) string { return fmt.Sprintf("%.60q", name) }

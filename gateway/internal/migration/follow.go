@@ -1,0 +1,202 @@
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file reads and changes the ownership table.
+
+// retryInterval is how soon the table is read again after an error, or while requests are held. The
+// latter matters only if the watch of the table is late.
+const retryInterval = 500 * time.Millisecond
+
+// Run follows the table until ctx is done, so that waiting requests learn of each step of a move.
+func (m *Migration) Run(ctx context.Context) error {
+	logged := ""
+	for ctx.Err() == nil {
+		l, err := m.read(ctx)
+		if err == nil {
+			logged = ""
+			_, err = m.Watcher.Key(ctx, record.FoldersKey,
+				func(rec record.Record) bool { return versionOf(rec) != l.version })
+		} else if p := httpapi.ProblemOf(err); p.Outcome == httpapi.NotReady && p.Detail != logged {
+			logged = p.Detail
+			m.Log.Warn("requests for the folders of -from-consul fail", "error", err)
+		}
+		if err != nil {
+			poll.Pause(ctx, retryInterval)
+		}
+	}
+	return nil
+}
+
+// versionOf returns the version of the table in rec, zero if there is none.
+func versionOf(rec record.Record) (v record.Version) {
+	if rec.Exists() {
+		v = rec.Known()
+	}
+	return v
+}
+
+// read returns the layout as of a read that began after the call. Concurrent callers share that
+// read, so a gateway has at most one in flight, however busy it is.
+func (m *Migration) read(ctx context.Context) (*layout, error) {
+	before := m.reads.Load()
+	select {
+	case m.reading <- struct{}{}:
+		defer func() { <-m.reading }()
+	case <-ctx.Done():
+		return nil, notReady("the request ended while it waited for the table of folders")
+	}
+	if m.reads.Load() == before {
+		m.reads.Add(1)
+		m.readErr = m.refresh(context.WithoutCancel(ctx)) // the Store has a timeout
+	}
+	if m.readErr != nil {
+		return nil, m.readErr
+	}
+	return m.last.Load(), nil
+}
+
+// refresh reads and publishes the table. It cancels a move that has held requests for too long.
+func (m *Migration) refresh(ctx context.Context) error {
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return tableError(err)
+	}
+	if err := m.publish(ctx, rec); err != nil {
+		return err
+	}
+	if l := m.last.Load(); l.overdue(time.Now()) {
+		// If this fails, only the requests that the move holds need to fail: see await.
+		if rec, err = m.update(ctx, cancelMove(l.move.ID)); err == nil {
+			return m.publish(ctx, rec)
+		}
+	}
+	return nil
+}
+
+// tableError explains an error of the Store. It says nothing about the client's own write.
+func tableError(err error) error {
+	p := *httpapi.ProblemOf(err)
+	p.Detail, p.Unknown = "can't tell whether this key is in Consul or in ringkv: "+p.Detail, false
+	return &p
+}
+
+// overdue reports whether the move has held requests for longer than it may.
+func (l *layout) overdue(now time.Time) bool {
+	return !l.heldSince.IsZero() && now.Sub(l.heldSince) >= l.move.Hold.Duration
+}
+
+// publish makes the table in rec the current layout, and wakes those who wait for one.
+func (m *Migration) publish(ctx context.Context, rec record.Record) error {
+	old := m.last.Load()
+	if old != nil && old.version == versionOf(rec) {
+		return nil
+	}
+	t, err := decodeTable(rec)
+	if err == nil && len(t.lacks(m.Folders)) > 0 {
+		if rec, err = m.addFolders(ctx, t); err == nil {
+			t, err = decodeTable(rec)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	l := newLayout(t, m.Folders)
+	if l.version = versionOf(rec); l.move != nil && l.move.Step != copying {
+		l.heldSince = time.Now()
+		if old != nil && !old.heldSince.IsZero() && old.move.ID == l.move.ID {
+			l.heldSince = old.heldSince
+		}
+	}
+	m.last.Store(l)
+	if old != nil {
+		close(old.replaced)
+		if old.lastTurn != l.lastTurn {
+			m.wake(l)
+		}
+	}
+	return nil
+}
+
+// lacks returns the folders of flag for which the table has no entry.
+func (t *table) lacks(flag Folders) []string {
+	return slices.DeleteFunc(slices.Clone(flag), func(folder string) bool {
+		_, _, found := t.Folders.of(folder)
+		return found
+	})
+}
+
+// addFolders enters the folders of -from-consul that t lacks as Consul's, unless that would hide keys
+// that ringkv has.
+func (m *Migration) addFolders(ctx context.Context, t *table) (record.Record, error) {
+	planned, added := newLayout(t, m.Folders), t.lacks(m.Folders)
+	hidden := func(key string) bool {
+		folder, _, _ := planned.owners.of(key)
+		return slices.Contains(added, folder)
+	}
+	for _, folder := range added {
+		for k, err := range m.listed(ctx, planned, folder, hidden, false) {
+			if err != nil {
+				return record.Record{}, tableError(err)
+			}
+			return record.Record{}, notReady("-from-consul %s would hide keys that ringkv has, such as "+
+				"%.150q: name only folders that are still in Consul, or first delete ringkv's copies",
+				Folders{folder}, k.Key)
+		}
+	}
+	rec, err := m.update(ctx, func(t *table) bool {
+		missing := t.lacks(m.Folders)
+		for _, folder := range missing {
+			t.Folders[folder] = owner{In: inConsul, Since: time.Now().UTC()}
+			t.Move = nil // it has planned without this folder
+		}
+		return len(missing) > 0
+	})
+	if err != nil {
+		return rec, tableError(err)
+	}
+	return rec, nil
+}
+
+// update changes the table in one step if edit returns true, and returns its record afterwards. edit
+// may be called more than once.
+func (m *Migration) update(ctx context.Context, edit func(*table) bool) (record.Record, error) {
+	var invalid error
+	_, after, err := m.Store.Change(ctx, record.FoldersKey, func(held record.Record) *record.Record {
+		var t *table
+		if t, invalid = decodeTable(held); invalid != nil || !edit(t) {
+			return nil
+		}
+		var value []byte
+		if value, invalid = json.Marshal(t); invalid != nil {
+			return nil
+		}
+		return &record.Record{Key: record.FoldersKey, Type: "application/json", Value: value}
+	})
+	if err == nil {
+		err = invalid
+	}
+	return after, err
+}
+
+// cancelMove returns the edit that ends a move without a switch, if it is still under way.
+func cancelMove(id string) func(*table) bool {
+	return func(t *table) bool {
+		if !t.Move.is(id) {
+			return false
+		}
+		t.Move = nil
+		return true
+	}
+}
+
+func (m *move) is(id string) bool { return m != nil && m.ID == id }

@@ -1,0 +1,134 @@
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/httpapi"
+)
+
+// ServeKV implements consulkv.Migration.
+func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
+	query, s, k := r.URL.Query(), span{name: key}, writing
+	switch r.Method {
+	case http.MethodGet:
+		if s.prefix, k = query.Has("recurse") || query.Has("keys"), reading; indexOf(query) != 0 {
+			k = blocking
+		}
+	case http.MethodDelete:
+		s.prefix = query.Has("recurse")
+	}
+	if !m.covers(s) {
+		return local(w, r)
+	}
+	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w http.ResponseWriter, r *http.Request) error {
+		switch {
+		case !a.consul:
+			return local(w, r)
+		case a.ringkv && k == writing:
+			return m.deleteInBoth(w, r, a.layout, key, local)
+		case a.ringkv || s.prefix && k != writing && query.Has("next_token"): // Consul has no pages
+			return (&mergedList{attempt: a, r: r, prefix: key, local: local}).serve(w)
+		case query.Has("ttl"):
+			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
+				"leave out ttl, or move its folder with ringkv adopt")
+		}
+		return m.forwardKV(w, r, a.turn > 0)
+	})
+}
+
+// indexOf returns the index of a blocking query, or 0. consulkv has refused an invalid one.
+func indexOf(query url.Values) uint64 {
+	index, _ := strconv.ParseUint(query.Get("index"), 10, 64)
+	return index
+}
+
+// forwardKV has Consul serve a request. released says that ringkv has owned its keys before.
+func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, released bool) (err error) {
+	var body []byte
+	if r.Method == http.MethodPut && r.ContentLength != 0 {
+		values := m.Router.Values()
+		if body, err = values.Read(w, r, values.MaxValue); err != nil {
+			return err
+		}
+		defer values.Give(len(body))
+	}
+	query := r.URL.Query()
+	// Given an index of ringkv, Consul would wait for the full time, whatever changes.
+	waits := r.Method == http.MethodGet && indexOf(query) != 0 &&
+		(!released || indexOf(query) < consulkv.FirstIndex)
+	if waits && httpapi.Wait(r, func(ctx context.Context) { err = m.forward(ctx, w, r, query, body) }) {
+		return err
+	}
+	query.Del("index")
+	return m.forward(r.Context(), w, r, query, body)
+}
+
+// forward sends a client's request to Consul with another query and body, and streams the response.
+func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, query url.Values,
+	body []byte) error {
+	resp, err := m.agentFor(r).send(ctx, r.Method, *r.URL, query, body)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	resp.Header.Del("Connection")
+	maps.Copy(w.Header(), resp.Header)
+	w.WriteHeader(resp.StatusCode)
+	_, err = io.Copy(w, resp.Body)
+	return err
+}
+
+// ServeTxn implements consulkv.Migration.
+func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
+	local httpapi.Handler) (err error) {
+	var spans []span
+	k, localOnly := reading, false
+	for _, op := range ops {
+		if op.KV == nil || !slices.Contains(readVerbs, op.KV.Verb) {
+			k = writing
+		}
+		if op.KV == nil || m.Pinned(op.KV.Key) {
+			localOnly = true
+			continue
+		}
+		spans = append(spans,
+			span{op.KV.Key, op.KV.Verb == consul.KVGetTree || op.KV.Verb == consul.KVDeleteTree})
+	}
+	if !slices.ContainsFunc(spans, m.covers) {
+		return local(w, r)
+	}
+	return m.guardHTTP(w, r, spans, k, func(a *attempt, w http.ResponseWriter, r *http.Request) error {
+		switch {
+		case !a.consul:
+			return local(w, r)
+		case a.ringkv:
+			return httpapi.NotSupported.WithDetail("some keys of this transaction are in Consul, and " +
+				"some in ringkv: send two, or move the folders into one store. See ringkv folders")
+		case httpapi.FromLoopback(r):
+		case localOnly:
+			return httpapi.Forbidden.WithDetail("only programs on the gateway's own machine may use " +
+				"Consul's catalog, or the keys of -consul-keys, through it: ask a Consul agent instead")
+		default: // Consul gets the operations that were checked, however it would parse the original
+			if body, err = json.Marshal(ops); err != nil {
+				return err
+			}
+		}
+		query := r.URL.Query()
+		query.Del("index") // transactions don't block
+		return m.forward(r.Context(), w, r, query, body)
+	})
+}
+
+// readVerbs are the operations of a transaction that change nothing.
+var readVerbs = []consul.KVOp{consul.KVGet, consul.KVGetOrEmpty, consul.KVGetTree, consul.KVCheckIndex,
+	consul.KVCheckSession, consul.KVCheckNotExists}

@@ -1,0 +1,173 @@
+// Package migration moves folders from Consul's KV into ringkv, and back, while clients use them. It
+// is active only on gateways with -from-consul. It is not a mirror: each key has one owner at a time.
+//
+//	request ──► who owns app/? ──► Consul, or the nodes ──► still the same owner? ──► response
+//
+// The ownership table (table.go) is one key in ringkv. Requests are checked against it (guard.go), and
+// a mover changes it once both stores have the same keys (mover.go). README.md has the rules of both
+// sides, and integration/model/moves shows that each is needed.
+//
+// Start reading at ServeKV, then mover.run.
+package migration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
+
+	"ringkv/gateway/backup"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
+type Store interface {
+	httpapi.Coordinator
+	backup.Store
+	Change(ctx context.Context, key string,
+		f func(held record.Record) *record.Record) (before, after record.Record, err error)
+}
+
+// A Watcher waits for changes of a key. *watch.Watcher implements it, and documents the method.
+type Watcher interface {
+	Key(ctx context.Context, key string, done func(record.Record) bool) (record.Record, error)
+}
+
+// Consul sends requests to the agent. *consulproxy.Proxy implements it, and documents the method.
+type Consul interface {
+	Send(r *http.Request) (*http.Response, error)
+}
+
+// Options are the settings and dependencies of a Migration.
+type Options struct {
+	Folders Folders               // -from-consul
+	Pinned  func(key string) bool // selects the keys of -consul-keys, which never move
+	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.
+	MoverKey string
+
+	Store   Store
+	Watcher Watcher
+	Consul  Consul
+	Router  *httpapi.Router // authenticates clients, and has the budget for request bodies
+	Log     *slog.Logger
+
+	// OtherGateways returns the running gateways whose -from-consul differs.
+	OtherGateways func(context.Context) ([]string, error)
+	// Outdated is as in consulkv.Options. While the cluster can't store locks, a key's LockIndex isn't
+	// copied.
+	Outdated func(context.Context) (string, error)
+}
+
+// A Migration routes requests to the store that owns their keys, and moves folders. Keep Run going
+// while it serves. It is safe for concurrent use.
+type Migration struct {
+	Options
+
+	last    atomic.Pointer[layout] // from the latest successful read; nil before the first
+	reads   atomic.Uint64          // number of table reads that have begun
+	reading chan struct{}          // held during a table read; guards readErr and the writes of last
+	readErr error                  // result of the latest read
+
+	mu      sync.Mutex
+	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends
+}
+
+// New returns a Migration.
+func New(o Options) *Migration {
+	return &Migration{Options: o, reading: make(chan struct{}, 1), blocked: map[*attempt]struct{}{}}
+}
+
+// Folders are the folders that are Consul's until they are adopted: sorted, and none inside another.
+// The empty name stands for all keys.
+type Folders []string
+
+// fixed are the folders that gateways always serve from ringkv. Consul's ringkv/ has the placement,
+// which no client may reach through a gateway.
+var fixed = []string{record.ReservedPrefix, placementFolder}
+
+const placementFolder = "ringkv/"
+
+// ParseFolders parses the entries of -from-consul.
+func ParseFolders(entries []string) (Folders, error) {
+	var names []string
+	for _, name := range entries {
+		if name == "*" {
+			name = ""
+		} else if err := checkFolder(name); err != nil {
+			return nil, err
+		}
+		names = append(names, name)
+	}
+	return outermost(names), nil
+}
+
+// checkFolder returns an error unless name is a folder that can move.
+func checkFolder(name string) error {
+	switch {
+	case !strings.HasSuffix(name, "/") || strings.Contains(name, "*"):
+		return fmt.Errorf("%.100q is no folder: want a name that ends in a slash, such as app/", name)
+	case len(name) > httpapi.MaxKey || !utf8.ValidString(name) || httpapi.CleanPath("/"+name) != "/"+name:
+		return fmt.Errorf("%.100q is no folder that Consul's API can list: name one that contains it", name)
+	case inAny(fixed, name):
+		return fmt.Errorf("%.100q has ringkv's own state, and never moves", name)
+	}
+	return nil
+}
+
+// String returns the folders in the form of the flag.
+func (f Folders) String() string {
+	if slices.Contains(f, "") {
+		return "*"
+	}
+	return strings.Join(f, ",")
+}
+
+// Meta returns what a gateway's registration says about the folders. Consul takes 512 bytes.
+func (f Folders) Meta() string {
+	if s := f.String(); len(s) <= 512 {
+		return s
+	}
+	return fmt.Sprintf("%d folders with the hash %x", len(f), xxhash.Sum64String(f.String()))
+}
+
+// outermost sorts names, and removes those that lie inside another.
+func outermost(names []string) (outer []string) {
+	slices.Sort(names)
+	for _, name := range names {
+		if len(outer) == 0 || !strings.HasPrefix(name, outer[len(outer)-1]) {
+			outer = append(outer, name)
+		}
+	}
+	return outer
+}
+
+// inAny reports whether key lies in one of the folders.
+func inAny(folders []string, key string) bool {
+	return slices.ContainsFunc(folders, func(f string) bool { return strings.HasPrefix(key, f) })
+}
+
+// A span is one key, or all keys with a prefix.
+type span struct {
+	name   string
+	prefix bool
+}
+
+func (s span) overlaps(folder string) bool {
+	return strings.HasPrefix(s.name, folder) || s.prefix && strings.HasPrefix(folder, s.name)
+}
+
+// covers reports whether some key of s could be Consul's. Other requests don't depend on the table.
+func (m *Migration) covers(s span) bool {
+	return slices.ContainsFunc(m.Folders, s.overlaps) && !inAny(fixed, s.name) && !m.Pinned(s.name)
+}
+
+var consistent coordinator.ReadOptions

@@ -1,0 +1,260 @@
+package migration
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/poll"
+)
+
+const (
+	// drainTime is how long writes in flight get to finish. Slower ones end with an unknown outcome.
+	drainTime = 500 * time.Millisecond
+	// A copy that had to write more than manyWrites keys took long enough for clients to change many
+	// more. It is repeated, up to maxCopies times in all, so that the last one holds requests briefly.
+	manyWrites = 1000
+	maxCopies  = 4
+	// cancelTimeout bounds the attempts to end a move that has failed.
+	cancelTimeout = 5 * time.Second
+)
+
+// A mover moves one folder to the other store. It runs within the operator's request, and uses the
+// operator's token for Consul.
+//
+//	claim ──► fence ──► copy ──► drain ──► closed: copy again ──► switch
+//
+// Any gateway may cancel the move, and any mover may take over. So each step is conditional, and a
+// mover that wakes up late can do no harm.
+type mover struct {
+	*Migration
+	agent agent
+	move
+
+	layout *layout // as of the claim. No owner changes while the move is this mover's
+	fence  uint64  // the index of MoverKey after this mover's last write of it
+
+	keepsLockIndex bool
+	consulIndex    uint64    // the highest index of the lists of the last pass
+	newest         time.Time // of the versions that ringkv has of the folder
+}
+
+// A result is the response to POST /folders.
+type result struct {
+	// Already says that the folder was in the requested store before. All else is then zero.
+	Already bool `json:"already"`
+	Keys    int  `json:"keys"`
+	Copies  int  `json:"copies"`  // keys that are missing or different in the new store
+	Deletes int  `json:"deletes"` // keys that only the new store has
+	lostWrites
+	Held float64 `json:"held_seconds"` // how long requests may have waited
+}
+
+func refuse(format string, args ...any) error {
+	return httpapi.Conflict.WithDetail(fmt.Sprintf(format, args...))
+}
+
+var errTakenOver = refuse("another ringkv adopt or release has taken over, and only one runs at a " +
+	"time: start again when it has ended")
+
+// moves reports whether the move changes the owner of key, which may be a folder's name.
+func (v *mover) moves(key string) bool {
+	return strings.HasPrefix(key, v.Folder) && inAny(v.Folders, key) && !inAny(fixed, key) &&
+		v.layout.storeOf(key) != v.To
+}
+
+// parts returns the folders that get a new entry. Those inside that are in the new store already keep
+// theirs, and with it their history.
+func (v *mover) parts() []string {
+	return slices.DeleteFunc(append([]string{v.Folder}, v.layout.below(v.Folder)...),
+		func(folder string) bool { return !v.moves(folder) })
+}
+
+// check returns an error if the move can't succeed, as far as that is known without the keys.
+func (v *mover) check(ctx context.Context) error {
+	if _, known := v.layout.owners[v.Folder]; !known && len(v.layout.owners) >= maxFolders {
+		return refuse("%d folders have moved one by one, which is the limit: move a folder that "+
+			"contains several, or -all", maxFolders)
+	}
+	others, err := v.OtherGateways(ctx)
+	if err != nil {
+		return notReady("%v", err)
+	}
+	if len(others) > 0 {
+		return refuse("%d of the gateways, such as %s, don't have -from-consul '%s', so their clients would "+
+			"miss the move: restart them with it. ringkv folders names all", len(others), others[0], v.Folders)
+	}
+	return nil
+}
+
+// prepare reads the table, and reports whether anything is left to move.
+func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
+	if v.layout, err = v.read(ctx); err != nil || len(v.parts()) == 0 {
+		return false, err
+	}
+	if v.To == inRingkv {
+		why, err := v.Outdated(ctx)
+		v.keepsLockIndex = why == "" && err == nil
+		if err := v.requireToken(ctx); err != nil {
+			return false, err
+		}
+	}
+	return true, v.check(ctx)
+}
+
+// plan returns what run would do, and changes nothing.
+func (v *mover) plan(ctx context.Context) (result, error) {
+	if todo, err := v.prepare(ctx); !todo || err != nil {
+		return result{Already: true}, err
+	}
+	return v.pass(ctx, nil)
+}
+
+// run moves the folder. After an error it is where it was, unless the error says otherwise.
+func (v *mover) run(ctx context.Context) (result, error) {
+	if todo, err := v.prepare(ctx); !todo || err != nil {
+		return result{Already: true}, err
+	}
+	v.ID, v.Step = rand.Text(), copying
+	res, switching, err := v.steps(ctx)
+	if err == nil {
+		v.Log.Info("moved a folder", "folder", v.Folder, "to", v.To, "keys", res.Keys, "held", res.Held)
+		return res, nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+	p := *httpapi.ProblemOf(err)
+	// Cancelling also decides a switch whose outcome was unknown.
+	t, cancelErr := v.edit(ctx, cancelMove(v.ID))
+	if p.Unknown = switching && cancelErr != nil; p.Unknown {
+		p.Detail = "the switch may have happened: see ringkv folders. " + p.Detail
+	} else if switching {
+		if v.layout = newLayout(t, v.Folders); len(v.parts()) == 0 {
+			return res, nil
+		}
+	}
+	return res, &p
+}
+
+// steps claims the move, and takes it up to the switch. switching says that it has tried that.
+func (v *mover) steps(ctx context.Context) (res result, switching bool, err error) {
+	t, err := v.edit(ctx, func(t *table) bool {
+		t.Move = &v.move
+		return true
+	})
+	if err != nil {
+		return res, false, err
+	}
+	v.layout = newLayout(t, v.Folders)
+	if err := v.takeFence(ctx); err != nil {
+		return res, false, err
+	}
+	for copies := 1; ; copies++ {
+		copied, err := v.pass(ctx, v.write)
+		if res.add(copied); err != nil {
+			return res, false, err
+		}
+		if copied.Copies+copied.Deletes <= manyWrites || copies == maxCopies {
+			break
+		}
+	}
+	if err := v.check(ctx); err != nil { // a gateway may have started during the copy
+		return res, false, err
+	}
+	began := time.Now()
+	last, err := v.lastCopy(ctx)
+	if res.add(last); err == nil {
+		switching, err = true, v.switchOwner(ctx)
+	}
+	held := time.Since(began)
+	if res.Held = held.Seconds(); held >= v.Hold.Duration && (errors.Is(err, errTakenOver) || err != nil && !switching) {
+		err = refuse("comparing the %d keys for the last time took longer than -hold %v, so requests go on "+
+			"as before: start again with a longer -hold, or move one subfolder at a time", res.Keys, v.Hold)
+	}
+	return res, switching, err
+}
+
+// add counts in a later pass.
+func (r *result) add(later result) {
+	r.Copies, r.Deletes = r.Copies+later.Copies, r.Deletes+later.Deletes
+	if later.Keys > 0 {
+		r.Keys = later.Keys
+	}
+}
+
+// lastCopy stops the requests for the folder, and copies what they have changed.
+func (v *mover) lastCopy(ctx context.Context) (result, error) {
+	ctx, cancel := context.WithTimeout(ctx, v.Hold.Duration)
+	defer cancel()
+	if err := v.advance(ctx, func(t *table) { t.Move.Step = draining }); err != nil {
+		return result{}, err
+	}
+	poll.Pause(ctx, drainTime)
+	if err := v.advance(ctx, func(t *table) { t.Move.Step = closed }); err != nil {
+		return result{}, err
+	}
+	return v.pass(ctx, v.write)
+}
+
+// switchOwner gives the folder to the new store, and ends the move.
+func (v *mover) switchOwner(ctx context.Context) error {
+	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: time.Now().UTC()}
+	if v.To == inRingkv {
+		next.ConsulIndex = v.consulIndex
+		if v.newest.After(next.Since) { // history must begin after all copies, whatever the clocks say
+			next.Since = v.newest
+		}
+	}
+	parts := v.parts()
+	return v.advance(ctx, func(t *table) {
+		t.Move = nil
+		for _, folder := range parts {
+			t.Folders[folder] = next
+		}
+		all := maps.Clone(t.Folders)
+		for _, folder := range parts { // drop the entries that say the same as the one around them
+			if _, outer, found := all.of(strings.TrimSuffix(folder, "/")); found && folder != "" && outer == next {
+				delete(t.Folders, folder)
+			}
+		}
+	})
+}
+
+// advance changes the table, provided that the move is still this mover's.
+func (v *mover) advance(ctx context.Context, change func(*table)) error {
+	own := false
+	_, err := v.edit(ctx, func(t *table) bool {
+		if own = t.Move.is(v.ID); own {
+			change(t)
+		}
+		return own
+	})
+	if err == nil && !own {
+		return errTakenOver
+	}
+	return err
+}
+
+// edit is update that returns the table.
+func (v *mover) edit(ctx context.Context, edit func(*table) bool) (*table, error) {
+	rec, err := v.update(ctx, edit)
+	if err != nil {
+		return nil, err
+	}
+	return decodeTable(rec)
+}
+
+// confirm returns an error unless the move is still this mover's.
+func (v *mover) confirm(ctx context.Context) error {
+	l, err := v.read(ctx)
+	if err == nil && !l.move.is(v.ID) {
+		return errTakenOver
+	}
+	return err
+}

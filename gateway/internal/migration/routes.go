@@ -1,0 +1,155 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+)
+
+const (
+	foldersPath = "/folders"
+
+	defaultHold = 5 * time.Second
+	minHold     = time.Second
+	maxHold     = 5 * time.Minute
+)
+
+// Mount adds the routes for operators. m is nil on a gateway without -from-consul.
+//
+//	GET  /folders                                  which store owns what, and what needs attention
+//	POST /folders?folder=app/&to=ringkv&hold=5s    moves a folder; with &plan, says what that would do
+func Mount(r *httpapi.Router, m *Migration) {
+	show := func(http.ResponseWriter, *http.Request) error {
+		return refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
+			"with it, such as -from-consul '*'")
+	}
+	move := show
+	if m != nil {
+		show, move = m.showFolders, m.moveFolder
+	}
+	r.Operators().Handle(http.MethodGet, foldersPath, show)
+	r.Operators().Handle(http.MethodPost, foldersPath, move)
+}
+
+func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
+	query := r.URL.Query()
+	requested, err := parseMove(query)
+	if err != nil {
+		return httpapi.BadRequest.WithDetail(err.Error())
+	}
+	if m.Pinned(requested.Folder) {
+		return refuse("-consul-keys keeps %.150q in Consul, so it never moves", requested.Folder)
+	} else if !m.covers(span{requested.Folder, true}) {
+		return refuse("%.150q is outside -from-consul '%.150s', so it is ringkv's and can't move: add it "+
+			"to that flag on all gateways, if it is in Consul", requested.Folder, m.Folders)
+	}
+	v := &mover{Migration: m, agent: m.agentFor(r), move: requested}
+	run := v.run
+	if query.Has("plan") {
+		run = v.plan
+	}
+	var res result
+	// Like a blocking query, a move may take minutes, and ends when the gateway stops.
+	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
+		return httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
+	}
+	if err != nil {
+		return err
+	}
+	return httpapi.JSON(w, http.StatusOK, res)
+}
+
+func parseMove(query url.Values) (m move, err error) {
+	m = move{Folder: query.Get("folder"), To: store(query.Get("to"))}
+	if !query.Has("folder") || !m.To.valid() {
+		return m, fmt.Errorf("want %s?folder=app/&to=ringkv, or to=consul. An empty folder means all keys",
+			foldersPath)
+	}
+	if m.Hold.Duration, err = time.ParseDuration(cmp.Or(query.Get("hold"), defaultHold.String())); err != nil ||
+		m.Hold.Duration < minHold || m.Hold.Duration > maxHold {
+		return m, fmt.Errorf("hold is a time from %v to %v, such as 5s", minHold, maxHold)
+	}
+	if m.Folder != "" {
+		err = checkFolder(m.Folder)
+	}
+	return m, err
+}
+
+// A report is the response to GET /folders.
+type report struct {
+	Folders owners `json:"folders"`
+	Move    *move  `json:"move"`
+	lostWrites
+	OtherGateways []string `json:"other_gateways"`
+	// ConsulError says why the keys and gateways that need attention may be incomplete.
+	ConsulError string `json:"consul_error,omitempty"`
+}
+
+// lostWrites are keys of adopted folders that somebody has written in Consul since.
+type lostWrites struct {
+	Names []string `json:"written_in_consul"` // the first maxNames
+	Count int      `json:"written_in_consul_count"`
+}
+
+const maxNames = 100
+
+// note adds the key if it is a lost write.
+func (w *lostWrites) note(l *layout, p *consul.KVPair) {
+	if _, entry, _ := l.owners.of(p.Key); entry.In == inRingkv && entry.Turn > 0 && p.ModifyIndex > entry.ConsulIndex {
+		if w.Count++; w.Count <= maxNames {
+			w.Names = append(w.Names, p.Key)
+		}
+	}
+}
+
+func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
+	l, err := m.read(r.Context())
+	if err != nil {
+		return err
+	}
+	rep := report{Folders: maps.Clone(l.owners), Move: l.move}
+	maps.DeleteFunc(rep.Folders, func(folder string, _ owner) bool {
+		return !inAny(m.Folders, folder) || inAny(fixed, folder)
+	})
+	if rep.OtherGateways, err = m.OtherGateways(r.Context()); err == nil {
+		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
+			func(folder string) bool { return rep.Folders[folder].In != inRingkv })
+		for _, folder := range outermost(adopted) {
+			err = cmp.Or(err, m.findLostWrites(r, l, folder, &rep.lostWrites))
+		}
+	}
+	if err != nil {
+		rep.ConsulError = err.Error()
+	}
+	return httpapi.JSON(w, http.StatusOK, rep)
+}
+
+func (m *Migration) findLostWrites(r *http.Request, l *layout, folder string, lost *lostWrites) error {
+	list, err := m.agentFor(r).list(r.Context(), folder, url.Values{"recurse": {""}})
+	if err != nil {
+		return err
+	}
+	defer list.close()
+	for {
+		var p consul.KVPair
+		if more, err := list.next(&p); err != nil {
+			return err
+		} else if !more && list.filtered() {
+			return fmt.Errorf("the token can't read all keys of %.150q in Consul", cmp.Or(folder, "*"))
+		} else if !more {
+			return nil
+		}
+		if !m.Pinned(p.Key) {
+			lost.note(l, &p)
+		}
+	}
+}

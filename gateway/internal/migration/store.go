@@ -1,0 +1,150 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+)
+
+// This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key
+// that is Consul's, and leave such keys out of lists: what ringkv has of them are old copies.
+
+// owns reports whether the copy of key in a store is the one that clients see.
+func (m *Migration) owns(l *layout, in store, key string) bool {
+	return l.storeOf(key) == in || in == inRingkv && m.Pinned(key)
+}
+
+// Guarded is a Store for the routes that only ringkv has.
+type Guarded struct{ m *Migration }
+
+// Guarded returns the Store with all calls checked against the table.
+func (m *Migration) Guarded() Guarded { return Guarded{m} }
+
+var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
+	"/v1/kv/ reaches it, and no history is kept: use that, or move the folder with ringkv adopt")
+
+// key runs an operation on a key that ringkv owns.
+func (g Guarded) key(ctx context.Context, key string, k kind, operation func() error) error {
+	s := span{name: key}
+	if !g.m.covers(s) {
+		return operation()
+	}
+	return g.m.guard(ctx, []span{s}, k, func(a *attempt) error {
+		if a.consul {
+			return errInConsul
+		}
+		return operation()
+	})
+}
+
+// Get implements httpapi.Reader.
+func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
+	rec record.Record, err error,
+) {
+	err = g.key(ctx, key, reading, func() (err error) {
+		rec, err = g.m.Store.Get(ctx, key, opt)
+		return err
+	})
+	return rec, err
+}
+
+// Put implements httpapi.Coordinator.
+func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, err error) {
+	err = g.key(ctx, rec.Key, writing, func() (err error) {
+		v, err = g.m.Store.Put(ctx, rec)
+		return err
+	})
+	return v, err
+}
+
+// PutIf implements httpapi.Coordinator.
+func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
+	v record.Version, err error,
+) {
+	err = g.key(ctx, rec.Key, writing, func() (err error) {
+		v, err = g.m.Store.PutIf(ctx, rec, holds)
+		return err
+	})
+	return v, err
+}
+
+// Delete implements httpapi.Coordinator.
+func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
+	err = g.key(ctx, key, writing, func() (err error) {
+		v, deleted, err = g.m.Store.Delete(ctx, key)
+		return err
+	})
+	return v, deleted, err
+}
+
+// DeleteIf implements httpapi.Coordinator.
+func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (
+	v record.Version, deleted bool, err error,
+) {
+	err = g.key(ctx, key, writing, func() (err error) {
+		v, deleted, err = g.m.Store.DeleteIf(ctx, key, holds)
+		return err
+	})
+	return v, deleted, err
+}
+
+// List implements backup.Store. A page may be empty without being the last.
+func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+	page coordinator.Page, err error,
+) {
+	s := span{prefix, true}
+	if !g.m.covers(s) {
+		return g.m.Store.List(ctx, prefix, after, limit, opt)
+	}
+	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
+		page, err = g.m.Store.List(ctx, prefix, after, limit, opt)
+		page.Keys = slices.DeleteFunc(page.Keys,
+			func(k coordinator.Listed) bool { return !g.m.owns(a.layout, inRingkv, k.Key) })
+		return err
+	})
+	return page, err
+}
+
+// History returns source with all queries checked against the table. The history of an adopted folder
+// begins with its switch: ringkv's records say that it was empty before, and an undo would delete it.
+func (m *Migration) History(source history.Source) history.Source { return guardedHistory{m, source} }
+
+type guardedHistory struct {
+	m      *Migration
+	source history.Source
+}
+
+func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
+	lines []past.Line, next *past.Place, err error,
+) {
+	s := span{q.Key, false}
+	if q.Key == "" {
+		s = span{q.Prefix, true}
+	}
+	if !g.m.covers(s) {
+		return g.source.Changes(ctx, q)
+	}
+	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
+		if !a.ringkv {
+			return errInConsul
+		}
+		lines, next, err = g.source.Changes(ctx, q)
+		old, tooOld := errors.AsType[*past.TooOld](err)
+		endsEarlier := err == nil || tooOld && !old.Since.IsZero() && old.Since.Before(a.adopted)
+		if endsEarlier && !a.adopted.IsZero() && record.At(a.adopted).After(q.From) {
+			return &past.TooOld{Since: a.adopted}
+		}
+		lines = slices.DeleteFunc(lines, func(l past.Line) bool { return !g.m.owns(a.layout, inRingkv, l.Key) })
+		return err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	return lines, next, nil
+}

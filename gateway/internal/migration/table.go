@@ -1,0 +1,222 @@
+package migration
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// A table says which store owns each folder. It is the value of record.FoldersKey:
+//
+//	{"format":1,"folders":{"":{"in":"consul","turn":0,"since":"…"},
+//	 "app/":{"in":"ringkv","turn":1,"since":"…","consul_index":812}},
+//	 "move":{"id":"…","folder":"web/","to":"ringkv","step":"copy","hold":"5s"}}
+type table struct {
+	Format  int    `json:"format"`
+	Folders owners `json:"folders"`
+	Move    *move  `json:"move,omitempty"`
+}
+
+const (
+	tableFormat = 1
+	// maxFolders bounds the table, which is read for every request.
+	maxFolders = 1000
+)
+
+// A store is one of the two places that a key can be in.
+type store string
+
+const (
+	inConsul store = "consul"
+	inRingkv store = "ringkv"
+)
+
+func (s store) valid() bool { return s == inConsul || s == inRingkv }
+
+// title returns the name for a sentence.
+func (s store) title() string { return strings.Replace(string(s), "consul", "Consul", 1) }
+
+// An owner is the entry of one folder.
+type owner struct {
+	In store `json:"in"`
+	// Turn is the number of the switch that brought the folder here, counted over all folders.
+	Turn  int       `json:"turn"`
+	Since time.Time `json:"since"`
+	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
+	ConsulIndex uint64 `json:"consul_index,omitempty"`
+}
+
+// owners has entries by folder. A key belongs to the longest folder that contains it.
+type owners map[string]owner
+
+// of returns the folder that key belongs to, with its entry.
+func (o owners) of(key string) (folder string, entry owner, found bool) {
+	for {
+		folder = key[:strings.LastIndexByte(key, '/')+1]
+		if entry, found = o[folder]; found || folder == "" {
+			return folder, entry, found
+		}
+		key = folder[:len(folder)-1]
+	}
+}
+
+// A move is under way, or was abandoned by a mover that died.
+type move struct {
+	ID     string   `json:"id"` // random, and known only to the mover
+	Folder string   `json:"folder"`
+	To     store    `json:"to"`
+	Step   step     `json:"step"`
+	Hold   duration `json:"hold"` // how long the steps after copying may take together
+}
+
+type step string
+
+const (
+	copying  step = "copy"   // requests go on
+	draining step = "drain"  // new writes wait
+	closed   step = "closed" // all responses wait
+)
+
+// A duration is text in JSON, such as "5s".
+type duration struct{ time.Duration }
+
+func (d duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+func (d *duration) UnmarshalText(text []byte) (err error) {
+	d.Duration, err = time.ParseDuration(string(text))
+	return err
+}
+
+// decodeTable returns the table in rec, which is empty if rec has no value.
+func decodeTable(rec record.Record) (*table, error) {
+	t := &table{Format: tableFormat, Folders: owners{}}
+	if !rec.Exists() {
+		return t, nil
+	}
+	t.Format = 0
+	err := json.Unmarshal(rec.Value, t)
+	if t.Format > tableFormat {
+		return nil, notReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)
+	}
+	if err = errors.Join(err, t.check()); err != nil {
+		return nil, notReady("the key %s doesn't hold a table of folders (%.100v). If a client of an "+
+			"earlier version stored it, delete it through a gateway of that version", record.FoldersKey, err)
+	}
+	return t, nil
+}
+
+func (t *table) check() error {
+	if t.Format != tableFormat || t.Folders == nil {
+		return errors.New("format or folders is missing")
+	}
+	for folder, entry := range t.Folders {
+		if folder != "" && !strings.HasSuffix(folder, "/") || !entry.In.valid() {
+			return fmt.Errorf("the entry of %q is invalid", folder)
+		}
+	}
+	if m := t.Move; m != nil && (!m.To.valid() || !slices.Contains([]step{copying, draining, closed}, m.Step)) {
+		return errors.New("the move is invalid")
+	}
+	return nil
+}
+
+func notReady(format string, args ...any) error {
+	return httpapi.NotReady.WithDetail(fmt.Sprintf(format, args...))
+}
+
+// A layout is the table as it applies to one gateway: all keys outside its -from-consul are ringkv's.
+// It is never changed once it is published.
+type layout struct {
+	owners   owners   // has an entry for "", so every key has one
+	names    []string // the folders of owners, sorted
+	lastTurn int      // the highest turn in the table
+	move     *move
+
+	version   record.Version // of the table
+	heldSince time.Time      // when this gateway first saw that the move holds requests
+	replaced  chan struct{}  // closed when a later layout is published
+}
+
+func newLayout(t *table, flag Folders) *layout {
+	l := &layout{owners: owners{"": {In: inRingkv}}, move: t.Move, replaced: make(chan struct{})}
+	for _, folder := range flag {
+		_, entry, found := t.Folders.of(folder)
+		if !found {
+			entry.In = inConsul
+		}
+		l.owners[folder] = entry
+	}
+	for folder, entry := range t.Folders {
+		if l.lastTurn = max(l.lastTurn, entry.Turn); inAny(flag, folder) {
+			l.owners[folder] = entry
+		}
+	}
+	for _, folder := range fixed {
+		l.owners[folder] = owner{In: inRingkv}
+	}
+	l.names = slices.Sorted(maps.Keys(l.owners))
+	return l
+}
+
+// storeOf returns the store that owns key.
+func (l *layout) storeOf(key string) store {
+	_, entry, _ := l.owners.of(key)
+	return entry.In
+}
+
+// below returns the folders whose names begin with prefix.
+func (l *layout) below(prefix string) []string {
+	first, _ := slices.BinarySearch(l.names, prefix)
+	end, _ := slices.BinarySearch(l.names, wire.Behind(prefix))
+	return l.names[first:end]
+}
+
+// skip returns where a list goes on if it doesn't want the keys that have the same entry as key.
+func (l *layout) skip(key string) (after string) {
+	folder, _, _ := l.owners.of(key)
+	for _, inner := range l.below(folder) {
+		if inner > key { // '.' is the byte before the slash
+			return wire.Behind(strings.TrimSuffix(inner, "/") + ".")
+		}
+	}
+	return wire.Behind(folder)
+}
+
+// A location says where the keys of a request are.
+type location struct {
+	consul, ringkv bool      // the store owns some of the keys
+	turn           int       // grows with every switch of one of the keys
+	adopted        time.Time // the latest time at which some of ringkv's keys came from Consul
+	moving         bool      // the layout's move may concern some of the keys
+}
+
+func (l *layout) locate(spans []span) (at location) {
+	add := func(entry owner) {
+		at.turn = max(at.turn, entry.Turn)
+		if entry.In == inConsul {
+			at.consul = true
+		} else if at.ringkv = true; entry.Since.After(at.adopted) {
+			at.adopted = entry.Since
+		}
+	}
+	for _, s := range spans {
+		_, entry, _ := l.owners.of(s.name)
+		add(entry)
+		if s.prefix {
+			for _, folder := range l.below(s.name) {
+				add(l.owners[folder])
+			}
+		}
+		at.moving = at.moving || l.move != nil && s.overlaps(l.move.Folder)
+	}
+	at.moving = at.moving && (l.move.To == inRingkv && at.consul || l.move.To == inConsul && at.ringkv)
+	return at
+}
