@@ -125,6 +125,7 @@ verify: integration ## dig deeper: more histories, races, real disks, links and 
 	go test -timeout 40m ./integration/simulation -seeds 600
 	go test -timeout 40m ./integration/model -runs 200000
 	go test -timeout 40m ./integration/model/locks -runs 50000
+	go test -timeout 40m ./integration/model/moves -runs 50000
 	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator')
 	$(RACE) ./gateway/coordinator -seeds 20
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20

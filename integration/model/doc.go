@@ -24,5 +24,6 @@
 //
 // To try a change of the protocol, change replica_test.go (what a node does), coordinator_test.go
 // (what a gateway does) or lineage_test.go (how it resolves a lost race). The package is no test of the
-// real code: ringkv/integration/simulation is. Locks have a model of their own, in package locks.
+// real code: ringkv/integration/simulation is. Locks have a model of their own, in package locks,
+// and so has moving a folder from or to Consul, in package moves.
 package model
