@@ -102,32 +102,34 @@ consul:
 # The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
 # first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 600.
 SEEDS := 24
+# `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
+TEST := go test -vet=off
 # These tests start real clusters, one after the other: they measure how long clients wait.
-CLUSTERS := go test -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
+CLUSTERS := $(TEST) -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
 # These play hours of several nodes. With the race detector they would take a third of `make verify`.
 HOURS := TestNothingComesBack|TestCollectionDeletesNoKey|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
 # These unpack 240 MB of data directories, which is slow with the race detector.
 LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 
 # With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
-# It finds races by the missing order between goroutines, so one thread will do.
-RACE := go test -timeout 40m -race -cpu 1
+# It finds races by the missing order between goroutines, so one thread will do. One go test runs all
+# packages, which keeps the other cores busy.
+RACE := $(TEST) -tags nomsgpack -timeout 40m -race -cpu 1
 
 # All that `make test` runs after `packages` is also part of `make verify`. .ci/run relies on that.
 test: packages ## prove what the README promises: 10 minutes on two cores
-	go test ./integration/simulation -skip TestRepeats -seeds $(SEEDS) -fewslots
+	$(TEST) ./integration/simulation -skip TestRepeats -seeds $(SEEDS) -fewslots
 	$(CLUSTERS)
 
 packages: consul
-	go test $$(go list ./... | grep -v integration/simulation)
+	$(TEST) $$(go list ./... | grep -v integration/simulation)
 
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
-	go test -timeout 40m ./integration/simulation -seeds 600
+	$(TEST) -timeout 40m ./integration/simulation -seeds 600
 	go test -timeout 40m ./integration/model -runs 200000
 	go test -timeout 40m ./integration/model/locks -runs 50000
 	go test -timeout 40m ./integration/model/moves -runs 50000
-	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/\|coordinator')
-	$(RACE) ./gateway/coordinator -seeds 20
+	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
 integration: consul ## run all tests with real containers and processes: 18 minutes

@@ -18,7 +18,7 @@ import (
 
 var (
 	seed  = flag.Uint64("seed", 0, "run only this `seed`, and print its history")
-	seeds = flag.Int("seeds", 100,
+	seeds = flag.Int("seeds", defaultSeeds,
 		"how `many` seeds the tests with disturbances run; an eighth if data moves as well")
 )
 

@@ -22,6 +22,7 @@ import (
 // Prometheus, set up as the manual says, scrapes programs while they are killed. Alarms, the status
 // and clients tell the same.
 func TestAlarms(t *testing.T) {
+	t.Parallel()
 	need(t, "prometheus", "prometheus")
 	c := NewCluster(t, Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "3s"}})
 	p := startPrometheus(t, c)

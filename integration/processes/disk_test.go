@@ -30,6 +30,7 @@ var oneInTrouble = load.Promise{Errors: 0.01, Gap: 15 * time.Second}
 // The disk of a node with the only copy fails, and the kernel says so. The node may refuse what it
 // likes, but never acknowledges what it hasn't got, nor denies what it has.
 func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
+	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
 	l := load.Start(t, s, load.Churning, s.Name)
@@ -55,6 +56,7 @@ func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
 // After an fsync that failed nobody knows what is on the disk, and the next success tells nothing
 // either. So the node takes no write until it starts again.
 func TestAFailedFsyncIsFinal(t *testing.T) {
+	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
 	l := load.Start(t, s, load.Steady, s.Name)
@@ -107,6 +109,7 @@ func TestTheOthersServeWhileADiskIsBroken(t *testing.T) {
 // A full disk takes no writes and gives what it has. With space again, it goes on without a
 // restart.
 func TestAFullDiskRecoversWithoutARestart(t *testing.T) {
+	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	s := newSolo(t, filepath.Join(dir, "data"))
 	s.serve(t)

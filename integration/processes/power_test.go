@@ -56,6 +56,7 @@ func TestPowerCutsLoseNothing(t *testing.T) {
 
 // One node with the only copy dies at each named step of its store.
 func TestKilledAtEachStepLosesNothing(t *testing.T) {
+	t.Parallel()
 	rng := newRandom(t)
 	s := newSolo(t, t.TempDir())
 	s.serve(t)

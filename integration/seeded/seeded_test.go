@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -46,11 +47,11 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 	dir := t.TempDir()
 	copySource(t, root, dir)
 	b.plant(t, dir)
-	if out, err := command(dir, "build", "./...").CombinedOutput(); err != nil {
+	if out, err := command(dir, "build", "./"+path.Dir(b.file)).CombinedOutput(); err != nil {
 		t.Fatalf("the source no longer builds, so this shows nothing: %v\n%s", err, out)
 	}
 	for range tries {
-		args := append([]string{"test", "-failfast", "-count=1"}, tests...)
+		args := append([]string{"test", "-vet=off", "-failfast", "-count=1"}, tests...)
 		out, err := command(dir, args...).CombinedOutput()
 		if err != nil && strings.Contains(string(out), "--- FAIL") {
 			return
@@ -60,10 +61,10 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 }
 
 // command is go in a copy of the source. Without the paths of the copy, what was built for one
-// serves the next. With cgo off, it also shares the build cache with `make build`.
+// serves the next. With cgo off and the same tag, it also shares the build cache with `make build`.
 func command(dir string, args ...string) *exec.Cmd {
 	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath", "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath -tags=nomsgpack", "CGO_ENABLED=0")
 	return cmd
 }
 

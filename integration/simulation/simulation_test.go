@@ -20,6 +20,7 @@ var (
 	seeds    = flag.Uint64("seeds", manySeeds, "how `many` seeds to run")
 	from     = flag.Uint64("from", 1, "the first `seed`")
 	worker   = flag.Uint64("worker", 0, "for the test's own processes: run every `n`th seed")
+	share    = flag.Uint64("share", 0, "for the test's own processes: `which` of the n, from 0")
 	fewSlots = flag.Bool("fewslots", false,
 		"leave out one seed in 50, which has all slots and takes as long as the others together")
 	onlyLocks = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
@@ -43,7 +44,7 @@ func TestSimulation(t *testing.T) {
 	var running sync.WaitGroup
 	for i := range processes {
 		running.Go(func() {
-			out, err := runWorker(ctx, first+i, last, processes)
+			out, err := runWorker(ctx, first, last, processes, fmt.Sprint("-share=", i))
 			if ctx.Err() != nil { // one failure is enough
 				return
 			}
@@ -57,7 +58,7 @@ func TestSimulation(t *testing.T) {
 	running.Wait()
 }
 
-// runWorker runs every step-th seed from first on in another process, and returns what it says.
+// runWorker runs a share of the seeds, one in step, in another process, and returns what it says.
 func runWorker(ctx context.Context, first, last, step uint64, more ...string) (string, error) {
 	args := []string{
 		"-test.run=^TestSimulation$", "-test.timeout=0", "-test.v=true",
@@ -75,13 +76,19 @@ func runWorker(ctx context.Context, first, last, step uint64, more ...string) (s
 // waits for something that fake time can't move.
 const patience = 5 * time.Minute
 
-// runSeeds runs seeds one after the other, and stops at the first that fails.
+// runSeeds runs its share of the seeds one after the other, and stops at the first that fails. The slow
+// seeds, which have all slots, are dealt out apart from the others, so that all processes end together.
 func runSeeds(t *testing.T, first, last, step uint64) {
 	began := time.Now()
 	var all effort
-	for s := first; s <= last; s += step {
+	dealt := map[bool]uint64{}
+	for s := first; s <= last; s++ {
 		p := newPlan((&world{seed: s}).random("plan"))
 		if *fewSlots && p.slots == nil || *onlyLocks && !p.locks {
+			continue
+		}
+		slow := p.slots == nil
+		if dealt[slow]++; dealt[slow]%step != *share {
 			continue
 		}
 		w := simulate(t, s)

@@ -2,7 +2,10 @@ package locks
 
 import (
 	"flag"
+	"runtime"
 	"runtime/debug"
+	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -25,11 +28,18 @@ func TestHistories(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	for seed := range *runs {
-		if err := play(seed, "", nil); err != nil {
-			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
-		}
+	var next atomic.Int64
+	var players sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		players.Go(func() {
+			for seed := int(next.Add(1) - 1); seed < *runs && !t.Failed(); seed = int(next.Add(1) - 1) {
+				if err := play(seed, "", nil); err != nil {
+					t.Errorf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
+				}
+			}
+		})
 	}
+	players.Wait()
 }
 
 // A rule of the protocol can be left out.
