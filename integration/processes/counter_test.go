@@ -6,13 +6,18 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/hashring"
 	"ringkv/integration/load"
 )
 
@@ -23,30 +28,60 @@ func runCounters(t *testing.T, c *Cluster) {
 	for _, clients := range []int{2, 8, 32} {
 		for _, by := range []string{"cas", "If-Match", "both beside PUTs"} {
 			t.Run(fmt.Sprintf("%d clients by %s", clients, by), func(t *testing.T) {
-				k := startCounter(t, c, clients, by)
+				k := startCounter(t, c, counterKey(clients, by), clients, by)
 				k.await(t, increments)
 				k.finish(t)
 			})
 		}
 	}
-	t.Run("while a node joins", func(t *testing.T) {
-		// Several keys, so that the new node becomes a replica of some.
-		var counters []*counter
-		for _, by := range []string{"cas", "If-Match", "both", "both beside PUTs"} {
-			counters = append(counters, startCounter(t, c, 3, by))
+	t.Run("while a node joins", func(t *testing.T) { countDuringJoin(t, c, increments) })
+}
+
+// countDuringJoin has the one exception: a write that loses a race while its key moves to another node may
+// end as unknown. The other keys have no such excuse, nor has any once the rebalance is over.
+func countDuringJoin(t *testing.T, c *Cluster, increments int) {
+	const joiner = "n4"
+	var members []hashring.Member
+	for _, id := range append(c.Nodes(), joiner) {
+		members = append(members, hashring.Member{ID: id, Weight: 1})
+	}
+	ring, err := hashring.New(members, c.Replicas())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var counters []*counter
+	for _, kind := range []struct {
+		by    string
+		moves bool
+	}{{"both", true}, {"both beside PUTs", true}, {"both", false}, {"both beside PUTs", false}} {
+		key := counterKey(3, kind.by)
+		for slices.Contains(ring.Owners(key), joiner) != kind.moves {
+			key += "-"
 		}
-		c.Start(t, "n4")
-		c.WaitRing(t, c.Nodes()...)
-		if *long { // otherwise the test ends in the midst of the rebalance
-			c.WaitWhole(t)
+		k := startCounter(t, c, key, 3, kind.by)
+		k.moving.Store(kind.moves)
+		counters = append(counters, k)
+	}
+	c.Start(t, joiner)
+	c.WaitRing(t, c.Nodes()...)
+	for _, k := range counters {
+		r := c.client.Do(t.Context(), "GET", k.gateway, "/ring/owners?key="+k.key, nil)
+		if r.Status != 200 || strings.Contains(r.Text, strconv.Quote(joiner)) != k.moving.Load() {
+			t.Errorf("%s should move: %v, but its replicas are %v", k.key, k.moving.Load(), r)
 		}
+	}
+	if *long { // otherwise the test ends in the midst of the rebalance
+		c.WaitWhole(t)
 		for _, k := range counters {
-			k.await(t, increments)
+			k.moving.Store(false)
 		}
-		for _, k := range counters {
-			k.finish(t)
-		}
-	})
+	}
+	for _, k := range counters {
+		k.await(t, increments)
+	}
+	for _, k := range counters {
+		k.finish(t)
+	}
 }
 
 // A tally is the value of a counter. A plain PUT begins a new series, from 0.
@@ -62,19 +97,24 @@ type counter struct {
 	ctx     context.Context // ends the clients, each after its current request
 	stop    context.CancelFunc
 	clients *errgroup.Group
+	moving  atomic.Bool // a write that begins now may end as unknown
 
 	mu         sync.Mutex // guards what follows
 	written    map[tally]bool
+	unknown    map[tally]bool // writes that may or may not take effect
 	read       map[tally]bool
 	increments int
 	conflicts  int
 	refusals   int
 }
 
-func startCounter(t *testing.T, c *Cluster, clients int, by string) *counter {
-	key := fmt.Sprintf("counter/%d-%s", clients, strings.ReplaceAll(by, " ", "-"))
+func counterKey(clients int, by string) string {
+	return fmt.Sprintf("counter/%d-%s", clients, strings.ReplaceAll(by, " ", "-"))
+}
+
+func startCounter(t *testing.T, c *Cluster, key string, clients int, by string) *counter {
 	k := &counter{client: c.client, key: key, gateway: c.Address(t, "g1"), written: map[tally]bool{},
-		read: map[tally]bool{}}
+		unknown: map[tally]bool{}, read: map[tally]bool{}}
 	k.ctx, k.stop = context.WithCancel(t.Context())
 	k.clients, k.ctx = errgroup.WithContext(k.ctx)
 	t.Cleanup(func() { k.stop(); _ = k.clients.Wait() })
@@ -135,8 +175,27 @@ func (k *counter) send(method, gateway, path string, value *tally, headers ...st
 	}
 }
 
+// write sends a PUT. excused means that its outcome is unknown, and that the key was moving meanwhile.
+func (k *counter) write(gateway, path string, value tally, headers ...string) (r load.Reply, excused bool) {
+	moving := k.moving.Load()
+	r = k.send("PUT", gateway, path, &value, headers...)
+	unknown := r.Outcome == "unknown" ||
+		r.Status == 500 && strings.Contains(r.Text, "a write may have happened")
+	if !unknown || !moving && !k.moving.Load() {
+		return r, false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.unknown[value] = true
+	return r, true
+}
+
 func (k *counter) put(gateway, route string, value tally) error {
-	if r := k.send("PUT", gateway, route+k.key, &value); r.Status != 200 {
+	r, excused := k.write(gateway, route+k.key, value)
+	if excused {
+		return nil
+	}
+	if r.Status != 200 {
 		return fmt.Errorf("PUT %s%s = %v", route, k.key, r)
 	}
 	k.mu.Lock()
@@ -169,7 +228,7 @@ func (k *counter) get(gateway string, index bool) (value tally, version string, 
 	return value, version, nil
 }
 
-// increment makes one attempt. Any answer but yes or no is an error.
+// increment makes one attempt. Any answer but yes or no is an error, unless it is excused.
 func (k *counter) increment(gateway string, cas bool, writer string) error {
 	value, version, err := k.get(gateway, cas)
 	if err != nil {
@@ -180,10 +239,11 @@ func (k *counter) increment(gateway string, cas bool, writer string) error {
 	if cas {
 		path, headers = "/v1/kv/"+k.key+"?cas="+version, nil
 	}
-	r := k.send("PUT", gateway, path, &value, headers...)
+	r, excused := k.write(gateway, path, value, headers...)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch answer := strings.TrimSpace(r.Text); {
+	case excused:
 	case r.Status == 200 && (r.Success || answer == "true"):
 		k.written[value] = true
 		k.increments++
@@ -221,9 +281,12 @@ func (k *counter) finish(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%s: %d increments, %d conflicts, %d plain PUTs, %d refusals", k.key, k.increments, k.conflicts,
-		last.Series, k.refusals)
+	t.Logf("%s: %d increments, %d conflicts, %d plain PUTs, %d refusals, %d unknown", k.key, k.increments,
+		k.conflicts, last.Series, k.refusals, len(k.unknown))
 	for value := range k.read {
+		if k.unknown[value] { // it took effect; if nobody has read it, nobody has built on it either
+			k.written[value] = true
+		}
 		if !k.written[value] {
 			t.Errorf("%s was %+v, whose writer was told that it had failed", k.key, value)
 		}
@@ -239,7 +302,11 @@ func (k *counter) finish(t *testing.T) {
 				acknowledged[series]-1, series, count)
 		}
 	}
-	if newest := len(highest) - 1; last.Series != newest || last.Count != highest[newest] {
+	newest := slices.Max(slices.Collect(maps.Keys(highest)))
+	if k.unknown[tally{Series: last.Series}] { // its PUT may have taken effect after later ones
+		newest = last.Series
+	}
+	if last.Series != newest || last.Count != highest[newest] {
 		t.Errorf("%s ends as %+v, want series %d and count %d", k.key, last, newest, highest[newest])
 	}
 }

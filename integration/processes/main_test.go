@@ -13,7 +13,7 @@
 //	mix_test.go       any three of these at once
 //	clients_test.go   programs that know Consul's KV use ringkv
 //	locks_test.go     locks have no more holders than allowed, and fence a leader that stalls
-//	counter_test.go   contended conditional writes always learn their outcome
+//	counter_test.go   contended conditional writes learn their outcome, unless their key moves
 //	tools_test.go     Vault's storage backend and Terraform keep their keys and locks in ringkv
 //	patroni_test.go   Patroni fails over, and never has two primaries
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
@@ -31,6 +31,8 @@
 // `go test` runs survive_test.go, clients_test.go, locks_test.go, counter_test.go, run_test.go and the
 // first test of access_test.go. With -long it runs all but tools_test.go and patroni_test.go, which
 // are for `make tools`. `make soak` runs mix_test.go for an hour.
+//
+// Tests that mostly wait, and assert no latency or error rate, run in parallel after all others.
 //
 // Some tests need root on Linux: they use a network and mounts of their own, which end with them. A
 // test that this machine doesn't allow is skipped, and says so in capitals. With CI=true it fails.
