@@ -18,6 +18,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"ringkv/deploy/internal/input"
 )
 
 const (
@@ -164,16 +166,12 @@ func (c *client) fetchJSON(ctx context.Context, r request, into any) ([]byte, er
 	return text, decode(text, into)
 }
 
-// maxLine is the length limit of a line of JSON: twice the largest value that any gateway takes,
-// and room for the other members.
-const maxLine = 2*maxValue + 64<<10
-
 // eachLine calls do with each line of a streamed response. If it returns nil, the stream was
 // complete.
 func eachLine(list io.Reader, do func(line []byte) error) error {
 	limited := &io.LimitedReader{R: list}
 	for in := bufio.NewReaderSize(limited, 256<<10); ; {
-		limited.N = maxLine
+		limited.N = input.MaxLine
 		line, err := in.ReadBytes('\n')
 		if err == io.EOF && len(line) == 0 {
 			return nil

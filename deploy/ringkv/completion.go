@@ -105,7 +105,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		return keyNames(ctx, *address, current)
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return shell.MarkedFiles(current), nil
-	case name == "FILE":
+	case name == "FILE" || name == "PLACE":
 		return nil, errShellCompletesFiles
 	case name == "SHELL":
 		return []string{"bash", "zsh"}, nil
@@ -116,7 +116,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 // flagValue returns errShellCompletesFiles if word is a flag whose value is a path.
 func flagValue(flags *flag.FlagSet, word string) error {
 	if f := flags.Lookup(strings.TrimLeft(word, "-")); f != nil {
-		if kind, _ := flag.UnquoteUsage(f); kind == "directories" {
+		if kind, _ := flag.UnquoteUsage(f); kind == "directories" || kind == "file" {
 			return errShellCompletesFiles
 		}
 	}

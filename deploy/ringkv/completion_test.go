@@ -36,7 +36,8 @@ func TestCandidates(t *testing.T) {
 		"put k <": files, "put k ": "", "put k @d": "@dir/", "import @dir/": "@dir/sub/",
 		"get -gateway GW a": "a b app/", `rm -gateway=GW a\ `: "a b", "ls -gateway GW -r 'ap": "app/",
 		"put <file -gateway GW ap": "app/", "get -gateway GW ": "", "get -gateway GW a ": "",
-		"export -gateway GW -data d a": "",
+		"export -gateway GW -data d a": "", "backup ": files, "backup -k": "-keep-days",
+		"restore -check ": files, "restore -identity ": files, "restore -only ": "",
 	} {
 		status, out, _ := ringkv("__complete", "zsh",
 			"ringkv "+strings.Replace(line, "GW", gateway.URL, 1))

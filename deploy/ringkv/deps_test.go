@@ -18,3 +18,17 @@ func TestTheClientLinksNoHTTPServer(t *testing.T) {
 		t.Error("ringkv links gin: move what it needs into a package that doesn't import gateway/httpapi")
 	}
 }
+
+func TestOnlyTheClientLinksS3AndAge(t *testing.T) {
+	for program, want := range map[string]bool{".": true, "ringkv/node": false, "ringkv/gateway": false} {
+		out, err := exec.Command("go", "list", "-deps", program).Output()
+		if err != nil {
+			t.Fatalf("go list -deps %s: %v", program, err)
+		}
+		for _, library := range []string{"github.com/minio/", "filippo.io/age"} {
+			if got := strings.Contains(string(out), "\n"+library); got != want {
+				t.Errorf("%s links %s: %v, want %v", program, library, got, want)
+			}
+		}
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"net/url"
 	"strings"
 
@@ -56,30 +55,29 @@ earlier versions, and needs no gateway.`,
 	},
 }
 
-// An exporter copies complete lines from a gateway to out.
+// An exporter passes complete lines from a gateway to write.
 type exporter struct {
 	gateway *client
 	prefix  string
-	to      io.Writer
-	out     *bufio.Writer // buffers the writes to the destination
+	write   func(line []byte) error
 	bar     *progressbar.ProgressBar
 	keys    int
 	last    []byte // the last line written, after which a retry resumes
 }
 
 func export(ctx context.Context, c call) error {
-	e := exporter{gateway: c.gateway, prefix: c.arg(), to: c.out,
-		out: bufio.NewWriterSize(c.out, 256<<10), bar: output.NewKeyCounter(c.out)}
-	err := c.gateway.retry(ctx, func() (bool, error) {
-		before := e.keys
-		err := e.copy(ctx)
-		return e.keys > before, err
-	})
+	out := bufio.NewWriterSize(c.out, 256<<10)
+	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
+		write: func(line []byte) error {
+			_, err := out.Write(output.EscapeJSON(line, c.out))
+			return err
+		}}
+	err := e.run(ctx, "/export")
 	if err = c.explainEmptyList(e.keys, err); err != nil && e.keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.keys, err)
 	}
 	_ = e.bar.Finish()
-	return errors.Join(err, flush(e.out, err))
+	return errors.Join(err, flush(out, err))
 }
 
 // flush flushes out. It returns nil if that fails with the known error, to avoid reporting it twice.
@@ -90,8 +88,17 @@ func flush(out *bufio.Writer, known error) error {
 	return nil
 }
 
+// run writes the remaining lines of the export at path. It resumes after a transient failure.
+func (e *exporter) run(ctx context.Context, path string) error {
+	return e.gateway.retry(ctx, func() (bool, error) {
+		before := e.keys
+		err := e.copy(ctx, path)
+		return e.keys > before, err
+	})
+}
+
 // copy requests the lines after the last one written, and writes them.
-func (e *exporter) copy(ctx context.Context) error {
+func (e *exporter) copy(ctx context.Context, path string) error {
 	query := url.Values{"prefix": {e.prefix}}
 	if e.last != nil {
 		last, err := keyfile.ParseLine(e.last)
@@ -100,7 +107,7 @@ func (e *exporter) copy(ctx context.Context) error {
 		}
 		query.Set("after", last.Key)
 	}
-	resp, err := e.gateway.fetch(ctx, request{path: "/export", query: query})
+	resp, err := e.gateway.fetch(ctx, request{path: path, query: query})
 	if err != nil {
 		return err
 	}
@@ -110,7 +117,6 @@ func (e *exporter) copy(ctx context.Context) error {
 			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
 		}
 		e.keys++
-		_, err := e.out.Write(output.EscapeJSON(line, e.to))
-		return err
+		return e.write(line)
 	})
 }

@@ -16,6 +16,7 @@ import (
 // A failure is an error response of a gateway, or the lack of a response.
 type failure struct {
 	answer
+	status    int            // of the response; 0 if there was none
 	transient bool           // a retry may succeed
 	noEffect  bool           // the gateway is certain that the request has changed nothing
 	missing   bool           // a request to /kv/ or /v1/kv/ has found no key
@@ -40,7 +41,7 @@ var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
 func (c *client) failureOf(r request, resp *http.Response) *failure {
-	f, status := new(failure), resp.StatusCode
+	f, status := &failure{status: resp.StatusCode}, resp.StatusCode
 	f.present, _ = record.ParseVersion(etagVersion(resp))    // most errors have no ETag
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
 	isJSON := json.Unmarshal(body, &f.answer) == nil && f.answer.Error != ""

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 )
 
@@ -28,9 +29,9 @@ func runGet(ctx context.Context, c call) error {
 			return false, err
 		}
 		defer resp.Body.Close()
-		if value, err = io.ReadAll(io.LimitReader(resp.Body, maxValue+1)); err != nil {
+		if value, err = io.ReadAll(io.LimitReader(resp.Body, input.MaxValue+1)); err != nil {
 			return false, truncated(err)
-		} else if len(value) > maxValue {
+		} else if len(value) > input.MaxValue {
 			return false, errors.New("the answer is larger than any value: is this a gateway of ringkv?")
 		}
 		return false, nil

@@ -54,7 +54,9 @@ const (
 	requestConcurrency = 4         // requests in flight
 )
 
-var errImportStopped = errors.New("stopped before the end: import the file again")
+const importAgain = "import the file again"
+
+var errImportStopped = errors.New("stopped before the end: " + importAgain)
 
 var errLikelyBase64 = errors.New("all values look like base64, as in the entries of consul kv " +
 	"export, but lines are read as text. Nothing was stored. To decode the values, import Consul's " +
@@ -76,31 +78,10 @@ func runImport(ctx context.Context, c call, replace, asText bool) error {
 	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	text := progressbar.NewReader(in.Reader(ctx), bar)
-	i := importer{gateway: c.gateway, inflight: semaphore.NewWeighted(maxInflight)}
-	if replace {
-		i.query = url.Values{"replace": {""}}
-	}
-	superseded := i.send(ctx, keyfile.NewReader(&text, maxLine), survey)
-	if i.err != nil && ctx.Err() != nil {
-		i.err = errImportStopped
-	}
-	// If no gateway answers at all, the error isn't about the first line.
-	f, refused := errors.AsType[*failure](i.err)
-	if i.err != nil && ctx.Err() == nil && (i.line > 1 || !refused || f.answer.Error != "") {
-		but := ""
-		if superseded > 0 {
-			but = ", unless they come again later"
-		}
-		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and import "+
-			"the file again", i.line, i.err, but)
-	}
+	i := newImporter(c.gateway, replace, importAgain)
+	i.send(ctx, keyfile.NewReader(&text, input.MaxLine), survey)
 	_ = bar.Finish()
-	if superseded > 0 {
-		hint("skipped %d of the values, since their keys come again later: the last one wins", superseded)
-	}
-	_, err = fmt.Fprintf(c.out, "%d keys stored, %d left alone since they were there, %d expired\n",
-		i.counts.Stored, i.counts.Kept, i.counts.Expired)
-	return errors.Join(i.err, err)
+	return i.report(ctx, c.out)
 }
 
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
@@ -109,7 +90,7 @@ func runImport(ctx context.Context, c call, replace, asText bool) error {
 func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
 	slashed := ""
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
-		return keyfile.NewReader(in.Reader(ctx), maxLine)
+		return keyfile.NewReader(in.Reader(ctx), input.MaxLine)
 	}, func(rec *record.Record) error {
 		// A line with a version is from ringkv's own export, so its slash is meant.
 		if rec.Version.IsZero() && strings.HasPrefix(rec.Key, "/") {
@@ -143,12 +124,47 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 type importer struct {
 	gateway  *client
 	query    url.Values
-	inflight *semaphore.Weighted // limits the bytes in flight
+	inflight *semaphore.Weighted   // limits the bytes in flight
+	selects  func(key string) bool // the keys to send
+	again    string                // what to do after an error
+
+	superseded int // values that were skipped because their keys occur again later
 
 	mu     sync.Mutex // guards what follows
 	counts answer     // the counts of all batches
 	line   int        // the earliest line that failed, with err
 	err    error
+}
+
+func newImporter(gateway *client, replace bool, again string) *importer {
+	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again,
+		selects: func(string) bool { return true }}
+	if replace {
+		i.query = url.Values{"replace": {""}}
+	}
+	return i
+}
+
+// report prints the counts once send has returned, and returns its error.
+func (i *importer) report(ctx context.Context, out io.Writer) error {
+	// If no gateway answers at all, the error isn't about the first line.
+	switch f, refused := errors.AsType[*failure](i.err); {
+	case i.err != nil && ctx.Err() != nil:
+		i.err = errors.New("stopped before the end: " + i.again)
+	case i.err != nil && (i.line > 1 || !refused || f.answer.Error != ""):
+		but := ""
+		if i.superseded > 0 {
+			but = ", unless they come again later"
+		}
+		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
+			i.line, i.err, but, i.again)
+	}
+	if i.superseded > 0 {
+		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)
+	}
+	_, err := fmt.Fprintf(out, "%d keys stored, %d left alone since they were there, %d expired\n",
+		i.counts.Stored, i.counts.Kept, i.counts.Expired)
+	return errors.Join(i.err, err)
 }
 
 // A batch is the body of one request to /import.
@@ -158,10 +174,8 @@ type batch struct {
 }
 
 // send sends the keys of a file, up to the first that fails. All keys before that one are stored
-// when it returns. It returns how many values it has skipped because their keys occur again later.
-func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) (
-	superseded int,
-) {
+// when it returns.
+func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	post := func(b batch) {
@@ -180,8 +194,10 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 	for n := 0; !i.failed(); n++ {
 		rec, err := file.Next()
 		switch {
+		case err == nil && !i.selects(rec.Key):
+			continue
 		case err == nil && survey.Superseded(n, rec.Key):
-			superseded++
+			i.superseded++
 			continue
 		case err == io.EOF && n != survey.Keys:
 			err = errors.New("the file has changed during the import")
@@ -199,7 +215,6 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 		}
 		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
 	}
-	return superseded
 }
 
 // post sends a batch, and retries the rest of it after a transient failure.

@@ -24,9 +24,6 @@ import (
 
 const consulKV = "/v1/kv/"
 
-// maxValue is the largest value that any gateway can be configured to take.
-const maxValue = 64 << 20
-
 // keyPath returns the path of a key, not encoded.
 func keyPath(key string) string {
 	if isConsulName(key) {
@@ -63,16 +60,22 @@ func onKey(run func(context.Context, call) error) func(context.Context, call) er
 // checkIsGateway returns an error unless a gateway or a node answers, healthy or not. A Consul agent
 // serves /v1/kv/ too, so a wrong address would otherwise succeed, on Consul's keys.
 func (c *client) checkIsGateway(ctx context.Context) error {
+	_, err := c.healthHeader(ctx)
+	return err
+}
+
+// healthHeader is checkIsGateway, and returns the header of the response.
+func (c *client) healthHeader(ctx context.Context) (http.Header, error) {
 	resp, err := c.do(ctx, request{method: http.MethodHead, path: "/health-check"})
 	if err != nil {
-		return c.noResponse(ctx, err)
+		return nil, c.noResponse(ctx, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound {
-		return fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
+		return nil, fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
 			"with -gateway or RINGKV_GATEWAY", c)
 	}
-	return nil
+	return resp.Header, nil
 }
 
 // openValue requests the value of a key. It returns errNoKey if there is none.

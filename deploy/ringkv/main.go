@@ -30,7 +30,8 @@ type command struct {
 	about string // a one-line summary that continues the name
 	more  string // the rest of the command's own help text
 
-	offline bool // the command never uses a gateway
+	offline     bool   // the command never uses a gateway
+	offlineWith string // a boolean flag with which it uses none
 
 	run func(ctx context.Context, c call) error
 	// prepare defines flags, and returns the function to run once they are parsed. It replaces run.
@@ -54,7 +55,7 @@ func (c call) arg() string {
 
 var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
 	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
-	adoptCommand, releaseCommand, foldersCommand, completionCommand}
+	backupCommand, restoreCommand, adoptCommand, releaseCommand, foldersCommand, completionCommand}
 
 // otherCommands has what the users of other stores try, with the command for that purpose.
 var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
@@ -146,7 +147,8 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
 	var gateway *client
-	if !c.offline && !settings.Given(flags)["data"] { // export -data needs no gateway
+	offline := c.offline || c.offlineWith != "" && flags.Lookup(c.offlineWith).Value.String() == "true"
+	if !offline && !settings.Given(flags)["data"] { // export -data needs no gateway
 		gateway, err = connect(*address)
 	}
 	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err

@@ -89,9 +89,8 @@ func undo(ctx context.Context, c call, to record.Version,
 	u, confirmed := &undoRun{call: c, to: to}, false
 	_, err := output.PrintRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
 		u.add = add
-		printed, err := output.PrintRows(ctx, c.out, "", requestConcurrency, func(add func(change) error) error {
-			return c.changes(ctx, to, add)
-		}, u.plan)
+		printed, err := output.PrintRows(ctx, c.out, "", requestConcurrency,
+			func(add func(change) error) error { return c.changes(ctx, to, add) }, u.plan)
 		err = c.explainEmptyHistory(ctx, to, printed, err)
 		if err == nil && printed == 0 {
 			hint("to undo a line of ringkv log, take the time of the one before it")

@@ -14,6 +14,13 @@ import (
 	"ringkv/deploy/internal/output"
 )
 
+const (
+	// MaxValue is the largest value that any gateway can be configured to take.
+	MaxValue = 64 << 20
+	// MaxLine is the length limit of a line of JSON: twice that, and room for the other members.
+	MaxLine = 2*MaxValue + 64<<10
+)
+
 // PipeInMemory is how many bytes from a pipe are kept in memory. More go to a temporary file.
 const PipeInMemory = 32 << 20
 

@@ -1,0 +1,177 @@
+package backups
+
+import (
+	"compress/gzip"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"ringkv/deploy/internal/input"
+	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/place"
+	"ringkv/gateway/keyfile"
+)
+
+// A Source is a backup to be read.
+type Source struct {
+	Place      place.Place
+	Name       string
+	Identities Identities
+}
+
+// Contents describe a backup that is whole.
+type Contents struct {
+	Keys             int
+	textSum, fileSum [sha256.Size]byte
+}
+
+// A readError says that a file couldn't be fetched, so nothing is known about its content.
+type readError struct {
+	Source
+	err error
+}
+
+func (e *readError) Error() string { return fmt.Sprintf("read %s in %s: %v", e.Name, e.Place, e.err) }
+
+func (e *readError) Unwrap() error { return e.err }
+
+// A damageError says that a file is no whole backup.
+type damageError struct {
+	Source
+	err error
+}
+
+func (e *damageError) Error() string {
+	return fmt.Sprintf("%s in %s is damaged: %s. To take another backup, name it as PLACE/NAME",
+		e.Name, e.Place, e.cause())
+}
+
+// cause is safe to print, though the errors of the parsers may repeat bytes of the file.
+func (e *damageError) cause() string {
+	return strings.TrimSpace(string(output.ForTerminal(fmt.Appendf(nil, "%.200s", e.err))))
+}
+
+// Check reads a backup to its end, and returns an error unless it is whole. It passes each key to seen,
+// unless that is nil.
+func Check(ctx context.Context, from Source, seen func(key string)) (Contents, error) {
+	return check(ctx, from, seen, io.Discard)
+}
+
+// check is Check, and copies the file's bytes to keep.
+func check(ctx context.Context, from Source, seen func(string), keep io.Writer) (Contents, error) {
+	stored, size, err := from.Place.Get(ctx, from.Name)
+	if err != nil {
+		return Contents{}, &readError{from, err}
+	}
+	defer stored.Close()
+	bar, fileSum := newBar("checking", size), sha256.New()
+	file := &trackedReader{ctx: ctx, in: io.TeeReader(stored, io.MultiWriter(fileSum, keep)), bar: bar}
+	contents, err := parse(file, from.Identities, seen)
+	_ = bar.Finish()
+	switch {
+	case file.err != nil:
+		return Contents{}, &readError{from, file.err}
+	case errors.Is(err, errNoIdentity) || errors.Is(err, errWrongIdentity):
+		return Contents{}, fmt.Errorf("%s %w", from.Name, err)
+	case err != nil:
+		return Contents{}, &damageError{from, err}
+	}
+	contents.fileSum = sum(fileSum)
+	return contents, nil
+}
+
+// parse reads all keys of a file. The checksum of gzip and the last tag of age come at its very end.
+func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err error) {
+	text, err := unpack(file, keys)
+	if err != nil {
+		return c, err
+	}
+	textSum, previous := sha256.New(), ""
+	for lines := keyfile.NewReader(io.TeeReader(text, textSum), input.MaxLine); ; c.Keys++ {
+		rec, err := lines.Next()
+		switch {
+		case err == io.EOF && c.Keys == 0:
+			return c, errors.New("it has no keys")
+		case err == io.EOF:
+			c.textSum = sum(textSum)
+			return c, nil
+		case err != nil:
+			return c, fmt.Errorf("line %d: %w", lines.Line(), err)
+		case rec.Key <= previous: // so no key is there twice, and a restore may store them in any order
+			return c, fmt.Errorf("line %d: the keys are out of order. If the file was edited, use "+
+				"ringkv import", lines.Line())
+		}
+		if previous = rec.Key; seen != nil {
+			seen(rec.Key)
+		}
+	}
+}
+
+// unpack returns the lines of a file. It insists on gzip, whose checksum is all that protects a backup
+// that is not encrypted.
+func unpack(file io.Reader, keys Identities) (io.Reader, error) {
+	zipped, err := keys.decrypt(file)
+	if err != nil {
+		return nil, err
+	}
+	text, err := gzip.NewReader(zipped)
+	if err == io.EOF {
+		err = errors.New("it is empty")
+	}
+	return text, err
+}
+
+// A Copy is a backup that Fetch has checked. It is in a temporary file without a name, so it can't
+// change between the check and the restore, as the file in the place could.
+type Copy struct {
+	Contents
+	file *os.File
+	keys Identities
+}
+
+// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy.
+func Fetch(ctx context.Context, from Source, seen func(key string)) (*Copy, error) {
+	file, err := output.TempFile()
+	if err != nil {
+		return nil, tempError(err)
+	}
+	c := &Copy{file: file, keys: from.Identities}
+	if c.Contents, err = check(ctx, from, seen, tempWriter{file}); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+type tempWriter struct{ file *os.File }
+
+func (w tempWriter) Write(b []byte) (int, error) {
+	n, err := w.file.Write(b)
+	if err != nil {
+		err = tempError(err)
+	}
+	return n, err
+}
+
+// Records reads the copy from its beginning. The caller calls done, which removes the progress bar.
+func (c *Copy) Records(ctx context.Context) (_ *keyfile.Reader, done func(), err error) {
+	info, err := c.file.Stat()
+	if err != nil {
+		return nil, nil, err
+	}
+	bar := newBar("restoring", info.Size())
+	done = func() { _ = bar.Finish() }
+	text, err := unpack(io.NewSectionReader(trackedFile{ctx, c.file, bar}, 0, info.Size()), c.keys)
+	if err != nil {
+		done()
+		return nil, nil, err
+	}
+	return keyfile.NewReader(text, input.MaxLine), done, nil
+}
+
+// Close removes the temporary file.
+func (c *Copy) Close() { _ = c.file.Close() } // nothing is read from it afterwards

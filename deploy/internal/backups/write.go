@@ -1,0 +1,142 @@
+// Package backups writes, verifies, reads and prunes the files of `ringkv backup`:
+//
+//	lines of an export ──► gzip ──► age ──► TMPDIR ──► place ──► read back
+//
+// It doesn't talk to a cluster, and its memory doesn't grow with the number of keys. Start reading at
+// Draft, then Check.
+package backups
+
+import (
+	"bufio"
+	"compress/gzip"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"os"
+	"time"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/place"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+)
+
+const (
+	bufferSize = 256 << 10
+	// removeTimeout limits the removal of a bad backup, which goes on after an interrupt.
+	removeTimeout = 30 * time.Second
+)
+
+// A Draft is a backup that is being written to a temporary file, which never holds plain text of an
+// encrypted backup.
+type Draft struct {
+	file             *os.File
+	lines            *bufio.Writer
+	finish           []func() error // flushes the layers, from the lines down to the file
+	textSum, fileSum hash.Hash
+	ownKey           Identities // nil if the backup is not encrypted
+	keys             int
+}
+
+// NewDraft begins a backup. The caller closes it.
+func NewDraft(to Recipients) (*Draft, error) {
+	file, err := output.TempFile()
+	if err != nil {
+		return nil, tempError(err)
+	}
+	d := &Draft{file: file, textSum: sha256.New(), fileSum: sha256.New()}
+	buffered := bufio.NewWriterSize(io.MultiWriter(file, d.fileSum), bufferSize)
+	var out io.Writer = buffered
+	d.finish = []func() error{buffered.Flush}
+	if len(to) > 0 {
+		encrypted, ownKey, err := to.encrypt(out)
+		if err != nil {
+			d.Close()
+			return nil, fmt.Errorf("encrypt: %w", err)
+		}
+		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close, buffered.Flush}
+	}
+	zipped := gzip.NewWriter(out)
+	d.lines = bufio.NewWriterSize(io.MultiWriter(zipped, d.textSum), bufferSize)
+	d.finish = append([]func() error{d.lines.Flush, zipped.Close}, d.finish...)
+	return d, nil
+}
+
+func tempError(err error) error {
+	return fmt.Errorf("write a temporary copy of the backup: %w. Set TMPDIR to a folder with room for it", err)
+}
+
+// Add takes a line of an export. It leaves out ringkv's own keys, which older gateways export, too.
+func (d *Draft) Add(line []byte) error {
+	rec, err := keyfile.ParseLine(line)
+	if err != nil {
+		return fmt.Errorf("the gateway's answer can't be read: %w", err)
+	} else if record.Reserved(rec.Key) {
+		return nil
+	}
+	d.keys++
+	if _, err := d.lines.Write(output.EscapeJSON(line, d.lines)); err != nil {
+		return tempError(err)
+	}
+	return nil
+}
+
+// Keys returns the number of keys in the backup.
+func (d *Draft) Keys() int { return d.keys }
+
+// Close removes the temporary file.
+func (d *Draft) Close() { _ = d.file.Close() } // nothing is read from it afterwards
+
+// Publish stores the backup under the name for a time, and proves that the place returns it unchanged.
+// If the place has a backup of that second, the error is fs.ErrExist.
+func (d *Draft) Publish(ctx context.Context, in place.Place, at time.Time) (name string, err error) {
+	if d.keys == 0 {
+		return "", errors.New("the cluster has no keys, and an empty backup must not become the newest: " +
+			"is this the right gateway?")
+	}
+	for _, flush := range d.finish {
+		if err := flush(); err != nil {
+			return "", tempError(err)
+		}
+	}
+	size, err := d.file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return "", tempError(err)
+	}
+	name = nameAt(at, d.ownKey != nil)
+	bar := newBar("storing", size)
+	err = in.Put(ctx, name, io.NewSectionReader(trackedFile{ctx, d.file, bar}, 0, size))
+	_ = bar.Finish()
+	if err != nil {
+		return "", fmt.Errorf("store %s in %s: %w", name, in, err)
+	}
+	return name, d.readBack(ctx, in, name)
+}
+
+// readBack reads the stored file as a restore does, and removes it if it differs from what was written.
+func (d *Draft) readBack(ctx context.Context, in place.Place, name string) error {
+	got, err := Check(ctx, Source{Place: in, Name: name, Identities: d.ownKey}, nil)
+	if _, unread := errors.AsType[*readError](err); unread {
+		return fmt.Errorf("%w. The file may be whole: try it with ringkv restore -check", err)
+	} else if err == nil && got.Keys == d.keys && got.textSum == sum(d.textSum) &&
+		got.fileSum == sum(d.fileSum) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
+	defer cancel()
+	outcome := "It was removed: check that storage"
+	if err := in.Remove(ctx, name); err != nil {
+		outcome = fmt.Sprintf("Remove it, or a restore takes it for the newest backup (%v)", err)
+	}
+	if damage, ok := errors.AsType[*damageError](err); ok {
+		outcome = damage.cause() + ". " + outcome
+	} else {
+		outcome = "its checksum is another. " + outcome
+	}
+	return fmt.Errorf("%s, read back from %s, differs from what was sent: %s", name, in, outcome)
+}
+
+func sum(h hash.Hash) [sha256.Size]byte { return [sha256.Size]byte(h.Sum(nil)) }

@@ -1,0 +1,189 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/backups"
+	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/place"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+	"ringkv/hashring/poll"
+)
+
+var backupCommand = command{
+	name: "backup", args: "PLACE", about: "saves all keys to a folder or to S3, and verifies the copy",
+	more: `
+  ringkv backup /var/backups/ringkv
+  ringkv backup -keep-days 30 -encrypt-to age1... s3://backups/prod
+
+PLACE is a folder or s3://BUCKET/FOLDER, one for each cluster. It gets a new file with
+the keys as they were at one moment. The command reads that file back, compares it with
+what it has sent, and then records the backup for ringkv status and the alert. After an
+error, it deletes no older backup. It needs room for the file in TMPDIR.
+
+S3 takes AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The
+token needs key:read on all keys, and key:write on .ringkv/backup. Keys that are stored
+in Consul, locks and history are not included.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		var b backupRun
+		var publicKeys []string // parsed later, since the flag package would print a mistaken private key
+		flags.Func("encrypt-to", "encrypt the backup for these comma-separated public `keys` of age. "+
+			"Only their private keys can restore it", func(list string) error {
+			publicKeys = append(publicKeys, list)
+			return nil
+		})
+		flags.Func("keep-days", "afterwards, delete backups older than this many `days`, and keep only "+
+			"the first of each day (UTC) among those older than a day. Without it, no backup is deleted",
+			func(text string) error {
+				days, err := strconv.ParseUint(text, 10, 16)
+				if b.keepDays = int(days); err != nil || days == 0 {
+					return errors.New("want a number of days from 1 to 65535")
+				}
+				return nil
+			})
+		useRole := s3RoleFlag(flags)
+		return func(ctx context.Context, c call) (err error) {
+			if publicKeys != nil {
+				if b.recipients, err = backups.ParseRecipients(strings.Join(publicKeys, ",")); err != nil {
+					return &settings.UsageError{Problem: "-encrypt-to: " + err.Error()}
+				}
+			}
+			if b.place, err = place.Open(c.arg(), *useRole); err != nil {
+				return &settings.UsageError{Problem: err.Error()}
+			}
+			b.call = c
+			return b.run(ctx)
+		}
+	},
+}
+
+func s3RoleFlag(flags *flag.FlagSet) *bool {
+	return flags.Bool("s3-role", false, "get S3's credentials from the role of this machine or pod, "+
+		"instead of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+}
+
+// backupAttempts limits how often a backup starts over because another one has taken its name.
+const backupAttempts = 5
+
+// A backupRun is one invocation of ringkv backup.
+type backupRun struct {
+	call
+	place      place.Place
+	recipients backups.Recipients
+	keepDays   int // 0 keeps all
+
+	note struct { // the value of record.BackupKey
+		Time time.Time `json:"time"`
+		Name string    `json:"name"`
+		Keys int       `json:"keys"`
+	}
+	notOneMoment string // why the keys are not of one moment; empty if they are
+}
+
+func (b *backupRun) run(ctx context.Context) error {
+	err := b.save(ctx)
+	for attempt := 1; attempt < backupAttempts && errors.Is(err, fs.ErrExist); attempt++ {
+		hint("%s has another backup of the same second: starting over", b.place)
+		err = b.save(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("the backup has failed: %w", err)
+	}
+	moment := " of one moment"
+	if b.notOneMoment != "" {
+		moment = ", not of one moment: " + b.notOneMoment
+	}
+	if _, err := fmt.Fprintf(b.out, "%s: %s%s. Read back: whole.\n", b.note.Name,
+		count(b.note.Keys, "key"), moment); err != nil {
+		return err
+	}
+	if err := b.storeNote(ctx); err != nil {
+		return fmt.Errorf("the backup is whole, but the cluster doesn't know of it, and no older one was "+
+			"deleted: put %s: %w", record.BackupKey, err)
+	}
+	if b.keepDays == 0 {
+		return nil
+	}
+	deleted, err := backups.Prune(ctx, b.place, b.note.Time, b.keepDays)
+	if deleted > 0 {
+		hint("deleted %s", count(deleted, "older backup"))
+	}
+	if err != nil {
+		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)
+	}
+	return nil
+}
+
+// save exports all keys into a new file of the place, and fills in the note.
+func (b *backupRun) save(ctx context.Context) error {
+	draft, err := backups.NewDraft(b.recipients)
+	if err != nil {
+		return err
+	}
+	defer draft.Close()
+	if b.note.Time, err = b.gateway.awaitNextSecond(ctx); err != nil {
+		return err
+	}
+	if err := b.export(ctx, draft); err != nil {
+		return fmt.Errorf("read the keys through the gateway %s: %w", b.gateway, err)
+	}
+	b.note.Keys = draft.Keys()
+	b.note.Name, err = draft.Publish(ctx, b.place, b.note.Time)
+	return err
+}
+
+// awaitNextSecond returns the next full second of the gateway's clock, once it has passed. That clock
+// stamps the writes. By this machine's clock, a backup could lack recent writes, or get a name that
+// makes all other backups look old.
+func (c *client) awaitNextSecond(ctx context.Context) (time.Time, error) {
+	header, err := c.healthHeader(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	now, err := http.ParseTime(header.Get("Date"))
+	if err != nil { // a proxy has removed it
+		now = time.Now()
+	}
+	poll.Pause(ctx, time.Second)
+	return now.UTC().Truncate(time.Second).Add(time.Second), context.Cause(ctx)
+}
+
+// export adds the keys as of the note's time. Where those can't be had, it goes on with the present ones.
+func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
+	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
+	defer func() { _ = e.bar.Finish() }()
+	b.notOneMoment = ""
+	err := e.run(ctx, "/at/"+b.note.Time.Format(time.RFC3339)+"/export")
+	switch f, failed := errors.AsType[*failure](err); {
+	case failed && f.status == http.StatusGone:
+		b.notOneMoment = "the nodes' history doesn't cover it"
+	case failed && f.status == http.StatusNotFound:
+		b.notOneMoment = "the gateway can't export a point in time"
+	default:
+		return err
+	}
+	return e.run(ctx, "/export")
+}
+
+// storeNote writes at /kv/, which -consul-keys never sends on to Consul.
+func (b *backupRun) storeNote(ctx context.Context) error {
+	text, err := json.Marshal(b.note)
+	if err != nil {
+		return err
+	}
+	return b.gateway.retry(ctx, func() (bool, error) {
+		_, err := b.gateway.fetchJSON(ctx, request{method: http.MethodPut, path: "/kv/" + record.BackupKey,
+			header: http.Header{"Content-Type": {"application/json"}}, body: text}, new(any))
+		return false, err
+	})
+}

@@ -1,0 +1,410 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"ringkv/deploy/process"
+	"ringkv/gateway/keyfile"
+)
+
+const (
+	oldBackup  = "ringkv-19990101T000000Z.jsonl.gz"
+	noonBackup = "ringkv-20000101T120001Z.jsonl.gz" // what a backup under play is named
+)
+
+func writeFile(t *testing.T, path string, content []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readFile(t *testing.T, path string) []byte {
+	t.Helper()
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return content
+}
+
+func filesIn(dir string) (names []string) {
+	all, _ := os.ReadDir(dir)
+	for _, file := range all {
+		names = append(names, file.Name())
+	}
+	return names
+}
+
+func zcat(t *testing.T, path string) string {
+	t.Helper()
+	in, err := gzip.NewReader(bytes.NewReader(readFile(t, path)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := io.ReadAll(in)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestBackupOverAScriptedGateway(t *testing.T) {
+	type reply struct {
+		status int
+		body   io.Reader
+	}
+	ok := func(text string) reply { return reply{200, strings.NewReader(text)} }
+	refuse := func(status int, name string) reply {
+		return reply{status, strings.NewReader(`{"error":"` + name + `","detail":"` + name + `"}`)}
+	}
+	const (
+		at   = "/at/2000-01-01T12:00:01Z/export"
+		note = ` /kv/.ringkv/backup{"time":"2000-01-01T12:00:01Z","name":"` + noonBackup + `","keys":2}`
+		own  = `{"key":".ringkv/backup","value":"{}"}` + "\n"
+	)
+	both := line(1) + line(2)
+	for name, tt := range map[string]struct {
+		replies     []reply
+		asked, says string
+		files       []string
+	}{
+		"a break": {[]reply{{200, breakOff(line(1))}, ok(line(2)), ok("{}")}, at + " " + at + "1" + note,
+			noonBackup + ": 2 keys of one moment. Read back: whole.\n<nil>", []string{noonBackup}},
+		"the history ends": {[]reply{{200, breakOff(line(1))}, refuse(410, "gone"), ok(line(2)), ok("{}")},
+			at + " " + at + "1 /export1" + note, "2 keys, not of one moment", []string{noonBackup}},
+		"an older gateway": {[]reply{refuse(404, "not_found"), ok(own + both), ok("{}")},
+			at + " /export" + note, "2 keys, not of one moment", []string{noonBackup}},
+		"no keys": {[]reply{ok("")}, at, "has no keys", []string{oldBackup}},
+		"a key is hidden": {[]reply{{200, breakOff(line(1))}, refuse(403, "forbidden")}, at + " " + at + "1",
+			"forbidden", []string{oldBackup}},
+		"the note is refused": {[]reply{ok(both), refuse(403, "forbidden")}, at + note,
+			"no older one was deleted", []string{oldBackup, noonBackup}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, asked := t.TempDir(), []string{}
+			hints(t)
+			writeFile(t, filepath.Join(dir, oldBackup), nil)
+			out, _, err := play(t, backupCommand, []string{"-keep-days", "7", dir},
+				func(r *http.Request, body string) (int, io.Reader) {
+					if r.Method == http.MethodHead {
+						return 200, http.NoBody
+					} else if time.Now().Second() == 0 {
+						t.Error("the backup hasn't waited for its moment")
+					}
+					asked = append(asked, r.URL.Path+r.URL.Query().Get("after")+body)
+					next := tt.replies[len(asked)-1]
+					return next.status, next.body
+				})
+			succeeds := !slices.Contains(tt.files, oldBackup)
+			if said := out + fmt.Sprint(err); !strings.Contains(said, tt.says) || (err == nil) != succeeds {
+				t.Errorf("backup says %q, want %q", said, tt.says)
+			}
+			if got := strings.Join(asked, " "); got != tt.asked {
+				t.Errorf("backup asks for %s, want %s", got, tt.asked)
+			}
+			if got := filesIn(dir); !slices.Equal(got, tt.files) {
+				t.Fatalf("the folder has %q, want %q", got, tt.files)
+			}
+			if succeeds && zcat(t, filepath.Join(dir, noonBackup)) != both {
+				t.Errorf("the backup has %q, want %q", zcat(t, filepath.Join(dir, noonBackup)), both)
+			}
+		})
+	}
+}
+
+// oneKey is a gateway that has one key, and counts the notes that it gets.
+func oneKey(notes *int) script {
+	return func(r *http.Request, _ string) (int, io.Reader) {
+		if r.Method == http.MethodPut {
+			*notes++
+		}
+		return 200, strings.NewReader(line(1))
+	}
+}
+
+func TestTwoBackupsOfOneSecond(t *testing.T) {
+	dir, notes := t.TempDir(), 0
+	hints(t)
+	for range 2 {
+		if _, _, err := play(t, backupCommand, []string{dir}, oneKey(&notes)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := filesIn(dir); !slices.Equal(got, []string{noonBackup, "ringkv-20000101T120002Z.jsonl.gz"}) {
+		t.Errorf("the folder has %q", got)
+	}
+}
+
+// A clockedGateway sends a Date that differs from the local time.
+type clockedGateway struct {
+	script
+	ahead time.Duration
+}
+
+func (g clockedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := g.script.RoundTrip(r)
+	resp.Header.Set("Date", time.Now().Add(g.ahead).UTC().Format(http.TimeFormat))
+	return resp, err
+}
+
+func TestBackupGoesByTheGatewaysClock(t *testing.T) {
+	out, _, err := playOver(t, clockedGateway{oneKey(new(int)), time.Hour}, backupCommand, t.TempDir())
+	if err != nil || !strings.HasPrefix(out, "ringkv-20000101T130001Z") {
+		t.Errorf("backup prints %q (%v)", out, err)
+	}
+}
+
+func TestAKilledBackupLeavesNothing(t *testing.T) {
+	exporting := make(chan struct{})
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if w.Header().Set("Content-Type", "application/x-ndjson"); r.Method == http.MethodGet {
+			for i := range 100_000 { // more than the connection buffers
+				fmt.Fprintf(w, "{\"key\":\"%0100d\",\"value\":\"\"}\n", i)
+			}
+			close(exporting)
+			<-r.Context().Done()
+		}
+	}))
+	defer gateway.Close()
+	dir, temp := t.TempDir(), t.TempDir()
+	writeFile(t, filepath.Join(dir, oldBackup), nil)
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	backup := exec.CommandContext(t.Context(), self, "backup", "-gateway", gateway.URL, "-keep-days=1", dir)
+	backup.Args[0], backup.Env = "ringkv", []string{"TMPDIR=" + temp} // see TestMain
+	if err := backup.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- backup.Wait() }()
+	select {
+	case err := <-ended:
+		t.Fatalf("the backup has ended by itself: %v", err)
+	case <-exporting:
+		_ = backup.Process.Kill()
+		<-ended
+	}
+	if got := append(filesIn(dir), filesIn(temp)...); !slices.Equal(got, []string{oldBackup}) {
+		t.Errorf("after the kill, there are the files %q", got)
+	}
+}
+
+// The files in testdata/backups were written by 0.4. Never replace them: every later version restores them.
+func TestRestoreOfAReleasedBackup(t *testing.T) {
+	const (
+		plain     = "testdata/backups/plain"
+		encrypted = "testdata/backups/encrypted"
+		identity  = "testdata/backups/identity.txt" // protects nothing else
+		all       = "6 keys stored, 0 left alone since they were there, 1 expired\n"
+	)
+	addr, s := startNode(t), session{t, hints(t)}
+	name := filesIn(plain)[0]
+	t.Setenv("RINGKV_GATEWAY", "no address")
+	s.expect(0, name+": 7 keys. Checked: whole.\n", "", "restore", "-check", plain)
+	t.Setenv("RINGKV_GATEWAY", addr)
+	empty := func() {
+		t.Helper()
+		if err := process.Ask(t.Context(), "DELETE", "http://"+addr+"/v1/kv/?recurse", "", nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantAll := func() {
+		t.Helper()
+		_, lines, _ := ringkv("export")
+		var got []string
+		for line := range strings.Lines(lines) {
+			line, _, _ = strings.Cut(line, `,"version"`)
+			got = append(got, line)
+		}
+		if want := []string{
+			`{"key":"app","value":"not a folder"`,
+			`{"key":"app/binary","value_base64":"AP8="`,
+			`{"key":"app/flags","value":"v","flags":18446744073709551615`,
+			`{"key":"app/typed","value":"{}","type":"application/json"`,
+			`{"key":"apple//é","value":""`,
+			`{"key":"ttl","value":"v","expires":4102444800`,
+		}; !slices.Equal(got, want) {
+			t.Errorf("restored %q, want %q", got, want)
+		}
+		empty()
+	}
+	empty()
+	s.expect(0, all, "", "restore", plain)
+	wantAll()
+	s.expect(0, all, "", "restore", "-identity", identity, encrypted)
+	wantAll()
+	pipeIn(t, zcat(t, plain+"/"+name))
+	s.expect(0, all, "", "import")
+	wantAll()
+
+	dir, newest := t.TempDir(), "ringkv-20990101T000000Z.jsonl.gz"
+	whole := readFile(t, plain+"/"+name)
+	writeFile(t, filepath.Join(dir, name), whole)
+	writeFile(t, filepath.Join(dir, newest), whole[:len(whole)-1]) // all keys are there
+	s.expect(1, "", "nothing was stored: "+newest+" in "+dir+" is damaged", "restore", dir)
+	s.expect(1, "", newest, "restore", "-check", dir)
+	s.expect(1, "", "-identity", "restore", encrypted)
+	s.expect(1, "", "there is no backup", "restore", t.TempDir())
+	s.expect(1, "", "add a slash", "restore", "-only", "apple", plain)
+	s.expect(2, "", "name one key", "restore", "-only", "", plain)
+	s.expect(2, "", "no public key", "backup", "-encrypt-to", "", dir)
+	s.expect(2, "", "number of days", "backup", "-keep-days", "0", dir)
+	if left := entries(t, addr); len(left) > 0 {
+		t.Errorf("failed restores have stored %v", left)
+	}
+
+	put(t, "http://"+addr+"/kv/app/flags", "", []byte("newer"))
+	s.expect(0, "2 keys stored, 1 left alone since they were there, 0 expired\n", "",
+		"restore", "-only", "app/", filepath.Join(dir, name))
+	s.expect(0, "newer", "", "get", "app/flags")
+	s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "",
+		"restore", "-only", "app/flags", "-replace", plain)
+	s.expect(0, "v", "", "get", "app/flags")
+	s.expect(0, "app/binary\napp/flags\napp/typed\n", "", "ls", "-r")
+}
+
+// startCluster starts three nodes with history, and a gateway.
+func startCluster(t *testing.T) (gateway string, nodes []*process.Process) {
+	ports, err := process.FreePorts(4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var addrs []string
+	for _, port := range ports {
+		addrs = append(addrs, process.Loopback(port))
+	}
+	var all []*process.Process
+	for i, addr := range addrs {
+		dir := t.TempDir()
+		c := process.Command{Name: addr, Log: filepath.Join(dir, "log"),
+			Args: []string{"-addr", addr, "-nodes", strings.Join(addrs[:3], ",")}}
+		if c.Path = built(t, "kvgateway", "ringkv/gateway"); i < 3 {
+			c.Path, c.Args = built(t, "kvnode", "ringkv/node"), append(c.Args, "-data", dir+"/data")
+		}
+		p, err := process.Start(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = p.Kill() })
+		all = append(all, p)
+	}
+	// A node's history begins a few seconds after its start.
+	if err := process.Await(t.Context(), "the cluster has a history", func(ctx context.Context) error {
+		return errors.Join(process.Ask(ctx, "PUT", "http://"+addrs[3]+"/kv/ready", "", nil),
+			process.Ask(ctx, "GET", fmt.Sprintf("http://%s/at/%d/v1/kv/?keys", addrs[3], time.Now().Unix()-1),
+				"", nil))
+	}, all...); err != nil {
+		t.Fatal(err)
+	}
+	return addrs[3], all[:3]
+}
+
+func TestBackupsOfACluster(t *testing.T) {
+	addr, nodes := startCluster(t)
+	t.Setenv("RINGKV_GATEWAY", addr)
+	hints(t)
+	run := func(want string, args ...string) string {
+		t.Helper()
+		status, out, errs := ringkv(args...)
+		if status != 0 || !strings.Contains(out, want) {
+			t.Fatalf("ringkv %q: status %d, %s%s, want %q", args, status, out, errs, want)
+		}
+		return out
+	}
+	var filler strings.Builder // puts the first and the last key on different pages
+	for i := range 2500 {
+		fmt.Fprintf(&filler, "{\"key\":\"between/%0100d\",\"value\":\"-\"}\n", i)
+	}
+	pipeIn(t, filler.String())
+	run("2500 keys stored", "import")
+
+	// A client writes a number to the first key, and then to the last. So at any moment, the last key has
+	// the same number or the one before.
+	ctx, stop := context.WithCancel(t.Context())
+	var acknowledged atomic.Int64
+	var client sync.WaitGroup
+	defer client.Wait()
+	defer stop()
+	client.Go(func() {
+		for n := int64(1); ctx.Err() == nil; {
+			if process.Ask(ctx, "PUT", "http://"+addr+"/kv/a", fmt.Sprint(n), nil) == nil &&
+				process.Ask(ctx, "PUT", "http://"+addr+"/kv/z", fmt.Sprint(n), nil) == nil {
+				acknowledged.Store(n)
+				n++
+			}
+		}
+	})
+	dir := t.TempDir()
+	for round := range 3 {
+		if round == 2 {
+			if err := nodes[0].Kill(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before, numbers := acknowledged.Load(), map[string]int64{}
+		name, _, _ := strings.Cut(run(": 2503 keys of one moment.", "backup", dir), ":")
+		for line := range strings.Lines(zcat(t, filepath.Join(dir, name))) {
+			rec, _ := keyfile.ParseLine([]byte(line))
+			numbers[rec.Key], _ = strconv.ParseInt(string(rec.Value), 10, 64)
+		}
+		if first, last := numbers["a"], numbers["z"]; last > first || last < first-1 || last < before {
+			t.Errorf("%s has the first key at %d and the last at %d; %d was acknowledged before it",
+				name, first, last, before)
+		}
+		run(`"name":"`+name+`","keys":2503}`, "get", ".ringkv/backup")
+	}
+	stop()
+	client.Wait()
+
+	// All that a value has comes back from S3, encrypted.
+	s3 := s3mem.New()
+	if err := s3.CreateBucket("backups"); err != nil {
+		t.Fatal(err)
+	}
+	service := httptest.NewServer(gofakes3.New(s3).Server())
+	defer service.Close()
+	for name, value := range map[string]string{"ENDPOINT_URL": service.URL, "REGION": "us-east-1",
+		"ACCESS_KEY_ID": "made-up", "SECRET_ACCESS_KEY": "made-up", "SESSION_TOKEN": ""} {
+		t.Setenv("AWS_"+name, value)
+	}
+	put(t, "http://"+addr+"/kv/app/typed?ttl=5h", "text/plain", []byte("\xff\u202e"))
+	put(t, "http://"+addr+"/v1/kv/app/flags?flags=7", "", bytes.Repeat([]byte("large"), 100_000))
+	put(t, "http://"+addr+"/v1/kv/app/empty", "", nil)
+	want := entries(t, addr)
+	identity := "testdata/backups/identity.txt"
+	_, public, _ := strings.Cut(string(readFile(t, identity)), "# public key: ")
+	run(".age: 2506 keys of one moment", "backup", "-encrypt-to", strings.Fields(public)[0], "s3://backups/a")
+	if err := process.Ask(t.Context(), "DELETE", "http://"+addr+"/v1/kv/app/?recurse", "", nil); err != nil {
+		t.Fatal(err)
+	}
+	run("3 keys stored", "restore", "-only", "app/", "-identity", identity, "s3://backups/a")
+	if got := entries(t, addr); !reflect.DeepEqual(got[1:4], want[1:4]) {
+		t.Errorf("restored %.50v, want %.50v", got[1:4], want[1:4])
+	}
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+
+	"ringkv/deploy/internal/backups"
+	"ringkv/deploy/internal/place"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/settings"
+)
+
+var restoreCommand = command{
+	name: "restore", args: "PLACE", about: "stores the keys of the newest backup in PLACE",
+	offlineWith: "check",
+	more: `
+  ringkv restore s3://backups/prod
+  ringkv restore -only app/ -replace /var/backups/ringkv/ringkv-20261224T140500Z.jsonl.gz
+  ringkv restore -check -identity key.txt s3://backups/prod
+
+PLACE is that of ringkv backup, and PLACE/NAME selects one backup. The whole file is
+copied to TMPDIR and verified before the first key is stored. If it is damaged, nothing
+is stored, and no older backup is taken instead.
+
+Existing keys are skipped unless -replace is given, so an interrupted restore can be
+repeated. No key is deleted.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		var r restoreRun
+		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
+			func(name string) error {
+				if name == "" || r.only != "" {
+					return errors.New("name one key or folder")
+				}
+				r.only = name
+				return nil
+			})
+		flags.BoolVar(&r.replace, "replace", false, "overwrite the values of existing keys")
+		flags.BoolVar(&r.check, "check", false, "verify the backup, and store nothing. It needs no cluster")
+		identity := flags.String("identity", "", "`file` with the private key of an encrypted backup")
+		useRole := s3RoleFlag(flags)
+		return func(ctx context.Context, c call) (err error) {
+			if *identity != "" {
+				if r.from.Identities, err = backups.ReadIdentities(*identity); err != nil {
+					return &settings.UsageError{Problem: "-identity: " + err.Error()}
+				}
+			}
+			where, name := backups.SplitName(c.arg())
+			if r.from.Place, err = place.Open(where, *useRole); err != nil {
+				return &settings.UsageError{Problem: err.Error()}
+			}
+			if name == "" {
+				if name, err = backups.Newest(ctx, r.from.Place); err != nil {
+					return err
+				}
+			}
+			if r.call, r.from.Name = c, name; r.check {
+				return r.verify(ctx)
+			}
+			return r.restore(ctx)
+		}
+	},
+}
+
+// A restoreRun is one invocation of ringkv restore.
+type restoreRun struct {
+	call
+	from           backups.Source
+	only           string
+	replace, check bool
+
+	selected int  // keys of the backup that -only selects
+	isFolder bool // -only lacks the slash of a folder in the backup
+}
+
+func (r *restoreRun) selects(key string) bool {
+	return r.only == "" || key == r.only || strings.HasSuffix(r.only, "/") && strings.HasPrefix(key, r.only)
+}
+
+// tally takes each key of the backup.
+func (r *restoreRun) tally(key string) {
+	if r.selects(key) {
+		r.selected++
+	} else if rest, ok := strings.CutPrefix(key, r.only); ok && strings.HasPrefix(rest, "/") {
+		r.isFolder = true
+	}
+}
+
+// checkSelection returns an error if -only has selected no key.
+func (r *restoreRun) checkSelection() error {
+	switch {
+	case r.selected == 0 && r.isFolder:
+		return fmt.Errorf("%s has no key %s. For the folder, add a slash: -only %s", r.from.Name,
+			printable(r.only), printable(r.only+"/"))
+	case r.selected == 0:
+		return fmt.Errorf("%s has no key at %s. To take an older backup, name it as PLACE/NAME",
+			r.from.Name, printable(r.only))
+	case r.isFolder:
+		hint("-only %s selects that key, and not the folder %s", printable(r.only), printable(r.only+"/"))
+	}
+	return nil
+}
+
+func (r *restoreRun) verify(ctx context.Context) error {
+	contents, err := backups.Check(ctx, r.from, r.tally)
+	if err == nil {
+		err = r.checkSelection()
+	}
+	if err != nil {
+		return err
+	}
+	keys := count(contents.Keys, "key")
+	if r.only != "" {
+		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
+	}
+	_, err = fmt.Fprintf(r.out, "%s: %s. Checked: whole.\n", r.from.Name, keys)
+	return err
+}
+
+func (r *restoreRun) restore(ctx context.Context) error {
+	if err := r.gateway.checkIsGateway(ctx); err != nil { // before a download that may take long
+		return err
+	}
+	backup, err := backups.Fetch(ctx, r.from, r.tally)
+	if err == nil {
+		defer backup.Close()
+		err = r.checkSelection()
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
+	}
+	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
+	records, done, err := backup.Records(ctx)
+	if err != nil {
+		return err
+	}
+	i := newImporter(r.gateway, r.replace, "restore "+r.from.Name+" again")
+	i.selects = r.selects
+	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
+	done()
+	return i.report(ctx, r.out)
+}
