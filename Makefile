@@ -212,20 +212,27 @@ images: CROSS = $(filter-out $(shell go env GOHOSTARCH),$(ARCH))
 images: DOCKER_BUILD = docker build -q $(if $(CROSS),--platform linux/$(ARCH),-t ringkv/$(1):dev) \
 	-t $(call IMAGE,$(1)) --label org.opencontainers.image.version=$(VERSION) \
 	--target $(1) -f deploy/Dockerfile bin/image
-images: consul ## build the images ringkv/node, ringkv/gateway and ringkv/consul; takes REGISTRY and ARCH
+# The image of the client gets this machine's CA certificates, unless CA_BUNDLE names others.
+images: CA_BUNDLE = $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt \
+	/etc/ssl/ca-bundle.pem /etc/ssl/cert.pem))
+images: consul ## build the images ringkv/node, ringkv/gateway, ringkv/cli and ringkv/consul; takes REGISTRY and ARCH
 	@mkdir -p bin/image/empty
 	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvnode ./node
 	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvgateway ./gateway
+	GOOS=linux GOARCH=$(ARCH) $(BUILD) -o bin/image/ringkv ./deploy/ringkv
+	@test -n "$(CA_BUNDLE)" || { echo "there are no CA certificates here: name a file in CA_BUNDLE" >&2; exit 1; }
+	install -m 644 $(CA_BUNDLE) bin/image/ca-certificates.crt
 	$(call DOCKER_BUILD,node)
 	$(call DOCKER_BUILD,gateway)
+	$(call DOCKER_BUILD,cli)
 	@if docker image inspect $(CONSUL_IMAGE) >/dev/null 2>&1 || docker pull -q $(CONSUL_IMAGE) 2>/dev/null; then \
 		docker tag $(CONSUL_IMAGE) ringkv/consul:dev; \
 	else cp "$$(command -v consul)" bin/image/ && \
 		docker build -q -t ringkv/consul:dev --target consul -f deploy/Dockerfile bin/image; fi
-	@test -z "$(REGISTRY)" || { for file in kubernetes.yaml nomad.hcl; do \
+	@test -z "$(REGISTRY)" || { for file in kubernetes.yaml nomad.hcl nomad-backup.hcl; do \
 		sed 's|registry.example/ringkv/\([a-z]*\):VERSION|$(call IMAGE,\1)|' deploy/$$file >bin/$$file || exit; \
-		done; echo "bin/kubernetes.yaml and bin/nomad.hcl name these images. Push them first:"; \
-		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway); }
+		done; echo "bin/kubernetes.yaml and bin/nomad*.hcl name these images. Push them first:"; \
+		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway) $(call IMAGE,cli); }
 
 up: images build ## start three nodes, two gateways and Consul in containers
 	$(COMPOSE) up -d

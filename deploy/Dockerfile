@@ -19,6 +19,15 @@ WORKDIR /
 EXPOSE 8001
 ENTRYPOINT ["/bin/kvgateway"]
 
+# The command-line client, for backups. It needs the public CAs to reach S3.
+FROM scratch AS cli
+COPY --chown=65532:65532 empty /tmp
+COPY ca-certificates.crt /etc/ssl/certs/
+COPY ringkv /bin/ringkv
+USER 65532:65532
+WORKDIR /
+ENTRYPOINT ["/bin/ringkv"]
+
 # For machines that can't pull the official image of Consul.
 FROM scratch AS consul
 COPY consul /bin/consul

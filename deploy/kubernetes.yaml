@@ -8,7 +8,7 @@
 #
 # Install or upgrade: edit this file, except for the names of the images, and then
 #   make images REGISTRY=registry.example/team    # ARCH=arm64 builds for another CPU
-#   docker push ...                               # both images, as make prints them
+#   docker push ...                               # all images, as make prints them
 #   kubectl apply -f bin/kubernetes.yaml          # this file, with the names of these images
 # RINGKV_TRUST has the networks whose programs need no Consul token: name those of your pods.
 # Each namespace is a cluster, with the Consul services ringkv-NAMESPACE-node and
@@ -25,6 +25,12 @@
 # - The CA and the tokens go into one Secret. Leave out what you don't need:
 #   kubectl create secret generic ringkv-consul --from-file=ca.pem \
 #     --from-literal=node-token=... --from-literal=gateway-token=...
+#
+# Backups: in the CronJob at the end, name your place in `args`, and set `suspend` to false. Each entry
+# of its Secret is an environment variable: add AWS_ENDPOINT_URL and CONSUL_HTTP_TOKEN if you need them.
+#   kubectl create secret generic ringkv-backup --from-literal=AWS_REGION=... \
+#     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
+#   kubectl create job --from=cronjob/ringkv-backup first-backup    # try it once
 #
 # Remove a node: never just lower `replicas`. Take one node at a time, the one with the highest
 # number, and keep three. From five nodes to four:
@@ -177,3 +183,36 @@ metadata: {name: ringkv}
 spec:
   selector: {app: ringkv-gateway}
   ports: [{name: http, port: 8001}]
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup}
+spec:
+  suspend: true # until you have named a place: see the top of this file
+  schedule: "0 * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 43200 # no backup starts while one hangs
+      template:
+        metadata: {labels: {app: ringkv-backup}}
+        spec:
+          restartPolicy: Never
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: cli
+              image: registry.example/ringkv/cli:VERSION
+              args: [backup, -keep-days, "30", "s3://BUCKET/FOLDER"]
+              env: [{name: RINGKV_GATEWAY, value: "ringkv:8001"}]
+              envFrom: [{secretRef: {name: ringkv-backup, optional: true}}]
+              resources: {requests: {cpu: 500m, memory: 128Mi}}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts: [{name: tmp, mountPath: /tmp}] # the backup is first written here
+          volumes: [{name: tmp, emptyDir: {}}]

@@ -7,7 +7,7 @@
 #
 # Install or upgrade: edit this file, except for the names of the images, and then
 #   make images REGISTRY=registry.example/team    # ARCH=arm64 builds for another CPU
-#   docker push ...                               # both images, as make prints them
+#   docker push ...                               # all images, as make prints them
 #   nomad job run bin/nomad.hcl                   # this file, with the names of these images
 # RINGKV_TRUST has the networks whose programs need no Consul token: name yours.
 # Each machine needs a Consul agent. If that has TLS or ACLs, add its CONSUL_ variables to both tasks.
@@ -15,6 +15,8 @@
 # configuration: host_volume "ringkv" { path = "/var/lib/ringkv" }
 # Each namespace is a cluster. The ports are fixed, so a second one needs machines of its own. Give
 # their host_volume another name, also in `source` below: a node must never get the other's data.
+#
+# Backups are a job of their own: nomad-backup.hcl.
 #
 # Remove a node: never just lower `count`. Take one node at a time, and keep three. Nomad stops the
 # allocation with the highest index, so from five nodes to four, ALLOC is the one that

@@ -182,8 +182,13 @@ var variables = []struct{ name, readBy, help string }{
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
 		"two CPUs or fewer uses one"},
 	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
-	{"TMPDIR", "ringkv", "directory for the temporary files of `import` and `export -data`; `/tmp` if " +
-		"unset"},
+	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
+		"`export -data`; `/tmp` if unset"},
+	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},
+	{"AWS_REGION", "ringkv", "region of the S3 bucket. If unset, the service is asked for it"},
+	{"AWS_ACCESS_KEY_ID", "ringkv", "access key for S3, unless `-s3-role` is given"},
+	{"AWS_SECRET_ACCESS_KEY", "ringkv", "secret of that access key"},
+	{"AWS_SESSION_TOKEN", "ringkv", "session token, if that access key is temporary"},
 }
 
 func (r *reference) environment() {

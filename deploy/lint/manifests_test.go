@@ -20,6 +20,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/gocty"
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	policy "k8s.io/api/policy/v1"
 	"sigs.k8s.io/yaml"
@@ -63,6 +64,13 @@ func TestKubernetes(t *testing.T) {
 			selected[head.Kind+s.Name] = s.Spec.Selector
 			if s.Name == "ringkv-node" && !s.Spec.PublishNotReadyAddresses {
 				t.Error("nodes vanish from DNS during a rebalance")
+			}
+		case "CronJob":
+			var job batch.CronJob
+			decode(&job)
+			checkImage(t, "cli", job.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image)
+			if !isTrue(job.Spec.Suspend) {
+				t.Error("an upgrade starts backups to a bucket that the user hasn't named")
 			}
 		default:
 			t.Errorf("unexpected kind %q", head.Kind)
@@ -140,12 +148,13 @@ func checkImage(t *testing.T, program, image string) {
 	}
 }
 
-func TestNomad(t *testing.T) {
-	text, err := os.ReadFile("../nomad.hcl")
+// parseJob parses a file of Nomad, and checks it against Nomad's types.
+func parseJob(t *testing.T, name string) (*hclsyntax.Body, *hcl.EvalContext) {
+	text, err := os.ReadFile("../" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, problems := hclsyntax.ParseConfig(text, "nomad.hcl", hcl.InitialPos)
+	file, problems := hclsyntax.ParseConfig(text, name, hcl.InitialPos)
 	if problems.HasErrors() {
 		t.Fatal(problems)
 	}
@@ -158,15 +167,31 @@ func TestNomad(t *testing.T) {
 	}
 	body := file.Body.(*hclsyntax.Body)
 	locals := map[string]cty.Value{}
-	for name, attribute := range findBlock(t, body, "locals").Attributes {
-		if locals[name], problems = attribute.Expr.Value(nil); problems.HasErrors() {
-			t.Fatal(problems)
+	for _, block := range body.Blocks {
+		for name, attribute := range block.Body.Attributes {
+			if block.Type != "locals" {
+				break
+			} else if locals[name], problems = attribute.Expr.Value(nil); problems.HasErrors() {
+				t.Fatal(problems)
+			}
 		}
 	}
 	scope := &hcl.EvalContext{Variables: map[string]cty.Value{"local": cty.ObjectVal(locals)}}
 	for _, problem := range check(body, reflect.TypeFor[root](), scope) {
 		t.Error(problem)
 	}
+	return body, scope
+}
+
+func TestNomadBackup(t *testing.T) {
+	body, scope := parseJob(t, "nomad-backup.hcl")
+	findBlock(t, body, "ringkv-backup/periodic")
+	image, _ := findBlock(t, body, "ringkv-backup/group/task/config").Attributes["image"].Expr.Value(scope)
+	checkImage(t, "cli", image.AsString())
+}
+
+func TestNomad(t *testing.T) {
+	body, scope := parseJob(t, "nomad.hcl")
 
 	// setting returns an attribute of a block of the job.
 	setting := func(path, name string) string {

@@ -21,9 +21,15 @@ contents:
   - {src: deploy/package/ringkv-node.service, dst: /usr/lib/systemd/system/}
   - {src: deploy/package/ringkv-gateway.service, dst: /usr/lib/systemd/system/}
   - {src: deploy/package/ringkv-.service.d/, dst: /usr/lib/systemd/system/ringkv-.service.d/, type: tree}
-  # These may hold Consul's ACL token, so they aren't world-readable.
+  - {src: deploy/package/ringkv-backup.service, dst: /usr/lib/systemd/system/}
+  - {src: deploy/package/ringkv-backup.timer, dst: /usr/lib/systemd/system/}
+  - src: deploy/package/ringkv-backup.service.d/
+    dst: /usr/lib/systemd/system/ringkv-backup.service.d/
+    type: tree
+  # These may hold Consul's ACL token or S3's keys, so they aren't world-readable.
   - {src: deploy/package/ringkv-node, dst: /etc/default/, type: config, file_info: {mode: 0640}}
   - {src: deploy/package/ringkv-gateway, dst: /etc/default/, type: config, file_info: {mode: 0640}}
+  - {src: deploy/package/ringkv-backup, dst: /etc/default/, type: config, file_info: {mode: 0640}}
   - {src: LICENSE, dst: /usr/share/doc/ringkv/copyright, type: symlink}
 
 scripts:

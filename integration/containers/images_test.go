@@ -30,6 +30,9 @@ var images = sync.OnceValues(func() (map[string]string, error) {
 	consul, err := getConsul()
 	err = errors.Join(err, os.Mkdir(filepath.Join(dir, "empty"), 0o755),
 		copyFile(filepath.Join(dir, "Dockerfile"), root+"/deploy/Dockerfile"),
+		// No test runs the client's image, but Docker builds it on its way to Consul's.
+		os.WriteFile(filepath.Join(dir, "ringkv"), nil, 0o644),
+		os.WriteFile(filepath.Join(dir, "ca-certificates.crt"), nil, 0o644),
 		// `go test` repeats its last answer unless a file has changed that the tests have seen.
 		filepath.WalkDir(root, func(string, fs.DirEntry, error) error { return nil }))
 	if err != nil {

@@ -23,7 +23,8 @@ func TestPackage(t *testing.T) {
 	key := func() string { return run("ringkv export 2>/dev/null") } // which says that it waits
 
 	run("dpkg -i /ringkv.deb")
-	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service"); got != "" {
+	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service " +
+		"ringkv-backup.service ringkv-backup.timer"); got != "" {
 		t.Errorf("the units are wrong: %s", got)
 	}
 	for _, program := range []string{"kvnode", "kvgateway", "ringkv"} {
