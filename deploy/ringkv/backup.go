@@ -72,8 +72,13 @@ func s3RoleFlag(flags *flag.FlagSet) *bool {
 		"instead of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 }
 
-// backupAttempts limits how often a backup starts over because another one has taken its name.
-const backupAttempts = 5
+const (
+	// backupAttempts limits how often a backup starts over because another one has taken its name.
+	backupAttempts = 5
+	// authorizeTimeout limits the wait for the first key. Before a gateway sends any, it checks a token
+	// against all keys, which takes minutes for millions of them.
+	authorizeTimeout = 30 * time.Minute
+)
 
 // A backupRun is one invocation of ringkv backup.
 type backupRun struct {
@@ -162,6 +167,10 @@ func (c *client) awaitNextSecond(ctx context.Context) (time.Time, error) {
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
 	defer func() { _ = e.bar.Finish() }()
+	if transport, ok := b.gateway.http.Transport.(*http.Transport); ok {
+		transport.ResponseHeaderTimeout = authorizeTimeout
+		defer func() { transport.ResponseHeaderTimeout = idleTimeout }()
+	}
 	b.notOneMoment = ""
 	err := e.run(ctx, "/at/"+b.note.Time.Format(time.RFC3339)+"/export")
 	switch f, failed := errors.AsType[*failure](err); {

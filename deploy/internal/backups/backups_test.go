@@ -130,6 +130,10 @@ func zip(text string) []byte {
 	return file.Bytes()
 }
 
+func sourceOf(file []byte) Source {
+	return Source{Place: &memory{files: map[string][]byte{"f": file}}, Name: "f"}
+}
+
 func wantError(t *testing.T, what string, err error, want string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
@@ -169,7 +173,7 @@ func TestNoFlippedBitAndNoCutGoesUnnoticed(t *testing.T) {
 func TestFilesThatAreNoBackups(t *testing.T) {
 	for want, file := range map[string][]byte{"invalid header": []byte(twoKeys), "no keys": zip(""),
 		"line 3": zip(twoKeys + "{\n"), "out of order": zip(twoKeys + twoKeys), "empty": {}} {
-		_, err := Check(t.Context(), Source{Place: &memory{files: map[string][]byte{"f": file}}, Name: "f"}, nil)
+		_, err := Check(t.Context(), sourceOf(file), nil)
 		wantError(t, "Check", err, want)
 	}
 }
@@ -332,6 +336,6 @@ func FuzzFetch(f *testing.F) {
 	f.Add(twoKeys)
 	f.Add(`[{"key":"a","flags":0,"value":"YQ=="}]`)
 	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = restore(t, Source{Place: &memory{files: map[string][]byte{"f": zip(text)}}, Name: "f"}, func() {})
+		_, _ = restore(t, sourceOf(zip(text)), func() {})
 	})
 }

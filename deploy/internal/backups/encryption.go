@@ -26,7 +26,8 @@ func ParseRecipients(list string) (all Recipients, err error) {
 	for i, text := range strings.Split(list, ",") {
 		one, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(text)))
 		if err != nil {
-			return nil, fmt.Errorf("key %d is no public key of age: want age1…, as age-keygen -y prints it", i+1)
+			return nil, fmt.Errorf("key %d is no public key of age: want age1…, as age-keygen -y "+
+				"prints it", i+1)
 		}
 		all = append(all, one...)
 	}
