@@ -9,6 +9,7 @@ import (
 	"net/url"
 
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -25,12 +26,12 @@ that isn't known. Lines are grouped by key, oldest first: pipe them through sort
 for chronological order.
 The change is lock or unlock if a write gave the key a new holder, or freed it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		since := timeFlag(flags, "since", "show only changes after")
+		since := times.Flag(flags, "since", "show only changes after")
 		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
 			"its state at that time")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("changes since %s", timeWithZone(*since))
+				hint("changes since %s", times.WithZone(*since))
 			}
 			if *asJSON {
 				return logJSON(ctx, c, *since)
@@ -86,7 +87,7 @@ func logText(ctx context.Context, c call, since record.Version) error {
 			}
 		}
 		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\t%s\n",
-			timestamp(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
+			times.Exact(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
 	})
 	return c.explainEmptyHistory(ctx, since, printed, err)
 }

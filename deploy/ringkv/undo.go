@@ -16,6 +16,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -33,7 +34,7 @@ changes in the meantime are left alone. The exit status is 0 if all keys were
 restored, and 1 if not, or if no key is known at KEY. An undo is an ordinary write,
 so it can be undone too.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		to := timeFlag(flags, "to", "restore the state at")
+		to := times.Flag(flags, "to", "restore the state at")
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
 		return func(ctx context.Context, c call) error {
@@ -85,7 +86,7 @@ func undo(ctx context.Context, c call, to record.Version,
 	if c.arg() != "" {
 		what = printable(c.arg())
 	}
-	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
+	hint("undoing %s to %s, through the gateway %s", what, times.WithZone(to), c.gateway)
 	u, confirmed := &undoRun{call: c, to: to}, false
 	_, err := output.PrintRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
 		u.add = add
@@ -142,7 +143,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	if err != nil || same {
 		return "", err
 	}
-	at := shortTime(ch.Is.Version.Time())
+	at := times.Short(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
 	skip := was.expired || record.Protected(ch.Is.Key)
 	switch {
@@ -153,7 +154,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	case is.tag == "":
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
-		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
+		do, why, text = "delete", "created "+times.Short(ch.First.Version.Time()), is.String()
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -232,7 +233,7 @@ func (u *undoRun) explainConflict(ctx context.Context, s step, now record.Versio
 	if err == nil && same {
 		return ""
 	}
-	return "somebody changed it at " + shortTime(now.Time())
+	return "somebody changed it at " + times.Short(now.Time())
 }
 
 // count returns a number with its noun, in the singular or the plural.

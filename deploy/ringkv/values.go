@@ -14,6 +14,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/docker/go-units"
+
+	"ringkv/deploy/internal/times"
 )
 
 const (
@@ -93,7 +95,7 @@ func (c *client) open(ctx context.Context, e event) (*value, error) {
 	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
 		"no ttl"}
 	if e.Expires != 0 {
-		v.metadata[2] = "until " + shortTime(time.Unix(e.Expires, 0))
+		v.metadata[2] = "until " + times.Short(time.Unix(e.Expires, 0))
 	}
 	return v, nil
 }

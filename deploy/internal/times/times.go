@@ -1,4 +1,5 @@
-package main
+// Package times parses the times that users give to ringkv, and formats those that it prints.
+package times
 
 import (
 	"errors"
@@ -11,13 +12,13 @@ import (
 	"ringkv/gateway/record"
 )
 
-// timeFlag defines a flag for a point in time. The version is zero if the flag is not given.
-func timeFlag(flags *flag.FlagSet, name, about string) *record.Version {
+// Flag defines a flag for a point in time. The version is zero if the flag is not given.
+func Flag(flags *flag.FlagSet, name, about string) *record.Version {
 	at := new(record.Version)
 	flags.Func(name, about+" this `time`: 14:05 (today), 1h or 2d (ago), 2026-12-24T14:05 with or "+
 		"without a zone, date(1) output, Unix seconds, or a version", func(text string) (err error) {
 		local, unknown := moment.LocalZone()
-		if *at, err = parseTime(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
+		if *at, err = Parse(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
 			return fmt.Errorf("%w: correct it, or write the date and the zone, as in %s", unknown,
 				time.Now().Format(time.RFC3339))
 		}
@@ -26,9 +27,9 @@ func timeFlag(flags *flag.FlagSet, name, about string) *record.Version {
 	return at
 }
 
-// parseTime parses a version, a duration before now, or a time in one of the forms of package
+// Parse parses a version, a duration before now, or a time in one of the forms of package
 // moment. local is the user's time zone, nil if it isn't known.
-func parseTime(text string, now time.Time, local *time.Location) (record.Version, error) {
+func Parse(text string, now time.Time, local *time.Location) (record.Version, error) {
 	text = strings.TrimSpace(text)
 	if v, err := record.ParseVersion(text); err == nil {
 		return v, nil
@@ -48,20 +49,20 @@ func parseTime(text string, now time.Time, local *time.Location) (record.Version
 	return record.At(t), err
 }
 
-// timeWithZone formats a time that the user has given, so that they can check how it was
+// WithZone formats a time that the user has given, so that they can check how it was
 // understood.
-func timeWithZone(v record.Version) string {
+func WithZone(v record.Version) string {
 	return v.Moment().Local().Format(moment.Layout)
 }
 
-// timestamp formats the time of a version precisely enough that parseTime leads back to that
+// Exact formats the time of a version precisely enough that Parse leads back to that
 // version. All timestamps have the same length.
-func timestamp(v record.Version) string {
+func Exact(v record.Version) string {
 	return v.Moment().Local().Format("2006-01-02T15:04:05.0000000Z07:00")
 }
 
-// shortTime formats a local time, with the date only if it isn't today.
-func shortTime(t time.Time) string {
+// Short formats a local time, with the date only if it isn't today.
+func Short(t time.Time) string {
 	if t = t.Local(); t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
 		return t.Format(time.TimeOnly)
 	}
