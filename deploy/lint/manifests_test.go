@@ -316,6 +316,9 @@ func fits(value cty.Value, of reflect.Type) bool {
 		_, err := time.ParseDuration(text)
 		return err == nil
 	}
+	if of.Kind() == reflect.Slice && value.Type().IsTupleType() { // HCL's [a, b]
+		return !slices.ContainsFunc(value.AsValueSlice(), func(v cty.Value) bool { return !fits(v, of.Elem()) })
+	}
 	return gocty.FromCtyValue(value, reflect.New(of).Interface()) == nil
 }
 
