@@ -91,7 +91,8 @@ func (c *Client) Do(
 		return Reply{Err: fmt.Errorf("read the answer of %s: %w", addr, err)}
 	}
 	r := Reply{Status: resp.StatusCode, Text: string(text)}
-	if strings.Contains(resp.Header.Get("Content-Type"), "json") && strings.HasPrefix(r.Text, "{") {
+	kind := resp.Header.Get("Content-Type")
+	if strings.Contains(kind, "json") && kind != "application/x-ndjson" && strings.HasPrefix(r.Text, "{") {
 		if err := json.Unmarshal(text, &r); err != nil {
 			return Reply{Err: fmt.Errorf("answer of %s is no JSON: %w: %s", addr, err, text)}
 		}

@@ -3,7 +3,6 @@
 package processes
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -140,14 +139,16 @@ func (c *Cluster) expectNamed(t *testing.T, reader string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	load.Eventually(t, patience, "history has begun", func() error {
+		if r := c.ask(t, addr, reader, fmt.Sprint("GET /log/app/by?since=", time.Now().Unix())); r.Status != 200 {
+			return fmt.Errorf("the log is %v", r)
+		}
+		return nil
+	})
 	first := c.ask(t, addr, tokenHeader(token), "PUT /kv/app/by")
-	var stored struct{ Version string }
-	if err := json.Unmarshal([]byte(first.Text), &stored); err != nil {
-		t.Fatal(first, err)
-	}
 	changes := [][]string{
 		{"DELETE", "/kv/app/by", ""},
-		{"POST", "/undo/app/by?to=" + stored.Version, "", "If-None-Match: *"},
+		{"POST", "/undo/app/by?to=" + first.Version, "", "If-None-Match: *"},
 		{"DELETE", "/v1/kv/app/by?recurse", ""},
 		{"PUT", "/v1/kv/app/by?cas=0", "cas"},
 		{"PUT", "/v1/kv/app/by", "plain"},
@@ -166,7 +167,7 @@ func (c *Cluster) expectNamed(t *testing.T, reader string) {
 	named := func() error {
 		r := c.ask(t, addr, reader, "GET /log/app/by")
 		if strings.Count(r.Text, by) != 1+len(changes) || strings.Contains(r.Text, token.SecretID) {
-			return fmt.Errorf("the log is %s, want %d lines with %s", r.Text, 1+len(changes), by)
+			return fmt.Errorf("the log is %v, want %d lines with %s", r, 1+len(changes), by)
 		}
 		return nil
 	}
