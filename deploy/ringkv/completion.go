@@ -103,6 +103,9 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 	switch name := c.argName(len(positional)); {
 	case (name == "KEY" || name == "PREFIX") && !settings.Given(flags)["data"]:
 		return keyNames(ctx, *address, current)
+	case name == "FOLDER":
+		found, err = keyNames(ctx, *address, current)
+		return slices.DeleteFunc(found, func(key string) bool { return !strings.HasSuffix(key, "/") }), err
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return shell.MarkedFiles(current), nil
 	case name == "FILE" || name == "PLACE":

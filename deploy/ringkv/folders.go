@@ -54,7 +54,8 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 				case *hold < time.Second || *hold > 5*time.Minute:
 					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
 				}
-				return moveFolder(ctx, c, url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}, *yes)
+				query := url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}
+				return moveFolder(ctx, c, query, *yes)
 			}
 		}}
 }
@@ -84,17 +85,20 @@ func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
 	}
 	c.gateway.waitWithoutLimit() // a move takes as long as its folder is large
 	post := func() error {
-		_, err := c.gateway.fetchJSON(ctx, request{method: http.MethodPost, path: "/folders", query: query}, &result)
+		r := request{method: http.MethodPost, path: "/folders", query: query}
+		_, err := c.gateway.fetchJSON(ctx, r, &result)
 		return err
 	}
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
+	hint("moving %s to %s, through the gateway %s", folder, store, c.gateway)
 	query.Set("plan", "")
 	if err := post(); err != nil {
 		return err
 	}
 	if !result.Already {
-		if _, err := fmt.Fprintf(c.out, "%s%s: %d to copy, %d to delete in %s.\n", result.lines(", and will be replaced"),
-			count(result.Keys, "key"), result.Copies, result.Deletes, store); err != nil {
+		if _, err := fmt.Fprintf(c.out, "%s%s: %d to copy, %d to delete in %s.\n",
+			result.lines(", and will be replaced"), count(result.Keys, "key"),
+			result.Copies, result.Deletes, store); err != nil {
 			return err
 		}
 		if !yes {
@@ -147,7 +151,8 @@ func listFolders(ctx context.Context, c call) error {
 	rows := "FOLDER\tIN\tSINCE\n"
 	for _, folder := range slices.Sorted(maps.Keys(report.Folders)) {
 		f := report.Folders[folder]
-		rows += printable(cmp.Or(folder, "*")) + "\t" + storeName(f.In) + "\t" + f.Since.Local().Format(time.DateTime) + "\n"
+		rows += printable(cmp.Or(folder, "*")) + "\t" + storeName(f.In) + "\t" +
+			f.Since.Local().Format(time.DateTime) + "\n"
 	}
 	if m := report.Move; m != nil {
 		rows += fmt.Sprintf("%s is moving to %s, or its move was interrupted\n",
@@ -164,8 +169,12 @@ func listFolders(ctx context.Context, c call) error {
 		return err
 	case report.ConsulError != "":
 		return fmt.Errorf("writes in Consul and other gateways weren't checked: %s", printable(report.ConsulError))
-	case report.Count > 0 || len(report.OtherGateways) > 0:
-		return &settings.Exit{Status: 1}
+	case len(report.OtherGateways) > 0:
+		return errors.New("clients of these gateways may use the wrong store: restart them with the " +
+			"same -from-consul")
+	case report.Count > 0:
+		return errors.New("clients of gateways don't see these writes: point their writer at a gateway, " +
+			"copy the values that you need, and delete the keys in Consul")
 	}
 	return nil
 }

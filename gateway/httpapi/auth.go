@@ -49,7 +49,7 @@ func (r *Router) Operators() Routes {
 		key := r.Access.Placement
 		if err = client.May(req.Context(), access.Write, key); errors.Is(err, access.ErrDenied) {
 			return Forbidden.WithDetail("this is for operators: it needs a Consul token with key:write " +
-				"on " + key + ". kvnode sends the one in CONSUL_HTTP_TOKEN")
+				"on " + key + ". ringkv and kvnode send the one in CONSUL_HTTP_TOKEN")
 		}
 		return err
 	})

@@ -1,0 +1,121 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// scriptedFolders starts a gateway that gives these responses to /folders, such as "200 {}", in order. It
+// hangs up for an empty one. The function returns the requests so far.
+func scriptedFolders(t *testing.T, responses ...string) func() []string {
+	var mu sync.Mutex
+	var requests []string
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		requests = append(requests, r.Method+" "+r.RequestURI)
+		if len(requests) > len(responses) || responses[len(requests)-1] == "" {
+			panic(http.ErrAbortHandler)
+		}
+		text, status := responses[len(requests)-1], 0
+		_, _ = fmt.Sscan(text, &status)
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		fmt.Fprint(w, text[4:])
+	}))
+	t.Cleanup(gateway.Close)
+	t.Setenv("RINGKV_GATEWAY", gateway.URL)
+	return func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(requests)
+	}
+}
+
+func TestAdoptAndRelease(t *testing.T) {
+	const (
+		plan    = `200 {"keys":3,"copies":2,"deletes":1}`
+		planned = "3 keys: 2 to copy, 1 to delete in ringkv.\n"
+		moved   = `200 {"keys":3,"held_seconds":0.52}`
+		refused = `409 {"error":"conflict","outcome":"none","detail":"a lock is held"}`
+	)
+	for _, tt := range []struct {
+		args      string
+		responses []string // one for each request that the command may send
+		status    int
+		out, says string
+		last      string // the query of the last request
+	}{
+		{args: "adopt -yes a&b/", responses: []string{plan, moved}, says: "through the gateway",
+			out:  planned + "a&b/ is in ringkv. Requests waited 0.5 s.\n",
+			last: "folder=a%26b%2F&hold=5s&to=ringkv"},
+		{args: "release -all -yes -hold 1m", last: "folder=&hold=1m0s&to=consul",
+			responses: []string{
+				`200 {"keys":1,"written_in_consul":["a\u001b[2J\n"],"written_in_consul_count":3}`, moved},
+			out: `"a\x1b[2J\n" was written in Consul after the switch, and will be replaced` +
+				"\n… and 2 more keys\n1 key: 0 to copy, 0 to delete in Consul.\n" +
+				"* is in Consul. Requests waited 0.5 s.\n"},
+		{args: "adopt \x1b/", responses: []string{`200 {"already":true}`},
+			out: `"\x1b/" is in ringkv already.` + "\n"},
+		{args: "adopt a/", responses: []string{plan}, status: 1, out: planned, says: "Add -yes",
+			last: "folder=a%2F&hold=5s&plan=&to=ringkv"},
+		{args: "adopt -yes a/", responses: []string{refused}, status: 1, says: "a lock is held"},
+		{args: "adopt -yes a/", responses: []string{plan, refused}, status: 1, out: planned,
+			says: "a/ was not moved: a lock is held"},
+		{args: "adopt -yes a/", responses: []string{plan, `504 {"error":"outcome_unknown","outcome":"unknown"}`},
+			status: 1, out: planned, says: "ringkv folders shows where a/ is now"},
+		{args: "adopt -yes a/", responses: []string{plan, ""}, status: 1, out: planned,
+			says: "ringkv folders shows where a/ is now"},
+		{args: "adopt -yes a/", responses: []string{"404 page not found"}, status: 1, says: "no older than"},
+		{args: "adopt -yes", status: 2, says: "ringkv adopt -all"},
+		{args: "release -yes app", status: 2, says: "with its slash"},
+		{args: "adopt -all a/", status: 2, says: "leave out FOLDER"},
+		{args: "adopt a/ b/", status: 2, says: "unexpected argument"},
+		{args: "adopt -hold 10ms a/", status: 2, says: "1s to 5m"},
+	} {
+		t.Run(tt.args, func(t *testing.T) {
+			requests := scriptedFolders(t, tt.responses...)
+			pipeIn(t, "y\n") // which is no terminal
+			session{t, hints(t)}.expect(tt.status, tt.out, tt.says, strings.Fields(tt.args)...)
+			got := requests()
+			if len(got) != len(tt.responses) || tt.last != "" && got[len(got)-1] != "POST /folders?"+tt.last {
+				t.Errorf("the requests are %q, want %d, the last with %q", got, len(tt.responses), tt.last)
+			}
+		})
+	}
+}
+
+func TestFolders(t *testing.T) {
+	since := time.Date(2026, 12, 24, 14, 5, 12, 0, time.Local).Format(time.RFC3339)
+	const table = "FOLDER   IN      SINCE\n*        Consul  2026-12-24 14:05:12\n" +
+		`"a\tb/"  ringkv  2026-12-24 14:05:12` + "\n"
+	for _, tt := range []struct {
+		more      string
+		status    int
+		out, says string
+	}{
+		{more: `"move":null`},
+		{more: `"move":{"folder":"\n/","to":"consul"}`,
+			out: `"\n/" is moving to Consul, or its move was interrupted` + "\n"},
+		{more: `"written_in_consul":["a\tb/\u202e"],"written_in_consul_count":1`, status: 1,
+			out: `"a\tb/\u202e" was written in Consul after the switch` + "\n", says: "delete the keys in Consul"},
+		{more: `"other_gateways":["g\r"]`, status: 1, out: `gateway "g\r" has another -from-consul` + "\n",
+			says: "restart them"},
+		{more: `"consul_error":"down\u001b"`, status: 1, says: `weren't checked: "down\x1b"`},
+	} {
+		t.Run(tt.more, func(t *testing.T) {
+			scriptedFolders(t, fmt.Sprintf(`200 {"folders":{"":{"in":"consul","since":%[1]q},`+
+				`"a\tb/":{"in":"ringkv","since":%[1]q}},%s}`, since, tt.more))
+			session{t, hints(t)}.expect(tt.status, table+tt.out, tt.says, "folders")
+		})
+	}
+	session{t, hints(t)}.expect(2, "", "unexpected argument", "folders", "app/")
+}
