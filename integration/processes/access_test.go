@@ -41,7 +41,8 @@ func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 		return []string{"RINGKV_TRUST=" + trust,
 			"CONSUL_HTTP_TOKEN=" + consul.Grant(documentedRules(t, programs)).SecretID}
 	}
-	o.Consul, o.Away, o.NodeEnv, o.GatewayEnv = consul, true, env("nodes"), env("gateways")
+	o.Consul, o.Away, o.NodeEnv = consul, true, env("nodes")
+	o.GatewayEnv = append(o.GatewayEnv, env("gateways")...)
 	return NewCluster(t, o)
 }
 

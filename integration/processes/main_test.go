@@ -25,12 +25,14 @@
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
 //	past_test.go      old values are what clients were told, and an undo brings them back
+//	migration_test.go folders move between Consul and ringkv, as the manual says
+//	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
 // `go test` runs survive_test.go, clients_test.go, locks_test.go, counter_test.go, run_test.go and the
-// first test of access_test.go. With -long it runs all but tools_test.go and patroni_test.go, which
-// are for `make tools`. `make soak` runs mix_test.go for an hour.
+// first tests of access_test.go and migration_test.go. With -long it runs all but tools_test.go and
+// patroni_test.go, which are for `make tools`. `make soak` runs mix_test.go for an hour.
 //
 // Tests that mostly wait, and assert no latency or error rate, run in parallel after all others.
 //
@@ -70,7 +72,7 @@ const (
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
 const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
-	"TestTokensOpenKeys|TestLocksAndCounters"
+	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$"
 
 func TestMain(m *testing.M) {
 	flag.Parse()

@@ -22,12 +22,21 @@ func RunTable(t *testing.T, table, consul, ringkv string) {
 	run(t, table, store{addr: consul}, store{addr: ringkv})
 }
 
+// RunForwarded is Run for a gateway that passes the requests on to a Consul of its own. Where ringkv
+// differs from Consul, either answer will do. The requests that except matches are sent, but not compared.
+func RunForwarded(t *testing.T, consul, gateway string, except *regexp.Regexp) {
+	run(t, requests, store{addr: consul}, store{addr: gateway, forwards: true, except: except})
+}
+
 // A store is one of the two that are compared.
 type store struct {
 	addr     string
 	sessions string // host:port at which its sessions are created
 	token    string // may do everything; empty without ACLs
 	prefix   string // the keys that are deleted before each block
+
+	forwards bool // see RunForwarded
+	except   *regexp.Regexp
 }
 
 func run(t *testing.T, table string, consul, ringkv store) {
@@ -39,11 +48,14 @@ func run(t *testing.T, table string, consul, ringkv store) {
 				got.send(r)
 			}
 			for i, r := range b.rows {
-				if r.differs != nil {
-					r.differs.check(t, r.line, got.answers[i])
+				if ringkv.forwards && ringkv.except.MatchString(r.line) {
 					continue
 				}
-				compare(t, want, got, i)
+				if r.differs == nil {
+					compare(t, want, got, i)
+				} else if !ringkv.forwards || got.answers[i].status != want.answers[i].status {
+					r.differs.check(t, r.line, got.answers[i])
+				}
 			}
 		})
 	}

@@ -25,6 +25,6 @@ func runRights(t *testing.T, table string, consul *consultest.Agent, ringkv, pre
 		key_prefix "doc/" { policy = "read" }`)
 	table = strings.NewReplacer("$app", app.SecretID, "$root", consultest.Root,
 		"$unknown", "a0000000-0000-4000-8000-000000000001").Replace(table)
-	run(t, table, store{consul.Addr, consul.Addr, consultest.Root, prefix},
-		store{ringkv, consul.Addr, consultest.Root, prefix})
+	run(t, table, store{addr: consul.Addr, sessions: consul.Addr, token: consultest.Root, prefix: prefix},
+		store{addr: ringkv, sessions: consul.Addr, token: consultest.Root, prefix: prefix})
 }
