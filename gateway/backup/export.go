@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -79,11 +78,9 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 // eachPage calls do with the keys of each page, if the client may read them all.
 func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
 	do func(context.Context, []coordinator.Listed) error) error {
-	inConsul, _ := httpapi.ConsulKeys(ctx)
 	for {
 		page, err := e.source.List(ctx, prefix, after, pageSize, opt)
 		if err == nil {
-			page.Keys = slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return inConsul(k.Key) })
 			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
 		}
 		if err == nil {

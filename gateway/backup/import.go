@@ -52,7 +52,6 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	b := batch{server: s, replace: replace}
-	b.notAdopted, _ = httpapi.ConsulKeys(r.Context())
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
@@ -134,10 +133,9 @@ type batch struct {
 	*server
 	client      access.Client
 	replace     bool
-	notAdopted  func(key string) bool // see httpapi.WithConsulKeys
-	results     []lineResult          // the result for each key in the file, by index
-	warning     string                // a JSON member for a successful response, or empty
-	metExisting atomic.Bool           // some key had a value already
+	results     []lineResult // the result for each key in the file, by index
+	warning     string       // a JSON member for a successful response, or empty
+	metExisting atomic.Bool  // some key had a value already
 
 	mu    sync.Mutex // guards what follows
 	first parsed     // the earliest line that failed; valid if err is set
@@ -290,9 +288,6 @@ func (b *batch) check(rec *record.Record) (err error) {
 	case b.inConsul(rec.Key):
 		return httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
 			"Import it with consul kv import, and leave it out here")
-	case b.notAdopted(rec.Key):
-		return httpapi.NotSupported.WithDetail("this key is still in Consul: see ringkv folders. " +
-			"Adopt its folder first, or import it with consul kv import")
 	case int64(len(rec.Value)) > b.values.MaxValue:
 		return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf(
 			"the value has %d bytes, and this server takes %d: see -max-value",

@@ -53,12 +53,11 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 }
 
 // canUseSums reports whether the nodes' sums can answer a request. They can't for a client with a
-// token, which is authorized key by key, nor while they may include copies of Consul's keys. Invalid
-// requests are left to eachRecord too, which reports their errors.
+// token, which is authorized key by key. Invalid requests are left to eachRecord too, which reports
+// their errors.
 func (s *server) canUseSums(r *http.Request) bool {
 	q, err := url.ParseQuery(r.URL.RawQuery)
-	_, migrating := httpapi.ConsulKeys(r.Context())
-	if s.usage == nil || migrating || err != nil || !r.ProtoAtLeast(1, 1) {
+	if s.usage == nil || err != nil || !r.ProtoAtLeast(1, 1) {
 		return false
 	}
 	for _, key := range []string{q.Get("prefix"), q.Get("after")} {

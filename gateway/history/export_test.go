@@ -2,7 +2,6 @@ package history
 
 import (
 	"fmt"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,7 +10,6 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/httpapi"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -75,23 +73,18 @@ func TestAnExportWaitsForItsTime(t *testing.T) {
 	})
 }
 
-func TestHistoryLeavesOutKeysOfOtherOwners(t *testing.T) {
+func TestHistoryLeavesOutHiddenKeys(t *testing.T) {
 	f := &fake{since: noon, most: 2}
-	keys := []string{record.BackupKey, record.FoldersKey, ".ringkv/x", "app/a", "web/a", "web/b", "web/c"}
+	keys := []string{record.BackupKey, record.FoldersKey, ".ringkv/x", "app/a"}
 	for i := range 100 {
 		keys = append(keys, fmt.Sprint(record.WritersPrefix, i))
 	}
 	for _, key := range keys {
 		f.lines = append(f.lines, past.Line{Key: key, Version: minute(1)})
 	}
-	r := serve(t, f)
-	h := http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		r.ServeHTTP(w, req.WithContext(httpapi.WithConsulKeys(req.Context(), func(key string) bool {
-			return !strings.HasPrefix(key, "app/") && !strings.HasPrefix(key, record.ReservedPrefix)
-		})))
-	})
+	h := serve(t, f)
 	const at = "/at/2025-03-01T12:05:00Z"
-	names := regexp.MustCompile(`(\.ringkv|app|web)/[^"]*`)
+	names := regexp.MustCompile(`(\.ringkv|app)/[^"]*`)
 	for _, path := range []string{at + "/export", at + "/v1/kv/?keys", at + "/v1/kv/?recurse", "/log/",
 		"/log/?since=2025-03-01T12:00:00Z&changed"} {
 		f.asked = 0
@@ -107,8 +100,7 @@ func TestHistoryLeavesOutKeysOfOtherOwners(t *testing.T) {
 		}
 	}
 	for line, want := range map[string]int{
-		"GET " + at + "/kv/.ringkv/backup": 200, "GET " + at + "/kv/web/a": 501, "GET /log/web/a": 501,
-		"POST /undo/web/a?to=1740830700": 501, "POST /undo/.ringkv/folders?to=1740830700": 403,
+		"GET " + at + "/kv/.ringkv/backup": 200, "POST /undo/.ringkv/folders?to=1740830700": 403,
 	} {
 		if w := ask(h, line, "If-Match: *"); w.Code != want {
 			t.Errorf("%s = %d %s, want %d", line, w.Code, w.Body, want)

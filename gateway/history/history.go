@@ -149,8 +149,8 @@ func (s *server) query(ctx context.Context, q past.Query) ([]past.Line, *past.Pl
 	return s.visibleChanges(ctx, q)
 }
 
-// visibleChanges is Source.Changes without the keys that a query for a prefix leaves out: hidden ones,
-// and those that Consul owns during a migration. So a page may be empty, and still have a next one.
+// visibleChanges is Source.Changes without the hidden keys, which a query for a prefix leaves out. So a
+// page may be empty, and still have a next one.
 func (s *server) visibleChanges(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	lines, next, err := s.Source.Changes(ctx, q)
 	if q.Key != "" || err != nil {
@@ -159,10 +159,7 @@ func (s *server) visibleChanges(ctx context.Context, q past.Query) ([]past.Line,
 	if next != nil {
 		next = &past.Place{Key: record.SkipHidden(q.Prefix, next.Key), Version: next.Version}
 	}
-	inConsul, _ := httpapi.ConsulKeys(ctx)
-	return slices.DeleteFunc(lines, func(l past.Line) bool {
-		return record.Hidden(q.Prefix, l.Key) || inConsul(l.Key)
-	}), next, nil
+	return slices.DeleteFunc(lines, func(l past.Line) bool { return record.Hidden(q.Prefix, l.Key) }), next, nil
 }
 
 // sizeOf returns about how many bytes of memory lines take.
@@ -178,9 +175,6 @@ func sizeOf(lines []past.Line) (bytes int) {
 func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 	rec record.Record, err error,
 ) {
-	if err := refuseNotAdopted(ctx, key); err != nil {
-		return rec, err
-	}
 	err = s.forEachPage(ctx, past.Query{Key: key, From: at, To: at, Values: true, Most: 1},
 		func(lines []past.Line) error {
 			for _, l := range lines {
@@ -244,15 +238,6 @@ func (s *server) refuseConsulKey(key string) error {
 	if s.InConsul(key) {
 		return httpapi.NotSupported.WithDetail(
 			"this key is stored in Consul (-consul-keys), which has no history")
-	}
-	return nil
-}
-
-// refuseNotAdopted returns an error for a key that Consul owns during a migration.
-func refuseNotAdopted(ctx context.Context, key string) error {
-	if inConsul, _ := httpapi.ConsulKeys(ctx); inConsul(key) {
-		return httpapi.NotSupported.WithDetail(
-			"this key is still in Consul, which has no history: see ringkv folders")
 	}
 	return nil
 }

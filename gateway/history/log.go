@@ -50,8 +50,8 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if name == "" || strings.HasSuffix(name, "/") {
 		q.Key, q.Prefix = "", name
 		checkKeys, err = client.AuthorizePrefix(ctx, access.Read, name, errHidden)
-	} else if err = client.May(ctx, access.Read, name); err == nil {
-		err = refuseNotAdopted(ctx, name)
+	} else {
+		err = client.May(ctx, access.Read, name)
 	}
 	if err == nil {
 		err = s.refuseConsulKey(name)
