@@ -54,6 +54,9 @@ func TestContradictionsAreRefused(t *testing.T) {
 		"-timeout 2":                         `"2" for flag -timeout: want a time with its unit`,
 		"-nodes host:5000 -advertise nohost": "nohost",
 		"-consul-keys locks/,*":              `-consul-keys "*": want a prefix such as locks/`,
+		"-from-consul app/,web":              `-from-consul: "web" is no folder`,
+		"-from-consul ringkv/":               "never moves",
+		"-from-consul * -nodes host:5000":    "-from-consul needs Consul",
 		"-consul-keys a* -nodes host:5000":   "-consul-keys needs Consul",
 	} {
 		_, err := parseConfig(strings.Fields(args), io.Discard)
@@ -77,8 +80,8 @@ func TestHelpExplainsEachFlag(t *testing.T) {
 		t.Fatalf("parseConfig(-h) = %v, want flag.ErrHelp", err)
 	}
 	for _, name := range []string{"addr", "advertise", "replicas", "write-quorum", "read-quorum",
-		"service", "nodes", "consul-keys", "timeout", "trust-loopback", "max-value", "max-inflight",
-		"log-level", "log-format"} {
+		"service", "nodes", "consul-keys", "from-consul", "timeout", "trust-loopback", "max-value",
+		"max-inflight", "log-level", "log-format"} {
 		if !strings.Contains(out.String(), "  -"+name) {
 			t.Errorf("-h says nothing of -%s", name)
 		}

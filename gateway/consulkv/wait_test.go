@@ -118,6 +118,25 @@ func TestAWaitEndsWithItsTime(t *testing.T) {
 	})
 }
 
+// An odd index of ringkv says that the client knows of no value. One of Consul says no such thing.
+func TestAClientWithAnIndexOfConsulHearsOfADeletion(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *pipeClient, _ *fake) {
+		c.do("PUT", "x/a", "1")
+		c.do("DELETE", "x/a", "")
+		for _, path := range []string{"x/a?", "x/?recurse&", "x/?keys&"} {
+			for _, index := range []string{"3", "812", "813", "4294967295"} {
+				got := c.do("GET", path+"index="+index, "")
+				if got.status != http.StatusNotFound || got.took != 0 || got.index == index {
+					t.Errorf("%sindex=%s = %+v, want 404 at once, with another index", path, index, got)
+				}
+				if next := c.do("GET", path+"wait=1s&index="+got.index, ""); next.took < time.Second {
+					t.Errorf("%sindex=%s = %+v, want it to wait", path, got.index, next)
+				}
+			}
+		}
+	})
+}
+
 // Each change wakes who waits for it, and gives another index.
 func TestAChangeEndsAWait(t *testing.T) {
 	steps := []struct{ wait, method, path, status string }{

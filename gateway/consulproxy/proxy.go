@@ -49,6 +49,7 @@ type Proxy struct {
 
 	url             *url.URL
 	short, blocking *http.Transport // for Send
+	sending         chan struct{}   // semaphore of the requests on short
 
 	queries, calls        chan struct{} // like inflight: see maxRemoteQueries and maxSessionCalls
 	queryLimit, callLimit *limits.Limit
@@ -73,6 +74,7 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 		queries: make(chan struct{}, maxRemoteQueries), calls: make(chan struct{}, maxSessionCalls)}
 	p.url = agent
 	p.short, p.blocking = sendTransports(transport)
+	p.sending = make(chan struct{}, maxSending)
 	p.reverse = httputil.ReverseProxy{
 		Transport:      transport,
 		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },

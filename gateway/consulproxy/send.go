@@ -11,12 +11,16 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// maxSendConns bounds the connections of Send for requests that don't block. Further requests queue.
-const maxSendConns = 32
+// maxSending bounds the requests of Send that don't block and wait for Consul's response. Further ones
+// queue. The connections have no such bound: clients that read slowly, or whose responses a move holds
+// back, would keep them from all others, and from the mover.
+const maxSending = 32
 
 // sendTimeout bounds the wait for a response to such a request. Consul retries for seven seconds
 // while it has no leader, and takes seconds for a list of a million keys.
 const sendTimeout = time.Minute
+
+const cancelled = "the request was cancelled, or this gateway is stopping: try again"
 
 // Send sends a request to the agent, for the keys of -from-consul. r has only a path and a query in its
 // URL. Unlike ServeHTTP, Send adds no token and refuses no client: the caller has done both. Blocking
@@ -24,9 +28,15 @@ const sendTimeout = time.Minute
 func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 	out := httputil.ProxyRequest{In: r, Out: r.Clone(r.Context())}
 	out.SetURL(p.url)
-	transport := p.short
-	if r.URL.Query().Has("index") {
-		transport = p.blocking
+	transport := p.blocking
+	if !r.URL.Query().Has("index") {
+		select {
+		case p.sending <- struct{}{}:
+			defer func() { <-p.sending }()
+		case <-r.Context().Done():
+			return nil, httpapi.NotReady.WithDetail(cancelled)
+		}
+		transport = p.short
 	}
 	resp, err := transport.RoundTrip(out.Out)
 	problem := &httpapi.Problem{Outcome: httpapi.NotReady}
@@ -40,7 +50,7 @@ func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 			"limits.http_max_conns_per_client of that agent", p.agent)
 		return nil, problem
 	case r.Context().Err() != nil:
-		problem.Detail = "the request was cancelled, or this gateway is stopping: try again"
+		problem.Detail = cancelled
 	default:
 		problem.Detail = fmt.Sprintf("this key is in Consul, and the agent at %s doesn't answer: %v. Start "+
 			"it, or set CONSUL_HTTP_ADDR for the gateway", p.agent, err)
@@ -54,9 +64,9 @@ func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 // opened one for each request would run out of ports.
 func sendTransports(base *http.Transport) (short, blocking *http.Transport) {
 	short, blocking = base.Clone(), base.Clone()
-	short.MaxConnsPerHost, short.ResponseHeaderTimeout = maxSendConns, sendTimeout
+	short.ResponseHeaderTimeout = sendTimeout
 	for _, t := range []*http.Transport{short, blocking} {
-		t.MaxIdleConnsPerHost, t.IdleConnTimeout = maxSendConns, 10*time.Second
+		t.MaxConnsPerHost, t.MaxIdleConnsPerHost, t.IdleConnTimeout = 0, maxSending, 10*time.Second
 	}
 	return short, blocking
 }

@@ -159,7 +159,8 @@ func (s *server) visibleChanges(ctx context.Context, q past.Query) ([]past.Line,
 	if next != nil {
 		next = &past.Place{Key: record.SkipHidden(q.Prefix, next.Key), Version: next.Version}
 	}
-	return slices.DeleteFunc(lines, func(l past.Line) bool { return record.Hidden(q.Prefix, l.Key) }), next, nil
+	hidden := func(l past.Line) bool { return record.Hidden(q.Prefix, l.Key) }
+	return slices.DeleteFunc(lines, hidden), next, nil
 }
 
 // sizeOf returns about how many bytes of memory lines take.

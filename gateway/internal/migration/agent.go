@@ -26,9 +26,12 @@ type agent struct {
 	header http.Header
 }
 
+// passedOn are the headers of a client that Consul gets, besides its token.
+var passedOn = []string{"Content-Type", "Cache-Control", "X-Consul-Namespace", "X-Consul-Partition"}
+
 func (m *Migration) agentFor(r *http.Request) agent {
 	header := http.Header{}
-	for _, name := range []string{"Content-Type", "Cache-Control", "X-Consul-Namespace", "X-Consul-Partition"} {
+	for _, name := range passedOn {
 		if values := r.Header[name]; values != nil {
 			header[name] = values
 		}
@@ -76,7 +79,16 @@ func refusalOf(resp *http.Response) error {
 	return p
 }
 
-func keyURL(key string) url.URL { return url.URL{Path: "/v1/kv/" + key} }
+var txnURL = url.URL{Path: "/v1/txn"}
+
+// keyURL returns the path of a key. If that isn't clean, Consul would redirect, unless it is escaped.
+func keyURL(key string) url.URL {
+	u := url.URL{Path: "/v1/kv/" + key}
+	if httpapi.CleanPath(u.Path) != u.Path {
+		u.RawPath = "/v1/kv/" + strings.ReplaceAll(url.PathEscape(key), ".", "%2E")
+	}
+	return u
+}
 
 // get decodes the response to a GET. It leaves into alone if the status is 404.
 func (a agent) get(ctx context.Context, from url.URL, into any) error {
@@ -121,7 +133,7 @@ func (a agent) txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, e
 	if err != nil {
 		return 0, err
 	}
-	resp, err := a.send(ctx, http.MethodPut, url.URL{Path: "/v1/txn"}, nil, body)
+	resp, err := a.send(ctx, http.MethodPut, txnURL, nil, body)
 	if err != nil {
 		return 0, err
 	}
@@ -133,8 +145,10 @@ func (a agent) txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, e
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
 		return 0, unreadable(err)
 	}
-	if len(result.Errors) > 0 {
+	if len(result.Errors) > 0 && result.Errors[0] != nil {
 		return 0, (*rollback)(result.Errors[0])
+	} else if resp.StatusCode != http.StatusOK {
+		return 0, unreadable(errors.New("a rollback without a reason"))
 	}
 	if n := len(result.Results); n > 0 && result.Results[n-1].KV != nil {
 		index = result.Results[n-1].KV.ModifyIndex

@@ -3,6 +3,7 @@ package migration
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"iter"
 	"net/url"
 	"slices"
@@ -77,7 +78,8 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *record.Record, res *result) (
 	*record.Record, error,
 ) {
-	same := theirs != nil && ours != nil && theirs.Flags == ours.Flags && bytes.Equal(theirs.Value, ours.Value)
+	same := theirs != nil && ours != nil && theirs.Flags == ours.Flags &&
+		bytes.Equal(theirs.Value, ours.Value)
 	if v.To == inConsul {
 		if theirs != nil && !same {
 			res.note(v.layout, theirs)
@@ -119,17 +121,23 @@ func (v *mover) saw(version record.Version) {
 	}
 }
 
+// refuseKey is refuse for a format that begins by naming a key.
+func refuseKey(format, key string, args ...any) error {
+	return refuse(format, append([]any{quoted(key, longName)}, args...)...)
+}
+
 func (v *mover) checkForRingkv(ctx context.Context, p *consul.KVPair) error {
 	switch most := v.Router.Values().MaxValue; {
 	case p.Session != "":
 		return v.heldLock(ctx, p.Key, p.Session)
 	case len(p.Key) > httpapi.MaxKey:
-		return refuse("the key %.150q… has %d bytes, and ringkv takes %d: rename it, or delete it",
+		return refuseKey("the key %s has %d bytes, and ringkv takes %d: rename it, or delete it",
 			p.Key, len(p.Key), httpapi.MaxKey)
 	case strings.ContainsRune(p.Key, utf8.RuneError): // Consul's JSON has this for each invalid byte
-		return refuse("the key %.150q is not valid UTF-8: rename it, or delete it", p.Key)
+		return refuseKey("the key %s is not valid UTF-8: rename it, or delete it", p.Key)
 	case int64(len(p.Value)) > most:
-		return refuse("the value of %.150q has %d bytes: raise -max-value, which is %d", p.Key, len(p.Value), most)
+		return refuseKey("the value of %s has %d bytes: raise -max-value, which is %d",
+			p.Key, len(p.Value), most)
 	}
 	return nil
 }
@@ -141,13 +149,13 @@ func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *con
 	case old != nil && old.Session != "":
 		return v.heldLock(ctx, rec.Key, old.Session)
 	case rec.Delayed(time.Now()):
-		return refuse("the lock %.150q has lost its session, and Consul wouldn't keep its lock delay: "+
+		return refuseKey("the lock %s has lost its session, and Consul wouldn't keep its lock delay: "+
 			"start again after %s", rec.Key, time.UnixMilli(rec.Lock.Until+999).UTC().Format(time.RFC3339))
 	case rec.Expires != 0:
-		return refuse("the key %.150q has a ttl, and keys in Consul don't expire: write it without one, "+
+		return refuseKey("the key %s has a ttl, and keys in Consul don't expire: write it without one, "+
 			"or delete it", rec.Key)
 	case len(rec.Value) > maxConsulValue:
-		return refuse("the value of %.150q has %d bytes, and Consul takes 512 KB: make it smaller, or "+
+		return refuseKey("the value of %s has %d bytes, and Consul takes 512 KB: make it smaller, or "+
 			"delete it", rec.Key, len(rec.Value))
 	}
 	return nil
@@ -159,10 +167,11 @@ func (v *mover) heldLock(ctx context.Context, key, session string) error {
 	holder := "the program with the session " + session
 	// Without the right to read sessions, the ID has to do.
 	if v.agent.get(ctx, url.URL{Path: "/v1/session/info/" + session}, &found) == nil && len(found) > 0 {
-		holder = toolOf(found[0].Name) + " on the node " + clipped(found[0].Node) + " (session " + session + ")"
+		holder = fmt.Sprintf("%s on the node %s (session %s)", toolOf(found[0].Name),
+			quoted(found[0].Node, shortName), session)
 	}
-	return refuse("the lock %.100q is held, and a held lock can't move: stop %s, or keep its keys in Consul "+
-		"with -consul-keys", key, holder)
+	return refuse("the held lock %s can't move: stop %s, or keep its keys in Consul with -consul-keys",
+		quoted(key, 2*shortName), holder)
 }
 
 // toolOf names the program that gives its sessions this name.
@@ -173,11 +182,11 @@ func toolOf(session string) string {
 	case session == "Vault Lock":
 		return "Vault"
 	case strings.HasPrefix(session, "Consul lock for "):
-		return "consul lock (" + clipped(session) + ")"
+		return "consul lock (" + quoted(session, shortName) + ")"
 	case session == "":
 		return "the program with a nameless session"
 	}
-	return "the program that calls itself " + clipped(session)
+	return "the program that calls itself " + quoted(session, shortName)
 }
 
 // eachKey calls do with the copies that both stores have of each moving key of a folder, in order.
@@ -192,7 +201,8 @@ func (v *mover) eachKey(ctx context.Context, folder string,
 		return httpapi.Forbidden.WithDetail("the token can't read all keys of this folder in Consul, and " +
 			"the others would be left behind: use a token that can")
 	}
-	if v.consulIndex = max(v.consulIndex, list.index()); v.To == inRingkv && v.consulIndex >= consulkv.FirstIndex {
+	v.consulIndex = max(v.consulIndex, list.index())
+	if v.To == inRingkv && v.consulIndex >= consulkv.FirstIndex {
 		return errIndexTooHigh
 	}
 	var theirs *consul.KVPair

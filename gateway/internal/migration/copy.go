@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -92,7 +91,8 @@ func (v *mover) note(ctx context.Context, doubt []string) error {
 	if err != nil {
 		return err
 	}
-	v.fence, err = v.agent.txn(ctx, &consul.KVTxnOp{Verb: consul.KVCAS, Key: v.MoverKey, Index: v.fence, Value: value})
+	v.fence, err = v.agent.txn(ctx,
+		&consul.KVTxnOp{Verb: consul.KVCAS, Key: v.MoverKey, Index: v.fence, Value: value})
 	return v.moverKeyError(txnError(err))
 }
 
@@ -242,14 +242,12 @@ func (v *mover) writeLarge(ctx context.Context, rec record.Record) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return refuse("the value of %.150q can't be written: %v", rec.Key, refusalOf(resp))
+		return refuse("the value of %s can't be written: %v", quoted(rec.Key, longName), refusalOf(resp))
 	}
 	var stored bool
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 16)).Decode(&stored); err != nil || stored {
 		return unreadable(err)
 	}
-	return refuse("somebody else writes %.150q in Consul: stop that program, and start again", rec.Key)
+	return refuse("somebody else writes %s in Consul: stop that program, and start again",
+		quoted(rec.Key, longName))
 }
-
-// clipped quotes a name that a client chose, cut to fit into an error.
-func clipped(name string) string { return fmt.Sprintf("%.60q", name) }

@@ -85,8 +85,15 @@ func (m *Migration) refresh(ctx context.Context) error {
 
 // tableError explains an error of the Store. It says nothing about the client's own write.
 func tableError(err error) error {
+	return withoutEffect("can't tell whether this key is in Consul or in ringkv: ", err)
+}
+
+// withoutEffect returns the error of a write that the client didn't ask for, and that it can't notice.
+func withoutEffect(preface string, err error) error {
 	p := *httpapi.ProblemOf(err)
-	p.Detail, p.Unknown = "can't tell whether this key is in Consul or in ringkv: "+p.Detail, false
+	if p.Detail, p.Unknown = preface+p.Detail, false; p.Outcome == httpapi.OutcomeUnknown {
+		p.Outcome = httpapi.NotReady
+	}
 	return &p
 }
 
@@ -149,8 +156,8 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (record.Record, er
 				return record.Record{}, tableError(err)
 			}
 			return record.Record{}, notReady("-from-consul %s would hide keys that ringkv has, such as "+
-				"%.150q: name only folders that are still in Consul, or first delete ringkv's copies",
-				Folders{folder}, k.Key)
+				"%s: name only folders that are still in Consul, or first delete ringkv's copies",
+				quoted(Folders{folder}.String(), shortName), quoted(k.Key, longName))
 		}
 	}
 	rec, err := m.update(ctx, func(t *table) bool {

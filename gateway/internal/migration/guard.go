@@ -47,7 +47,7 @@ type attempt struct {
 // not pass anything on to the client unless attempt.stands says so.
 func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*attempt) error) error {
 	l := m.last.Load() // a read may start from any earlier layout, since it can be repeated
-	if l == nil || k == writing {
+	if l == nil || k == writing || l.holds(spans, k) {
 		var err error
 		if l, err = m.await(ctx, spans, k); err != nil {
 			return err
@@ -113,7 +113,7 @@ func (m *Migration) await(ctx context.Context, spans []span, k kind) (*layout, e
 		switch {
 		case err != nil:
 			return nil, err
-		case l.heldSince.IsZero() || l.move.Step == draining && k != writing || !l.locate(spans).moving:
+		case !l.holds(spans, k):
 			return l, nil
 		case l.overdue(began): // the read has tried to cancel the move
 			return nil, notReady("a move of this folder is overdue, and can't be cancelled because " +
@@ -125,6 +125,12 @@ func (m *Migration) await(ctx context.Context, spans []span, k kind) (*layout, e
 		case <-ctx.Done():
 		}
 	}
+}
+
+// holds reports whether the move keeps this kind of request waiting.
+func (l *layout) holds(spans []span, k kind) bool {
+	return l.move != nil && (l.move.Step == closed || l.move.Step == draining && k == writing) &&
+		l.locate(spans).moving
 }
 
 // block has a switch of its keys end the attempt. The old owner would never report another change.
@@ -166,13 +172,19 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []sp
 	if err != nil {
 		return err
 	}
-	return m.guard(r.Context(), spans, k, func(a *attempt) error {
+	var last *guardedWriter
+	err = m.guard(r.Context(), spans, k, func(a *attempt) error {
 		in := r // a write needs the original, in which the router sees whether the body was read
 		if k == blocking {
 			in = r.WithContext(a.ctx)
 		}
-		return serve(a, &guardedWriter{ResponseWriter: w, attempt: a, header: http.Header{}}, in)
+		last = &guardedWriter{ResponseWriter: w, attempt: a, header: http.Header{}}
+		return serve(a, last, in)
 	})
+	if last != nil && last.attempt.valid && !last.begun { // the router responds, with the handler's headers
+		maps.Copy(w.Header(), last.header)
+	}
+	return err
 }
 
 // A guardedWriter passes a response on if its attempt stands, and discards it otherwise.

@@ -42,7 +42,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
 				"leave out ttl, or move its folder with ringkv adopt")
 		}
-		return m.forwardKV(w, r, a.turn > 0)
+		return m.forwardKV(w, r, key, a.turn > 0)
 	})
 }
 
@@ -53,7 +53,7 @@ func indexOf(query url.Values) uint64 {
 }
 
 // forwardKV has Consul serve a request. released says that ringkv has owned its keys before.
-func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, released bool) (err error) {
+func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, key string, released bool) (err error) {
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
 		values := m.Router.Values()
@@ -66,25 +66,45 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, released b
 	// Given an index of ringkv, Consul would wait for the full time, whatever changes.
 	waits := r.Method == http.MethodGet && indexOf(query) != 0 &&
 		(!released || indexOf(query) < consulkv.FirstIndex)
-	if waits && httpapi.Wait(r, func(ctx context.Context) { err = m.forward(ctx, w, r, query, body) }) {
+	answered := false
+	if waits {
+		httpapi.Wait(r, func(ctx context.Context) {
+			err = m.forward(ctx, w, r, keyURL(key), query, nil)
+			// If the gateway stops, the client gets the current state, as it does for ringkv's keys.
+			answered = ctx.Err() == nil || r.Context().Err() != nil || httpapi.Begun(w)
+		})
+	}
+	if answered {
 		return err
 	}
 	query.Del("index")
-	return m.forward(r.Context(), w, r, query, body)
+	return m.forward(r.Context(), w, r, keyURL(key), query, body)
 }
 
-// forward sends a client's request to Consul with another query and body, and streams the response.
-func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, query url.Values,
-	body []byte) error {
-	resp, err := m.agentFor(r).send(ctx, r.Method, *r.URL, query, body)
+// readAhead is how much of Consul's response is read before it is passed on. So a response of up to this
+// size has freed its connection by the time that a move holds it back.
+const readAhead = 64 << 10
+
+// forward sends Consul what was checked of a client's request, and streams the response.
+func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, to url.URL,
+	query url.Values, body []byte) error {
+	resp, err := m.agentFor(r).send(ctx, r.Method, to, query, body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+	start, err := io.ReadAll(io.LimitReader(resp.Body, readAhead))
+	if err != nil {
+		p := *httpapi.ProblemOf(unreadable(err))
+		p.Unknown = r.Method != http.MethodGet
+		return &p
+	}
 	resp.Header.Del("Connection")
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
-	_, err = io.Copy(w, resp.Body)
+	if _, err = w.Write(start); err == nil && len(start) == readAhead {
+		_, err = io.Copy(w, resp.Body)
+	}
 	return err
 }
 
@@ -125,7 +145,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		}
 		query := r.URL.Query()
 		query.Del("index") // transactions don't block
-		return m.forward(r.Context(), w, r, query, body)
+		return m.forward(r.Context(), w, r, txnURL, query, body)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -37,12 +38,16 @@ type mergedList struct {
 	separator string
 }
 
+// metaHeaders are those of Consul's response that a merged list passes on.
+var metaHeaders = []string{"X-Consul-Knownleader", "X-Consul-Lastcontact", "X-Consul-Query-Backend"}
+
 func (l *mergedList) serve(w http.ResponseWriter) error {
 	l.query = l.r.URL.Query()
 	l.separator = consulkv.SeparatorOf(l.query)
 	after, err := base64.RawURLEncoding.DecodeString(l.query.Get("next_token"))
 	if err != nil {
-		return httpapi.BadRequest.WithDetail("next_token is what X-Consul-NextToken said with the page before")
+		return httpapi.BadRequest.WithDetail(
+			"next_token is what X-Consul-NextToken said with the page before")
 	}
 	for waited := false; ; waited = true {
 		ours, theirs, err := l.open()
@@ -54,17 +59,20 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 			defer ours.close()
 			defer theirs.close()
 			h := w.Header()
-			for _, name := range []string{"X-Consul-Knownleader", "X-Consul-Lastcontact", "X-Consul-Query-Backend"} {
+			for _, name := range metaHeaders {
 				h[name] = theirs.header[name]
 			}
 			if h.Set(indexHeader, strconv.FormatUint(index, 10)); ours.filtered() || theirs.filtered() {
 				h.Set(filteredHeader, "true")
 			}
-			return l.send(w, string(after), &side{listing: ours, in: inRingkv}, &side{listing: theirs, in: inConsul})
+			return l.send(w, string(after), &side{listing: ours, in: inRingkv},
+				&side{listing: theirs, in: inConsul})
 		}
 		ours.close()
 		theirs.close()
-		l.wait(ours.index(), theirs.index())
+		if err := l.wait(ours.index(), theirs.index()); err != nil {
+			return err
+		}
 	}
 }
 
@@ -72,11 +80,12 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 func (l *mergedList) subquery() url.Values {
 	query := maps.Clone(l.query)
 	// Stale lists could come from servers with different indexes, and end each wait at once.
-	for _, name := range []string{"index", "pretty", "per_page", "next_token", "stale", "max_stale", "cached"} {
+	for name := range strings.FieldsSeq("index pretty per_page next_token stale max_stale cached") {
 		query.Del(name)
 	}
 	// A store may name a subfolder for old copies alone. Only its keys tell whether it shows.
-	if slices.ContainsFunc(l.layout.below(l.prefix), func(folder string) bool { return l.name(folder) != folder }) {
+	inSubfolder := func(folder string) bool { return l.name(folder) != folder }
+	if slices.ContainsFunc(l.layout.below(l.prefix), inSubfolder) {
 		query.Del("separator")
 		query.Del("seperator")
 	}
@@ -107,29 +116,33 @@ func (l *mergedList) index(ours, theirs *listing) uint64 {
 	return consulkv.ListIndex(indexOf(l.query), watch.Summary{Keys: 1, Hash: uint32(hash)})
 }
 
-// wait returns when one of the lists has another index, or the client's time is up. It ignores errors:
-// if they last, the lists that follow report them.
-func (l *mergedList) wait(ours, theirs uint64) {
+// wait returns when one of the lists has another index, or the client's time is up. If a store refuses
+// to wait, that is an error: a client that got its list again at once would ask again at once.
+func (l *mergedList) wait(ours, theirs uint64) error {
 	ctx, cancel := context.WithCancel(l.ctx)
+	defer cancel()
+	var first sync.Once
+	var result error
+	end := func(list *listing, err error) {
+		first.Do(func() { result = err })
+		if cancel(); err == nil {
+			list.close()
+		}
+	}
 	var inConsul sync.WaitGroup
 	inConsul.Go(func() {
-		defer cancel()
 		query := l.subquery()
 		query.Del("recurse") // all lists of a prefix have the same index there, and this is the shortest
 		query.Set("keys", "")
 		query.Set("separator", "/")
 		query.Set("index", strconv.FormatUint(theirs, 10))
-		if list, err := l.m.agentFor(l.r).list(ctx, l.prefix, query); err == nil {
-			list.close()
-		}
+		end(l.m.agentFor(l.r).list(ctx, l.prefix, query))
 	})
-	defer inConsul.Wait()
-	defer cancel()
 	query := l.subquery()
 	query.Set("index", strconv.FormatUint(ours, 10))
-	if list, err := listLocally(ctx, l.local, l.r, query); err == nil {
-		list.close()
-	}
+	end(listLocally(ctx, l.local, l.r, query))
+	inConsul.Wait()
+	return result
 }
 
 // A side is the list of one store, positioned at an element that this store owns.

@@ -170,4 +170,17 @@ func (m *Migration) covers(s span) bool {
 	return slices.ContainsFunc(m.Folders, s.overlaps) && !inAny(fixed, s.name) && !m.Pinned(s.name)
 }
 
+// An error's detail is cut at 400 bytes. Names get this much of it, so that the next step always fits.
+const shortName, longName = 56, 160
+
+// quoted quotes a name that a client chose, cut so that it takes at most room bytes in JSON.
+func quoted(name string, room int) string {
+	for n, mark := room, ""; ; n, mark = n-1, "…" {
+		q := fmt.Sprintf("%.*q", n, name) + mark
+		if len(q)+strings.Count(q, `"`)+strings.Count(q, `\`) <= room {
+			return q
+		}
+	}
+}
+
 var consistent coordinator.ReadOptions

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -79,16 +80,17 @@ func (v *mover) parts() []string {
 // check returns an error if the move can't succeed, as far as that is known without the keys.
 func (v *mover) check(ctx context.Context) error {
 	if _, known := v.layout.owners[v.Folder]; !known && len(v.layout.owners) >= maxFolders {
-		return refuse("%d folders have moved one by one, which is the limit: move a folder that "+
-			"contains several, or -all", maxFolders)
+		return refuse("%d folders have moved one by one, which is the limit: move the rest with -all",
+			maxFolders)
 	}
 	others, err := v.OtherGateways(ctx)
 	if err != nil {
 		return notReady("%v", err)
 	}
 	if len(others) > 0 {
-		return refuse("%d of the gateways, such as %s, don't have -from-consul '%s', so their clients would "+
-			"miss the move: restart them with it. ringkv folders names all", len(others), others[0], v.Folders)
+		return refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
+			"clients would miss the move: restart them with it. ringkv folders names all", len(others),
+			quoted(others[0], 2*shortName), v.Folders)
 	}
 	return nil
 }
@@ -129,17 +131,21 @@ func (v *mover) run(ctx context.Context) (result, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 	defer cancel()
-	p := *httpapi.ProblemOf(err)
 	// Cancelling also decides a switch whose outcome was unknown.
 	t, cancelErr := v.edit(ctx, cancelMove(v.ID))
-	if p.Unknown = switching && cancelErr != nil; p.Unknown {
-		p.Detail = "the switch may have happened: see ringkv folders. " + p.Detail
+	p := httpapi.ProblemOf(err)
+	if switching && cancelErr != nil {
+		return res, &httpapi.Problem{Outcome: httpapi.OutcomeUnknown, Unknown: true,
+			Detail: "the switch may have happened: see ringkv folders. " + p.Detail}
 	} else if switching {
 		if v.layout = newLayout(t, v.Folders); len(v.parts()) == 0 {
 			return res, nil
 		}
 	}
-	return res, &p
+	if p.Outcome.Status >= http.StatusInternalServerError {
+		return res, withoutEffect("the folder stays where it was, so start again: ", err)
+	}
+	return res, err
 }
 
 // steps claims the move, and takes it up to the switch. switching says that it has tried that.
@@ -173,7 +179,8 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 		switching, err = true, v.switchOwner(ctx)
 	}
 	held := time.Since(began)
-	if res.Held = held.Seconds(); held >= v.Hold.Duration && (errors.Is(err, errTakenOver) || err != nil && !switching) {
+	res.Held = held.Seconds()
+	if held >= v.Hold.Duration && (errors.Is(err, errTakenOver) || err != nil && !switching) {
 		err = refuse("comparing the %d keys for the last time took longer than -hold %v, so requests go on "+
 			"as before: start again with a longer -hold, or move one subfolder at a time", res.Keys, v.Hold)
 	}
@@ -219,7 +226,8 @@ func (v *mover) switchOwner(ctx context.Context) error {
 		}
 		all := maps.Clone(t.Folders)
 		for _, folder := range parts { // drop the entries that say the same as the one around them
-			if _, outer, found := all.of(strings.TrimSuffix(folder, "/")); found && folder != "" && outer == next {
+			_, outer, found := all.of(strings.TrimSuffix(folder, "/"))
+			if found && folder != "" && outer == next {
 				delete(t.Folders, folder)
 			}
 		}

@@ -47,10 +47,12 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
 	if m.Pinned(requested.Folder) {
-		return refuse("-consul-keys keeps %.150q in Consul, so it never moves", requested.Folder)
+		return refuse("-consul-keys keeps %s in Consul, so it never moves",
+			quoted(requested.Folder, longName))
 	} else if !m.covers(span{requested.Folder, true}) {
-		return refuse("%.150q is outside -from-consul '%.150s', so it is ringkv's and can't move: add it "+
-			"to that flag on all gateways, if it is in Consul", requested.Folder, m.Folders)
+		return refuse("%s is outside -from-consul '%.100s', so it is ringkv's and can't move: add it "+
+			"to that flag on all gateways, if it is in Consul",
+			quoted(requested.Folder, 2*shortName), m.Folders)
 	}
 	v := &mover{Migration: m, agent: m.agentFor(r), move: requested}
 	run := v.run
@@ -74,8 +76,8 @@ func parseMove(query url.Values) (m move, err error) {
 		return m, fmt.Errorf("want %s?folder=app/&to=ringkv, or to=consul. An empty folder means all keys",
 			foldersPath)
 	}
-	if m.Hold.Duration, err = time.ParseDuration(cmp.Or(query.Get("hold"), defaultHold.String())); err != nil ||
-		m.Hold.Duration < minHold || m.Hold.Duration > maxHold {
+	m.Hold.Duration, err = time.ParseDuration(cmp.Or(query.Get("hold"), defaultHold.String()))
+	if err != nil || m.Hold.Duration < minHold || m.Hold.Duration > maxHold {
 		return m, fmt.Errorf("hold is a time from %v to %v, such as 5s", minHold, maxHold)
 	}
 	if m.Folder != "" {
@@ -104,7 +106,8 @@ const maxNames = 100
 
 // note adds the key if it is a lost write.
 func (w *lostWrites) note(l *layout, p *consul.KVPair) {
-	if _, entry, _ := l.owners.of(p.Key); entry.In == inRingkv && entry.Turn > 0 && p.ModifyIndex > entry.ConsulIndex {
+	_, entry, _ := l.owners.of(p.Key)
+	if entry.In == inRingkv && entry.Turn > 0 && p.ModifyIndex > entry.ConsulIndex {
 		if w.Count++; w.Count <= maxNames {
 			w.Names = append(w.Names, p.Key)
 		}

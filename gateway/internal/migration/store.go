@@ -51,7 +51,10 @@ func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOption
 		rec, err = g.m.Store.Get(ctx, key, opt)
 		return err
 	})
-	return rec, err
+	if err != nil {
+		return record.Record{}, err // rec may be an old copy
+	}
+	return rec, nil
 }
 
 // Put implements httpapi.Coordinator.
@@ -140,7 +143,8 @@ func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 		if endsEarlier && !a.adopted.IsZero() && record.At(a.adopted).After(q.From) {
 			return &past.TooOld{Since: a.adopted}
 		}
-		lines = slices.DeleteFunc(lines, func(l past.Line) bool { return !g.m.owns(a.layout, inRingkv, l.Key) })
+		lines = slices.DeleteFunc(lines,
+			func(l past.Line) bool { return !g.m.owns(a.layout, inRingkv, l.Key) })
 		return err
 	})
 	if err != nil {

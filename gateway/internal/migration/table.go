@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -97,18 +98,18 @@ func (d *duration) UnmarshalText(text []byte) (err error) {
 
 // decodeTable returns the table in rec, which is empty if rec has no value.
 func decodeTable(rec record.Record) (*table, error) {
-	t := &table{Format: tableFormat, Folders: owners{}}
 	if !rec.Exists() {
-		return t, nil
+		return &table{Format: tableFormat, Folders: owners{}}, nil
 	}
-	t.Format = 0
+	t := new(table)
 	err := json.Unmarshal(rec.Value, t)
 	if t.Format > tableFormat {
 		return nil, notReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)
 	}
-	if err = errors.Join(err, t.check()); err != nil {
-		return nil, notReady("the key %s doesn't hold a table of folders (%.100v). If a client of an "+
-			"earlier version stored it, delete it through a gateway of that version", record.FoldersKey, err)
+	if err = cmp.Or(err, t.check()); err != nil {
+		return nil, notReady("the key %s doesn't hold a table of folders (%s). If a client of an "+
+			"earlier version stored it, delete it through a gateway of that version", record.FoldersKey,
+			quoted(err.Error(), longName))
 	}
 	return t, nil
 }
@@ -122,7 +123,8 @@ func (t *table) check() error {
 			return fmt.Errorf("the entry of %q is invalid", folder)
 		}
 	}
-	if m := t.Move; m != nil && (!m.To.valid() || !slices.Contains([]step{copying, draining, closed}, m.Step)) {
+	steps := []step{copying, draining, closed}
+	if m := t.Move; m != nil && (!m.To.valid() || !slices.Contains(steps, m.Step)) {
 		return errors.New("the move is invalid")
 	}
 	return nil
@@ -155,7 +157,7 @@ func newLayout(t *table, flag Folders) *layout {
 		l.owners[folder] = entry
 	}
 	for folder, entry := range t.Folders {
-		if l.lastTurn = max(l.lastTurn, entry.Turn); inAny(flag, folder) {
+		if l.lastTurn = max(l.lastTurn, entry.Turn); inAny(flag, folder) && !inAny(fixed, folder) {
 			l.owners[folder] = entry
 		}
 	}

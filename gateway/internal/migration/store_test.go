@@ -1,0 +1,46 @@
+package migration
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		w.inRingkv("old copy", "web/a")
+		now := fmt.Sprint(time.Now().Unix() + 1)
+		for _, path := range []string{"/export", "/du", "/log/", "/at/" + now + "/export",
+			"/at/" + now + "/v1/kv/?keys", "/at/" + now + "/v1/kv/?recurse"} {
+			if text := a.ok("GET "+path, "app/").Body.String(); strings.Contains(text, "web/") {
+				t.Errorf("%s = %s, want only app/", path, text)
+			}
+		}
+		for _, line := range []string{"GET /kv/web/a", "PUT /kv/web/a 1", "DELETE /kv/web/a",
+			"GET /log/web/a", "GET /log/web/", "GET /at/" + now + "/kv/web/a", "POST /undo/web/a?to=" + now,
+			`POST /import {"key":"web/a","value":"1"}`, `POST /import?replace {"key":"web/b","value":"1"}`} {
+			a.want(line, http.StatusNotImplemented, "ringkv adopt")
+		}
+		if rec, _ := w.nodes.held("web/a"); string(rec.Value) != "old copy" {
+			t.Errorf("a refused request has written %+v", rec)
+		}
+		a.ok(`POST /import {"key":"app/b","value":"1"}`, `"stored":1`)
+		a.ok(`POST /import {"key":"app/b","value":"2"}`, `"kept":1`)
+	})
+}
+
+func TestHistoryBeginsWithTheSwitch(t *testing.T) {
+	withApp(t, func(_ *world, a, _ *gateway) {
+		before := fmt.Sprint(time.Now().Unix())
+		a.ok(adoptApp)
+		for _, line := range []string{"GET /at/" + before + "/kv/app/a", "GET /at/" + before + "/export",
+			"POST /undo/app/a?to=" + before} {
+			a.want(line, http.StatusGone, `"since"`)
+		}
+		a.ok("GET /log/app/a", "app/a")
+		a.wantValue("app/a", "old")
+	})
+}

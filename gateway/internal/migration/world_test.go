@@ -1,0 +1,290 @@
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/backup"
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+const (
+	moverKey     = "ringkv/ringkv-node/mover"
+	placementKey = "ringkv/ringkv-node/placement"
+	maxValue     = 1 << 20
+
+	adoptApp   = "POST /folders?folder=app/&to=ringkv"
+	releaseApp = "POST /folders?folder=app/&to=consul"
+)
+
+// A world is both stores, in fake time. Its gateways serve requests without a network.
+type world struct {
+	t      *testing.T
+	nodes  *fakeNodes
+	consul *fakeConsul
+}
+
+func inWorld(t *testing.T, test func(w *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t,
+			nodes: &fakeNodes{clock: record.NewClock(time.Now, 7, time.Second), changed: make(chan struct{}),
+				records: map[string]record.Record{}, promised: map[string]record.Version{}},
+			consul: &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
+				changed: make(chan struct{})}}
+		w.inConsul("secret", placementKey)
+		test(w)
+		if synctest.Wait(); w.consul.busy.Load() != 0 {
+			t.Errorf("%d responses of Consul were left open", w.consul.busy.Load())
+		}
+	})
+}
+
+func (w *world) inConsul(value string, keys ...string) {
+	for _, key := range keys {
+		w.consul.put(consul.KVPair{Key: key, Value: []byte(value)})
+	}
+}
+
+func (w *world) inRingkv(value string, keys ...string) {
+	for _, key := range keys {
+		w.store(record.Record{Key: key, Value: []byte(value)})
+	}
+}
+
+func (w *world) store(rec record.Record) {
+	_, _ = fakeStore{w.nodes, func(string) error { return nil }}.Put(w.t.Context(), rec) // never fails
+}
+
+func (w *world) table() *table {
+	rec, _ := w.nodes.held(record.FoldersKey)
+	t, err := decodeTable(rec)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return t
+}
+
+// A gateway has the routes that the program mounts. It keeps locks/ in Consul, as with -consul-keys.
+type gateway struct {
+	*Migration
+	t      *testing.T
+	others []string // gateways with another flag
+
+	mu     sync.Mutex
+	events []string
+	traps  []*trap
+}
+
+// gateway returns a gateway that follows the table.
+func (w *world) gateway(flag string) *gateway {
+	g := w.lazyGateway(flag)
+	var running sync.WaitGroup
+	running.Go(func() { _ = g.Run(w.t.Context()) }) // always nil
+	w.t.Cleanup(running.Wait)
+	synctest.Wait()
+	return g
+}
+
+// lazyGateway returns a gateway that reads the table only for requests.
+func (w *world) lazyGateway(flag string) *gateway {
+	folders, err := ParseFolders(strings.Split(flag, ","))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	g, log := &gateway{t: w.t}, slog.New(slog.DiscardHandler)
+	router := httpapi.NewRouter(prometheus.NewRegistry(), log)
+	store, watcher := fakeStore{w.nodes, g.event}, fakeWatcher{w.nodes}
+	pinned := func(key string) bool { return strings.HasPrefix(key, "locks/") }
+	g.Migration = New(Options{Folders: folders, Pinned: pinned, MoverKey: moverKey, Store: store,
+		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Router: router, Log: log,
+		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
+		Outdated:      func(context.Context) (string, error) { return "", nil }})
+	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
+	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
+		Migration: g.Migration})
+	backup.Mount(router, g.Guarded(), pinned)
+	history.Mount(router, history.Options{Source: g.History(w.nodes), Store: g.Guarded()})
+	Mount(router, g.Migration)
+	return g
+}
+
+// A trap pauses one call to a store, whatever becomes of its context.
+type trap struct {
+	event   string // how the call's event begins
+	skip    int    // matching calls that pass before
+	reached chan struct{}
+	result  chan error
+}
+
+func (g *gateway) trap(event string, skip int) *trap {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	t := &trap{event, skip, make(chan struct{}), make(chan error, 1)}
+	g.traps = append(g.traps, t)
+	g.t.Cleanup(func() { close(t.result) })
+	return t
+}
+
+// Changes of the table that a mover makes, as arguments of beforeStep.
+const (
+	drainStep  = 1
+	switchStep = 3
+)
+
+func (g *gateway) beforeStep(step int) *trap { return g.trap("promise "+record.FoldersKey, step) }
+
+// resume lets the call go on, and returns when all that follows has come to rest.
+func (t *trap) resume() {
+	t.result <- nil
+	synctest.Wait()
+}
+
+func (g *gateway) event(event string) error {
+	g.mu.Lock()
+	g.events = append(g.events, event)
+	var hit *trap
+	for _, t := range g.traps {
+		if strings.HasPrefix(event, t.event) {
+			if t.skip--; t.skip == -1 {
+				hit = t
+			}
+		}
+	}
+	g.mu.Unlock()
+	if hit == nil {
+		return nil
+	}
+	close(hit.reached)
+	return <-hit.result
+}
+
+// count returns how many events have begun with prefix since the last call.
+func (g *gateway) count(prefix string) (n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, event := range g.events {
+		if strings.HasPrefix(event, prefix) {
+			n++
+		}
+	}
+	g.events = nil
+	return n
+}
+
+// A call is a request that may still be under way.
+type call struct {
+	t    *testing.T
+	line string
+	done chan struct{}
+	*httptest.ResponseRecorder
+}
+
+// start sends a request such as "PUT /v1/kv/a value" from another machine.
+func (g *gateway) start(line string) *call {
+	method, rest, _ := strings.Cut(line, " ")
+	target, body, _ := strings.Cut(rest, " ")
+	r := httptest.NewRequestWithContext(g.t.Context(), method, "http://localhost"+target,
+		strings.NewReader(body))
+	if strings.HasPrefix(target, "/undo/") {
+		r.Header.Set("If-Match", "*")
+	}
+	c := &call{g.t, line, make(chan struct{}), httptest.NewRecorder()}
+	go func() {
+		defer close(c.done)
+		g.Router.ServeHTTP(c.ResponseRecorder, r)
+	}()
+	return c
+}
+
+// startUntil returns when the request has run into the trap.
+func (g *gateway) startUntil(t *trap, line string) *call {
+	g.t.Helper()
+	c := g.start(line)
+	select {
+	case <-t.reached:
+	case <-c.done:
+		g.t.Fatalf("%.200s = %d %s without the event %q", line, c.Code, c.Body, t.event)
+	}
+	synctest.Wait()
+	return c
+}
+
+// want waits for the response, and checks its status and parts of its body.
+func (c *call) want(status int, parts ...string) *call {
+	c.t.Helper()
+	select {
+	case <-c.done:
+	case <-time.After(time.Minute):
+		c.t.Fatalf("%.200s has no response", c.line)
+	}
+	ok := c.Code == status
+	for _, part := range parts {
+		ok = ok && strings.Contains(c.Body.String(), part)
+	}
+	if !ok {
+		c.t.Fatalf("%.200s = %d %.600s, want %d with %.200q", c.line, c.Code, c.Body, status, parts)
+	}
+	return c
+}
+
+func (c *call) wantWaiting() *call {
+	c.t.Helper()
+	synctest.Wait()
+	select {
+	case <-c.done:
+		c.t.Fatalf("%.200s = %d %.600s, want it to wait", c.line, c.Code, c.Body)
+	default:
+	}
+	return c
+}
+
+func (c *call) wantUnknown() {
+	c.t.Helper()
+	c.want(http.StatusInternalServerError, "outcome_unknown", "may have happened")
+}
+
+func (c *call) index() string { return c.Result().Header.Get(indexHeader) }
+
+func (c *call) decode(into any) {
+	c.t.Helper()
+	if err := json.Unmarshal(c.Body.Bytes(), into); err != nil {
+		c.t.Fatalf("%.200s = %.600s: %v", c.line, c.Body, err)
+	}
+}
+
+func (g *gateway) want(line string, status int, parts ...string) *call {
+	g.t.Helper()
+	return g.start(line).want(status, parts...)
+}
+
+func (g *gateway) ok(line string, parts ...string) *call {
+	g.t.Helper()
+	return g.want(line, http.StatusOK, parts...)
+}
+
+// wantValue checks what clients read of a key. The empty value stands for none.
+func (g *gateway) wantValue(key, value string) {
+	g.t.Helper()
+	status := http.StatusOK
+	if value == "" {
+		status = http.StatusNotFound
+	}
+	if got := g.want("GET /v1/kv/"+key+"?raw", status).Body.String(); got != value {
+		g.t.Fatalf("%s has %.100q, want %.100q", key, got, value)
+	}
+}

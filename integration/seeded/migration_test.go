@@ -1,0 +1,50 @@
+package seeded
+
+import "testing"
+
+const (
+	migration      = "gateway/internal/migration/"
+	migrationTests = "./gateway/internal/migration -run "
+)
+
+// migrationBugs take out the rules in gateway/internal/migration/README.md.
+var migrationBugs = []testedBug{
+	{bug{"no table read after a write", migration + "guard.go",
+		"err := a.run(k, run)", "a.checked, a.valid = k == writing, true; err := a.run(k, run)"},
+		migrationTests + "TestRule1"},
+	{bug{"no table read after a read", migration + "guard.go",
+		"err := a.run(k, run)", "a.checked, a.valid = k != writing, true; err := a.run(k, run)"},
+		migrationTests + "TestRule2"},
+	{bug{"owner compared instead of turn", migration + "guard.go",
+		".turn == a.turn", ".consul == a.consul"},
+		migrationTests + "TestRule3"},
+	{bug{"responses while the folder is closed", migration + "guard.go",
+		"l.move.Step == closed ||", "l.move.Step == closed && k == writing ||"},
+		migrationTests + "TestRule4"},
+	{bug{"no copy while the folder is closed", migration + "mover.go",
+		"return v.pass(ctx, v.write)", "return v.pass(ctx, nil)"},
+		migrationTests + "TestRule5"},
+	{bug{"switch by a cancelled mover", migration + "mover.go",
+		"own = t.Move.is(v.ID); own", "own = true; own"},
+		migrationTests + "TestRule6"},
+	{bug{"mover's transaction without a fence", migration + "copy.go",
+		"Verb: consul.KVCheckIndex", "Verb: consul.KVGet"},
+		migrationTests + "TestRule7"},
+	{bug{"mover's large value without a fence", migration + "copy.go",
+		`"cas": {`, `"unused": {`},
+		migrationTests + "TestRule7"},
+	{bug{"earlier mover's keys not settled", migration + "copy.go",
+		"v.settle(ctx, last.Doubt)", "v.settle(ctx, nil)"},
+		migrationTests + "TestRule8"},
+	{bug{"move not confirmed within the ballot", migration + "copy.go",
+		"lost = v.confirm(running); lost != nil", "lost != nil"},
+		migrationTests + "TestRule8"},
+	{bug{"table read that began earlier is shared", migration + "follow.go",
+		"before := m.reads.Load()", "before := m.reads.Load() - uint64(len(m.reading))"},
+		migrationTests + "TestRequestsShareOnlyLaterReads"},
+}
+
+func TestEachBugOfMigrationIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, migrationBugs)
+}
