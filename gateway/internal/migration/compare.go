@@ -170,8 +170,8 @@ func (v *mover) heldLock(ctx context.Context, key, session string) error {
 		holder = fmt.Sprintf("%s on the node %s (session %s)", toolOf(found[0].Name),
 			quoted(found[0].Node, shortName), session)
 	}
-	return refuse("the held lock %s can't move: stop %s, or keep its keys in Consul with -consul-keys",
-		quoted(key, 2*shortName), holder)
+	return refuse("the lock %s is held, so it can't move: stop %s, or keep its keys in Consul with "+
+		"-consul-keys", quoted(key, 2*shortName), holder)
 }
 
 // toolOf names the program that gives its sessions this name.

@@ -103,10 +103,14 @@ func TestRequestsShareOnlyLaterReadsOfTheTable(t *testing.T) {
 		synctest.Wait()
 		slow.resume()
 		first.want(http.StatusOK, "old")
+		joined := 0
 		for range cap(layouts) {
 			if l := <-layouts; l.storeOf("app/a") != inRingkv {
-				t.Fatal("a request has joined a read that began before it")
+				joined++
 			}
+		}
+		if joined > 0 {
+			t.Errorf("%d requests have joined a read that began before them", joined)
 		}
 		if n := a.count("get " + record.FoldersKey); n != 1 {
 			t.Errorf("%d concurrent requests took %d reads of the table, want 1", cap(layouts), n)
