@@ -84,12 +84,10 @@ func checkSession(now record.Record, op *consul.KVTxnOp) string {
 	return ""
 }
 
-// prepareToAcquire asks Consul for the sessions of the lock operations, and frees the key if its
-// holder has ended. If a read shows that a single operation fails, it returns refused, and no ballot
+// prepareToAcquire asks Consul for the sessions of the lock operations, and frees their keys if the
+// holders have ended. If a read shows that a single operation fails, it returns refused, and no ballot
 // disturbs the holder.
-func (s *server) prepareToAcquire(ctx context.Context, t *transaction, key string) (
-	refused bool, err error,
-) {
+func (s *server) prepareToAcquire(ctx context.Context, t *transaction) (refused bool, err error) {
 	t.sessions = map[string]record.Lock{}
 	asked := map[string]bool{"": true}
 	for _, op := range t.ops {
@@ -103,25 +101,37 @@ func (s *server) prepareToAcquire(ctx context.Context, t *transaction, key strin
 			}
 		}
 	}
+	for _, op := range t.ops {
+		if op.KV.Verb != consul.KVLock {
+			continue
+		}
+		held, err := s.freeIfEnded(ctx, t, op.KV.Key)
+		if err != nil || len(t.ops) == 1 {
+			return err == nil && len(t.apply(map[string]record.Record{op.KV.Key: held})) == 0, err
+		}
+	}
+	return false, nil
+}
+
+// freeIfEnded frees a key if the session that holds it has ended, and returns what the key holds.
+func (s *server) freeIfEnded(ctx context.Context, t *transaction, key string) (record.Record, error) {
 	held, err := s.Store.Get(ctx, key, consistent)
 	if err != nil {
-		return false, err
+		return held, err
 	}
 	holder := held.Holder()
 	if _, own := t.sessions[holder]; holder != "" && !own {
 		if _, alive, err := s.Sessions.Look(ctx, holder); err != nil {
-			return false, sessionError(err)
+			return held, sessionError(err)
 		} else if !alive {
 			ctx := record.WithoutAuthor(ctx) // the session's end frees the key, and not this client
 			_, held, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
 				return held.AfterSessionEnd(holder, time.Now())
 			})
-			if err != nil {
-				return false, err
-			}
+			return held, err
 		}
 	}
-	return len(t.ops) == 1 && t.apply(map[string]record.Record{key: held}) == nil, nil
+	return held, nil
 }
 
 // sessionError is the answer if Consul can't say whether a session lives. Nothing was written.

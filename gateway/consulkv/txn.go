@@ -7,20 +7,23 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 )
 
-// A transaction is a list of operations, and their results. Those that write are all on one key.
-// txn_http.go has the HTTP handler, and txn_run.go reads and writes the keys.
+// A transaction is a list of operations, and their results. txn_http.go has the HTTP handler, txn_run.go
+// reads and writes the keys, and txn_tree.go has the operations on prefixes.
 type transaction struct {
 	ops             consul.TxnOps // every operation has KV set
 	results         []result
@@ -29,6 +32,11 @@ type transaction struct {
 	hidden          map[int]bool // operations that read what the client may not see
 	reportsFiltered bool         // the response says that ACLs filtered some results
 	room            int          // bytes of -max-inflight reserved for the values in results
+
+	client     access.Client
+	written    map[string]record.Record // the new records, after apply
+	unreadable map[string]bool          // keys of get-tree that the client may not see
+	filtered   bool                     // get-tree has left out one of those
 
 	expires  int64                  // expiry time of a written value, from ?ttl of a lock request
 	sessions map[string]record.Lock // the locks that living sessions would take, by ID
@@ -86,14 +94,14 @@ func (t *transaction) check() {
 // authorize checks the client's permission for each operation. As in Consul, a denied get is left
 // out of the results, and any other denied operation fails.
 func (t *transaction) authorize(ctx context.Context, client access.Client) error {
-	t.reportsFiltered = !client.Anonymous() // as in Consul
+	t.client, t.reportsFiltered = client, !client.Anonymous() // as in Consul
 	for _, p := range []access.Permission{access.Read, access.Write} {
 		var keys []string
 		var indexes []int
 		for i, op := range t.ops {
 			isWrite, known := writes[op.KV.Verb]
 			isWrite = isWrite || op.KV.Verb == consul.KVCheckNotExists
-			if known && op.KV.Key != "" && isWrite == (p == access.Write) {
+			if known && op.KV.Key != "" && !isTree(op.KV) && isWrite == (p == access.Write) {
 				keys, indexes = append(keys, op.KV.Key), append(indexes, i)
 			}
 		}
@@ -112,43 +120,88 @@ func (t *transaction) authorize(ctx context.Context, client access.Client) error
 			}
 		}
 	}
+	if err := t.authorizeDeleteTrees(ctx, nil); err != nil {
+		return err
+	}
 	slices.SortFunc(t.failed, func(a, b failedOp) int { return a.OpIndex - b.OpIndex })
 	return nil
 }
 
 // apply carries out the operations on what the keys hold, one after the other. It returns the new
-// record of the written key, nil if nothing changes or an operation fails. It may be called again.
-func (t *transaction) apply(held map[string]record.Record) (written *record.Record) {
-	t.results, t.failed = nil, nil
+// records in the order of their keys, and none if an operation fails. It may be called again.
+func (t *transaction) apply(held map[string]record.Record) []record.Record {
+	t.results, t.failed, t.written = nil, nil, map[string]record.Record{}
+	current := func(key string) record.Record {
+		if rec, ok := t.written[key]; ok {
+			return rec
+		}
+		return held[key]
+	}
+	var keys []string // all of held, sorted once a tree needs them
 	for i, op := range t.ops {
 		if t.hidden[i] {
 			continue
 		}
-		now := held[op.KV.Key]
-		if written != nil && written.Key == op.KV.Key {
-			now = *written
-		}
-		next, what := t.step(now, op.KV)
-		if what != "" {
-			t.fail(i, "%s", what)
+		if !isTree(op.KV) {
+			t.applyTo(i, current(op.KV.Key), op.KV)
 			continue
 		}
-		if next != nil {
-			if next.Lock == nil {
-				next.Lock = now.LockAfterWrite(next.Deleted, time.Now())
-			}
-			if next.Lock == nil && now.Lock != nil && now.Version == noVersion {
-				next.Lock = &record.Lock{} // or the store would keep the lock that has just ended
-			}
-			next.Version = noVersion
-			written, now = next, *next
+		if keys == nil {
+			keys = slices.Sorted(maps.Keys(held))
 		}
-		t.addResult(op.KV, now)
+		first, _ := slices.BinarySearch(keys, op.KV.Key)
+		end, _ := slices.BinarySearch(keys, wire.Behind(op.KV.Key))
+		for _, key := range keys[first:end] {
+			switch now := current(key); {
+			case !now.Exists() || record.Hidden(op.KV.Key, key):
+			case op.KV.Verb == consul.KVGetTree && t.unreadable[key]:
+				t.filtered = true
+			case op.KV.Verb == consul.KVGetTree:
+				t.applyTo(i, now, &consul.KVTxnOp{Verb: consul.KVGet, Key: key})
+			case !record.Protected(key):
+				t.applyTo(i, now, &consul.KVTxnOp{Verb: consul.KVDelete, Key: key})
+			}
+		}
 	}
 	if len(t.failed) > 0 {
 		return nil
 	}
-	return written
+	return slices.SortedFunc(maps.Values(t.written),
+		func(a, b record.Record) int { return strings.Compare(a.Key, b.Key) })
+}
+
+func isTree(op *consul.KVTxnOp) bool {
+	return op.Verb == consul.KVGetTree || op.Verb == consul.KVDeleteTree
+}
+
+// applyTo carries out operation i on one key, which holds now.
+func (t *transaction) applyTo(i int, now record.Record, op *consul.KVTxnOp) {
+	next, what := t.step(now, op)
+	if what != "" {
+		t.fail(i, "%s", what)
+		return
+	}
+	if next != nil {
+		if next.Lock == nil {
+			next.Lock = now.LockAfterWrite(next.Deleted, time.Now())
+		}
+		if next.Lock == nil && now.Lock != nil && now.Version == noVersion {
+			next.Lock = &record.Lock{} // or the store would keep the lock that has just ended
+		}
+		next.Version = noVersion
+		t.written[op.Key], now = *next, *next
+	}
+	t.addResult(op, now)
+}
+
+// stamp completes the results once the written records are stored under version.
+func (t *transaction) stamp(version record.Version) {
+	for i := range t.results {
+		if r := &t.results[i]; r.index == notYet {
+			r.Version, r.Origin = version, t.written[r.Key].Origin
+			r.index = r.Known().Index()
+		}
+	}
 }
 
 // indexOf returns the index of a record within a transaction, 0 if it has no value.
@@ -301,5 +354,5 @@ func (t *transaction) meta() string {
 	}
 	return fmt.Sprintf(`,"Index":%d,"LastContact":0,"KnownLeader":%v,"ConsistencyLevel":"",`+
 		`"NotModified":false,"Backend":0,"ResultsFilteredByACLs":%v`, index, !t.invalid,
-		t.reportsFiltered && len(t.hidden) > 0)
+		t.reportsFiltered && (len(t.hidden) > 0 || t.filtered))
 }

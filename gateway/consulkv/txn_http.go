@@ -14,7 +14,7 @@ import (
 
 const maxOperations = 128 // limit of operations in a transaction, as in Consul
 
-// txn serves /v1/txn: operations that happen at one moment or not at all, and write one key at most.
+// txn serves /v1/txn: operations that happen at one moment or not at all.
 func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	q, err := parse(w, r, "PUT")
 	if err != nil {

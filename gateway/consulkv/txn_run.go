@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	consul "github.com/hashicorp/consul/api"
@@ -18,41 +19,49 @@ type intentStore interface {
 		f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error)
 }
 
+// A transactionStore is a Store that writes several keys in one step. *coordinator.Coordinator is one,
+// and documents the method.
+type transactionStore interface {
+	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
+}
+
 // run carries out the operations, and leaves their results or failures in t.
 func (s *server) run(ctx context.Context, t *transaction) error {
-	written, checked, err := t.keys()
+	written, reads, err := t.keys()
 	if err != nil {
 		return err
 	}
-	if err := httpapi.CheckWritable(written); err != nil {
-		return err
-	}
-	intent := coordinator.Intent{Checks: written != "" && len(checked) > 0, Locking: t.has(consul.KVLock)}
+	several := len(written) > 1 || t.has(consul.KVDeleteTree)
+	intent := coordinator.Intent{Checks: len(written) > 0 && !reads.empty(), Locking: t.has(consul.KVLock)}
 	locks := intent.Locking || t.has(consul.KVUnlock) || t.has(consul.KVCheckSession)
 	if locks && s.Sessions == nil {
 		return notSupported("locks need Consul's sessions, and ringkv runs without Consul here " +
 			"(-nodes): start nodes and gateways with Consul, as `make run` does. A key that only has to " +
 			"expire can be written with ?ttl=30s")
 	}
-	if locks || intent.Checks {
+	if _, ok := s.Store.(transactionStore); several && !ok {
+		return notSupported("this store changes one key at a time")
+	}
+	if locks || intent.Checks || several {
 		if err := s.checkUpgraded(ctx); err != nil {
 			return err
 		}
 	}
-	if written == "" {
-		return s.applyToSnapshot(ctx, t, checked)
-	}
 	if intent.Locking {
-		if refused, err := s.prepareToAcquire(ctx, t, written); refused || err != nil {
+		if refused, err := s.prepareToAcquire(ctx, t); refused || err != nil {
 			return err
 		}
 	}
-	after, err := s.write(ctx, t, written, checked, intent)
-	for i := range t.results {
-		if r := &t.results[i]; r.index == notYet {
-			r.index, r.Version, r.Origin = after.Known().Index(), after.Version, after.Origin
-		}
+	var version record.Version
+	switch {
+	case several:
+		version, err = s.writeSeveral(ctx, t, written, reads)
+	case len(written) == 1:
+		version, err = s.writeOne(ctx, t, written[0], reads, intent)
+	default:
+		_, err = s.readAndApply(ctx, t, reads, nil)
 	}
+	t.stamp(version)
 	return err
 }
 
@@ -60,30 +69,30 @@ func (t *transaction) has(verb consul.KVOp) bool {
 	return slices.ContainsFunc(t.ops, func(op *consul.TxnOp) bool { return op.KV.Verb == verb })
 }
 
-// keys returns the key that the operations write, if any, and the others that they name, each once.
-// It refuses what ringkv can't do in one step.
-func (t *transaction) keys() (written string, checked []string, err error) {
+// keys returns the single keys that the operations write, sorted and each once, and what else they have
+// to read.
+func (t *transaction) keys() (written []string, reads readSet, err error) {
 	for _, op := range t.ops {
-		key, isWrite := op.KV.Key, writes[op.KV.Verb]
-		switch verb := op.KV.Verb; {
-		case verb == consul.KVGetTree:
-			return "", nil, notSupported("ringkv can't read a whole tree at one moment: name the keys, " +
-				"or ask for a list with ?recurse")
-		case verb == consul.KVDeleteTree, isWrite && written != "" && key != written:
-			return "", nil, notSupported("ringkv changes one key at a time: send a request for each key, " +
-				"or keep what belongs together in one value, such as a JSON object")
-		case isWrite:
-			written = key
-		default:
-			checked = append(checked, key)
-		}
+		key := op.KV.Key
 		if err := checkLimits(key); err != nil {
-			return "", nil, err
+			return nil, reads, err
+		}
+		switch {
+		case isTree(op.KV):
+			reads.trees = append(reads.trees, tree{key, op.KV.Verb == consul.KVGetTree})
+		case writes[op.KV.Verb] || record.IsDecisionKey(key):
+			if err := httpapi.CheckWritable(key); err != nil {
+				return nil, reads, err
+			}
+			written = append(written, key)
+		default:
+			reads.keys = append(reads.keys, key)
 		}
 	}
-	slices.Sort(checked)
-	checked = slices.DeleteFunc(slices.Compact(checked), func(key string) bool { return key == written })
-	return written, checked, nil
+	slices.Sort(written)
+	slices.Sort(reads.keys)
+	written, reads.keys = slices.Compact(written), slices.Compact(reads.keys)
+	return written, reads.without(written), nil
 }
 
 // checkUpgraded refuses a request that needs locks or intents while some program lacks them, or may.
@@ -96,45 +105,79 @@ func (s *server) checkUpgraded(ctx context.Context) error {
 	}
 	switch outdated, err := s.Outdated(ctx); {
 	case outdated != "":
-		return notSupported("locks, and writes that check other keys, work once all nodes and gateways " +
-			"are upgraded: " + outdated)
+		return notSupported("locks, and transactions that write and name several keys, work once all " +
+			"nodes and gateways are upgraded: " + outdated)
 	case err != nil:
 		return sessionError(err)
 	}
 	return nil
 }
 
-// applyToSnapshot carries out operations that only read.
-func (s *server) applyToSnapshot(ctx context.Context, t *transaction, keys []string) error {
-	now, err := s.snapshot(ctx, keys, consistent)
-	if t.room = now.room; err == nil {
-		t.apply(now.held)
+// readAndApply reads what the operations name besides the keys in held, and carries them out. If held has
+// keys, their intents stand meanwhile, and the transaction takes effect at the moment of that read.
+func (s *server) readAndApply(ctx context.Context, t *transaction, reads readSet,
+	held map[string]record.Record) ([]record.Record, error) {
+	if reads.empty() {
+		return t.apply(held), nil
 	}
-	return err
+	s.values.Give(t.room) // that of an earlier try
+	now, err := s.snapshot(ctx, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
+		Skip: func(key string) bool { _, own := held[key]; return own }})
+	if t.room = now.room; err != nil {
+		return nil, err
+	}
+	if t.deletesAnyOf(now.held) {
+		return nil, errTreeGrew
+	}
+	maps.Copy(now.held, held)
+	if err := t.authorizeGetTrees(ctx, now.held); err != nil {
+		return nil, err
+	}
+	return t.apply(now.held), nil
 }
 
-// write carries out operations that write a key. The checked keys are read while its intent stands,
-// and the transaction takes effect at the moment of that read.
-func (s *server) write(ctx context.Context, t *transaction, key string, checked []string,
-	intent coordinator.Intent) (after record.Record, err error) {
+// writeOne carries out operations that write one key, which needs no decision.
+func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads readSet,
+	intent coordinator.Intent) (_ record.Version, err error) {
+	change := func(held record.Record) (*record.Record, error) {
+		next, err := s.readAndApply(ctx, t, reads, map[string]record.Record{key: held})
+		if len(next) == 0 {
+			return nil, err
+		}
+		return &next[0], nil
+	}
+	var after record.Record
 	if intent == (coordinator.Intent{}) {
 		_, after, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
-			return t.apply(map[string]record.Record{key: held})
+			next, _ := change(held) // it reads nothing, so it can't fail
+			return next
 		})
-		return after, err
+	} else {
+		_, after, err = s.Store.(intentStore).ChangeWithIntent(ctx, key, intent, change)
 	}
-	_, after, err = s.Store.(intentStore).ChangeWithIntent(ctx, key, intent,
-		func(held record.Record) (*record.Record, error) {
-			if !intent.Checks {
-				return t.apply(map[string]record.Record{key: held}), nil
-			}
-			s.values.Give(t.room) // that of an earlier try
-			now, err := s.snapshot(ctx, checked, coordinator.ReadOptions{UnderIntent: true})
-			if t.room = now.room; err != nil {
-				return nil, err
-			}
-			now.held[key] = held
-			return t.apply(now.held), nil
-		})
-	return after, err
+	return after.Version, err
+}
+
+// writeSeveral carries out operations that write several keys, or delete trees. It begins again if a
+// tree has got a key since it was listed.
+func (s *server) writeSeveral(ctx context.Context, t *transaction, named []string, reads readSet) (
+	record.Version, error,
+) {
+	for range treeTries {
+		t.failed = nil // of a try that didn't take effect
+		keys, err := s.keysToWrite(ctx, t, named)
+		if err != nil || len(t.failed) > 0 {
+			return record.Version{}, err
+		}
+		version, err := s.Store.(transactionStore).Transact(ctx, coordinator.Transaction{Keys: keys,
+			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: s.values,
+			Decide: func(held map[string]record.Record) ([]record.Record, error) {
+				return s.readAndApply(ctx, t, reads.without(keys), held)
+			}})
+		if err != errTreeGrew {
+			return version, err
+		}
+	}
+	return record.Version{}, status500(httpapi.Overloaded, "keys keep being added to a tree that the "+
+		"transaction deletes: try again, or use DELETE ?recurse, which isn't atomic")
 }

@@ -3,13 +3,16 @@ package consulkv
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/admission"
+	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -25,68 +28,97 @@ func newSnapshotQueue(set *limits.Set) *admission.Queue {
 		"keys that transactions read at a time", "add a gateway"))
 }
 
+// A readSet is what a transaction reads besides the keys that it writes.
+type readSet struct {
+	keys  []string
+	trees []tree
+}
+
+func (r readSet) empty() bool { return len(r.keys)+len(r.trees) == 0 }
+
+// without returns r without some single keys, which are sorted.
+func (r readSet) without(keys []string) readSet {
+	r.keys = slices.DeleteFunc(slices.Clone(r.keys), func(key string) bool {
+		_, found := slices.BinarySearch(keys, key)
+		return found
+	})
+	return r
+}
+
 // A snapshot is what some keys held at one moment, and the room that the values take.
 type snapshot struct {
-	held map[string]record.Record
-	room int
+	held   map[string]record.Record
+	room   int
+	digest uint64 // of the trees, with their tombstones
 }
 
 // snapshot reads keys until none has changed from one time to the next. Then all held these values
 // at the moment between. To read each key once isn't enough: of two writes, it may show the later one
 // alone. Deletions have versions, too, so a key that came and went is noticed.
-func (s *server) snapshot(ctx context.Context, keys []string, opt coordinator.ReadOptions) (
+func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.ReadOptions) (
 	snapshot, error,
 ) {
-	if reads := min(len(keys), snapshotReads); reads > 1 {
+	reads := min(len(set.keys)+snapshotReads*len(set.trees), snapshotReads)
+	if reads > 1 {
 		if err := s.snapshots.Enter(ctx, reads); err != nil {
 			return snapshot{}, err
 		}
 		defer s.snapshots.Leave(reads)
 	}
 	var before map[string]record.Version
-	for range snapshotTries {
-		now, err := s.readAll(ctx, keys, opt)
+	var digest uint64
+	for pass, began := 1, time.Now(); pass <= snapshotTries; pass++ {
+		passBegan := time.Now()
+		now := snapshot{held: make(map[string]record.Record, len(set.keys))}
+		err := s.readKeys(ctx, &now, set.keys, opt)
+		for i := 0; i < len(set.trees) && err == nil; i++ {
+			err = s.readTree(ctx, &now, set.trees[i], opt)
+		}
 		versions := now.versions()
-		if err != nil || len(keys) == 1 || maps.Equal(versions, before) {
+		if err != nil || reads == 1 || pass > 1 && now.digest == digest && maps.Equal(versions, before) {
 			return now, err
 		}
 		s.values.Give(now.room) // only the values of the last pass are kept
-		before = versions
+		before, digest = versions, now.digest
+		if len(set.trees) > 0 && folders.GivesUp(pass, began) {
+			break
+		}
+		opt.Pause = folders.PauseAfter(pass, passBegan)
 	}
 	return snapshot{}, status500(httpapi.Overloaded, "these keys change all the time, so nobody can "+
 		"say what they hold at one moment: try again, or read fewer")
 }
 
-func (s *server) readAll(ctx context.Context, keys []string, opt coordinator.ReadOptions) (
-	now snapshot, err error,
-) {
-	now.held = make(map[string]record.Record, len(keys))
+// readKeys adds what some keys hold to now.
+func (s *server) readKeys(ctx context.Context, now *snapshot, keys []string, opt coordinator.ReadOptions) error {
 	var mu sync.Mutex // guards now
 	read := func(ctx context.Context, key string) error {
 		rec, err := s.Store.Get(ctx, key, opt)
 		if err != nil {
 			return err
 		}
-		if err := s.values.Take(len(rec.Value)); err != nil {
-			return err
-		}
 		mu.Lock()
 		defer mu.Unlock()
-		now.held[key] = rec
-		now.room += len(rec.Value)
-		return nil
+		return s.addRecord(now, key, rec)
 	}
 	if len(keys) == 1 { // as in each fenced write, which is spared a goroutine
-		err = read(ctx, keys[0])
-		return now, err
+		return read(ctx, keys[0])
 	}
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(snapshotReads)
 	for _, key := range keys {
 		reads.Go(func() error { return read(ctx, key) })
 	}
-	err = reads.Wait() // now is complete only after Wait
-	return now, err
+	return reads.Wait()
+}
+
+// addRecord adds a record to now, if there is room for it.
+func (s *server) addRecord(now *snapshot, key string, rec record.Record) error {
+	if err := s.values.Take(len(rec.Value)); err != nil {
+		return err
+	}
+	now.held[key], now.room = rec, now.room+len(rec.Value)
+	return nil
 }
 
 func (now snapshot) versions() map[string]record.Version {

@@ -44,19 +44,8 @@ func newAdmissions(set *limits.Set) (reads, writes *admission) {
 
 // admit waits for a place, and then begins an operation on key. The caller must call leave.
 func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*operation, error) {
-	if !a.places.TryAcquire(1) {
-		began := time.Now()
-		wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
-		c.queuedAt.Store(&began)
-		err := a.places.Acquire(wait, 1)
-		c.queuedAt.Store(new(time.Now()))
-		if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
-			a.limit.Reached() // only a long wait counts: a short one is normal in a burst
-		}
-		if err != nil {
-			return nil, &Error{Err: ErrOverloaded, NoEffect: true,
-				Detail: "too many " + a.what + " are under way at this gateway: send less at a time"}
-		}
+	if err := c.takePlaces(ctx, a, 1); err != nil {
+		return nil, err
 	}
 	o, err := c.begin(ctx, key)
 	if err != nil {
@@ -67,6 +56,26 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 		o.author = record.AuthorOf(ctx)
 	}
 	return o, nil
+}
+
+// takePlaces waits for so many places in a.
+func (c *Coordinator) takePlaces(ctx context.Context, a *admission, n int64) error {
+	if a.places.TryAcquire(n) {
+		return nil
+	}
+	began := time.Now()
+	wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
+	c.queuedAt.Store(&began)
+	err := a.places.Acquire(wait, n)
+	c.queuedAt.Store(new(time.Now()))
+	if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
+		a.limit.Reached() // only a long wait counts: a short one is normal in a burst
+	}
+	if err != nil {
+		return &Error{Err: ErrOverloaded, NoEffect: true,
+			Detail: "too many " + a.what + " are under way at this gateway: send less at a time"}
+	}
+	return nil
 }
 
 // renewUnderOverload gives the write of an operation a full timeout, once, if operations have

@@ -119,7 +119,13 @@ func (o *operation) change(
 		if err != nil {
 			return before, after, err
 		}
-		before = found.record
+		if before, err = o.resolve(found.record); err == errPreempted && time.Now().Before(o.deadline) {
+			continue
+		} else if err == errPreempted {
+			return before, after, o.failed("a transaction on the key took too long")
+		} else if err != nil {
+			return before, after, err
+		}
 		next := f(before)
 		o.renewUnderOverload()
 		late := o.checksOthers() && next != nil && !time.Now().Before(o.deadline)
@@ -144,7 +150,7 @@ func (o *operation) change(
 		}
 		after.Key, after.Version, after.Derived = o.key, found.ballot, true
 		a := o.attempt(wire.OpAccept, after)
-		a.restoring, a.parent = next == nil, lineage.ParentOf(before)
+		a.restoring, a.parent = next == nil, lineage.ParentOf(found.record)
 		res := a.run()
 		if late {
 			return before, before, o.failed("reading the other keys of the transaction took too long")
@@ -173,11 +179,11 @@ func (o *operation) peek() (rec record.Record, ok bool) {
 		switch {
 		case err != nil:
 			return rec, false
-		case len(f.accepted) >= o.w:
+		case len(f.accepted) >= o.w && f.record.Pending().IsZero():
 			return f.record, true
-		case !f.pending:
+		case !f.pending && f.record.Pending().IsZero():
 			try++
-		case !o.awaitBallot(1):
+		case !o.awaitBallot(1) && !o.awaitTransaction(&f):
 			return rec, false
 		}
 	}
@@ -201,7 +207,11 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (
 	if err != nil {
 		return record.Version{}, false, err
 	}
-	if !f.record.Exists() && f.isChosen(o.w) {
+	if !f.record.Pending().IsZero() { // only its transaction tells whether there is a value
+		if f.record, err = o.read(versions, record.Version{}); err != nil {
+			return record.Version{}, false, err
+		}
+	} else if !f.record.Exists() && f.isChosen(o.w) {
 		return f.record.Version, false, nil
 	}
 	v, err = o.write(record.Record{Key: key, Deleted: true}, true)

@@ -81,6 +81,8 @@ type Coordinator struct {
 	hot      hotKeys             // the keys that are read before a ballot
 	rounds   sync.Pool           // finished *round values, for reuse
 
+	transactions transactions
+
 	manyLists     *limits.Limit
 	reads, writes *admission
 	queuedAt      atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never

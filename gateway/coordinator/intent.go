@@ -45,12 +45,21 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 // then, since the key must be at rest meanwhile.
 func (o *operation) checksOthers() bool { return o.intent != nil && o.intent.Checks }
 
+// transactionPreempted reports whether a replica has refused the ballot of a transaction. All of its keys
+// then need a new one.
+func (o *operation) transactionPreempted() bool {
+	return !o.transaction.IsZero() && (o.contended || !o.barrier.IsZero())
+}
+
 // nextBallot returns the ballot for the next prepare, and the version that it follows.
 //
 // If a ceiling was in the way, the ballot leads it by more than a try takes, since in a busy slot it
 // rises all the time. That ballot doesn't come from the clock, or the ceilings of this coordinator's
 // own reads would overtake it at once.
 func (o *operation) nextBallot() (ballot, base record.Version) {
+	if !o.transaction.IsZero() {
+		return o.transaction, o.above
+	}
 	ballot, base = o.c.clock.Next(o.above), o.above
 	if !o.barrier.IsZero() {
 		ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
@@ -65,6 +67,9 @@ type Page struct {
 	Next string // `after` for the next page; empty if this is the last one
 	// Ordered says that the page's range has an ordered record or tombstone: see record.Record.Ordered.
 	Ordered bool
+	// Digest, if it was asked for, adds up the keys and versions in the page's range, tombstones included.
+	// If the sum over all pages of two lists is the same, no key was written in between.
+	Digest uint64
 }
 
 const (
@@ -104,12 +109,13 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 		return Page{}, err
 	}
 	defer c.lists.Release(1)
-	l := &listing{prefix: prefix, after: after, opt: opt}
+	l := &listing{prefix: prefix, after: after, opt: opt, quiet: opt.Pause}
 	for size := 0; ; {
 		keys, err := l.next(ctx, c, limit-len(page.Keys))
 		if err != nil {
 			return Page{}, err
 		}
+		page.Digest = l.digest
 		page.Keys, page.Next, page.Ordered = slices.Grow(page.Keys, len(keys)), l.after, l.ordered
 		for _, k := range keys {
 			if page.Keys = append(page.Keys, k.Listed); k.Record != nil {
@@ -150,7 +156,8 @@ type listing struct {
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
-	ordered    bool // some round has had an ordered record or tombstone
+	ordered    bool   // some round has had an ordered record or tombstone
+	digest     uint64 // see Page.Digest
 
 	// The rest describes the round that is being read.
 	*operation
@@ -178,7 +185,14 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if l.follow != nil {
 		l.follow.scanned(s, keys)
 	}
-	keys, l.after = slices.DeleteFunc(withoutHidden(l.prefix, keys), Entry.Deleted), s.end()
+	keys = withoutHidden(l.prefix, keys)
+	if l.opt.Skip != nil {
+		keys = slices.DeleteFunc(keys, func(e Entry) bool { return l.opt.Skip(e.Key) })
+	}
+	if l.opt.Digest {
+		defer l.addToDigest(slices.Clone(keys))
+	}
+	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.end()
 	if l.opt.Separator != "" {
 		keys = l.firstOfSubfolders(keys, s.skipped)
 	}
@@ -193,6 +207,15 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	}
 	l.after = record.SkipHidden(l.prefix, l.after)
 	return keys, nil
+}
+
+// addToDigest adds the keys of a round, as far as the list has advanced.
+func (l *listing) addToDigest(keys []Entry) {
+	for _, e := range keys {
+		if v := cmp.Or(e.Version, e.Stored); !v.IsZero() && (l.after == "" || e.Key <= l.after) {
+			l.digest += xxhash.Sum64String(e.Key + v.String())
+		}
+	}
 }
 
 func withoutHidden(prefix string, keys []Entry) []Entry {
@@ -268,7 +291,7 @@ func (l *listing) collect(s *listRound) result {
 	l.replies = make(chan wire.Reply, all+len(s.View.Members()))
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
 	alike := all == len(s.View.Replicas(0)) // every node holds every slot
-	if l.follow == nil && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
+	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
 		enough -= s.Spare()
 	}
 	l.halves = alike && l.opt.Values && len(nodes) > 1
@@ -276,7 +299,7 @@ func (l *listing) collect(s *listRound) result {
 		n := nodes[(turn+i)%len(nodes)]
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
-	return l.gather(s, l.opt.Values || l.follow != nil)
+	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil)
 }
 
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
@@ -479,6 +502,9 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
 	for _, i := range unsure {
+		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
+			continue // it counts as deleted
+		}
 		reads.Go(func() error {
 			if err := c.admitList(ctx, c.settling, c.opt.Timeout); err != nil {
 				return err

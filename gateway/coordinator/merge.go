@@ -68,6 +68,8 @@ func (s *listRound) keys() (keys []Entry, unsure []int) {
 		e := entryOf(key, newest)
 		if ballot := s.openBallot(parts, key, newest); !ballot.IsZero() {
 			e, unsure = Entry{Listed: Listed{Key: key}, Stored: ballot}, append(unsure, len(keys))
+		} else if !newest.Pending().IsZero() {
+			e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))
 		} else if !settled {
 			if e, settled = s.unchanged(parts, key); !settled {
 				e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))

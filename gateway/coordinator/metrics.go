@@ -11,7 +11,7 @@ import (
 type Metrics struct {
 	read, write     prometheus.Observer
 	hedges, repairs prometheus.Counter
-	ballots         prometheus.Counter
+	ballots, aborts prometheus.Counter
 
 	fast, twoPhase, retried prometheus.Counter // writes, by the path that they took
 }
@@ -34,6 +34,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		hedges:  counter("hedges", "Hedged reads, which asked further replicas as one was slow."),
 		repairs: counter("read_repairs", "Read repairs: reads that updated stale replicas."),
 		ballots: counter("ballots", "Ballots started by conditional writes and contended reads."),
+		aborts: counter("transaction_aborts",
+			"Attempts to abort another gateway's transaction, which has held a key for too long."),
 
 		fast: counter("fast_writes", "PUTs on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",

@@ -35,6 +35,11 @@ type operation struct {
 	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read
 
+	transaction        record.Version // the ballot that a member of a transaction prepares; else zero
+	met                meeting        // the transaction for which the operation has paused last
+	awaitedTransaction record.Version // the last one whose outcome it has awaited
+	forgotten          record.Version // the last one whose decision it has found deleted
+
 	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
 	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
@@ -122,6 +127,9 @@ func (o *operation) follow(later *placement.ReplicaSet) result {
 // A ballot that another coordinator has preempted waits much longer. Ballots get through only if all
 // contenders together leave gaps as long as a ballot takes, however many they are.
 func (o *operation) pause() result {
+	if o.transactionPreempted() { // the transaction backs off once it has released its other keys
+		return again
+	}
 	o.leave()
 	o.openGate()
 	o.pauses++

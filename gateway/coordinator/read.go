@@ -26,6 +26,13 @@ type ReadOptions struct {
 	// UnderIntent must be set for the reads that ChangeWithIntent's function makes. They don't queue
 	// behind the ballots of this coordinator, which may be waiting for the caller's own.
 	UnderIntent bool
+	// Skip selects keys that a list leaves out unread, such as those of the caller's own intents. It
+	// may be nil.
+	Skip func(key string) bool
+	// Digest asks a list for Page.Digest.
+	Digest bool
+	// Pause is wire.ListOptions.Pause, for a list.
+	Pause time.Duration
 }
 
 // Get returns the record of key. If there is no value, the record has the zero Version (the key was
@@ -79,8 +86,8 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 			continue
 		case o.from == nil && !o.underIntent && o.c.lanes.has(o.key): // it can share a ballot in flight
 			o.contended = true
-		case f.pending || early:
-			if o.awaitBallot(ballotPauses) {
+		case f.pending || early || !f.record.Pending().IsZero():
+			if o.awaitBallot(ballotPauses) || o.awaitTransaction(&f) {
 				continue
 			}
 		default: // read repair
@@ -130,11 +137,13 @@ type found struct {
 	// pending says that some replica holds its record below an intent, or has only copied it and has
 	// promised a ballot that may not have seen it.
 	pending bool
+	// transaction is the highest ballot that a replica knows to be the intent of a transaction.
+	transaction record.Version
 }
 
 // isChosen reports whether a read may return the record as it is.
 func (f *found) isChosen(quorum int) bool {
-	return len(f.accepted) >= quorum || f.collected && !f.pending
+	return (len(f.accepted) >= quorum || f.collected && !f.pending) && f.record.Pending().IsZero()
 }
 
 // errPreempted says that a ballot wasn't promised, and that it is time for another try.
@@ -162,7 +171,7 @@ func (o *operation) queryQuorum(q question) (found, error) {
 			o.c.clock.Observe(o.above)
 			return f, nil
 		case again:
-			if q == promise && o.contended {
+			if q == promise && (o.contended || o.transactionPreempted()) {
 				return f, errPreempted
 			}
 			continue
@@ -185,6 +194,7 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 		f.ballot, req.Base = o.nextBallot()
 		req.Op, req.Ballot, o.prepared = wire.OpPrepare, f.ballot, time.Now()
 		req.Intent, req.Locking = o.intent != nil, o.intent != nil && o.intent.Locking
+		req.Transaction = !o.transaction.IsZero()
 	}
 	r := o.round(req, rest, reserve)
 	defer r.end()
@@ -239,12 +249,15 @@ func isOne(replicas []placement.Replica, id string) bool {
 // add counts in what a replica holds. value says whether the value came along.
 func (f *found) add(node string, resp *wire.Response, value bool) {
 	f.answers++
-	f.pending = f.pending || !resp.Accepted
+	if f.pending = f.pending || !resp.Accepted; resp.InTransaction {
+		f.transaction = record.Later(f.transaction, resp.Version)
+	}
 	switch c := resp.Record.Version.Compare(f.record.Version); {
 	case c < 0:
 		return
 	case c > 0:
-		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot, pending: f.pending}
+		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot, pending: f.pending,
+			transaction: f.transaction}
 	}
 	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // a node with -format 4 has stored it without
 	if f.record.Version.IsZero() || value {

@@ -130,6 +130,8 @@ func (a *attempt) run() result {
 	for {
 		switch res := a.send(); {
 		case res == again:
+		case res == rejected && record.IsDecisionKey(a.o.key): // lookUp could store it without its verdict
+			return res
 		case res == rejected && !a.restoring && !a.noEffect() && !a.neverSeen():
 			return a.lookUp()
 		default:

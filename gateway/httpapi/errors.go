@@ -112,6 +112,7 @@ func ProblemOf(err error) *Problem {
 		coordinator.ErrOverloaded:         Overloaded,
 		coordinator.ErrOutcomeUnknown:     OutcomeUnknown,
 		coordinator.ErrPreconditionFailed: PreconditionFailed,
+		coordinator.ErrTooLarge:           ValueTooLarge,
 		access.ErrDenied:                  Forbidden,
 		access.ErrNotKnown:                RightsNotKnown,
 		access.ErrOverloaded:              Overloaded,

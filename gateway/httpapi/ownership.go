@@ -9,6 +9,9 @@ func CheckWritable(key string) error {
 	if !record.Protected(key) {
 		return nil
 	}
+	if record.IsDecisionKey(key) {
+		return Forbidden.WithDetail("this key has the state of a transaction, and is ringkv's own: leave it out")
+	}
 	if key != record.FoldersKey {
 		return Forbidden.WithDetail("the keys below " + record.WritersPrefix + " say who changed a key, " +
 			"and only gateways write them: leave them out. They expire by themselves")

@@ -13,7 +13,8 @@ import (
 //	acquire by t     Session t, Index 2
 //	t expires        Index 2, Until = now + t's Delay     a tombstone, if t has Delete
 //
-// Only records that a lock operation wrote have a Lock, and their successors while it is in force.
+// Only records that a lock operation or a transaction of several keys wrote have a Lock, and their
+// successors while it is in force.
 // Like its record, a Lock is never changed once made.
 type Lock struct {
 	Session string `json:"session,omitempty"` // ID of the Consul session that holds the lock, if any
@@ -24,6 +25,9 @@ type Lock struct {
 	Delay  time.Duration `json:"delay_ns,omitempty"` // the session's lock delay, in whole milliseconds
 
 	Until int64 `json:"until_ms,omitempty"` // end of a running lock delay in Unix time; 0 for none
+
+	// Pending is the transaction that has locked the key, zero for none: see transaction.go.
+	Pending Version `json:"pending,omitzero"`
 }
 
 // MaxSession is the length of the longest session ID that a Lock may have.

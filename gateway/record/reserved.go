@@ -17,24 +17,26 @@ const (
 // Reserved reports whether key holds ringkv's own state.
 func Reserved(key string) bool {
 	return strings.HasPrefix(key, ReservedPrefix) &&
-		(key == FoldersKey || key == BackupKey || strings.HasPrefix(key, WritersPrefix))
+		(key == FoldersKey || key == BackupKey || strings.HasPrefix(key, WritersPrefix) || IsDecisionKey(key))
 }
 
 // Protected reports whether only gateways may write key.
-func Protected(key string) bool { return key == FoldersKey || strings.HasPrefix(key, WritersPrefix) }
+func Protected(key string) bool { return Reserved(key) && key != BackupKey }
 
 // Hidden reports whether a list, export or log of prefix leaves key out. Reserved keys show only to
-// those who ask for their folder.
+// those who ask for their folder, and decisions, which have the values of other keys, to nobody.
 func Hidden(prefix, key string) bool {
-	return Reserved(key) && !strings.HasPrefix(prefix, ReservedPrefix)
+	return Reserved(key) && (!strings.HasPrefix(prefix, ReservedPrefix) || IsDecisionKey(key))
 }
 
 // SkipHidden returns where a list of prefix goes on that has read up to the key after. If that is one
-// of the many hidden keys below WritersPrefix, it is a position behind them all: keys are UTF-8, which
-// has no byte 0xff.
+// of the many hidden keys below WritersPrefix or DecisionPrefix, it is a position behind them all: keys
+// are UTF-8, which has no byte 0xff.
 func SkipHidden(prefix, after string) string {
-	if Hidden(prefix, after) && strings.HasPrefix(after, WritersPrefix) {
-		return WritersPrefix + "\xff"
+	for _, folder := range []string{WritersPrefix, DecisionPrefix} {
+		if Hidden(prefix, after) && strings.HasPrefix(after, folder) {
+			return folder + "\xff"
+		}
 	}
 	return after
 }

@@ -194,7 +194,10 @@ func (c *codec) record(r *record.Record) {
 }
 
 func (c *codec) lock(l *record.Lock) {
-	c.flags(&l.Delete)
+	pending := !l.Pending.IsZero()
+	if c.flags(&l.Delete, &pending); pending {
+		c.version(&l.Pending)
+	}
 	c.string(&l.Session)
 	c.uint64(&l.Index)
 	c.duration(&l.Delay)

@@ -102,6 +102,9 @@ type Request struct {
 	// Locking, with Intent, says that the ballot may acquire a lock. It must then be above the ceilings
 	// of all earlier reads, or else the answer is BelowCeiling.
 	Locking bool
+	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys. Reads
+	// wait longer for it: see Response.InTransaction.
+	Transaction bool
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.
@@ -264,6 +267,10 @@ type Response struct {
 	CaughtUp   bool                  // the node had to copy the key from earlier replicas first
 	Detail     string                // human-readable reason, if Status isn't OK
 	Report     *SlotReport           // answer to OpHandoff, OpCopy, OpFence and OpStatus
+
+	// InTransaction, for OpRead, says that Version is the ballot of a transaction. A node that has
+	// restarted doesn't know that, and nothing but the patience of readers rests on it.
+	InTransaction bool
 }
 
 // A Reply is what became of one Request: the node's Response, or Err.

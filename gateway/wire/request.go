@@ -170,7 +170,7 @@ func (c *codec) request(req *Request) {
 		c.version(&req.Ballot)
 		c.version(&req.Base)
 		if extended {
-			c.flags(&req.Intent, &req.Locking)
+			c.flags(&req.Intent, &req.Locking, &req.Transaction)
 		}
 	case OpWrite, OpWriteBack, OpAccept, OpRepair:
 		c.version(&req.Base)

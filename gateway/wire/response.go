@@ -40,7 +40,9 @@ func (c *codec) response(resp *Response) {
 	c.uint8((*uint8)(&resp.Status))
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil
-	accepted, never := resp.EverHeld == HeldAccepted, resp.EverHeld == HeldNever
+	// Both flags at once stand for InTransaction. Version 3 takes that for HeldUnknown.
+	accepted := resp.EverHeld == HeldAccepted || resp.InTransaction
+	never := resp.EverHeld == HeldNever || resp.InTransaction
 	c.flags(&hasRecord, &hasVersion, &hasReport, &resp.Accepted, &resp.Collected, &accepted, &never,
 		&resp.CaughtUp)
 	c.replicaSet(&resp.ReplicaSet)
@@ -48,10 +50,12 @@ func (c *codec) response(resp *Response) {
 	c.string(&detail)
 	if c.reading {
 		resp.Detail = cutText(detail)
-		switch { // both flags at once mean HeldUnknown
-		case accepted && !never:
+		switch {
+		case accepted && never:
+			resp.InTransaction = true
+		case accepted:
 			resp.EverHeld = HeldAccepted
-		case never && !accepted:
+		case never:
 			resp.EverHeld = HeldNever
 		}
 		if hasReport {

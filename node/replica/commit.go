@@ -58,7 +58,7 @@ func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response))
 // don't wait: there are no more of them than acquisitions.
 func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Response)) {
 	var wait time.Duration
-	if req.Locking || record.IsSemaphoreKey(req.Key) {
+	if req.Locking || req.Transaction || record.IsSemaphoreKey(req.Key) {
 		wait = r.pauses.Enter(req.Key)
 	}
 	if wait == 0 {

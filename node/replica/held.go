@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math"
 	"sync"
 
 	"ringkv/gateway/record"
@@ -26,6 +27,10 @@ type acceptance struct {
 	version record.Version
 	epoch   uint64
 }
+
+// ofTransaction stands in place of an epoch if the version is the ballot of a transaction's intent. The
+// record then counts in no epoch.
+const ofTransaction = math.MaxUint64
 
 func (a *accepted) note(key string, v record.Version, epoch uint64) {
 	a.mu.Lock()
@@ -54,6 +59,13 @@ func (a *accepted) counts(key string, v, ballot record.Version, epoch uint64) bo
 	defer a.mu.Unlock()
 	was, ok := a.keys[key]
 	return ok && was == acceptance{v, epoch}
+}
+
+// inTransaction reports whether a promised ballot is known to be the intent of a transaction.
+func (a *accepted) inTransaction(key string, ballot record.Version) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.keys[key] == acceptance{ballot, ofTransaction}
 }
 
 // Bounds of recent.

@@ -56,6 +56,7 @@ func (r *Replica) lookup(s *State, req *wire.Request) wire.Response {
 	answer.Record, answer.Collected = Seen(rec, s.Watermark)
 	answer.Accepted = r.accepted.counts(req.Key, answer.Record.Version, rec.Ballot,
 		req.ReplicaSet.Epoch)
+	answer.InTransaction = !answer.Accepted && r.accepted.inTransaction(req.Key, answer.Version)
 	answer.Record.Ballot = record.Version{}
 	return answer
 }
@@ -77,7 +78,9 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 		return b.r.ceilingRefusal(req)
 	}
 	if req.Intent { // from now on, this replica counts for no read of what it holds
-		b.r.accepted.forget(req.Key)
+		if b.r.accepted.forget(req.Key); req.Transaction {
+			b.r.accepted.note(req.Key, req.Ballot, ofTransaction)
+		}
 		b.out.Upgrade = true
 	} else if key.Accepted {
 		b.r.accepted.note(req.Key, key.Version, req.ReplicaSet.Epoch)

@@ -33,13 +33,25 @@ func (u *update) runInOrder(ctx context.Context) error {
 		if !u.needsValues() || u.next.Keys > MaxOrdered || u.next.ordered == before && !u.unlocked {
 			return nil
 		}
-		if pass >= minPasses && time.Since(began) > orderTimeout {
+		if GivesUp(pass, began) {
 			return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
-				Detail: "the locks in this folder change faster than it can be listed: try again, " +
-					"or list a smaller folder"}
+				Detail: "locks or transactions change this folder faster than it can be listed: try " +
+					"again, or list a smaller folder"}
 		}
-		if pass >= passesBeforePause { // long enough for the ballots under way to end, and for two passes
-			u.opt.Pause = min(3*time.Since(passBegan)+time.Duration(pass)*5*time.Millisecond, wire.MaxPause)
-		}
+		u.opt.Pause = PauseAfter(pass, passBegan)
 	}
+}
+
+// GivesUp reports whether a list that began at some time, and has made so many passes, makes no more.
+func GivesUp(passes int, began time.Time) bool {
+	return passes >= minPasses && time.Since(began) > orderTimeout
+}
+
+// PauseAfter returns the pause that the next pass of a list asks of writers, given when its last one
+// began. That is long enough for the ballots under way to end, and for two passes.
+func PauseAfter(passes int, lastBegan time.Time) time.Duration {
+	if passes < passesBeforePause {
+		return 0
+	}
+	return min(3*time.Since(lastBegan)+time.Duration(passes)*5*time.Millisecond, wire.MaxPause)
 }

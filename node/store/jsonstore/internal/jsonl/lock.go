@@ -12,7 +12,7 @@ import (
 // appendLock appends the member that LocksFormat adds to a line, unless the record has no lock.
 // Only index is always there.
 //
-//	"lock":{"index":2,"session":"…","delete":true,"delay_ms":15000,"until_ms":1798275500000}
+//	"lock":{"index":2,"session":"…","delete":true,"delay_ms":15000,"until_ms":1798275500000,"pending":"…"}
 func appendLock(b []byte, lock *record.Lock) []byte {
 	if lock == nil {
 		return b
@@ -29,6 +29,9 @@ func appendLock(b []byte, lock *record.Lock) []byte {
 	}
 	if lock.Until != 0 {
 		b = appendUint(append(b, `,"until_ms":`...), uint64(lock.Until))
+	}
+	if !lock.Pending.IsZero() {
+		b = append(lock.Pending.AppendText(append(b, `,"pending":"`...)), '"')
 	}
 	return append(b, '}')
 }
@@ -57,6 +60,9 @@ func (s *scanner) lock() (lock *record.Lock, ok bool) {
 	if s.literal(`,"until_ms":`) {
 		until, _ := s.uint()
 		lock.Until = int64(until)
+	}
+	if !s.version(`,"pending":"`, &lock.Pending) {
+		return nil, false
 	}
 	return lock, s.literal(`}`)
 }

@@ -89,9 +89,19 @@ func (e *Entry) appendRest(b []byte) []byte {
 
 func appendLock(b []byte, l *record.Lock) []byte {
 	b = append(binary.AppendUvarint(b, uint64(len(l.Session))), l.Session...)
-	b = append(binary.AppendUvarint(b, l.Index), flagIf(l.Delete, 1))
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(l.Delay)), uint64(l.Until))
+	b = append(binary.AppendUvarint(b, l.Index), flagIf(l.Delete, lockDeletes)|flagIf(!l.Pending.IsZero(), lockPending))
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(l.Delay)), uint64(l.Until))
+	if !l.Pending.IsZero() {
+		b = appendOrdered(b, l.Pending)
+	}
+	return b
 }
+
+// The flags of a lock.
+const (
+	lockDeletes = 1 << iota
+	lockPending
+)
 
 const orderedBytes = 16 + 1 // a version and the flags byte
 

@@ -218,10 +218,19 @@ func (p *parser) entry() (e Entry) {
 		e.newest = p.version()
 	}
 	if flags/flagRank == rankLocked {
-		e.Lock = &record.Lock{Session: string(p.take(p.uint())), Index: p.uint(), Delete: p.uint() == 1,
-			Delay: time.Duration(p.uint()), Until: int64(p.uint())}
+		e.Lock = p.lock()
 	}
 	return e
+}
+
+func (p *parser) lock() *record.Lock {
+	lock := &record.Lock{Session: string(p.take(p.uint())), Index: p.uint()}
+	flags := p.uint()
+	lock.Delete, lock.Delay, lock.Until = flags&lockDeletes > 0, time.Duration(p.uint()), int64(p.uint())
+	if flags&lockPending > 0 {
+		lock.Pending = p.version()
+	}
+	return lock
 }
 
 func (p *parser) take(n uint64) []byte {

@@ -1,0 +1,161 @@
+package consulkv
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+)
+
+// This file has get-tree and delete-tree. A tree is read like the checked keys: twice, until nothing has
+// changed. The keys of delete-tree are listed beforehand and get intents, so the read must find no others.
+
+// A tree is the prefix of a get-tree or a delete-tree.
+type tree struct {
+	prefix string
+	values bool
+}
+
+const (
+	// treeTries is how often a transaction begins again because a tree that it deletes has grown.
+	treeTries = 8
+	// treeKeyBytes is the memory that a key of a tree takes in a transaction and its response, besides its
+	// name and value.
+	treeKeyBytes = 600
+)
+
+var errTreeGrew = errors.New("a tree has got a new key")
+
+// readTree adds the keys of a tree to now.
+func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordinator.ReadOptions) error {
+	opt.Values, opt.Digest = t.values, true
+	for after := ""; ; {
+		page, err := s.Store.List(ctx, t.prefix, after, pageSize, opt)
+		if err != nil {
+			return err
+		}
+		now.digest += page.Digest
+		var unread []string
+		for _, k := range page.Keys {
+			if err := s.values.Take(treeKeyBytes + 2*len(k.Key)); err != nil {
+				return s.treeError(now, err)
+			}
+			now.room += treeKeyBytes + 2*len(k.Key)
+			switch _, has := now.held[k.Key]; {
+			case !t.values && has:
+			case !t.values:
+				now.held[k.Key] = record.Record{Key: k.Key, Version: k.Version}
+			case k.Record == nil:
+				unread = append(unread, k.Key)
+			default:
+				if err := s.addRecord(now, k.Key, *k.Record); err != nil {
+					return s.treeError(now, err)
+				}
+			}
+		}
+		if err := s.readKeys(ctx, now, unread, coordinator.ReadOptions{UnderIntent: opt.UnderIntent}); err != nil {
+			return s.treeError(now, err)
+		}
+		if after = page.Next; after == "" {
+			return nil
+		}
+	}
+}
+
+// treeError tells a tree that will never fit from a gateway that is busy.
+func (s *server) treeError(now *snapshot, err error) error {
+	if int64(now.room) < s.values.MaxInflight/2 {
+		return err
+	}
+	return tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
+		"name smaller ones, or list them with ?recurse", s.values.MaxInflight)
+}
+
+// deletes returns the first delete-tree that has key, or -1.
+func (t *transaction) deletes(key string) int {
+	return slices.IndexFunc(t.ops, func(op *consul.TxnOp) bool {
+		return op.KV.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.KV.Key) &&
+			!record.Protected(key) && !record.Hidden(op.KV.Key, key)
+	})
+}
+
+// deletesAnyOf reports whether a delete-tree has one of the keys with a value.
+func (t *transaction) deletesAnyOf(held map[string]record.Record) bool {
+	if t.has(consul.KVDeleteTree) {
+		for key, rec := range held {
+			if rec.Exists() && t.deletes(key) >= 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// keysToWrite returns the named keys, and those that the trees of delete-tree have now: sorted, each once.
+func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string) ([]string, error) {
+	keys := slices.Clone(named)
+	for _, op := range t.ops {
+		for after := ""; op.KV.Verb == consul.KVDeleteTree; {
+			page, err := s.Store.List(ctx, op.KV.Key, after, pageSize, consistent)
+			if err != nil {
+				return nil, err
+			}
+			keys = append(keys, slices.DeleteFunc(coordinator.Keys(page.Keys), record.Protected)...)
+			slices.Sort(keys)
+			if keys = slices.Compact(keys); len(keys) > coordinator.MaxTransactionKeys {
+				return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+
+					"keys. Use DELETE ?recurse, which isn't atomic", coordinator.MaxTransactionKeys)
+			}
+			if after = page.Next; after == "" {
+				break
+			}
+		}
+	}
+	return keys, t.authorizeDeleteTrees(ctx, keys)
+}
+
+// authorizeDeleteTrees fails each delete-tree unless the client may write its prefix, and those of the
+// keys that it has. That is the rule of DELETE ?recurse.
+func (t *transaction) authorizeDeleteTrees(ctx context.Context, keys []string) error {
+	for i, op := range t.ops {
+		if op.KV.Verb != consul.KVDeleteTree || t.client.Free() {
+			continue
+		}
+		check, err := t.client.AuthorizePrefix(ctx, access.Write, op.KV.Key, nil)
+		if err == nil {
+			err = check(ctx, slices.DeleteFunc(slices.Clone(keys),
+				func(key string) bool { return !strings.HasPrefix(key, op.KV.Key) }))
+		}
+		if denied, ok := errors.AsType[*access.Error](err); ok && errors.Is(err, access.ErrDenied) {
+			t.invalid = true
+			t.fail(i, "%s", denied.Consul)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// authorizeGetTrees finds out which of the keys get-tree has to leave out, as a list would.
+func (t *transaction) authorizeGetTrees(ctx context.Context, held map[string]record.Record) error {
+	if t.client.Free() || !t.has(consul.KVGetTree) {
+		return nil
+	}
+	keys := slices.Sorted(maps.Keys(held))
+	may, err := t.client.Which(ctx, access.Read, keys)
+	if err != nil {
+		return err
+	}
+	t.unreadable, t.filtered = map[string]bool{}, false
+	for i, key := range keys {
+		t.unreadable[key] = !may.Has(i)
+	}
+	return nil
+}

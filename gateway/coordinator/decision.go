@@ -1,0 +1,231 @@
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// This file decides transactions, and deals with those that other requests meet. A decision is a key
+// like any other, and a Paxos register: only its transaction writes it without a prepare, under the
+// lowest ballot. Everybody else can only abort, by a higher one.
+
+const (
+	// patience is how long requests wait for a transaction before they abort it. A large one needs that
+	// time, and if its gateway has died, it is how long its keys stall.
+	patience = 500 * time.Millisecond
+	// Nobody waits for a transaction that began longer ago than staleAfter, by the two clocks.
+	staleAfter = 2 * record.DefaultMaxSkew
+)
+
+// commit writes the decision. After errPreempted the transaction has aborted.
+func (o *operation) commit(id record.Version, changes []byte) error {
+	defer o.allowToFinish()()
+	a := o.attempt(wire.OpAccept, record.Record{Key: o.key, Version: id, Derived: true, Value: changes,
+		Lock: new(record.Lock)})
+	res := a.run()
+	switch {
+	case res == committed:
+		return nil
+	case a.noEffect() && res == rejected:
+		return errPreempted
+	case a.noEffect():
+		return a.failure(res)
+	}
+	failure := a.failure(unknown)
+	o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout/2)
+	switch verdict, _, err := o.settleDecision(id); {
+	case err != nil:
+	case verdict == record.Aborted:
+		return errPreempted
+	case verdict != record.Forgotten && o.w >= a.needs():
+		return nil
+	}
+	return failure
+}
+
+// discard deletes a committed decision that no key needs any more. It doesn't wait for the replicas:
+// they finish what is left.
+func (o *operation) discard(id record.Version) {
+	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: id, Record: record.Record{
+		Key: o.key, Version: o.c.clock.Next(id), Origin: id, Deleted: true, Derived: true}}
+	replicas, _ := o.candidates()
+	replies := make(chan wire.Reply, len(replicas))
+	for _, replica := range replicas {
+		o.c.peers.Send(replica.ID, replica.Addr, req, time.Now().Add(o.c.opt.Timeout), replies)
+	}
+}
+
+// settleDecision aborts the transaction unless it has committed, and returns the final verdict with the
+// value of the decision. o is an operation on that.
+func (o *operation) settleDecision(id record.Version) (record.Verdict, []byte, error) {
+	o.author = nil
+	_, after, err := o.changeInTurn(func(held record.Record) *record.Record {
+		if record.VerdictOf(id, held) != record.Undecided {
+			return nil
+		}
+		o.c.opt.Metrics.aborts.Inc()
+		return &record.Record{Deleted: true, Origin: record.BallotOf(id)}
+	}, id)
+	return record.VerdictOf(id, after), after.Value, err
+}
+
+// readDecision returns the verdict that a quorum has, Undecided if there is none. It takes no ballot.
+func (o *operation) readDecision(id record.Version) (record.Verdict, []byte, error) {
+	f, err := o.queryQuorum(allValues)
+	if err != nil || !f.isChosen(o.w) {
+		return record.Undecided, nil, err
+	}
+	return record.VerdictOf(id, f.record), f.record.Value, nil
+}
+
+// Outcome returns the verdict of a transaction, which is never Undecided: it waits a moment for one that
+// is under way, and then aborts it. If the verdict is Committed, it also returns the new records by key.
+func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
+	record.Verdict, map[string]record.Record, error,
+) {
+	if known := c.transactions.committed.Load(); known != nil && known.id == id {
+		return record.Committed, known.changes, nil
+	}
+	o, err := c.begin(ctx, record.DecisionKey(id))
+	if err != nil {
+		return record.Undecided, nil, err
+	}
+	verdict, value, err := o.readDecision(id)
+	for err == nil && verdict == record.Undecided {
+		if o.waitsFor(record.BallotOf(id)) {
+			verdict, value, err = o.readDecision(id)
+		} else {
+			verdict, value, err = o.settleDecision(id)
+		}
+	}
+	if e, ok := err.(*Error); ok {
+		return record.Undecided, nil, &Error{Err: e.Err, NoEffect: true,
+			Detail: "the key is in a transaction whose outcome can't be read: " + e.Detail}
+	}
+	if err != nil || verdict != record.Committed {
+		return verdict, nil, err
+	}
+	changes, err := record.DecodeChanges(id, value)
+	if err == nil && len(changes) > 2 {
+		c.transactions.committed.Store(&committedTransaction{id, changes})
+	}
+	return verdict, changes, err
+}
+
+// resolve returns what rec, which a ballot has found, stands for. It returns errPreempted if the key has
+// to be read again.
+func (o *operation) resolve(rec record.Record) (record.Record, error) {
+	id := rec.Pending()
+	if id.IsZero() {
+		return rec, nil
+	}
+	// The decision of a commit outlasts its pending records. So one that is still there has aborted.
+	if rec.Key = o.key; id == o.forgotten {
+		return rec.Resolved(nil), nil
+	}
+	o.leave()
+	verdict, changes, err := o.c.Outcome(o.ctx, id)
+	if err == nil && (verdict == record.Finished || verdict == record.Forgotten) {
+		o.forgotten, err = id, errPreempted
+	}
+	return rec.Resolved(changes), err
+}
+
+// awaitTransaction pauses for a transaction that a read has met, and reports whether the read should
+// be repeated. Reads under an intent don't wait for another's intent, which may be waiting for theirs.
+func (o *operation) awaitTransaction(f *found) bool {
+	id := f.record.Pending()
+	if id.IsZero() {
+		return f.transaction.After(f.record.Version) && !o.underIntent && o.waitsFor(f.transaction)
+	}
+	if id == o.awaitedTransaction { // its gateway has had the time to store the new value
+		return false
+	}
+	o.awaitedTransaction = id
+	o.leave()
+	_, _, err := o.c.Outcome(o.ctx, id)
+	return err == nil && o.pause() == again
+}
+
+// waitsFor pauses, unless this coordinator has waited long enough for the transaction with that ballot.
+func (o *operation) waitsFor(ballot record.Version) bool {
+	if o.met.ballot != ballot {
+		o.met = o.c.transactions.meet(ballot)
+	}
+	return time.Since(o.met.at) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
+}
+
+// transactions is what a coordinator remembers of those that its requests have met, so that a list of
+// a thousand keys waits for one only once, and reads its decision only once. It is safe for concurrent use.
+type transactions struct {
+	met       [256]atomic.Pointer[meeting] // each has one place, which another may take
+	committed atomic.Pointer[committedTransaction]
+}
+
+// A meeting is when a transaction was first in the way.
+type meeting struct {
+	ballot record.Version
+	at     time.Time
+}
+
+type committedTransaction struct {
+	id      record.Version
+	changes map[string]record.Record
+}
+
+func (t *transactions) meet(ballot record.Version) meeting {
+	place := &t.met[(ballot.HLC^ballot.Writer)*0x9e3779b97f4a7c15>>56]
+	m := place.Load()
+	if m == nil || m.ballot != ballot {
+		m = &meeting{ballot, time.Now()}
+		place.Store(m)
+	}
+	return *m
+}
+
+// Settle makes sure that a quorum holds a record of key at or above floor that isn't pending. With the
+// ID of a transaction as floor, no later read finds the key pending on that.
+func (c *Coordinator) Settle(ctx context.Context, key string, floor record.Version) error {
+	_, err := c.get(ctx, key, ReadOptions{}, floor)
+	return err
+}
+
+// Finish ends a transaction that its gateway has left: it aborts it, or stores its new values. Then it
+// deletes the decision.
+func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
+	o, err := c.begin(ctx, record.DecisionKey(id))
+	if err != nil {
+		return err
+	}
+	verdict, value, err := o.settleDecision(id)
+	if err != nil || verdict != record.Committed {
+		return err
+	}
+	changes, err := record.DecodeChanges(id, value)
+	if err != nil {
+		return err
+	}
+	var keys errgroup.Group
+	keys.SetLimit(listReads)
+	for _, key := range slices.Sorted(maps.Keys(changes)) {
+		keys.Go(func() error { return c.Settle(ctx, key, id) })
+	}
+	if err := keys.Wait(); err != nil {
+		return err
+	}
+	_, _, err = c.Change(ctx, o.key, func(held record.Record) *record.Record {
+		if !held.Exists() {
+			return nil
+		}
+		return &record.Record{Deleted: true, Origin: id}
+	})
+	return err
+}

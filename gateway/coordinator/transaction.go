@@ -1,0 +1,356 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/lineage"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
+)
+
+// This file writes several keys in one step. With the commit version 8, and the ballot 8⁻ just before:
+//
+//	prepare 8⁻ on a and b, as intents
+//	Decide: read other keys, and compute the changes     the transaction takes effect here
+//	accept at 8⁻: the old values, pending on 8
+//	accept at 8: the decision, with the new values       committed
+//	accept at 8: the new values. Then the decision is deleted
+//
+// Until the decision, anybody may abort the transaction, which then starts again. After it, anybody can
+// finish it: see decision.go.
+
+const (
+	// MaxTransactionKeys is how many keys one transaction may write.
+	MaxTransactionKeys = 1024
+	// maxReplacedBytes bounds the old values of those keys, which the coordinator holds in memory.
+	maxReplacedBytes = 32 << 20
+
+	keysAtOnce = 128                  // keys of a transaction that have a request in flight
+	timePerKey = 2 * time.Millisecond // what a key adds to the timeout
+	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
+	decisionChoices = 16
+)
+
+// ErrTooLarge: a transaction exceeds a limit. Nothing was changed.
+var ErrTooLarge = errors.New("too_large")
+
+// A Transaction is a change of several keys in one step.
+type Transaction struct {
+	// Keys are those that may be written: sorted, each once.
+	Keys []string
+	// Decide returns the new records of some of the keys, given what all of them hold. As with Change,
+	// a record without a Lock keeps the key's. Decide may read other keys with ReadOptions.UnderIntent,
+	// and may be called more than once. If it fails, nothing is changed and its error is returned.
+	Decide func(held map[string]record.Record) ([]record.Record, error)
+	// Locking is as in Intent.
+	Locking bool
+	// MaxBytes bounds the decision, which has all new keys and values. It is -max-value.
+	MaxBytes int
+	// Memory is charged with the old values. It may be nil.
+	Memory interface {
+		Take(bytes int) error
+		Give(bytes int)
+	}
+}
+
+// Transact runs a transaction, for which all nodes must speak wire.LocksVersion. It returns the version
+// of all new records, zero if the last call of Decide returned none. Errors as for Put, and ErrTooLarge.
+func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Version, error) {
+	if len(t.Keys) > MaxTransactionKeys {
+		return record.Version{}, tooLarge("a transaction writes %d keys at most", MaxTransactionKeys)
+	}
+	if len(t.Keys) == 0 {
+		_, err := t.Decide(map[string]record.Record{})
+		return record.Version{}, err
+	}
+	r := &transactionRun{Transaction: t, c: c, ctx: ctx}
+	defer r.end()
+	if err := r.begin(); err != nil {
+		return record.Version{}, err
+	}
+	defer c.opt.Metrics.wrote(time.Now())
+	for lead := r.members[0].operation; ; {
+		id, err := r.try()
+		if err != errPreempted {
+			return id, err
+		}
+		for _, m := range r.members {
+			m.openGate()
+			lead.ballotTime = max(lead.ballotTime, m.ballotTime)
+		}
+		if lead.contended = true; ctx.Err() != nil || lead.pause() != again {
+			return record.Version{}, r.exhausted()
+		}
+	}
+}
+
+func tooLarge(format string, args ...any) error {
+	return &Error{Err: ErrTooLarge, NoEffect: true, Detail: fmt.Sprintf(format, args...)}
+}
+
+// A transactionRun is a Transaction from its first try to its last.
+type transactionRun struct {
+	Transaction
+	c       *Coordinator
+	ctx     context.Context
+	members []*member
+	places  int64        // taken in the admission queue of writes
+	held    atomic.Int64 // bytes of old values, which Memory is charged with
+	blamed  *member      // the one that ended the last try
+}
+
+// A member is one key of a transaction.
+type member struct {
+	*operation
+	joined *lane
+
+	// These describe one try.
+	promised *placement.ReplicaSet // in which a quorum has promised the ballot; nil if none has
+	parent   *lineage.Parent
+	old      record.Record // what the key holds, as a record that clients know by the same version
+	err      error
+}
+
+// begin takes the turn of each key. The order of the keys rules out a deadlock.
+func (r *transactionRun) begin() error {
+	author := record.AuthorOf(r.ctx)
+	until := time.Now().Add(r.c.opt.Timeout / 2)
+	for _, key := range r.Keys {
+		o, err := r.c.begin(r.ctx, key)
+		if err != nil {
+			return err
+		}
+		o.author, o.intent = author, &Intent{Checks: true, Locking: r.Locking}
+		m := &member{operation: o, joined: r.c.lanes.join(key)}
+		r.members = append(r.members, m)
+		if o.acquire(m.joined.turn, nil, until) != answered {
+			return o.noTurn()
+		}
+		o.lane = m.joined
+	}
+	places := int64(min(len(r.Keys), keysAtOnce))
+	if err := r.c.takePlaces(r.ctx, r.c.writes, places); err != nil {
+		return err
+	}
+	r.places = places
+	for _, m := range r.members {
+		m.extendDeadline(time.Since(m.began) + r.c.opt.Timeout + time.Duration(len(r.Keys))*timePerKey)
+		m.ctx = context.WithoutCancel(r.ctx) // readers would wait for a try that is left half-way
+	}
+	return nil
+}
+
+func (r *transactionRun) end() {
+	for _, m := range r.members {
+		m.endTurn()
+		r.c.lanes.leave(m.key, m.joined)
+	}
+	r.c.writes.places.Release(r.places)
+}
+
+// exhausted is the error of a transaction that has no time for another try.
+func (r *transactionRun) exhausted() error {
+	m := cmp.Or(r.blamed, r.members[0])
+	m.contended = true
+	return m.failed("the transaction was aborted by other requests until its time was up")
+}
+
+// each calls do for all members, concurrently. It returns the first error other than errPreempted, or
+// else that one. After an error it skips the members that it hasn't begun, unless all is set.
+func (r *transactionRun) each(all bool, do func(*member) error) (err error) {
+	var failed atomic.Bool
+	var group errgroup.Group
+	group.SetLimit(keysAtOnce)
+	for i, m := range r.members {
+		run := func() error {
+			if m.err = nil; all || !failed.Load() {
+				if m.err = do(m); m.err != nil {
+					failed.Store(true)
+				}
+			}
+			return nil
+		}
+		if i == len(r.members)-1 {
+			_ = run() // this and Wait return no error
+		} else {
+			group.Go(run)
+		}
+	}
+	_ = group.Wait()
+	for _, m := range r.members {
+		if m.err != nil && (err == nil || err == errPreempted) {
+			err, r.blamed = m.err, m
+		}
+	}
+	return err
+}
+
+// try makes one attempt, under a new ballot. After errPreempted it has had no effect.
+func (r *transactionRun) try() (record.Version, error) {
+	id, decision, err := r.chooseVersion()
+	if err != nil {
+		return record.Version{}, err
+	}
+	defer func() {
+		if held := r.held.Swap(0); r.Memory != nil {
+			r.Memory.Give(int(held))
+		}
+	}()
+	ballot := record.BallotOf(id)
+	// All intents have to stand before the first record is pending. Otherwise a plain write could
+	// replace that, and its client could go on to read the old value of another key.
+	err = r.each(false, func(m *member) error { return r.prepare(m, id, decision.above) })
+	var changes map[string]record.Record
+	var value []byte
+	if err == nil {
+		changes, value, err = r.decide(id)
+	}
+	if err != nil {
+		_ = r.each(true, func(m *member) error { return m.accept(m.old, ballot) }) // only ends the intents
+		return record.Version{}, err
+	}
+	err = r.each(false, func(m *member) error {
+		if _, changed := changes[m.key]; changed {
+			return m.accept(m.old.WithPending(id), ballot)
+		}
+		return m.accept(m.old, ballot)
+	})
+	if err == nil && len(changes) == 0 {
+		return record.Version{}, nil
+	}
+	if err == nil {
+		err = decision.commit(id, value)
+	}
+	if e, ok := errors.AsType[*Error](err); ok && !e.NoEffect {
+		return record.Version{}, err
+	}
+	if err != nil {
+		_ = r.each(true, func(m *member) error { // spares readers a look at the decision
+			m.old.Origin = cmp.Or(m.old.Origin, ballot) // or history would show the client's delete
+			return m.accept(m.old.WithPending(record.Version{}), id)
+		})
+		return record.Version{}, err
+	}
+	// What fails from here on is left to the key's next reader or writer, and to the nodes.
+	if r.each(true, func(m *member) error {
+		if next, changed := changes[m.key]; changed {
+			return m.accept(next, id)
+		}
+		return nil
+	}) == nil {
+		decision.discard(id)
+	}
+	return id, nil
+}
+
+// chooseVersion returns the commit version of the next try, and the operation on its decision.
+func (r *transactionRun) chooseVersion() (id record.Version, decision *operation, err error) {
+	lead := r.members[0]
+	for _, m := range r.members {
+		lead.above, lead.barrier = record.Later(lead.above, m.above), record.Later(lead.barrier, m.barrier)
+		m.promised, m.old = nil, record.Record{}
+	}
+	for choice := 1; ; choice++ {
+		var base record.Version
+		if id, base = lead.nextBallot(); id.Writer == 0 { // it would have no ballot
+			id.Writer = 1
+		}
+		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
+			return id, nil, err
+		}
+		decision.above, decision.author, decision.deadline = base, lead.author, lead.deadline
+		if passing, _ := decision.candidates(); len(passing) >= decision.w || choice == decisionChoices {
+			return id, decision, nil
+		}
+		lead.above = base
+	}
+}
+
+// prepare puts an intent on a key, and finds out what it holds.
+func (r *transactionRun) prepare(m *member, id, base record.Version) error {
+	m.enter(nil)
+	m.transaction, m.above = record.BallotOf(id), base
+	m.contended, m.barrier, m.ballotTime = false, record.Version{}, 0
+	defer func() { m.transaction = record.Version{} }()
+	found, err := m.queryQuorum(promise)
+	if err != nil {
+		return err
+	}
+	set := m.set
+	if m.old, err = m.resolve(found.record); err != nil {
+		return err
+	}
+	m.promised, m.parent = set, lineage.ParentOf(found.record)
+	m.old.Key, m.old.Origin, m.old.Deleted = m.key, m.old.Known(), !m.old.Exists()
+	if size := len(m.old.Value); r.Memory != nil {
+		if err := r.Memory.Take(size); err != nil {
+			return err
+		}
+	}
+	switch {
+	case r.held.Add(int64(len(m.old.Value))) > maxReplacedBytes:
+		return tooLarge("the values that a transaction replaces may have %d bytes together", maxReplacedBytes)
+	case id.HLC <= m.old.Version.HLC: // the old and the new value would share a Consul index
+		return errPreempted
+	}
+	return nil
+}
+
+// decide returns the new records by key, and the value of their decision.
+func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []byte, error) {
+	held := make(map[string]record.Record, len(r.members))
+	for _, m := range r.members {
+		held[m.key] = m.old
+	}
+	decided, err := r.Decide(held)
+	if err != nil || len(decided) == 0 {
+		return nil, nil, err
+	}
+	changes, records := make(map[string]record.Record, len(decided)), make([]record.Record, len(decided))
+	for i, rec := range decided {
+		old, ok := held[rec.Key]
+		if !ok {
+			panic("Transaction.Decide changes a key that isn't in Keys")
+		}
+		if rec.Lock == nil {
+			rec.Lock = old.LockAfterWrite(rec.Deleted, time.Now())
+		}
+		records[i] = rec.WithPending(record.Version{})
+		changes[rec.Key] = records[i]
+	}
+	value := record.EncodeChanges(records)
+	if len(value) > r.MaxBytes {
+		return nil, nil, tooLarge("the new keys and values of a transaction may have %d bytes together "+
+			"(-max-value), and these have %d", r.MaxBytes, len(value))
+	}
+	return changes, value, nil
+}
+
+// accept stores rec under the transaction's ballot or its commit version. The ballot's promise holds
+// for both, since no version lies between them. Its outcome needn't be known: without the decision, rec
+// stands for what the key held before, and with it, for what the decision has.
+func (m *member) accept(rec record.Record, version record.Version) error {
+	if m.promised == nil {
+		return nil
+	}
+	rec.Version, rec.Derived = version, true
+	a := m.attempt(wire.OpAccept, rec)
+	a.set, a.parent, a.restoring = m.promised, m.parent, true
+	m.parent = lineage.ParentOf(rec)
+	switch res := a.run(); res {
+	case committed:
+		return nil
+	case rejected:
+		return errPreempted
+	default:
+		return a.failure(res)
+	}
+}

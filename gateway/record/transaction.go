@@ -1,0 +1,145 @@
+package record
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// This file has the records of a transaction that writes several keys. Its ID is its commit version,
+// here 8, and its ballot is the version just before that, 8⁻:
+//
+//	key a        8⁻  the old value, pending on 8        8  the new value
+//	key b        8⁻  the old value, pending on 8        8  the new value
+//	decision                          8  a's and b's new values       9  a tombstone with Origin 8
+//
+// The transaction commits when a quorum accepts its decision. node/README.md has the rules.
+
+// DecisionPrefix begins the keys of decisions. Clients can't name them, because of the control character.
+const DecisionPrefix = ReservedPrefix + "\x1ftxn/"
+
+// DecisionKey returns the key of a transaction's decision.
+func DecisionKey(id Version) string { return DecisionPrefix + id.String() }
+
+// IsDecisionKey reports whether key is that of a decision.
+func IsDecisionKey(key string) bool { return strings.HasPrefix(key, DecisionPrefix) }
+
+// TransactionOf is the inverse of DecisionKey.
+func TransactionOf(key string) (id Version, ok bool) {
+	text, ok := strings.CutPrefix(key, DecisionPrefix)
+	id, err := ParseVersion(text)
+	return id, ok && err == nil
+}
+
+// BallotOf returns the ballot of a transaction, whose Writer must not be zero. No other version lies
+// between the two.
+func BallotOf(id Version) Version { return Version{id.HLC, id.Writer - 1} }
+
+// Pending returns the transaction that replaces this record if it commits, zero if there is none.
+func (r Record) Pending() Version {
+	if r.Lock == nil {
+		return Version{}
+	}
+	return r.Lock.Pending
+}
+
+// WithPending returns r as pending on a transaction, or on none if id is zero. The result is Ordered.
+func (r Record) WithPending(id Version) Record {
+	var lock Lock
+	if r.Lock != nil {
+		lock = *r.Lock
+	}
+	lock.Pending, r.Lock = id, &lock
+	return r
+}
+
+// A Verdict is what the record of a decision says about its transaction.
+type Verdict int
+
+const (
+	Undecided Verdict = iota // the record is older than the transaction, which may still commit
+	Committed                // the record's value has the changes
+	Aborted
+	// Finished is committed, and no key is pending any more. The changes are only in the history.
+	Finished
+	// Forgotten is finished or aborted: the tombstone that said which has been collected.
+	Forgotten
+)
+
+// VerdictOf returns what the record of DecisionKey(id) says, provided that a quorum has accepted it.
+func VerdictOf(id Version, decision Record) Verdict {
+	switch known := decision.Known(); {
+	case id.After(decision.Version):
+		return Undecided
+	case known == id && decision.Exists():
+		return Committed
+	case known == id:
+		return Finished
+	case id.After(known):
+		return Aborted
+	}
+	return Forgotten
+}
+
+// An encodedChange is one key in a decision. The value of a decision is a JSON array of these, a line
+// feed, and their values one after the other.
+type encodedChange struct {
+	Key     string  `json:"key"`
+	Deleted bool    `json:"deleted,omitempty"`
+	Type    []byte  `json:"type,omitempty"`
+	Flags   uint64  `json:"flags,omitempty"`
+	Expires int64   `json:"expires,omitempty"`
+	Origin  Version `json:"origin,omitzero"`
+	Lock    Lock    `json:"lock,omitzero"`
+	Size    int     `json:"size,omitempty"`
+}
+
+// EncodeChanges returns the value of a decision.
+func EncodeChanges(changes []Record) []byte {
+	heads, size := make([]encodedChange, len(changes)), 0
+	for i, r := range changes {
+		heads[i] = encodedChange{r.Key, r.Deleted, []byte(r.Type), r.Flags, r.Expires, r.Origin,
+			*r.WithPending(Version{}).Lock, len(r.Value)}
+		size += len(r.Value)
+	}
+	head, _ := json.Marshal(heads) // never fails for this type
+	value := append(append(make([]byte, 0, len(head)+1+size), head...), '\n')
+	for _, r := range changes {
+		value = append(value, r.Value...)
+	}
+	return value
+}
+
+// DecodeChanges returns the records that the decision of a transaction stores, by key. They are
+// Ordered, and their values are parts of value.
+func DecodeChanges(id Version, value []byte) (map[string]Record, error) {
+	head, values, _ := bytes.Cut(value, []byte{'\n'})
+	var heads []encodedChange
+	if err := json.Unmarshal(head, &heads); err != nil {
+		return nil, fmt.Errorf("decode the decision of transaction %v: %w", id, err)
+	}
+	changes := make(map[string]Record, len(heads))
+	for _, h := range heads {
+		if h.Size < 0 || h.Size > len(values) {
+			return nil, errors.New("the decision of transaction " + id.String() + " is cut short")
+		}
+		r := Record{Key: h.Key, Version: id, Derived: true, Deleted: h.Deleted, Type: string(h.Type),
+			Flags: h.Flags, Expires: h.Expires, Origin: h.Origin, Lock: &h.Lock}
+		if h.Size > 0 {
+			r.Value, values = values[:h.Size:h.Size], values[h.Size:]
+		}
+		changes[h.Key] = r.WithPending(Version{})
+	}
+	return changes, nil
+}
+
+// Resolved returns what a pending record stands for. changes are those of its transaction, nil if that
+// has aborted.
+func (r Record) Resolved(changes map[string]Record) Record {
+	if next, committed := changes[r.Key]; committed {
+		return next
+	}
+	return r.WithPending(Version{})
+}
