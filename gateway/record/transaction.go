@@ -45,6 +45,16 @@ func (r Record) Pending() Version {
 	return r.Lock.Pending
 }
 
+// Unfinished returns the transaction on which r is pending, or whose committed decision it is. It is zero
+// for all other records, which outlast transactions.
+func (r Record) Unfinished() Version {
+	if r.Exists() && IsDecisionKey(r.Key) {
+		id, _ := TransactionOf(r.Key)
+		return id
+	}
+	return r.Pending()
+}
+
 // WithPending returns r as pending on a transaction, or on none if id is zero. The result is Ordered.
 func (r Record) WithPending(id Version) Record {
 	var lock Lock

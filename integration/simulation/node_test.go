@@ -177,6 +177,7 @@ func (n *node) run(p *process) error {
 		func() error { return n.watchDisk(p, parts) },
 		st.compact,
 		func() error { return repair.Unlock(p.ctx, data, co, cl.sessions()) },
+		func() error { return repair.FinishTransactions(p.ctx, data, co) },
 	)
 	w.lives.Go(func() {
 		committed := make(chan error, 1)

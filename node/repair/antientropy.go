@@ -212,6 +212,11 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 		if err := push(ctx, r, s, differ); err != nil {
 			return err
 		}
+		if req.Op == wire.OpFence {
+			if err := checkNonePending(pages, req.Ballot); err != nil {
+				return err
+			}
+		}
 		end, more := pages.End()
 		switch {
 		case req.Op == wire.OpFence && len(damaged) > 0:

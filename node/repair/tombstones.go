@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"ringkv/gateway/record"
@@ -19,6 +20,9 @@ import (
 //     The tombstone can go. Replica.forget hides it, and compaction removes it from the disk.
 //
 // Without the fence, a write from before the deletion could still arrive, and bring k back.
+//
+// Step 3 waits while any replica had a pending record up to 50 in step 2. A pending tombstone may stand
+// for a value that a transaction has committed, and the watermark would make it a plain deletion.
 func (c *comparison) collectAll(ctx context.Context, slots []slot) error {
 	if time.Now().Before(c.collectNext) {
 		return nil
@@ -80,4 +84,16 @@ func collect(ctx context.Context, r *replica.Replica, s slot, upTo record.Versio
 		Op: wire.OpCollect, ReplicaSet: s.set, Slot: s.number, Ballot: upTo,
 	})
 	return err
+}
+
+// checkNonePending returns an error if a page has a pending record up to the write fence.
+func checkNonePending(pages replica.Pages, fence record.Version) error {
+	for _, p := range pages {
+		for _, rec := range p.Records {
+			if id := rec.Pending(); !id.IsZero() && !rec.Version.After(fence) {
+				return fmt.Errorf("tombstones are kept while key %q is pending on transaction %v", rec.Key, id)
+			}
+		}
+	}
+	return nil
 }

@@ -1,5 +1,6 @@
-// Package lockset keeps the set of keys that a node stores with a lock holder, so that package repair
-// can free them without reading the store. It is a hint, and decides nothing. Start reading at Set.
+// Package lockset keeps the set of keys that a node stores with a lock holder or as part of an unfinished
+// transaction, so that package repair can free them without reading the store. It is a hint, and decides
+// nothing. Start reading at Set.
 package lockset
 
 import (
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
 )
@@ -17,15 +19,21 @@ type Set struct {
 	mu      sync.Mutex
 	holders map[string]string // the session of each key, in lower case
 	first   chan struct{}
+
+	unfinished      map[string]Unfinished // by key
+	firstUnfinished chan struct{}
 }
 
 // New returns an empty Set.
-func New() *Set { return &Set{holders: map[string]string{}, first: make(chan struct{}, 1)} }
+func New() *Set {
+	return &Set{holders: map[string]string{}, first: make(chan struct{}, 1),
+		unfinished: map[string]Unfinished{}, firstUnfinished: make(chan struct{}, 1)}
+}
 
-// First returns a channel that holds a wake-up after the set has ceased to be empty.
+// First returns a channel that holds a wake-up after Len has ceased to be 0.
 func (s *Set) First() <-chan struct{} { return s.first }
 
-// Len returns the number of locked keys.
+// Len returns the number of keys that a session holds.
 func (s *Set) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -51,13 +59,17 @@ func (s *Set) Apply(b *store.Batch) {
 			dropped[slot] = true
 		}
 		maps.DeleteFunc(s.holders, func(key, _ string) bool { return dropped[hashring.SlotOf(key)] })
+		maps.DeleteFunc(s.unfinished,
+			func(key string, _ Unfinished) bool { return dropped[hashring.SlotOf(key)] })
 	}
 	for i := range b.Records {
-		s.setLocked(b.Records[i].Key, b.Records[i].Holder())
+		s.setLocked(b.Records[i].Key, &b.Records[i])
 	}
 }
 
-func (s *Set) setLocked(key, session string) {
+func (s *Set) setLocked(key string, rec *record.Record) {
+	s.setUnfinishedLocked(key, rec)
+	session := rec.Holder()
 	if session == "" {
 		delete(s.holders, key)
 		return
@@ -68,7 +80,7 @@ func (s *Set) setLocked(key, session string) {
 	s.holders[key] = strings.ToLower(session)
 }
 
-// Load adds the locks that st has from earlier runs, while batches go on. A damaged record is left
+// Load adds what st has from earlier runs, while batches go on. A damaged record is left
 // out until it is repaired.
 func (s *Set) Load(ctx context.Context, st store.Store) {
 	if formats, ok := st.(store.Upgradable); ok && !formats.Upgraded() {
@@ -80,7 +92,7 @@ func (s *Set) Load(ctx context.Context, st store.Store) {
 		}
 		var marked []string
 		if err := st.Heads(slot, "", func(key string, h store.Head) bool {
-			if h.Marked && !h.Deleted {
+			if h.Marked && !(h.Deleted && record.IsDecisionKey(key)) { // other tombstones may be pending
 				marked = append(marked, key)
 			}
 			return true
@@ -90,7 +102,7 @@ func (s *Set) Load(ctx context.Context, st store.Store) {
 		for _, key := range marked {
 			s.mu.Lock() // during the read, so that it can't overwrite what a later batch has set
 			if rec, _, err := st.Get(key); err == nil {
-				s.setLocked(key, rec.Holder())
+				s.setLocked(key, &rec)
 			}
 			s.mu.Unlock()
 		}
