@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{"fill", (*scale).fillNode, 5 * time.Minute},
 	{"counter", (*scale).counter, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},
+	{"transactions", (*scale).transactions, 3 * time.Minute},
 	{"single", (*scale).singleKeys, 3 * time.Minute},
 }
 

@@ -98,14 +98,41 @@ func (s *scale) fenced(ctx context.Context) error {
 			return err
 		}
 	}
-	encoded := base64.StdEncoding.EncodeToString([]byte(value))
+	return s.compareTransactions(ctx, all, "≥ 1.1", func(d *deployment) string {
+		return fmt.Sprintf(`[{"KV":{"Verb":"check-session","Key":"vault/core/lock","Session":%q}},%s]`,
+			sessions[d], randomSet("vault/logical/"))
+	})
+}
+
+// transactions measures transactions that write two keys.
+func (s *scale) transactions(ctx context.Context) error {
+	own, err := s.deploy(ctx, setup{})
+	if err != nil {
+		return err
+	}
+	three, err := s.deployConsulServers(ctx)
+	if err != nil {
+		return err
+	}
+	return s.compareTransactions(ctx, []*deployment{own, three}, "≥ 0.7",
+		func(*deployment) string { return "[" + randomSet("from/") + "," + randomSet("to/") + "]" })
+}
+
+var encodedValue = base64.StdEncoding.EncodeToString([]byte(value))
+
+// randomSet returns an operation that writes one of 10,000 keys. The flags make it a change.
+func randomSet(prefix string) string {
+	return fmt.Sprintf(`{"KV":{"Verb":"set","Key":"%s%d","Flags":%d,"Value":%q}}`,
+		prefix, rand.IntN(10_000), rand.Uint32(), encodedValue)
+}
+
+// compareTransactions prints the rate of 128 clients at ringkv and at three Consul servers.
+func (s *scale) compareTransactions(ctx context.Context, all []*deployment, target string,
+	body func(*deployment) string) error {
 	rounds, err := inTurns(all, sized(s, 7, 1), func(d *deployment) (figures, error) {
 		f, t := traffic{to: d.endpoint, clients: 128, warmUp: 300 * time.Millisecond,
-			request: func(c *client) error { // the flags make each write a change
-				_, err := c.do("PUT", "/v1/txn", fmt.Sprintf(
-					`[{"KV":{"Verb":"check-session","Key":"vault/core/lock","Session":%q}},`+
-						`{"KV":{"Verb":"set","Key":"vault/logical/%d","Flags":%d,"Value":%q}}]`,
-					sessions[d], rand.IntN(10_000), rand.Uint32(), encoded))
+			request: func(c *client) error {
+				_, err := c.do("PUT", "/v1/txn", body(d))
 				return err
 			}}.run(ctx, 1500*time.Millisecond)
 		pause(ctx, 300*time.Millisecond) // for the work that the load has left behind
@@ -113,7 +140,7 @@ func (s *scale) fenced(ctx context.Context) error {
 	})
 	if err == nil {
 		s.compare("writes of 128 clients", perSecond(median(rounds[0], rate)), "three Consul servers",
-			perSecond(median(rounds[1], rate)), "≥ 1.1")
+			perSecond(median(rounds[1], rate)), target)
 	}
 	return err
 }

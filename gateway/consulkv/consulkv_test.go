@@ -65,6 +65,7 @@ func TestAnswersAreThoseOfConsul(t *testing.T) {
 	ringkv := serve(t, newRouter(newFake(), Options{Datacenter: DatacenterOf(consul.Client)}))
 	kvtest.Run(t, consul.Addr, ringkv)
 	kvtest.RunTable(t, randomPaths(*paths), consul.Addr, ringkv)
+	kvtest.RunTable(t, kvtest.RandomTransactions(200), consul.Addr, ringkv)
 }
 
 // randomPaths writes to n paths, and reads all keys in the end. The paths are made of what cleaning

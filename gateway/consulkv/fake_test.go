@@ -79,6 +79,39 @@ func (f *fake) Change(
 	return before, after, nil
 }
 
+// ChangeWithIntent and Transact let their functions read other keys, so they are right for one client only.
+func (f *fake) ChangeWithIntent(ctx context.Context, key string, _ coordinator.Intent,
+	change func(record.Record) (*record.Record, error)) (before, after record.Record, err error) {
+	held, _ := f.now(key)
+	next, err := change(held)
+	if err != nil {
+		return held, held, err
+	}
+	return f.Change(ctx, key, func(record.Record) *record.Record { return next })
+}
+
+func (f *fake) Transact(_ context.Context, t coordinator.Transaction) (v record.Version, err error) {
+	if err := f.call("transact", strings.Join(t.Keys, " ")); err != nil {
+		return v, err
+	}
+	held := map[string]record.Record{}
+	for _, key := range t.Keys {
+		held[key], _ = f.now(key)
+	}
+	changes, err := t.Decide(held)
+	if err != nil || len(changes) == 0 {
+		return v, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	v = f.clock.Next(record.Version{})
+	for _, rec := range changes {
+		rec.Version = v
+		f.records[rec.Key] = rec
+	}
+	return v, nil
+}
+
 func (f *fake) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
 	_, after, err := f.Change(ctx, rec.Key, func(held record.Record) *record.Record {
@@ -133,7 +166,7 @@ func (f *fake) List(_ context.Context, prefix, after string, limit int,
 	if found {
 		from++
 	}
-	keys = keys[from:]
+	keys = slices.DeleteFunc(keys[from:], func(k coordinator.Listed) bool { return opt.Skip != nil && opt.Skip(k.Key) })
 	if opt.Values {
 		f.mu.Lock()
 		defer f.mu.Unlock()

@@ -30,6 +30,9 @@ func TestClientsOfConsul(t *testing.T) {
 	t.Run("any request to a node", func(t *testing.T) {
 		kvtest.Run(t, other.Addr, c.Address(t, "n1"))
 	})
+	t.Run("transactions", func(t *testing.T) {
+		kvtest.RunTable(t, kvtest.RandomTransactions(100), other.Addr, gateway)
+	})
 	t.Run("locks", func(t *testing.T) { kvtest.RunLocks(t, other.Addr, gateway, gateway) })
 	t.Run("locks at a node", func(t *testing.T) {
 		kvtest.RunLocks(t, other.Addr, c.Address(t, "n1"), c.Consul.Addr)
