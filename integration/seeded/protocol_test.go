@@ -311,7 +311,7 @@ var protocolBugs = []testedBug{
 		"return f.Read(ctx, f.Now())", "return f.Read(ctx, 0)"},
 		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"nobody told of a later epoch", "node/replica/batch.go",
-		"changed(b.changed(), moved)", "changed(b.changed(), moved[:0])"},
+		"Changed(b.changed(), moved)", "Changed(b.changed(), moved[:0])"},
 		"./node/replica -run TestWatchesAreToldOfALaterEpoch"},
 }
 

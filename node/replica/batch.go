@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/watches"
 	"ringkv/node/store"
 )
 
@@ -124,20 +125,20 @@ func (b *batch) apply() error {
 		b.r.upgraded.Store(true) // before an older program can read what is stored
 	}
 	undo := b.hideDropped()
-	b.r.feeds.begin(b.out.Records)
+	b.r.feeds.Begin(b.out.Records)
 	err := b.r.store.Apply(b.out)
-	b.r.feeds.commit()
+	b.r.feeds.Commit()
 	b.r.rejected.Store(errors.Is(err, store.ErrFull))
 	if err != nil {
 		undo()
 		return err
 	}
 	b.r.locked.Apply(&b.out)
-	var moved []move
+	var moved []watches.Move
 	for slot, s := range b.states {
 		before := b.r.slots[slot].Swap(s)
 		if before == nil || before.Promised.Epoch < s.Promised.Epoch {
-			moved = append(moved, move{slot, s.Promised.Epoch})
+			moved = append(moved, watches.Move{Slot: slot, Epoch: s.Promised.Epoch})
 		}
 		if before == nil || s.Watermark.After(before.Watermark) {
 			b.r.forget(slot, s.Watermark)
@@ -152,6 +153,6 @@ func (b *batch) apply() error {
 			b.r.opt.Clock.Observe(record.Later(b.out.Records[i].Version, b.out.Records[i].Ballot))
 		}
 	}
-	b.r.watches.changed(b.changed(), moved)
+	b.r.watches.Changed(b.changed(), moved)
 	return nil
 }

@@ -25,7 +25,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 		p.DiskFull = r.rejected.Load() && r.opt.LowOnSpace()
 	}
 	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
-		p.Cursor = r.feeds.open(req.Key)
+		p.Cursor = r.feeds.Open(req.Key)
 	}
 	if err := r.names(p, req); err != nil {
 		return unreadable(err)

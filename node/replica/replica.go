@@ -30,8 +30,10 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/feeds"
 	"ringkv/node/internal/lockset"
 	"ringkv/node/internal/pauses"
+	"ringkv/node/internal/watches"
 	"ringkv/node/store"
 )
 
@@ -97,9 +99,9 @@ type Replica struct {
 	pauses   pauses.Set
 	locked   *lockset.Set
 	upgraded atomic.Bool // see Upgraded
-	watches  watches
+	watches  watches.Set
 	pace     pace
-	feeds    feeds
+	feeds    feeds.Set
 	lists    listQueue
 	fetched  atomic.Int64    // bytes copied from other nodes, for Progress
 	rejected atomic.Bool     // the store rejected the last write with ErrFull
@@ -132,7 +134,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion()), locked: lockset.New()}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
-	r.feeds.full = opt.Limits.Declare("change_feeds", maxFeeds, "change feeds of folders",
+	r.feeds.Full = opt.Limits.Declare("change_feeds", feeds.Max, "change feeds of folders",
 		"have clients watch fewer different folders")
 	r.lists.turns = make(chan struct{}, listsAtOnce)
 	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",

@@ -1,4 +1,11 @@
-package replica
+// Package watches has the keys and prefixes that gateways wait for at a node.
+//
+// A watch ends with one call of its tell. That happens as soon as a new record can be read, whether
+// it comes from a client, a repair or a handoff. It also happens when this node promises a later
+// epoch of the slot, since the next write may go to other nodes. The watch of a prefix outlasts
+// promises up to the generation that it names: its gateway watches the new replicas already.
+// Otherwise a rebalance would end all such watches once for each slot that moves.
+package watches
 
 import (
 	"maps"
@@ -11,15 +18,8 @@ import (
 	"ringkv/hashring"
 )
 
-// watches are the keys and prefixes that gateways wait for. The zero watches is empty; it is safe
-// for concurrent use.
-//
-// A watch ends with one call of its tell. That happens as soon as a new record can be read, whether
-// it comes from a client, a repair or a handoff. It also happens when this node promises a later
-// epoch of the slot, since the next write may go to other nodes. The watch of a prefix outlasts
-// promises up to the generation that it names: its gateway watches the new replicas already.
-// Otherwise a rebalance would end all such watches once for each slot that moves.
-type watches struct {
+// A Set is the watches of a node. The zero Set is empty; it is safe for concurrent use.
+type Set struct {
 	open atomic.Int64 // number of watches; while it is zero, writes skip the lock
 
 	mu       sync.Mutex               // guards what follows
@@ -29,10 +29,10 @@ type watches struct {
 	oldest   uint64      // no watch of a prefix names an earlier generation
 }
 
-// A move is the promise of a later epoch in a slot.
-type move struct {
-	slot  int
-	epoch uint64
+// A Move is the promise of a later epoch in a slot.
+type Move struct {
+	Slot  int
+	Epoch uint64
 }
 
 // A group is all watches of one key, or of one prefix.
@@ -43,14 +43,14 @@ type watch struct {
 	generation uint64 // the gateway's placement generation; 0 if it names none
 }
 
-// Watch implements wire.Watcher.
-func (r *Replica) Watch(req *wire.Request, tell func()) (forget func()) {
+// Add starts the watch that req asks for. forget ends it without a call of tell.
+func (ws *Set) Add(req *wire.Request, tell func()) (forget func()) {
 	w := &watch{tell, req.Generation}
-	r.watches.add(req.Key, req.Prefix, w)
-	return func() { r.watches.forget(req.Key, req.Prefix, w) }
+	ws.add(req.Key, req.Prefix, w)
+	return func() { ws.forget(req.Key, req.Prefix, w) }
 }
 
-func (ws *watches) add(name string, prefix bool, w *watch) {
+func (ws *Set) add(name string, prefix bool, w *watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.keys == nil {
@@ -77,13 +77,13 @@ func (ws *watches) add(name string, prefix bool, w *watch) {
 	ws.open.Add(1)
 }
 
-func (ws *watches) forget(name string, prefix bool, w *watch) {
+func (ws *Set) forget(name string, prefix bool, w *watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.remove(name, prefix, w)
 }
 
-func (ws *watches) remove(name string, prefix bool, w *watch) {
+func (ws *Set) remove(name string, prefix bool, w *watch) {
 	all := ws.keys[hashring.SlotOf(name)][name]
 	if prefix {
 		all = ws.prefixes[name]
@@ -100,7 +100,7 @@ func (ws *watches) remove(name string, prefix bool, w *watch) {
 	}
 }
 
-func (ws *watches) takeKey(key string) group {
+func (ws *Set) takeKey(key string) group {
 	slot := hashring.SlotOf(key)
 	all := ws.keys[slot][key]
 	if delete(ws.keys[slot], key); len(ws.keys[slot]) == 0 {
@@ -110,7 +110,7 @@ func (ws *watches) takeKey(key string) group {
 	return all
 }
 
-func (ws *watches) takePrefix(prefix string) group {
+func (ws *Set) takePrefix(prefix string) group {
 	all := ws.prefixes[prefix]
 	if all == nil {
 		return nil
@@ -123,9 +123,9 @@ func (ws *watches) takePrefix(prefix string) group {
 	return all
 }
 
-// changed calls tell for all watches of these records, and of slots that have moved on to a later
+// Changed calls tell for all watches of these records, and of slots that have moved on to a later
 // epoch.
-func (ws *watches) changed(recs []record.Record, moved []move) {
+func (ws *Set) Changed(recs []record.Record, moved []Move) {
 	if ws.open.Load() == 0 || len(recs)+len(moved) == 0 {
 		return
 	}
@@ -134,9 +134,9 @@ func (ws *watches) changed(recs []record.Record, moved []move) {
 	}
 }
 
-// take removes the watches that changed is for, and returns them. To find the prefixes of a key, it
+// take removes the watches that Changed is for, and returns them. To find the prefixes of a key, it
 // looks up one for each length that there is.
-func (ws *watches) take(recs []record.Record, moved []move) group {
+func (ws *Set) take(recs []record.Record, moved []Move) group {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	told := group{}
@@ -154,8 +154,8 @@ func (ws *watches) take(recs []record.Record, moved []move) group {
 	}
 	epoch := uint64(1) // so that any move ends a watch that names no generation
 	for _, m := range moved {
-		epoch = max(epoch, m.epoch)
-		for key := range ws.keys[m.slot] {
+		epoch = max(epoch, m.Epoch)
+		for key := range ws.keys[m.Slot] {
 			maps.Copy(told, ws.takeKey(key))
 		}
 	}

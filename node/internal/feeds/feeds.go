@@ -1,0 +1,148 @@
+// Package feeds has a node's change feeds.
+//
+// A change feed names the keys with one prefix that the node has stored, in order. A gateway that
+// caches a folder holds a cursor into each node's feed, and reads only the keys behind it:
+//
+//	feed of app/:   app/a  app/c  app/a  │  app/b  app/a
+//	                                     └ cursor: "app/a and app/b have changed"
+//
+// Feeds are in memory only, and all gateways share them. Whatever a node forgets costs a gateway
+// one full list and is never a wrong answer: it gets no cursor back.
+package feeds
+
+import (
+	"container/list"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+
+	"ringkv/gateway/limits"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// Max bounds the feeds of a Set: one more evicts the least recently used.
+const Max = 1 << 16
+
+const (
+	maxChanges = 1 << 16 // changes in all feeds together; one more evicts the oldest
+	maxUnread  = 1 << 14 // changes after which a feed that nobody reads ends
+)
+
+// A Set is the change feeds of a node. The zero value has none, and is safe for concurrent use.
+type Set struct {
+	Full *limits.Limit // reports that Max was reached
+
+	mu       sync.Mutex // guards the rest, and each feed
+	byPrefix map[string]*feed
+	lengths  map[int]int // how many prefixes there are of each length
+	byUse    list.List   // all *feed values, the most recently used first
+	changes  []*feed     // the feed of each remembered change, oldest first
+
+	// storing is the batch on its way to disk. Readers may see its records before Commit has added
+	// them to the feeds, so answers name them as well.
+	storing []record.Record
+}
+
+type feed struct {
+	prefix string
+	next   wire.Cursor // position behind the last change
+	keys   []string    // keys of the latest changes, oldest first
+	unread int         // changes since the feed was last used
+	use    *list.Element
+}
+
+// Open returns the present end of the feed of prefix, and starts the feed if there is none.
+func (fs *Set) Open(prefix string) wire.Cursor {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f := fs.byPrefix[prefix]
+	if f == nil {
+		if fs.byPrefix == nil {
+			fs.byPrefix, fs.lengths = map[string]*feed{}, map[int]int{}
+		}
+		if len(fs.byPrefix) == Max {
+			fs.Full.Reached()
+			fs.closeLocked(fs.byUse.Back().Value.(*feed))
+		}
+		f = &feed{prefix: prefix, next: wire.Cursor{Feed: rand.Uint64() | 1}}
+		f.use = fs.byUse.PushFront(f)
+		fs.byPrefix[prefix] = f
+		fs.lengths[len(prefix)]++
+	}
+	f.unread = 0
+	fs.byUse.MoveToFront(f.use)
+	return f.next
+}
+
+func (fs *Set) closeLocked(f *feed) {
+	f.keys = nil
+	fs.byUse.Remove(f.use)
+	delete(fs.byPrefix, f.prefix)
+	if fs.lengths[len(f.prefix)]--; fs.lengths[len(f.prefix)] == 0 {
+		delete(fs.lengths, len(f.prefix))
+	}
+}
+
+// Since returns the keys with prefix that were stored after a cursor, in any order and perhaps
+// repeated, and the cursor behind them. That is zero if the feed doesn't reach back so far.
+func (fs *Set) Since(prefix string, from wire.Cursor) (keys []string, next wire.Cursor) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f := fs.byPrefix[prefix]
+	if f == nil || f.next.Feed != from.Feed || f.next.Seq-from.Seq > uint64(len(f.keys)) {
+		return nil, wire.Cursor{}
+	}
+	f.unread = 0
+	fs.byUse.MoveToFront(f.use)
+	keys = slices.Clone(f.keys[len(f.keys)-int(f.next.Seq-from.Seq):])
+	for i := range fs.storing {
+		if key := fs.storing[i].Key; strings.HasPrefix(key, prefix) {
+			keys = append(keys, key)
+		}
+	}
+	return keys, f.next
+}
+
+// Begin announces the records that the committer is about to store.
+func (fs *Set) Begin(recs []record.Record) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.storing = recs
+}
+
+// Commit adds the records of Begin to the feeds of their prefixes. If they weren't stored after
+// all, a gateway merely finds that they are unchanged.
+func (fs *Set) Commit() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for length := range fs.lengths {
+		for i := range fs.storing {
+			if key := fs.storing[i].Key; length <= len(key) && fs.byPrefix[key[:length]] != nil {
+				fs.addLocked(fs.byPrefix[key[:length]], key)
+			}
+		}
+	}
+	fs.storing = nil
+}
+
+func (fs *Set) addLocked(f *feed, key string) {
+	if f.unread++; f.unread > maxUnread {
+		fs.closeLocked(f)
+		return
+	}
+	f.keys, fs.changes = append(f.keys, key), append(fs.changes, f)
+	f.next.Seq++
+	if len(fs.changes) <= maxChanges {
+		return
+	}
+	oldest := fs.changes[0]
+	fs.changes = fs.changes[1:]
+	if len(oldest.keys) <= 1 {
+		oldest.keys = nil // frees the array of a feed that was busy once
+		return
+	}
+	oldest.keys[0] = ""
+	oldest.keys = oldest.keys[1:]
+}
