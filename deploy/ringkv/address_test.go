@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/internal/client"
 )
 
 // TestMain keeps the settings of the user's shell from the tests. Called as ringkv, the test binary
@@ -65,16 +67,16 @@ func TestConsulsVariables(t *testing.T) {
 	defer agent.Close()
 	secureAgent := httptest.NewTLSServer(http.NotFoundHandler())
 	defer secureAgent.Close()
-	defer func(before string) { defaultGateway = before }(defaultGateway)
-	defaultGateway = usual.Listener.Addr().String()
+	defer func(before string) { client.DefaultGateway = before }(client.DefaultGateway)
+	client.DefaultGateway = usual.Listener.Addr().String()
 	dead.Config.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		panic(http.ErrAbortHandler)
 	})
 	dead.Start()
 	deadAgent := httptest.NewServer(dead.Config.Handler)
 	defer deadAgent.Close()
-	defer func(before []string) { agentPorts = before }(agentPorts)
-	agentPorts = []string{deadAgent.URL[strings.LastIndex(deadAgent.URL, ":")+1:]}
+	defer func(before []string) { client.AgentPorts = before }(client.AgentPorts)
+	client.AgentPorts = []string{deadAgent.URL[strings.LastIndex(deadAgent.URL, ":")+1:]}
 
 	dir, empty := t.TempDir(), filepath.Join(t.TempDir(), "empty")
 	ca := filepath.Join(dir, "ca.pem")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/backups"
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/record"
@@ -136,7 +137,7 @@ func (b *backupRun) save(ctx context.Context) error {
 		return err
 	}
 	defer draft.Close()
-	if b.note.Time, err = b.gateway.awaitNextSecond(ctx); err != nil {
+	if b.note.Time, err = awaitNextSecond(ctx, b.gateway); err != nil {
 		return err
 	}
 	if err := b.export(ctx, draft); err != nil {
@@ -150,8 +151,8 @@ func (b *backupRun) save(ctx context.Context) error {
 // awaitNextSecond returns the next full second of the gateway's clock, once it has passed. That clock
 // stamps the writes. By this machine's clock, a backup could lack recent writes, or get a name that
 // makes all other backups look old.
-func (c *client) awaitNextSecond(ctx context.Context) (time.Time, error) {
-	header, err := c.healthHeader(ctx)
+func awaitNextSecond(ctx context.Context, gateway *client.Client) (time.Time, error) {
+	header, err := gateway.HealthHeader(ctx)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -167,16 +168,16 @@ func (c *client) awaitNextSecond(ctx context.Context) (time.Time, error) {
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
 	defer func() { _ = e.bar.Finish() }()
-	if transport, ok := b.gateway.http.Transport.(*http.Transport); ok {
+	if transport, ok := b.gateway.HTTP.Transport.(*http.Transport); ok {
 		transport.ResponseHeaderTimeout = authorizeTimeout
-		defer func() { transport.ResponseHeaderTimeout = idleTimeout }()
+		defer func() { transport.ResponseHeaderTimeout = client.IdleTimeout }()
 	}
 	b.notOneMoment = ""
 	err := e.run(ctx, "/at/"+b.note.Time.Format(time.RFC3339)+"/export")
-	switch f, failed := errors.AsType[*failure](err); {
-	case failed && f.status == http.StatusGone:
+	switch f, failed := errors.AsType[*client.Failure](err); {
+	case failed && f.Status == http.StatusGone:
 		b.notOneMoment = "the nodes' history doesn't cover it"
-	case failed && f.status == http.StatusNotFound:
+	case failed && f.Status == http.StatusNotFound:
 		b.notOneMoment = "the gateway can't export a point in time"
 	default:
 		return err
@@ -190,9 +191,10 @@ func (b *backupRun) storeNote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return b.gateway.retry(ctx, func() (bool, error) {
-		_, err := b.gateway.fetchJSON(ctx, request{method: http.MethodPut, path: "/kv/" + record.BackupKey,
-			header: http.Header{"Content-Type": {"application/json"}}, body: text}, new(any))
+	return b.gateway.Retry(ctx, func() (bool, error) {
+		_, err := b.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPut,
+			Path:   "/kv/" + record.BackupKey,
+			Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
 		return false, err
 	})
 }

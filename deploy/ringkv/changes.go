@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
@@ -43,8 +44,8 @@ func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 	if !since.IsZero() {
 		query.Set("since", since.String())
 	}
-	resp, err := c.gateway.fetchWithRetry(ctx, request{path: "/log/" + c.arg(), query: query})
-	if f, ok := errors.AsType[*failure](err); ok && !f.Since.IsZero() {
+	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/log/" + c.arg(), Query: query})
+	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
 		err = &tooOldError{f.Since}
 	}
 	return resp, err
@@ -82,12 +83,12 @@ func (c call) events(ctx context.Context, since record.Version, do func(event) e
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
 	}
-	return eachLine(resp.Body, func(line []byte) error {
+	return client.EachLine(resp.Body, func(line []byte) error {
 		if string(line) == "\n" { // a keep-alive
 			return nil
 		}
 		var e event
-		if err := decode(line, &e); err != nil {
+		if err := client.Decode(line, &e); err != nil {
 			return err
 		}
 		e.At = record.Later(e.Version, since)

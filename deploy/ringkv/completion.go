@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/shell"
 	"ringkv/gateway/settings"
 )
@@ -131,12 +132,12 @@ func flagValue(flags *flag.FlagSet, word string) error {
 func keyNames(ctx context.Context, address, prefix string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	gateway, err := connect(address)
+	gateway, err := client.Connect(address)
 	if err != nil {
 		return nil, err
 	}
-	l := lister{gateway: gateway, prefix: prefix, pageSize: maxCompletions + 1}
-	err = l.each(ctx, func(name string) error {
+	l := client.Lister{Gateway: gateway, Prefix: prefix, PageSize: maxCompletions + 1}
+	err = l.Each(ctx, func(name string) error {
 		if names = append(names, name); len(names) > maxCompletions {
 			return errors.New("too many keys match")
 		}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"ringkv/deploy/internal/client"
 )
 
 func TestCandidates(t *testing.T) {
@@ -22,7 +24,7 @@ func TestCandidates(t *testing.T) {
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, `["a b","a\u001b","a\\","a\u0060","app/"`)
-		for i := 0; r.URL.Path == consulKV && i < maxCompletions; i++ {
+		for i := 0; r.URL.Path == client.ConsulKV && i < maxCompletions; i++ {
 			fmt.Fprintf(w, `,"many%04d"`, i)
 		}
 		fmt.Fprint(w, "]")

@@ -46,7 +46,7 @@ func diff(ctx context.Context, c call, since record.Version) error {
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
-		was, is, same, err := c.gateway.compare(ctx, ch.Was, ch.Is)
+		was, is, same, err := compare(ctx, c.gateway, ch.Was, ch.Is)
 		if err != nil || same {
 			return "", err
 		}

@@ -4,8 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"strconv"
 
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/usage"
 )
 
@@ -22,15 +23,15 @@ token, or during a rebalance, all values are read, which takes as long as an exp
 }
 
 func du(ctx context.Context, c call) error {
-	resp, err := c.gateway.fetch(ctx, request{path: "/du", query: url.Values{"prefix": {c.arg()}}})
+	resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/du", Query: url.Values{"prefix": {c.arg()}}})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	folders := 0
-	err = eachLine(resp.Body, func(line []byte) error {
+	err = client.EachLine(resp.Body, func(line []byte) error {
 		var f usage.Folder
-		if err := decode(line, &f); err != nil {
+		if err := client.Decode(line, &f); err != nil {
 			return err
 		}
 		folders++
@@ -40,14 +41,4 @@ func du(ctx context.Context, c call) error {
 	return c.explainEmptyList(folders, err)
 }
 
-// printable returns a name in a form that is safe for a terminal: quoted if it has special
-// characters, and a dot if it is empty.
-func printable(name string) string {
-	if name == "" {
-		return "."
-	}
-	if quoted := strconv.Quote(name); quoted[1:len(quoted)-1] != name {
-		return quoted
-	}
-	return name
-}
+func printable(name string) string { return output.Printable(name) }

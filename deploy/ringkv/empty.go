@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
@@ -24,7 +25,7 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 	}
 	if c.arg() != "" {
 		known, err := c.hasHistory(ctx)
-		if f, ok := errors.AsType[*failure](err); ok && f.answer.Error == "forbidden" {
+		if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" {
 			known, err = true, nil // there are keys that this token can't read
 		}
 		if err != nil {
@@ -56,7 +57,7 @@ func (c call) hasHistory(ctx context.Context) (bool, error) {
 
 // firstLine returns the first line of a list, nil if it has none.
 func firstLine(list io.Reader) (first []byte, err error) {
-	err = eachLine(list, func(line []byte) error {
+	err = client.EachLine(list, func(line []byte) error {
 		if string(line) == "\n" { // a keep-alive
 			return nil
 		}
@@ -71,7 +72,7 @@ func firstLine(list io.Reader) (first []byte, err error) {
 
 // isMissing reports whether the argument is certain to be neither a key nor a folder with keys.
 func (c call) isMissing(ctx context.Context) bool {
-	resp, err := c.gateway.fetch(ctx, request{path: "/export", query: url.Values{"prefix": {c.arg()}}})
+	resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}})
 	if err != nil {
 		return false
 	}

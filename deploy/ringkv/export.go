@@ -11,6 +11,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 )
@@ -57,7 +58,7 @@ earlier versions, and needs no gateway.`,
 
 // An exporter passes complete lines from a gateway to write.
 type exporter struct {
-	gateway *client
+	gateway *client.Client
 	prefix  string
 	write   func(line []byte) error
 	bar     *progressbar.ProgressBar
@@ -90,7 +91,7 @@ func flush(out *bufio.Writer, known error) error {
 
 // run writes the remaining lines of the export at path. It resumes after a transient failure.
 func (e *exporter) run(ctx context.Context, path string) error {
-	return e.gateway.retry(ctx, func() (bool, error) {
+	return e.gateway.Retry(ctx, func() (bool, error) {
 		before := e.keys
 		err := e.copy(ctx, path)
 		return e.keys > before, err
@@ -107,12 +108,12 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 		}
 		query.Set("after", last.Key)
 	}
-	resp, err := e.gateway.fetch(ctx, request{path: path, query: query})
+	resp, err := e.gateway.Fetch(ctx, client.Request{Path: path, Query: query})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	return eachLine(resp.Body, func(line []byte) error {
+	return client.EachLine(resp.Body, func(line []byte) error {
 		if e.last = line; e.keys%1000 == 0 {
 			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
 		}

@@ -15,6 +15,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/settings"
 )
 
@@ -83,10 +84,10 @@ func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
 		lostWrites
 		Held float64 `json:"held_seconds"`
 	}
-	c.gateway.waitWithoutLimit() // a move takes as long as its folder is large
+	c.gateway.WaitWithoutLimit() // a move takes as long as its folder is large
 	post := func() error {
-		r := request{method: http.MethodPost, path: "/folders", query: query}
-		_, err := c.gateway.fetchJSON(ctx, r, &result)
+		r := client.Request{Method: http.MethodPost, Path: "/folders", Query: query}
+		_, err := c.gateway.FetchJSON(ctx, r, &result)
 		return err
 	}
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
@@ -108,7 +109,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
 		}
 		query.Del("plan")
 		err := post()
-		if f, ok := errors.AsType[*failure](err); ok && f.noEffect {
+		if f, ok := errors.AsType[*client.Failure](err); ok && f.NoEffect {
 			return fmt.Errorf("%s was not moved: %w", folder, err)
 		} else if err != nil {
 			return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)
@@ -145,7 +146,7 @@ func listFolders(ctx context.Context, c call) error {
 		OtherGateways []string `json:"other_gateways"`
 		ConsulError   string   `json:"consul_error"`
 	}
-	if _, err := c.gateway.fetchJSON(ctx, request{path: "/folders"}, &report); err != nil {
+	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/folders"}, &report); err != nil {
 		return err
 	}
 	rows := "FOLDER\tIN\tSINCE\n"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 )
@@ -23,20 +24,20 @@ with a newline. The exit status is 1 if KEY doesn't exist.`,
 
 func runGet(ctx context.Context, c call) error {
 	var value []byte // read completely first, so that a failure prints no partial value
-	err := c.gateway.retry(ctx, func() (bool, error) {
-		resp, err := c.gateway.openValue(ctx, c.arg())
+	err := c.gateway.Retry(ctx, func() (bool, error) {
+		resp, err := c.gateway.OpenValue(ctx, c.arg())
 		if err != nil {
 			return false, err
 		}
 		defer resp.Body.Close()
 		if value, err = io.ReadAll(io.LimitReader(resp.Body, input.MaxValue+1)); err != nil {
-			return false, truncated(err)
+			return false, client.Truncated(err)
 		} else if len(value) > input.MaxValue {
 			return false, errors.New("the answer is larger than any value: is this a gateway of ringkv?")
 		}
 		return false, nil
 	})
-	if errors.Is(err, errNoKey) {
+	if errors.Is(err, client.ErrNoKey) {
 		return c.explainNoKey(ctx)
 	} else if err != nil {
 		return fmt.Errorf("get %s: %w", printable(c.arg()), err)

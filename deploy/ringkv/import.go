@@ -16,6 +16,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
@@ -122,7 +123,7 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 
 // An importer sends keys to a gateway, in batches.
 type importer struct {
-	gateway  *client
+	gateway  *client.Client
 	query    url.Values
 	inflight *semaphore.Weighted   // limits the bytes in flight
 	selects  func(key string) bool // the keys to send
@@ -130,13 +131,13 @@ type importer struct {
 
 	superseded int // values that were skipped because their keys occur again later
 
-	mu     sync.Mutex // guards what follows
-	counts answer     // the counts of all batches
-	line   int        // the earliest line that failed, with err
+	mu     sync.Mutex    // guards what follows
+	counts client.Answer // the counts of all batches
+	line   int           // the earliest line that failed, with err
 	err    error
 }
 
-func newImporter(gateway *client, replace bool, again string) *importer {
+func newImporter(gateway *client.Client, replace bool, again string) *importer {
 	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again,
 		selects: func(string) bool { return true }}
 	if replace {
@@ -148,10 +149,10 @@ func newImporter(gateway *client, replace bool, again string) *importer {
 // report prints the counts once send has returned, and returns its error.
 func (i *importer) report(ctx context.Context, out io.Writer) error {
 	// If no gateway answers at all, the error isn't about the first line.
-	switch f, refused := errors.AsType[*failure](i.err); {
+	switch f, refused := errors.AsType[*client.Failure](i.err); {
 	case i.err != nil && ctx.Err() != nil:
 		i.err = errors.New("stopped before the end: " + i.again)
-	case i.err != nil && (i.line > 1 || !refused || f.answer.Error != ""):
+	case i.err != nil && (i.line > 1 || !refused || f.Answer.Error != ""):
 		but := ""
 		if i.superseded > 0 {
 			but = ", unless they come again later"
@@ -181,7 +182,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 	post := func(b batch) {
 		weight := int64(min(max(len(b.text), maxInflight/requestConcurrency), maxInflight))
 		if err := i.inflight.Acquire(ctx, weight); err != nil {
-			i.tally(answer{}, b.lines[0], err)
+			i.tally(client.Answer{}, b.lines[0], err)
 			return
 		}
 		sending.Go(func() {
@@ -210,7 +211,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			i.tally(answer{}, file.Line(), err)
+			i.tally(client.Answer{}, file.Line(), err)
 			break
 		}
 		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
@@ -219,7 +220,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 
 // post sends a batch, and retries the rest of it after a transient failure.
 func (i *importer) post(ctx context.Context, b batch) {
-	err := i.gateway.retry(ctx, func() (progressed bool, err error) {
+	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
 		counts, err := i.try(ctx, b.text)
 		i.tally(counts, 0, nil)
 		for range counts.Line - 1 {
@@ -228,27 +229,27 @@ func (i *importer) post(ctx context.Context, b batch) {
 		return counts.Line > 1, err
 	})
 	if err != nil {
-		i.tally(answer{}, b.lines[0], err)
+		i.tally(client.Answer{}, b.lines[0], err)
 	}
 }
 
-func (i *importer) try(ctx context.Context, lines []byte) (counts answer, err error) {
-	resp, err := i.gateway.fetch(ctx, request{method: http.MethodPost, path: "/import", query: i.query,
-		body: lines})
-	if f, ok := errors.AsType[*failure](err); ok {
-		return f.answer, err
+func (i *importer) try(ctx context.Context, lines []byte) (counts client.Answer, err error) {
+	resp, err := i.gateway.Fetch(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
+		Body: lines})
+	if f, ok := errors.AsType[*client.Failure](err); ok {
+		return f.Answer, err
 	} else if err != nil {
 		return counts, err
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(resp.Body).Decode(&counts); err != nil {
-		return counts, truncated(err)
+		return counts, client.Truncated(err)
 	}
 	return counts, nil
 }
 
 // tally adds up the counts, and keeps the error of the earliest line that has one.
-func (i *importer) tally(counts answer, line int, err error) {
+func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.counts.Stored += counts.Stored

@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 )
 
@@ -146,10 +147,10 @@ func TestGetPutLsRm(t *testing.T) {
 		for _, name := range []string{"app", "app/"} {
 			s.expect(1, "", "curl -X DELETE 'http://"+addr+"/v1/kv/app/?recurse'", "rm", name)
 		}
-		c, _ := newClient(addr, "")
+		c, _ := client.New(addr, "")
 		var names []string
-		l := lister{gateway: c, prefix: "app/", pageSize: 1}
-		err := l.each(s.Context(), func(name string) error { names = append(names, name); return nil })
+		l := client.Lister{Gateway: c, Prefix: "app/", PageSize: 1}
+		err := l.Each(s.Context(), func(name string) error { names = append(names, name); return nil })
 		if want := []string{"app/", "app/.env", "app/a", "app/db/"}; !slices.Equal(names, want) {
 			s.Errorf("page by page, app/ has %q (%v), want %q", names, err, want)
 		}
@@ -206,7 +207,7 @@ func TestGetPutLsRm(t *testing.T) {
 // A Consul agent has the same API for keys, so the commands would succeed there.
 func TestAConsulAgentIsNoGateway(t *testing.T) {
 	mux := http.NewServeMux()
-	mux.HandleFunc(consulKV, func(_ http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc(client.ConsulKV, func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("the agent gets %s %s", r.Method, r.URL)
 	})
 	agent := httptest.NewServer(mux)
@@ -266,7 +267,7 @@ func TestAListThatBreaksOff(t *testing.T) {
 	} {
 		out, _, err := play(t, lsCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
 			answer := tt.answers[0]
-			if r.URL.Path == consulKV && len(tt.answers) > 1 {
+			if r.URL.Path == client.ConsulKV && len(tt.answers) > 1 {
 				tt.answers = tt.answers[1:]
 			}
 			return 200, strings.NewReader(answer)
@@ -282,12 +283,12 @@ func TestLsStreams(t *testing.T) {
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, err := io.WriteString(w, "[")
-		for i := 0; err == nil && r.URL.Path == consulKV; i++ {
+		for i := 0; err == nil && r.URL.Path == client.ConsulKV; i++ {
 			_, err = fmt.Fprintf(w, `"%09d",`, i)
 		}
 	}))
 	defer gateway.Close()
-	c, _ := newClient(gateway.URL, "")
+	c, _ := client.New(gateway.URL, "")
 	reader, closed := io.Pipe()
 	_ = reader.Close()
 	if err := runLs(t.Context(), call{gateway: c, out: closed}, true); !errors.Is(err, io.ErrClosedPipe) {

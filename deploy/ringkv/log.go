@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
@@ -48,7 +49,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	}
 	defer resp.Body.Close()
 	out, printed := bufio.NewWriter(c.out), 0
-	err = eachLine(resp.Body, func(line []byte) error {
+	err = client.EachLine(resp.Body, func(line []byte) error {
 		printed++
 		_, err := out.Write(output.EscapeJSON(line, c.out))
 		return err
@@ -73,12 +74,12 @@ func logText(ctx context.Context, c call, since record.Version) error {
 		})
 	}, func(ctx context.Context, ch change) (string, error) {
 		e := ch.Is
-		_, v, _, err := c.gateway.compare(ctx, event{}, e)
+		_, v, _, err := compare(ctx, c.gateway, event{}, e)
 		if err != nil {
 			return "", err
 		}
 		if e.put() && ch.Was.put() && e.Size == ch.Was.Size { // the lines may look the same
-			_, was, _, err := c.gateway.compare(ctx, event{}, ch.Was)
+			_, was, _, err := compare(ctx, c.gateway, event{}, ch.Was)
 			if err != nil {
 				return "", err
 			}

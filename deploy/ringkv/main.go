@@ -4,7 +4,7 @@
 // Results go to standard output, for scripts, and remarks to standard error. Exit status 0 means
 // that the job is done, on the cluster and the keys that the user meant.
 //
-// Start reading at the table commands. Each command has a file of its own, and client.go has the
+// Start reading at the table commands. Each command has a file of its own, and package client has the
 // HTTP client that they share.
 package main
 
@@ -19,6 +19,8 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
 	"ringkv/gateway/settings"
 )
@@ -40,7 +42,7 @@ type command struct {
 
 // A call is one invocation of a command.
 type call struct {
-	gateway *client
+	gateway *client.Client
 	args    []string
 	out     io.Writer
 }
@@ -102,10 +104,7 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
 }
 
-// hint prints a remark to standard error, so that it stays out of the output that scripts read.
-func hint(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
-}
+func hint(format string, args ...any) { output.Hint(format, args...) }
 
 // newFlags returns the flags of a command, the value of -gateway, and the function that runs the
 // command once the flags are parsed.
@@ -115,8 +114,8 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 	if !c.offline {
 		address = flags.String("gateway", os.Getenv("RINGKV_GATEWAY"),
 			"`address` of the gateway, as host:port or a URL. Defaults to RINGKV_GATEWAY, then to "+
-				"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+defaultGateway+". Consul's "+
-				"environment variables for ACL tokens and TLS apply")
+				"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+client.DefaultGateway+
+				". Consul's environment variables for ACL tokens and TLS apply")
 	}
 	if c.prepare != nil {
 		return flags, address, c.prepare(flags)
@@ -146,10 +145,10 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	case len(named) > most:
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
-	var gateway *client
+	var gateway *client.Client
 	offline := c.offline || c.offlineWith != "" && flags.Lookup(c.offlineWith).Value.String() == "true"
 	if !offline && !settings.Given(flags)["data"] { // export -data needs no gateway
-		gateway, err = connect(*address)
+		gateway, err = client.Connect(*address)
 	}
 	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
@@ -56,18 +57,18 @@ func runPut(ctx context.Context, c call, query url.Values) error {
 	}
 	// `consul kv` strips a leading slash, and etcdctl keeps it. Either guess could be the wrong key.
 	if advice := c.leadingSlashAdvice(); advice != "" {
-		if err = c.gateway.checkExists(ctx, c.arg()); errors.Is(err, errNoKey) {
+		if err = c.gateway.CheckExists(ctx, c.arg()); errors.Is(err, client.ErrNoKey) {
 			err = errors.New("Consul's clients couldn't read this key, so it isn't created" + advice +
 				". If you do mean this name, create it with ringkv import")
 		}
 	}
-	r := request{method: http.MethodPut, path: keyPath(c.arg()), query: query, body: value}
+	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value}
 	if len(value) > 64<<10 {
 		// A gateway that refuses a body closes the connection, and its reason would be lost in a reset.
-		r.header = http.Header{"Expect": {"100-continue"}}
+		r.Header = http.Header{"Expect": {"100-continue"}}
 	}
 	if err == nil {
-		err = c.gateway.write(ctx, r)
+		err = c.gateway.Write(ctx, r)
 	}
 	if err != nil {
 		return fmt.Errorf("put %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+
+	"ringkv/deploy/internal/client"
 )
 
 var readersCommand = command{
@@ -29,7 +31,7 @@ func listReaders(ctx context.Context, c call) error {
 		}
 		Silent []string
 	}
-	if _, err := c.gateway.fetchJSON(ctx, request{path: "/readers", query: url.Values{"key": {c.arg()}}},
+	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/readers", Query: url.Values{"key": {c.arg()}}},
 		&page); err != nil {
 		return err
 	}

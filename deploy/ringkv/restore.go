@@ -120,7 +120,7 @@ func (r *restoreRun) verify(ctx context.Context) error {
 }
 
 func (r *restoreRun) restore(ctx context.Context) error {
-	if err := r.gateway.checkIsGateway(ctx); err != nil { // before a download that may take long
+	if err := r.gateway.CheckIsGateway(ctx); err != nil { // before a download that may take long
 		return err
 	}
 	backup, err := backups.Fetch(ctx, r.from, r.tally)

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/keyfile"
 )
 
@@ -52,11 +53,11 @@ func playOver(t *testing.T, gw http.RoundTripper, c command, args ...string) (
 	out string, took time.Duration, err error,
 ) {
 	synctest.Test(t, func(t *testing.T) {
-		gateway, cerr := newClient("gw", "secret")
+		gateway, cerr := client.New("gw", "secret")
 		if cerr != nil {
 			t.Fatal(cerr)
 		}
-		gateway.http.Transport = gw
+		gateway.HTTP.Transport = gw
 		time.Sleep(12 * time.Hour) // from midnight to noon
 		var text strings.Builder
 		began := time.Now()
@@ -146,7 +147,7 @@ func TestASilentGateway(t *testing.T) {
 	_, took, err := play(t, duCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
 		return 200, silence{r.Context()}
 	})
-	if took != idleTimeout || err == nil || !strings.Contains(err.Error(), "the gateway went silent") {
+	if took != client.IdleTimeout || err == nil || !strings.Contains(err.Error(), "the gateway went silent") {
 		t.Errorf("after %v: %v", took, err)
 	}
 }
@@ -278,7 +279,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
-	gateway, err := newClient("gw", "")
+	gateway, err := client.New("gw", "")
 	if err != nil {
 		t.Fatal(err)
 	}

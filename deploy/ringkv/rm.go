@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"ringkv/deploy/internal/client"
 )
 
 var rmCommand = command{
@@ -21,8 +23,8 @@ unknown: the message says which. ringkv undo restores a deleted key.`,
 
 func runRm(ctx context.Context, c call) error {
 	// Consul's API doesn't say whether a DELETE has found a key, so a typo would be a success.
-	err := c.gateway.checkExists(ctx, c.arg())
-	missing := errors.Is(err, errNoKey)
+	err := c.gateway.CheckExists(ctx, c.arg())
+	missing := errors.Is(err, client.ErrNoKey)
 	// A folder may also be a key, as Consul's UI creates it. To delete only that isn't what is meant.
 	if missing || err == nil && strings.HasSuffix(c.arg(), "/") {
 		err = c.refuseFolder(ctx)
@@ -31,7 +33,7 @@ func runRm(ctx context.Context, c call) error {
 		return c.explainNoKey(ctx)
 	}
 	if err == nil {
-		err = c.gateway.write(ctx, request{method: http.MethodDelete, path: keyPath(c.arg())})
+		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyPath(c.arg())})
 	}
 	if err != nil {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
@@ -43,15 +45,15 @@ func runRm(ctx context.Context, c call) error {
 // refuseFolder returns an error if the argument, with or without its slash, is a folder with keys.
 func (c call) refuseFolder(ctx context.Context) error {
 	folder := strings.TrimSuffix(c.arg(), "/") + "/"
-	isFolder, err := c.gateway.hasKeysBelow(ctx, folder)
+	isFolder, err := c.gateway.HasKeysBelow(ctx, folder)
 	if !isFolder || err != nil {
 		return err
 	}
 	const refusal = "this is a folder, and rm deletes single keys. "
-	if !isConsulName(folder) { // a recursive delete would clean the name, and hit another folder
+	if !client.IsConsulName(folder) { // a recursive delete would clean the name, and hit another folder
 		return errors.New(refusal + "ringkv ls -r lists them")
 	}
-	all := c.gateway.urlOf(request{path: consulKV + folder})
+	all := c.gateway.URLOf(client.Request{Path: client.ConsulKV + folder})
 	all.User = nil
 	return fmt.Errorf(refusal+"To delete all keys in it: curl -X DELETE '%s?recurse'", &all)
 }

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"text/tabwriter"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/settings"
@@ -30,7 +31,7 @@ var exitStatusOf = map[cluster.Level]int{cluster.Well: 0, cluster.Short: 1, clus
 
 func status(ctx context.Context, c call, asJSON bool) error {
 	var s cluster.Status
-	text, err := c.gateway.fetchJSON(ctx, request{path: "/cluster"}, &s)
+	text, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/cluster"}, &s)
 	if err != nil {
 		return &settings.Exit{Status: 3, Err: err}
 	}
@@ -60,8 +61,8 @@ func where(ctx context.Context, c call) error {
 			Passing     bool
 		}
 	}
-	if _, err := c.gateway.fetchJSON(ctx,
-		request{path: "/ring/owners", query: url.Values{"key": {c.arg()}}},
+	if _, err := c.gateway.FetchJSON(ctx,
+		client.Request{Path: "/ring/owners", Query: url.Values{"key": {c.arg()}}},
 		&key); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
@@ -58,7 +59,7 @@ so it can be undone too.`,
 
 // undoConcurrency is the number of writes in flight. It is high because each waits for an fsync,
 // which group commit shares among them.
-const undoConcurrency = 64
+const undoConcurrency = client.Concurrency
 
 // An undoRun is the state of an undo in progress.
 type undoRun struct {
@@ -139,7 +140,7 @@ func (u *undoRun) mentionFolder(ctx context.Context) {
 // plan adds the step that reverts a change, if one is needed and possible, and returns its row for
 // the user.
 func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
-	was, is, same, err := u.gateway.compare(ctx, ch.Was, ch.Is)
+	was, is, same, err := compare(ctx, u.gateway, ch.Was, ch.Is)
 	if err != nil || same {
 		return "", err
 	}
@@ -195,19 +196,19 @@ func confirmOnTerminal(ctx context.Context, question string) error {
 // do restores a key if it still has the value that the plan saw. Otherwise it returns a line that
 // says why the key was skipped.
 func (u *undoRun) do(ctx context.Context, s step) (line string, err error) {
-	r := request{method: http.MethodPost, path: "/undo/" + s.Was.Key,
-		query: url.Values{"to": {u.to.String()}}, header: http.Header{"If-Match": {s.Tag}}}
+	r := client.Request{Method: http.MethodPost, Path: "/undo/" + s.Was.Key,
+		Query: url.Values{"to": {u.to.String()}}, Header: http.Header{"If-Match": {s.Tag}}}
 	if s.Tag == "" {
-		r.header = http.Header{"If-None-Match": {"*"}}
+		r.Header = http.Header{"If-None-Match": {"*"}}
 	}
-	err = u.gateway.retry(ctx, func() (bool, error) {
-		_, err := u.gateway.fetchJSON(context.WithoutCancel(ctx), r, new(answer))
+	err = u.gateway.Retry(ctx, func() (bool, error) {
+		_, err := u.gateway.FetchJSON(context.WithoutCancel(ctx), r, new(client.Answer))
 		return false, err
 	})
 	why := ""
-	if f, ok := errors.AsType[*failure](err); ok && f.answer.Error == "precondition_failed" {
-		why = u.explainConflict(ctx, s, f.present)
-	} else if ok && f.answer.Error == "conflict" {
+	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "precondition_failed" {
+		why = u.explainConflict(ctx, s, f.Present)
+	} else if ok && f.Answer.Error == "conflict" {
 		why = "its ttl is over"
 	} else if err != nil {
 		return "", fmt.Errorf("%s: %w", printable(s.Was.Key), err)
@@ -229,7 +230,7 @@ func (u *undoRun) explainConflict(ctx context.Context, s step, now record.Versio
 	if now.IsZero() {
 		return "somebody deleted it"
 	}
-	_, _, same, err := u.gateway.compare(ctx, s.Was, event{Key: s.Was.Key, Change: "put", At: now})
+	_, _, same, err := compare(ctx, u.gateway, s.Was, event{Key: s.Was.Key, Change: "put", At: now})
 	if err == nil && same {
 		return ""
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/docker/go-units"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/times"
 )
 
@@ -44,13 +45,13 @@ func (v *value) String() string {
 
 // compare returns what a key held at two events, and whether that is the same. The previews of long
 // values begin a little before the first difference.
-func (c *client) compare(ctx context.Context, was, is event) (v, w *value, same bool, err error) {
-	err = c.retry(ctx, func() (_ bool, err error) {
-		if v, err = c.open(ctx, was); err != nil {
+func compare(ctx context.Context, c *client.Client, was, is event) (v, w *value, same bool, err error) {
+	err = c.Retry(ctx, func() (_ bool, err error) {
+		if v, err = openEvent(ctx, c, was); err != nil {
 			return false, err
 		}
 		defer v.body.Close()
-		if w, err = c.open(ctx, is); err != nil {
+		if w, err = openEvent(ctx, c, is); err != nil {
 			return false, err
 		}
 		defer w.body.Close()
@@ -63,8 +64,8 @@ func (c *client) compare(ctx context.Context, was, is event) (v, w *value, same 
 	return v, w, same, err
 }
 
-// open begins to read the value of an event.
-func (c *client) open(ctx context.Context, e event) (*value, error) {
+// openEvent begins to read the value of an event.
+func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	v := &value{size: e.Size, body: http.NoBody}
 	switch {
 	case !e.put():
@@ -74,8 +75,8 @@ func (c *client) open(ctx context.Context, e event) (*value, error) {
 	case e.ValueBase64 != nil:
 		v.body = io.NopCloser(bytes.NewReader(e.ValueBase64))
 	default:
-		resp, err := c.fetch(ctx, request{path: "/at/" + e.At.String() + "/kv/" + e.Key,
-			query: url.Values{"raw": {""}}})
+		resp, err := c.Fetch(ctx, client.Request{Path: "/at/" + e.At.String() + "/kv/" + e.Key,
+			Query: url.Values{"raw": {""}}})
 		if err != nil {
 			return nil, err
 		}
@@ -105,11 +106,11 @@ func compareBodies(v, w *value) (same bool, err error) {
 	for from := int64(0); ; from += chunkSize {
 		a, err := io.ReadAll(io.LimitReader(v.body, chunkSize))
 		if err != nil {
-			return false, truncated(err)
+			return false, client.Truncated(err)
 		}
 		b, err := io.ReadAll(io.LimitReader(w.body, chunkSize))
 		if err != nil {
-			return false, truncated(err)
+			return false, client.Truncated(err)
 		}
 		if equal := bytes.Equal(a, b); !equal || len(a) < chunkSize {
 			common := 0

@@ -1,4 +1,4 @@
-package main
+package client
 
 import (
 	"crypto/tls"
@@ -12,13 +12,13 @@ import (
 )
 
 // unreachable explains why a request got no answer.
-func (c *client) unreachable(err error) *failure {
+func (c *Client) unreachable(err error) *Failure {
 	_, wrongName := errors.AsType[x509.HostnameError](err)
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	op, isOp := errors.AsType[*net.OpError](err)
-	f, format := new(failure), ""
+	f, format := new(Failure), ""
 	switch {
 	case wrongName:
 		format = "the certificate of %s is for another name: ask for the gateway by that name, or set " +
@@ -33,10 +33,10 @@ func (c *client) unreachable(err error) *failure {
 	case isOp && op.Op == "remote error": // a TLS alert
 		format = "%s refuses the TLS connection. If it wants a client certificate, name one in " +
 			api.HTTPClientCert + " and " + api.HTTPClientKey
-		f.transient = c.reached.Load()
+		f.Transient = c.reached.Load()
 	default:
 		format = "no gateway answers at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
-		f.transient = c.reached.Load()
+		f.Transient = c.reached.Load()
 	}
 	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))
 	return f

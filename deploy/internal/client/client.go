@@ -1,4 +1,8 @@
-package main
+// Package client is the HTTP client of the ringkv command. It chooses a gateway, retries what may be
+// retried, and turns each failure into a sentence that says what to do next.
+//
+// Start reading at Connect, then Client.Fetch.
+package client
 
 import (
 	"bufio"
@@ -23,35 +27,37 @@ import (
 )
 
 const (
-	// idleTimeout limits the wait for the header of a response, and for each read of its body.
-	idleTimeout = 2 * time.Minute
+	// Concurrency is the number of requests at a time for which connections are kept.
+	Concurrency = 64
+	// IdleTimeout limits the wait for the header of a response, and for each read of its body.
+	IdleTimeout = 2 * time.Minute
 	// The pause before a retry doubles from minBackoff. The retry after maxBackoff is the last.
 	minBackoff = time.Second
 	maxBackoff = 16 * time.Second
 )
 
-// A client sends HTTP requests to one gateway.
-type client struct {
+// A Client sends HTTP requests to one gateway.
+type Client struct {
 	url      url.URL
 	origin   string // where the URL came from, for messages; empty if the user gave it
 	token    string
-	http     http.Client
+	HTTP     http.Client
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
 }
 
-// A request is an HTTP request to a gateway, without the address and credentials.
-type request struct {
-	method string // empty for GET
-	path   string // not encoded; a key in it may have any form, such as a//b
-	query  url.Values
-	header http.Header
-	body   []byte
+// A Request is an HTTP request to a gateway, without the address and credentials.
+type Request struct {
+	Method string // empty for GET
+	Path   string // not encoded; a key in it may have any form, such as a//b
+	Query  url.Values
+	Header http.Header
+	Body   []byte
 }
 
-// fetch sends a request once, and returns a successful response, whose body is subject to
-// idleTimeout. Unless ctx has ended, the error is a *failure.
-func (c *client) fetch(ctx context.Context, r request) (*http.Response, error) {
+// Fetch sends a request once, and returns a successful response, whose body is subject to
+// IdleTimeout. Unless ctx has ended, the error is a *Failure.
+func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	resp, err := c.send(ctx, r)
 	if err != nil {
@@ -63,28 +69,29 @@ func (c *client) fetch(ctx context.Context, r request) (*http.Response, error) {
 }
 
 // do sends a request, and returns the response whatever its status.
-func (c *client) do(ctx context.Context, r request) (*http.Response, error) {
-	to := c.urlOf(r)
-	req, err := http.NewRequestWithContext(ctx, r.method, to.String(), bytes.NewReader(r.body))
+func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
+	to := c.URLOf(r)
+	req, err := http.NewRequestWithContext(ctx, r.Method, to.String(), bytes.NewReader(r.Body))
 	if err != nil {
 		return nil, err
 	}
-	maps.Copy(req.Header, r.header)
+	maps.Copy(req.Header, r.Header)
 	if c.token != "" {
 		req.Header.Set("X-Consul-Token", c.token)
 	}
-	return c.http.Do(req)
+	return c.HTTP.Do(req)
 }
 
-func (c *client) urlOf(r request) url.URL {
+// URLOf returns the URL to which a request is sent.
+func (c *Client) URLOf(r Request) url.URL {
 	to := c.url
-	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.path, ""
-	to.RawQuery = r.query.Encode()
+	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.Path, ""
+	to.RawQuery = r.Query.Encode()
 	return to
 }
 
 // send is do, but turns anything other than a successful response into an error.
-func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
+func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	resp, err := c.do(ctx, r)
 	if err != nil {
 		return nil, c.noResponse(ctx, err)
@@ -95,14 +102,14 @@ func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 		resp.Header.Get("X-Consul-Index") != ""
 	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/") && !isValue
 	// After a 301 or 302, net/http repeats any request as a GET, which would pass for the write.
-	becameGet := r.method != "" && resp.Request != nil && resp.Request.Method != r.method
+	becameGet := r.Method != "" && resp.Request != nil && resp.Request.Method != r.Method
 	if resp.StatusCode == http.StatusOK && !isPage && !becameGet {
 		return resp, nil
 	}
 	defer resp.Body.Close()
 	if becameGet {
 		to := resp.Request.URL
-		return nil, &failure{noEffect: true, answer: answer{Detail: fmt.Sprintf("%s redirects to "+
+		return nil, &Failure{NoEffect: true, Answer: Answer{Detail: fmt.Sprintf("%s redirects to "+
 			"%s://%s, which loses the request: name that address with -gateway or RINGKV_GATEWAY",
 			c.url.Host+c.origin, to.Scheme, to.Host)}}
 	}
@@ -110,14 +117,14 @@ func (c *client) send(ctx context.Context, r request) (*http.Response, error) {
 }
 
 // noResponse explains an error of do.
-func (c *client) noResponse(ctx context.Context, err error) error {
+func (c *Client) noResponse(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return c.unreachable(err)
 }
 
-// An idleTimeoutBody is a response body that fails when the gateway sends nothing for idleTimeout.
+// An idleTimeoutBody is a response body that fails when the gateway sends nothing for IdleTimeout.
 // Only the time within Read counts, so a slow consumer never triggers it.
 type idleTimeoutBody struct {
 	io.ReadCloser
@@ -126,7 +133,7 @@ type idleTimeoutBody struct {
 }
 
 func (b *idleTimeoutBody) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(idleTimeout, func() { b.cancel(errors.New("the gateway went silent")) })
+	silence := time.AfterFunc(IdleTimeout, func() { b.cancel(errors.New("the gateway went silent")) })
 	defer silence.Stop()
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
@@ -140,35 +147,36 @@ func (b *idleTimeoutBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-func decode(text []byte, into any) error {
+// Decode decodes JSON that a gateway has sent.
+func Decode(text []byte, into any) error {
 	if err := json.Unmarshal(text, into); err != nil {
 		return fmt.Errorf("the gateway's answer can't be read: %w", err)
 	}
 	return nil
 }
 
-// truncated returns the error for a response body that ended early. A retry may succeed.
-func truncated(err error) error {
-	return &failure{answer: answer{Detail: "the answer breaks off: " + err.Error()}, transient: true}
+// Truncated returns the error for a response body that ended early. A retry may succeed.
+func Truncated(err error) error {
+	return &Failure{Answer: Answer{Detail: "the answer breaks off: " + err.Error()}, Transient: true}
 }
 
-// fetchJSON decodes the body of a response, and also returns it as it came.
-func (c *client) fetchJSON(ctx context.Context, r request, into any) ([]byte, error) {
-	resp, err := c.fetch(ctx, r)
+// FetchJSON decodes the body of a response, and also returns it as it came.
+func (c *Client) FetchJSON(ctx context.Context, r Request, into any) ([]byte, error) {
+	resp, err := c.Fetch(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20)) // /cluster takes 400 bytes per node
 	if err != nil {
-		return nil, truncated(err)
+		return nil, Truncated(err)
 	}
-	return text, decode(text, into)
+	return text, Decode(text, into)
 }
 
-// eachLine calls do with each line of a streamed response. If it returns nil, the stream was
+// EachLine calls do with each line of a streamed response. If it returns nil, the stream was
 // complete.
-func eachLine(list io.Reader, do func(line []byte) error) error {
+func EachLine(list io.Reader, do func(line []byte) error) error {
 	limited := &io.LimitedReader{R: list}
 	for in := bufio.NewReaderSize(limited, 256<<10); ; {
 		limited.N = input.MaxLine
@@ -176,7 +184,7 @@ func eachLine(list io.Reader, do func(line []byte) error) error {
 		if err == io.EOF && len(line) == 0 {
 			return nil
 		} else if err != nil {
-			return truncated(err)
+			return Truncated(err)
 		}
 		if err := do(line); err != nil {
 			return err
@@ -184,23 +192,23 @@ func eachLine(list io.Reader, do func(line []byte) error) error {
 	}
 }
 
-// fetchWithRetry is fetch with retries after transient failures.
-func (c *client) fetchWithRetry(ctx context.Context, r request) (resp *http.Response, err error) {
-	err = c.retry(ctx, func() (bool, error) {
-		resp, err = c.fetch(ctx, r)
+// FetchWithRetry is Fetch with retries after transient failures.
+func (c *Client) FetchWithRetry(ctx context.Context, r Request) (resp *http.Response, err error) {
+	err = c.Retry(ctx, func() (bool, error) {
+		resp, err = c.Fetch(ctx, r)
 		return false, err
 	})
 	return resp, err
 }
 
-// retry calls try, with exponential backoff and jitter, until it succeeds, fails permanently, or
+// Retry calls try, with exponential backoff and jitter, until it succeeds, fails permanently, or
 // has failed too often in a row without making progress. The first retry is announced on standard
 // error.
-func (c *client) retry(ctx context.Context, try func() (progressed bool, err error)) error {
+func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err error)) error {
 	for wait := minBackoff; ; wait *= 2 {
 		progressed, err := try()
-		f, failed := errors.AsType[*failure](err)
-		if !failed || !f.transient || ctx.Err() != nil {
+		f, failed := errors.AsType[*Failure](err)
+		if !failed || !f.Transient || ctx.Err() != nil {
 			return err
 		}
 		if progressed {

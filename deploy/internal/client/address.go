@@ -1,4 +1,4 @@
-package main
+package client
 
 import (
 	"cmp"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/settings"
 )
 
@@ -25,15 +26,15 @@ import (
 
 // These are variables so that tests can use ports of their own.
 var (
-	defaultGateway = "localhost:8001"
-	agentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
+	DefaultGateway = "localhost:8001"
+	AgentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
 )
 
 // probeTimeout limits the request that tells a gateway from a Consul agent.
 const probeTimeout = 3 * time.Second
 
-// connect returns the client for the value of -gateway, with the token from the environment.
-func connect(address string) (*client, error) {
+// Connect returns the client for the value of -gateway, with the token from the environment.
+func Connect(address string) (*Client, error) {
 	token, err := settings.ClientToken()
 	if err != nil {
 		return nil, err
@@ -44,9 +45,9 @@ func connect(address string) (*client, error) {
 // chooseGateway returns a client of the gateway at address. If address is empty, it uses
 // CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is empty
 // or names a Consul agent, it uses the default gateway.
-func chooseGateway(address, token string) (*client, error) {
+func chooseGateway(address, token string) (*Client, error) {
 	if address != "" {
-		return newClient(address, token)
+		return New(address, token)
 	}
 	if address = os.Getenv(api.HTTPAddrEnvName); address != "" {
 		if c, err := fromConsulAddress(address, token); c != nil || err != nil {
@@ -55,11 +56,11 @@ func chooseGateway(address, token string) (*client, error) {
 	}
 	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
 	// the default gateway is on this machine.
-	return clientOf(&url.URL{Scheme: "http", Host: defaultGateway}, token)
+	return clientOf(&url.URL{Scheme: "http", Host: DefaultGateway}, token)
 }
 
 // fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
-func fromConsulAddress(address, token string) (*client, error) {
+func fromConsulAddress(address, token string) (*Client, error) {
 	if strings.HasPrefix(address, "unix://") { // gateways don't listen on sockets
 		return nil, nil
 	}
@@ -78,22 +79,22 @@ func fromConsulAddress(address, token string) (*client, error) {
 	switch {
 	case known && !isGateway:
 		return nil, nil
-	case !known && slices.Contains(agentPorts, u.Port()): // the gateway is needed most while Consul is down
-		hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
-			"gateway at %s", api.HTTPAddrEnvName, u.Host, defaultGateway)
+	case !known && slices.Contains(AgentPorts, u.Port()): // the gateway is needed most while Consul is down
+		output.Hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
+			"gateway at %s", api.HTTPAddrEnvName, u.Host, DefaultGateway)
 		return nil, nil
 	case isPast:
-		hint("ignoring /at/%s in %s: this command works on the present keys", printable(at),
+		output.Hint("ignoring /at/%s in %s: this command works on the present keys", output.Printable(at),
 			api.HTTPAddrEnvName)
 	}
 	return c, err // a gateway that is down is no reason to work on another cluster
 }
 
 // probe finds out whether a gateway or a node answers. Both have /status, and Consul doesn't.
-func (c *client) probe() (isGateway, known bool) {
+func (c *Client) probe() (isGateway, known bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	resp, err := c.do(ctx, request{path: "/status"})
+	resp, err := c.do(ctx, Request{Path: "/status"})
 	if err != nil {
 		return false, false
 	}
@@ -106,8 +107,8 @@ func (c *client) probe() (isGateway, known bool) {
 	return isGateway, isGateway || resp.StatusCode == http.StatusNotFound
 }
 
-// newClient returns a client of the gateway at address, with or without a scheme and a port.
-func newClient(address, token string) (*client, error) {
+// New returns a client of the gateway at address, with or without a scheme and a port.
+func New(address, token string) (*Client, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil && !strings.Contains(address, "/") {
 		address = net.JoinHostPort(strings.Trim(address, "[]"), "8001")
 	}
@@ -144,10 +145,10 @@ func boolVariable(name string, unset bool) (bool, error) {
 	return value, nil
 }
 
-func clientOf(u *url.URL, token string) (c *client, err error) {
+func clientOf(u *url.URL, token string) (c *Client, err error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.ResponseHeaderTimeout = idleTimeout
-	transport.MaxIdleConnsPerHost = undoConcurrency
+	transport.ResponseHeaderTimeout = IdleTimeout
+	transport.MaxIdleConnsPerHost = Concurrency
 	// An http:// address may redirect to https, so it gets the TLS settings too. It may never need
 	// them, so an error in them is ignored.
 	if transport.TLSClientConfig, err = consulTLS(); err != nil && u.Scheme == "https" {
@@ -157,12 +158,12 @@ func clientOf(u *url.URL, token string) (c *client, err error) {
 		user, password, _ := strings.Cut(auth, ":")
 		u.User = url.UserPassword(user, password)
 	}
-	return &client{url: *u, token: token, http: http.Client{Transport: transport}}, nil
+	return &Client{url: *u, token: token, HTTP: http.Client{Transport: transport}}, nil
 }
 
-// waitWithoutLimit lifts idleTimeout for the header of responses. Call it before the first request.
-func (c *client) waitWithoutLimit() {
-	if transport, ok := c.http.Transport.(*http.Transport); ok {
+// WaitWithoutLimit lifts IdleTimeout for the header of responses. Call it before the first request.
+func (c *Client) WaitWithoutLimit() {
+	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
 		transport.ResponseHeaderTimeout = 0
 	}
 }
@@ -185,6 +186,6 @@ func consulTLS() (*tls.Config, error) {
 }
 
 // String names the gateway for people, without a password.
-func (c *client) String() string {
+func (c *Client) String() string {
 	return c.url.Scheme + "://" + c.url.Host + strings.TrimSuffix(c.url.Path, "/") + c.origin
 }

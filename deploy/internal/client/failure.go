@@ -1,0 +1,75 @@
+package client
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/record"
+)
+
+// A Failure is an error response of a gateway, or the lack of a response.
+type Failure struct {
+	Answer
+	Status    int            // of the response; 0 if there was none
+	Transient bool           // a retry may succeed
+	NoEffect  bool           // the gateway is certain that the request has changed nothing
+	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key
+	Present   record.Version // the key's current version after a failed precondition, or zero
+}
+
+func (f *Failure) Error() string { return f.Detail }
+
+// An Answer is the JSON body of an error response, or of a response to /import.
+type Answer struct {
+	Error, Detail string // the error's name, and its text for people
+	Outcome       string // "none", or "unknown" if a write may have happened
+	Retryable     bool
+	Since         time.Time // where the retained history begins, if the request went further back
+
+	Stored, Kept, Expired int // the counts of an import
+	Line                  int // the line of an import that failed
+}
+
+// errorName finds the name with which a gateway ends a transient error of Consul's API.
+var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
+
+// failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
+func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
+	f, status := &Failure{Status: resp.StatusCode}, resp.StatusCode
+	f.Present, _ = record.ParseVersion(ETagVersion(resp))    // most errors have no ETag
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
+	isJSON := json.Unmarshal(body, &f.Answer) == nil && f.Answer.Error != ""
+	isConsulText := strings.HasPrefix(r.Path, ConsulKV) && status >= 400 && len(body) > 0 &&
+		strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain")
+	switch {
+	case isJSON && f.Answer.Error != "not_found":
+		f.Transient, f.NoEffect = f.Retryable, f.Outcome == "none"
+	case isConsulText && status != http.StatusNotFound:
+		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
+		f.Transient = errorName.MatchString(f.Detail)
+		f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
+			f.Transient && !strings.Contains(f.Detail, "a write may have happened")
+		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
+			f.Detail = strings.TrimSuffix(f.Detail, ".") +
+				". Set CONSUL_HTTP_TOKEN to a valid token that may do this"
+		}
+	default:
+		f.Missing = status == http.StatusNotFound &&
+			(isJSON && strings.HasPrefix(r.Path, "/kv/") || resp.Header.Get("X-Consul-Index") != "")
+		f.NoEffect = status >= 400 && status < 500
+		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
+			"this program?", c.url.Host+c.origin, resp.Status, output.Printable(r.Path))
+	}
+	return f
+}
+
+// ETagVersion returns the version in the ETag of a response, as text.
+func ETagVersion(resp *http.Response) string {
+	return strings.TrimSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw")
+}

@@ -1,0 +1,102 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"path"
+	"strings"
+	"sync/atomic"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Keys are named in Consul's API, /v1/kv/, so that a name means the same key as for `consul kv`,
+// even if -consul-keys keeps that key in Consul. At /kv/ it would be another key, which no client of
+// Consul ever sees. Only names that Consul's API can't express, such as a//b, go to /kv/.
+
+// ConsulKV begins the paths of Consul's KV API.
+const ConsulKV = "/v1/kv/"
+
+// KeyPath returns the path of a key, not encoded.
+func KeyPath(key string) string {
+	if IsConsulName(key) {
+		return ConsulKV + key
+	}
+	return "/kv/" + key
+}
+
+// IsConsulName reports whether Consul's API takes a name as it is. It cleans some names, which
+// makes them other keys, and refuses others: gateway/consulkv/key.go has the rules.
+func IsConsulName(name string) bool {
+	if decoded, err := url.PathUnescape(name); err == nil && decoded != name &&
+		(strings.Contains(decoded, "..") || strings.Contains(decoded, " ")) {
+		return false
+	}
+	return path.Clean(ConsulKV+name) == strings.TrimSuffix(ConsulKV+name, "/") &&
+		strings.Trim(name, " ") == name && utf8.ValidString(name) &&
+		!strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) })
+}
+
+// CheckIsGateway returns an error unless a gateway or a node answers, healthy or not. A Consul agent
+// serves /v1/kv/ too, so a wrong address would otherwise succeed, on Consul's keys.
+func (c *Client) CheckIsGateway(ctx context.Context) error {
+	_, err := c.HealthHeader(ctx)
+	return err
+}
+
+// HealthHeader is CheckIsGateway, and returns the header of the response.
+func (c *Client) HealthHeader(ctx context.Context) (http.Header, error) {
+	resp, err := c.do(ctx, Request{Method: http.MethodHead, Path: "/health-check"})
+	if err != nil {
+		return nil, c.noResponse(ctx, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
+			"with -gateway or RINGKV_GATEWAY", c)
+	}
+	return resp.Header, nil
+}
+
+// OpenValue requests the value of a key. It returns ErrNoKey if there is none.
+func (c *Client) OpenValue(ctx context.Context, key string) (*http.Response, error) {
+	resp, err := c.Fetch(ctx, Request{Path: KeyPath(key), Query: url.Values{"raw": {""}}})
+	if f, ok := errors.AsType[*Failure](err); ok && f.Missing {
+		return nil, ErrNoKey
+	}
+	return resp, err
+}
+
+// ErrNoKey says that a key has no value.
+var ErrNoKey = errors.New("there is no key")
+
+// CheckExists returns nil if a key has a value, and ErrNoKey if it has none.
+func (c *Client) CheckExists(ctx context.Context, key string) error {
+	return c.Retry(ctx, func() (bool, error) {
+		resp, err := c.OpenValue(ctx, key)
+		if err == nil {
+			defer resp.Body.Close()
+		}
+		return false, err
+	})
+}
+
+// Write sends a PUT or a DELETE. It retries only while no attempt can have had an effect: a repeated
+// write might overwrite what someone else has written after the first.
+func (c *Client) Write(ctx context.Context, r Request) error {
+	return c.Retry(ctx, func() (bool, error) {
+		var connected atomic.Bool
+		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+		_, err := c.FetchJSON(traced, r, new(any))
+		if f, ok := errors.AsType[*Failure](err); err == nil || ok && f.NoEffect || !connected.Load() {
+			return false, err
+		}
+		return false, fmt.Errorf("the outcome is unknown: the change may have happened, or may still "+
+			"happen. Check with ringkv get, or repeat the command. The cause: %v", err)
+	})
+}
