@@ -77,6 +77,7 @@ func (m migration) killMovers(t *testing.T) {
 			m.move(t, verb, folder, "g2") // which fails if the folder has moved already
 			clients.awaitProgress(t)
 			held.deliver()
+			clients.awaitProgress(t)
 			m.WaitRing(t, m.Nodes()...)
 		}
 	}
