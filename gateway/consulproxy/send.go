@@ -46,7 +46,7 @@ func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 	case err == nil:
 		defer resp.Body.Close()
 		problem.Outcome, problem.Detail = httpapi.Overloaded, fmt.Sprintf("the Consul agent at %s refuses "+
-			"more connections or requests from this gateway. Each waiting client takes one: raise "+
+			"more connections or requests from this gateway. Each key or folder that clients wait for takes one: raise "+
 			"limits.http_max_conns_per_client of that agent", p.agent)
 		return nil, problem
 	case r.Context().Err() != nil:

@@ -252,7 +252,9 @@ func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, isKV := strings.CutPrefix(r.URL.Path, "/v1/kv/")
 	query := r.URL.Query()
 	if index := indexOf(query); isKV && index != 0 {
-		_, _ = waitFor(r.Context(), func() (uint64, chan struct{}) {
+		ctx, cancel := context.WithTimeout(r.Context(), waitOf(query))
+		defer cancel()
+		_, _ = waitFor(ctx, func() (uint64, chan struct{}) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return c.indexOf(key), c.changed

@@ -42,7 +42,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
 				"leave out ttl, or move its folder with ringkv adopt")
 		}
-		return m.forwardKV(w, r, key, a.turn > 0)
+		return m.forwardKV(w, r, s, a.turn > 0)
 	})
 }
 
@@ -53,7 +53,7 @@ func indexOf(query url.Values) uint64 {
 }
 
 // forwardKV has Consul serve a request. released says that ringkv has owned its keys before.
-func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, key string, released bool) (err error) {
+func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s span, released bool) (err error) {
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
 		values := m.Router.Values()
@@ -64,21 +64,14 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, key string
 	}
 	query := r.URL.Query()
 	// Given an index of ringkv, Consul would wait for the full time, whatever changes.
-	waits := r.Method == http.MethodGet && indexOf(query) != 0 &&
-		(!released || indexOf(query) < consulkv.FirstIndex)
-	answered := false
-	if waits {
-		httpapi.Wait(r, func(ctx context.Context) {
-			err = m.forward(ctx, w, r, keyURL(key), query, nil)
-			// If the gateway stops, the client gets the current state, as it does for ringkv's keys.
-			answered = ctx.Err() == nil || r.Context().Err() != nil || httpapi.Begun(w)
-		})
-	}
-	if answered {
-		return err
+	if index := indexOf(query); r.Method == http.MethodGet && index != 0 &&
+		(!released || index < consulkv.FirstIndex) {
+		if httpapi.Wait(r, func(ctx context.Context) { err = m.waitInConsul(ctx, r, s, index) }); err != nil {
+			return err
+		}
 	}
 	query.Del("index")
-	return m.forward(r.Context(), w, r, keyURL(key), query, body)
+	return m.forward(r.Context(), w, r, keyURL(s.name), query, body)
 }
 
 // readAhead is how much of Consul's response is read before it is passed on. So a response of up to this

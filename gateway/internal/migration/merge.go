@@ -123,24 +123,18 @@ func (l *mergedList) wait(ours, theirs uint64) error {
 	defer cancel()
 	var first sync.Once
 	var result error
-	end := func(list *listing, err error) {
+	end := func(err error) {
 		first.Do(func() { result = err })
-		if cancel(); err == nil {
-			list.close()
-		}
+		cancel()
 	}
 	var inConsul sync.WaitGroup
-	inConsul.Go(func() {
-		query := l.subquery()
-		query.Del("recurse") // all lists of a prefix have the same index there, and this is the shortest
-		query.Set("keys", "")
-		query.Set("separator", "/")
-		query.Set("index", strconv.FormatUint(theirs, 10))
-		end(l.m.agentFor(l.r).list(ctx, l.prefix, query))
-	})
+	inConsul.Go(func() { end(l.m.waitInConsul(ctx, l.r, span{l.prefix, true}, theirs)) })
 	query := l.subquery()
 	query.Set("index", strconv.FormatUint(ours, 10))
-	end(listLocally(ctx, l.local, l.r, query))
+	list, err := listLocally(ctx, l.local, l.r, query)
+	if end(err); err == nil {
+		list.close()
+	}
 	inConsul.Wait()
 	return result
 }

@@ -79,6 +79,8 @@ type Migration struct {
 
 	mu      sync.Mutex
 	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends
+
+	waits sharedWaits
 }
 
 // New returns a Migration.
