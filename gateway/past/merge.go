@@ -133,18 +133,23 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 			}
 		}
 	}
-	// Of the lines at one position the newest wins, and of its copies an undamaged one.
+	// Of the lines at one position the newest wins, and of its copies the best.
 	slices.SortFunc(lines, func(a, b Line) int {
 		return cmp.Or(u.Query.Place(a).Compare(u.Query.Place(b)), b.Version.Compare(a.Version),
-			damage(a)-damage(b))
+			flaw(a)-flaw(b))
 	})
 	return slices.CompactFunc(lines, func(a, b Line) bool {
 		return u.Query.Place(a) == u.Query.Place(b)
 	}), next
 }
 
-func damage(l Line) int {
-	if l.Damaged {
+// flaw ranks the copies of one version, the best lowest. A node repeats a line at its Origin. So if it
+// has missed a transaction's decision, it has a tombstone in that one's place.
+func flaw(l Line) int {
+	switch {
+	case l.Damaged:
+		return 2
+	case l.Deleted:
 		return 1
 	}
 	return 0
