@@ -31,6 +31,8 @@
 // past.TooOld (410 Gone), and names the earliest time that a majority covers. Without a majority
 // that is reachable and in sync, it fails as an ordinary read would.
 //
+// Transactions (transactions.go) wraps Nodes, so that every time has all of a transaction or none.
+//
 // Start reading at Mount, then Nodes.Changes.
 package history
 

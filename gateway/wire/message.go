@@ -175,7 +175,8 @@ const (
 	BadRequest                    // the request breaks a rule of this protocol
 	Failed                        // the disk failed: the record may have been stored or not
 	Large                         // the Pool asks again, on the connection for large messages
-	// BelowCeiling refuses a Locking prepare, and names the ceiling. The ballot may be promised.
+	// BelowCeiling refuses a Locking or Transaction prepare, and names the ceiling. The ballot may be
+	// promised.
 	BelowCeiling
 
 	lastStatus = BelowCeiling
@@ -230,7 +231,7 @@ type SlotReport struct {
 	Epoch uint64
 	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
 	DiskFull bool
-	// Ceiling, for OpHandoff, is the highest that reads have named in the slot.
+	// Ceiling, for OpHandoff, is the highest that reads and history queries have named in the slot.
 	Ceiling record.Version
 	// Lineage answers OpTrace.
 	Lineage *lineage.Report

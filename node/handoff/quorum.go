@@ -269,7 +269,7 @@ func (c *survey) take(ctx context.Context, reply wire.Reply) error {
 		}
 		return nil
 	}
-	c.h.r.RaiseCeiling(c.slot, resp.Report.Ceiling)
+	c.h.r.InheritCeiling(c.slot, resp.Report.Ceiling)
 	if c.pages[identity] = resp.Report; c.blind(identity, c.req.Key) {
 		c.because[identity] = "has a damaged copy"
 	}

@@ -47,6 +47,12 @@ func (r *Replica) RaiseCeiling(slot int, v record.Version) {
 	}
 }
 
+// InheritCeiling keeps locks and transactions in a slot above the ceiling of an earlier replica.
+func (r *Replica) InheritCeiling(slot int, v record.Version) {
+	r.RaiseCeiling(slot, v)
+	r.history.Raise(slot, v)
+}
+
 // ceiling returns the version that locks in a slot have to be above, zero if there is none.
 func (r *Replica) ceiling(slot int) record.Version {
 	if hlc := r.ceilings[slot].Load(); hlc != 0 {

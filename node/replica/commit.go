@@ -174,6 +174,11 @@ func (r *Replica) judge(items ...*item) *batch {
 // key.
 func (r *Replica) answer(it *item) {
 	req, ok := it.req, it.answer.Status == wire.OK
+	if req != nil && ok && req.Op == wire.OpAccept {
+		if refusal, refused := r.history.Refuses(req); refused {
+			it.answer = refusal
+		}
+	}
 	switch {
 	case req != nil && it.answer.Status == catchUpFirst:
 		r.await(req, it.respond)

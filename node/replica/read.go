@@ -77,6 +77,9 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 	case b.r.belowCeiling(req):
 		return b.r.ceilingRefusal(req)
 	}
+	if refusal, refused := b.r.history.Refuses(req); refused {
+		return refusal
+	}
 	if req.Intent { // from now on, this replica counts for no read of what it holds
 		if b.r.accepted.forget(req.Key); req.Transaction {
 			b.r.accepted.note(req.Key, req.Ballot, ofTransaction)

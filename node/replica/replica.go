@@ -31,6 +31,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/internal/feeds"
+	"ringkv/node/internal/historyceiling"
 	"ringkv/node/internal/lockset"
 	"ringkv/node/internal/pauses"
 	"ringkv/node/internal/watches"
@@ -96,6 +97,7 @@ type Replica struct {
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
 	allowed  atomic.Uint64 // HLC of the last result of highestCeiling in a read
+	history  historyceiling.Set
 	pauses   pauses.Set
 	locked   *lockset.Set
 	upgraded atomic.Bool // see Upgraded
@@ -161,6 +163,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		s.Promised, s.InSync = shared.Of(s.Promised), shared.Of(s.InSync)
 		r.slots[slot].Store(s)
 		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.highestCeiling()))
+		r.history.Raise(slot, record.At(opt.Now()))
 	}
 	if opt.Clock != nil {
 		opt.Clock.Observe(st.MaxVersion())
