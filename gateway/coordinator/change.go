@@ -98,12 +98,12 @@ func (o *operation) change(
 	defer func(author record.Author) { o.author = author }(o.author)
 	for yielded := false; ; {
 		if o.contended {
-			o.c.hot.lose(o.key)
+			o.c.hot.Lose(o.key)
 		}
-		if (o.contended || o.c.hot.has(o.key)) && !o.checksOthers() {
+		if (o.contended || o.c.hot.Has(o.key)) && !o.checksOthers() {
 			rec, ok := o.peek()
 			if ok && !floor.After(rec.Version) && f(rec) == nil {
-				o.c.hot.lose(o.key)
+				o.c.hot.Lose(o.key)
 				return rec, rec, nil
 			}
 			if ok && !yielded && o.above.After(rec.Version) { // another ballot is under way
@@ -144,7 +144,7 @@ func (o *operation) change(
 				after.Lock = before.LockAfterWrite(after.Deleted, time.Now())
 			}
 		} else { // clients know a value by its first version, however often it is stored again
-			o.c.hot.lose(o.key)
+			o.c.hot.Lose(o.key)
 			after = before
 			after.Origin, after.Deleted = before.Known(), !before.Exists()
 		}
@@ -156,7 +156,7 @@ func (o *operation) change(
 			return before, before, o.failed("reading the other keys of the transaction took too long")
 		}
 		if res == committed && next != nil {
-			o.c.hot.win(o.key)
+			o.c.hot.Win(o.key)
 		}
 		if res == committed {
 			o.above = record.Later(o.above, after.Version)

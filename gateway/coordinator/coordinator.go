@@ -31,6 +31,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -77,13 +78,14 @@ type Coordinator struct {
 	scans    *semaphore.Weighted // bounds the lists in flight that fill a cache
 	settling *semaphore.Weighted // bounds the single-key reads of all lists and cached folders
 	listed   atomic.Uint32       // counts lists, to rotate the nodes that are asked
-	lanes    lanes               // per-key queues for the keys with a ballot in flight
-	hot      hotKeys             // the keys that are read before a ballot
+	lanes    hotkeys.Lanes       // per-key queues for the keys with a ballot in flight
+	hot      hotkeys.Losses      // the keys that are read before a ballot
 	rounds   sync.Pool           // finished *round values, for reuse
 
 	transactions transactions
 
 	manyLists     *limits.Limit
+	turnWait      *limits.Limit // reports timeouts while waiting for a key's turn
 	reads, writes *admission
 	queuedAt      atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
@@ -110,8 +112,8 @@ func New(
 	}
 	reads, writes := newAdmissions(opt.Limits)
 	return &Coordinator{reads: reads, writes: writes, view: view, peers: peers, clock: clock, opt: opt,
-		lanes: lanes{limit: declareTurnWait(opt)},
-		lists: semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
+		turnWait: declareTurnWait(opt),
+		lists:    semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
 		settling: semaphore.NewWeighted(maxLists * listReads),
 		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
 			"list less often or watch instead, or add a gateway")}, nil

@@ -1,4 +1,4 @@
 package coordinator
 
 // Lanes returns how many keys have a lane.
-func (c *Coordinator) Lanes() int { return int(c.lanes.count.Load()) }
+func (c *Coordinator) Lanes() int { return c.lanes.Len() }

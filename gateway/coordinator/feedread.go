@@ -6,6 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/internal/blame"
+	"ringkv/gateway/internal/hedge"
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
@@ -13,13 +16,13 @@ import (
 // A feedRead asks the nodes for the changes behind a Cursor.
 type feedRead struct {
 	*operation
-	since, next *Cursor
+	since, next *merge.Trail
 	opt         FollowOptions
 
 	// These describe one attempt.
-	s       *listRound // collects the nodes' answers
-	pending int        // replies that are still to come
-	backlog bool       // a request got no answer in time, or found the queue to its node full
+	s       *merge.Round // collects the nodes' answers
+	pending int          // replies that are still to come
+	backlog bool         // a request got no answer in time, or found the queue to its node full
 }
 
 // read asks until the answers include a quorum of every replica set that matters.
@@ -28,8 +31,8 @@ type feedRead struct {
 // cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
-		r.s, r.pending, r.backlog = newListRound(r.c.view(), r.c), 0, false
-		r.s.cached, r.s.changes = r.opt.Cached, true
+		r.s, r.pending, r.backlog = r.c.newListRound(), 0, false
+		r.s.Cached, r.s.Changes = r.opt.Cached, true
 		res := r.collect()
 		switch {
 		case res == answered:
@@ -46,9 +49,9 @@ func (r *feedRead) read() error {
 // have no feed, and it needs no replica sets that are fenced off by now.
 func (r *feedRead) scanMayHelp() bool {
 	doc := r.s.View.Document()
-	return r.since.generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
+	return r.since.Generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
 		func(n placement.Node) bool {
-			_, has := r.next.feeds[placement.Identity(n.ID, n.Disk)]
+			_, has := r.next.Feeds[placement.Identity(n.ID, n.Disk)]
 			return !has
 		})
 }
@@ -58,7 +61,7 @@ func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
 	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
 		for _, n := range r.s.View.Down() {
-			r.noteAs(down, n.ID, "is not passing its check")
+			r.notes.Add(blame.Down, n.ID, "is not passing its check")
 		}
 		return again
 	}
@@ -69,21 +72,21 @@ func (r *feedRead) collect() result {
 			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
 				Key: r.key, Limit: wire.MaxList, Generation: r.s.View.Generation(),
 				HeadOnly: !r.opt.Values,
-				List: wire.ListOptions{Follow: true, Since: r.since.feeds[usable[asked]].at,
+				List: wire.ListOptions{Follow: true, Since: r.since.Feeds[usable[asked]].At,
 					Pause: r.opt.Pause},
 			}, r.deadline, replies)
 		}
 	}
 	sendTo(first)
-	wait := newHedge()
-	defer wait.stop()
+	wait := hedge.Start(5 * listSlow)
+	defer wait.Stop()
 	for judged := -1; ; { // judged is the number of answers that were last found too few
 		if r.pending > 0 {
-			reply, res := wait.next(r.ctx, replies)
-			if res == gaveUp {
+			reply, got, err := wait.Next(r.ctx, replies)
+			if err != nil {
 				return gaveUp
 			}
-			if res == answered {
+			if got {
 				r.add(reply)
 				continue
 			}
@@ -93,7 +96,7 @@ func (r *feedRead) collect() result {
 		}
 		judged = len(r.s.Parts)
 		sendTo(len(nodes))
-		stuck := len(r.s.Parts) > 0 && time.Since(wait.began) > max(wait.late, r.c.opt.Timeout/4)
+		stuck := len(r.s.Parts) > 0 && time.Since(wait.Began) > max(wait.Late, r.c.opt.Timeout/4)
 		if r.pending == 0 || stuck && r.scanMayHelp() {
 			return again
 		}
@@ -101,19 +104,19 @@ func (r *feedRead) collect() result {
 }
 
 func (r *feedRead) covers(has func(identity string) bool) bool {
-	return r.c.covers(r.s.View, r.since.generation, has)
+	return r.s.Covers(r.since.Generation, has)
 }
 
 // candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
 // to ask at first. Nodes that are unlikely to answer are left for later. So is a spare one, in
 // turns, unless the caller has chosen the nodes, or wants all of them to pause at the same time.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
-	all := slices.Sorted(maps.Keys(r.since.feeds))
+	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
 	for i := range all {
 		i = (i + turn) % len(all)
 		n := located[i]
-		if _, has := r.next.feeds[all[i]]; !has || n.Addr == "" ||
+		if _, has := r.next.Feeds[all[i]]; !has || n.Addr == "" ||
 			r.opt.From != nil && !r.opt.From(n.ID) {
 			continue
 		}
@@ -124,7 +127,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
 	if r.opt.From == nil && r.opt.Pause == 0 && first > 0 {
-		if enough, _ := r.c.coversByCount(r.s.View, r.since.generation, func(identity string) bool {
+		if enough, _ := r.s.CoversByCount(r.since.Generation, func(identity string) bool {
 			return slices.Contains(identities[:first-1], identity)
 		}); enough {
 			first--
@@ -138,29 +141,29 @@ func (r *feedRead) add(reply wire.Reply) {
 	r.pending--
 	p := reply.Response.Report
 	if reply.Err != nil || p == nil {
-		r.noteReply(reply)
+		r.notes.AddReply(reply)
 		r.overloaded = r.overloaded || reply.Response.Status == wire.Overloaded
 		r.backlog = r.backlog || errors.Is(reply.Err, wire.ErrBacklog)
 		return
 	}
-	position := r.since.feeds[p.Node]
-	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.at.Feed {
-		delete(r.next.feeds, p.Node)
+	position := r.since.Feeds[p.Node]
+	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.At.Feed {
+		delete(r.next.Feeds, p.Node)
 		return
 	}
 	answer := *p
-	answer.Records = position.with(p.Records)
+	answer.Records = position.With(p.Records)
 	r.s.Add(&answer)
-	r.next.epoch = max(r.next.epoch, p.Epoch)
+	r.next.Epoch = max(r.next.Epoch, p.Epoch)
 }
 
 // awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
 // this program did. The placement that has them is usually on its way.
 func (r *feedRead) awaitPlacement() error {
-	if r.next.epoch <= r.s.View.Generation() {
+	if r.next.Epoch <= r.s.View.Generation() {
 		return nil
 	}
-	for r.c.view().Generation() < r.next.epoch {
+	for r.c.view().Generation() < r.next.Epoch {
 		if time.Since(r.began) > 5*listSlow || r.pause() != again {
 			return ErrCursorLost
 		}

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"time"
 
-	"ringkv/gateway/wire"
-	"ringkv/hashring/placement"
+	"ringkv/gateway/internal/merge"
 )
 
 // This file keeps a cached copy of a folder up to date, at a cost that follows from the changes:
@@ -18,12 +16,26 @@ import (
 //	Changes   …
 //	Scan      again, if too few of the feeds reach back to the cursor: ErrCursorLost
 //
-// After either call, the copy is what a List at that time could have returned. Cursor says why.
+// After either call, the copy is what a List at that time could have returned. merge.Trail says why.
 
 // ErrCursorLost says that the nodes can't name all changes since a Cursor. Too many of them have
 // restarted or are new, there were too many changes, or they are of an older release. Scan is the
 // way on.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
+
+// A Cursor says how far a cached copy of a folder has followed the nodes. It is immutable.
+type Cursor struct {
+	trail   merge.Trail
+	ordered bool
+}
+
+// Recheck reports whether the folder may change although none of the nodes in ReadOptions.From
+// stores anything, or promises an epoch above the generation that the gateway knew before the read.
+// Watches on these nodes aren't enough then: the folder has to be polled.
+func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
+
+// Ordered is Page.Ordered for the Cursor of a Scan.
+func (c *Cursor) Ordered() bool { return c != nil && c.ordered }
 
 // FollowOptions are the options of Scan and Changes.
 type FollowOptions struct {
@@ -48,7 +60,7 @@ const (
 // With a separator, the Cursor is only good for Recheck.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &follower{cached: opt.Cached},
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
 		quiet: opt.Pause}
 	for {
 		keys, err := c.scanRound(ctx, l)
@@ -59,8 +71,7 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 			return nil, err
 		}
 		if l.after == "" {
-			l.follow.cursor.ordered = l.ordered
-			return l.follow.cursor, nil
+			return &Cursor{trail: *l.follow.Trail, ordered: l.ordered}, nil
 		}
 	}
 }
@@ -77,54 +88,6 @@ func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error
 	return l.next(ctx, c, scanPage)
 }
 
-// A follower makes the Cursor of a Scan.
-type follower struct {
-	cached func(key string) Entry
-	cursor *Cursor // nil before the first list round
-}
-
-// scanned takes in a round and its settled keys. Only a node that has answered for every round
-// keeps its feed: nobody knows what the others had stored before their positions.
-func (f *follower) scanned(s *listRound, keys []Entry) {
-	if f.cursor == nil {
-		f.cursor = &Cursor{feeds: map[string]feed{}, generation: s.Generation()}
-		for identity, p := range s.Parts {
-			if p.Cursor != (wire.Cursor{}) {
-				f.cursor.feeds[identity] = feed{at: p.Cursor}
-				f.cursor.epoch = max(f.cursor.epoch, p.Epoch)
-			}
-		}
-		// A node that hasn't answered may not have the watch yet.
-		f.cursor.recheck = !s.c.covers(s.View, f.cursor.generation,
-			func(identity string) bool { return s.Parts[identity] != nil })
-	}
-	for identity, position := range f.cursor.feeds {
-		p := s.Parts[identity]
-		if p != nil {
-			position.unsettled = append(position.unsettled, unsettled(p.Records, keys)...)
-			f.cursor.recheck = f.cursor.recheck || len(position.unsettled) > 0
-		}
-		if f.cursor.feeds[identity] = position; p == nil || len(position.unsettled) > maxUnsettled {
-			delete(f.cursor.feeds, identity)
-		}
-	}
-}
-
-// awaits reports whether a round is worth holding up for a node that was asked and is slow. Without
-// its answer the node loses its feed, and the next restart of another node costs a Scan. f may be nil.
-func (f *follower) awaits(s *listRound, asked map[string]bool) bool {
-	if f == nil || s.separator != "" {
-		return false
-	}
-	return slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
-		identity := placement.Identity(n.ID, n.Disk)
-		if f.cursor != nil && f.cursor.feeds[identity].at == (wire.Cursor{}) {
-			return false
-		}
-		return asked[n.ID] && s.Parts[identity] == nil
-	})
-}
-
 // Changes returns the keys with prefix that may have changed since a Cursor, in order, deleted ones
 // included, and the next Cursor. Errors are ErrCursorLost and those of List.
 func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor, opt FollowOptions) (
@@ -134,27 +97,18 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err != nil {
 		return nil, nil, err
 	}
-	if since == nil || since.epoch > c.view().Generation() {
+	if since == nil || since.trail.Epoch > c.view().Generation() {
 		return nil, nil, ErrCursorLost
 	}
-	r := &feedRead{operation: o, since: since, opt: opt,
-		next: &Cursor{feeds: maps.Clone(since.feeds), generation: since.generation}}
+	r := &feedRead{operation: o, since: &since.trail, opt: opt,
+		next: &merge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
 	if err := r.read(); err != nil {
 		return nil, nil, err
 	}
-	keys, unsure := r.s.keys()
+	keys, unsure := r.s.Keys()
 	if err := c.settle(ctx, keys, unsure, opt.ReadOptions); err != nil {
 		return nil, nil, err
 	}
-	for identity, p := range r.s.Parts {
-		position := feed{at: p.Cursor, unsettled: unsettled(p.Records, keys)}
-		r.next.recheck = r.next.recheck || len(position.unsettled) > 0
-		if r.next.feeds[identity] = position; len(position.unsettled) > maxUnsettled {
-			delete(r.next.feeds, identity)
-		}
-	}
-	if r.s.Quick() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
-		r.next.generation = r.s.View.Generation()
-	}
-	return withoutHidden(prefix, keys), r.next, nil
+	r.next.Advance(r.s, keys)
+	return merge.WithoutHidden(prefix, keys), &Cursor{trail: *r.next}, nil
 }

@@ -1,12 +1,10 @@
 package coordinator
 
 import (
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
+	"ringkv/gateway/internal/blame"
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -26,105 +24,10 @@ import (
 // The replicas' rules decide as before: the order here only saves work. Ballots of different
 // coordinators still meet, and back off: see operation.pause.
 
-// A lane is a key that has a ballot under way.
-type lane struct {
-	users int // reference count, guarded by lanes.mu
-
-	// Both are locks that are granted in order, and held by putting an element in.
-	turn chan struct{} // held through all tries of one operation's ballot
-	gate chan struct{} // held from a prepare to the end of its accept, or while a write is sent
-
-	last atomic.Pointer[outcome] // result of the latest ballot; never nil
-}
-
-// An outcome is what a ballot has committed. It is never changed.
-type outcome struct {
-	record   record.Record
-	began    time.Time     // a time no later than the ballot's prepare
-	replaced chan struct{} // closed once there is a later outcome
-}
-
-// lanes are those of all keys. The zero lanes is empty. It is safe for concurrent use.
-type lanes struct {
-	count atomic.Int32 // len(byKey); while it is zero, plain writes skip the lock
-	mu    sync.Mutex   // guards byKey
-	byKey map[string]*lane
-	limit *limits.Limit // reports timeouts while waiting for a turn
-}
-
-// hotKeys remembers the keys on which ballots were in vain, as far as they fit: each has one place,
-// which another may take. The zero hotKeys is empty. It is safe for concurrent use.
-type hotKeys [256]atomic.Pointer[hotKey]
-
-type hotKey struct {
-	key  string
-	lost time.Time // when a condition last failed, or another write was in the way
-	won  bool      // a write has succeeded since
-}
-
-const hotTime = time.Second
-
-func (h *hotKeys) place(key string) *atomic.Pointer[hotKey] {
-	return &h[uint8(xxhash.Sum64String(key))]
-}
-
-func (h *hotKeys) has(key string) bool {
-	k := h.place(key).Load()
-	return k != nil && k.key == key && time.Since(k.lost) < hotTime
-}
-
-func (h *hotKeys) lose(key string) { h.place(key).Store(&hotKey{key: key, lost: time.Now()}) }
-
-// win forgets a key at its second success in a row, so that a steady winner is spared the read.
-func (h *hotKeys) win(key string) {
-	if k := h.place(key).Load(); k != nil && k.key == key && k.won {
-		h.place(key).Store(nil)
-	} else if k != nil && k.key == key {
-		h.place(key).Store(&hotKey{key, k.lost, true})
-	}
-}
-
 func declareTurnWait(opt Options) *limits.Limit {
 	return opt.Limits.Declare("hot_key_wait", int(opt.Timeout.Milliseconds()/2),
 		"milliseconds that a write waits for earlier ones of its key",
 		"spread conditional writes over more keys")
-}
-
-// has reports whether key has a lane.
-func (ls *lanes) has(key string) bool {
-	if ls.count.Load() == 0 {
-		return false
-	}
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	return ls.byKey[key] != nil
-}
-
-// join returns the lane of key, which exists until all that have joined it have left.
-func (ls *lanes) join(key string) *lane {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	l := ls.byKey[key]
-	if l == nil {
-		if ls.byKey == nil {
-			ls.byKey = map[string]*lane{}
-		}
-		l = &lane{turn: make(chan struct{}, 1), gate: make(chan struct{}, 1)}
-		l.last.Store(&outcome{replaced: make(chan struct{})})
-		ls.byKey[key] = l
-		ls.count.Add(1)
-	}
-	l.users++
-	return l
-}
-
-func (ls *lanes) leave(key string, l *lane) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	if l.users--; l.users == 0 {
-		delete(ls.byKey, key)
-		ls.count.Add(-1)
-	}
 }
 
 // changeInTurn is change for an operation that may not have the key's turn yet. f is nil for a read.
@@ -142,28 +45,28 @@ func (o *operation) changeInTurn(
 		return o.change(f, floor)
 	}
 	o.openGate() // the gate may still be closed after a yielded turn, and the next holder needs it
-	l := o.c.lanes.join(o.key)
-	defer o.c.lanes.leave(o.key, l)
+	l := o.c.lanes.Join(o.key)
+	defer o.c.lanes.Leave(o.key, l)
 	defer o.endTurn()
 	// Who began a ballot at the last moment would leave its outcome unknown, and so would all behind.
 	until := time.Now().Add(time.Until(o.deadline) / 2)
 	for {
 		// The key held that record at some moment of that ballot, and so of this operation. But a
 		// watcher must hear it from the nodes that it watches.
-		last := l.last.Load()
-		if last.began.After(o.began) && !floor.After(last.record.Version) && o.from == nil &&
-			(isRead || o.lane != nil && !o.checksOthers()) && f(last.record) == nil {
-			o.above = record.Later(o.above, last.record.Version)
-			return last.record, last.record, nil
+		last := l.Last.Load()
+		if last.Began.After(o.began) && !floor.After(last.Record.Version) && o.from == nil &&
+			(isRead || o.lane != nil && !o.checksOthers()) && f(last.Record) == nil {
+			o.above = record.Later(o.above, last.Record.Version)
+			return last.Record, last.Record, nil
 		}
 		if o.lane != nil {
 			break
 		}
 		var news <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
 		if isRead && o.from == nil {
-			news = last.replaced
+			news = last.Replaced
 		}
-		switch o.acquire(l.turn, news, until) {
+		switch o.acquire(l.Turn, news, until) {
 		case answered:
 			o.lane = l
 		case gaveUp:
@@ -173,7 +76,8 @@ func (o *operation) changeInTurn(
 	o.enter(nil)
 	began := time.Now()
 	if before, after, err = o.change(f, floor); err == nil {
-		close(l.last.Swap(&outcome{after, began, make(chan struct{})}).replaced)
+		next := &hotkeys.Outcome{Record: after, Began: began, Replaced: make(chan struct{})}
+		close(l.Last.Swap(next).Replaced)
 	}
 	return before, after, err
 }
@@ -183,7 +87,7 @@ func (o *operation) changeInTurn(
 func (o *operation) endTurn() {
 	o.openGate()
 	if o.lane != nil {
-		<-o.lane.turn
+		<-o.lane.Turn
 		o.lane = nil
 	}
 }
@@ -195,13 +99,13 @@ func (o *operation) noTurn() *Error {
 	o.candidates() // called for the notes that it records
 	for _, replica := range o.replicas {
 		if o.isUnheard(replica.ID) {
-			o.noteAs(down, replica.ID, "doesn't answer")
+			o.notes.Add(blame.Down, replica.ID, "doesn't answer")
 		}
 	}
 	o.contended = true
 	e := o.failed("earlier requests for this key took too long")
 	if e.Err == ErrOverloaded && o.ctx.Err() == nil {
-		o.c.lanes.limit.Reached()
+		o.c.turnWait.Reached()
 	}
 	return e
 }
@@ -210,22 +114,22 @@ func (o *operation) noTurn() *Error {
 // before the version is made, so that versions leave in their order. If the gate stays closed for
 // long, the operation goes on without it.
 func (o *operation) closeGate() {
-	if o.gated != nil || o.underIntent || !o.c.lanes.has(o.key) {
+	if o.gated != nil || o.underIntent || !o.c.lanes.Has(o.key) {
 		return
 	}
-	l := o.c.lanes.join(o.key) // so that the next ballot finds the same gate
-	if o.acquire(l.gate, nil, time.Now().Add(time.Until(o.deadline)/4)) == answered {
+	l := o.c.lanes.Join(o.key) // so that the next ballot finds the same gate
+	if o.acquire(l.Gate, nil, time.Now().Add(time.Until(o.deadline)/4)) == answered {
 		o.gated = l
 	} else {
-		o.c.lanes.leave(o.key, l)
+		o.c.lanes.Leave(o.key, l)
 	}
 }
 
 // openGate does nothing unless this operation has closed the gate.
 func (o *operation) openGate() {
 	if o.gated != nil {
-		<-o.gated.gate
-		o.c.lanes.leave(o.key, o.gated)
+		<-o.gated.Gate
+		o.c.lanes.Leave(o.key, o.gated)
 		o.gated = nil
 	}
 }

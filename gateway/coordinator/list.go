@@ -6,7 +6,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +14,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/internal/coverage"
+	"ringkv/gateway/internal/hedge"
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -30,27 +32,7 @@ type Listed struct {
 }
 
 // An Entry is a key as a quorum of its replicas has it. Its Version is zero if it has no value.
-type Entry struct {
-	Listed
-	// Stored is the version of the record on the replicas, also of a tombstone. It is above Version
-	// if a value was stored again, perhaps with another expiry time.
-	Stored record.Version
-	// Ordered is record.Record.Ordered, also of a tombstone.
-	Ordered bool
-}
-
-// Deleted reports whether the key has no value.
-func (e Entry) Deleted() bool { return e.Version.IsZero() }
-
-// entryOf returns the Entry for a settled record. It has no Record.
-func entryOf(key string, rec *record.Record) Entry {
-	e := Entry{Listed: Listed{Key: key}, Stored: rec.Version,
-		Ordered: rec.Lock != nil || record.IsSemaphoreKey(key)}
-	if rec.Exists() {
-		e.Version = rec.Known()
-	}
-	return e
-}
+type Entry = merge.Entry
 
 // Keys returns the keys alone.
 func Keys(listed []Listed) []string {
@@ -80,11 +62,10 @@ const (
 	// waste the pages that it has read.
 	listQueueTimeout = 30 * time.Second
 
-	listReads  = 32                    // concurrent single-key reads of one list
-	listLate   = 20 * time.Millisecond // minimum wait before a list proceeds without slow nodes
-	listSlow   = 5 * listLate          // wait before a list hedges to nodes that fail their checks
-	listValue  = 4 << 10               // largest value included if its key was read anyway
-	pageValues = 256 << 10             // a page ends once its values total this many bytes
+	listReads  = 32             // concurrent single-key reads of one list
+	listSlow   = 5 * hedge.Tick // wait before a list hedges to nodes that fail their checks
+	listValue  = 4 << 10        // largest value included if its key was read anyway
+	pageValues = 256 << 10      // a page ends once its values total this many bytes
 )
 
 // List returns the keys that begin with prefix and come after `after`: limit of them, or all if
@@ -97,7 +78,7 @@ const (
 //	node b: x at 5, y at 8     One of them is behind with y. So List reads y, as Get does.
 //
 // List asks all nodes at once, and goes on when those that have answered hold a quorum of every
-// slot. One answer of each node makes a listRound. A page may need several rounds.
+// slot. One answer of each node makes a merge.Round. A page may need several rounds.
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
@@ -118,7 +99,8 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 		page.Digest = l.digest
 		page.Keys, page.Next, page.Ordered = slices.Grow(page.Keys, len(keys)), l.after, l.ordered
 		for _, k := range keys {
-			if page.Keys = append(page.Keys, k.Listed); k.Record != nil {
+			page.Keys = append(page.Keys, Listed{Key: k.Key, Version: k.Version, Record: k.Record})
+			if k.Record != nil {
 				size += len(k.Record.Value)
 			}
 		}
@@ -146,13 +128,13 @@ func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
 	return nil
 }
 
-// A listing reads the keys with a prefix, one listRound after the other.
+// A listing reads the keys with a prefix, one round after the other.
 type listing struct {
 	prefix string
 	after  string // the next list round starts after this key; empty after the last round
 	opt    ReadOptions
-	follow *follower     // nil unless this is a Scan
-	quiet  time.Duration // see FollowOptions.Pause
+	follow *merge.Follower // nil unless this is a Scan
+	quiet  time.Duration   // see FollowOptions.Pause
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
@@ -183,18 +165,20 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	}
 	l.ordered = l.ordered || slices.ContainsFunc(keys, func(e Entry) bool { return e.Ordered })
 	if l.follow != nil {
-		l.follow.scanned(s, keys)
+		l.follow.Scanned(s, keys)
 	}
-	keys = withoutHidden(l.prefix, keys)
+	keys = merge.WithoutHidden(l.prefix, keys)
 	if l.opt.Skip != nil {
 		keys = slices.DeleteFunc(keys, func(e Entry) bool { return l.opt.Skip(e.Key) })
 	}
 	if l.opt.Digest {
 		defer l.addToDigest(slices.Clone(keys))
 	}
-	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.end()
+	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.End()
 	if l.opt.Separator != "" {
-		keys = l.firstOfSubfolders(keys, s.skipped)
+		var end string
+		keys, end = s.FirstOfSubfolders(keys, l.opt.Separator)
+		l.after, l.exhaustive = cmp.Or(end, l.after), end != "" && !record.Hidden(l.prefix, end)
 	}
 	if len(keys) > most {
 		keys, l.after = keys[:most], keys[most-1].Key
@@ -218,54 +202,31 @@ func (l *listing) addToDigest(keys []Entry) {
 	}
 }
 
-func withoutHidden(prefix string, keys []Entry) []Entry {
-	return slices.DeleteFunc(keys, func(e Entry) bool { return record.Hidden(prefix, e.Key) })
-}
-
-// firstOfSubfolders keeps only the first key of each subfolder. skipped are the keys behind which
-// some node may have left out the rest of their subfolder. If such a key has turned out to be
-// deleted or hidden, nobody knows yet whether its subfolder has others, so the round ends there.
-func (l *listing) firstOfSubfolders(keys []Entry, skipped []string) []Entry {
-	name := func(key string) string {
-		name, _ := wire.Subfolder(key, l.prefix, l.opt.Separator)
-		return name
-	}
-	keys = slices.CompactFunc(keys, func(a, b Entry) bool { return name(a.Key) == name(b.Key) })
-	l.exhaustive = false
-	upTo := 0 // keys[:upTo] don't come after the skipped key
-	for _, key := range skipped {
-		for upTo < len(keys) && keys[upTo].Key <= key {
-			upTo++
-		}
-		if upTo == 0 || name(keys[upTo-1].Key) != name(key) {
-			l.after, l.exhaustive = key, !record.Hidden(l.prefix, key)
-			return keys[:upTo]
-		}
-	}
-	return keys
+func (c *Coordinator) newListRound() *merge.Round {
+	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
 // runRound collects answers, and settles the keys in them. Deleted keys are among those.
-func (l *listing) runRound() (*listRound, []Entry, error) {
+func (l *listing) runRound() (*merge.Round, []Entry, error) {
 	for {
-		s := newListRound(l.c.view(), l.c)
-		if s.prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
-			s.separator = l.opt.Separator
+		s := l.c.newListRound()
+		if s.Prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
+			s.Separator = l.opt.Separator
 		}
 		if l.follow != nil {
-			s.cached = l.follow.cached
+			s.Cached = l.follow.Cached
 		}
 		began := time.Now()
 		res := l.collect(s)
 		var keys []Entry
 		var unsure []int
 		if res == answered {
-			keys, unsure = s.keys()
+			keys, unsure = s.Keys()
 		}
 		// One node is far behind, as a new one is. Another answer costs less than so many reads.
 		if l.patient = len(unsure) > listReads; l.patient && (l.askRemaining(s) || l.awaitsLiving(s)) {
 			if res = l.gather(s, true); res == answered {
-				keys, unsure = s.keys()
+				keys, unsure = s.Keys()
 			}
 		}
 		if res == answered {
@@ -285,7 +246,7 @@ func (l *listing) runRound() (*listRound, []Entry, error) {
 //
 // If all nodes are well, some aren't asked at first, in turns: each slot has a quorum without them.
 // But if there are more nodes than replicas, each has other values.
-func (l *listing) collect(s *listRound) result {
+func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked, l.pending, l.patient = map[string]bool{}, 0, false
 	l.replies = make(chan wire.Reply, all+len(s.View.Members()))
@@ -303,7 +264,7 @@ func (l *listing) collect(s *listRound) result {
 }
 
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
-func (l *listing) askRemaining(s *listRound) bool {
+func (l *listing) askRemaining(s *merge.Round) bool {
 	before := len(l.asked)
 	for _, n := range s.View.Nodes() {
 		l.send(s, n.ID, n.Addr, n.Slots)
@@ -312,7 +273,7 @@ func (l *listing) askRemaining(s *listRound) bool {
 }
 
 // awaitsLiving reports whether an answer is still to come from a node that answers other requests.
-func (l *listing) awaitsLiving(s *listRound) bool {
+func (l *listing) awaitsLiving(s *merge.Round) bool {
 	return l.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
 		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.c.peers.Silent(n.ID)
 	})
@@ -323,28 +284,28 @@ func (l *listing) awaitsLiving(s *listRound) bool {
 //
 // Many lists may wait here at once, so waiting must cost next to nothing. The slots are looked at
 // once for each answer at most, and only after all nodes have been asked.
-func (l *listing) gather(s *listRound, all bool) result {
-	wait := newHedge()
-	defer wait.stop()
+func (l *listing) gather(s *merge.Round, all bool) result {
+	wait := hedge.Start(5 * listSlow)
+	defer wait.Stop()
 	var open []int
 	judged, widened := -1, false // judged is the number of answers from which open was computed
 	for !s.Quick() || all && l.pending > 0 {
 		if l.pending > 0 {
-			reply, res := wait.next(l.ctx, l.replies)
-			if res == gaveUp {
+			reply, got, err := wait.Next(l.ctx, l.replies)
+			if err != nil {
 				return gaveUp
 			}
-			if res == answered {
+			if got {
 				if l.pending--; reply.Err != nil || reply.Response.Report == nil {
-					l.noteReply(reply)
+					l.notes.AddReply(reply)
 					l.overloaded = l.overloaded || reply.Response.Status == wire.Overloaded
 				} else {
 					s.Add(reply.Response.Report)
 				}
 				continue
 			}
-			if (l.follow.awaits(s, l.asked) || l.patient && l.awaitsLiving(s)) &&
-				time.Since(wait.began) < l.c.opt.Timeout/4 {
+			if (l.follow.Awaits(s, l.asked) || l.patient && l.awaitsLiving(s)) &&
+				time.Since(wait.Began) < l.c.opt.Timeout/4 {
 				continue
 			}
 			if s.Quick() {
@@ -360,7 +321,7 @@ func (l *listing) gather(s *listRound, all bool) result {
 		switch {
 		case len(open) == 0:
 			return answered
-		case l.pending > 0 && (widened || time.Since(wait.began) < listSlow):
+		case l.pending > 0 && (widened || time.Since(wait.Began) < listSlow):
 			continue
 		case l.pending == 0 && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
 			return again
@@ -379,41 +340,6 @@ func (l *listing) gather(s *listRound, all bool) result {
 	return answered
 }
 
-// A hedge tells when the nodes that have yet to answer are late. They are measured against the
-// first answer: if that took long too, the gateway or the whole cluster is busy, and asking more
-// nodes would only add to the load.
-type hedge struct {
-	began time.Time
-	late  time.Duration // time after began at which unanswered nodes count as late
-	heard bool          // some node has answered
-	tick  *time.Ticker
-}
-
-func newHedge() *hedge {
-	return &hedge{began: time.Now(), late: 5 * listSlow, tick: time.NewTicker(listLate)}
-}
-
-func (h *hedge) stop() { h.tick.Stop() }
-
-// next returns the next reply. While the replies are late, it returns again every listLate.
-func (h *hedge) next(ctx context.Context, replies <-chan wire.Reply) (wire.Reply, result) {
-	for {
-		select {
-		case reply := <-replies:
-			if !h.heard {
-				h.heard, h.late = true, 2*time.Since(h.began)
-			}
-			return reply, answered
-		case <-ctx.Done():
-			return wire.Reply{}, gaveUp
-		case <-h.tick.C:
-			if len(replies) == 0 && time.Since(h.began) >= h.late {
-				return wire.Reply{}, again
-			}
-		}
-	}
-}
-
 // awaitPlacement reports whether a later placement than that of view arrives within a moment. It
 // usually does, and then spares each list a read in every slot that has moved: see learn.
 func (l *listing) awaitPlacement(view *placement.View) bool {
@@ -430,14 +356,14 @@ func (l *listing) awaitPlacement(view *placement.View) bool {
 // learn finds the replica sets of slots that have moved on without this program. It may have lost
 // touch with Consul, or know a placement that Consul has lost since. A read of any key finds them,
 // since a node that refuses it names the set in which it acts. learn reports whether it found any.
-func (l *listing) learn(s *listRound, slots []int) (learned bool) {
+func (l *listing) learn(s *merge.Round, slots []int) (learned bool) {
 	var mu sync.Mutex // guards s.Later and learned
 	var reads errgroup.Group
 	reads.SetLimit(listReads)
 	isKnown := func(slot int) bool { return !s.IsBehind(slot) }
 	for _, slot := range slices.DeleteFunc(slices.Clone(slots), isKnown) {
 		reads.Go(func() error {
-			o, err := l.c.begin(l.ctx, someKeys()[slot])
+			o, err := l.c.begin(l.ctx, coverage.SomeKey(slot))
 			if err != nil {
 				return err
 			}
@@ -458,20 +384,8 @@ func (l *listing) learn(s *listRound, slots []int) (learned bool) {
 	return learned
 }
 
-// someKeys returns a key of each slot.
-var someKeys = sync.OnceValue(func() *[hashring.Slots]string {
-	keys := new([hashring.Slots]string)
-	for i, left := 0, hashring.Slots; left > 0; i++ {
-		key := strconv.Itoa(i)
-		if slot := hashring.SlotOf(key); keys[slot] == "" {
-			keys[slot], left = key, left-1
-		}
-	}
-	return keys
-})
-
 // send asks a node for its keys. slots is how many slots it holds.
-func (l *listing) send(s *listRound, id, addr string, slots int) {
+func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	if l.asked[id] || l.opt.From != nil && !l.opt.From(id) {
 		return
 	}
@@ -481,7 +395,7 @@ func (l *listing) send(s *listRound, id, addr string, slots int) {
 	// A node has its share of the wanted keys, more or less. The limit is high enough in nearly all
 	// cases.
 	part := float64(slots) / hashring.Slots
-	if s.separator != "" { // every node may hold keys of every subfolder
+	if s.Separator != "" { // every node may hold keys of every subfolder
 		part = 1
 	}
 	mean := part * float64(l.wanted)
@@ -491,8 +405,8 @@ func (l *listing) send(s *listRound, id, addr string, slots int) {
 		HeadOnly: !l.opt.Values || l.halves && place > 1,
 		Even:     l.halves && place == 0,
 		Odd:      l.halves && place == 1,
-		List: wire.ListOptions{Separator: s.separator, ShortPage: l.opt.Values,
-			Follow: l.follow != nil && l.follow.cursor == nil && l.opt.Separator == "", Pause: l.quiet},
+		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values,
+			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.quiet},
 	}, l.deadline, l.replies)
 }
 
@@ -511,7 +425,7 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 			}
 			defer c.settling.Release(1)
 			rec, err := c.get(ctx, keys[i].Key, opt, keys[i].Stored)
-			if keys[i] = entryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
+			if keys[i] = merge.EntryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec
 			}
 			return err

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/internal/blame"
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
@@ -44,15 +46,15 @@ type operation struct {
 	pauses     int
 	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
 	waits      int
-	mayBeThere bool     // the client's write is, or may be, on some disk
-	overloaded bool     // a replica reported overload in this round, or its queue was full
-	timedOut   bool     // a round has ended at the deadline
-	contended  bool     // concurrent writes of the key interfered
-	down       []string // replicas that fail their checks and failed once here; not retried
-	notes      []note   // the last failure of each replica
+	mayBeThere bool        // the client's write is, or may be, on some disk
+	overloaded bool        // a replica reported overload in this round, or its queue was full
+	timedOut   bool        // a round has ended at the deadline
+	contended  bool        // concurrent writes of the key interfered
+	down       []string    // replicas that fail their checks and failed once here; not retried
+	notes      blame.Notes // the last failure of each replica
 
-	lane       *lane         // the key's lane while this operation has the turn: see hotkey.go
-	gated      *lane         // the key's lane while this operation holds its gate closed
+	lane       *hotkeys.Lane // the key's lane while this operation has the turn: see hotkey.go
+	gated      *hotkeys.Lane // the key's lane while this operation holds its gate closed
 	prepared   time.Time     // start of the operation's latest ballot
 	ballotTime time.Duration // how long the last rejected ballot had run; 0 if none was rejected
 }
@@ -165,12 +167,12 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 	for _, replica := range o.replicas {
 		switch {
 		case replica.Addr == "":
-			o.noteAs(down, replica.ID, "is not registered in Consul")
+			o.notes.Add(blame.Down, replica.ID, "is not registered in Consul")
 		case slices.Contains(o.down, replica.ID): // the reason is already in o.notes
 		case o.from != nil && !o.from(replica.ID):
-			o.noteAs(down, replica.ID, "can't be watched now")
+			o.notes.Add(blame.Down, replica.ID, "can't be watched now")
 		case !replica.Passing:
-			o.noteAs(down, replica.ID, "is not passing its check")
+			o.notes.Add(blame.Down, replica.ID, "is not passing its check")
 			if o.c.peers.Silent(replica.ID) {
 				reserve = append(reserve, replica)
 			} else {

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/hashring/placement"
 )
 
@@ -15,7 +16,7 @@ func TestAPauseBeforeTheFirstBallotTakesTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := &operation{c: c, ctx: t.Context(), began: time.Now(), lane: new(lane), contended: true}
+		o := &operation{c: c, ctx: t.Context(), began: time.Now(), lane: new(hotkeys.Lane), contended: true}
 		o.extendDeadline(time.Second)
 		if res := o.pause(); res != again || time.Since(o.began) == 0 {
 			t.Errorf("pause = %v after %v, want another try after a while", res, time.Since(o.began))

@@ -84,7 +84,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 			return f.record, nil
 		case !complete: // the newest value wasn't sent: ask for all values
 			continue
-		case o.from == nil && !o.underIntent && o.c.lanes.has(o.key): // it can share a ballot in flight
+		case o.from == nil && !o.underIntent && o.c.lanes.Has(o.key): // it can share a ballot in flight
 			o.contended = true
 		case f.pending || early || !f.record.Pending().IsZero():
 			if o.awaitBallot(ballotPauses) || o.awaitTransaction(&f) {

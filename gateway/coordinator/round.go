@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -162,7 +163,7 @@ func (r *round) noteLate() {
 	r.o.timedOut = true
 	for i, replica := range r.o.replicas {
 		if r.waiting&(1<<i) != 0 {
-			r.o.noteAs(late, replica.ID, "didn't answer in time")
+			r.o.notes.Add(blame.Late, replica.ID, "didn't answer in time")
 		}
 	}
 }
@@ -179,7 +180,7 @@ func (r *round) take(reply *wire.Reply) result {
 	}
 	switch resp.Status {
 	case wire.OK:
-		o.excuse(reply.Node)
+		o.notes.Excuse(reply.Node)
 		return answered
 	case wire.OldEpoch:
 		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
@@ -206,7 +207,7 @@ func (r *round) take(reply *wire.Reply) result {
 			r.fail(reply)
 		}
 	}
-	o.noteReply(*reply)
+	o.notes.AddReply(*reply)
 	for _, list := range []*[]placement.Replica{&r.rest, &r.reserve} {
 		if len(*list) > 0 {
 			r.send((*list)[0], r.req)

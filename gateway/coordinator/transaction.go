@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -110,7 +111,7 @@ type transactionRun struct {
 // A member is one key of a transaction.
 type member struct {
 	*operation
-	joined *lane
+	joined *hotkeys.Lane
 
 	// These describe one try.
 	promised *placement.ReplicaSet // in which a quorum has promised the ballot; nil if none has
@@ -129,9 +130,9 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 		o.author, o.intent = author, &Intent{Checks: true, Locking: r.Locking}
-		m := &member{operation: o, joined: r.c.lanes.join(key)}
+		m := &member{operation: o, joined: r.c.lanes.Join(key)}
 		r.members = append(r.members, m)
-		if o.acquire(m.joined.turn, nil, until) != answered {
+		if o.acquire(m.joined.Turn, nil, until) != answered {
 			return o.noTurn()
 		}
 		o.lane = m.joined
@@ -151,7 +152,7 @@ func (r *transactionRun) begin() error {
 func (r *transactionRun) end() {
 	for _, m := range r.members {
 		m.endTurn()
-		r.c.lanes.leave(m.key, m.joined)
+		r.c.lanes.Leave(m.key, m.joined)
 	}
 	r.c.writes.places.Release(r.places)
 }

@@ -89,7 +89,7 @@ func (s withoutFeeds) Scan(ctx context.Context, prefix string, opt coordinator.F
 		}
 		keys := make([]coordinator.Entry, len(listed.Keys))
 		for i, k := range listed.Keys {
-			keys[i] = coordinator.Entry{Listed: k, Stored: k.Version,
+			keys[i] = coordinator.Entry{Key: k.Key, Version: k.Version, Record: k.Record, Stored: k.Version,
 				Ordered: record.IsSemaphoreKey(k.Key) || k.Record != nil && k.Record.Ordered()}
 		}
 		after = listed.Next

@@ -26,7 +26,7 @@ var lockBugs = []testedBug{
 		"r.accepted.counts(rec.Key, rec.Version, rec.Ballot, s.Promised.Epoch) {",
 		"s.Promised.Epoch+1 > 0 {"},
 		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
-	{bug{"intent passed by cached lists", "gateway/coordinator/merge.go",
+	{bug{"intent passed by cached lists", "gateway/internal/merge/merge.go",
 		"if !ballot.After(newest.Version) || ", "if true || "},
 		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
 	{bug{"checked keys read before the intent", "gateway/consulkv/txn_run.go",

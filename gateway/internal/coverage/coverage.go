@@ -1,6 +1,6 @@
 // Package coverage works out, slot by slot, what the nodes' answers to a list are worth: whether they
-// name every key, and whose records count towards a quorum. It sends nothing and merges no keys:
-// package coordinator does.
+// name every key, and whose records count towards a quorum. It sends nothing, and leaves merging the
+// keys to package merge.
 //
 // Usually each slot is in sync on the replicas that the placement names. Then a key is settled if a
 // quorum of them holds the same version. While a slot moves, there are two more cases:

@@ -56,7 +56,7 @@ func (f *fake) entries(keys []string, values bool) (entries []coordinator.Entry)
 	defer f.mu.Unlock()
 	for i, key := range keys {
 		rec := f.records[key]
-		e := coordinator.Entry{Listed: coordinator.Listed{Key: key}, Stored: rec.Version,
+		e := coordinator.Entry{Key: key, Stored: rec.Version,
 			Ordered: rec.Ordered()}
 		if rec.Exists() {
 			if e.Version = rec.Version; values && i%50 != 7 {

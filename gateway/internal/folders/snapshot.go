@@ -119,7 +119,7 @@ func (s *Snapshot) lookUp(key string) coordinator.Entry {
 		return coordinator.Entry{}
 	}
 	e := s.Chunks[n].entries[i]
-	return coordinator.Entry{Listed: coordinator.Listed{Key: key, Version: e.version}, Stored: e.stored,
+	return coordinator.Entry{Key: key, Version: e.version, Stored: e.stored,
 		Ordered: e.ordered}
 }
 

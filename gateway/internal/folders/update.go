@@ -93,7 +93,7 @@ func (s *Snapshot) diff(keys []coordinator.Entry, after, upTo string) (changes [
 			changes, keys = append(changes, keys[0]), keys[1:]
 		}
 		if len(keys) == 0 || keys[0].Key != key {
-			changes = append(changes, coordinator.Entry{Listed: coordinator.Listed{Key: key}})
+			changes = append(changes, coordinator.Entry{Key: key})
 			continue
 		}
 		if keys[0].Stored != old.stored {
@@ -167,7 +167,7 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 			}
 			defer u.cache.reading.Release(1)
 			rec, err := u.cache.store.Get(ctx, e.Key, coordinator.ReadOptions{From: u.opt.From})
-			*e = coordinator.Entry{Listed: coordinator.Listed{Key: e.Key, Record: &rec},
+			*e = coordinator.Entry{Key: e.Key, Record: &rec,
 				Stored: rec.Version, Ordered: rec.Ordered()}
 			if rec.Exists() {
 				e.Version = rec.Known()

@@ -1,4 +1,8 @@
-package coordinator
+// Package merge merges the nodes' answers to a list, key by key, and keeps track of how far a cached
+// folder has followed their change feeds. It sends nothing: package coordinator does.
+//
+// Start reading at Round.Keys, then Trail.
+package merge
 
 import (
 	"slices"
@@ -11,27 +15,26 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file merges the nodes' answers to a list, key by key.
-
-// A listRound is one round of a list: what each node has reported for one range of keys. It works
+// A Round is one round of a list: what each node has reported for one range of keys. It works
 // out which keys a quorum has settled, and which have to be read one by one.
-type listRound struct {
+type Round struct {
 	*coverage.Survey
-	c *Coordinator
+	quorum func(replicas int) int
 
-	prefix, separator string                 // set if nodes may skip subfolders
-	cached            func(key string) Entry // see FollowOptions; may be nil
-	changes           bool                   // the answers come from change feeds
+	Prefix, Separator string                 // set if nodes may skip subfolders
+	Cached            func(key string) Entry // see coordinator.FollowOptions; may be nil
+	Changes           bool                   // the answers come from change feeds
 
-	skipped []string // keys behind which nodes may have left out the rest of a subfolder
+	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
 
-func newListRound(view *placement.View, c *Coordinator) *listRound {
-	return &listRound{Survey: coverage.New(view, c.quorum, c.opt.Only), c: c}
+// NewRound returns a Round without answers. The arguments are those of coverage.New.
+func NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
+	return &Round{Survey: coverage.New(view, quorum, only), quorum: quorum}
 }
 
-// end returns the last key up to which all answers are complete. It is empty if they have all keys.
-func (s *listRound) end() (end string) {
+// End returns the last key up to which all answers are complete. It is empty if they have all keys.
+func (s *Round) End() (end string) {
 	for _, p := range s.Parts {
 		if p.More {
 			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
@@ -49,35 +52,35 @@ type part struct {
 	held *record.Record // record of the key being merged; nil if the node didn't list it
 }
 
-// keys merges the answers up to end. It returns the keys in order, deleted ones included. unsure has
+// Keys merges the answers up to End. It returns the keys in order, deleted ones included. unsure has
 // the places of keys that have to be read, since no version is settled.
-func (s *listRound) keys() (keys []Entry, unsure []int) {
-	end, most := s.end(), 0
+func (s *Round) Keys() (keys []Entry, unsure []int) {
+	end, most := s.End(), 0
 	parts := make([]part, 0, len(s.Parts))
 	for _, p := range s.Parts {
 		parts = append(parts, part{node: p.Node, rest: p.Records})
 		most = max(most, len(p.Records))
 	}
-	keys, s.skipped = make([]Entry, 0, most), nil
+	keys, s.Skipped = make([]Entry, 0, most), nil
 	for {
 		key := takeFirst(parts)
 		if key == "" || end != "" && key > end {
 			return keys, unsure
 		}
 		newest, settled := s.newest(parts, key)
-		e := entryOf(key, newest)
+		e := EntryOf(key, newest)
 		if ballot := s.openBallot(parts, key, newest); !ballot.IsZero() {
-			e, unsure = Entry{Listed: Listed{Key: key}, Stored: ballot}, append(unsure, len(keys))
+			e, unsure = Entry{Key: key, Stored: ballot}, append(unsure, len(keys))
 		} else if !newest.Pending().IsZero() {
-			e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))
+			e, unsure = Entry{Key: key}, append(unsure, len(keys))
 		} else if !settled {
 			if e, settled = s.unchanged(parts, key); !settled {
-				e, unsure = Entry{Listed: Listed{Key: key}}, append(unsure, len(keys))
+				e, unsure = Entry{Key: key}, append(unsure, len(keys))
 			}
 		} else if len(newest.Value) > 0 {
 			e.Record = newest
 		}
-		if keys = append(keys, e); s.separator != "" {
+		if keys = append(keys, e); s.Separator != "" {
 			s.skipSubfolder(parts, key)
 		}
 	}
@@ -86,8 +89,8 @@ func (s *listRound) keys() (keys []Entry, unsure []int) {
 // openBallot returns the highest ballot that a node names above the records of a cached key, zero
 // if there is none. It may be an intent that has yet to reach a quorum. This node won't name the key
 // again when it does, so the read of the key has to wait for the ballot's end, or bring it about.
-func (s *listRound) openBallot(parts []part, key string, newest *record.Record) (ballot record.Version) {
-	if s.cached == nil {
+func (s *Round) openBallot(parts []part, key string, newest *record.Record) (ballot record.Version) {
+	if s.Cached == nil {
 		return ballot
 	}
 	for _, p := range parts {
@@ -95,7 +98,7 @@ func (s *listRound) openBallot(parts []part, key string, newest *record.Record) 
 			ballot = record.Later(ballot, p.held.Ballot)
 		}
 	}
-	if !ballot.After(newest.Version) || !ballot.After(s.cached(key).Stored) {
+	if !ballot.After(newest.Version) || !ballot.After(s.Cached(key).Stored) {
 		return record.Version{}
 	}
 	return ballot
@@ -120,8 +123,8 @@ func takeFirst(parts []part) (key string) {
 
 // skipSubfolder drops the rest of key's subfolder from all answers if a node has a value for key.
 // That node may have left out the rest, so the answers aren't complete there.
-func (s *listRound) skipSubfolder(parts []part, key string) {
-	folder, nested := wire.Subfolder(key, s.prefix, s.separator)
+func (s *Round) skipSubfolder(parts []part, key string) {
+	folder, nested := wire.Subfolder(key, s.Prefix, s.Separator)
 	exists := false
 	for _, p := range parts {
 		exists = exists || p.held != nil && p.held.Exists()
@@ -129,12 +132,33 @@ func (s *listRound) skipSubfolder(parts []part, key string) {
 	if !nested || !exists {
 		return
 	}
-	s.skipped = append(s.skipped, key)
+	s.Skipped = append(s.Skipped, key)
 	for i := range parts {
 		for p := &parts[i]; len(p.rest) > 0 && strings.HasPrefix(p.rest[0].Key, folder); {
 			p.rest = p.rest[1:]
 		}
 	}
+}
+
+// FirstOfSubfolders keeps only the first key of each subfolder. If a key in Skipped has turned out to be
+// deleted or hidden, nobody knows yet whether its subfolder has others. The round then ends at that key,
+// which is returned as end.
+func (s *Round) FirstOfSubfolders(keys []Entry, separator string) (_ []Entry, end string) {
+	name := func(key string) string {
+		name, _ := wire.Subfolder(key, s.Prefix, separator)
+		return name
+	}
+	keys = slices.CompactFunc(keys, func(a, b Entry) bool { return name(a.Key) == name(b.Key) })
+	upTo := 0 // keys[:upTo] don't come after the skipped key
+	for _, key := range s.Skipped {
+		for upTo < len(keys) && keys[upTo].Key <= key {
+			upTo++
+		}
+		if upTo == 0 || name(keys[upTo-1].Key) != name(key) {
+			return keys[:upTo], key
+		}
+	}
+	return keys, ""
 }
 
 // noRecord is older than all others.
@@ -143,7 +167,7 @@ var noRecord record.Record
 // newest returns the newest record of key among the replicas that are in sync, or among all if its
 // slot is moving. That is settled if a quorum holds the same. A record below a promised ballot proves
 // nothing, and isn't counted.
-func (s *listRound) newest(parts []part, key string) (newest *record.Record, settled bool) {
+func (s *Round) newest(parts []part, key string) (newest *record.Record, settled bool) {
 	var slot int
 	set, all := s.View.ReplicaSet(0), s.Plain() // all slots have the same number of replicas
 	if !all {
@@ -167,7 +191,7 @@ func (s *listRound) newest(parts []part, key string) (newest *record.Record, set
 		}
 	}
 	if set != nil {
-		return newest, same >= s.c.quorum(len(set.Nodes))
+		return newest, same >= s.quorum(len(set.Nodes))
 	}
 	return newest, s.Spans(slot, func(identity string) bool {
 		return slices.ContainsFunc(parts, func(p part) bool {
@@ -183,11 +207,11 @@ func (s *listRound) newest(parts []part, key string) (newest *record.Record, set
 // No node may have anything newer. A change feed names deletions, but a list can't show one whose
 // tombstone was collected. So in a list, one of the nodes that were in sync last must still have
 // the cached record.
-func (s *listRound) unchanged(parts []part, key string) (cached Entry, ok bool) {
-	if s.cached == nil {
+func (s *Round) unchanged(parts []part, key string) (cached Entry, ok bool) {
+	if s.Cached == nil {
 		return cached, false
 	}
-	if cached = s.cached(key); cached.Deleted() {
+	if cached = s.Cached(key); cached.Deleted() {
 		return cached, false
 	}
 	for _, p := range parts {
@@ -195,7 +219,7 @@ func (s *listRound) unchanged(parts []part, key string) (cached Entry, ok bool) 
 			return cached, false
 		}
 	}
-	if s.changes {
+	if s.Changes {
 		return cached, true
 	}
 	slot := hashring.SlotOf(key)

@@ -1,4 +1,4 @@
-package coordinator
+package merge
 
 import (
 	"testing"
@@ -65,7 +65,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 		"all is as placed": {
 			says{"d": inSync, "e": inSync}, "settled"},
 	} {
-		s := newListRound(view, three(func(n int) bool { return n == slot }))
+		s := NewRound(view, majority, func(n int) bool { return n == slot })
 		for id, hold := range c.said {
 			report := &wire.SlotReport{Node: id, Same: true}
 			if hold != nil {
@@ -88,10 +88,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 	}
 }
 
-// three returns a coordinator of three replicas, of which two are a quorum.
-func three(only func(slot int) bool) *Coordinator {
-	return &Coordinator{opt: Options{Replicas: 3, WriteQuorum: 2, Only: only}}
-}
+func majority(n int) int { return n/2 + 1 }
 
 // A list gave up on a slow node, looked which slots were moving, and then heard of the node.
 func TestLateAnswerSparesReads(t *testing.T) {
@@ -109,7 +106,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newListRound(view, three(func(int) bool { return true }))
+	s := NewRound(view, majority, func(int) bool { return true })
 	held := []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}
 	s.Add(&wire.SlotReport{Node: "a", Same: true, Records: held})
 	if open := s.Judge(); len(open) != hashring.Slots {
@@ -119,7 +116,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	if !s.Quick() {
 		t.Fatal("two of three nodes aren't enough")
 	}
-	if keys, unsure := s.keys(); len(keys) != 1 || len(unsure) != 0 {
+	if keys, unsure := s.Keys(); len(keys) != 1 || len(unsure) != 0 {
 		t.Errorf("%d keys, of which %d have to be read, want 1 and none", len(keys), len(unsure))
 	}
 }
@@ -159,7 +156,7 @@ func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
 		"the new one has a later one": {holds{"a": v5, "b": v5, "d": v7}, false},
 		"one has promised a ballot":   {holds{"a": v5, "b": promised}, false},
 	} {
-		s := newListRound(view, three(func(n int) bool { return n == slot }))
+		s := NewRound(view, majority, func(n int) bool { return n == slot })
 		for _, n := range nodes {
 			report := &wire.SlotReport{Node: n.ID, Same: true,
 				Holds: []wire.SlotHold{{Slot: slot, Promised: 1, Whole: true}}}
@@ -174,7 +171,7 @@ func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
 		if open := s.Judge(); len(open) > 0 || s.Acting(slot) != nil {
 			t.Fatalf("%s: the slot isn't moving, or its keys aren't named", name)
 		}
-		if _, unsure := s.keys(); (len(unsure) == 0) != c.settled {
+		if _, unsure := s.Keys(); (len(unsure) == 0) != c.settled {
 			t.Errorf("%s: %d keys have to be read, want settled to be %v", name, len(unsure), c.settled)
 		}
 	}

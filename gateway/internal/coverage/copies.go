@@ -1,0 +1,98 @@
+package coverage
+
+import (
+	"maps"
+	"slices"
+
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// Copies says how safe the keys are at this moment.
+type Copies struct {
+	// Of each slot, so many nodes hold everything. In a cluster that is well, all slots have as many
+	// as there are replicas.
+	Slots [hashring.Slots]int
+	// Silent is the number of slots whose keys can be neither read nor written: too few of their
+	// replicas answer, or those that do can't complete a handoff.
+	Silent int
+	// ReadOnly is the number of other slots whose keys can be read and not written, because too many
+	// of their replicas have full disks. FullDisks has the ids of all nodes with one, sorted.
+	ReadOnly  int
+	FullDisks []string
+	// Spare is how many nodes may fail, whichever they are, until a slot is silent or read-only.
+	Spare int
+	// Answered has the nodes that answered, by id. A node of the placement counts only with the disk
+	// that the placement names.
+	Answered map[string]bool
+	// Awaited has the identities of the earlier replicas that blocked handoffs wait for, sorted.
+	Awaited []string
+}
+
+// Holders returns the nodes to ask for Copies, with their addresses by id: all of the placement, also
+// if they fail their checks, and others that may still hold slots. unwell is by identity.
+func Holders(view *placement.View) (ids []string, addrs map[string]string, unwell map[string]bool) {
+	doc := view.Document()
+	addrs, unwell = map[string]string{}, map[string]bool{}
+	addNode := func(id, addr string) {
+		if addr != "" && addrs[id] == "" {
+			ids, addrs[id] = append(ids, id), addr
+		}
+	}
+	for _, n := range append(view.Nodes(), view.Down()...) {
+		addNode(n.ID, n.Addr)
+	}
+	for _, m := range view.Members() {
+		identity := placement.Identity(m.ID, m.Disk)
+		unwell[identity] = m.Silent
+		if !m.Silent && !doc.IsLost(identity) && slices.Contains(doc.Identities(m.ID), identity) {
+			addNode(m.ID, m.Addr)
+		}
+	}
+	return ids, addrs, unwell
+}
+
+// Copies counts the nodes that hold each slot. While a slot moves, those that it leaves count as well:
+// they keep it until the new ones have all of it.
+func (s *Survey) Copies(writeQuorum int) Copies {
+	out, awaited := Copies{Spare: len(s.View.Replicas(0))}, map[string]bool{}
+	for slot := range hashring.Slots {
+		if !s.only(slot) {
+			continue
+		}
+		set := s.View.ReplicaSet(slot)
+		whole, base := 0, uint64(0)
+		for _, a := range s.Parts {
+			if h, ok := a.Hold(slot, set); ok && h.Whole {
+				whole, base = whole+1, max(base, h.Since)
+			}
+		}
+		out.Slots[slot] = min(whole, len(set.Nodes))
+		up, need := s.Answering(set), max(s.quorum(len(set.Nodes)), writeQuorum)
+		blocked, missing := s.HandoffBlocked(slot, base, whole > 0)
+		for _, identity := range missing {
+			awaited[identity] = true
+		}
+		writable := up
+		for _, identity := range set.Nodes {
+			if a := s.Parts[identity]; a != nil && a.DiskFull {
+				writable--
+			}
+		}
+		if blocked || up < need {
+			out.Silent++
+			writable = 0
+		} else if writable < need {
+			out.ReadOnly++
+		}
+		out.Spare = max(min(out.Spare, min(writable, whole)-need), 0)
+	}
+	for _, a := range s.Parts {
+		if a.DiskFull {
+			out.FullDisks = append(out.FullDisks, placement.NodeID(a.Node))
+		}
+	}
+	slices.Sort(out.FullDisks)
+	out.Awaited = slices.Sorted(maps.Keys(awaited))
+	return out
+}
