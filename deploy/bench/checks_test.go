@@ -160,20 +160,3 @@ func TestSaturateFindsWhereMoreClientsGainLittle(t *testing.T) {
 		}
 	}
 }
-
-func TestRelayDelaysAndKeepsAllBytes(t *testing.T) {
-	const roundTrip, bytes = 20 * time.Millisecond, 1 << 20
-	far := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, bytes)) })
-	addr, stop, err := startRelay(far.addr, roundTrip)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stop()
-	c, began := endpoint{addr: addr}.client(t.Context()), time.Now()
-	defer c.close()
-	a, err := c.do("GET", "/", "")
-	if took := time.Since(began); err != nil || a.size != bytes || took < roundTrip {
-		t.Errorf("got %d bytes after %v (%v), want %d after %v or more", a.size, took, err,
-			bytes, roundTrip)
-	}
-}

@@ -20,6 +20,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/deploy/internal/meter"
+	"ringkv/deploy/internal/relay"
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
 )
@@ -38,9 +40,9 @@ type deployment struct {
 	endpoint        // of the first gateway
 	dir      string // holds data and logs
 	consul   endpoint
-	agent    programs
-	nodes    programs
-	gateways programs
+	agent    meter.Programs
+	nodes    meter.Programs
+	gateways meter.Programs
 	addrs    []string // where the nodes listen, behind their relays
 	relays   []func() // stop them
 	stopped  bool
@@ -79,7 +81,7 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 	if err := d.awaitHealthy(ctx); err != nil {
 		return nil, err
 	}
-	d.servers().settle(ctx)
+	d.servers().Settle(ctx)
 	return d, nil
 }
 
@@ -98,7 +100,7 @@ func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error)
 }
 
 // servers are the programs whose CPU time counts: nodes and gateways, or the reference's Consul.
-func (d *deployment) servers() programs {
+func (d *deployment) servers() meter.Programs {
 	if len(d.nodes) == 0 {
 		return d.agent
 	}
@@ -109,7 +111,7 @@ func (d *deployment) dataDir(node int) string {
 	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
 }
 
-func (d *deployment) start(into *programs, c process.Command) error {
+func (d *deployment) start(into *meter.Programs, c process.Command) error {
 	c.Env = append(c.Env, "GODEBUG="+awake)
 	p, err := process.Start(c)
 	if err == nil {
@@ -179,11 +181,11 @@ func (d *deployment) addNode() error {
 	}
 	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
 	if d.roundTrip > 0 {
-		relay, stop, err := startRelay(addr, d.roundTrip)
+		near, stop, err := relay.Start(addr, d.roundTrip)
 		if err != nil {
 			return err
 		}
-		d.relays, c.Args = append(d.relays, stop), append(c.Args, "-advertise="+relay)
+		d.relays, c.Args = append(d.relays, stop), append(c.Args, "-advertise="+near)
 	}
 	d.addrs = append(d.addrs, addr)
 	return d.start(&d.nodes, c)
@@ -267,7 +269,7 @@ func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
 		if err = errors.Join(err, response.Body.Close()); err != nil {
 			return 0, err
 		}
-		bytes += numberAfter(string(text), "ringkv_wire_server_written_bytes_total")
+		bytes += meter.NumberAfter(string(text), "ringkv_wire_server_written_bytes_total")
 	}
 	return bytes, nil
 }
@@ -309,7 +311,7 @@ func (d *deployment) stop() (err error) {
 
 // awaitIndex waits until lists work: after a start, a node with many keys has to sort them first.
 func (d *deployment) awaitIndex(ctx context.Context) error {
-	defer d.servers().settle(ctx)
+	defer d.servers().Settle(ctx)
 	return process.Await(ctx, "the nodes answer lists", func(ctx context.Context) error {
 		return process.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1", "", nil)
 	}, d.servers()...)

@@ -93,7 +93,7 @@ func (s *scale) deleteFolder(ctx context.Context) error {
 	if err := c.list(l.folder(0), "keys", l.each); err != nil {
 		return fmt.Errorf("after the import: %w", err)
 	}
-	d.servers().settle(ctx)
+	d.servers().Settle(ctx)
 	began = time.Now()
 	if _, err := c.do("DELETE", "/v1/kv/"+l.folder(0)+"?recurse", ""); err != nil {
 		return err

@@ -29,7 +29,7 @@ func (s *scale) lists(ctx context.Context) error {
 		}
 		all = append(all, other)
 	}
-	consul.servers().settle(ctx)
+	consul.servers().Settle(ctx)
 	unlisted := map[*deployment]func() string{}
 	for _, d := range all {
 		unlisted[d] = l.unlisted()
@@ -88,15 +88,15 @@ func inTurns(
 // idle. It sends the request so many times, but stops after two seconds.
 func (d *deployment) cpuOf(ctx context.Context, times int, request func() error) (quantity, error) {
 	servers := d.servers()
-	servers.settle(ctx)
-	idle := servers.cores(ctx, 500*time.Millisecond)
-	before, began, done := servers.cpu(), time.Now(), 0
+	servers.Settle(ctx)
+	idle := servers.Cores(ctx, 500*time.Millisecond)
+	before, began, done := servers.CPU(), time.Now(), 0
 	for ; done < times && time.Since(began) < 2*time.Second; done++ {
 		if err := request(); err != nil {
 			return quantity{}, err
 		}
 	}
-	cpu := servers.cpu() - before - time.Duration(idle*float64(time.Since(began)))
+	cpu := servers.CPU() - before - time.Duration(idle*float64(time.Since(began)))
 	return duration(max(0, cpu) / time.Duration(done)), nil
 }
 
@@ -149,7 +149,7 @@ func (s *scale) whole(ctx context.Context) error {
 	if err := d.awaitIndex(ctx); err != nil {
 		return err
 	}
-	node := d.nodes.memory() / 3
+	node := d.nodes.Memory() / 3
 	s.note(fmt.Sprintf("memory of a node with %s keys of %d bytes; for each key", number(l.total()),
 		len(l.key(0, 0))), size(node).text+"; "+size(node/float64(l.total())).text, "")
 	c := d.client(ctx)
@@ -157,19 +157,19 @@ func (s *scale) whole(ctx context.Context) error {
 	for _, query := range []string{"keys", "recurse"} {
 		var peaks, times [2]quantity
 		for i, prefix := range []string{l.folder(0), l.root} {
-			if err := d.gateways.resetPeak(); err != nil {
+			if err := d.gateways.ResetPeak(); err != nil {
 				return err
 			}
 			began := time.Now()
 			if err := c.list(prefix, query, []int{l.each, l.total()}[i]); err != nil {
 				return fmt.Errorf("?%s of %q: %w", query, prefix, err)
 			}
-			times[i], peaks[i] = duration(time.Since(began)), size(d.gateways.peak())
+			times[i], peaks[i] = duration(time.Since(began)), size(d.gateways.Peak())
 		}
 		s.compare(fmt.Sprintf("`?%s` of %s keys, complete: time", query, number(l.total())),
 			times[1], "a tenth", times[0], "")
 		s.compare("peak memory of the gateway", peaks[1], "a tenth", peaks[0], "bounded")
 	}
-	s.note("peak memory of a node", size(d.nodes.peak()/3).text, "")
+	s.note("peak memory of a node", size(d.nodes.Peak()/3).text, "")
 	return nil
 }

@@ -36,7 +36,7 @@ func (s *scale) connections(ctx context.Context) error {
 		return err
 	}
 	node := d.nodes[:1]
-	empty, idle := node.memory(), node.cores(ctx, time.Second)
+	empty, idle := node.Memory(), node.Cores(ctx, time.Second)
 	reports := make(chan wire.Reply, wanted)
 	var reads atomic.Int64
 	var connecting errgroup.Group
@@ -60,8 +60,8 @@ func (s *scale) connections(ctx context.Context) error {
 	if err := connecting.Wait(); err != nil {
 		return err
 	}
-	busy := node.cores(ctx, sized(s, 3*time.Second, time.Second))
-	memory := node.peak()
+	busy := node.Cores(ctx, sized(s, 3*time.Second, time.Second))
+	memory := node.Peak()
 	for len(reports) > 0 { // these have ended before the change
 		<-reports
 	}
@@ -237,9 +237,9 @@ func (s *scale) singleKeys(ctx context.Context) error {
 	}
 	for _, w := range []workload{workloads[1], workloads[0]} {
 		rounds, err := inTurns(all, sized(s, 20, 1), func(d *deployment) (figures, error) {
-			before := d.servers().cpu()
+			before := d.servers().CPU()
 			f, err := b.generate(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
-			f.load = float64(d.servers().cpu()-before) / (f.rate * b.each.Seconds())
+			f.load = float64(d.servers().CPU()-before) / (f.rate * b.each.Seconds())
 			pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
 			return f, err
 		})

@@ -125,7 +125,7 @@ func (o *overload) run(ctx context.Context) error {
 		return f.rate, err
 	})
 	if err == nil {
-		err = o.target.gateways.resetPeak()
+		err = o.target.gateways.ResetPeak()
 	}
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (o *overload) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		*rates, memory = append(*rates, f.rate), max(memory, o.target.gateways.peak())
+		*rates, memory = append(*rates, f.rate), max(memory, o.target.gateways.Peak())
 		if o.during == "join" { // the next measurement needs three nodes again
 			err = o.target.stop()
 		} else if o.during == "restart" {

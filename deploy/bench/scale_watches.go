@@ -30,9 +30,9 @@ func (s *scale) fleet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.servers().settle(ctx)
+	d.servers().Settle(ctx)
 	window := sized(s, 10*time.Second, time.Second)
-	idle := d.gateways.cores(ctx, window)
+	idle := d.gateways.Cores(ctx, window)
 
 	var reads tally
 	stopReads := traffic{to: d.endpoint, clients: 4, think: 50 * time.Millisecond,
@@ -58,7 +58,7 @@ func (s *scale) fleet(ctx context.Context) error {
 	stopReads()
 	pause(ctx, sized(s, 10*time.Second, 2*time.Second))
 	missed := w.await(ctx, 0)
-	after := d.gateways.cores(ctx, window)
+	after := d.gateways.Cores(ctx, window)
 
 	s.note(fmt.Sprintf("%s clients on %s folders, a join and a restart in %s: watches and PUTs",
 		number(10*l.folders), number(l.folders), duration(took).text), w.problems(), "0")
@@ -74,7 +74,7 @@ func (s *scale) fleet(ctx context.Context) error {
 	second := func(cores float64) quantity { return duration(time.Duration(cores * 1e9)) }
 	s.compare("the gateway's CPU a second, 10 s later", second(after), "before", second(idle), "≤ 3")
 	s.note("peak memory: the gateway; a node",
-		size(d.gateways.peak()).text+"; "+size(d.nodes[1:2].peak()).text, "")
+		size(d.gateways.Peak()).text+"; "+size(d.nodes[1:2].Peak()).text, "")
 	return err
 }
 
@@ -108,21 +108,21 @@ func (d *deployment) costOfChange(ctx context.Context, target *watched) (changeC
 	}
 	servers, writer := d.servers(), d.client(ctx)
 	defer writer.close()
-	servers.settle(ctx)
-	idle := servers.cores(ctx, 2*time.Second)
+	servers.Settle(ctx)
+	idle := servers.Cores(ctx, 2*time.Second)
 	sentBefore, err := d.sent(ctx)
 	if err != nil {
 		return changeCost{}, err
 	}
-	cpuBefore, began, changes, missed := servers.cpu(), time.Now(), 0, 0
+	cpuBefore, began, changes, missed := servers.CPU(), time.Now(), 0, 0
 	for ; changes < 5 && missed == 0 && time.Since(began) < 15*time.Second; changes++ {
 		if err := w.change(writer, target); err != nil {
 			return changeCost{}, err
 		}
 		missed = w.await(ctx, 20*time.Second)
-		servers.settle(ctx)
+		servers.Settle(ctx)
 	}
-	cpu := servers.cpu() - cpuBefore - time.Duration(idle*float64(time.Since(began)))
+	cpu := servers.CPU() - cpuBefore - time.Duration(idle*float64(time.Since(began)))
 	sent, err := d.sent(ctx)
 	return changeCost{max(0, cpu) / time.Duration(changes), (sent - sentBefore) / float64(changes),
 		fmt.Sprintf("%s; %d missed, %s", duration(w.percentile(100)).text, missed, w.problems())}, err
@@ -176,7 +176,7 @@ func (s *scale) changeApart(ctx context.Context) error {
 		number(l.each), clients), size(cost.sent/float64(clients)).text, "≤ 20 kB")
 	s.note("CPU of nodes and all gateways", duration(cost.cpu).text, "")
 	s.note("the slowest delivery", cost.delivery, "")
-	s.note("peak memory of a gateway", size(d.gateways.peak()/float64(clients)).text, "")
+	s.note("peak memory of a gateway", size(d.gateways.Peak()/float64(clients)).text, "")
 	return nil
 }
 
@@ -198,10 +198,10 @@ func (s *scale) waiting(ctx context.Context) error {
 			targets = append(targets, watchedKey(l.key(0, i), endpoint{addr: addr}, l.each/keys))
 		}
 		gateway := d.gateways[len(d.gateways)-1:]
-		empty, nodes := gateway.memory(), d.nodes.memory()
+		empty, nodes := gateway.Memory(), d.nodes.Memory()
 		w, err := startWatchers(ctx, targets...)
-		d.servers().settle(ctx)
-		peak, grown := gateway.peak(), max(0, d.nodes.memory()-nodes)/3
+		d.servers().Settle(ctx)
+		peak, grown := gateway.Peak(), max(0, d.nodes.Memory()-nodes)/3
 		w.stop()
 		if err = cmp.Or(err, w.first); err != nil {
 			return err

@@ -1,6 +1,5 @@
-//go:build linux
-
-package main
+// Package relay adds the latency of a network to connections on loopback, for benchmarks.
+package relay
 
 import (
 	"context"
@@ -9,9 +8,9 @@ import (
 	"time"
 )
 
-// startRelay forwards connections to addr, and delays data by half a round trip each way. It
+// Start forwards connections to addr, and delays data by half a round trip each way. It
 // returns its own address. stop closes all connections.
-func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
+func Start(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err

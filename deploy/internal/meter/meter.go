@@ -1,0 +1,84 @@
+//go:build linux
+
+// Package meter measures the CPU time and the memory of child processes, for benchmarks.
+package meter
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"ringkv/deploy/process"
+	"ringkv/hashring/poll"
+)
+
+// Programs are processes whose use of CPU and memory is added up. One that has ended counts as 0:
+// scenarios check that none has.
+type Programs []*process.Process
+
+// CPU returns the CPU time so far. It is exact, while /proc counts in steps of 10 ms.
+func (ps Programs) CPU() (total time.Duration) {
+	for _, p := range ps {
+		var t unix.Timespec
+		if unix.ClockGettime(int32(^p.PID()<<3|2), &t) == nil { // as clock_getcpuclockid(3) makes it
+			total += time.Duration(t.Nano())
+		}
+	}
+	return total
+}
+
+// Cores returns how many cores the programs keep busy during the next d.
+func (ps Programs) Cores(ctx context.Context, d time.Duration) float64 {
+	before, began := ps.CPU(), time.Now()
+	poll.Pause(ctx, d)
+	return float64(ps.CPU()-before) / float64(time.Since(began))
+}
+
+// Settle waits until the programs are about idle, and gives up after 15 seconds.
+func (ps Programs) Settle(ctx context.Context) {
+	for range 50 {
+		if ps.Cores(ctx, 300*time.Millisecond) < 0.04+0.02*float64(len(ps)) || ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// Memory returns the resident bytes now.
+func (ps Programs) Memory() float64 { return ps.status("VmRSS:") }
+
+// Peak returns the most resident bytes since the start or since ResetPeak.
+func (ps Programs) Peak() float64 { return ps.status("VmHWM:") }
+
+// ResetPeak makes the present memory the peak.
+func (ps Programs) ResetPeak() error {
+	for _, p := range ps {
+		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.PID()), []byte("5"), 0); err != nil {
+			return fmt.Errorf("reset the peak memory of %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+func (ps Programs) status(field string) (bytes float64) {
+	for _, p := range ps {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+		bytes += 1024 * NumberAfter(string(text), field)
+	}
+	return bytes
+}
+
+// NumberAfter returns the number on the line that begins with name; 0 if there is none.
+func NumberAfter(text, name string) float64 {
+	for line := range strings.Lines(text) {
+		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == name {
+			n, _ := strconv.ParseFloat(fields[1], 64)
+			return n
+		}
+	}
+	return 0
+}
