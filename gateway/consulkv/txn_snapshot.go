@@ -21,6 +21,9 @@ const (
 	snapshotReads    = 32 // keys that a transaction reads at a time
 	snapshotTries    = 30
 	maxSnapshotReads = 512 // keys that all transactions together read at a time
+	// maxTwoPasses is well below the time for which nodes keep a tombstone. Once that is collected, a tree
+	// doesn't show that a key came and went.
+	maxTwoPasses = 5 * time.Minute
 )
 
 func newSnapshotQueue(set *limits.Set) *admission.Queue {
@@ -67,6 +70,7 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 	}
 	var before map[string]record.Version
 	var digest uint64
+	var lastBegan time.Time
 	for pass, began := 1, time.Now(); pass <= snapshotTries; pass++ {
 		passBegan := time.Now()
 		now := snapshot{held: make(map[string]record.Record, len(set.keys))}
@@ -75,11 +79,12 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 			err = s.readTree(ctx, &now, set.trees[i], opt)
 		}
 		versions := now.versions()
-		if err != nil || reads == 1 || pass > 1 && now.digest == digest && maps.Equal(versions, before) {
+		same := pass > 1 && now.digest == digest && maps.Equal(versions, before)
+		if err != nil || reads == 1 || same && time.Since(lastBegan) < maxTwoPasses {
 			return now, err
 		}
 		s.values.Give(now.room) // only the values of the last pass are kept
-		before, digest = versions, now.digest
+		before, digest, lastBegan = versions, now.digest, passBegan
 		if len(set.trees) > 0 && folders.GivesUp(pass, began) {
 			break
 		}

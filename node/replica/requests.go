@@ -62,6 +62,9 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 	if err != nil {
 		return unreadable(err)
 	}
+	if id := rec.Pending(); !id.IsZero() && id != own.Pending() {
+		key.Accepted = false // a GC watermark at the transaction's ballot isn't its pending tombstone
+	}
 	plain := req.Op == wire.OpWrite
 	w := Write{Version: rec.Version, Deleted: rec.Deleted, AskedFirst: plain && req.AskedFirst}
 	switch Decide(key, w) {

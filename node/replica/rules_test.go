@@ -247,6 +247,11 @@ func TestWatermarkStandsForTombstones(t *testing.T) {
 			t.Errorf("read %+v, want a virtual tombstone at 30", r)
 		}
 		f.step(step{write, 30, refused, 30}) // the watermark is at that version, but is no value
+		pending := f.request(accept, "k", ver(30), "")
+		pending.Record.Deleted, pending.Record.Lock = true, &record.Lock{Pending: ver(31)}
+		if r := <-f.send(pending); r.Status != refused {
+			t.Errorf("a pending tombstone at the watermark is answered %v, want a rejection", r.Status)
+		}
 		if r := f.step(step{prepare, 40, ok, 0}); !r.Collected || r.Record.Version != ver(30) {
 			t.Errorf("the ballot was answered %+v, want a virtual tombstone at 30", r)
 		}

@@ -29,7 +29,7 @@ func (u *update) runInOrder(ctx context.Context) error {
 		if err := u.run(ctx); err != nil {
 			return err
 		}
-		u.empty = false
+		u.repeated = true
 		if !u.needsValues() || u.next.Keys > MaxOrdered || u.next.ordered == before && !u.unlocked {
 			return nil
 		}

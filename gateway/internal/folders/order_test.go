@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 )
 
 // A contender writes its key and then .lock, while a pass is under way that reads only .lock.
@@ -59,4 +60,27 @@ func TestAListOfBusyLocksAsksForAPause(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A transaction deletes a key that the snapshot has and one that it lacks, and a pass sees only the latter.
+func TestAListIsRepeatedForAnOrderedTombstoneOfAKeyThatItNeverHad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		store.put("app/a", "1")
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "app/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+
+		store.put("app/b", "2")
+		store.during = func(coordinator.FollowOptions) {
+			store.during = nil
+			for _, key := range []string{"app/a", "app/b"} {
+				store.put(key, "")
+				store.records[key] = store.records[key].WithPending(record.Version{})
+			}
+		}
+		read(t, store, f).Release() // compares the snapshot with the store
+	})
 }

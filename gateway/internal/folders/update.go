@@ -27,14 +27,14 @@ type update struct {
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
 
-	empty    bool // no pass has been made yet, also not for an earlier snapshot
+	repeated bool // this isn't the first pass, which can't tell since when keys have been deleted
 	unlocked bool // this pass may have found a deletion that is ordered
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
 	u := &update{cache: f.cache, spec: f.spec}
 	if last == nil || last.Oversized {
-		u.next, u.empty = f.cache.newSnapshot(), true
+		u.next = f.cache.newSnapshot()
 	} else {
 		u.next, u.cursor = last.retain(), f.cursor
 	}
@@ -65,6 +65,8 @@ func (u *update) run(ctx context.Context) error {
 	for _, e := range keys {
 		if old := u.next.lookUp(e.Key); old.Stored != e.Stored && !(old.Deleted() && e.Deleted()) {
 			changes, u.unlocked = append(changes, e), u.unlocked || e.Deleted() && e.Ordered
+		} else if !u.repeated && e.Deleted() && e.Ordered { // the key may have come and gone since the snapshot
+			u.unlocked = true
 		}
 	}
 	return u.apply(ctx, changes)
@@ -75,7 +77,7 @@ func (u *update) run(ctx context.Context) error {
 func (u *update) scan(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
 	u.opt.Values = u.needsValues() && u.next.Keys == 0
-	after, deleted := "", u.empty // a first pass can't tell since when keys have been deleted
+	after, deleted := "", !u.repeated
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, upTo string) (values bool, err error) {
 			changes := u.next.diff(keys, after, upTo)
