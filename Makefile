@@ -129,6 +129,7 @@ verify: integration ## dig deeper: more histories, races, real disks, links and 
 	go test -timeout 40m ./integration/model -runs 200000
 	go test -timeout 40m ./integration/model/locks -runs 50000
 	go test -timeout 40m ./integration/model/moves -runs 50000
+	go test -timeout 40m ./integration/model/transactions -runs 500000
 	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 

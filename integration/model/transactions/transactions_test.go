@@ -1,0 +1,133 @@
+package transactions
+
+import (
+	"flag"
+	"testing"
+	"time"
+)
+
+var (
+	runs = flag.Int("runs", 100_000, "how `many` random histories to play")
+	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
+)
+
+// TestHistories plays the protocol as it is. With -v it prints how many histories reach each state.
+func TestHistories(t *testing.T) {
+	w := newWorld()
+	defer w.close()
+	if *only >= 0 {
+		if err := w.play(*only, allRules, t.Logf); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	began := time.Now()
+	for seed := range *runs {
+		if err := w.play(seed, allRules, nil); err != nil {
+			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
+		}
+	}
+	t.Logf("%d histories, %v each", *runs, time.Since(began)/time.Duration(*runs))
+	for s, n := range w.reached {
+		if t.Logf("%9d  %s", n, stateNames[s]); n == 0 && *runs >= 50_000 {
+			t.Errorf("no history has reached this state: %s", stateNames[s])
+		}
+	}
+}
+
+// A rule of the protocol can be left out.
+type rule int
+
+const (
+	allRules rule = iota // leaves out none
+
+	intentStops
+	pendingStops
+	listResolves
+	deleteResolves
+
+	intentsFirst
+	unchangedAccepted
+	adjacentBallot
+	decisionFollows
+	decisionAtCommitVersion
+	valuesAtCommitVersion
+
+	abortTakesBallot
+	verdictOfQuorum
+	doubtTakesBallot
+	forgottenIsNotAborted
+	forgottenIsNotCommitted
+	discardLast
+	finishSettles
+
+	collectionStops
+	stopsAfterFence
+	watermarkIsNoRecord
+
+	treeTwice
+	treeTombstones
+	passesAreRecent
+	treeGrows
+	listAgain
+	listTombstones
+	listCached
+)
+
+// TestRules leaves out one rule at a time. Some history must show the damage. Each row has the seed of
+// one. If a change of the model has made that harmless, further seeds of its scene are searched.
+func TestRules(t *testing.T) {
+	w := newWorld()
+	defer w.close()
+	for _, row := range []struct {
+		rule rule
+		seed int
+		text string
+	}{
+		{intentStops, 245, "no read passes an intent"},
+		{pendingStops, 32, "no read passes a pending record"},
+		{listResolves, 37, "nor does a list"},
+		{deleteResolves, 3506, "nor does a DELETE that finds no value"},
+		{intentsFirst, 109, "all intents stand before the first record is pending"},
+		{unchangedAccepted, 204, "unchanged keys are accepted before the decision"},
+		{adjacentBallot, 22, "no version lies between the ballot and the commit version"},
+		{decisionFollows, 6, "the decision follows all pending records"},
+		{decisionAtCommitVersion, 22, "the decision is written under the commit version only"},
+		{valuesAtCommitVersion, 32, "so are the new values, which therefore replace no later write"},
+		{abortTakesBallot, 22, "to abort takes a ballot on the decision"},
+		{verdictOfQuorum, 6809, "a verdict counts once a quorum has accepted it"},
+		{doubtTakesBallot, 32, "a gateway in doubt about its decision takes a ballot before it rolls back"},
+		{forgottenIsNotAborted, 12035, "it doesn't take a collected decision for aborted"},
+		{forgottenIsNotCommitted, 4196, "nor for committed"},
+		{discardLast, 33, "a gateway deletes its decision only after all new values"},
+		{finishSettles, 1342, "a node settles all keys before it deletes a decision"},
+		{collectionStops, 662, "collection stops at a pending tombstone"},
+		{stopsAfterFence, 122275, "it looks for those after the fence"},
+		{watermarkIsNoRecord, 82648, "a watermark at the ballot doesn't count as the pending tombstone"},
+		{treeTwice, 84, "a tree is read until two passes are equal"},
+		{treeTombstones, 42012, "in their tombstones, too"},
+		{passesAreRecent, 911, "and take less time than a tombstone is kept"},
+		{treeGrows, 32, "delete-tree begins again if the tree has a new key"},
+		{listAgain, 53, "a list is repeated until its ordered records stay the same"},
+		{listTombstones, 781, "also for an ordered tombstone"},
+		{listCached, 4349, "also if the cached folder lacks that key"},
+	} {
+		t.Run(row.text, func(t *testing.T) {
+			for i := range *runs {
+				seed := row.seed + i*len(scenes)
+				if err := w.play(seed, row.rule, nil); err != nil {
+					if i > 0 {
+						t.Logf("put seed %d in the place of %d", seed, row.seed)
+					}
+					t.Log(err)
+					if err := w.play(seed, allRules, nil); err != nil {
+						t.Errorf("seed %d is wrong with the rule, too: %v", seed, err)
+					}
+					return
+				}
+			}
+			t.Errorf("%d histories without this rule are all right: is it needed? "+
+				"Search with more -runs, and -v", *runs)
+		})
+	}
+}
