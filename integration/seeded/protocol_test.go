@@ -302,7 +302,7 @@ var protocolBugs = []testedBug{
 		"answer.Records = position.With(p.Records)", "answer.Records = p.Records"},
 		"./gateway/coordinator -run TestChangesHaveAWrite"},
 	{bug{"unknown epoch ignored", "gateway/coordinator/feedread.go",
-		"if r.next.epoch <= r.s.View.Generation() {", "if true {"},
+		"if r.next.Epoch <= r.s.View.Generation() {", "if true {"},
 		"./gateway/coordinator -run TestChangesWithAnOldPlacement"},
 	{bug{"one change feed is enough", "gateway/internal/coverage/covers.go",
 		"return spare >= 0", "return spare >= -1"},
