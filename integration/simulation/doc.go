@@ -10,6 +10,7 @@
 // A run has three acts: faults, healing, and convergence within a bound. At the end, the history of
 // the clients and the data on all disks are judged. Start reading at run, in run_test.go.
 // In one seed of three, the clients use locks instead of plain keys: see lockRun, in locks_test.go.
+// In one of six, they write several keys in one step: see bank, in bank_test.go.
 //
 // TigerBeetle's VOPR and FoundationDB's simulation work like this (Zhou et al., "FoundationDB: A
 // Distributed Unbundled Transactional Key Value Store", SIGMOD 2021).

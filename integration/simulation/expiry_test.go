@@ -74,7 +74,7 @@ func (w *world) beginExpiring(t *target, kind oracle.Kind, key, value string) ru
 // concludeExpiring reads the keys once all must have expired. A put through a machine whose clock
 // was an hour ahead has an hour more.
 func (w *world) concludeExpiring() {
-	if w.plan.locks { // such a run has no keys that expire
+	if w.plan.locks || w.plan.bank { // such a run has no keys that expire
 		return
 	}
 	late := w.plan.ahead + w.plan.skew + maxSkew

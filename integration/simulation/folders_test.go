@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -21,10 +22,11 @@ import (
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
-func consulAPI(co *coordinator.Coordinator, options consulkv.Options) http.Handler {
+func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then history.Source) http.Handler {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(r, co, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(r, options)
+	history.Mount(r, history.Options{Source: then, Store: co, MaxSkew: maxSkew})
 	return r
 }
 

@@ -59,9 +59,9 @@ func (g *gateway) start() {
 		watching.CacheBytes = w.plan.cacheBytes
 	}
 	changes := watch.New(watching)
-	api := consulAPI(co, consulkv.Options{Store: co, Watcher: changes, Sessions: cl.sessions()})
 	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
+	api := consulAPI(co, consulkv.Options{Store: co, Watcher: changes, Sessions: cl.sessions()}, then)
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()

@@ -30,6 +30,8 @@ func (w *world) conclude() *outcome {
 	o := &outcome{ops: w.history.Ops(), used: used, held: w.heldByAll()}
 	if w.locks != nil {
 		o.freed = w.locks.conclude()
+	} else if w.bank != nil {
+		w.bank.conclude()
 	} else {
 		w.readLately()
 	}
@@ -68,6 +70,9 @@ func (w *world) judge(o *outcome) {
 	}
 	if w.locks != nil {
 		w.locks.judge(o.freed)
+	}
+	if w.bank != nil {
+		w.bank.judge()
 	}
 	if len(w.failures) > 0 {
 		return

@@ -200,6 +200,9 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 	if locks := p.by.m.w.locks; locks != nil {
 		locks.mayFreeze(p.by.m, req)
 	}
+	if bank := p.by.m.w.bank; bank != nil {
+		bank.mayStop(p.by.m, req)
+	}
 	c := &call{p: p, net: p.by.m.w.net, node: node, addr: addr, req: req, to: to}
 	// A little before the deadline, as nothing else happens at that very moment then.
 	left, over := time.Until(until), c.timedOut

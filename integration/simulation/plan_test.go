@@ -50,6 +50,7 @@ type plan struct {
 	oldNodes   int   // so many of the nodes speak only version 3 of the wire protocol
 	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
 	locks      bool  // users use locks instead of plain keys: see lockRun
+	bank       bool  // users write several keys in one step instead: see bank
 }
 
 // A mix says how many of twenty operations are of which kind; the others are reads.
@@ -106,6 +107,9 @@ func newPlan(rng *rand.Rand) *plan {
 		p.oldNodes, p.cacheBytes = 0, 0 // locks need new nodes, and their lists room in the cache
 		p.kinds = append(p.kinds, kind{"hide sessions", hideSessions},
 			kind{"ambush", ambushOne}, kind{"ambush", ambushOne})
+	}
+	if p.bank = p.slots != nil && !p.locks && rng.IntN(4) == 0; p.bank {
+		p.oldNodes, p.cacheBytes = 0, 0
 	}
 	return p
 }

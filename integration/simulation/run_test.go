@@ -39,13 +39,15 @@ func (w *world) run() (o *outcome) {
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)
-	done, stop := make(chan struct{}), make(chan struct{})
+	defer w.open()()
+	stop := make(chan struct{})
 	var running sync.WaitGroup
-	w.lives.Go(func() { w.consul.run(done) })
-	w.lives.Go(func() { w.tend(done) })
 	waiting, stopWaiting := context.WithCancel(context.Background())
 	if w.plan.locks {
 		w.locks = newLockRun(waiting, w)
+	}
+	if w.plan.bank {
+		w.bank = newBank(waiting, w)
 	}
 	w.start()
 	for i := range users {
@@ -56,7 +58,7 @@ func (w *world) run() (o *outcome) {
 		for i := range contenders {
 			running.Go(func() { w.locks.semaphore.contend(i, stop) })
 		}
-	} else {
+	} else if !w.plan.bank {
 		for i := range expiringKeys {
 			running.Go(func() { w.useExpiring(i, stop) })
 		}
@@ -77,6 +79,9 @@ func (w *world) run() (o *outcome) {
 	running.Wait()
 	w.sight() // which finds what is damaged, so that it's repaired
 	w.converge(true)
+	if w.bank != nil && len(w.failures) == 0 {
+		w.awaitCleaning()
+	}
 	if len(w.failures) == 0 {
 		w.concludeExpiring()
 		o = w.conclude()
@@ -86,15 +91,24 @@ func (w *world) run() (o *outcome) {
 	if len(w.failures) == 0 {
 		w.checkStatus()
 	}
-	w.mu.Lock()
-	w.ended = true
-	w.mu.Unlock()
-	close(done)
-	for _, m := range w.machines() {
-		m.end()
-	}
-	w.lives.Wait()
 	return o
+}
+
+// open starts Consul and the operator. end ends them, and all processes.
+func (w *world) open() (end func()) {
+	done := make(chan struct{})
+	w.lives.Go(func() { w.consul.run(done) })
+	w.lives.Go(func() { w.tend(done) })
+	return func() {
+		w.mu.Lock()
+		w.ended = true
+		w.mu.Unlock()
+		close(done)
+		for _, m := range w.machines() {
+			m.end()
+		}
+		w.lives.Wait()
+	}
 }
 
 // start starts the machines, each at a time of its own.

@@ -24,6 +24,7 @@ var (
 	fewSlots = flag.Bool("fewslots", false,
 		"leave out one seed in 50, which has all slots and takes as long as the others together")
 	onlyLocks = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
+	onlyBank  = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
 	digest    = flag.Bool("digest", false, "print a digest of each trace")
 )
 
@@ -64,7 +65,7 @@ func runWorker(ctx context.Context, first, last, step uint64, more ...string) (s
 		"-test.run=^TestSimulation$", "-test.timeout=0", "-test.v=true",
 		fmt.Sprint("-worker=", step), fmt.Sprint("-seed=", *oneSeed),
 		fmt.Sprint("-from=", first), fmt.Sprint("-seeds=", last-first+1),
-		fmt.Sprint("-fewslots=", *fewSlots), fmt.Sprint("-locks=", *onlyLocks),
+		fmt.Sprint("-fewslots=", *fewSlots), fmt.Sprint("-locks=", *onlyLocks), fmt.Sprint("-bank=", *onlyBank),
 	}
 	cmd := exec.CommandContext(ctx, os.Args[0], append(args, more...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
@@ -84,7 +85,7 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 	dealt := map[bool]uint64{}
 	for s := first; s <= last; s++ {
 		p := newPlan((&world{seed: s}).random("plan"))
-		if *fewSlots && p.slots == nil || *onlyLocks && !p.locks {
+		if *fewSlots && p.slots == nil || *onlyLocks && !p.locks || *onlyBank && !p.bank {
 			continue
 		}
 		slow := p.slots == nil
@@ -105,13 +106,17 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 		}
 	}
 	t.Logf("%v, in %v", &all, time.Since(began).Round(time.Second))
-	plain, locks := all.runs-all.locks.runs, all.locks
+	plain, locks, bank := all.runs-all.locks.runs-all.bank.runs, all.locks, all.bank
 	if plain > 7 && (all.acked < 100*plain ||
 		min(all.lists, all.told, all.compacted, all.past) < 10*plain) {
 		t.Fatal("so few operations were acknowledged that it shows nothing")
 	}
 	if locks.runs > 3 && min(locks.acquired, locks.fenced, locks.turns, locks.frozen) < locks.runs {
 		t.Fatal("so few requests for locks succeeded that it shows nothing")
+	}
+	if bank.runs > 7 && (min(bank.committed, bank.views) < 10*bank.runs ||
+		min(bank.refused, bank.past, bank.stopped) < bank.runs/2) {
+		t.Fatal("so few transactions succeeded that it shows nothing")
 	}
 	if plain > 7 && min(all.fast, all.twoPhase, all.retried, all.never) == 0 {
 		t.Fatal("no write took one of the ways to write, so the runs say nothing about it")
@@ -131,12 +136,16 @@ type effort struct {
 	past, refused                            int // questions about the past
 	served, unserved                         int // statuses that reads confirmed
 	locks                                    lockEffort
+	bank                                     bankEffort
 }
 
 func (e *effort) add(w *world) {
 	e.runs++
 	if w.locks != nil {
 		e.locks.add(w.locks)
+	}
+	if w.bank != nil {
+		e.bank.add(w.bank)
 	}
 	e.placements += w.written
 	ok, unknown, failed := w.outcomes()
@@ -174,10 +183,10 @@ func (e *effort) String() string {
 		"writes: %d fast, %d in two phases, %d retried; "+
 		"rejections: %d say never held, %d accepted; "+
 		"%d complete lists, waiting clients were told of %d changes; %d compactions; "+
-		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v",
+		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank)
 }
 
 // TestRepeats runs each of some seeds until it has made the same trace twice: what can't be

@@ -98,6 +98,10 @@ func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key strin
 		w.locks.operate(t, rng, user, key)
 		return
 	}
+	if w.bank != nil {
+		w.bank.operate(t, rng)
+		return
+	}
 	what := rng.IntN(20)
 	mix := w.plan.mix
 	if t == nil || !w.take(key) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ type world struct {
 	gateways []*gateway
 	waiters  []*waiter
 	locks    *lockRun // nil unless the plan has locks
+	bank     *bank    // nil unless the plan has one
 	history  *oracle.History
 	expiring *oracle.History // of keys that expire
 	registry *prometheus.Registry
@@ -120,6 +122,10 @@ func (w *world) node(name string) *node {
 		}
 	}
 	return nil
+}
+
+func (w *world) gateway(name string) *gateway {
+	return w.gateways[slices.IndexFunc(w.gateways, func(g *gateway) bool { return g.name == name })]
 }
 
 func (w *world) machines() (all []*machine) {
