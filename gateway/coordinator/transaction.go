@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -263,6 +264,9 @@ func (r *transactionRun) chooseVersion() (id record.Version, decision *operation
 		var base record.Version
 		if id, base = lead.nextBallot(); id.Writer == 0 { // it would have no ballot
 			id.Writer = 1
+		}
+		for !r.c.opt.Only(hashring.SlotOf(record.DecisionKey(id))) {
+			id.Writer++
 		}
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
 			return id, nil, err

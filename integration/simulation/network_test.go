@@ -197,11 +197,8 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 	if w := p.by.m.w; slices.Index(w.nodes, w.node(node)) < w.plan.oldNodes {
 		req = inVersion3(req)
 	}
-	if locks := p.by.m.w.locks; locks != nil {
-		locks.mayFreeze(p.by.m, req)
-	}
-	if bank := p.by.m.w.bank; bank != nil {
-		bank.mayStop(p.by.m, req)
+	if sends := p.by.m.w.sends; sends != nil {
+		sends(p.by.m, req)
 	}
 	c := &call{p: p, net: p.by.m.w.net, node: node, addr: addr, req: req, to: to}
 	// A little before the deadline, as nothing else happens at that very moment then.

@@ -45,9 +45,11 @@ func (w *world) run() (o *outcome) {
 	waiting, stopWaiting := context.WithCancel(context.Background())
 	if w.plan.locks {
 		w.locks = newLockRun(waiting, w)
+		w.sends = w.locks.mayFreeze
 	}
 	if w.plan.bank {
 		w.bank = newBank(waiting, w)
+		w.sends = w.bank.mayStop
 	}
 	w.start()
 	for i := range users {

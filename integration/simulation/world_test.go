@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/integration/oracle"
@@ -38,6 +39,8 @@ type world struct {
 	lives    sync.WaitGroup       // of processes
 	faults   sync.WaitGroup       // under way
 	compared [2]int               // statuses that reads confirmed: all keys served, and not
+
+	sends func(*machine, *wire.Request) // called before a request is sent; may be nil
 
 	mu        sync.Mutex // guards the rest
 	failures  []string
