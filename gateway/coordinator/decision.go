@@ -155,6 +155,18 @@ func (o *operation) awaitTransaction(f *found) bool {
 	return err == nil && o.pause() == again
 }
 
+// hasOutwaited reports whether a read has met a transaction that has used up this coordinator's patience.
+// Even a short pause for each of its keys would cost a list another second.
+func (o *operation) hasOutwaited(f *found) bool {
+	ballot := f.transaction
+	if id := f.record.Pending(); !id.IsZero() {
+		ballot = record.Later(ballot, record.BallotOf(id))
+	} else if !ballot.After(f.record.Version) {
+		return false
+	}
+	return time.Since(o.c.transactions.meet(ballot).at) >= patience
+}
+
 // waitsFor pauses, unless this coordinator has waited long enough for the transaction with that ballot.
 func (o *operation) waitsFor(ballot record.Version) bool {
 	if o.met.ballot != ballot {

@@ -87,7 +87,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		case o.from == nil && !o.underIntent && o.c.lanes.Has(o.key): // it can share a ballot in flight
 			o.contended = true
 		case f.pending || early || !f.record.Pending().IsZero():
-			if o.awaitBallot(ballotPauses) || o.awaitTransaction(&f) {
+			if !o.hasOutwaited(&f) && (o.awaitBallot(ballotPauses) || o.awaitTransaction(&f)) {
 				continue
 			}
 		default: // read repair
