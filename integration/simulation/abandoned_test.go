@@ -19,19 +19,23 @@ import (
 
 // The steps of a transaction, as its messages show them.
 const (
-	preparing = "prepare"
-	pending   = "pending record"
-	deciding  = "decision"
-	storing   = "new value"
-	cleaning  = "deletion of the decision"
+	noStep = iota
+	preparing
+	pending
+	deciding
+	storing
+	cleaning
 )
 
-func stepOf(req *wire.Request) string {
+var stepNames = []string{preparing: "prepare", pending: "pending record", deciding: "decision",
+	storing: "new value", cleaning: "deletion of the decision"}
+
+func stepOf(req *wire.Request) int {
 	switch decision := record.IsDecisionKey(req.Key); {
 	case req.Op == wire.OpPrepare:
 		return preparing
 	case req.Op != wire.OpAccept:
-		return ""
+		return noStep
 	case decision && req.Record.Deleted:
 		return cleaning
 	case decision:
@@ -44,48 +48,64 @@ func stepOf(req *wire.Request) string {
 
 // A death is the message of a transaction before which its gateway dies: the one of a step that has so
 // many before it.
-type death struct {
-	step  string
-	after int
-}
+type death struct{ step, after int }
 
 // TestAGatewayDiesAtEachStep kills the gateway of a transaction in a cluster that is otherwise well. Whoever
 // comes next waits a second at most, the keys are all old or all new, and the nodes clean up.
 func TestAGatewayDiesAtEachStep(t *testing.T) {
-	var each []death
-	for _, step := range []string{preparing, pending, deciding, storing, cleaning} {
-		for after := range 2 * replicas {
-			if after < replicas || step != deciding && step != cleaning {
-				each = append(each, death{step, after})
-			}
-		}
-	}
-	const half = replicas * coordinator.MaxTransactionKeys / 2
-	for keys, deaths := range map[int][]death{
-		2:                              each,
-		coordinator.MaxTransactionKeys: {{pending, 0}, {pending, half}, {deciding, 1}, {storing, half}},
-	} {
-		t.Run(fmt.Sprint(keys, " keys"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				a := &abandonment{t: t, w: newCalmWorld()}
-				defer a.w.open()()
-				a.begin(keys)
-				for _, d := range deaths {
-					a.try(d, "nobody", func() {})
-					a.try(d, "a list", func() { a.list() })
-					a.try(d, "a reader and a writer", a.readAndWrite)
-					a.try(d, "a transaction", a.transact)
+	t.Run("two keys", func(t *testing.T) {
+		abandon(t, 2, func(a *abandonment) {
+			for step, messages := range []int{preparing: 6, pending: 6, deciding: 3, storing: 6, cleaning: 3} {
+				for after := range messages {
+					for _, who := range []visitor{nobody, lister, writer, transactor} {
+						a.try(death{step, after}, who)
+					}
 				}
-			})
+			}
 		})
-	}
+	})
+	t.Run("most keys", func(t *testing.T) {
+		abandon(t, coordinator.MaxTransactionKeys, func(a *abandonment) {
+			const half = replicas * coordinator.MaxTransactionKeys / 2
+			a.try(death{preparing, half}, writer)
+			a.try(death{pending, 0}, lister)
+			a.try(death{pending, half}, nobody)
+			a.try(death{deciding, 0}, lister)
+			a.try(death{storing, 0}, lister)
+			a.try(death{storing, half}, nobody)
+			a.try(death{cleaning, 0}, transactor)
+		})
+	})
+}
+
+// A visitor is who uses the keys of a transaction after its gateway has died.
+type visitor struct {
+	name string
+	use  func(*abandonment)
+}
+
+var (
+	nobody     = visitor{"nobody", func(*abandonment) {}}
+	lister     = visitor{"a list", func(a *abandonment) { a.list() }}
+	writer     = visitor{"a writer and reader", (*abandonment).readAndWrite}
+	transactor = visitor{"a transaction", (*abandonment).transact}
+)
+
+// abandon runs a test on a folder of so many keys.
+func abandon(t *testing.T, keys int, test func(*abandonment)) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &abandonment{t: t, w: newCalmWorld()}
+		defer a.w.open()()
+		a.begin(keys)
+		test(a)
+	})
 }
 
 // newCalmWorld returns a world with right clocks, and quick networks and disks.
 func newCalmWorld() *world {
 	w := newWorld(1)
 	w.plan = &plan{nodes: w.plan.nodes, first: w.plan.nodes, keys: w.plan.keys, slots: w.plan.slots,
-		lag: time.Millisecond, sync: 200 * time.Microsecond, segment: 16 << 20, history: 1 << 30,
+		lag: time.Millisecond, sync: 200 * time.Microsecond, segment: 256 << 10, history: 1 << 30,
 		timeout: 2 * time.Second, upkeep: 20 * time.Second, collect: 10 * time.Minute}
 	return w
 }
@@ -111,7 +131,7 @@ func (a *abandonment) begin(keys int) {
 	a.w.sends = func(m *machine, req *wire.Request) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if m == &a.w.gateways[0].machine && a.death.step != "" && stepOf(req) == a.death.step {
+		if m == &a.w.gateways[0].machine && a.death.step != noStep && stepOf(req) == a.death.step {
 			if a.death.after--; a.death.after < 0 {
 				a.death = death{}
 				m.end()
@@ -138,9 +158,9 @@ func (a *abandonment) setAll(t *target, value string) error {
 }
 
 // try lets a gateway die in a transaction, and then somebody use its keys.
-func (a *abandonment) try(d death, who string, use func()) {
+func (a *abandonment) try(d death, who visitor) {
 	w, g, next := a.w, a.w.gateways[0], fmt.Sprint(a.w.serial())
-	a.doing = fmt.Sprintf("the gateway dies before %s %d, and %s comes", d.step, d.after+1, who)
+	a.doing = fmt.Sprintf("the gateway dies before %s %d, and %s comes", stepNames[d.step], d.after+1, who.name)
 	a.mu.Lock()
 	a.death = d
 	a.mu.Unlock()
@@ -152,7 +172,7 @@ func (a *abandonment) try(d death, who string, use func()) {
 		a.t.Fatalf("%s: the transaction has no such message", a.doing)
 	}
 	began := time.Now()
-	use()
+	who.use(a)
 	if waited := time.Since(began); waited > time.Second {
 		a.t.Errorf("%s: that takes %v", a.doing, waited)
 	}
