@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -30,6 +31,8 @@ import (
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 )
+
+var seeds = flag.Uint64("seeds", 1, "how many runs of random transfers to make")
 
 // A link is a gateway's network. From some request on, the gateway is frozen for a while, or dead.
 type link struct {
@@ -144,10 +147,11 @@ func (b *bank) logged(since record.Version) map[record.Version]int {
 	return keys
 }
 
-// A transfer takes 33 requests. Its gateway stops after each number of them, for a while and for ever.
+// The gateway of a transfer stops after each number of its requests, for a while and for ever.
 func TestEveryTimeHasAllOfATransferOrNone(t *testing.T) {
-	for seed := range uint64(2) {
+	for seed := range *seeds {
 		synctest.Test(t, func(t *testing.T) {
+			t.Log("seed", seed)
 			b := &bank{rng: rand.New(rand.NewPCG(seed, 1)), Cluster: replicatest.NewWithSlots(t,
 				repair.Options{CollectAfter: time.Minute}, nil, "a", "b", "c")}
 			defer b.late.Wait()
@@ -155,6 +159,24 @@ func TestEveryTimeHasAllOfATransferOrNone(t *testing.T) {
 			b.run(record.At(time.Now()))
 		})
 	}
+}
+
+// Only a and b have answered the query. After the move, c and d are a quorum without them.
+func TestACeilingMovesWithItsSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
+		time.Sleep(time.Minute)
+		id, at := c.At(time.Second), c.At(0)
+		for _, node := range []string{"a", "b"} {
+			if _, err := c.Running(node).Past(t.Context(), past.Query{From: at, To: at, Most: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.Move("b", "c", "d")
+		time.Sleep(time.Minute)
+		c.Want("d", &wire.Request{Op: wire.OpAccept, Key: "k",
+			Record: c.Record("k", record.BallotOf(id), "old").WithPending(id)}, wire.Rejected)
+	})
 }
 
 func (b *bank) run(since record.Version) {
@@ -217,4 +239,10 @@ func (b *bank) run(since record.Version) {
 		t.Fatal(err)
 	}
 	check("once the decisions are deleted")
+	time.Sleep(5 * time.Minute)
+	id, _ := record.TransactionOf(decisions[0].Key)
+	if verdict, _, err := healthy.Outcome(t.Context(), id); verdict != record.Forgotten {
+		t.Fatalf("the verdict of %v is still %v: %v", id, verdict, err)
+	}
+	check("once their tombstones are collected")
 }
