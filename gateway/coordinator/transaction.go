@@ -32,8 +32,8 @@ import (
 const (
 	// MaxTransactionKeys is how many keys one transaction may write.
 	MaxTransactionKeys = 1024
-	// maxReplacedBytes bounds the old values of those keys, which the coordinator holds in memory.
-	maxReplacedBytes = 32 << 20
+	// MaxReplacedBytes bounds the old values of those keys, which the coordinator holds in memory.
+	MaxReplacedBytes = 32 << 20
 
 	keysAtOnce = 128                  // keys of a transaction that have a request in flight
 	timePerKey = 2 * time.Millisecond // what a key adds to the timeout
@@ -301,8 +301,8 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 		}
 	}
 	switch {
-	case r.held.Add(int64(len(m.old.Value))) > maxReplacedBytes:
-		return tooLarge("the values that a transaction replaces may have %d bytes together", maxReplacedBytes)
+	case r.held.Add(int64(len(m.old.Value))) > MaxReplacedBytes:
+		return tooLarge("the values that a transaction replaces may have %d bytes together", MaxReplacedBytes)
 	case id.HLC <= m.old.Version.HLC: // the old and the new value would share a Consul index
 		return errPreempted
 	}

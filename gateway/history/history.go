@@ -4,6 +4,7 @@
 //	GET  /at/TIME/export     /export as of TIME                          (export.go)
 //	GET  /log/KEY            the changes of a key, or of a folder        (log.go)
 //	POST /undo/KEY?to=TIME   restores the value that the key had then    (undo.go)
+//	POST /undo/FOLDER/?to=…  the same for several keys, in one step      (undo.go)
 //
 // The package stores nothing. Each node retains the versions that it has replaced (-history,
 // -history-size), and a read merges those of a quorum.
@@ -44,6 +45,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
@@ -84,6 +86,7 @@ type Options struct {
 	InConsul   func(key string) bool // selects keys in Consul, which have no history; may be nil
 	MaxSkew    time.Duration         // -max-clock-skew, or zero for the default: see past.Margin
 	Notes      writers.Reader        // reads the notes of who wrote a version; if nil, logs name nobody
+	Folders    *apply.Server         // changes several keys in one step; if nil, only single keys are undone
 }
 
 type server struct {

@@ -1,24 +1,98 @@
 package history
 
 import (
+	"context"
 	"net/http"
+	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/record"
 )
 
 const undoPath = "/undo/"
 
-// mountUndo adds POST /undo/, which requires key:write on the key. That permission includes
+// mountUndo adds POST /undo/, which requires key:write on each key. That permission includes
 // reading.
 func (s *server) mountUndo() {
-	s.router.Keys(undoPath).Handle(http.MethodPost, undoPath, httpapi.Keyed(undoPath, s.undo))
+	undoKey := httpapi.Keyed(undoPath, s.undo)
+	s.router.Handle(http.MethodPost, undoPath, func(w http.ResponseWriter, r *http.Request) error {
+		// A key may end in a slash, too. Its undo has a condition in the header.
+		conditional := r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil
+		if s.Folders != nil && strings.HasSuffix(r.URL.Path, "/") && r.ContentLength != 0 && !conditional {
+			return s.undoFolder(w, r)
+		}
+		return undoKey(w, r)
+	})
 }
 
-// undo restores the value that a key had at a point in time, with one conditional write. The write
-// names no lock, so the Store treats the present one as for any other write, and no old one returns.
+// undoFolder restores the keys that the body names, in one step.
+func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
+	at, err := s.parsePointInTime(r.URL.Query().Get("to"))
+	if err != nil {
+		return err
+	}
+	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to"},
+		Records: func(changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
+			return s.readAllAt(r.Context(), changes, at, reserve)
+		}})
+}
+
+// readAllAt returns the records that restore some keys to a point in time.
+func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at record.Version,
+	reserve func(bytes int) error) ([]record.Record, error) {
+	for _, c := range changes {
+		if c.Value != nil || c.Delete {
+			return nil, apply.About(c.Key, httpapi.BadRequest.WithDetail(
+				`an undo takes only "key" and "version": to set or delete keys, use /apply/`))
+		}
+	}
+	records := make([]record.Record, len(changes))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(keysAtOnce / 2) // leaves turns for other requests
+	for i, c := range changes {
+		group.Go(func() (err error) {
+			if ctx.Err() != nil {
+				return apply.About(c.Key, ctx.Err())
+			}
+			if records[i], err = s.restoring(ctx, c.Key, at); err != nil {
+				return apply.About(c.Key, err)
+			}
+			return reserve(len(records[i].Value))
+		})
+	}
+	return records, group.Wait()
+}
+
+// restoring returns the record that restores a key to a point in time: a value, or a deletion. It names no
+// lock, so the Store treats the present one as for any other write, and no old one returns.
+func (s *server) restoring(ctx context.Context, key string, at record.Version) (record.Record, error) {
+	old, err := s.readAt(ctx, key, at)
+	switch {
+	case err != nil || !old.Exists():
+		return record.Record{Key: key, Deleted: true}, err
+	case old.Expires != 0 && old.Expires <= time.Now().Unix():
+		return record.Record{}, httpapi.Conflict.WithDetail(
+			"the value at that time had a ttl, which has expired")
+	}
+	return record.Record{Key: key, Type: old.Type, Flags: old.Flags, Expires: old.Expires,
+		Value: old.Value}, nil
+}
+
+// undo restores the value that a key had at a point in time, with one conditional write.
 func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error {
+	client, err := s.router.Client(r)
+	if err == nil {
+		err = client.May(r.Context(), access.Write, key)
+	}
+	if err != nil {
+		return err
+	}
 	holds, err := httpapi.Precondition(r)
 	if err != nil {
 		return err
@@ -35,11 +109,11 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err != nil {
 		return err
 	}
-	old, err := s.readAt(r.Context(), key, at)
+	old, err := s.restoring(r.Context(), key, at)
 	if err != nil {
 		return err
 	}
-	if !old.Exists() {
+	if old.Deleted {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo
 		})
@@ -48,15 +122,11 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 		}
 		return httpapi.Deleted(w, key, deleted)
 	}
-	if old.Expires != 0 && old.Expires <= time.Now().Unix() {
-		return httpapi.Conflict.WithDetail("the value at that time had a ttl, which has expired")
-	}
 	if err := s.router.Values().Take(len(old.Value)); err != nil {
 		return err
 	}
 	defer s.router.Values().Give(len(old.Value))
-	v, err := s.Store.PutIf(r.Context(), record.Record{Key: key, Type: old.Type, Flags: old.Flags,
-		Expires: old.Expires, Value: old.Value}, holds)
+	v, err := s.Store.PutIf(r.Context(), old, holds)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,12 @@ func PathKey(r *http.Request, prefix string) (string, error) {
 	return checkKey(r.URL.Path[len(prefix):])
 }
 
+// CheckKey returns a problem unless /kv/ takes key.
+func CheckKey(key string) error {
+	_, err := checkKey(key)
+	return err
+}
+
 // checkKey returns key if it is valid: 1 to MaxKey bytes of UTF-8 without control characters, in
 // which no segment between slashes is "." or "..".
 func checkKey(key string) (string, error) {

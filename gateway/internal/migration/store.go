@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -31,11 +32,21 @@ var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-fro
 
 // key runs an operation on a key that ringkv owns.
 func (g Guarded) key(ctx context.Context, key string, k kind, operation func() error) error {
-	s := span{name: key}
-	if !g.m.covers(s) {
+	return g.keys(ctx, []string{key}, k, operation)
+}
+
+// keys runs an operation on keys that ringkv owns, all under one guard.
+func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func() error) error {
+	var spans []span
+	for _, key := range keys {
+		if s := (span{name: key}); g.m.covers(s) {
+			spans = append(spans, s)
+		}
+	}
+	if len(spans) == 0 {
 		return operation()
 	}
-	return g.m.guard(ctx, []span{s}, k, func(a *attempt) error {
+	return g.m.guard(ctx, spans, k, func(a *attempt) error {
 		if a.consul {
 			return errInConsul
 		}
@@ -95,6 +106,24 @@ func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Con
 		return err
 	})
 	return v, deleted, err
+}
+
+// Transact implements apply.Store.
+func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v record.Version, err error) {
+	store, ok := g.m.Store.(apply.Store)
+	if !ok {
+		return v, httpapi.NotSupported.WithDetail("this store changes one key at a time")
+	}
+	err = g.keys(ctx, t.Keys, writing, func() (err error) {
+		v, err = store.Transact(ctx, t)
+		return err
+	})
+	return v, err
+}
+
+// CheckOwned returns the error with which Transact would refuse these keys now, if one is Consul's.
+func (g Guarded) CheckOwned(ctx context.Context, keys []string) error {
+	return g.keys(ctx, keys, reading, func() error { return nil })
 }
 
 // List implements backup.Store. A page may be empty without being the last.

@@ -1,0 +1,198 @@
+// Package checkout compares a directory of files, such as a Git checkout, with a folder of keys, for
+// ringkv apply. It sends no requests and prints nothing.
+//
+//	Open     lists the files, and reads none
+//	Compare  takes each key, and reads its file only if the sizes are equal
+//	Plan     checks the limits of one step, and then reads the files that differ
+//
+// So memory grows with the number of files and the size of one step, not with the size of the checkout.
+// Start reading at Open.
+package checkout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"unicode"
+	"unicode/utf8"
+)
+
+const maxKey = 1024 // httpapi.MaxKey, which ringkv doesn't link
+
+// A Checkout is a directory, and what is known of its difference from a folder. Close it after use.
+type Checkout struct {
+	root   *os.Root
+	dir    string          // absolute, without symbolic links
+	folder string          // of the keys
+	files  map[string]file // by key. Compare removes those that have one
+	dirs   map[string]bool // the folder and its subfolders that are directories
+	difference
+}
+
+type file struct {
+	path string // relative to the directory, without symbolic links
+	size int64
+}
+
+// Folder returns the folder that a prefix names, with its slash.
+func Folder(prefix string) (string, error) {
+	name := strings.TrimSuffix(prefix, "/")
+	switch {
+	case name == "":
+		return "", errors.New("PREFIX is empty: name a folder, as in ringkv apply config app/")
+	case strings.HasPrefix(name, "/"):
+		return "", fmt.Errorf("PREFIX %q begins with a slash: leave that out, and name DIR first", prefix)
+	case path.Clean("/"+name) != "/"+name || nameProblem(name) != "":
+		return "", fmt.Errorf("PREFIX %q is no folder of keys, such as app/: name DIR first", prefix)
+	}
+	return name + "/", nil
+}
+
+// nameProblem says why a key can't have a name, or returns "".
+func nameProblem(key string) string {
+	switch {
+	case !utf8.ValidString(key):
+		return "its name isn't UTF-8"
+	case strings.ContainsFunc(key, unicode.IsControl):
+		return "its name has a control character"
+	case len(key) > maxKey:
+		return fmt.Sprintf("its key would have more than %d bytes", maxKey)
+	}
+	return ""
+}
+
+// isDotted reports whether a relative path names a dot file, or something in a dot folder.
+func isDotted(name string) bool { return strings.HasPrefix(name, ".") || strings.Contains(name, "/.") }
+
+// Open lists the files below dir, whose keys are in folder. It fails if there are none, or if one can't be a
+// key: to skip that would publish a part, or delete its key.
+func Open(ctx context.Context, dir, folder string) (_ *Checkout, err error) {
+	c := &Checkout{folder: folder, files: map[string]file{}, dirs: map[string]bool{folder: true}}
+	if dir == "" {
+		return nil, errors.New("DIR is empty: is a variable of the shell not set?")
+	}
+	if c.dir, err = resolve(dir); err == nil {
+		c.root, err = os.OpenRoot(c.dir + "/") // with the slash, a named pipe fails instead of blocking
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open the directory %q: %w", dir, cause(err))
+	}
+	if err = c.walk(ctx, "."); err == nil && len(c.files) == 0 {
+		err = fmt.Errorf("%q has no files other than dot files: is it the right directory, and checked out?",
+			dir)
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// Close releases the directory.
+func (c *Checkout) Close() { _ = c.root.Close() } // nothing was written
+
+// resolve returns the absolute path of a file, without symbolic links.
+func resolve(name string) (string, error) {
+	if !filepath.IsAbs(name) {
+		wd, err := os.Getwd()
+		if err != nil {
+			return "", err
+		}
+		name = wd + "/" + name // not cleaned, since .. may follow a link
+	}
+	return filepath.EvalSymlinks(name)
+}
+
+// cause returns an error without its path, which may have control characters.
+func cause(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return e.Err
+	}
+	return err
+}
+
+func (c *Checkout) walk(ctx context.Context, dir string) error {
+	var entries []fs.DirEntry
+	f, err := c.root.Open(dir)
+	if err == nil {
+		defer func() { _ = f.Close() }() // nothing was written
+		entries, err = f.ReadDir(-1)
+	}
+	if err != nil {
+		return fmt.Errorf("list the directory %q: %w", dir, cause(err))
+	}
+	for _, entry := range entries {
+		switch name := path.Join(dir, entry.Name()); {
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case isDotted(name):
+		case entry.IsDir():
+			c.dirs[c.folder+name+"/"] = true
+			err = c.walk(ctx, name)
+		default:
+			if err = c.add(name, entry); err != nil {
+				err = fmt.Errorf("the file %q can't be a key: %w. Replace, rename or remove it", name, err)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add notes a file. A symbolic link counts as its target if that is a file which is published anyway, so
+// that a link in a repository can't leak /etc/passwd or .git/config.
+func (c *Checkout) add(name string, entry fs.DirEntry) error {
+	key, kind := c.folder+name, "it is"
+	if problem := nameProblem(key); problem != "" {
+		return errors.New(problem)
+	}
+	if entry.Type()&fs.ModeSymlink != 0 {
+		kind = "it is a symbolic link to"
+		target, err := filepath.EvalSymlinks(filepath.Join(c.dir, name))
+		if err != nil {
+			return fmt.Errorf("it is a broken symbolic link: %w", cause(err))
+		}
+		if name, err = filepath.Rel(c.dir, target); err != nil || !filepath.IsLocal(name) {
+			return fmt.Errorf("%s %q, outside of the directory", kind, target)
+		} else if name != "." && isDotted(name) {
+			return fmt.Errorf("%s %q, and dot files stay out", kind, name)
+		}
+	}
+	info, err := c.root.Lstat(name)
+	switch {
+	case err != nil:
+		return cause(err)
+	case info.IsDir():
+		return errors.New(kind + " a directory")
+	case !info.Mode().IsRegular():
+		return errors.New(kind + " a pipe, socket or device")
+	}
+	c.files[key] = file{name, info.Size()}
+	return nil
+}
+
+// read returns the bytes of a file, never nil.
+func (c *Checkout) read(f file) ([]byte, error) {
+	value, n := make([]byte, f.size+1), 0
+	in, err := c.root.OpenFile(f.path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have become a pipe
+	if err == nil {
+		defer func() { _ = in.Close() }() // nothing was written
+		n, err = io.ReadFull(in, value)
+	}
+	switch {
+	case err != nil && err != io.EOF && err != io.ErrUnexpectedEOF:
+		return nil, fmt.Errorf("read the file %q: %w", f.path, cause(err))
+	case int64(n) != f.size:
+		return nil, fmt.Errorf("the file %q has changed while it was read: try again", f.path)
+	}
+	return value[:n], nil
+}

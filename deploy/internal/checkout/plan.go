@@ -1,0 +1,115 @@
+package checkout
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
+)
+
+// A Step is a key that is to be changed.
+type Step struct {
+	changeset.Change
+	Now  record.Record // what the key holds; zero if it has no value
+	file file
+}
+
+// A difference is what Compare has found so far.
+type difference struct {
+	// Spared counts the keys without a file that would be deleted if Compare were told to.
+	Spared int
+
+	steps    []Step // up to the limits of one step
+	count    int    // of all steps
+	newBytes int64  // of their keys and files
+	oldBytes int64  // of the values that they replace
+}
+
+// CheckSizes refuses a file that no key can hold, so that nobody waits for the comparison first.
+func (c *Checkout) CheckSizes(maxBytes int64) error {
+	var largest file
+	for _, f := range c.files {
+		if f.size > largest.size {
+			largest = f
+		}
+	}
+	if largest.size > maxBytes {
+		return fmt.Errorf("the file %q has %d bytes, and one step may write %d (the gateway's -max-value)",
+			largest.path, largest.size, maxBytes)
+	}
+	return nil
+}
+
+// Compare notes how a key of the folder differs from its file. Call it once for each key. A key with a TTL
+// always differs, since files don't expire. If deletes is set, a key without a file is to be deleted,
+// unless it has the name of a dot file, or ends in a slash and has a directory.
+func (c *Checkout) Compare(now record.Record, deletes bool) error {
+	f, hasFile := c.files[now.Key]
+	delete(c.files, now.Key)
+	name, inFolder := strings.CutPrefix(now.Key, c.folder)
+	switch {
+	case hasFile && f.size == int64(len(now.Value)) && now.Expires == 0:
+		if value, err := c.read(f); err != nil || bytes.Equal(value, now.Value) {
+			return err
+		}
+	case hasFile:
+	case !inFolder || isDotted(name) || c.dirs[now.Key]:
+		return nil
+	case !deletes:
+		c.Spared++
+		return nil
+	}
+	c.note(Step{changeset.Change{Key: now.Key, Version: now.Known(), Delete: !hasFile}, now, f})
+	return nil
+}
+
+func (d *difference) note(s Step) {
+	d.count++
+	d.newBytes += int64(len(s.Key)) + s.file.size
+	d.oldBytes += int64(len(s.Now.Value))
+	if d.count <= changeset.MaxKeys && d.oldBytes <= changeset.MaxReplacedBytes {
+		d.steps = append(d.steps, s)
+	}
+}
+
+// Plan returns the steps that make the folder equal to the files, sorted by key, once Compare has had all
+// keys. If they are too large for one step, it fails without reading their files.
+func (c *Checkout) Plan(maxBytes int64) (_ []Step, err error) {
+	for key, f := range c.files {
+		c.note(Step{Change: changeset.Change{Key: key}, file: f})
+	}
+	clear(c.files)
+	const advice = "apply subdirectories one by one, or fewer changes at a time"
+	if err := CheckReplaced(c.count, c.oldBytes); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, advice)
+	}
+	if c.newBytes > maxBytes {
+		return nil, fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the "+
+			"gateway's -max-value): %s", c.newBytes, maxBytes, advice)
+	}
+	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
+	for i := range c.steps {
+		if s := &c.steps[i]; !s.Delete {
+			if s.Value, err = c.read(s.file); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return c.steps, nil
+}
+
+// CheckReplaced returns an error if one step can't change so many keys, whose present values have so many
+// bytes.
+func CheckReplaced(keys int, bytes int64) error {
+	switch {
+	case keys > changeset.MaxKeys:
+		return fmt.Errorf("%d keys differ, and one step may change %d", keys, changeset.MaxKeys)
+	case bytes > changeset.MaxReplacedBytes:
+		return fmt.Errorf("the present values have %d bytes, and one step may replace %d", bytes,
+			changeset.MaxReplacedBytes)
+	}
+	return nil
+}

@@ -1,0 +1,277 @@
+// Package apply changes up to 1,024 keys of a folder in one transaction, provided that each has the version
+// that the client expects. It serves POST /apply/FOLDER/, and lends the mechanism to the undo of a folder
+// in package history. Package changeset has the requests and responses.
+//
+//	read the body -> check and authorize the keys -> new records -> check their size -> transaction
+//
+// With ?dry-run a request ends before the transaction, so a client can tell its user beforehand whether
+// one step is possible. Start reading at Server.Serve.
+package apply
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// A Store runs transactions. *coordinator.Coordinator implements it, and documents the method.
+type Store interface {
+	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
+}
+
+// A partialStore is a Store that refuses some keys, as migration.Guarded does.
+type partialStore interface {
+	CheckOwned(ctx context.Context, keys []string) error
+}
+
+// Options are the dependencies of a Server.
+type Options struct {
+	Store    Store
+	InConsul func(key string) bool                 // selects the keys of -consul-keys
+	Outdated func(context.Context) (string, error) // see consulkv.Options
+}
+
+// A Server serves requests that change several keys. It is safe for concurrent use.
+type Server struct {
+	Options
+	router *httpapi.Router
+	values *httpapi.Values
+}
+
+// A Route is what differs between the requests that a Server serves.
+type Route struct {
+	Path       string   // that precedes the folder
+	Parameters []string // of the query, besides dry-run and token
+	// Records returns the new record of each change, in their order, once the client is authorized. It
+	// reserves the memory of values that aren't in the request with reserve, which is safe for concurrent use.
+	Records func(changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)
+	// KeepsMetadata gives each new value the type and flags of the one that it replaces.
+	KeepsMetadata bool
+}
+
+// Mount adds POST /apply/ to r. The routes of /kv/ must be mounted first, since all share their limits.
+func Mount(r *httpapi.Router, o Options) *Server {
+	s := &Server{o, r, r.Values()}
+	route := Route{Path: "/apply/", Records: recordsInRequest, KeepsMetadata: true}
+	r.Handle(http.MethodPost, route.Path, func(w http.ResponseWriter, r *http.Request) error {
+		return s.Serve(w, r, route)
+	})
+	return s
+}
+
+func recordsInRequest(changes []changeset.Change, _ func(int) error) ([]record.Record, error) {
+	records := make([]record.Record, len(changes))
+	for i, c := range changes {
+		if c.Delete == (c.Value != nil) {
+			return nil, About(c.Key, httpapi.BadRequest.WithDetail(
+				`a key needs one of "value", "value_base64" and "delete":true`))
+		}
+		if err := httpapi.CheckKey(c.Key); err != nil && !c.Delete { // /v1/txn may have created it
+			return nil, About(c.Key, err)
+		}
+		records[i] = record.Record{Key: c.Key, Value: c.Value, Deleted: c.Delete}
+	}
+	return records, nil
+}
+
+// About returns err as a problem that names a key, and that has changed nothing.
+func About(key string, err error) error {
+	p := *httpapi.ProblemOf(err)
+	p.Key, p.Unknown = key, false
+	return &p
+}
+
+// Serve serves one request. It authorizes each key, and not the folder.
+func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) error {
+	folder, dryRun, err := parseURL(r, route)
+	if err != nil {
+		return err
+	}
+	client, err := s.router.Client(r)
+	if err == nil && !client.Free() {
+		err = client.Valid(r.Context())
+	}
+	if err != nil {
+		return err
+	}
+	memory := &reservation{values: s.values}
+	defer memory.release()
+	changes, err := s.readChanges(w, r, memory)
+	if err != nil {
+		return err
+	}
+	keys, err := s.checkKeys(r.Context(), client, folder, changes)
+	if err == nil {
+		err = s.checkUpgraded(r.Context())
+	}
+	if err != nil {
+		return err
+	}
+	records, err := route.Records(changes, memory.takeValue)
+	if err != nil {
+		return err
+	}
+	if size := len(record.EncodeChanges(records)); int64(size) > s.values.MaxValue {
+		return tooLarge(s.values.MaxValue, fmt.Sprint(size))
+	}
+	result := changeset.Result{Success: true}
+	if dryRun {
+		result.MaxBytes = s.values.MaxValue
+	} else if result.Version, err = s.Store.Transact(r.Context(), coordinator.Transaction{
+		Keys: keys, MaxBytes: int(s.values.MaxValue), Memory: s.values,
+		Decide: func(held map[string]record.Record) ([]record.Record, error) {
+			return decide(changes, records, held, route.KeepsMetadata)
+		},
+	}); err != nil {
+		return err
+	}
+	body, _ := json.Marshal(result) // never fails for this type
+	return httpapi.RawJSON(w, http.StatusOK, body)
+}
+
+// parseURL refuses unknown parameters, since a misspelt ?dry-run must not write.
+func parseURL(r *http.Request, route Route) (folder string, dryRun bool, err error) {
+	folder = r.URL.Path[len(route.Path):]
+	if folder != "" && !strings.HasSuffix(folder, "/") {
+		return "", false, httpapi.BadKey.WithDetail("name a folder, with its slash: " + route.Path + "app/")
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return "", false, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
+	}
+	for name := range query {
+		if name != "dry-run" && name != "token" && !slices.Contains(route.Parameters, name) {
+			return "", false, httpapi.BadRequest.WithDetail(fmt.Sprintf(
+				"there is no parameter %.40q. To check the request without writing, add ?dry-run", name))
+		}
+	}
+	return folder, query.Has("dry-run"), nil
+}
+
+func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *reservation) (
+	[]changeset.Change, error,
+) {
+	const versions = changeset.MaxKeys * 256 // and the JSON around them
+	body, err := s.values.Read(w, r, min(s.values.MaxValue*4/3+versions, s.values.MaxInflight))
+	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.ValueTooLarge {
+		return nil, tooLarge(s.values.MaxValue, "more")
+	} else if err != nil {
+		return nil, err
+	}
+	memory.total.Add(int64(len(body)))
+	// The decoded copy. A request must not be refused for memory that only it holds.
+	if err := memory.take(min(len(body), (int(s.values.MaxInflight)-len(body))/2)); err != nil {
+		return nil, err
+	}
+	changes, err := changeset.Decode(body)
+	if errors.Is(err, changeset.ErrTooMany) {
+		return nil, httpapi.ValueTooLarge.WithDetail(err.Error() + ": send fewer")
+	} else if err != nil {
+		return nil, httpapi.BadRequest.WithDetail(
+			`the body must be like {"keys":[{"key":"app/a","version":"…"}]}: ` + err.Error())
+	}
+	return changes, nil
+}
+
+func tooLarge(most int64, have string) error {
+	return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf("the new keys and values of one step may have %d "+
+		"bytes together (-max-value), and these have %s", most, have))
+}
+
+// checkKeys returns the keys of the changes, if the client may write all of them here. Authorization comes
+// last, so that a dry run tells a client that can only read about keys in Consul, too.
+func (s *Server) checkKeys(ctx context.Context, client access.Client, folder string,
+	changes []changeset.Change) ([]string, error) {
+	keys := make([]string, len(changes))
+	for i, c := range changes {
+		err := httpapi.CheckWritable(c.Key)
+		switch keys[i] = c.Key; {
+		case len(c.Key) > httpapi.MaxKey:
+			return nil, httpapi.CheckKey(c.Key)
+		case !strings.HasPrefix(c.Key, folder):
+			err = httpapi.BadKey.WithDetail("this key isn't in the folder of the path: name keys in full")
+		case s.InConsul(c.Key):
+			err = httpapi.NotSupported.WithDetail("this key is stored in Consul (-consul-keys), and can't " +
+				"change in one step with ringkv's keys: leave it out")
+		}
+		if err != nil {
+			return nil, About(c.Key, err)
+		}
+	}
+	if store, ok := s.Store.(partialStore); ok {
+		if err := store.CheckOwned(ctx, keys); err != nil {
+			return nil, err
+		}
+	}
+	may, err := client.Which(ctx, access.Write, keys)
+	if err != nil {
+		return nil, err
+	}
+	for i, key := range keys {
+		if !may.Has(i) {
+			return nil, About(key, client.Lacks(access.Write, key))
+		}
+	}
+	return keys, nil
+}
+
+func (s *Server) checkUpgraded(ctx context.Context) error {
+	switch outdated, err := s.Outdated(ctx); {
+	case outdated != "":
+		return httpapi.NotSupported.WithDetail("several keys can change in one step once all nodes and " +
+			"gateways are upgraded: " + outdated)
+	case err != nil:
+		return httpapi.NotReady.WithDetail(err.Error())
+	}
+	return nil
+}
+
+// decide returns the records to write, or a 412 that lists the keys without their expected version. The
+// records name no lock, so each key keeps its own.
+func decide(changes []changeset.Change, records []record.Record, held map[string]record.Record,
+	keepsMetadata bool) (writes []record.Record, _ error) {
+	var conflicts []changeset.Conflict
+	for i, next := range records {
+		now, version := held[next.Key], record.Version{}
+		if now.Exists() {
+			version = now.Known()
+			if keepsMetadata && !next.Deleted {
+				next.Type, next.Flags = now.Type, now.Flags
+			}
+		}
+		switch same := holds(now, next); {
+		case version != changes[i].Version:
+			conflicts = append(conflicts, changeset.Conflict{Key: next.Key, Version: version, Same: same})
+		case !same:
+			writes = append(writes, next)
+		}
+	}
+	if len(conflicts) == 0 {
+		return writes, nil
+	}
+	list, _ := json.Marshal(conflicts) // never fails for this type
+	return nil, &httpapi.Problem{Outcome: httpapi.PreconditionFailed, Members: `,"changed":` + string(list),
+		Detail: fmt.Sprintf(`nothing was changed, since %d of the %d keys lack the expected version: `+
+			`see "changed", read them again, and decide`, len(conflicts), len(records))}
+}
+
+// holds reports whether writing next would leave a key as it is.
+func holds(now, next record.Record) bool {
+	if next.Deleted || !now.Exists() {
+		return next.Deleted && !now.Exists()
+	}
+	return bytes.Equal(now.Value, next.Value) && now.Type == next.Type && now.Flags == next.Flags &&
+		now.Expires == next.Expires
+}
