@@ -102,14 +102,14 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		return found, nil
 	}
 	switch name := c.argName(len(positional)); {
-	case (name == "KEY" || name == "PREFIX") && !settings.Given(flags)["data"]:
+	case (name == "KEY" || name == "PREFIX" && c.name != "apply") && !settings.Given(flags)["data"]:
 		return keyNames(ctx, *address, current)
-	case name == "FOLDER":
+	case name == "FOLDER" || name == "PREFIX" && c.name == "apply":
 		found, err = keyNames(ctx, *address, current)
 		return slices.DeleteFunc(found, func(key string) bool { return !strings.HasSuffix(key, "/") }), err
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return shell.MarkedFiles(current), nil
-	case name == "FILE" || name == "PLACE":
+	case name == "FILE" || name == "PLACE" || name == "DIR":
 		return nil, errShellCompletesFiles
 	case name == "SHELL":
 		return []string{"bash", "zsh"}, nil

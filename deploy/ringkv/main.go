@@ -57,7 +57,8 @@ func (c call) arg() string {
 
 var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
 	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
-	backupCommand, restoreCommand, adoptCommand, releaseCommand, foldersCommand, completionCommand}
+	applyCommand, backupCommand, restoreCommand, adoptCommand, releaseCommand, foldersCommand,
+	completionCommand}
 
 // otherCommands has what the users of other stores try, with the command for that purpose.
 var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",

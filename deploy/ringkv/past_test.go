@@ -375,7 +375,7 @@ func undoAll(t *testing.T, p *past, folder string, answer func() error) (out str
 	out, _, err = playOver(t, p, command{run: func(ctx context.Context, c call) error {
 		ctx, p.stop = context.WithCancel(ctx)
 		defer p.stop()
-		return undo(ctx, c, ago(60), func(context.Context, string) error { return answer() })
+		return undo(ctx, c, ago(60), false, func(context.Context, string) error { return answer() })
 	}}, folder)
 	return out, err
 }
@@ -576,7 +576,7 @@ func (p *past) holding(value string) (n int) {
 
 func TestUndoInTrouble(t *testing.T) {
 	inUTC(t)
-	isUndo := func(r *http.Request) bool { return r.Method == "POST" }
+	isUndo := func(r *http.Request) bool { return r.Method == "POST" && !r.URL.Query().Has("dry-run") }
 	var asked atomic.Int32
 	var p *past
 	for _, tt := range []struct {

@@ -15,9 +15,11 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
+	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/times"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -30,14 +32,17 @@ var undoCommand = command{
   ringkv undo -all -to 14:05
 
 A folder ends in a slash. To revert a line of ringkv log, use the time of the line
-before it. The plan is printed first, and needs confirmation. Keys that someone else
-changes in the meantime are left alone. The exit status is 0 if all keys were
-restored, and 1 if not, or if no key is known at KEY. An undo is an ordinary write,
-so it can be undone too.`,
+before it. The plan is printed first, and needs confirmation. Up to 1024 keys are
+restored in one step, or none is if someone else changes one of them in the meantime.
+Larger plans go key by key, and leave such keys alone. undo says beforehand which it
+will be. The exit status is 0 if all keys were restored, and 1 if not, or if no key is
+known at KEY. An undo is an ordinary write, so it can be undone too.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := times.Flag(flags, "to", "restore the state at")
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
+		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key, not in one step. Clients "+
+			"see each state in between, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
 			switch {
 			case to.IsZero():
@@ -48,11 +53,7 @@ so it can be undone too.`,
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			confirm := confirmOnTerminal
-			if *yes {
-				confirm = func(context.Context, string) error { return nil }
-			}
-			return undo(ctx, c, *to, confirm)
+			return undo(ctx, c, *to, *keyByKey, confirmation(*yes))
 		}
 	},
 }
@@ -72,7 +73,13 @@ type undoRun struct {
 	todo    int        // steps in the plan
 	done    int        // keys that were changed
 	skipped int        // keys that were left alone
+
+	oneStep  []changeset.Change // the steps, as long as they are few enough for one request
+	replaced int64              // bytes of the values that the steps replace
 }
+
+// errOneStep ends the work key by key before it begins.
+var errOneStep = errors.New("the plan is carried out in one step")
 
 // A step is a key that is to be changed.
 type step struct {
@@ -80,7 +87,7 @@ type step struct {
 	Tag string // the ETag of the key's current value; empty if it has none
 }
 
-func undo(ctx context.Context, c call, to record.Version,
+func undo(ctx context.Context, c call, to record.Version, keyByKey bool,
 	confirm func(ctx context.Context, question string) error,
 ) error {
 	what := "all keys"
@@ -99,8 +106,15 @@ func undo(ctx context.Context, c call, to record.Version,
 		} else if err == nil {
 			u.mentionFolder(ctx)
 		}
+		oneStep := false
+		if err == nil && u.todo > 0 && u.folderAdvice() == "" {
+			oneStep, err = u.announce(ctx, keyByKey)
+		}
 		if err == nil && u.todo > 0 {
 			err = confirm(ctx, "Change "+count(u.todo, "key")+"? [y/N] ")
+		}
+		if err == nil && oneStep {
+			return errOneStep
 		}
 		confirmed = err == nil
 		u.bar = output.NewProgress(int64(u.todo), nil, progressbar.OptionShowCount())
@@ -110,6 +124,8 @@ func undo(ctx context.Context, c call, to record.Version,
 		_ = u.bar.Finish()
 	}
 	switch {
+	case errors.Is(err, errOneStep):
+		err = u.commit(ctx, u.request(), "undo again to see a new plan, with -key-by-key if keys keep changing")
 	case err != nil && !confirmed:
 		return fmt.Errorf("nothing was changed: %w", err)
 	case err != nil:
@@ -122,6 +138,42 @@ func undo(ctx context.Context, c call, to record.Version,
 		return &settings.Exit{Status: 1}
 	}
 	return err
+}
+
+// request returns the plan as one step.
+func (u *undoRun) request() client.OneStep {
+	return client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}, Changes: u.oneStep}
+}
+
+// announce tells the user whether the plan for a folder will be one step, and reports whether that takes
+// a transaction.
+func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool, err error) {
+	why := checkout.CheckReplaced(u.todo, u.replaced)
+	switch {
+	case u.todo == 1:
+		why = nil
+	case keyByKey:
+		why = errors.New("-key-by-key is set")
+	case why == nil:
+		_, why = u.gateway.DryRun(ctx, u.request())
+		f, failed := errors.AsType[*client.Failure](why)
+		switch {
+		case why == nil:
+		case !failed:
+			return false, why
+		// An older gateway takes the folder for a key, and misses the condition or the permission for that.
+		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg():
+			why = errors.New("the gateway is too old for one step")
+		case f.Status != http.StatusRequestEntityTooLarge && f.Status != http.StatusNotImplemented:
+			return false, fmt.Errorf("%w. To restore keys until that one fails, add -key-by-key", why)
+		}
+	}
+	if why != nil {
+		hint("this will go key by key, and clients may see each state in between: %v", why)
+		return false, nil
+	}
+	hint("this will be one step")
+	return u.todo > 1, nil
 }
 
 // mentionFolder warns if only one key is undone, while the folder of that name has changed, too:
@@ -163,9 +215,22 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 		u.skipped++
 	} else {
 		u.todo++
+		u.replaced += is.size
+		if u.todo <= changeset.MaxKeys {
+			version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
+			u.oneStep = append(u.oneStep, changeset.Change{Key: ch.Is.Key, Version: version})
+		}
 		err = u.add(step{ch.Was, is.tag})
 	}
 	return fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(ch.Is.Key), do, why, text), err
+}
+
+// confirmation returns the function that asks the user, unless -yes is set.
+func confirmation(yes bool) func(ctx context.Context, question string) error {
+	if yes {
+		return func(context.Context, string) error { return nil }
+	}
+	return confirmOnTerminal
 }
 
 // confirmOnTerminal prompts the user, and returns an error unless the answer is yes.
@@ -221,20 +286,20 @@ func (u *undoRun) do(ctx context.Context, s step) (line string, err error) {
 		return "", nil
 	}
 	u.skipped++
-	return printable(s.Was.Key) + " stays: " + why + "\n", nil
+	return staysLine(s.Was.Key, why), nil
 }
 
 // explainConflict says why a key no longer has the value that the plan saw. It returns the empty
 // string if the key is already restored: the response to an earlier attempt may have been lost.
 func (u *undoRun) explainConflict(ctx context.Context, s step, now record.Version) string {
 	if now.IsZero() {
-		return "somebody deleted it"
+		return changedBySomebody(now)
 	}
 	_, _, same, err := compare(ctx, u.gateway, s.Was, event{Key: s.Was.Key, Change: "put", At: now})
 	if err == nil && same {
 		return ""
 	}
-	return "somebody changed it at " + times.Short(now.Time())
+	return changedBySomebody(now)
 }
 
 // count returns a number with its noun, in the singular or the plural.

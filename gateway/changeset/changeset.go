@@ -57,6 +57,9 @@ var ErrTooMany = fmt.Errorf("one step changes %d keys at most", MaxKeys)
 
 // Encode returns the body of a request.
 func Encode(changes []Change) []byte {
+	if changes == nil {
+		changes = []Change{}
+	}
 	body, _ := json.Marshal(map[string][]Change{"keys": changes}) // never fails for this type
 	return body
 }

@@ -17,6 +17,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -131,8 +132,9 @@ func serveFrom(t *testing.T, source Source, f *fake) *httpapi.Router {
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
-	Mount(r, Options{Source: source, Store: f,
-		InConsul: func(key string) bool { return strings.HasPrefix(key, "locks/") }})
+	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
+	Mount(r, Options{Source: source, Store: f, InConsul: inConsul,
+		Folders: apply.Mount(r, apply.Options{Store: f, InConsul: inConsul})})
 	t.Cleanup(func() {
 		if w := ask(r, "GET /metrics"); !strings.Contains(w.Body.String(), "inflight_bytes 0\n") {
 			t.Error("some room for values was not given back")

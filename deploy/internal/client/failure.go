@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 )
 
@@ -32,9 +33,15 @@ type Answer struct {
 	Retryable     bool
 	Since         time.Time // where the retained history begins, if the request went further back
 
+	Key     string               // the key that the error is about, if any
+	Changed []changeset.Conflict // the keys that made a OneStep fail
+
 	Stored, Kept, Expired int // the counts of an import
 	Line                  int // the line of an import that failed
 }
+
+// maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.
+const maxErrorBody = 8 << 20
 
 // errorName finds the name with which a gateway ends a transient error of Consul's API.
 var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
@@ -42,8 +49,8 @@ var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
 func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f, status := &Failure{Status: resp.StatusCode}, resp.StatusCode
-	f.Present, _ = record.ParseVersion(ETagVersion(resp))    // most errors have no ETag
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // a partial body fails to decode below
+	f.Present, _ = record.ParseVersion(ETagVersion(resp))          // most errors have no ETag
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body fails to decode below
 	isJSON := json.Unmarshal(body, &f.Answer) == nil && f.Answer.Error != ""
 	isConsulText := strings.HasPrefix(r.Path, ConsulKV) && status >= 400 && len(body) > 0 &&
 		strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain")

@@ -40,7 +40,7 @@ type partialStore interface {
 type Options struct {
 	Store    Store
 	InConsul func(key string) bool                 // selects the keys of -consul-keys
-	Outdated func(context.Context) (string, error) // see consulkv.Options
+	Outdated func(context.Context) (string, error) // see consulkv.Options; may be nil
 }
 
 // A Server serves requests that change several keys. It is safe for concurrent use.
@@ -228,6 +228,9 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, folder str
 }
 
 func (s *Server) checkUpgraded(ctx context.Context) error {
+	if s.Outdated == nil {
+		return nil
+	}
 	switch outdated, err := s.Outdated(ctx); {
 	case outdated != "":
 		return httpapi.NotSupported.WithDetail("several keys can change in one step once all nodes and " +

@@ -21,6 +21,7 @@ func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
 		}
 		for _, line := range []string{"GET /kv/web/a", "PUT /kv/web/a 1", "DELETE /kv/web/a",
 			"GET /log/web/a", "GET /log/web/", "GET /at/" + now + "/kv/web/a", "POST /undo/web/a?to=" + now,
+			`POST /apply/?dry-run {"keys":[{"key":"app/a","value":"1"},{"key":"web/a","value":"1"}]}`,
 			`POST /import {"key":"web/a","value":"1"}`, `POST /import?replace {"key":"web/b","value":"1"}`} {
 			a.want(line, http.StatusNotImplemented, "ringkv adopt")
 		}

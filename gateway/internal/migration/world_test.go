@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/record"
 )
 
@@ -118,6 +119,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
 		Migration: g.Migration})
 	backup.Mount(router, g.Guarded(), pinned)
+	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned})
 	history.Mount(router, history.Options{Source: g.History(w.nodes), Store: g.Guarded()})
 	Mount(router, g.Migration)
 	return g

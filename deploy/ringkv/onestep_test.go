@@ -1,0 +1,135 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"os"
+	"strings"
+	"testing"
+
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+)
+
+// A stepper is a gateway that has app/a and app/b, and history. Its responses to the requests for one step
+// are given, such as `412 "changed":[]`, or "lost".
+type stepper struct {
+	*past
+	dryRun  string
+	commits []string // the last one repeats
+	body    string   // of the last commit
+}
+
+func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
+	w, reply := httptest.NewRecorder(), cmp.Or(s.dryRun, "200")
+	w.Header().Set("Content-Type", "application/json")
+	switch {
+	case r.URL.Path == "/export":
+		for _, key := range []string{"app/a", "app/b"} {
+			_, _ = w.Write(keyfile.AppendLine(nil, record.Record{Key: key, Value: []byte("1"), Version: ago(5)}))
+		}
+		return w.Result(), nil
+	case r.ContentLength == 0:
+		return s.past.RoundTrip(r)
+	case r.ContentLength == int64(len(`{"keys":[]}`)):
+		reply = "200"
+	case !r.URL.Query().Has("dry-run"):
+		httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
+		body, _ := io.ReadAll(r.Body)
+		if s.body, reply = string(body), s.commits[0]; len(s.commits) > 1 {
+			s.commits = s.commits[1:]
+		}
+	}
+	if reply == "lost" {
+		return nil, io.ErrUnexpectedEOF
+	}
+	status, members, _ := strings.Cut(reply, " ")
+	_, _ = fmt.Sscan(status, &w.Code)
+	w.WriteHeader(w.Code)
+	fmt.Fprintf(w, `{"error":"e","detail":"it is %s","outcome":"none",%s}`, status, cmp.Or(members, `"max_bytes":99`))
+	return w.Result(), nil
+}
+
+func TestApply(t *testing.T) {
+	inUTC(t)
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"a", "c\u202e"} {
+		if err := os.WriteFile(name, []byte("\x1b"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const (
+		plan = "app/a\tchange\twritten 11:55:00\t\"\\x1b\", is \"1\" now\n" +
+			"\"app/c\\u202e\"\tcreate\thas no key\t\"\\x1b\"\n"
+		done    = plan + "2 of 2 keys changed\n"
+		created = `{"key":"app/c\u202e","same":true}`
+		deleted = `412 "changed":[{"key":"app/a"}]`
+	)
+	for _, tt := range []struct {
+		flags, dryRun string
+		commits       []string
+		want, err     string
+	}{
+		{flags: "-yes", commits: []string{"200"}, want: done},
+		{want: plan, err: "Add -yes"},
+		{flags: "-dry-run -yes", want: plan, err: "exit status 1"},
+		{flags: "-dry-run", dryRun: "403", want: plan, err: "exit status 1"},
+		{flags: "-yes", dryRun: `403 "key":"app/a"`, err: "nothing was changed: app/a: it is 403"},
+		{flags: "-dry-run", dryRun: "501", err: "it is 501"},
+		{flags: "-yes", commits: []string{deleted}, err: "apply again",
+			want: plan + "app/a stays: somebody deleted it\n0 of 2 keys changed\n"},
+		{flags: "-yes", commits: []string{"413"}, want: plan, err: "nothing was changed"},
+		{flags: "-yes", commits: []string{"lost", "200"}, want: done},
+		{flags: "-yes", commits: []string{"lost", `412 "changed":[{"key":"app/a","same":true},` + created + "]"},
+			want: done},
+		{flags: "-yes", commits: []string{"lost", `412 "changed":[` + created + "]"}, err: "nothing was changed",
+			want: plan + "\"app/c\\u202e\" stays: somebody deleted it\n0 of 2 keys changed\n"},
+		{flags: "-yes", commits: []string{"lost", deleted}, want: plan, err: "the outcome is unknown"},
+		{flags: "-yes", commits: []string{"lost", "403"}, want: plan, err: "the outcome is unknown"},
+		{flags: "-yes", commits: []string{"lost"}, want: plan, err: "the outcome is unknown"},
+	} {
+		gateway := &stepper{dryRun: tt.dryRun, commits: tt.commits}
+		out, _, err := playOver(t, gateway, applyCommand, append(strings.Fields(tt.flags), ".", "app")...)
+		if out != tt.want || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
+			t.Errorf("%s %s %q:\n%s%v\nwant\n%s%s", tt.flags, tt.dryRun, tt.commits, out, err, tt.want, tt.err)
+		}
+	}
+}
+
+func TestUndoInOneStep(t *testing.T) {
+	inUTC(t)
+	host, port := `{"key":"app/db/host"}`, `{"key":"app/db/port","version":"`+ago(18).String()+`"}`
+	const done = "2 of 2 keys changed\n"
+	for _, tt := range []struct {
+		flags, dryRun, commit string
+		keyByKey              bool
+		end, err              string
+	}{
+		{commit: "200", end: done},
+		{commit: `412 "changed":[{"key":"app/db/port","version":"` + ago(0).String() + `"}]`, err: "undo again",
+			end: "app/db/port stays: somebody changed it at 12:00:00\n0 of 2 keys changed\n"},
+		{flags: "-key-by-key", keyByKey: true, end: done},
+		{dryRun: "400", keyByKey: true, end: done},
+		{dryRun: `403 "key":"app/db/"`, keyByKey: true, end: done},
+		{dryRun: "413", keyByKey: true, end: done},
+		{dryRun: "501", keyByKey: true, end: done},
+		{dryRun: `403 "key":"app/db/port"`, err: "nothing was changed: app/db/port"},
+	} {
+		gateway := &stepper{past: aDay(), dryRun: tt.dryRun, commits: []string{tt.commit}}
+		out, _, err := playOver(t, gateway, undoCommand, strings.Fields(tt.flags+" -yes -to 1h app/db/")...)
+		if !strings.HasSuffix(out, tt.end) || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
+			t.Errorf("%+v:\n%s%v", tt, out, err)
+		}
+		if len(gateway.writes) > len(aDay().writes) != tt.keyByKey {
+			t.Errorf("%+v: keyByKey is %v", tt, !tt.keyByKey)
+		}
+		sent := strings.Contains(gateway.body, host) && strings.Contains(gateway.body, port)
+		if sent != (tt.commit != "") {
+			t.Errorf("%+v sends %s", tt, gateway.body)
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+)
+
+func (f *fake) Transact(ctx context.Context, t coordinator.Transaction) (v record.Version, err error) {
+	held := map[string]record.Record{}
+	for _, key := range t.Keys {
+		held[key] = f.newest(key)
+	}
+	records, err := t.Decide(held)
+	for _, rec := range records {
+		v, _ = f.PutIf(ctx, rec, func(record.Record) bool { return true })
+	}
+	return v, err
+}
+
+// A lockedSource lets a fake take concurrent queries.
+type lockedSource struct {
+	sync.Mutex
+	*fake
+}
+
+func (s *lockedSource) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+	s.Lock()
+	defer s.Unlock()
+	return s.fake.Changes(ctx, q)
+}
+
+func TestUndoOfAFolder(t *testing.T) {
+	large := make([]byte, 4<<20)
+	key := func(name string, minuteOf int) string {
+		return fmt.Sprintf(`{"key":%q,"version":%q}`, name, minute(minuteOf))
+	}
+	three := key("d/changed", 3) + `,{"key":"d/gone"},` + key("d/new", 3)
+	const before = "d/:2 d/changed:2 d/new:2"
+	for _, tt := range []struct {
+		path, keys, header string
+		code               int
+		says, now          string
+	}{
+		{"d/", three, "", 200, `"version"`, "d/:2 d/changed:1text/plain7 d/gone:1"},
+		{"", three, "", 200, `"version"`, "d/:2 d/changed:1text/plain7 d/gone:1"},
+		{"d/", key("d/changed", 3) + "," + key("d/new", 1), "", 412, `"changed":[` + key("d/new", 3) + "]", before},
+		{"d/", three + `,{"key":"d/ttl"}`, "", 409, `"key":"d/ttl"`, before},
+		{"d/", `{"key":"d/large1"},{"key":"d/large2"}`, "", 413, "8388608 bytes", before},
+		{"d/", `{"key":"d/gone","value":"x"}`, "", 400, "/apply/", before},
+		{"d/", three, `"` + minute(3).String() + `"`, 200, `"key":"d/"`, "d/:1 d/changed:2 d/new:2"},
+	} {
+		f := &fake{since: noon, lines: []past.Line{
+			{Key: "d/", Version: minute(1), Value: []byte("1")},
+			{Key: "d/", Version: minute(3), Value: []byte("2")},
+			{Key: "d/changed", Version: minute(1), Value: []byte("1"), Type: []byte("text/plain"), Flags: 7,
+				Lock: &record.Lock{Session: "ended"}},
+			{Key: "d/changed", Version: minute(3), Value: []byte("2")},
+			{Key: "d/gone", Version: minute(1), Value: []byte("1")},
+			{Key: "d/gone", Version: minute(3), Deleted: true},
+			{Key: "d/large1", Version: minute(1), Value: large},
+			{Key: "d/large2", Version: minute(1), Value: large},
+			{Key: "d/new", Version: minute(3), Value: []byte("2")},
+			{Key: "d/ttl", Version: minute(1), Expires: 1},
+		}}
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/undo/"+tt.path+"?to="+minute(2).String(),
+			strings.NewReader(`{"keys":[`+tt.keys+`]}`))
+		if tt.header != "" {
+			r.Header.Set("If-Match", tt.header)
+		}
+		serveFrom(t, &lockedSource{fake: f}, f).ServeHTTP(w, r)
+		var now []string
+		for _, key := range []string{"d/", "d/changed", "d/gone", "d/new"} {
+			if rec := f.newest(key); rec.Exists() {
+				now = append(now, strings.TrimSuffix(
+					fmt.Sprintf("%s:%s%s%s%d", key, rec.Value, rec.Holder(), rec.Type, rec.Flags), "0"))
+			}
+		}
+		if w.Code != tt.code || !strings.Contains(w.Body.String(), tt.says) || strings.Join(now, " ") != tt.now {
+			t.Errorf("%s = %d %s, and leaves %q, want %d %s and %s", tt.keys, w.Code, w.Body, now, tt.code,
+				tt.says, tt.now)
+		}
+	}
+}
