@@ -72,7 +72,7 @@ const (
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
 const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
-	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$"
+	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
