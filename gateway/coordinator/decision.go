@@ -51,11 +51,16 @@ func (o *operation) commit(id record.Version, changes []byte) error {
 	return failure
 }
 
-// discard deletes a committed decision that no key needs any more. It doesn't wait for the replicas:
-// they finish what is left.
-func (o *operation) discard(id record.Version) {
-	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: id, Record: record.Record{
-		Key: o.key, Version: o.c.clock.Next(id), Origin: id, Deleted: true, Derived: true}}
+// giveUp aborts a transaction that will never write its decision, so that nobody waits for that.
+func (o *operation) giveUp(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
+
+// discard deletes a committed decision that no key needs any more.
+func (o *operation) discard(id record.Version) { o.sendTombstone(o.c.clock.Next(id), id) }
+
+// sendTombstone doesn't wait for the replicas: if it is lost, others do the same by a ballot.
+func (o *operation) sendTombstone(version, origin record.Version) {
+	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: origin,
+		Record: record.Record{Key: o.key, Version: version, Origin: origin, Deleted: true, Derived: true}}
 	replicas, _ := o.candidates()
 	replies := make(chan wire.Reply, len(replicas))
 	for _, replica := range replicas {

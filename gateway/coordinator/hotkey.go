@@ -76,8 +76,7 @@ func (o *operation) changeInTurn(
 	o.enter(nil)
 	began := time.Now()
 	if before, after, err = o.change(f, floor); err == nil {
-		next := &hotkeys.Outcome{Record: after, Began: began, Replaced: make(chan struct{})}
-		close(l.Last.Swap(next).Replaced)
+		l.Publish(after, began)
 	}
 	return before, after, err
 }

@@ -79,16 +79,14 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		return record.Version{}, err
 	}
 	defer c.opt.Metrics.wrote(time.Now())
-	for lead := r.members[0].operation; ; {
-		id, err := r.try()
-		if err != errPreempted {
+	for tries := 1; ; tries++ {
+		if done, err := r.readFirst(); done {
+			return record.Version{}, err
+		}
+		if id, err := r.try(); err != errPreempted {
 			return id, err
 		}
-		for _, m := range r.members {
-			m.openGate()
-			lead.ballotTime = max(lead.ballotTime, m.ballotTime)
-		}
-		if lead.contended = true; ctx.Err() != nil || lead.pause() != again {
+		if !r.backOff(tries) {
 			return record.Version{}, r.exhausted()
 		}
 	}
@@ -201,11 +199,7 @@ func (r *transactionRun) try() (record.Version, error) {
 	if err != nil {
 		return record.Version{}, err
 	}
-	defer func() {
-		if held := r.held.Swap(0); r.Memory != nil {
-			r.Memory.Give(int(held))
-		}
-	}()
+	defer r.free()
 	ballot := record.BallotOf(id)
 	// All intents have to stand before the first record is pending. Otherwise a plain write could
 	// replace that, and its client could go on to read the old value of another key.
@@ -226,10 +220,13 @@ func (r *transactionRun) try() (record.Version, error) {
 		return m.accept(m.old, ballot)
 	})
 	if err == nil && len(changes) == 0 {
+		r.lose()
 		return record.Version{}, nil
 	}
 	if err == nil {
 		err = decision.commit(id, value)
+	} else if len(changes) > 0 {
+		decision.giveUp(id)
 	}
 	if e, ok := errors.AsType[*Error](err); ok && !e.NoEffect {
 		return record.Version{}, err
@@ -295,26 +292,43 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	}
 	m.promised, m.parent = set, lineage.ParentOf(found.record)
 	m.old.Key, m.old.Origin, m.old.Deleted = m.key, m.old.Known(), !m.old.Exists()
-	if size := len(m.old.Value); r.Memory != nil {
-		if err := r.Memory.Take(size); err != nil {
+	if id.HLC <= m.old.Version.HLC { // the old and the new value would share a Consul index
+		return errPreempted
+	}
+	return r.hold(m.old)
+}
+
+// hold counts an old value against the limits, until free is called.
+func (r *transactionRun) hold(old record.Record) error {
+	if r.Memory != nil {
+		if err := r.Memory.Take(len(old.Value)); err != nil {
 			return err
 		}
 	}
-	switch {
-	case r.held.Add(int64(len(m.old.Value))) > MaxReplacedBytes:
+	if r.held.Add(int64(len(old.Value))) > MaxReplacedBytes {
 		return tooLarge("the values that a transaction replaces may have %d bytes together", MaxReplacedBytes)
-	case id.HLC <= m.old.Version.HLC: // the old and the new value would share a Consul index
-		return errPreempted
 	}
 	return nil
 }
 
-// decide returns the new records by key, and the value of their decision.
-func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []byte, error) {
+func (r *transactionRun) free() {
+	if held := r.held.Swap(0); r.Memory != nil {
+		r.Memory.Give(int(held))
+	}
+}
+
+// olds returns what the keys hold.
+func (r *transactionRun) olds() map[string]record.Record {
 	held := make(map[string]record.Record, len(r.members))
 	for _, m := range r.members {
 		held[m.key] = m.old
 	}
+	return held
+}
+
+// decide returns the new records by key, and the value of their decision.
+func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []byte, error) {
+	held := r.olds()
 	decided, err := r.Decide(held)
 	if err != nil || len(decided) == 0 {
 		return nil, nil, err
@@ -352,6 +366,9 @@ func (m *member) accept(rec record.Record, version record.Version) error {
 	m.parent = lineage.ParentOf(rec)
 	switch res := a.run(); res {
 	case committed:
+		if rec.Pending().IsZero() {
+			m.joined.Publish(rec, m.prepared)
+		}
 		return nil
 	case rejected:
 		return errPreempted

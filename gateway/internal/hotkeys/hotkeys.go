@@ -111,3 +111,8 @@ func (ls *Lanes) Leave(key string, l *Lane) {
 
 // Len returns how many keys have a lane.
 func (ls *Lanes) Len() int { return int(ls.count.Load()) }
+
+// Publish tells those who wait that the key has held rec at some moment since began.
+func (l *Lane) Publish(rec record.Record, began time.Time) {
+	close(l.Last.Swap(&Outcome{Record: rec, Began: began, Replaced: make(chan struct{})}).Replaced)
+}
