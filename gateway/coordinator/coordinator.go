@@ -82,7 +82,7 @@ type Coordinator struct {
 	hot      hotkeys.Losses      // the keys that are read before a ballot
 	rounds   sync.Pool           // finished *round values, for reuse
 
-	transactions transactions
+	transactions hotkeys.Transactions
 
 	manyLists     *limits.Limit
 	turnWait      *limits.Limit // reports timeouts while waiting for a key's turn

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -96,8 +95,8 @@ func (o *operation) readDecision(id record.Version) (record.Verdict, []byte, err
 func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	record.Verdict, map[string]record.Record, error,
 ) {
-	if known := c.transactions.committed.Load(); known != nil && known.id == id {
-		return record.Committed, known.changes, nil
+	if changes := c.transactions.Changes(id); changes != nil {
+		return record.Committed, changes, nil
 	}
 	o, err := c.begin(ctx, record.DecisionKey(id))
 	if err != nil {
@@ -119,9 +118,7 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 		return verdict, nil, err
 	}
 	changes, err := record.DecodeChanges(id, value)
-	if err == nil && len(changes) > 2 {
-		c.transactions.committed.Store(&committedTransaction{id, changes})
-	}
+	c.transactions.Remember(id, changes)
 	return verdict, changes, err
 }
 
@@ -169,43 +166,15 @@ func (o *operation) hasOutwaited(f *found) bool {
 	} else if !ballot.After(f.record.Version) {
 		return false
 	}
-	return time.Since(o.c.transactions.meet(ballot).at) >= patience
+	return time.Since(o.c.transactions.Meet(ballot).At) >= patience
 }
 
 // waitsFor pauses, unless this coordinator has waited long enough for the transaction with that ballot.
 func (o *operation) waitsFor(ballot record.Version) bool {
-	if o.met.ballot != ballot {
-		o.met = o.c.transactions.meet(ballot)
+	if o.met.Ballot != ballot {
+		o.met = o.c.transactions.Meet(ballot)
 	}
-	return time.Since(o.met.at) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
-}
-
-// transactions is what a coordinator remembers of those that its requests have met, so that a list of
-// a thousand keys waits for one only once, and reads its decision only once. It is safe for concurrent use.
-type transactions struct {
-	met       [256]atomic.Pointer[meeting] // each has one place, which another may take
-	committed atomic.Pointer[committedTransaction]
-}
-
-// A meeting is when a transaction was first in the way.
-type meeting struct {
-	ballot record.Version
-	at     time.Time
-}
-
-type committedTransaction struct {
-	id      record.Version
-	changes map[string]record.Record
-}
-
-func (t *transactions) meet(ballot record.Version) meeting {
-	place := &t.met[(ballot.HLC^ballot.Writer)*0x9e3779b97f4a7c15>>56]
-	m := place.Load()
-	if m == nil || m.ballot != ballot {
-		m = &meeting{ballot, time.Now()}
-		place.Store(m)
-	}
-	return *m
+	return time.Since(o.met.At) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
 }
 
 // Settle makes sure that a quorum holds a record of key at or above floor that isn't pending. With the

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/blame"
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )

@@ -37,10 +37,10 @@ type operation struct {
 	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read
 
-	transaction        record.Version // the ballot that a member of a transaction prepares; else zero
-	met                meeting        // the transaction for which the operation has paused last
-	awaitedTransaction record.Version // the last one whose outcome it has awaited
-	forgotten          record.Version // the last one whose decision it has found deleted
+	transaction        record.Version  // the ballot that a member of a transaction prepares; else zero
+	met                hotkeys.Meeting // the transaction for which the operation has paused last
+	awaitedTransaction record.Version  // the last one whose outcome it has awaited
+	forgotten          record.Version  // the last one whose decision it has found deleted
 
 	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
