@@ -72,6 +72,9 @@ func randomRecord(r *rand.Rand, key string) record.Record {
 	if r.IntN(2) == 0 {
 		rec.Lock = &record.Lock{Session: string(randomBytes(r, record.MaxSession)), Index: r.Uint64(),
 			Delete: r.IntN(2) == 0, Delay: time.Duration(r.Int64()), Until: r.Int64()}
+		if r.IntN(2) == 0 {
+			rec.Lock.Pending = randomVersion(r)
+		}
 	}
 	return rec
 }
@@ -110,7 +113,7 @@ func TestRequestRoundTrip(t *testing.T) {
 			want.Ballot = randomVersion(r)
 		case OpPrepare:
 			want.Ballot, want.Base, want.Intent = randomVersion(r), randomVersion(r), r.IntN(2) == 0
-			want.Locking = want.Intent && r.IntN(2) == 0
+			want.Locking, want.Transaction = want.Intent && r.IntN(2) == 0, want.Intent && r.IntN(2) == 0
 		case OpWrite, OpWriteBack, OpAccept, OpRepair:
 			want.Record, want.Base = randomRecord(r, want.Key), randomVersion(r)
 		}
@@ -144,6 +147,7 @@ func TestResponseRoundTrip(t *testing.T) {
 		want := Response{Status: OK + Status(r.IntN(10)), Accepted: r.IntN(2) == 0,
 			Collected: r.IntN(2) == 0, CaughtUp: r.IntN(2) == 0, EverHeld: Held(r.IntN(3)),
 			Detail: strings.Repeat("ä", r.IntN(MaxDetail/2))}
+		want.InTransaction = want.EverHeld == HeldUnknown && r.IntN(2) == 0 // of reads, and that of writes
 		if r.IntN(2) == 0 {
 			want.ReplicaSet = randomConfig(r)
 		}
@@ -405,6 +409,10 @@ func FuzzFrame(f *testing.F) {
 	f.Add(responseFrame(ping.buf, 2,
 		&Response{Status: OldEpoch, ReplicaSet: someSet, Detail: "later"}))
 	f.Add([]byte{1, 0, 0, 0})
+	f.Add(requestFrame(nil, 1, &Request{Op: OpPrepare, ReplicaSet: someSet, Key: "k", Intent: true,
+		Transaction: true}))
+	f.Add(responseFrame(nil, 1, &Response{Status: OK, InTransaction: true,
+		Record: record.Record{Version: record.Version{HLC: 8}}.WithPending(record.Version{HLC: 8, Writer: 1})}))
 	f.Add(requestFrame(nil, 1, &Request{Op: OpCopy, ReplicaSet: someSet, Slot: 7,
 		Keys: []string{"a", "b"}}))
 	f.Add(requestFrame(nil, 1, &Request{Op: OpHandoff, ReplicaSet: someSet, Slot: 7,
@@ -465,5 +473,16 @@ func TestTooManyItemsCostNothing(t *testing.T) {
 	})
 	if allocations > 10 {
 		t.Errorf("%v allocations for a request that is refused", allocations)
+	}
+}
+
+// Nodes fill a page of a slot with MaxPage heads, whatever their locks.
+func TestTheLongestHeadsFitIntoAPage(t *testing.T) {
+	v := record.Version{HLC: 1}
+	head := record.Record{Key: strings.Repeat("k", MaxKey), Version: v, Origin: v, Ballot: v,
+		Lock: &record.Lock{Session: strings.Repeat("s", record.MaxSession), Pending: v}}
+	page := &SlotReport{Records: slices.Repeat([]record.Record{head}, MaxPage)}
+	if size := len(responseFrame(nil, 1, &Response{Status: OK, Report: page})); size > maxPage {
+		t.Errorf("the page has %d bytes, and there is room for %d", size, maxPage)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
+	"ringkv/gateway/record"
 )
 
 const pastPath = "/past/"
@@ -70,6 +71,9 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	defer a.turns.Release(1) // held until the answer has been written
 	answer, err := a.read(r, q)
 	if err == nil && !client.Free() {
+		// A decision has the values of other keys, which this client may have no right to.
+		answer.Lines = slices.DeleteFunc(answer.Lines,
+			func(l past.Line) bool { return record.IsDecisionKey(l.Key) })
 		err = checkKeys(r.Context(), keysOf(answer))
 	}
 	if err != nil {

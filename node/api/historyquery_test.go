@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/past"
+	"ringkv/gateway/record"
 )
 
 // askPast asks for the past with a token.
@@ -66,6 +67,24 @@ func TestWhoMayReadThePast(t *testing.T) {
 		if w.Code != tt.code {
 			t.Errorf("key %q, prefix %q with token %q = %d %s, want %d", tt.key, tt.prefix, tt.token,
 				w.Code, w.Body, tt.code)
+		}
+	}
+}
+
+func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
+	n := testNode()
+	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"most": {"": access.Read, "secret": "deny"}}))
+	n.Past = func(context.Context, past.Query) (*past.Answer, error) {
+		return &past.Answer{Lines: []past.Line{{Key: record.DecisionKey(record.Version{HLC: 8})}}}, nil
+	}
+	var known bool
+	n.Knows = func(*http.Request) bool { return known }
+	h := New(n)
+	for _, known = range []bool{false, true} {
+		w := askPast(t.Context(), h, past.Query{}, "most")
+		if w.Code != 200 || strings.Contains(w.Body.String(), "txn/") != known {
+			t.Errorf("a caller that is known: %v gets %d %s", known, w.Code, w.Body)
 		}
 	}
 }

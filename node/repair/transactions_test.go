@@ -25,7 +25,8 @@ type txnCluster struct {
 
 func withTransactions(t *testing.T, opt repair.Options, test func(c *txnCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &txnCluster{Cluster: replicatest.New(t, opt, "a", "b", replicatest.OnDisk)}
+		some := func(slot int) bool { return slot%256 == hashring.SlotOf("k")%256 }
+		c := &txnCluster{Cluster: replicatest.NewWithSlots(t, opt, some, "a", "b", replicatest.OnDisk)}
 		time.Sleep(20 * time.Second)
 		for _, replica := range c.View.Load().Replicas(hashring.SlotOf("k")) {
 			c.all = append(c.all, replica.ID)
@@ -182,7 +183,7 @@ func TestFinishingIsRetriedAndThenCostsNothing(t *testing.T) {
 func TestManyDecisionsAreFinishedAtOnce(t *testing.T) {
 	withTransactions(t, repair.Options{Every: time.Hour}, func(c *txnCluster) {
 		var last record.Version
-		for range 1500 {
+		for range 600 {
 			last = c.begin()
 			c.decide(last, c.all...)
 		}

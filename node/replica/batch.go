@@ -51,6 +51,16 @@ func (b *batch) held(key string, whole bool) (record.Record, error) {
 	return b.r.Stored(key, whole)
 }
 
+var errNoTransactions = errors.New("runs with -format 4, which has no transactions")
+
+// mayStage returns an error if rec means something else without its Lock, which this node would drop.
+func (b *batch) mayStage(rec record.Record) error {
+	if b.r.opt.NoLocks && !rec.Unfinished().IsZero() {
+		return errNoTransactions
+	}
+	return nil
+}
+
 // stage puts a record into the batch, in place of an older one of its key.
 func (b *batch) stage(rec record.Record) {
 	if b.r.opt.NoLocks {

@@ -109,6 +109,9 @@ func (r *Replica) Replace(ctx context.Context, slot int, set *placement.ReplicaS
 		if _, err := b.held(rec.Key, false); !errors.Is(err, store.ErrCorrupt) {
 			return err
 		}
+		if err := b.mayStage(rec); err != nil {
+			return err
+		}
 		r.accepted.forget(rec.Key)
 		r.recent.forget(rec.Key)
 		b.link(slot, rec, nil)

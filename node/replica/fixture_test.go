@@ -66,6 +66,15 @@ func (s *troubledStore) Get(key string) (record.Record, bool, error) {
 	return rec, ok, err
 }
 
+func (s *troubledStore) Read(keys []store.Listed, fn func(int, record.Record, error) bool) {
+	s.Store.Read(keys, func(i int, rec record.Record, err error) bool {
+		if keys[i].Key == s.damaged {
+			rec, err = record.Record{}, store.ErrCorrupt
+		}
+		return fn(i, rec, err)
+	})
+}
+
 func (s *troubledStore) Head(key string) (store.Head, bool) {
 	if key == s.damaged {
 		return store.Head{Damaged: true}, true
@@ -100,7 +109,13 @@ func view(t *testing.T, disk string) *placement.View {
 // start runs a replica over st; it has learned the view if learn is set.
 func start(t *testing.T, st *troubledStore, learn bool) *fixture {
 	t.Helper()
-	r, err := replica.New(st, replica.Options{ID: "a", Disk: "disk-a", Queue: 8})
+	return startWith(t, st, learn, replica.Options{})
+}
+
+func startWith(t *testing.T, st *troubledStore, learn bool, opt replica.Options) *fixture {
+	t.Helper()
+	opt.ID, opt.Disk, opt.Queue = "a", "disk-a", 8
+	r, err := replica.New(st, opt)
 	if err != nil {
 		t.Fatal(err)
 	}

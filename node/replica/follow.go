@@ -6,6 +6,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/node/store"
 )
 
 // This file serves the gateways that follow keys and folders: see packages watches and feeds.
@@ -32,7 +33,8 @@ func (r *Replica) changes(req *wire.Request) wire.Response {
 	}
 	for _, key := range keys {
 		h, _ := r.store.Head(key)
-		whole := size < listBytes && r.sendsValue(req, before.view, hashring.SlotOf(key), h)
+		whole := size < listBytes &&
+			r.sendsValue(req, before.view, &store.Listed{Key: key, Slot: hashring.SlotOf(key), Head: h})
 		rec, err := r.Stored(key, whole)
 		if size += len(rec.Type) + len(rec.Value); size > listBytes {
 			rec.Value = nil

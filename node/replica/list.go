@@ -57,7 +57,7 @@ const (
 	// recordBytes is the most that a record takes in an answer, besides key, type and value.
 	recordBytes = 96
 	// maxLockBytes is the most that a record's lock adds to that.
-	maxLockBytes = 32 + record.MaxSession
+	maxLockBytes = 48 + record.MaxSession
 	// minShortPage is the least number of keys with which a page ends because of its values. Values
 	// that fill a page sooner are faster to read one by one, many at a time.
 	minShortPage = 128
@@ -67,18 +67,19 @@ const (
 
 // sendsValue reports whether this node adds the value of a record to a list. One replica of a slot
 // is enough.
-func (r *Replica) sendsValue(req *wire.Request, view *placement.View, slot int, h store.Head) bool {
+func (r *Replica) sendsValue(req *wire.Request, view *placement.View, k *store.Listed) bool {
 	switch {
-	case req.HeadOnly || h.Deleted || h.Large || req.List.Separator != "":
+	case req.HeadOnly || k.Deleted || k.Large || req.List.Separator != "" || record.IsDecisionKey(k.Key):
 		return false
 	case req.Even || req.Odd:
-		return slot%2 == 0 && req.Even || slot%2 == 1 && req.Odd
+		return k.Slot%2 == 0 && req.Even || k.Slot%2 == 1 && req.Odd
 	}
-	return view != nil && view.ReplicaSet(slot).Nodes[0] == r.self
+	return view != nil && view.ReplicaSet(k.Slot).Nodes[0] == r.self
 }
 
 // scan calls fn for the keys that req asks for, in order, until fn returns false. With a separator,
-// it leaves out the rest of a subfolder after a key that certainly has a value here.
+// it leaves out the rest of a subfolder after a key that has a value here. If that is pending or
+// below a ballot, the gateway reads it, and asks for the rest if it turns out to be deleted.
 func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 	if req.List.Separator == "" {
 		return r.store.List(req.Key, req.After, fn)
@@ -92,7 +93,7 @@ func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 			}
 			folder, skipped = "", 0
 			name, nested := wire.Subfolder(k.Key, req.Key, req.List.Separator)
-			if nested && !k.Deleted && !k.Marked && !k.Damaged && !k.Version.IsZero() {
+			if nested && !k.Deleted && !k.Damaged && !k.Version.IsZero() {
 				folder = name
 			}
 			return fn(k)
@@ -105,55 +106,73 @@ func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 }
 
 // names fills p with the records that req asks for. Types come with values only. The store has
-// nearly all names and versions in memory. Only values, and marked records,
-// are read from disk.
+// nearly all names and versions in memory. Only values, and marked records, are read from disk.
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	view := r.View()
 	p.Records = make([]record.Record, 0, min(req.Limit, 1024))
-	var marked, valued []int  // indexes of the records that have to be read from disk
-	var onDisk []store.Listed // index entries of the records in valued
-	size, valueBytes, short := 0, 0, req.List.ShortPage
+	var onDisk []store.Listed // index entries of the records that have to be read
+	var places []int          // their indexes in p.Records
+	size, valueBytes, marked, short := 0, 0, 0, req.List.ShortPage
 	err := r.scan(req, func(k store.Listed) bool {
 		if p.More = len(p.Records) == req.Limit || size > listBytes; p.More {
 			return false
 		}
-		size += recordBytes + len(k.Key)
-		if k.Marked || k.Damaged {
-			marked, size = append(marked, len(p.Records)), size+maxLockBytes
-		} else if r.sendsValue(req, view, k.Slot, k.Head) {
-			valueBytes += int(k.Place.Size) // the line on disk is longer than type and value
+		rec, lockBytes := record.Record{Key: k.Key, Version: k.Version, Deleted: k.Deleted}, 0
+		if k.Marked {
+			lockBytes = maxLockBytes
+		}
+		size += recordBytes + len(k.Key) + lockBytes
+		valued := !k.Damaged && r.sendsValue(req, view, &k)
+		if valued {
+			valueBytes += int(k.Place.Size) - lockBytes // the line on disk is longer than type, value and lock
 			if short && size+valueBytes > listBytes {
 				if p.More = len(p.Records) >= minShortPage; p.More {
 					return false
 				}
 				short = false
 			}
-			valued = append(valued, len(p.Records))
-			onDisk = append(onDisk, k)
 		}
-		p.Records = append(p.Records,
-			record.Record{Key: k.Key, Version: k.Version, Deleted: k.Deleted})
+		if k.Damaged {
+			rec = unusable(k.Key)
+		} else if valued || k.Marked {
+			if onDisk, places = append(onDisk, k), append(places, len(p.Records)); k.Marked {
+				marked++
+			}
+		}
+		p.Records = append(p.Records, rec)
 		return true
 	})
-	for _, place := range marked {
-		if err != nil {
-			return err
-		}
-		var rec record.Record
-		rec, err = r.Stored(p.Records[place].Key, false)
-		err = replace(&p.Records[place], r.withoutPassedBallot(rec), err)
-	}
 	if err != nil {
 		return err
 	}
+	end := 0 // if not 0, the page ends there, after a key that has lost its value since the scan
 	r.store.Read(onDisk, func(i int, rec record.Record, failed error) bool {
-		if size += len(rec.Type) + len(rec.Value); size > listBytes {
-			return false // the gateway reads the others one by one
+		k, known := &onDisk[i], &p.Records[places[i]]
+		valued := r.sendsValue(req, view, k)
+		if k.Marked {
+			rec, marked = r.withoutPassedBallot(rec), marked-1
 		}
-		err = replace(&p.Records[valued[i]], rec, failed)
-		return err == nil
+		if valued = valued && rec.Pending().IsZero(); valued {
+			size += len(rec.Type) + len(rec.Value)
+		}
+		if !valued || size > listBytes { // the gateway reads the values that don't fit one by one
+			rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
+		}
+		existed := known.Exists()
+		if err = replace(known, rec, failed); existed && !known.Exists() && req.List.Separator != "" {
+			end = min(cmp.Or(end, len(p.Records)), places[i]+1)
+		}
+		return err == nil && (size <= listBytes || marked > 0)
 	})
+	if end > 0 { // or the gateway would take the keys that scan has skipped there for absent
+		p.Records, p.More = p.Records[:end], true
+	}
 	return err
+}
+
+// unusable returns what a list says of a damaged record: its key, with a version that can't be used.
+func unusable(key string) record.Record {
+	return record.Record{Key: key, Ballot: record.Version{HLC: math.MaxUint64}}
 }
 
 // withoutPassedBallot returns rec for a list. If reads may pass its ballot, so may lists.
@@ -171,8 +190,8 @@ func (r *Replica) withoutPassedBallot(rec record.Record) record.Record {
 // replace puts what was read from disk in the place of what memory knew.
 func replace(known *record.Record, rec record.Record, err error) error {
 	switch {
-	case errors.Is(err, store.ErrCorrupt): // list the key, with a version that can't be used
-		*known = record.Record{Key: known.Key, Ballot: record.Version{HLC: math.MaxUint64}}
+	case errors.Is(err, store.ErrCorrupt):
+		*known = unusable(known.Key)
 		return nil
 	case err == nil && !isNone(rec): // a missing record was garbage-collected meanwhile
 		if rec.Type = cmp.Or(rec.Type, wire.NoType); len(rec.Value) == 0 {

@@ -65,7 +65,7 @@ type Options struct {
 	// since they are all alike.
 	Only func(slot int) bool
 	// NoLocks keeps the store in the format of releases without locks, as on the way back to one: the
-	// node refuses intents, and stores records without their Lock.
+	// node refuses intents, pending records and decisions, and stores other records without their Lock.
 	NoLocks bool
 }
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 
 	"ringkv/gateway/lineage"
@@ -59,7 +60,7 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 		return clocksDiffer
 	}
 	own, key, err := b.keyState(slot, req, false)
-	if err != nil {
+	if err = cmp.Or(err, b.mayStage(rec)); err != nil {
 		return unreadable(err)
 	}
 	if id := rec.Pending(); !id.IsZero() && id != own.Pending() {
@@ -174,6 +175,9 @@ func notReady(detail string) wire.Response {
 func unreadable(err error) wire.Response {
 	if errors.Is(err, store.ErrCorrupt) {
 		return notReady("has a damaged copy")
+	}
+	if errors.Is(err, errNoTransactions) {
+		return wire.Response{Status: wire.BadRequest, Detail: err.Error()}
 	}
 	return notReady("could not read its disk: " + err.Error())
 }

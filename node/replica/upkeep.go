@@ -67,6 +67,9 @@ func (b *batch) merge(slot int, rec record.Record) error {
 	}
 	ballot := record.Later(rec.Ballot, own.Ballot)
 	if newer {
+		if err := b.mayStage(rec); err != nil {
+			return err
+		}
 		b.r.accepted.forget(rec.Key)
 		b.r.recent.note(rec.Key, own.Version, seen.Version, tenure{version: rec.Version})
 	} else if rec, err = b.held(rec.Key, true); err != nil { // keep the record, with its value

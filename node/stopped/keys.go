@@ -15,8 +15,9 @@ const pageSize = 4096
 
 // Each calls fn with the value of each key that begins with prefix, in the order of the keys, until
 // fn returns an error. It returns the keys whose value is damaged on all disks that have it.
-// It leaves out the keys that are record.Hidden.
+// It leaves out the keys that are record.Hidden. Of a transaction it has all changes, or none.
 func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []string, err error) {
+	decided := map[record.Version]map[string]record.Record{}
 	for after := ""; ; {
 		keys, more, err := c.keys(prefix, after)
 		if err != nil {
@@ -27,6 +28,14 @@ func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []s
 				continue
 			}
 			rec, err := c.newest(key)
+			if id := rec.Pending(); err == nil && !id.IsZero() {
+				if _, known := decided[id]; !known {
+					if decided[id], err = c.changes(id); err != nil {
+						delete(decided, id)
+					}
+				}
+				rec = rec.Resolved(decided[id])
+			}
 			switch {
 			case errors.Is(err, store.ErrCorrupt):
 				damaged = append(damaged, key)
@@ -69,6 +78,16 @@ func (c *Cluster) keys(prefix, after string) (keys []string, more bool, err erro
 	return keys, last != "", nil
 }
 
+// changes returns the new records of a transaction, nil unless it has committed. A decision on one disk
+// will do: all keys were pending on a quorum before it was sent, and an abort has a later version.
+func (c *Cluster) changes(id record.Version) (map[string]record.Record, error) {
+	decision, err := c.newest(record.DecisionKey(id))
+	if err != nil || record.VerdictOf(id, decision) != record.Committed {
+		return nil, err
+	}
+	return record.DecodeChanges(id, decision.Value)
+}
+
 // newest returns the newest record of a key. If its value is damaged on one disk, another one may
 // have it.
 func (c *Cluster) newest(key string) (newest record.Record, err error) {
@@ -78,7 +97,8 @@ func (c *Cluster) newest(key string) (newest record.Record, err error) {
 			continue
 		}
 		newest, err = seen, nil
-		if seen.Exists() {
+		// A marked tombstone may be pending, unless the GC watermark stands for it.
+		if h, _ := n.Head(key); seen.Exists() || h.Marked && h.Version == seen.Version {
 			newest, _, err = n.Get(key)
 			newest.Version = seen.Version
 		}

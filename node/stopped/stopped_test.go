@@ -62,10 +62,11 @@ func (w *world) write(id string, state replica.State, records ...record.Record) 
 	}
 }
 
-// damage changes the only segment of a node.
+// damage changes the last segment of a node.
 func (w *world) damage(id string, change func(segment []byte) []byte) {
 	w.Helper()
-	path := filepath.Join(w.path(id), "segment-00000001.jsonl")
+	paths, _ := filepath.Glob(filepath.Join(w.path(id), "segment-*.jsonl"))
+	path := paths[len(paths)-1]
 	segment, err := os.ReadFile(path)
 	if err == nil {
 		err = os.WriteFile(path, change(segment), 0o600)
@@ -281,4 +282,38 @@ func TestRefusesWhatIsNoDataDirectory(t *testing.T) {
 			t.Errorf("Open(%s): %v, want %q", path, err, want)
 		}
 	}
+}
+
+// The transaction 8 replaces k, creates l, and deletes m. Only k has got its new value, on one node.
+func TestTransactionsAreExportedWhole(t *testing.T) {
+	id, s := version(8), inSync("0 a b c")
+	pending := func(r record.Record) record.Record {
+		r.Origin, r.Version = r.Version, record.BallotOf(id)
+		return r.WithPending(id)
+	}
+	keys := []record.Record{pending(value("k", 1)), pending(deleted("l", 2)), pending(value("m", 3))}
+	commit := record.Record{Key: record.DecisionKey(id), Version: id, Lock: new(record.Lock),
+		Value: record.EncodeChanges([]record.Record{value("k", 8), value("l", 888), deleted("m", 8)})}
+	abort := record.Record{Key: commit.Key, Version: version(9), Origin: record.BallotOf(id), Deleted: true}
+	for _, test := range []struct {
+		onA, onB []record.Record
+		want     string
+	}{
+		{nil, nil, "k=1 m=3"},
+		{[]record.Record{commit}, []record.Record{value("k", 8)}, "k=8 l=888"},
+		{[]record.Record{commit}, []record.Record{abort}, "k=1 m=3"},
+	} {
+		w := newWorld(t)
+		w.write("a", s, append(test.onA, keys...)...)
+		w.write("b", s, append(keys[:3:3], test.onB...)...)
+		w.expect("a b", test.want, 0)
+	}
+
+	w := newWorld(t)
+	w.write("a", inSync("0 a"), append(keys[:3:3], commit)...)
+	w.damage("a", func(segment []byte) []byte {
+		segment[bytes.LastIndex(segment, []byte(`"value`))+20] ^= 1 // that of the decision
+		return segment
+	})
+	w.expect("a", "k is damaged l is damaged m is damaged", 0)
 }

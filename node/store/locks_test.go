@@ -22,7 +22,10 @@ func areLocksKept(s *subject) {
 	cleared := put("cleared", "v", 6)
 	before := put(cleared.Key, "v", 5)
 	before.Lock = held.Lock
-	all := []record.Record{held, released, delayed, ended, cleared}
+	id := record.Version{HLC: 1<<63 + 9, Writer: 1<<64 - 1}
+	pending, created := put("pending", "v", 7).WithPending(id), tombstone("created", 8).WithPending(id)
+	decision := put(record.DecisionKey(id), "[]\n\xff", 9).WithPending(record.Version{})
+	all := []record.Record{held, released, delayed, ended, cleared, pending, created, decision}
 	s.apply(before)
 	s.apply(all...)
 	for range 3 {

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"reflect"
 	"strings"
 	"syscall"
 	"testing"
 
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
@@ -215,7 +217,7 @@ func TestBackfillWithLocks(t *testing.T) {
 		o.Now, o.HistoryBytes, o.HistoryBegan, o.NoLocks = clock.now, 1<<30, clock.Time, noLocks
 		s, since := mustOpen(t, d, o), clock.AddDate(0, 0, -1)
 		lines, want := oldLines(since, clock.Time), &record.Lock{Session: "s", Index: 3, Delete: true,
-			Delay: 15e9, Until: 7}
+			Delay: 15e9, Until: 7, Pending: record.Version{HLC: 8, Writer: 1}}
 		const locked = 30 // its file has other lines by then
 		if lines[locked].Lock = want; noLocks {
 			want = nil
@@ -236,6 +238,59 @@ func TestBackfillWithLocks(t *testing.T) {
 		}
 		if files := lockFiles(t, d); s.Upgraded() == noLocks || (len(files) == 0) != noLocks {
 			t.Errorf("NoLocks is %v, Upgraded() = %v, and %q are of format 5", noLocks, s.Upgraded(), files)
+		}
+	}
+}
+
+func TestDowngradeWaitsForTransactions(t *testing.T) {
+	id, later := record.Version{HLC: 8, Writer: 1}, record.Version{HLC: 9}
+	for _, rec := range []record.Record{
+		record.Record{Key: "k", Version: record.BallotOf(id), Deleted: true}.WithPending(id),
+		{Key: record.DecisionKey(id), Version: id, Value: []byte("[]\n"), Lock: new(record.Lock)},
+	} {
+		d, o := faulty.New(), small()
+		o.HistoryBytes = 1 << 30
+		back := o
+		back.NoLocks = true
+		apply := func(rec record.Record) {
+			s := mustOpen(t, d, o)
+			if err := errors.Join(s.Apply(store.Batch{Records: []record.Record{rec}}), s.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		apply(rec)
+		if _, err := Open(d, back); !errors.Is(err, errTransactions) || len(lockFiles(t, d)) == 0 {
+			t.Fatalf("with %q unfinished, Open = %v, and %q are of format 5", rec.Key, err, lockFiles(t, d))
+		}
+		apply(record.Record{Key: rec.Key, Version: later, Origin: id, Deleted: true})
+		q := past.Query{To: record.Version{HLC: math.MaxUint64}, Values: true, Most: 10}
+		lines, _, err := mustOpen(t, d, back).Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+		if err != nil || len(lines) < 2 {
+			t.Fatalf("history is %+v, %v, want both versions", lines, err)
+		}
+		for _, l := range lines {
+			if !l.Deleted || l.Lock != nil {
+				t.Errorf("history has %+v, want only plain tombstones", l)
+			}
+		}
+	}
+}
+
+func TestBackfillOfDecisions(t *testing.T) {
+	for _, noLocks := range []bool{false, true} {
+		clock, o := newTestClock(), small()
+		o.Now, o.HistoryBytes, o.HistoryBegan, o.NoLocks = clock.now, 1<<30, clock.Time, noLocks
+		s, since := mustOpen(t, faulty.New(), o), clock.AddDate(0, 0, -1)
+		lines := oldLines(since, clock.Time)[:1]
+		lines[0].Key, lines[0].Lock = record.DecisionKey(lines[0].Version), new(record.Lock)
+		made, err := s.KeepPast(t.Context(), since, sequence(lines, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := told(t, s, since, made)
+		if len(got) != 1 || got[0].Key != lines[0].Key || got[0].Deleted != noLocks ||
+			(len(got[0].Value) == 0) != noLocks {
+			t.Errorf("NoLocks is %v, and history has %+v", noLocks, got)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func FuzzReplay(f *testing.F) {
 	both := two.AppendTo(one.AppendTo(nil))
 	f.Add([]byte{0x11, 0x21, 0x32, 0x36, 0xff, 0x41}, both, false)
 	f.Add([]byte{0x11, 0x36, 0x41, 0xfe, 0x51, 0x51}, append(both, make([]byte, 40)...), true)
-	one.Lock = &record.Lock{Session: "s", Index: 1}
+	one.Lock = &record.Lock{Session: "s", Index: 1, Pending: record.Version{HLC: 1, Writer: 1}}
 	f.Add([]byte{}, one.AppendTo(nil), false)
 	f.Add([]byte{}, []byte("{}\n\n\x00{\"sealed\":true}\n"), true)
 	f.Fuzz(func(t *testing.T, places, rest []byte, sealed bool) {

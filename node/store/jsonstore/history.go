@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
@@ -60,7 +61,9 @@ func (s *Store) KeepPast(
 	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader)
 	for l, problem := range lines {
 		if s.options.NoLocks {
-			l.Lock = nil
+			if l.Lock = nil; record.IsDecisionKey(l.Key) { // see withoutLocks
+				l.Deleted, l.Size, l.Value = true, 0, nil
+			}
 		}
 		if err = errors.Join(problem, s.mayWork(ctx)); err == nil && l.Lock != nil && !s.Upgraded() {
 			err = s.Apply(store.Batch{Upgrade: true})

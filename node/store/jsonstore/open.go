@@ -26,7 +26,7 @@ const madeFile = "store.json"
 // until after Close.
 //
 // Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says. With
-// Options.NoLocks also store.ErrCorrupt.
+// Options.NoLocks also store.ErrCorrupt, or that the store has unfinished transactions.
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
 	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)

@@ -62,14 +62,16 @@ func FuzzRecordLine(f *testing.F) {
 
 // FuzzLock does the same with the lock of a value or a tombstone.
 func FuzzLock(f *testing.F) {
-	f.Add("adf4238a-882b-9ddc-4a9d-5b6758e4159e", uint64(2), true, int32(15000), int64(0), false)
-	f.Add("", uint64(0), false, int32(0), int64(0), true)
-	f.Add("\"}\xff", uint64(1<<64-1), false, int32(-1), int64(-1), true)
+	f.Add("adf4238a-882b-9ddc-4a9d-5b6758e4159e", uint64(2), true, int32(15000), int64(0), false, uint64(0))
+	f.Add("", uint64(0), false, int32(0), int64(0), true, uint64(0))
+	f.Add("", uint64(0), false, int32(0), int64(0), true, uint64(8))
+	f.Add("\"}\xff", uint64(1<<64-1), false, int32(-1), int64(-1), true, uint64(1<<64-1))
 	f.Fuzz(func(t *testing.T, session string, index uint64, deletes bool, delay int32, until int64,
-		deleted bool) {
+		deleted bool, pending uint64) {
 		r := sample
 		r.Deleted, r.Lock = deleted, &record.Lock{Session: session, Index: index, Delete: deletes,
-			Delay: time.Duration(delay) * time.Millisecond, Until: until}
+			Delay: time.Duration(delay) * time.Millisecond, Until: until,
+			Pending: record.Version{HLC: pending, Writer: pending >> 1}}
 		want := lineAt(r, Unbatched)
 		raw := bytes.TrimSuffix(want.AppendTo(nil), []byte{'\n'})
 		got := Decode(raw)

@@ -32,6 +32,12 @@ func randomEntry(rng *rand.Rand, keys int) Entry {
 		c.Size, c.Expires = rng.IntN(1<<20), rng.Int64()
 		c.Origin = record.Version{HLC: rng.Uint64(), Writer: rng.Uint64()}
 	}
+	if !c.NoValue && !c.Damaged && rng.IntN(3) == 0 {
+		c.Lock = &record.Lock{Session: fmt.Sprint("s", n), Index: rng.Uint64(), Delete: rng.IntN(2) == 0}
+		if rng.IntN(2) == 0 {
+			c.Lock.Pending = record.Version{HLC: rng.Uint64(), Writer: rng.Uint64()}
+		}
+	}
 	return c
 }
 
