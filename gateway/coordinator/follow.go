@@ -24,24 +24,20 @@ import (
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
 // A Cursor says how far a cached copy of a folder has followed the nodes. It is immutable.
-type Cursor struct {
-	trail   merge.Trail
-	ordered bool
-}
+type Cursor struct{ trail merge.Trail }
 
 // Recheck reports whether the folder may change although none of the nodes in ReadOptions.From
 // stores anything, or promises an epoch above the generation that the gateway knew before the read.
 // Watches on these nodes aren't enough then: the folder has to be polled.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
-// Ordered is Page.Ordered for the Cursor of a Scan.
-func (c *Cursor) Ordered() bool { return c != nil && c.ordered }
-
 // FollowOptions are the options of Scan and Changes.
 type FollowOptions struct {
 	ReadOptions
 	// Cached returns what the copy has of a key, and the zero Entry if it has no value. May be nil.
 	Cached func(key string) Entry
+	// Deleted is called by Scan with each tombstone, which page doesn't get. May be nil.
+	Deleted func(Entry)
 	// Pause asks the nodes to keep the ordered records at rest for so long: see wire.ListOptions.
 	Pause time.Duration
 }
@@ -61,7 +57,7 @@ const (
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
 	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
-		quiet: opt.Pause}
+		quiet: opt.Pause, deleted: opt.Deleted}
 	for {
 		keys, err := c.scanRound(ctx, l)
 		if err == nil {
@@ -71,7 +67,7 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 			return nil, err
 		}
 		if l.after == "" {
-			return &Cursor{trail: *l.follow.Trail, ordered: l.ordered}, nil
+			return &Cursor{trail: *l.follow.Trail}, nil
 		}
 	}
 }

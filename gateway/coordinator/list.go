@@ -130,11 +130,12 @@ func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
 
 // A listing reads the keys with a prefix, one round after the other.
 type listing struct {
-	prefix string
-	after  string // the next list round starts after this key; empty after the last round
-	opt    ReadOptions
-	follow *merge.Follower // nil unless this is a Scan
-	quiet  time.Duration   // see FollowOptions.Pause
+	prefix  string
+	after   string // the next list round starts after this key; empty after the last round
+	opt     ReadOptions
+	follow  *merge.Follower // nil unless this is a Scan
+	quiet   time.Duration   // see FollowOptions.Pause
+	deleted func(Entry)     // see FollowOptions.Deleted
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
@@ -170,6 +171,11 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	keys = merge.WithoutHidden(l.prefix, keys)
 	if l.opt.Skip != nil {
 		keys = slices.DeleteFunc(keys, func(e Entry) bool { return l.opt.Skip(e.Key) })
+	}
+	for _, e := range keys {
+		if l.deleted != nil && e.Deleted() {
+			l.deleted(e)
+		}
 	}
 	if l.opt.Digest {
 		defer l.addToDigest(slices.Clone(keys))

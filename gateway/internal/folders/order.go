@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
 
@@ -29,7 +30,6 @@ func (u *update) runInOrder(ctx context.Context) error {
 		if err := u.run(ctx); err != nil {
 			return err
 		}
-		u.repeated = true
 		if !u.needsValues() || u.next.Keys > MaxOrdered || u.next.ordered == before && !u.unlocked {
 			return nil
 		}
@@ -39,6 +39,23 @@ func (u *update) runInOrder(ctx context.Context) error {
 					"again, or list a smaller folder"}
 		}
 		u.opt.Pause = PauseAfter(pass, passBegan)
+	}
+}
+
+// A tombstone is one deletion of a key.
+type tombstone struct {
+	key    string
+	stored record.Version
+}
+
+// noteDeleted asks for another pass if e is an ordered tombstone that no pass has found yet. That holds
+// for a key that the snapshot lacks, too: it may have come and gone since the pass before looked at it.
+func (u *update) noteDeleted(e coordinator.Entry) {
+	if t := (tombstone{e.Key, e.Stored}); e.Deleted() && e.Ordered && u.needsValues() && !u.tombstones[t] {
+		if u.tombstones == nil {
+			u.tombstones = map[tombstone]bool{}
+		}
+		u.tombstones[t], u.unlocked = true, true
 	}
 }
 

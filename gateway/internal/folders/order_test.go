@@ -84,3 +84,33 @@ func TestAListIsRepeatedForAnOrderedTombstoneOfAKeyThatItNeverHad(t *testing.T) 
 		read(t, store, f).Release() // compares the snapshot with the store
 	})
 }
+
+// One transaction sets a and b, and the first pass sees only a. Another one deletes b and sets x, and the
+// second pass sees only b.
+func TestAListIsRepeatedForAKeyThatCameAndWentBetweenItsPasses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		transact := func(values map[string]string) {
+			for key, value := range values {
+				store.put(key, value)
+				store.records[key] = store.records[key].WithPending(record.Version{})
+			}
+		}
+		transact(map[string]string{"app/a": "0", "app/x": "0"})
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "app/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+
+		store.put("app/a", "1")
+		next := []map[string]string{{"app/a": "2", "app/b": "2"}, {"app/b": "", "app/x": "3"}}
+		store.during = func(coordinator.FollowOptions) {
+			if len(next) > 0 {
+				transact(next[0])
+				next = next[1:]
+			}
+		}
+		read(t, store, f).Release() // compares the snapshot with the store
+	})
+}

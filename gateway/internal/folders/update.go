@@ -3,7 +3,6 @@ package folders
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -27,8 +26,8 @@ type update struct {
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
 
-	repeated bool // this isn't the first pass, which can't tell since when keys have been deleted
-	unlocked bool // this pass may have found a deletion that is ordered
+	tombstones map[tombstone]bool // the ordered ones that passes have found
+	unlocked   bool               // this pass has found a new one
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
@@ -40,6 +39,7 @@ func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
 	}
 	u.opt.From, u.opt.Separator = from, f.spec.Separator
 	u.opt.Cached = func(key string) coordinator.Entry { return u.next.lookUp(key) }
+	u.opt.Deleted = u.noteDeleted
 	return u
 }
 
@@ -64,10 +64,9 @@ func (u *update) run(ctx context.Context) error {
 	var changes []coordinator.Entry
 	for _, e := range keys {
 		if old := u.next.lookUp(e.Key); old.Stored != e.Stored && !(old.Deleted() && e.Deleted()) {
-			changes, u.unlocked = append(changes, e), u.unlocked || e.Deleted() && e.Ordered
-		} else if !u.repeated && e.Deleted() && e.Ordered { // the key may have come and gone since the snapshot
-			u.unlocked = true
+			changes = append(changes, e)
 		}
+		u.noteDeleted(e)
 	}
 	return u.apply(ctx, changes)
 }
@@ -77,14 +76,13 @@ func (u *update) run(ctx context.Context) error {
 func (u *update) scan(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
 	u.opt.Values = u.needsValues() && u.next.Keys == 0
-	after, deleted := "", !u.repeated
+	after := ""
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, upTo string) (values bool, err error) {
 			changes := u.next.diff(keys, after, upTo)
-			after, deleted = upTo, deleted || slices.ContainsFunc(changes, coordinator.Entry.Deleted)
+			after = upTo
 			return u.needsValues() && len(changes) > len(keys)/8, u.apply(ctx, changes)
 		})
-	u.unlocked = u.unlocked || deleted && u.cursor.Ordered()
 	return err
 }
 
@@ -111,7 +109,7 @@ func (u *update) summarize(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
 	u.next.Release()
 	u.next = u.cache.newSnapshot()
-	u.next.Oversized, u.opt.Values, u.opt.Cached = true, false, nil
+	u.next.Oversized, u.opt.Values, u.opt.Cached, u.opt.Deleted = true, false, nil, nil
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, _ string) (bool, error) {
 			for _, e := range keys {
@@ -181,7 +179,8 @@ func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, mo
 		return 0, 0, err
 	}
 	for _, e := range read {
-		largest, u.unlocked = max(largest, len(e.Record.Value)), u.unlocked || e.Deleted() && e.Ordered
+		largest = max(largest, len(e.Record.Value))
+		u.noteDeleted(*e)
 	}
 	return n, largest, nil
 }
