@@ -9,7 +9,9 @@ const lockSeeds = "./integration/simulation -run ^TestSimulation$ -locks -seeds 
 var lockBugs = []testedBug{
 	// A fenced write lands after the next holder has read its key.
 	{bug{"intent passed by reads", "node/replica/read.go",
-		`b.r.accepted.forget(req.Key)
+		`if b.r.accepted.forget(req.Key); req.Transaction {
+			b.r.accepted.note(req.Key, req.Ballot, ofTransaction)
+		}
 		b.out.Upgrade = true
 	} else if key.Accepted {`,
 		`b.out.Upgrade = true
@@ -20,7 +22,7 @@ var lockBugs = []testedBug{
 		"f.collected && !f.pending", "f.collected"},
 		lockSeeds},
 	{bug{"intent passed by read repair", "gateway/coordinator/read.go",
-		"case f.pending || early:", "case early:"},
+		"case f.pending || early ||", "case early ||"},
 		"./gateway/coordinator -run TestIntentsThatCheckEachOther"},
 	{bug{"intent passed by lists", "node/replica/list.go",
 		"r.accepted.counts(rec.Key, rec.Version, rec.Ballot, s.Promised.Epoch) {",
@@ -62,7 +64,7 @@ var lockBugs = []testedBug{
 		"record.Later(s.Ceiling, r.highestCeiling())", "s.Ceiling"},
 		"./gateway/coordinator -run TestALateWriteDoesNot"},
 	{bug{"ceiling left behind by a handoff", "node/handoff/quorum.go",
-		"c.h.r.RaiseCeiling(c.slot, resp.Report.Ceiling)", ""},
+		"c.h.r.InheritCeiling(c.slot, resp.Report.Ceiling)", ""},
 		"./gateway/coordinator -run TestALateWriteDoesNot"},
 
 	// A lock is freed while its session lives, or acquired too early.

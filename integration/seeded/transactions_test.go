@@ -1,0 +1,58 @@
+package seeded
+
+import "testing"
+
+const (
+	// bankSeeds runs the seeds of the simulation that have a bank, until one fails.
+	bankSeeds = "./integration/simulation -run ^TestSimulation$ -bank -seeds 300"
+	// deaths kills the gateway of a transaction at each of its steps.
+	deaths = "./integration/simulation -run TestAGatewayDiesAtEachStep/two"
+)
+
+// transactionBugs are in transactions that write several keys.
+var transactionBugs = []testedBug{
+	// Part of a transaction is lost, or shows without the rest.
+	{bug{"pending record passed by reads", "gateway/coordinator/read.go",
+		" && !f.pending) && f.record.Pending().IsZero()", " && !f.pending)"},
+		deaths},
+	{bug{"pending record passed by lists", "gateway/internal/merge/merge.go",
+		"} else if !newest.Pending().IsZero() {", "} else if false {"},
+		deaths},
+	{bug{"decision deleted by a node before its keys are settled", "gateway/coordinator/decision.go",
+		"return c.Settle(ctx, key, id) })", "_ = key; return nil })"},
+		deaths},
+	{bug{"decision deleted though a new value is missing", "gateway/coordinator/transaction.go",
+		"}) == nil {\n\t\tdecision.discard(id)", "}) == nil || true {\n\t\tdecision.discard(id)"},
+		bankSeeds},
+	{bug{"transaction taken for aborted without a ballot", "gateway/coordinator/decision.go",
+		"verdict, value, err = o.settleDecision(id)", "verdict = record.Aborted"},
+		bankSeeds},
+	{bug{"pending line of the past not resolved", "gateway/history/transactions.go",
+		"if err != nil || !slices.ContainsFunc(lines, isPending) {",
+		"if err != nil || len(lines) >= 0 || !slices.ContainsFunc(lines, isPending) {"},
+		bankSeeds},
+
+	// A folder shows keys of different moments.
+	{bug{"tree read only once", "gateway/consulkv/txn_snapshot.go",
+		"if err != nil || reads == 1 ||", "if err != nil || reads >= 1 ||"},
+		bankSeeds},
+	{bug{"new key spared by delete-tree", "gateway/consulkv/txn_tree.go",
+		"if t.has(consul.KVDeleteTree) {\n", "if false {\n\t\t_ = consul.KVDeleteTree\n"},
+		bankSeeds},
+	{bug{"list not repeated for a key that came and went", "gateway/internal/folders/update.go",
+		"\t\tu.noteDeleted(e)\n", ""},
+		"./gateway/internal/folders -run TestAListIsRepeated"},
+
+	// Clients wait too long for a gateway that has died, or its records stay.
+	{bug{"list pauses for each key of a dead gateway", "gateway/coordinator/read.go",
+		"!o.hasOutwaited(&f) && ", ""},
+		"./integration/simulation -run TestAGatewayDiesAtEachStep/most"},
+	{bug{"pending record left by the nodes", "node/repair/transactions.go",
+		"err = f.c.Settle(ctx, u.Key, record.Later(u.Transaction, u.Version))", "return nil"},
+		deaths},
+}
+
+func TestEachBugOfTransactionsIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, transactionBugs)
+}
