@@ -63,7 +63,7 @@ var pastBugs = []testedBug{
 		"cmp.Or(b.Origin, b.Version).Compare(cmp.Or(a.Origin, a.Version))"},
 		"./gateway/history -run TestThePastIsComplete"},
 	{bug{"damaged line in place of a whole one", "gateway/past/merge.go",
-		"damage(a)-damage(b)", "damage(b)-damage(a)"},
+		"flaw(a)-flaw(b)", "flaw(b)-flaw(a)"},
 		"./gateway/past"},
 	{bug{"answer goes on where a node has stopped", "gateway/past/merge.go",
 		"a.Next.Compare(*next) < 0", "a.Next.Compare(*next) > 0"},
