@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -86,6 +88,31 @@ func TestUndoOfAFolder(t *testing.T) {
 		if w.Code != tt.code || !strings.Contains(w.Body.String(), tt.says) || strings.Join(now, " ") != tt.now {
 			t.Errorf("%s = %d %s, and leaves %q, want %d %s and %s", tt.keys, w.Code, w.Body, now, tt.code,
 				tt.says, tt.now)
+		}
+	}
+}
+
+func TestEachKeyIsAuthorized(t *testing.T) {
+	f := &fake{since: noon}
+	router := serveFrom(t, &lockedSource{fake: f}, f)
+	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"t": {"d/": access.Read, "d/own": access.Write}}))
+	to := "&to=" + minute(1).String()
+	for request, want := range map[string]int{
+		"/undo/d/?token=t" + to + ` {"key":"d/own"}`:                               200,
+		"/undo/d/?token=t" + to + ` {"key":"d/own"},{"key":"d/x"}`:                 403,
+		"/undo/d/x?token=t" + to + " ":                                             403,
+		`/apply/d/?token=t {"key":"d/own","delete":true}`:                          200,
+		`/apply/d/?token=t {"key":"d/own","value":""},{"key":"d/x","delete":true}`: 403,
+		`/apply/d/?token=t&dry-run {"key":"d/x","value":""}`:                       403,
+		`/apply/d/?token=t&dry-run `:                                               200,
+		`/apply/d/?token=unknown&dry-run `:                                         403,
+	} {
+		path, keys, _ := strings.Cut(request, " ")
+		w := httptest.NewRecorder()
+		router.ServeHTTP(w, httptest.NewRequest("POST", path, strings.NewReader(`{"keys":[`+keys+`]}`)))
+		if w.Code != want || len(f.lines) > 0 {
+			t.Errorf("POST %s = %d %s, and writes %v, want %d", request, w.Code, w.Body, f.lines, want)
 		}
 	}
 }

@@ -33,7 +33,11 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 		if route == "/v1/txn" {
 			body = `[{"KV":{"Verb":"set","Key":"a"}}]`
 		}
-		status, text := send(t, addr, method, route, body)
+		path := route
+		if route == "/apply" {
+			path, body = "/apply/", `{"keys":[{"key":"a","value":""}]}`
+		}
+		status, text := send(t, addr, method, path, body)
 		// The route may need a key in its path.
 		if status == http.StatusNotFound || status == http.StatusTemporaryRedirect {
 			status, text = send(t, addr, method, route+"/a", body)
@@ -50,8 +54,10 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 
 func send(t *testing.T, addr, method, path, body string) (int, string) {
 	t.Helper()
-	// Some routes take the key from the query.
-	req, err := http.NewRequestWithContext(context.Background(), method, "http://"+addr+path+"?key=a",
+	if path != "/apply/" { // it refuses unknown parameters
+		path += "?key=a" // some routes take the key from the query
+	}
+	req, err := http.NewRequestWithContext(context.Background(), method, "http://"+addr+path,
 		strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)

@@ -43,7 +43,8 @@ func changesKeys(r *http.Request) bool {
 	path := r.URL.Path
 	return r.Method != http.MethodGet && r.Method != http.MethodHead &&
 		(strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
-			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/"))
+			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/") ||
+			strings.HasPrefix(path, "/apply/"))
 }
 
 // hostOf returns the IP address in a RemoteAddr, also in one that httpapi.TrustLoopback has marked.

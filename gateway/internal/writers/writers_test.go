@@ -133,7 +133,7 @@ const (
 func TestWhichRequestsHaveAnAuthor(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		for request, want := range map[string]bool{"PUT /kv/a": true, "DELETE /v1/kv/?recurse": true,
-			"PUT /v1/txn": true, "POST /import": true, "POST /undo/a": true,
+			"PUT /v1/txn": true, "POST /import": true, "POST /undo/a": true, "POST /apply/a/": true,
 			"GET /kv/a": false, "HEAD /kv/a": false, "PUT /v1/session/create": false} {
 			if got := w.send(request, "10.0.0.7:1", "") != 0; got != want {
 				t.Errorf("%s has an author: %v", request, got)
