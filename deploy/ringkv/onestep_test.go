@@ -50,7 +50,8 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 	status, members, _ := strings.Cut(reply, " ")
 	_, _ = fmt.Sscan(status, &w.Code)
 	w.WriteHeader(w.Code)
-	fmt.Fprintf(w, `{"error":"e","detail":"it is %s","outcome":"none",%s}`, status, cmp.Or(members, `"max_bytes":99`))
+	fmt.Fprintf(w, `{"error":"e","detail":"it is %s","outcome":"none",%s}`, status,
+		cmp.Or(members, `"max_bytes":99`))
 	return w.Result(), nil
 }
 
