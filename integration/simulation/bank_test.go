@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/integration/oracle"
 	"ringkv/node/store"
 )
@@ -20,6 +19,7 @@ import (
 //
 //	bankusers_test.go    the transactions
 //	bankclient_test.go   requests and answers
+//	bankstops_test.go    gateways that stop in the middle of a transaction
 //	bankjudge_test.go    what the answers have to be
 type bank struct {
 	w      *world
@@ -34,6 +34,7 @@ type bank struct {
 	told    map[string]*view // of each folder, as its waiting client last saw it
 	left    int              // operations that users may yet do
 	stopped int              // gateways that mayStop has killed or frozen
+	trap    *bankTrap        // nil for none
 }
 
 // No other key begins with the first letter of these folders. So each beginning of their names lists the
@@ -47,8 +48,8 @@ const (
 var bankFolders = []string{accounts, publications, group}
 
 const (
-	bankOperations = 150 // of a run, before its last race
-	mostStopped    = 8
+	regulars       = 2
+	bankOperations = 250 // of a run, before its last race
 	cleanedWithin  = time.Minute
 )
 
@@ -68,6 +69,20 @@ func newBank(waiting context.Context, w *world) *bank {
 	return b
 }
 
+// visit lets one more user do an operation now and then, until done is closed. Others come in bursts, when
+// much is broken.
+func (b *bank) visit(user int, done <-chan struct{}) {
+	rng := b.w.random(fmt.Sprint("regular ", user))
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(exponential(rng, time.Second)):
+			b.operate(b.w.target(rng), rng)
+		}
+	}
+}
+
 // await repeats a blocking query. It takes another gateway after an error, and now and then.
 func (b *bank) await(ctx context.Context, folder string) {
 	rng := b.w.random("await " + folder)
@@ -85,47 +100,6 @@ func (b *bank) await(ctx context.Context, folder string) {
 			b.mu.Unlock()
 		}
 	}
-}
-
-// mayStop is called before a process sends a request. Now and then it kills or freezes a gateway that is
-// in the middle of a transaction, and lets a crowd at the keys.
-func (b *bank) mayStop(m *machine, req *wire.Request) {
-	odds := 150
-	if record.IsDecisionKey(req.Key) {
-		odds = 25
-	}
-	w := b.w
-	if req.Op != wire.OpAccept || w.node(m.name) != nil {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.disturbed || b.stopped >= mostStopped || b.chance.IntN(odds) > 0 || !m.seize() {
-		return
-	}
-	b.stopped++
-	rng, kill := fork(b.chance), b.chance.IntN(2) == 0
-	w.trace.note(m.name, "stops before it has %s accepted, killed: %v", req.Key, kill)
-	back := m.resume
-	if kill {
-		m.end()
-		back = w.gateway(m.name).start
-	} else {
-		m.pause()
-	}
-	w.faults.Go(func() {
-		defer m.release()
-		if rng.IntN(3) == 0 {
-			pick(rng, restartAll, moveData)(w, rng)
-		}
-		if rng.IntN(4) > 0 {
-			w.crowd(rng, "")
-		}
-		linger(rng, 20*time.Millisecond, time.Second, 4*time.Second)
-		back()
-	})
 }
 
 // awaitCleaning fails unless the nodes soon have nothing left of transactions.
@@ -168,10 +142,13 @@ func (w *world) leftover() (what string) {
 	return ""
 }
 
-// conclude lets all users at the bank at once, in the healed cluster, and then reads it in every way.
-// Every replica answers, so no write may end with an unknown outcome.
+// conclude lays ambushes where no other fault spoils them. Then it lets all users at the bank at once: every
+// replica answers, so no write may end with an unknown outcome. In the end it reads the bank in every way.
 func (b *bank) conclude() {
 	w, rng := b.w, b.w.random("last race")
+	for _, step := range []int{pending, deciding, deciding, storing, storing} {
+		b.ambush(rng, step)
+	}
 	b.mu.Lock()
 	first := len(b.writes)
 	b.left = 4 * users

@@ -186,9 +186,8 @@ func (b *bank) sendFenced(t *target, rng *rand.Rand, tr *transfer) {
 		return
 	}
 	var sending sync.WaitGroup
-	sending.Go(func() {
-		b.send(t, tr.write, append(tr.ops, &api.KVTxnOp{Verb: api.KVCheckSession, Key: lock, Session: session})...)
-	})
+	tr.ops = append(tr.ops, &api.KVTxnOp{Verb: api.KVCheckSession, Key: lock, Session: session})
+	sending.Go(func() { b.send(t, tr.write, tr.ops...) })
 	linger(rng, time.Millisecond, 10*time.Millisecond)
 	released := int64(oracle.Never)
 	if other := pick(rng, w.gateways...).target(); succeeds(other, "release") {

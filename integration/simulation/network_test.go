@@ -14,12 +14,13 @@ import (
 type network struct {
 	w *world
 
-	mu    sync.Mutex // guards the rest
-	noisy bool       // all messages but those of Consul suffer what the plan says
-	links map[[2]string]*link
-	rngs  map[subject]*rand.Rand
-	hosts map[string]*host // by address
-	had   [3]int           // refused writes, by wire.Had
+	mu      sync.Mutex // guards the rest
+	noisy   bool       // all messages but those of Consul suffer what the plan says
+	links   map[[2]string]*link
+	rngs    map[subject]*rand.Rand
+	hosts   map[string]*host // by address
+	had     [3]int           // refused writes, by wire.Had
+	refused [2]string        // a machine, and the key whose messages it can't send
 }
 
 // A host is a process that serves at an address.
@@ -89,7 +90,14 @@ func (n *network) heal() {
 	for _, l := range n.links {
 		l.cut, l.known, l.lose, l.slow = false, false, 0, 0
 	}
-	n.noisy = false
+	n.noisy, n.refused = false, [2]string{}
+}
+
+// refuse lets a machine's messages about a key fail at once, until heal.
+func (n *network) refuse(from, key string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.refused = [2]string{from, key}
 }
 
 // makeNoise lets messages suffer what the plan says.
@@ -113,6 +121,9 @@ func (n *network) travel(s subject) (d time.Duration, arrives, cut bool) {
 		}
 	}
 	d = 50*time.Microsecond + exponential(rng, 300*time.Microsecond+slow)
+	if n.refused == [2]string{s.from, s.key} {
+		return d, false, true
+	}
 	return d, !l.cut && rng.Float64() >= lose, l.cut && l.known
 }
 

@@ -15,7 +15,7 @@ func (w *world) overhear(from string, req *wire.Request) {
 	defer w.mu.Unlock()
 	var then func(w *world, rng *rand.Rand, from string, req *wire.Request)
 	switch {
-	case !w.disturbed || w.overheard >= 20, (w.plan.locks || w.plan.bank) && w.overheard >= 6: // they have their own
+	case !w.disturbed || w.overheard >= 20, w.sends != nil && w.overheard >= 6: // sends has the rest
 		return
 	case req.Op == wire.OpStatus && w.plan.collect < 5*time.Second && w.trace.slots[req.Slot]:
 		then = comeLate

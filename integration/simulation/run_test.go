@@ -60,7 +60,11 @@ func (w *world) run() (o *outcome) {
 		for i := range contenders {
 			running.Go(func() { w.locks.semaphore.contend(i, stop) })
 		}
-	} else if !w.plan.bank {
+	} else if w.plan.bank {
+		for i := range regulars {
+			running.Go(func() { w.bank.visit(i, stop) })
+		}
+	} else {
 		for i := range expiringKeys {
 			running.Go(func() { w.useExpiring(i, stop) })
 		}
