@@ -12,6 +12,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/record"
 	"ringkv/integration/oracle"
 )
 
@@ -36,6 +37,7 @@ type write struct {
 	ended   int64          // when it was acknowledged, or its fence was released; it can't take effect later
 	outcome oracle.Outcome // Failed also if a condition didn't hold
 	detail  string
+	index   uint64 // of the values that an acknowledged transaction has set
 }
 
 func (wr *write) String() string {
@@ -48,7 +50,7 @@ type view struct {
 	folder, how string
 	call, ended int64
 	past        bool
-	at          int64 // the time that a read of the past asked for
+	at          uint64 // the time that a read of the past asked for, as an index
 
 	values  map[string]value
 	indexes map[string]uint64
@@ -115,6 +117,13 @@ func (b *bank) send(t *target, wr *write, ops ...*api.KVTxnOp) {
 		wr.outcome, wr.detail = oracle.Unknown, "the process died"
 	case answer.Code == http.StatusOK:
 		wr.outcome, wr.ended = oracle.OK, b.w.history.Now()
+		var done api.TxnResponse
+		_ = json.Unmarshal(answer.Body.Bytes(), &done) // a blind PUT has no results
+		for _, r := range done.Results {
+			if _, sets := wr.sets[r.KV.Key]; sets {
+				wr.index = r.KV.ModifyIndex
+			}
+		}
 	default:
 		wr.detail = fmt.Sprint(answer.Code, " ", strings.TrimSpace(answer.Body.String()))
 		if strings.Contains(wr.detail, "a write may have happened") {
@@ -133,7 +142,7 @@ func (b *bank) recurse(t *target, folder, prefix string) *view {
 }
 
 func (b *bank) readAt(t *target, folder string, at time.Time) *view {
-	v := &view{folder: folder, past: true, at: int64(at.Sub(b.w.trace.start))}
+	v := &view{folder: folder, past: true, at: record.At(at).Index()}
 	return b.list(context.Background(), t, v,
 		"/at/"+at.UTC().Format(time.RFC3339Nano)+"/v1/kv/"+folder+"?recurse")
 }

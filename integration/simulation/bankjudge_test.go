@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"ringkv/integration/oracle"
 )
@@ -81,7 +80,7 @@ func (b *bank) transfersOf(v *view) (map[int]bool, error) {
 }
 
 // checkAccounts returns an error unless the views of the accounts are states of one sequence of transfers,
-// and each has those that had ended before it.
+// and each has those that had ended before it. The past goes by versions, which may be seconds ahead.
 func (b *bank) checkAccounts() error {
 	views, done, ever := b.viewsOf(accounts), map[*view]map[int]bool{}, map[int]bool{}
 	for _, v := range views {
@@ -91,13 +90,18 @@ func (b *bank) checkAccounts() error {
 		}
 		maps.Copy(ever, done[v])
 	}
-	// A transfer's version may be ahead of its time by the clocks, and by the lead of a contended ballot.
-	slack := int64(b.w.past.ahead + b.w.past.behind + time.Second)
 	for _, v := range views {
 		for _, wr := range b.writes {
-			due := wr.ended < v.call && (!v.past || wr.outcome == oracle.OK && wr.ended < v.at-slack)
-			if due && wr.folder == accounts && (wr.outcome == oracle.OK || ever[wr.id]) && !done[v][wr.id] {
+			acked := wr.folder == accounts && wr.outcome == oracle.OK
+			due := wr.ended < v.call && (acked || ever[wr.id])
+			if v.past {
+				due = due && acked && wr.index <= v.at
+			}
+			switch has := done[v][wr.id]; {
+			case due && !has:
 				return fmt.Errorf("%v, without %v", v, wr)
+			case has && v.past && wr.index > v.at:
+				return fmt.Errorf("%v, with the later %v", v, wr)
 			}
 		}
 	}
