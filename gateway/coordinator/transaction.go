@@ -263,7 +263,7 @@ func (r *transactionRun) chooseVersion() (id record.Version, decision *operation
 			id.Writer = 1
 		}
 		for !r.c.opt.Only(hashring.SlotOf(record.DecisionKey(id))) {
-			id.Writer++
+			id.Writer = id.Writer*6364136223846793005 + 1 // a step of one could reach another transaction's
 		}
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
 			return id, nil, err

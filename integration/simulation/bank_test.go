@@ -30,6 +30,7 @@ type bank struct {
 	mu      sync.Mutex // guards the rest
 	writes  []*write   // by their IDs
 	views   []*view
+	stamps  []stamp
 	latest  map[string]*view // of each folder, as a user has read it
 	told    map[string]*view // of each folder, as its waiting client last saw it
 	left    int              // operations that users may yet do

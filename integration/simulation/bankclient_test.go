@@ -50,7 +50,7 @@ type view struct {
 	folder, how string
 	call, ended int64
 	past        bool
-	at          uint64 // the time that a read of the past asked for, as an index
+	at          record.Version // the time that a read of the past asked for
 
 	values  map[string]value
 	indexes map[string]uint64
@@ -142,7 +142,7 @@ func (b *bank) recurse(t *target, folder, prefix string) *view {
 }
 
 func (b *bank) readAt(t *target, folder string, at time.Time) *view {
-	v := &view{folder: folder, past: true, at: record.At(at).Index()}
+	v := &view{folder: folder, past: true, at: record.At(at)}
 	return b.list(context.Background(), t, v,
 		"/at/"+at.UTC().Format(time.RFC3339Nano)+"/v1/kv/"+folder+"?recurse")
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"ringkv/gateway/record"
 	"ringkv/integration/oracle"
 )
 
@@ -18,6 +19,7 @@ func (b *bank) judge() {
 	if len(b.w.ledger.losses) > 0 {
 		return
 	}
+	b.views = slices.DeleteFunc(b.views, b.isBeyondPromise)
 	for _, v := range b.views {
 		if err := b.checkValues(v); err != nil {
 			b.w.fail("%v: %v", v, err)
@@ -30,6 +32,18 @@ func (b *bank) judge() {
 			b.w.fail("%v", err)
 		}
 	}
+}
+
+// A stamp is the version of a record, and the true time at which it was sent.
+type stamp struct{ sent, version record.Version }
+
+// isBeyondPromise reports whether a view is of a time between a write and its version, and so long after
+// the write that no clock may be that wrong. Nodes date their history by their clocks, so they may have
+// dropped what the write replaced without knowing that they lack it.
+func (b *bank) isBeyondPromise(v *view) bool {
+	return v.past && slices.ContainsFunc(b.stamps, func(s stamp) bool {
+		return s.version.After(v.at) && v.at.Time().Sub(s.sent.Time()) >= maxSkew-b.w.past.nodeBehind
+	})
 }
 
 func (b *bank) viewsOf(folder string) []*view {
@@ -95,12 +109,12 @@ func (b *bank) checkAccounts() error {
 			acked := wr.folder == accounts && wr.outcome == oracle.OK
 			due := wr.ended < v.call && (acked || ever[wr.id])
 			if v.past {
-				due = due && acked && wr.index <= v.at
+				due = due && acked && wr.index <= v.at.Index()
 			}
 			switch has := done[v][wr.id]; {
 			case due && !has:
 				return fmt.Errorf("%v, without %v", v, wr)
-			case has && v.past && wr.index > v.at:
+			case has && v.past && wr.index > v.at.Index():
 				return fmt.Errorf("%v, with the later %v", v, wr)
 			}
 		}

@@ -23,8 +23,17 @@ type bankTrap struct {
 	spring  func(req *wire.Request)
 }
 
-// mayStop is called before a process sends a request. It springs a trap, or now and then kills or freezes
-// the gateway.
+// sending is called before a process sends a request.
+func (b *bank) sending(m *machine, req *wire.Request) {
+	if v := req.Record.Version; !v.IsZero() {
+		b.mu.Lock()
+		b.stamps = append(b.stamps, stamp{record.At(time.Now()), v})
+		b.mu.Unlock()
+	}
+	b.mayStop(m, req)
+}
+
+// mayStop springs a trap, or now and then kills or freezes a gateway.
 func (b *bank) mayStop(m *machine, req *wire.Request) {
 	w, step := b.w, stepOf(req)
 	if stopOdds[step] == 0 || w.node(m.name) != nil {

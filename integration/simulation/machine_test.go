@@ -93,7 +93,7 @@ func (m *machine) now() time.Time {
 }
 
 func (m *machine) setSkew(d time.Duration) {
-	m.w.noteSkew(d)
+	m.w.noteSkew(m, d)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.skew = d

@@ -26,6 +26,7 @@ type pastBook struct {
 	since   time.Time // the past is known since then, as the last refusal said
 
 	ahead, behind time.Duration // how far clocks ever were, at most
+	nodeBehind    time.Duration // the same for the clocks of nodes alone
 }
 
 // askNode returns how a gateway asks nodes what keys were.
@@ -159,8 +160,11 @@ func (w *world) checkPast(ops []oracle.Op) error {
 }
 
 // noteSkew notes how far a clock is ahead.
-func (w *world) noteSkew(d time.Duration) {
+func (w *world) noteSkew(m *machine, d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.past.ahead, w.past.behind = max(w.past.ahead, d), max(w.past.behind, -d)
+	if w.node(m.name) != nil {
+		w.past.nodeBehind = max(w.past.nodeBehind, -d)
+	}
 }

@@ -49,7 +49,7 @@ func (w *world) run() (o *outcome) {
 	}
 	if w.plan.bank {
 		w.bank = newBank(waiting, w)
-		w.sends = w.bank.mayStop
+		w.sends = w.bank.sending
 	}
 	w.start()
 	for i := range users {
