@@ -42,9 +42,6 @@ const (
 
 func (s store) valid() bool { return s == inConsul || s == inRingkv }
 
-// title returns the name for a sentence.
-func (s store) title() string { return strings.Replace(string(s), "consul", "Consul", 1) }
-
 // An owner is the entry of one folder.
 type owner struct {
 	In store `json:"in"`
