@@ -64,11 +64,7 @@ func (o *operation) nextBallot() (ballot, base record.Version) {
 	if !o.barrier.IsZero() {
 		ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
 		if past := record.At(o.barrier.Moment().Add(ahead)); past.After(ballot) {
-			ballot = record.Version{HLC: past.HLC + 1, Writer: ballot.Writer ^ ballot.HLC}
-			if o.author != nil { // a Writer that is used only once would need a note of its own
-				ballot = o.c.clock.Lead(past)
-			}
-			base, o.barrier = past, record.Version{}
+			ballot, base, o.barrier = o.c.clock.Lead(past), past, record.Version{}
 		}
 	}
 	return ballot.By(o.author), base

@@ -36,7 +36,7 @@ func (f facts) serves(t *testing.T, dir string) {
 			}
 			for _, name := range variable.FindAllString(string(text), -1) {
 				flag := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "RINGKV"), "_", "-"))
-				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] {
+				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] && name != "RINGKV_GATEWAY" { // ringkv's
 					t.Errorf("%s has %s, and no program has %s", file, name, flag)
 				}
 			}

@@ -3,6 +3,7 @@ package repair
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"ringkv/gateway/record"
@@ -61,7 +62,9 @@ func (c *comparison) collectable(s slot) record.Version {
 			if err != nil {
 				return true // a damaged tombstone stays until it is repaired
 			}
-			v = record.Later(v, rec.Ballot)
+			// A watermark stands for a tombstone of every key. With the commit version of an aborted
+			// transaction, it would pass for that one's deleted decision.
+			v = record.Version{HLC: record.Later(v, rec.Ballot).HLC, Writer: math.MaxUint64}
 		}
 		if h.Deleted && v.Time().Before(old) {
 			upTo = record.Later(upTo, v)
