@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"time"
 
 	"ringkv/gateway/internal/merge"
 )
@@ -38,8 +37,6 @@ type FollowOptions struct {
 	Cached func(key string) Entry
 	// Deleted is called by Scan with each tombstone, which page doesn't get. May be nil.
 	Deleted func(Entry)
-	// Pause asks the nodes to keep the ordered records at rest for so long: see wire.ListOptions.
-	Pause time.Duration
 }
 
 const (
@@ -57,7 +54,7 @@ const (
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
 	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
-		quiet: opt.Pause, deleted: opt.Deleted}
+		deleted: opt.Deleted}
 	for {
 		keys, err := c.scanRound(ctx, l)
 		if err == nil {

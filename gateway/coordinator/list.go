@@ -90,7 +90,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 		return Page{}, err
 	}
 	defer c.lists.Release(1)
-	l := &listing{prefix: prefix, after: after, opt: opt, quiet: opt.Pause}
+	l := &listing{prefix: prefix, after: after, opt: opt}
 	for size := 0; ; {
 		keys, err := l.next(ctx, c, limit-len(page.Keys))
 		if err != nil {
@@ -134,7 +134,6 @@ type listing struct {
 	after   string // the next list round starts after this key; empty after the last round
 	opt     ReadOptions
 	follow  *merge.Follower // nil unless this is a Scan
-	quiet   time.Duration   // see FollowOptions.Pause
 	deleted func(Entry)     // see FollowOptions.Deleted
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
@@ -412,7 +411,7 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 		Even:     l.halves && place == 0,
 		Odd:      l.halves && place == 1,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values,
-			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.quiet},
+			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
 	}, l.deadline, l.replies)
 }
 

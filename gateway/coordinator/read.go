@@ -31,7 +31,8 @@ type ReadOptions struct {
 	Skip func(key string) bool
 	// Digest asks a list for Page.Digest.
 	Digest bool
-	// Pause is wire.ListOptions.Pause, for a list.
+	// Pause has a list ask the nodes to keep the ordered records at rest: see wire.ListOptions. Its reads
+	// are then like those under an intent, since the ballots that they meet may be paused half-way.
 	Pause time.Duration
 }
 
@@ -53,7 +54,7 @@ func (c *Coordinator) get(ctx context.Context, key string, opt ReadOptions, floo
 		return record.Record{}, err
 	}
 	defer o.leave()
-	o.from, o.underIntent = opt.From, opt.UnderIntent
+	o.from, o.underIntent = opt.From, opt.UnderIntent || opt.Pause > 0
 	if opt.Stale {
 		f, err := o.queryQuorum(anyValue)
 		return f.record, err

@@ -48,7 +48,10 @@ func (b *batch) held(key string, whole bool) (record.Record, error) {
 	if place, staged := b.records[key]; staged {
 		return b.out.Records[place], nil
 	}
-	return b.r.Stored(key, whole)
+	if !whole {
+		return b.r.storedHead(key)
+	}
+	return b.r.Stored(key, true)
 }
 
 var errNoTransactions = errors.New("runs with -format 4, which has no transactions")
@@ -140,9 +143,11 @@ func (b *batch) apply() error {
 	b.r.feeds.Commit()
 	b.r.rejected.Store(errors.Is(err, store.ErrFull))
 	if err != nil {
+		b.r.marked = nil // the batch may have been stored
 		undo()
 		return err
 	}
+	b.r.marked.stored(b.out.Records)
 	b.r.locked.Apply(&b.out)
 	var moved []watches.Move
 	for slot, s := range b.states {

@@ -94,6 +94,7 @@ type Replica struct {
 
 	accepted accepted
 	recent   recent
+	marked   marked
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
 	allowed  atomic.Uint64 // HLC of the last result of highestCeiling in a read

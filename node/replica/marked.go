@@ -1,0 +1,35 @@
+package replica
+
+import "ringkv/gateway/record"
+
+// maxMarked bounds marked, to about 2 MB. Beyond it all are forgotten.
+const maxMarked = 8192
+
+// marked has the last records that the store has marked, without their values. Its index lacks
+// their ballots and locks, so each accept would read from the disk what its prepare has just written.
+// Only the committer may use it.
+type marked map[string]record.Record
+
+// stored notes the records of a batch that is durable.
+func (h *marked) stored(records []record.Record) {
+	for _, rec := range records {
+		if rec.Origin.IsZero() && rec.Lock == nil && !rec.Ballot.After(rec.Version) {
+			continue // the store doesn't mark it, so an earlier entry doesn't count
+		}
+		if *h == nil || len(*h) >= maxMarked {
+			*h = marked{}
+		}
+		rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
+		(*h)[rec.Key] = rec
+	}
+}
+
+// storedHead is Stored without the value, for the committer.
+func (r *Replica) storedHead(key string) (record.Record, error) {
+	if rec, known := r.marked[key]; known {
+		if h, found := r.store.Head(key); found && h.Marked && !h.Damaged && h.Version == rec.Version {
+			return rec, nil
+		}
+	}
+	return r.Stored(key, false)
+}
