@@ -63,6 +63,8 @@ type Migration interface {
 	// ServeTxn gets the body of a transaction, and its decoded operations.
 	ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
 		local httpapi.Handler) error
+	// Fence returns a transaction that fails rather than commit behind the copy of a folder.
+	Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction
 }
 
 // Options configure the routes.

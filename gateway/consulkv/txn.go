@@ -95,6 +95,11 @@ func (t *transaction) check() {
 // out of the results, and any other denied operation fails.
 func (t *transaction) authorize(ctx context.Context, client access.Client) error {
 	t.client, t.reportsFiltered = client, !client.Anonymous() // as in Consul
+	if t.has(consul.KVGetTree) && !client.Free() {            // its keys are authorized only after they are read
+		if err := client.Valid(ctx); err != nil {
+			return err
+		}
+	}
 	for _, p := range []access.Permission{access.Read, access.Write} {
 		var keys []string
 		var indexes []int

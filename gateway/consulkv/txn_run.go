@@ -169,12 +169,15 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		if err != nil || len(t.failed) > 0 {
 			return record.Version{}, err
 		}
-		version, err := s.Store.(transactionStore).Transact(ctx, coordinator.Transaction{Keys: keys,
+		several := coordinator.Transaction{Keys: keys,
 			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: s.values,
 			Decide: func(held map[string]record.Record) ([]record.Record, error) {
 				return s.readAndApply(ctx, t, reads.without(keys), held)
-			}})
-		if err != errTreeGrew {
+			}}
+		if s.Migration != nil {
+			several = s.Migration.Fence(ctx, several)
+		}
+		if version, err := s.Store.(transactionStore).Transact(ctx, several); err != errTreeGrew {
 			return version, err
 		}
 	}

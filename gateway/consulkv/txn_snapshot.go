@@ -62,7 +62,7 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 	snapshot, error,
 ) {
 	reads := min(len(set.keys)+snapshotReads*len(set.trees), snapshotReads)
-	if reads > 1 {
+	if reads > 1 && !opt.UnderIntent { // those that are admitted may all be waiting for that intent
 		if err := s.snapshots.Enter(ctx, reads); err != nil {
 			return snapshot{}, err
 		}

@@ -102,3 +102,51 @@ func TestContendedTransactionsMakeProgress(t *testing.T) {
 		}
 	}
 }
+
+// Lists that wait for a transaction's intents have all places, and it has to read a tree to go on.
+func TestAListUnderAnIntentDoesNotQueueBehindItsReaders(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(2, 0)
+		mustPut(t, co, "a", "old")
+		var readers sync.WaitGroup
+		_, err := co.Transact(t.Context(), coordinator.Transaction{Keys: []string{"a", "b"}, MaxBytes: 1 << 20,
+			Decide: func(held map[string]record.Record) ([]record.Record, error) {
+				for range 100 {
+					readers.Go(func() {
+						if _, err := co.List(t.Context(), "", "", 10, coordinator.ReadOptions{}); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				time.Sleep(50 * time.Millisecond) // fake time
+				_, err := co.List(t.Context(), "", "", 10, coordinator.ReadOptions{UnderIntent: true,
+					Skip: func(key string) bool { _, own := held[key]; return own }})
+				return []record.Record{valued("a", "new")}, err
+			}})
+		if readers.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestHugeOldValuesAreRefusedEarly(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(2, 0)
+		var keys []string
+		for i := range 100 {
+			keys = append(keys, fmt.Sprintf("k%03d", i))
+		}
+		memory := &fullMemory{}
+		_, err := co.Transact(t.Context(), coordinator.Transaction{Keys: keys, Memory: memory})
+		if taken := memory.asked.Load(); err != errFull || taken > 16 {
+			t.Errorf("the transaction ends with %v, after it has fetched %d values", err, taken)
+		}
+	})
+}
+
+var errFull = errors.New("there is no room")
+
+type fullMemory struct{ asked atomic.Int64 }
+
+func (m *fullMemory) Take(int) error { m.asked.Add(1); return errFull }
+func (m *fullMemory) Give(int)       {}

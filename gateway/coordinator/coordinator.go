@@ -83,6 +83,8 @@ type Coordinator struct {
 	rounds   sync.Pool           // finished *round values, for reuse
 
 	transactions hotkeys.Transactions
+	transacting  *admission          // places of the keys of transactions, which keep them while they wait
+	intentLists  *semaphore.Weighted // is to lists under an intent what lists is to the others
 
 	manyLists     *limits.Limit
 	turnWait      *limits.Limit // reports timeouts while waiting for a key's turn
@@ -114,7 +116,8 @@ func New(
 	return &Coordinator{reads: reads, writes: writes, view: view, peers: peers, clock: clock, opt: opt,
 		turnWait: declareTurnWait(opt),
 		lists:    semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
-		settling: semaphore.NewWeighted(maxLists * listReads),
+		settling: semaphore.NewWeighted(maxLists * listReads), intentLists: semaphore.NewWeighted(maxLists),
+		transacting: &admission{semaphore.NewWeighted(maxWrites), writes.limit, "transactions"},
 		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
 			"list less often or watch instead, or add a gateway")}, nil
 }

@@ -86,10 +86,14 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 	if after != "" {
 		queueTimeout = listQueueTimeout
 	}
-	if err := c.admitList(ctx, c.lists, queueTimeout); err != nil {
+	turns := c.lists
+	if opt.UnderIntent { // the other lists may all be waiting for that intent
+		turns = c.intentLists
+	}
+	if err := c.admitList(ctx, turns, queueTimeout); err != nil {
 		return Page{}, err
 	}
-	defer c.lists.Release(1)
+	defer turns.Release(1)
 	l := &listing{prefix: prefix, after: after, opt: opt}
 	for size := 0; ; {
 		keys, err := l.next(ctx, c, limit-len(page.Keys))
@@ -420,6 +424,7 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
+	opt.UnderIntent = opt.UnderIntent || opt.Pause > 0
 	for _, i := range unsure {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
 			continue // it counts as deleted

@@ -54,7 +54,7 @@ func (c *Coordinator) get(ctx context.Context, key string, opt ReadOptions, floo
 		return record.Record{}, err
 	}
 	defer o.leave()
-	o.from, o.underIntent = opt.From, opt.UnderIntent || opt.Pause > 0
+	o.from, o.underIntent = opt.From, opt.UnderIntent
 	if opt.Stale {
 		f, err := o.queryQuorum(anyValue)
 		return f.record, err

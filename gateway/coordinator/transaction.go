@@ -36,6 +36,7 @@ const (
 	MaxReplacedBytes = 32 << 20
 
 	keysAtOnce = 128                  // keys of a transaction that have a request in flight
+	firstKeys  = 16                   // are prepared before the others, so that huge old values are refused early
 	timePerKey = 2 * time.Millisecond // what a key adds to the timeout
 	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
 	decisionChoices = 16
@@ -102,7 +103,7 @@ type transactionRun struct {
 	c       *Coordinator
 	ctx     context.Context
 	members []*member
-	places  int64        // taken in the admission queue of writes
+	places  int64        // taken in Coordinator.transacting
 	held    atomic.Int64 // bytes of old values, which Memory is charged with
 	blamed  *member      // the one that ended the last try
 }
@@ -137,7 +138,7 @@ func (r *transactionRun) begin() error {
 		o.lane = m.joined
 	}
 	places := int64(min(len(r.Keys), keysAtOnce))
-	if err := r.c.takePlaces(r.ctx, r.c.writes, places); err != nil {
+	if err := r.c.takePlaces(r.ctx, r.c.transacting, places); err != nil {
 		return err
 	}
 	r.places = places
@@ -153,7 +154,7 @@ func (r *transactionRun) end() {
 		m.endTurn()
 		r.c.lanes.Leave(m.key, m.joined)
 	}
-	r.c.writes.places.Release(r.places)
+	r.c.transacting.places.Release(r.places)
 }
 
 // exhausted is the error of a transaction that has no time for another try.
@@ -170,6 +171,9 @@ func (r *transactionRun) each(all bool, do func(*member) error) (err error) {
 	var group errgroup.Group
 	group.SetLimit(keysAtOnce)
 	for i, m := range r.members {
+		if i == firstKeys && m.promised == nil { // this is the prepare
+			_ = group.Wait()
+		}
 		run := func() error {
 			if m.err = nil; all || !failed.Load() {
 				if m.err = do(m); m.err != nil {
@@ -290,12 +294,16 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	if m.old, err = m.resolve(found.record); err != nil {
 		return err
 	}
+	if err := r.hold(m.old); err != nil { // the intent stays, since ending it takes the value
+		m.old = record.Record{}
+		return err
+	}
 	m.promised, m.parent = set, lineage.ParentOf(found.record)
 	m.old.Key, m.old.Origin, m.old.Deleted = m.key, m.old.Known(), !m.old.Exists()
 	if id.HLC <= m.old.Version.HLC { // the old and the new value would share a Consul index
 		return errPreempted
 	}
-	return r.hold(m.old)
+	return nil
 }
 
 // hold counts an old value against the limits, until free is called.

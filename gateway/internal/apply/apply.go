@@ -10,6 +10,7 @@ package apply
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -127,15 +128,17 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 		return tooLarge(s.values.MaxValue, fmt.Sprint(size))
 	}
 	result := changeset.Result{Success: true}
+	var conflict error // as an error of Decide, it could rest on records that the keys never had together
 	if dryRun {
 		result.MaxBytes = s.values.MaxValue
 	} else if result.Version, err = s.Store.Transact(r.Context(), coordinator.Transaction{
 		Keys: keys, MaxBytes: int(s.values.MaxValue), Memory: s.values,
-		Decide: func(held map[string]record.Record) ([]record.Record, error) {
-			return decide(changes, records, held, route.KeepsMetadata)
+		Decide: func(held map[string]record.Record) (writes []record.Record, _ error) {
+			writes, conflict = decide(changes, records, held, route.KeepsMetadata)
+			return writes, nil
 		},
-	}); err != nil {
-		return err
+	}); err != nil || conflict != nil {
+		return cmp.Or(err, conflict)
 	}
 	body, _ := json.Marshal(result) // never fails for this type
 	return httpapi.RawJSON(w, http.StatusOK, body)

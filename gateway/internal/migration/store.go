@@ -115,10 +115,35 @@ func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v rec
 		return v, httpapi.NotSupported.WithDetail("this store changes one key at a time")
 	}
 	err = g.keys(ctx, t.Keys, writing, func() (err error) {
-		v, err = store.Transact(ctx, t)
+		v, err = store.Transact(ctx, g.m.Fence(ctx, t))
 		return err
 	})
 	return v, err
+}
+
+// Fence implements consulkv.Migration. A late write of one key can simply have an unknown outcome, but the
+// last copy must have all of a transaction or none. So the transaction reads the table while its intents
+// stand. If the folder isn't closed by then, that copy meets them.
+func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction {
+	spans, decide := make([]span, len(t.Keys)), t.Decide
+	for i, key := range t.Keys {
+		spans[i].name = key
+	}
+	if !slices.ContainsFunc(spans, m.covers) {
+		return t
+	}
+	t.Decide = func(held map[string]record.Record) ([]record.Record, error) {
+		l, err := m.read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if at := l.locate(spans); at.consul || at.moving && l.move.Step == closed {
+			return nil, notReady("the keys moved to Consul during this transaction, which has changed " +
+				"nothing: send it again")
+		}
+		return decide(held)
+	}
+	return t
 }
 
 // CheckOwned returns the error with which Transact would refuse these keys now, if one is Consul's.
