@@ -55,6 +55,7 @@ var harmless = regexp.MustCompile(strings.Join([]string{
 	`^PUT a\?.*(acquire|release)=s.*&`, `^PUT a\?cas=0&acquire`, // Consul's refusal quotes via=ringkv
 	`^DELETE a\?(recurse&cas|cas=<b>&recurse)`, // the same
 	`^PUT /v1/txn\?index=x`,                    // the gateway drops the index, without checking it
+	`-tree","Key":""`, `^GET tea$`,             // all keys include Consul's placement, so such a transaction gets 501
 }, "|"))
 
 // A migration is a cluster with two gateways that have -from-consul '*'. They reach Consul by link.
