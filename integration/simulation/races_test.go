@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +31,7 @@ func (w *world) race() (judge func() error) {
 		f.write(w.gateways[0].target(), oracle.Request{Verb: oracle.Acquire, Key: f.lock, Session: session})
 		w.consul.endSessions(session)
 	}
+	mayBeUnknown := w.hasVersionsAhead()
 	var racing sync.WaitGroup
 	for user := range mostFlying {
 		own, t := fork(rng), w.gateways[user%len(w.gateways)].target()
@@ -52,9 +54,22 @@ func (w *world) race() (judge func() error) {
 		}
 	}
 	return func() error {
-		return errors.Join(oracle.CheckDecided(ops, book.all()), oracle.CheckLinear(ops, time.Minute),
+		var undecided error
+		if !mayBeUnknown {
+			undecided = oracle.CheckDecided(ops, book.all())
+		}
+		return errors.Join(undecided, oracle.CheckLinear(ops, time.Minute),
 			oracle.CheckLocks(book.all(), w.consul.allSessions(), time.Millisecond))
 	}
+}
+
+// hasVersionsAhead reports whether a wrong clock has left a version in the future on some node. If the
+// node has restarted since, it can't tell the lineage of any write below that version.
+func (w *world) hasVersionsAhead() bool {
+	return slices.ContainsFunc(w.nodes, func(n *node) bool {
+		parts := n.look()
+		return parts != nil && parts.data.Store().MaxVersion().Time().After(time.Now().Add(time.Second))
+	})
 }
 
 // raceOnce does a conditional write, or now and then a plain one, which cuts the key's lineage.
