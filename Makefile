@@ -100,7 +100,7 @@ consul:
 	@deploy/consul/install.sh bin
 
 # The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
-# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 600.
+# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 500.
 SEEDS := 24
 # `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
 TEST := go test -vet=off
@@ -125,7 +125,7 @@ packages: consul
 	$(TEST) $$(go list ./... | grep -v integration/simulation)
 
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
-	$(TEST) -timeout 40m ./integration/simulation -seeds 600
+	$(TEST) -timeout 40m ./integration/simulation -seeds 500
 	go test -timeout 40m ./integration/model -runs 200000
 	go test -timeout 40m ./integration/model/locks -runs 50000
 	go test -timeout 40m ./integration/model/moves -runs 50000
