@@ -52,7 +52,7 @@ func (r readSet) without(keys []string) readSet {
 type snapshot struct {
 	held   map[string]record.Record
 	room   int
-	digest uint64 // of the trees, with their tombstones
+	digest uint64 // sum of the hashes of all records in the trees, tombstones included
 }
 
 // snapshot reads keys until none has changed from one time to the next. Then all held these values

@@ -2,7 +2,9 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -62,7 +64,9 @@ func SplitName(location string) (where, name string) {
 // Newest returns the name of the newest backup in a place, whether it is whole or not.
 func Newest(ctx context.Context, in place.Place) (string, error) {
 	names, err := list(ctx, in)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("%w: name the place that ringkv backup was given", err)
+	} else if err != nil {
 		return "", err
 	} else if len(names) == 0 {
 		return "", fmt.Errorf("there is no backup in %s: name the place that ringkv backup was given", in)

@@ -30,8 +30,8 @@ const maxKey = 1024 // httpapi.MaxKey, which ringkv doesn't link
 type Checkout struct {
 	root   *os.Root
 	dir    string          // absolute, without symbolic links
-	folder string          // of the keys
-	files  map[string]file // by key. Compare removes those that have one
+	folder string          // the key prefix that the files are published under
+	files  map[string]file // the files by their keys; Compare removes those whose key exists
 	dirs   map[string]bool // the folder and its subfolders that are directories
 	difference
 }

@@ -23,9 +23,9 @@ type difference struct {
 	Spared int
 
 	steps    []Step // up to the limits of one step
-	count    int    // of all steps
-	newBytes int64  // of their keys and files
-	oldBytes int64  // of the values that they replace
+	count    int    // number of steps in the whole plan
+	newBytes int64  // total size of the keys and files that the steps write
+	oldBytes int64  // total size of the values that the steps replace
 }
 
 // CheckSizes refuses a file that no key can hold, so that nobody waits for the comparison first.

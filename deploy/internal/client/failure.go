@@ -17,7 +17,7 @@ import (
 // A Failure is an error response of a gateway, or the lack of a response.
 type Failure struct {
 	Answer
-	Status    int            // of the response; 0 if there was none
+	Status    int            // the HTTP status code; 0 if there was no response
 	Transient bool           // a retry may succeed
 	NoEffect  bool           // the gateway is certain that the request has changed nothing
 	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key

@@ -53,8 +53,8 @@ type Server struct {
 
 // A Route is what differs between the requests that a Server serves.
 type Route struct {
-	Path       string   // that precedes the folder
-	Parameters []string // of the query, besides dry-run and token
+	Path       string   // the URL path before the folder, such as /apply/
+	Parameters []string // the query parameters that are allowed besides dry-run and token
 	// Records returns the new record of each change, in their order, once the client is authorized. It
 	// reserves the memory of values that aren't in the request with reserve, which is safe for concurrent use.
 	Records func(changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)

@@ -43,7 +43,7 @@ type mover struct {
 
 	keepsLockIndex bool
 	consulIndex    uint64    // the highest index of the lists of the last pass
-	newest         time.Time // of the versions that ringkv has of the folder
+	newest         time.Time // time of the folder's newest version in ringkv
 }
 
 // A result is the response to POST /folders.

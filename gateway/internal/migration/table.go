@@ -139,7 +139,7 @@ type layout struct {
 	lastTurn int      // the highest turn in the table
 	move     *move
 
-	version   record.Version // of the table
+	version   record.Version // version of the table that this layout was made from
 	heldSince time.Time      // when this gateway first saw that the move holds requests
 	replaced  chan struct{}  // closed when a later layout is published
 }

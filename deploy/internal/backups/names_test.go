@@ -1,0 +1,19 @@
+package backups
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"ringkv/deploy/internal/place"
+)
+
+func TestAMissingPlaceSaysWhatToName(t *testing.T) {
+	missing, err := place.Open(filepath.Join(t.TempDir(), "missing"), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Newest(t.Context(), missing); err == nil || !strings.Contains(err.Error(), "name the place") {
+		t.Errorf("Newest = %v, want an error with the next step", err)
+	}
+}
