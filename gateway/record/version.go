@@ -63,6 +63,10 @@ func (v Version) Moment() time.Time {
 // writer is.
 func At(t time.Time) Version { return Version{hlc(t), math.MaxUint64} }
 
+// IsReservation reports whether v, as the ballot of a stored record, is a bound on what its replica may
+// have promised since, and no ballot of a writer. Such a bound is made by At.
+func (v Version) IsReservation() bool { return v.Writer == math.MaxUint64 }
+
 // Index returns the version as clients of Consul's KV know it: an even number that grows with each
 // write of the key. It stays below 1<<53, since JavaScript and jq read it as a float64. Writers of
 // two gateways may share an index if they write a key in the same step.

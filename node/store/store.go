@@ -125,6 +125,7 @@ type Stats struct {
 	DiskBytes  int64
 	Segments   int
 	Damaged    int       // records found damaged since the store was opened
+	Unrepaired int       // damaged records that haven't been replaced yet
 	PastBytes  int64     // size of the retained history
 	PastSince  time.Time // history is complete since this time; zero if it hasn't begun
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 )
 
 // TempSuffix ends the names of files that are being written. After a crash they may be removed.
@@ -15,8 +16,14 @@ var ErrSync = errors.New("sync")
 // WriteFile gives the file name the content data, durably and as a whole. After a crash the file
 // holds what was there before, or all of data. Don't call it concurrently for one name.
 func WriteFile(d Disk, name string, data []byte) error {
+	return WriteChunks(d, name, func(yield func([]byte) bool) { yield(data) })
+}
+
+// WriteChunks is WriteFile for content that comes in one or more chunks. It syncs each of them, since
+// one large sync would hold up those of other files.
+func WriteChunks(d Disk, name string, chunks iter.Seq[[]byte]) error {
 	temp := name + TempSuffix
-	err := writeTemp(d, temp, data)
+	err := writeTemp(d, temp, chunks)
 	if err == nil {
 		err = d.Rename(temp, name)
 	}
@@ -30,17 +37,21 @@ func WriteFile(d Disk, name string, data []byte) error {
 	return nil
 }
 
-func writeTemp(d Disk, temp string, data []byte) (err error) {
+func writeTemp(d Disk, temp string, chunks iter.Seq[[]byte]) (err error) {
 	f, err := d.Create(temp)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if _, err := f.WriteAt(data, 0); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
-		return fmt.Errorf("%w: %w", ErrSync, err)
+	var size int64
+	for chunk := range chunks {
+		if _, err := f.WriteAt(chunk, size); err != nil {
+			return err
+		}
+		if err := f.Sync(); err != nil {
+			return fmt.Errorf("%w: %w", ErrSync, err)
+		}
+		size += int64(len(chunk))
 	}
 	return nil
 }

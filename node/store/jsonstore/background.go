@@ -5,22 +5,25 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 
 // background owns the store's goroutines: compaction, scrubbing, retention, writing version
 // indexes, and sorting the keys after a start. Its channels have capacity 1.
 type background struct {
-	cancel      context.CancelFunc
-	due         chan struct{} // signals that there may be something to compact
-	indexWanted chan struct{} // signals that a query had to scan a file for want of a version index
-	parts       sync.WaitGroup
+	cancel context.CancelFunc
+	due    chan struct{} // signals that there may be something to compact
+	parts  sync.WaitGroup
+	// indexWanted says that a query had to scan a file for want of a version index, and at which speed.
+	indexWanted chan rate.Limit
 }
 
 func (b *background) start(s *Store) {
 	var ctx context.Context
 	ctx, b.cancel = context.WithCancel(context.Background())
-	b.due, b.indexWanted = make(chan struct{}, 1), make(chan struct{}, 1)
+	b.due, b.indexWanted = make(chan struct{}, 1), make(chan rate.Limit, 1)
 	b.due <- struct{}{} // what the last process left to do
 	b.parts.Go(func() { s.index.BuildOrder(ctx) })
 	b.parts.Go(func() { s.compactWhenDue(ctx) })
@@ -41,11 +44,11 @@ func (b *background) start(s *Store) {
 }
 
 // wake lets compaction look for work, if it runs. It never blocks.
-func (b *background) wake() { signal(b.due) }
+func (b *background) wake() { signal(b.due, struct{}{}) }
 
-func signal(c chan<- struct{}) {
+func signal[T any](c chan<- T, value T) {
 	select {
-	case c <- struct{}{}:
+	case c <- value:
 	default:
 	}
 }

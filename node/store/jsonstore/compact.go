@@ -37,7 +37,7 @@ func (s *Store) compact(ctx context.Context) error {
 		s.archive.SweepIndexes(s.segments.idents())
 		run := s.pickRun()
 		if run == nil { // a start that comes before the next step needs hints, too
-			if err := s.writeHints(ctx, s.sealed()); err != nil {
+			if err := s.writeHints(ctx, s.sealed(), fastBackgroundRate); err != nil {
 				return err
 			}
 			run = s.nextToRewrite()

@@ -18,8 +18,10 @@ import (
 const (
 	// Compaction reads so many bytes a second. A higher rate makes writes slower.
 	compactRate = 8 << 20
-	copyStep    = 64 << 10 // bytes read between two waits for the rate limit
-	copySync    = 1 << 20  // bytes written at a time: a large sync would hold up a writer's
+	// fastBackgroundRate paces hint files and the scans of a backfill, for which no client waits.
+	fastBackgroundRate = 4 * compactRate
+	copyStep           = 64 << 10 // bytes read between two waits for the rate limit
+	copySync           = 1 << 20  // bytes written at a time: a large sync would hold up a writer's
 )
 
 // A copier copies the live lines of a run of segments to a new one.

@@ -133,6 +133,7 @@ func TestDamageFoundWhileRunning(t *testing.T) {
 	if _, err := s.active.file.WriteAt([]byte("V"), int64(at)); err != nil {
 		t.Fatal(err)
 	}
+	s.last.parts.Store(nil) // as after some megabytes of other writes
 	if _, _, err := s.Get(scriptKey(1)); !errors.Is(err, store.ErrCorrupt) {
 		t.Fatalf("Get of a damaged record: %v, want %v", err, store.ErrCorrupt)
 	}

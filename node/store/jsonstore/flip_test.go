@@ -327,8 +327,8 @@ func TestDamageInTheMiddle(t *testing.T) {
 			if _, ok, err := s.Get("after"); err != nil || !ok {
 				t.Errorf("Get(after): %v, %v", ok, err)
 			}
-			if st := s.Stats(); st.Damaged != 1 {
-				t.Errorf("Stats() = %+v, want 1 damaged", st)
+			if st := s.Stats(); st.Damaged != 1 || st.Unrepaired != 1 {
+				t.Errorf("Stats() = %+v, want 1 damaged and unrepaired", st)
 			}
 			if err := s.Close(); err != nil {
 				t.Fatal(err)

@@ -5,15 +5,18 @@ import (
 	"errors"
 	"io/fs"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
 const hintLimit = 1 << 30
 
-// writeHints writes the hints that are missing. The caller holds maintenance, and commit if the
-// active segment is among them. Without a hint the next Open is slower, and nothing else.
-func (s *Store) writeHints(ctx context.Context, segs []*segment) error {
+// writeHints writes the hints that are missing, at speed bytes a second. The caller holds maintenance, and
+// commit if the active segment is among them. Without a hint the next Open is slower, and nothing else.
+func (s *Store) writeHints(ctx context.Context, segs []*segment, speed rate.Limit) error {
+	pace := rate.NewLimiter(speed, copySync)
 	for _, seg := range segs {
 		if s.Failed() != nil || ctx.Err() != nil {
 			return ctx.Err()
@@ -21,12 +24,18 @@ func (s *Store) writeHints(ctx context.Context, segs []*segment) error {
 		if seg.hinted == seg.size.Load() {
 			continue
 		}
-		h := &keydir.Hint{
+		h := keydir.Hint{
 			SegmentID: seg.ident, Size: seg.size.Load(), Batch: seg.batch, Lines: seg.lines,
 			Sealed: seg.sealed, Newest: s.MaxVersion(),
 		}
-		s.index.FillHint(seg.id, h)
-		err := disk.WriteFile(s.disk, hintName(seg.number), h.Encode())
+		err := disk.WriteChunks(s.disk, hintName(seg.number), func(yield func([]byte) bool) {
+			for chunk := range s.index.HintFile(seg.id, h) {
+				_ = pace.WaitN(ctx, min(len(chunk), copySync)) // once ctx is done, the rest goes unpaced
+				if !yield(chunk) {
+					return
+				}
+			}
+		})
 		if errors.Is(err, disk.ErrSync) {
 			return s.fail("write a hint file", err)
 		}

@@ -17,26 +17,26 @@ const (
 )
 
 // writeVersionIndexes writes one missing version index each minute, so that requests aren't slowed.
-// It hurries if a query needs one, or if too many are missing.
+// It hurries if too many are missing, or if a query needs one: until then each query scans the whole file.
 func (s *Store) writeVersionIndexes(ctx context.Context) {
-	for wanted, more := false, false; ; {
-		wait, speed := indexInterval, rate.Limit(compactRate)
-		if more && (wanted || len(s.unindexed()) > maxUnindexed) {
+	var wanted rate.Limit // the highest speed that a query has asked for
+	for more := false; ; {
+		wait := indexInterval
+		if more && (wanted > 0 || len(s.unindexed()) > maxUnindexed) {
 			wait = 0
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.background.indexWanted:
-			wanted = true
+		case speed := <-s.background.indexWanted:
+			wanted = max(wanted, speed)
 		case <-time.After(wait):
 		}
-		if wanted {
-			speed = rate.Inf // until the index is there, each query scans the whole file
-		}
 		var err error
-		more, err = s.writeVersionIndex(ctx, speed)
-		if wanted = wanted && more; err != nil && s.mayWork(ctx) == nil {
+		if more, err = s.writeVersionIndex(ctx, max(wanted, compactRate)); !more {
+			wanted = 0
+		}
+		if err != nil && s.mayWork(ctx) == nil {
 			s.log.Warn("can't write a version index", "error", err)
 		}
 	}
@@ -49,6 +49,9 @@ func (s *Store) unindexed() []*source {
 	})
 }
 
+// hasRoomForIndex guesses whether the version index of a file would fit, which may save a scan.
+func (s *Store) hasRoomForIndex(src *source) bool { return s.archive.IndexFits(src.size / 8) }
+
 // writeVersionIndex writes the version index of one unindexed file, at speed bytes a second. It
 // returns false if there is nothing more to do.
 func (s *Store) writeVersionIndex(ctx context.Context, speed rate.Limit) (more bool, err error) {
@@ -58,18 +61,12 @@ func (s *Store) writeVersionIndex(ctx context.Context, speed rate.Limit) (more b
 		return false, err
 	}
 	for _, src := range s.unindexed() {
-		if !s.archive.IndexFits(src.size / 8) { // a guess, which may save a scan
+		if !s.hasRoomForIndex(src) {
 			return false, nil
 		}
 		pace := rate.NewLimiter(speed, copySync)
-		builder, read := versionindex.NewBuilder(src.size), 0
-		err := s.scan(ctx, src, 0, func(e *versionindex.Entry) {
-			builder.Add(e)
-			if read += int(e.Length); read >= copyStep {
-				_ = pace.WaitN(ctx, copyStep) // scan looks at ctx, too
-				read = 0
-			}
-		})
+		builder := versionindex.NewBuilder(src.size)
+		err := s.scan(ctx, src, 0, paced(ctx, pace, builder.Add))
 		switch {
 		case s.mayWork(ctx) != nil:
 			return false, s.mayWork(ctx)
@@ -91,4 +88,15 @@ func (s *Store) writeVersionIndex(ctx context.Context, speed rate.Limit) (more b
 		return more, err
 	}
 	return false, nil
+}
+
+// paced wraps the function of a scan, so that the scan keeps to a rate limit until ctx is done.
+func paced(ctx context.Context, pace *rate.Limiter, fn func(*versionindex.Entry)) func(*versionindex.Entry) {
+	read := 0
+	return func(e *versionindex.Entry) {
+		fn(e)
+		for read += int(e.Length); read >= copyStep; read -= copyStep {
+			_ = pace.WaitN(ctx, copyStep) // an error only ends the pacing
+		}
+	}
 }

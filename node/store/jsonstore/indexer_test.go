@@ -91,6 +91,40 @@ func TestVersionIndexesWait(t *testing.T) {
 	})
 }
 
+// A client's query scans files without a version index at full speed. A backfill's leaves the CPU to requests.
+func TestOnlyTheScansOfABackfillArePaced(t *testing.T) {
+	var slots past.Slots
+	slots.Add(0)
+	for name, c := range map[string]struct {
+		slots    past.Slots
+		segments int
+		paced    bool
+	}{
+		"client":                  {past.Slots{}, 5, false},
+		"backfill":                {slots, 5, true},
+		"backfill, of many files": {slots, maxUnindexed, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			o := small()
+			o.SegmentBytes, o.HistoryBytes = copySync, 1<<30
+			s := mustOpen(t, faulty.New(), o)
+			for i := range uint64(c.segments) {
+				r := record.Record{Key: "k", Version: record.Version{HLC: i + 1},
+					Value: bytes.Repeat([]byte("v"), 2*copySync)}
+				if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			began := time.Now()
+			_, _, err := s.Past(t.Context(), past.Query{Slots: c.slots, To: record.Version{HLC: 99}, Most: 1},
+				func(int) store.Counts { return store.Counts{} })
+			if took := time.Since(began); err != nil || (took > 0) != c.paced { // in fake time
+				t.Errorf("%s: the query paused for %v, and ended with %v", name, took, err)
+			}
+		})
+	}
+}
+
 // Once the store has failed, its log says so, and not each minute that no index can be written.
 func TestAFailedStoreSaysSoOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

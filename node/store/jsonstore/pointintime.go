@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"slices"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/gateway/past"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -111,8 +113,19 @@ func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collect
 			return seg.memIndex.search(ctx, s, src, c)
 		}
 	}
-	signal(s.background.indexWanted)
-	return s.scan(ctx, src, 0, c.Add)
+	speed := s.scanSpeed(&c.Query, src)
+	signal(s.background.indexWanted, speed)
+	return s.scan(ctx, src, 0, paced(ctx, rate.NewLimiter(speed, copySync), c.Add))
+}
+
+// scanSpeed returns how fast a file without a version index is scanned and indexed for a query. Only a
+// backfill names slots. No client waits for it, and it asks all nodes at the same time, so it is paced.
+// That would take too long with many such files, or if each page had to scan them for want of room.
+func (s *Store) scanSpeed(q *past.Query, src *source) rate.Limit {
+	if q.Slots != (past.Slots{}) && len(s.unindexed()) <= maxUnindexed/2 && s.hasRoomForIndex(src) {
+		return fastBackgroundRate
+	}
+	return rate.Inf
 }
 
 // searchIndexFile searches the version index on disk. It returns versionindex.ErrUnusable if there

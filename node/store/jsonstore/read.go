@@ -1,6 +1,7 @@
 package jsonstore
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,8 +17,12 @@ import (
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
-// Get implements store.Store. It reads one line from the disk, and checks that it is the right one.
-func (s *Store) Get(key string) (record.Record, bool, error) {
+// Get implements store.Store. It reads one line from the tail cache or the disk, and checks that it is
+// the right one.
+func (s *Store) Get(key string) (record.Record, bool, error) { return s.get(key, s.readCached) }
+
+// get is Get with a function that reads the line.
+func (s *Store) get(key string, read func(keydir.Location) (jsonl.Line, error)) (record.Record, bool, error) {
 	var last keydir.Location
 	for {
 		if s.closed.Load() {
@@ -30,22 +35,17 @@ func (s *Store) Get(key string) (record.Record, bool, error) {
 		case e.Damaged():
 			return record.Record{}, false, fmt.Errorf("%w: %q", store.ErrCorrupt, key)
 		}
-		r, err := s.read(key, e)
+		l, err := read(e.Location)
 		if errors.Is(err, fs.ErrClosed) && e.Location != last {
 			last = e.Location // compaction has moved it meanwhile: look again
 			continue
 		}
+		if err != nil {
+			return record.Record{}, false, fmt.Errorf("read %q: %w", key, err)
+		}
+		r, err := s.check(&l, key, e.Version, e.Location)
 		return r, err == nil, err
 	}
-}
-
-// read reads the record that e points to.
-func (s *Store) read(key string, e keydir.Entry) (record.Record, error) {
-	l, err := s.readLine(e.Location)
-	if err != nil {
-		return record.Record{}, fmt.Errorf("read %q: %w", key, err)
-	}
-	return s.check(&l, key, e.Version, e.Location)
 }
 
 // check returns the record of a line that was read, if it is the right one.
@@ -67,7 +67,15 @@ func (s *Store) check(l *jsonl.Line, key string, v record.Version, at keydir.Loc
 	return r, nil
 }
 
-// readLine reads a line. The error is fs.ErrClosed if compaction has moved it meanwhile.
+// readCached is like readLine, but takes a line that was written lately from the tail cache.
+func (s *Store) readCached(at keydir.Location) (jsonl.Line, error) {
+	if text := s.last.get(at); text != nil {
+		return jsonl.Decode(bytes.Clone(text[:len(text)-1])), nil
+	}
+	return s.readLine(at)
+}
+
+// readLine reads a line from the disk. The error is fs.ErrClosed if compaction has moved it meanwhile.
 func (s *Store) readLine(at keydir.Location) (jsonl.Line, error) {
 	seg := s.segments.get(at.Seg)
 	if seg == nil {

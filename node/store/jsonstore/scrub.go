@@ -30,7 +30,7 @@ func (s *Store) scrub(ctx context.Context) {
 		for i := range hashring.Slots {
 			slot := (first + i) % hashring.Slots
 			for _, key := range s.index.Keys(slot, "") {
-				if _, _, err := s.Get(key); err != nil && !errors.Is(err, store.ErrCorrupt) {
+				if _, _, err := s.get(key, s.readLine); err != nil && !errors.Is(err, store.ErrCorrupt) {
 					s.log.Warn("can't read a record from the disk", "key", key, "error", err)
 				}
 				e, _ := s.index.Get(key)

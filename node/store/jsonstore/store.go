@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -130,6 +132,7 @@ func (s *Store) observe(v record.Version) {
 func (s *Store) Stats() store.Stats {
 	keys, tombstones, _ := s.index.Counts()
 	st := store.Stats{Keys: int(keys), Tombstones: int(tombstones), Damaged: int(s.damaged.Load())}
+	st.Unrepaired = int(s.index.Damaged())
 	st.PastSince, st.PastBytes = s.archive.Extent()
 	for _, seg := range s.segments.list() {
 		st.Segments++
@@ -191,6 +194,6 @@ func (s *Store) Close() error {
 	}
 	s.probing.Lock()
 	defer s.probing.Unlock()
-	err := s.writeHints(context.Background(), s.segments.list())
+	err := s.writeHints(context.Background(), s.segments.list(), rate.Inf)
 	return errors.Join(err, s.probe.Close(), s.segments.close())
 }

@@ -6,8 +6,8 @@ import (
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
-// A tailCache holds the lines that were written last. Clients that wait for changes read them next,
-// with the rest of a prefix. From here, a list reads them without a system call for each.
+// A tailCache holds the lines that were written last. Clients that wait for changes read them next, and so
+// does the next write of a busy key. From here they are read without a system call. The scrub bypasses it.
 type tailCache struct {
 	parts atomic.Pointer[[lastParts]part] // the newest first
 }

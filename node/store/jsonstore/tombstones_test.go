@@ -97,7 +97,7 @@ func (f *forgetful) compact(numbers ...int) {
 	if err := f.store.compactRun(f.Context(), run); err != nil {
 		f.Fatal(err)
 	}
-	if err := f.store.writeHints(f.Context(), f.store.sealed()); err != nil {
+	if err := f.store.writeHints(f.Context(), f.store.sealed(), fastBackgroundRate); err != nil {
 		f.Fatal(err)
 	}
 }

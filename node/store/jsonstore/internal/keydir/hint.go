@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
-	"slices"
+	"iter"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
@@ -39,9 +39,8 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// Encode returns the contents of the hint file.
-func (h *Hint) Encode() []byte {
-	b := make([]byte, 0, hintFixed+len(h.items)+4)
+// appendHeader appends what comes before the items in a hint file. A checksum of all follows them.
+func (h *Hint) appendHeader(b []byte) []byte {
 	if h.old {
 		b = append(b, oldHintMagic...)
 	} else {
@@ -52,9 +51,7 @@ func (h *Hint) Encode() []byte {
 	b = order.AppendUint64(b, h.Batch)
 	b = order.AppendUint64(b, h.Lines)
 	b = append(b, flagIf(h.Sealed, 1))
-	b = appendVersion(b, h.Newest)
-	b = append(b, h.items...)
-	return order.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return appendVersion(b, h.Newest)
 }
 
 // DecodeHint returns nil if b can't be trusted.
@@ -169,41 +166,42 @@ func (it *item) decode(b []byte, old bool) bool {
 	return false
 }
 
-// FillHint adds to h all lines of segment seg that the index points to.
-func (x *Index) FillHint(seg uint32, h *Hint) {
-	// A hint may have tens of megabytes. To grow it step by step would allocate five times that, and
-	// would copy it while writes to a slot wait.
-	h.items = slices.Grow(h.items, x.hintSize(seg))
-	for slot, t := range x.all() {
-		t.mu.RLock()
-		for i := range t.entries {
-			if e := t.entries[i]; e.Seg == seg {
-				h.addRecord(e, t.keyOf(i), t.sizes[i], t.expiry.at[t.keyOf(i)])
+// hintChunk is about how many bytes of a hint are in memory at a time. All of it has tens of megabytes.
+const hintChunk = 1 << 20
+
+// HintFile iterates over the contents of a hint file: the fields of h, and all lines of segment seg that
+// the index points to. A chunk is valid until the next one. No lock is held while the caller has it.
+func (x *Index) HintFile(seg uint32, h Hint) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		var sum uint32
+		h.items = h.appendHeader(nil)
+		for slot, t := range x.all() {
+			if h.addTable(seg, slot, t); len(h.items) >= hintChunk {
+				if sum = crc32.Update(sum, castagnoli, h.items); !yield(h.items) {
+					return
+				}
+				h.items = h.items[:0]
 			}
 		}
-		if at := t.lines[stateLine]; at.Seg == seg {
-			h.addSlot(jsonl.KindState, slot, at, t.state)
-		}
-		if at := t.lines[droppedLine]; at.Seg == seg {
-			h.addSlot(jsonl.KindDropped, slot, at, nil)
-		}
-		t.mu.RUnlock()
+		yield(order.AppendUint32(h.items, crc32.Update(sum, castagnoli, h.items)))
 	}
 }
 
-// hintSize returns how many bytes FillHint would add now, at most.
-func (x *Index) hintSize(seg uint32) (size int) {
-	for _, t := range x.all() {
-		t.mu.RLock()
-		for i := range t.entries {
-			if t.entries[i].Seg == seg {
-				size += itemFixed + sizeBytes + recordFixed + len(t.keyOf(i))
-			}
+// addTable adds the lines of one slot that lie in segment seg.
+func (h *Hint) addTable(seg uint32, slot int, t *table) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for i := range t.entries {
+		if e := t.entries[i]; e.Seg == seg {
+			h.addRecord(e, t.keyOf(i), t.sizes[i], t.expiry.at[t.keyOf(i)])
 		}
-		size += 2*(itemFixed+2) + len(t.state)
-		t.mu.RUnlock()
 	}
-	return size
+	if at := t.lines[stateLine]; at.Seg == seg {
+		h.addSlot(jsonl.KindState, slot, at, t.state)
+	}
+	if at := t.lines[droppedLine]; at.Seg == seg {
+		h.addSlot(jsonl.KindDropped, slot, at, nil)
+	}
 }
 
 // LoadHint puts the lines that the hint of segment seg lists into the index, and returns how many

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"testing"
 
 	"ringkv/gateway/record"
@@ -18,12 +19,12 @@ func FuzzHint(f *testing.F) {
 	h.addRecord(Entry{Version: record.Version{HLC: 4, Writer: 5}, Location: Location{1, 200, 100}},
 		"key", 5, 1_798_000_000)
 	h.addSlot(jsonl.KindState, 7, Location{1, 300, 50}, []byte(`{}`))
-	f.Add(h.Encode())
+	f.Add(h.encode())
 	f.Add([]byte(hintMagic))
 	nothing := Hint{SegmentID: h.SegmentID, Size: 500, Newest: h.Newest}
 	nothing.addRecord(Entry{Version: h.Newest, Location: Location{1, 200, 0}}, "key", 0, 0)
-	f.Add(nothing.Encode())
-	f.Add((&Hint{SegmentID: h.SegmentID, Size: -1}).Encode())
+	f.Add(nothing.encode())
+	f.Add((&Hint{SegmentID: h.SegmentID, Size: -1}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, b := range [][]byte{b, withSum(b)} {
 			got := DecodeHint(b)
@@ -39,11 +40,17 @@ func FuzzHint(f *testing.F) {
 					t.Fatalf("item %+v of %d bytes", it, got.Size)
 				}
 			})
-			if again := got.Encode(); !bytes.Equal(again, b) && b[len(hintMagic)+identLen+24] < 2 {
+			if again := got.encode(); !bytes.Equal(again, b) && b[len(hintMagic)+identLen+24] < 2 {
 				t.Fatalf("%x is written back as %x", b, again)
 			}
 		}
 	})
+}
+
+// encode returns the contents of the file of a hint that has its items.
+func (h *Hint) encode() []byte {
+	b := append(h.appendHeader(nil), h.items...)
+	return order.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // withSum replaces the last four bytes by the right checksum.
@@ -56,19 +63,29 @@ func withSum(b []byte) []byte {
 	return order.AppendUint32(body, crc32.Checksum(body, castagnoli))
 }
 
-func TestAHintIsAllocatedOnce(t *testing.T) {
+func TestAHintIsWrittenInChunks(t *testing.T) {
 	x := newIndex()
 	var filled Hint
 	filled.Size = 1 << 30
-	for i := range 10_000 {
+	for i := range 100_000 {
 		filled.addRecord(Entry{Location: Location{Off: uint32(i), Size: 1},
 			Version: record.Version{HLC: 1}}, fmt.Sprint("key", i), 1, 0)
 	}
-	if n := x.LoadHint(1, &filled, nil); n != 10_000 {
-		t.Fatalf("the index has %d keys, want 10,000", n)
+	if n := x.LoadHint(1, &filled, nil); n != 100_000 {
+		t.Fatalf("the index has %d keys, want 100,000", n)
 	}
-	if n := testing.AllocsPerRun(3, func() { x.FillHint(1, new(Hint)) }); n > 4 {
-		t.Errorf("a hint of 10,000 keys takes %v allocations, want 4 at most", n)
+	var file []byte
+	for chunk := range x.HintFile(1, Hint{SegmentID: "0123456789abcdef", Size: filled.Size}) {
+		if file = append(file, chunk...); len(chunk) > 2*hintChunk {
+			t.Errorf("a chunk has %d bytes", len(chunk))
+		}
+	}
+	h := DecodeHint(file)
+	if h == nil || len(file) < 4*hintChunk {
+		t.Fatalf("a hint of %d bytes can't be read, or is too small to show anything", len(file))
+	}
+	if n := newIndex().LoadHint(1, h, nil); n != 100_000 {
+		t.Errorf("the hint lists %d lines, want 100,000", n)
 	}
 }
 
@@ -77,11 +94,10 @@ func TestHintsWithoutSizes(t *testing.T) {
 	x := newIndex()
 	reload := func(change func(*Hint)) {
 		t.Helper()
-		h := &Hint{SegmentID: "0123456789abcdef", Size: 1000}
-		x.FillHint(1, h)
+		h := DecodeHint(slices.Collect(x.HintFile(1, Hint{SegmentID: "0123456789abcdef", Size: 1000}))[0])
 		change(h)
 		x = newIndex()
-		if n := x.LoadHint(1, DecodeHint(h.Encode()), nil); n != 2 {
+		if n := x.LoadHint(1, DecodeHint(h.encode()), nil); n != 2 {
 			t.Fatalf("the hint lists %d lines, want 2", n)
 		}
 	}

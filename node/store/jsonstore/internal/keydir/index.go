@@ -17,6 +17,7 @@ type Index struct {
 	keys      atomic.Int64 // keys with a value
 	deleted   atomic.Int64 // tombstones
 	forgotten atomic.Int64 // tombstones of which only the line is left
+	damaged   atomic.Int64 // records whose newest line is known to be unreadable
 }
 
 // New returns an empty index. It calls addLive with the number of bytes of a segment that it begins
@@ -152,6 +153,8 @@ func (x *Index) account(e *Entry, by int64) {
 	x.deleted.Add(by * deleted)
 	if e.has(flagForgotten) {
 		x.forgotten.Add(by)
+	} else if e.has(flagDamaged) {
+		x.damaged.Add(by)
 	}
 	x.addLive(e.Seg, by*int64(e.Size))
 }
@@ -181,6 +184,9 @@ func (x *Index) ValueSize(key string) int {
 func (x *Index) Counts() (keys, tombstones, forgotten int64) {
 	return x.keys.Load(), x.deleted.Load(), x.forgotten.Load()
 }
+
+// Damaged returns the number of records that are known to be damaged and haven't been replaced.
+func (x *Index) Damaged() int64 { return x.damaged.Load() }
 
 // Locate returns where the index has the newest line of the same kind, and the same key or slot,
 // as l. The location is zero if there is none.
@@ -229,7 +235,9 @@ func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
 			}
 			keys = append(keys, t.keyOf(i))
 			if !e.has(flagDamaged) {
+				x.account(e, -1)
 				t.flagLocked(i, flagDamaged)
+				x.account(e, 1)
 				fresh++
 			}
 		}

@@ -133,7 +133,8 @@ func (o *keyOrder) prefetchLocked(refs []ref) {
 	}
 	sum := 0
 	for i, r := range refs {
-		sum += int(tables[i].keys[uint32(r)])
+		key := tables[i].keys[uint32(r):][:uint16(r>>32)]
+		sum += int(key[0]) + int(key[len(key)/2]) + int(key[len(key)-1]) // it may span several cache lines
 	}
 	for i, r := range refs {
 		if t := tables[i]; len(t.entries) > 0 {

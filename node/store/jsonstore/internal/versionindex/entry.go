@@ -57,6 +57,8 @@ func EntriesOf(p *jsonl.Piece, fn func(*Entry)) {
 			Expires: p.Expires, Size: len(p.Value), Damaged: !p.OK && !p.Deleted, Lock: p.Lock}}
 	if e.NoValue {
 		e.Version = p.Ballot
+	} else if p.Ballot.IsReservation() { // later lines may have lower ballots, and compare needs an order
+		e.newest = p.Version
 	}
 	fn(&e)
 	if !e.Origin.IsZero() {

@@ -13,6 +13,7 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
 // randomEntry has one of some keys, a few of which are long.
@@ -222,6 +223,26 @@ func TestIndexesFindValuesBeforeBallots(t *testing.T) {
 		err := s.Search(t.Context(), a)
 		if page := a.Page(); err != nil || len(page) != 1 {
 			t.Fatalf("after %d entries: %+v, %v, want version 6", before, page, err)
+		}
+	}
+}
+
+// If the reservation counted, version 20 would come both before 30 and after the ballot 40.
+func TestAReservationKeepsTheOrderOfLines(t *testing.T) {
+	written := func(hlc uint64) record.Version { return record.Version{HLC: hlc, Writer: 1} }
+	var all []Entry
+	for _, rec := range []record.Record{
+		{Key: "k", Version: written(20), Ballot: at(120)},
+		{Key: "k", Version: written(30), Deleted: true},
+		{Key: "k", Ballot: written(40)},
+	} {
+		EntriesOf(&jsonl.Piece{Line: jsonl.Line{Record: rec, OK: true}}, func(e *Entry) { all = append(all, *e) })
+	}
+	for i := range all {
+		for j := range i {
+			if all[j].compare(&all[i]) >= 0 {
+				t.Errorf("%+v doesn't come before %+v", all[j], all[i])
+			}
 		}
 	}
 }
