@@ -5,8 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
+	"ringkv/gateway/internal/fifo"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -29,16 +28,16 @@ const (
 
 // An admission bounds the operations of one kind that are under way.
 type admission struct {
-	places *semaphore.Weighted
+	places *fifo.Semaphore
 	limit  *limits.Limit
 	what   string
 }
 
-func newAdmissions(set *limits.Set) (reads, writes *admission) {
+func newAdmissions(set *limits.Set, maxWait time.Duration) (reads, writes *admission) {
 	const do = "send less at a time, or add gateways and nodes"
-	return &admission{semaphore.NewWeighted(maxReads),
+	return &admission{fifo.NewSemaphore(maxReads, maxWait),
 			set.Declare("reads", maxReads, "reads under way", do), "reads"},
-		&admission{semaphore.NewWeighted(maxWrites),
+		&admission{fifo.NewSemaphore(maxWrites, maxWait),
 			set.Declare("writes", maxWrites, "writes under way", do), "writes"}
 }
 
@@ -64,11 +63,10 @@ func (c *Coordinator) takePlaces(ctx context.Context, a *admission, n int64) err
 		return nil
 	}
 	began := time.Now()
-	wait, cancel := context.WithTimeout(ctx, c.opt.Timeout)
 	c.queuedAt.Store(&began)
-	err := a.places.Acquire(wait, n)
+	err := a.places.Acquire(ctx, n)
 	c.queuedAt.Store(new(time.Now()))
-	if cancel(); errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
+	if errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
 		a.limit.Reached() // only a long wait counts: a short one is normal in a burst
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -39,7 +41,8 @@ func (b *bottleneck) Send(id, addr string, req *wire.Request, deadline time.Time
 func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co, err := coordinator.New(c.view.Load, &bottleneck{cluster: c, free: map[string]time.Time{}},
-			record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
+			record.NewClock(time.Now, 1, time.Second),
+			coordinator.Options{Limits: limitstest.Expect(t, "writes")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,6 +148,41 @@ func TestAnUndecidedAcceptHoldsUpNoOther(t *testing.T) {
 				t.Errorf("frozen: %t: the second write ends after %v with %v", frozen, took, err)
 			}
 			first.Wait()
+		})
+	}
+}
+
+// While nodes are slow, the limits of reads, lists and one key's ballots are reached, and the status says so.
+func TestLimitsThatAreReachedAreReported(t *testing.T) {
+	for limit, send := range map[string]func(context.Context, *coordinator.Coordinator, int) error{
+		"reads": func(ctx context.Context, co *coordinator.Coordinator, i int) error {
+			_, err := co.Get(ctx, fmt.Sprint(i), coordinator.ReadOptions{})
+			return err
+		},
+		"lists": func(ctx context.Context, co *coordinator.Coordinator, _ int) error {
+			_, err := co.List(ctx, "", "", 9, coordinator.ReadOptions{})
+			return err
+		},
+		"hot_key_wait": func(ctx context.Context, co *coordinator.Coordinator, i int) error {
+			_, err := co.PutIf(ctx, valued("k", fmt.Sprint(i)), func(record.Record) bool { return true })
+			return err
+		},
+	} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			co := c.coordinator(1, 0, coordinator.Options{Limits: limitstest.Expect(t, limit)})
+			for _, id := range c.ids {
+				c.set(id, func(n *testNode) { n.delay = 400 * time.Millisecond })
+			}
+			var clients sync.WaitGroup
+			for i := range 600 {
+				clients.Go(func() {
+					err := send(t.Context(), co, i)
+					if err != nil && !errors.Is(err, coordinator.ErrOverloaded) {
+						t.Errorf("%s: %v, want an answer or overloaded", limit, err)
+					}
+				})
+			}
+			clients.Wait()
 		})
 	}
 }

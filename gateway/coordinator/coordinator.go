@@ -31,6 +31,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/internal/fifo"
+	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -71,8 +73,8 @@ type Coordinator struct {
 	clock *record.Clock
 	opt   Options
 
-	refused    recent // nodes that couldn't store something: their disk is full, say
-	catchingUp recent // nodes that recently had to fetch a requested key first
+	refused    hedge.Recent // nodes that couldn't store something: their disk is full, say
+	catchingUp hedge.Recent // nodes that recently had yet to copy keys that they were asked for
 
 	lists    *semaphore.Weighted // bounds the lists in flight
 	scans    *semaphore.Weighted // bounds the lists in flight that fill a cache
@@ -112,12 +114,12 @@ func New(
 	if err := CheckQuorums(opt.Replicas, opt.WriteQuorum); err != nil {
 		return nil, err
 	}
-	reads, writes := newAdmissions(opt.Limits)
+	reads, writes := newAdmissions(opt.Limits, opt.Timeout)
 	return &Coordinator{reads: reads, writes: writes, view: view, peers: peers, clock: clock, opt: opt,
 		turnWait: declareTurnWait(opt),
 		lists:    semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
 		settling: semaphore.NewWeighted(maxLists * listReads), intentLists: semaphore.NewWeighted(maxLists),
-		transacting: &admission{semaphore.NewWeighted(maxWrites), writes.limit, "transactions"},
+		transacting: &admission{fifo.NewSemaphore(maxWrites, opt.Timeout), writes.limit, "transactions"},
 		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
 			"list less often or watch instead, or add a gateway")}, nil
 }

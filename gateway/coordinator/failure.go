@@ -24,6 +24,12 @@ func (o *operation) isUnheard(node string) bool {
 	return ok && hearer.Unheard(node) >= min(o.c.opt.Timeout, o.deadline.Sub(o.began))/4
 }
 
+// hangs reports whether a node is silent, and not just slow under load.
+func (o *operation) hangs(node string) bool {
+	_, known := o.c.peers.(Hearer)
+	return o.c.peers.Silent(node) && (!known || o.isUnheard(node))
+}
+
 // isAlive reports whether a node is known to pass its check and to answer other requests.
 func (o *operation) isAlive(node string) bool {
 	for _, replica := range o.replicas {

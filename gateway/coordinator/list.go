@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -142,6 +141,7 @@ type listing struct {
 
 	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
 	exhaustive bool
+	allValues  bool   // each node sends all of its values, since the share of one may be missing
 	ordered    bool   // some round has had an ordered record or tombstone
 	digest     uint64 // see Page.Digest
 
@@ -149,7 +149,7 @@ type listing struct {
 	*operation
 	wanted  int             // approximate number of keys to fetch
 	asked   map[string]bool // nodes that were sent the request, by id
-	halves  bool            // the first two nodes each send half of the values
+	halves  bool            // the first two nodes each send half of the values, unless allValues is set
 	patient bool            // slow nodes are worth waiting for
 	pending int
 	replies chan wire.Reply
@@ -238,6 +238,12 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 				keys, unsure = s.Keys()
 			}
 		}
+		if res == answered && l.opt.Values && !l.allValues && !l.overloaded &&
+			time.Until(l.deadline) > l.c.opt.Timeout/2 && s.MissingValues(keys, len(l.asked)) > listReads {
+			l.allValues = true // another round costs less than so many reads
+			l.extendDeadline(time.Since(l.began) + l.c.opt.Timeout)
+			continue
+		}
 		if res == answered {
 			return s, keys, l.c.settle(l.ctx, keys, unsure, l.opt)
 		}
@@ -254,7 +260,8 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 // collect asks nodes what they hold, until they have a quorum of every slot.
 //
 // If all nodes are well, some aren't asked at first, in turns: each slot has a quorum without them.
-// But if there are more nodes than replicas, each has other values.
+// But if there are more nodes than replicas, each has other values. Each value comes from one node,
+// unless some node is unlikely to send its share, and that is too large to read key by key.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked, l.pending, l.patient = map[string]bool{}, 0, false
@@ -265,6 +272,9 @@ func (l *listing) collect(s *merge.Round) result {
 		enough -= s.Spare()
 	}
 	l.halves = alike && l.opt.Values && len(nodes) > 1
+	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.Has(n.ID) })
+	l.allValues = l.allValues || l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
+		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }))
 	for i := range enough {
 		n := nodes[(turn+i)%len(nodes)]
 		l.send(s, n.ID, n.Addr, n.Slots)
@@ -284,7 +294,7 @@ func (l *listing) askRemaining(s *merge.Round) bool {
 // awaitsLiving reports whether an answer is still to come from a node that answers other requests.
 func (l *listing) awaitsLiving(s *merge.Round) bool {
 	return l.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
-		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.c.peers.Silent(n.ID)
+		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.hangs(n.ID)
 	})
 }
 
@@ -308,13 +318,13 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 				if l.pending--; reply.Err != nil || reply.Response.Report == nil {
 					l.notes.AddReply(reply)
 					l.overloaded = l.overloaded || reply.Response.Status == wire.Overloaded
-				} else {
-					s.Add(reply.Response.Report)
+				} else if s.Add(reply.Response.Report); s.IsCopying(reply.Response.Report) {
+					l.c.catchingUp.Add(reply.Node, catchUpTime)
 				}
 				continue
 			}
-			if (l.follow.Awaits(s, l.asked) || l.patient && l.awaitsLiving(s)) &&
-				time.Since(wait.Began) < l.c.opt.Timeout/4 {
+			if l.follow.Awaits(s, l.asked) && time.Since(wait.Began) < l.c.opt.Timeout/4 ||
+				l.patient && l.awaitsLiving(s) && time.Since(wait.Began) < l.c.opt.Timeout/2 {
 				continue
 			}
 			if s.Quick() {
@@ -401,19 +411,11 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	place := len(l.asked)
 	l.asked[id] = true
 	l.pending++
-	// A node has its share of the wanted keys, more or less. The limit is high enough in nearly all
-	// cases.
-	part := float64(slots) / hashring.Slots
-	if s.Separator != "" { // every node may hold keys of every subfolder
-		part = 1
-	}
-	mean := part * float64(l.wanted)
-	limit := 16 + int(mean+4*math.Sqrt(mean*(1-part)))
 	l.c.peers.Send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
-		Limit: min(limit, wire.MaxList), Generation: s.View.Generation(),
-		HeadOnly: !l.opt.Values || l.halves && place > 1,
-		Even:     l.halves && place == 0,
-		Odd:      l.halves && place == 1,
+		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
+		HeadOnly: !l.opt.Values || l.halves && place > 1 && !l.allValues,
+		Even:     l.halves && place == 0 || l.opt.Values && l.allValues,
+		Odd:      l.halves && place == 1 || l.opt.Values && l.allValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
 	}, l.deadline, l.replies)

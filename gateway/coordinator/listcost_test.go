@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -153,6 +154,121 @@ func TestPagesEndWithTheirValues(t *testing.T) {
 		if len(keys) != 1000 || pages < 2 || pages > 4 || without >= 0 {
 			t.Errorf("%d keys in %d pages, and key %d lacks its value, want 1000 in 2 to 4 with values",
 				len(keys), pages, without)
+		}
+	})
+}
+
+// Usually one replica sends a key's value. If that one can't, the others do, so that the caller doesn't
+// have to read a quarter of the keys one by one.
+func TestValuesComeAlongWhileANodeIsInTrouble(t *testing.T) {
+	troubles := map[string]func(c *cluster){
+		"fails its check": func(c *cluster) {
+			c.kill("b")
+			c.passing(slices.Delete(slices.Clone(c.ids), 1, 2)...)
+		},
+		"has just died": func(c *cluster) { c.kill("b") },
+		"hangs":         func(c *cluster) { c.set("b", func(n *testNode) { n.mute = true }) },
+		"joins": func(c *cluster) {
+			c.add("new")
+			c.start("new")
+			c.moveTo(c.ids...)
+		},
+		"replaces another": func(c *cluster) {
+			c.add("new")
+			c.start("new")
+			c.moveTo(c.ids[1:]...)
+		},
+	}
+	for name, trouble := range troubles {
+		for _, ids := range [][]string{{"a", "b", "c"}, {"a", "b", "c", "d"}} {
+			t.Run(fmt.Sprint(name, " of ", len(ids)), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newCluster(t, 1, 3, ids...)
+					co := c.coordinator(1, 0, coordinator.Options{})
+					for i := range 400 {
+						mustPut(t, co, fmt.Sprint(i), strings.Repeat("v", 5000))
+					}
+					c.messages.Wait()
+					trouble(c)
+					for range len(ids) { // lists begin with each node in turn
+						keys, _ := listWith(t, co, 1000, coordinator.ReadOptions{Values: true})
+						keys = slices.DeleteFunc(keys, func(k coordinator.Listed) bool { return k.Record == nil })
+						if len(keys) < 400-32 { // so few are read instead
+							t.Errorf("%d of 400 values came along", len(keys))
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// Values that never come along, such as empty ones, are no reason to ask healthy nodes again.
+func TestEmptyValuesAreNotAskedForTwice(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		for i := range 100 {
+			mustPut(t, co, fmt.Sprint(i), "")
+		}
+		c.messages.Wait()
+		listWith(t, co, 1000, coordinator.ReadOptions{Values: true})
+		if asked := c.count(wire.OpList); asked != 2 {
+			t.Errorf("%d nodes were asked, want 2", asked)
+		}
+	})
+}
+
+// heard is a cluster whose nodes all answer pings, however slow they are.
+type heard struct{ *cluster }
+
+func (heard) Unheard(string) time.Duration { return 0 }
+
+// Under load, a node counts as silent once it is slow. If another one lacks most keys, a list still
+// waits for it: reading those keys would add to the load.
+func TestAListWaitsForASlowNodeRatherThanReadManyKeys(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, err := coordinator.New(c.view.Load, heard{c}, record.NewClock(time.Now, 1, time.Second),
+			coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.nodes["c"].refuseWrites(wire.Full)
+		for i := range 100 {
+			mustPut(t, co, fmt.Sprint(i), "v")
+		}
+		c.messages.Wait()
+		c.set("b", func(n *testNode) { n.delay, n.silent = 400*time.Millisecond, true })
+		reads := c.count(wire.OpRead)
+		for range 3 {
+			if got := listAll(t, co, "", 1000); len(got) != 100 || c.count(wire.OpRead) != reads {
+				t.Errorf("%d keys and %d reads, want 100 and none", len(got), c.count(wire.OpRead)-reads)
+			}
+		}
+		c.nodes["c"].refuseWrites(wire.OK)
+		c.set("b", func(n *testNode) { n.mute = true })
+		began := time.Now()
+		if got := listAll(t, co, "", 1000); len(got) != 100 || time.Since(began) > 1500*time.Millisecond {
+			t.Errorf("with a node that answers only pings: %d keys after %v of fake time", len(got),
+				time.Since(began))
+		}
+	})
+}
+
+// Until the earlier replicas have dropped the slots that move, they have more keys than their share.
+func TestAPageTakesOneRoundWhileANodeJoins(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		for i := range 1000 {
+			mustPut(t, co, fmt.Sprint(i), "v")
+		}
+		c.add("d")
+		c.start("d")
+		c.moveTo(c.ids...)
+		listWith(t, co, 1000, coordinator.ReadOptions{}) // tells the coordinator that d is copying
+		before := c.count(wire.OpList)
+		keys, _ := listWith(t, co, 1000, coordinator.ReadOptions{Values: true})
+		if asked := c.count(wire.OpList) - before; len(keys) != 1000 || asked != 4 {
+			t.Errorf("%d keys took %d requests, want 1,000 and one for each of 4 nodes", len(keys), asked)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"ringkv/gateway/internal/blame"
@@ -180,7 +179,7 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 			}
 		case o.c.peers.Silent(replica.ID):
 			silent = append(silent, replica)
-		case o.c.catchingUp.has(replica.ID):
+		case o.c.catchingUp.Has(replica.ID):
 			catchingUp = append(catchingUp, replica)
 		case replica.ID == o.c.opt.Self:
 			good = slices.Insert(good, 0, replica)
@@ -204,17 +203,3 @@ const (
 	// other replicas have most keys at hand. Then one request finds out whether it still has to.
 	catchUpTime = time.Second
 )
-
-// recent remembers nodes for a while. The zero recent is empty. It is safe for concurrent use.
-type recent struct {
-	until sync.Map // expiry time.Time of each entry, by node id
-}
-
-// add remembers node for so long from now.
-func (r *recent) add(node string, long time.Duration) { r.until.Store(node, time.Now().Add(long)) }
-
-// has reports whether node is remembered.
-func (r *recent) has(node string) bool {
-	until, ok := r.until.Load(node)
-	return ok && time.Now().Before(until.(time.Time))
-}

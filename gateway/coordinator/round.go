@@ -172,7 +172,7 @@ func (r *round) noteLate() {
 func (r *round) take(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
 	if resp.CaughtUp {
-		o.c.catchingUp.add(reply.Node, catchUpTime)
+		o.c.catchingUp.Add(reply.Node, catchUpTime)
 	}
 	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead { // see Coordinator.Replace
 		o.ceiling = record.Version{}

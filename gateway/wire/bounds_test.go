@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -66,7 +67,8 @@ func TestMoreBytesThanANodeTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, h := newNetwork(), newHeld()
 		// The node raises MaxBytes to 6 values, of which one asker gets 4.
-		n := w.startNode(t, "n1", "a:1", ServerOptions{MaxValue: value, MaxBytes: 1}, h)
+		n := w.startNode(t, "n1", "a:1", ServerOptions{MaxValue: value, MaxBytes: 1,
+			Limits: limitstest.Expect(t, "node_inflight_bytes")}, h)
 		p := w.startPool(t, PoolOptions{MaxValue: value})
 		to := make(chan Reply, 10)
 		for range cap(to) {
@@ -97,7 +99,7 @@ func TestMoreThanAPoolTakes(t *testing.T) {
 		w := newNetwork()
 		w.startNode(t, "n1", "a:1", ServerOptions{}, never)
 		w.startNode(t, "n2", "b:1", ServerOptions{}, newMemory())
-		p := w.startPool(t, PoolOptions{})
+		p := w.startPool(t, PoolOptions{Limits: limitstest.Expect(t, "pending_requests")})
 		to := make(chan Reply, maxPending)
 		for range maxPending {
 			p.Send("n1", "a:1", readOf("key"), time.Now().Add(time.Second), to)

@@ -172,6 +172,9 @@ func (c *codec) report(p *SlotReport) {
 	for i := range p.Promised {
 		c.replicaSet(&p.Promised[i])
 	}
+	if !c.reading { // growing by appends would copy a page several times
+		c.buf = slices.Grow(c.buf, p.leastBytes())
+	}
 	c.owned = false // copy the values, or one would keep the whole page in memory
 	list(c, &p.Records, MaxList, errPageTooLong, func(r *record.Record) {
 		c.string(&r.Key)
@@ -198,6 +201,17 @@ func (c *codec) report(p *SlotReport) {
 			c.uint64(&h.Since)
 		})
 	}
+}
+
+// leastBytes returns the encoded size of the records and holds, without the members that few records have.
+func (p *SlotReport) leastBytes() int {
+	const recordBytes, holdBytes = 25, 19
+	size := len(p.Records)*recordBytes + len(p.Holds)*holdBytes
+	for i := range p.Records {
+		r := &p.Records[i]
+		size += len(r.Key) + len(r.Type) + len(r.Value)
+	}
+	return size
 }
 
 func (c *codec) lineage(r *lineage.Report) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/limits/limitstest"
 )
 
 // board is a memory that tells of every write.
@@ -144,7 +146,7 @@ func TestWatchWithoutAWatcherIsRefused(t *testing.T) {
 func TestOldWatchesMakeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, b := newNetwork(), newBoard()
-		w.startNode(t, "n1", "a:1", ServerOptions{Watcher: b}, b)
+		w.startNode(t, "n1", "a:1", ServerOptions{Watcher: b, Limits: limitstest.Expect(t, "watches")}, b)
 		p := w.startPool(t, PoolOptions{})
 		told := make(chan Reply, maxWatches+10)
 		for i := range maxWatches + 10 {

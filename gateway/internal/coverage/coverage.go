@@ -63,6 +63,13 @@ func (s *Survey) Add(report *wire.SlotReport) {
 	s.Parts[report.Node], s.answers = a, append(s.answers, a)
 }
 
+// IsCopying reports whether a node says that it has yet to copy a slot of which it is a replica.
+func (s *Survey) IsCopying(report *wire.SlotReport) bool {
+	return slices.ContainsFunc(report.Holds, func(h wire.SlotHold) bool {
+		return !h.Whole && h.Slot < hashring.Slots && s.View.ReplicaSet(h.Slot).Has(report.Node)
+	})
+}
+
 // Quick reports whether each slot must have a quorum, without a look at the slots. Say slots have
 // three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
 // placement says. What Judge found before the last answers came doesn't count any more.

@@ -1,6 +1,6 @@
 // Package hedge tells when the nodes that have yet to answer a list are late. They are measured
 // against the first answer: if that took long too, the gateway or the whole cluster is busy, and
-// asking more nodes would only add to the load.
+// asking more nodes would only add to the load. Recent remembers the nodes to ask last.
 package hedge
 
 import (

@@ -5,6 +5,7 @@
 package merge
 
 import (
+	"math"
 	"slices"
 	"strings"
 
@@ -24,6 +25,7 @@ type Round struct {
 	Prefix, Separator string                 // set if nodes may skip subfolders
 	Cached            func(key string) Entry // see coordinator.FollowOptions; may be nil
 	Changes           bool                   // the answers come from change feeds
+	Moving            bool                   // nodes may still have the keys of slots that they hand off
 
 	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
@@ -31,6 +33,34 @@ type Round struct {
 // NewRound returns a Round without answers. The arguments are those of coverage.New.
 func NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
 	return &Round{Survey: coverage.New(view, quorum, only), quorum: quorum}
+}
+
+// Limit returns how many keys to ask of a node with so many slots, if the round is to have about wanted
+// keys. The node has its share of them, more or less. The limit is high enough in nearly all cases.
+func (s *Round) Limit(wanted, slots int) int {
+	part := float64(slots) / hashring.Slots
+	if s.Separator != "" { // every node may hold keys of every subfolder
+		part = 1
+	} else if s.Moving { // enough for a cluster that grows by half
+		part = min(1, 1.5*part)
+	}
+	mean := part * float64(wanted)
+	return min(16+int(mean+4*math.Sqrt(mean*(1-part))), wire.MaxList)
+}
+
+// MissingValues returns how many of the merged keys lack their value, if another node might have sent it:
+// one of those that were asked hasn't answered, or slots are moving. Otherwise it returns 0, since only
+// empty and large values are missing then.
+func (s *Round) MissingValues(keys []Entry, asked int) (missing int) {
+	if s.Plain() && len(s.Parts) == asked {
+		return 0
+	}
+	for _, e := range keys {
+		if !e.Deleted() && e.Record == nil {
+			missing++
+		}
+	}
+	return missing
 }
 
 // End returns the last key up to which all answers are complete. It is empty if they have all keys.
@@ -183,7 +213,7 @@ func (s *Round) newest(parts []part, key string) (newest *record.Record, settled
 		}
 		if rec.Version.After(newest.Version) {
 			newest, same = rec, 0
-		} else if len(rec.Value) > 0 { // only one replica sends the value
+		} else if len(rec.Value) > 0 { // usually only one replica sends the value
 			newest = rec
 		}
 		if !rec.Ballot.After(rec.Version) {

@@ -1,0 +1,116 @@
+package fifo
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// An outcome is how and when an Acquire has ended, in fake time since the test began.
+type outcome struct {
+	err error
+	at  time.Duration
+}
+
+func TestWaitersAreServedInOrderOrRefusedOnTime(t *testing.T) {
+	const ms = time.Millisecond
+	timedOut, canceled := context.DeadlineExceeded, context.Canceled
+	type arrival struct {
+		at, cancelAt time.Duration
+		places       int64
+		want         outcome
+	}
+	// All three places are taken at first. One is released at 50 ms, and one at 130 ms.
+	for name, arrivals := range map[string][]arrival{
+		"the timer outlives the first waiter": {
+			{0, 0, 1, outcome{nil, 50 * ms}},
+			{10 * ms, 0, 1, outcome{timedOut, 110 * ms}},
+			{20 * ms, 0, 1, outcome{timedOut, 120 * ms}},
+			{40 * ms, 0, 1, outcome{nil, 130 * ms}},
+		},
+		"a small one doesn't overtake, and follows a timeout at once": {
+			{0, 0, 2, outcome{timedOut, 100 * ms}},
+			{60 * ms, 0, 1, outcome{nil, 100 * ms}},
+		},
+		"a small one follows a cancellation at once": {
+			{0, 70 * ms, 2, outcome{canceled, 70 * ms}},
+			{10 * ms, 0, 1, outcome{nil, 70 * ms}},
+		},
+		"the queue is empty in between": {
+			{0, 0, 1, outcome{nil, 50 * ms}},
+			{200 * ms, 0, 2, outcome{timedOut, 300 * ms}},
+			{310 * ms, 0, 1, outcome{nil, 310 * ms}},
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, began := NewSemaphore(3, 100*ms), time.Now()
+			if !s.TryAcquire(3) || s.TryAcquire(1) {
+				t.Fatal("TryAcquire doesn't give exactly three places")
+			}
+			time.AfterFunc(50*ms, func() { s.Release(1) })
+			time.AfterFunc(130*ms, func() { s.Release(1) })
+			var clients sync.WaitGroup
+			for i, a := range arrivals {
+				clients.Go(func() {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					if a.cancelAt > 0 {
+						time.AfterFunc(a.cancelAt, cancel)
+					}
+					time.Sleep(a.at)
+					var err error
+					if !s.TryAcquire(a.places) {
+						err = s.Acquire(ctx, a.places)
+					}
+					if at := time.Since(began); !errors.Is(err, a.want.err) || at != a.want.at {
+						t.Errorf("%s: waiter %d: %v at %v, want %+v", name, i, err, at, a.want)
+					}
+				})
+			}
+			clients.Wait()
+		})
+	}
+}
+
+// Grants, timeouts and cancellations fall on the same instants.
+func TestNoPlaceIsLostOrGivenTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const places, ms = 5, time.Millisecond
+		s := NewSemaphore(places, 4*ms)
+		var held, granted, refused atomic.Int64
+		var clients sync.WaitGroup
+		for client := range uint64(20) {
+			clients.Go(func() {
+				rng := rand.New(rand.NewPCG(1, client))
+				for range 500 {
+					n := 1 + rng.Int64N(3)
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rng.IntN(8))*ms)
+					err := s.Acquire(ctx, n)
+					if cancel(); err != nil {
+						refused.Add(1)
+						continue
+					}
+					granted.Add(1)
+					if now := held.Add(n); now > places {
+						t.Errorf("%d places are held, of %d", now, places)
+					}
+					time.Sleep(time.Duration(rng.IntN(3)) * ms)
+					held.Add(-n)
+					s.Release(n)
+				}
+			})
+		}
+		clients.Wait()
+		if granted.Load() == 0 || refused.Load() == 0 {
+			t.Errorf("%d granted and %d refused, want some of each", granted.Load(), refused.Load())
+		}
+		if !s.TryAcquire(places) || s.TryAcquire(1) || s.timer != nil {
+			t.Errorf("in the end: %d more places than at first, and the timer is %v", s.free, s.timer)
+		}
+	})
+}
