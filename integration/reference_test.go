@@ -180,7 +180,7 @@ var variables = []struct{ name, readBy, help string }{
 	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives one from " +
 		"`-max-inflight` and its live memory"},
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
-		"two CPUs or fewer uses one"},
+		"two CPUs uses one, and both under heavy load"},
 	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
 	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
 		"`export -data`; `/tmp` if unset"},

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/limits"
+	"ringkv/gateway/limits/limitstest"
 )
 
 // waits answers when change is closed: with "changed", else "time up". /now answers at once.
@@ -41,11 +44,13 @@ type waitingTest struct {
 }
 
 // inFakeTime runs f with a server that takes maxConns connections, and maxWaiting that wait.
-func inFakeTime(t *testing.T, maxConns, maxWaiting int, f func(*waitingTest)) {
+// The test has to reach the named limits.
+func inFakeTime(t *testing.T, maxConns, maxWaiting int, f func(*waitingTest), reached ...string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &waitingTest{t: t, conns: make(chan net.Conn), change: make(chan struct{})}
 		pipes := &pipeListener{conns: w.conns, closed: make(chan struct{})}
-		w.listener = NewListener(pipes, maxConns).(*listener)
+		w.listener = newListener(pipes,
+			Capacity{Conns: maxConns, Files: limits.MaxFiles(), Limits: limitstest.Expect(t, reached...)})
 		w.listener.maxWaiting = maxWaiting
 		router := NewRouter(prometheus.NewRegistry(), quiet())
 		router.Get("/", waits{w.change}.serve)
@@ -126,7 +131,7 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 			t.Errorf("%d connections after a newcomer, %d before, want the same, above %d",
 				after, before, room)
 		}
-	})
+	}, "http_connections", "waiting_clients")
 }
 
 // The server's deadlines are for those that are slow, and not for those that wait.
@@ -156,6 +161,7 @@ func TestWaitingEndsWithTheClient(t *testing.T) {
 		if err := client.Close(); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(hangupDelay)
 		synctest.Wait()
 		if n := len(w.listener.waiting) + len(w.listener.conns); n != 0 {
 			t.Errorf("%d connections are left", n)

@@ -26,7 +26,7 @@ func TestOverloadedByBytes(t *testing.T) {
 		}
 		return nil
 	}
-	h := newTestRouter(t, fake, Limits{MaxValue: room, MaxInflight: room})
+	h := newTestRouter(t, fake, Limits{MaxValue: room, MaxInflight: room}, "inflight_bytes")
 	first := make(chan *httptest.ResponseRecorder)
 	go func() { first <- do(h, "PUT /kv/large", text(strings.Repeat("v", room))) }()
 	<-entered

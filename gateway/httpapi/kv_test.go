@@ -16,14 +16,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/limits/limitstest"
 )
 
 // newTestRouter returns the routes of /kv/. Limits that are zero are those of a small gateway.
-func newTestRouter(t testing.TB, c Coordinator, limits Limits) *Router {
+func newTestRouter(t testing.TB, c Coordinator, limits Limits, reached ...string) *Router {
 	t.Helper()
 	limits.MaxValue = cmp.Or(limits.MaxValue, 1<<20)
 	limits.MaxInflight = cmp.Or(limits.MaxInflight, 64<<20)
 	r := NewRouter(prometheus.NewRegistry(), quiet())
+	r.Limits = limitstest.Expect(t, reached...)
 	MountKV(r, c, limits)
 	return r
 }

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/limits/limitstest"
 )
 
 const testTimeout = 10 * time.Second
@@ -185,7 +187,8 @@ func TestOutOfDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	poor := &starved{Listener: inner}
-	l := NewListener(poor, 100)
+	l := newListener(poor,
+		Capacity{Conns: 100, Files: 100, Limits: limitstest.Expect(t, "http_connections")})
 	srv := NewServer(newTestRouter(t, newFake(), Limits{}), quiet())
 	done := make(chan error, 1)
 	go func() { done <- srv.Serve(l) }()
@@ -194,7 +197,7 @@ func TestOutOfDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The answer comes a moment before the connection is idle.
-	for deadline := time.Now().Add(testTimeout); l.(*listener).oldestIdle() == nil; {
+	for deadline := time.Now().Add(testTimeout); l.oldestIdle() == nil; {
 		if time.Now().After(deadline) {
 			t.Fatal("the connection does not become idle")
 		}

@@ -32,6 +32,9 @@ func (c *conn) setRequestTLS(r *http.Request) {
 
 // Read returns the client's bytes, decrypted if it speaks TLS. It is for one goroutine at a time.
 func (c *conn) Read(b []byte) (int, error) {
+	if len(b) == 1 && !c.hijacked {
+		c.delayHangupRead()
+	}
 	n, err := c.read(b)
 	return c.head.measure(b[:n], err)
 }
