@@ -57,6 +57,7 @@ const (
 	ballotsHide    rule = "a node with a later ballot can't say that it never held a version"
 	restartsForget rule = "nor can one that has forgotten what it held"
 	ballotsOnDisk  rule = "a promised ballot survives a restart"
+	reservedCounts rule = "after a restart, the reserved ballots count as promised"
 	copiesUnproven rule = "below a ballot, a copy from another node doesn't count as accepted"
 	acceptMismatch rule = "a compare-and-set that fails stores again what it found"
 	fenceFirst     rule = "all replicas refuse old writes before any forgets a tombstone"
@@ -87,8 +88,9 @@ func TestRules(t *testing.T) {
 		{askedFirst, 1147},
 		{keepVersion, 227},
 		{ballotsHide, 227},
-		{restartsForget, 4143},
+		{restartsForget, 13031},
 		{ballotsOnDisk, 4372},
+		{reservedCounts, 52796},
 		{copiesUnproven, 113914},
 		{acceptMismatch, 419},
 		{fenceFirst, 1158},

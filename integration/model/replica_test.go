@@ -33,6 +33,9 @@ func (v value) known() record.Version {
 
 const none = -1 // no epoch
 
+// reservedSteps is how far an accept reserves ballots: some later ones are below that, and some above.
+const reservedSteps = 4
+
 // A node holds k, and promises about its slot.
 type node struct {
 	id       int
@@ -48,6 +51,7 @@ type disk struct {
 	history   set // the epochs promised since then
 	value     value
 	ballot    record.Version // promised: the node refuses everything below
+	reserved  record.Version // promises up to here are made in memory only
 	fence     record.Version // the node refuses everything up to here
 	watermark record.Version // up to here, "absent" means "deleted"
 }
@@ -132,6 +136,9 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 	switch verdict {
 	case replica.Accept:
 		n.store(q.value, n.epoch, w)
+		if q.kind == accept && held.derived && q.value.text != "" {
+			n.reserved = record.Version{HLC: q.value.version.HLC + reservedSteps}
+		}
 	case replica.Reject:
 		r.status = rejected
 		r.accepted, r.neverHeld = n.everHeld(q.value.version, w)
@@ -166,7 +173,7 @@ func (n *node) store(v value, acceptedIn int, w *world) {
 		n.since, n.held = n.held[0].version, n.held[1:]
 	}
 	n.held = append(n.held, tenure{v.version, acceptedIn})
-	n.value, n.acceptedIn = v, acceptedIn
+	n.value, n.acceptedIn, n.reserved = v, acceptedIn, record.Version{}
 }
 
 // merge copies another node's value if it is newer.
@@ -238,8 +245,11 @@ func (n *node) restart(w *world) {
 	if w.without != logRestarts {
 		n.forgotten = n.value.version
 	}
-	if w.without == ballotsOnDisk {
+	switch {
+	case w.without == ballotsOnDisk, w.without == reservedCounts && n.reserved.After(n.ballot):
 		n.ballot = record.Version{}
+	default:
+		n.ballot = later(n.ballot, n.reserved)
 	}
 }
 

@@ -9,8 +9,8 @@ const lockSeeds = "./integration/simulation -run ^TestSimulation$ -locks -seeds 
 var lockBugs = []testedBug{
 	// A fenced write lands after the next holder has read its key.
 	{bug{"intent passed by reads", "node/replica/read.go",
-		`if b.r.accepted.forget(req.Key); req.Transaction {
-			b.r.accepted.note(req.Key, req.Ballot, ofTransaction)
+		`if b.forgetAccepted(req.Key); req.Transaction {
+			b.noteAccepted(req.Key, req.Ballot, ofTransaction)
 		}
 		b.out.Upgrade = true
 	} else if key.Accepted {`,

@@ -23,6 +23,16 @@ var protocolBugs = []testedBug{
 		"case p.Node != identity:", `case p.Node == "":`},
 		"./node/replica -run TestNodeOnAnotherDisk"},
 
+	// A promise that was made in memory is lost.
+	{bug{"reservation not on disk", "node/internal/reservations/reservations.go",
+		"stored[i].Ballot = upTo(v)", "_ = i"},
+		"./node/replica -run TestAPromiseOutlivesTheReplica"},
+	{bug{"promise in memory past the reservation", "node/internal/reservations/reservations.go",
+		" || rec.Ballot.After(upTo(v)) {", " {"},
+		"./node/replica -run TestAPromiseOutlivesTheReplica"},
+	{bug{"promise of a failed write kept", "node/replica/batch.go", "unreserve()", "_ = unreserve"},
+		"./node/replica -run TestNoPromiseInMemoryAfterAFailedWrite"},
+
 	// A former owner drops its copy before every owner has settled.
 	{bug{"slot freed once one replica is in sync", "node/repair/drop.go",
 		"if inSync < len(set.Nodes) {", "if inSync < 1 {"},
@@ -137,7 +147,7 @@ var protocolBugs = []testedBug{
 	err := b.apply()`},
 		"./node/replica -run TestRefusalsWait"},
 	{bug{"refused by what could not be stored", "node/replica/commit.go",
-		"if err != nil && !r.judge(it)", "if err != nil && it.answer.Status == wire.OK && !r.judge(it)"},
+		"err != nil {\n\t\t\talone :=", "err != nil && it.answer.Status == wire.OK {\n\t\t\talone :="},
 		"./node/replica -run TestRefusalsWait"},
 	{bug{"one replica too few that never held it", "gateway/coordinator/write.go",
 		"a.never >= n-majority(n)+1", "a.never >= n-a.o.w+1"},

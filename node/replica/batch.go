@@ -25,6 +25,9 @@ type batch struct {
 
 	links    []lineage.Event // for the lineage log, once the batch is durable
 	promised map[string]bool // keys of which only the ballot changes, so that no watch has to end
+
+	reserving map[string]record.Version // accepted versions that are to reserve ballots, by key
+	replaced  []keyAcceptance           // what the batch has changed in r.accepted, as it was before
 }
 
 var yes = wire.Response{Status: wire.OK}
@@ -91,6 +94,14 @@ func (b *batch) stageBallot(rec record.Record) {
 	}
 }
 
+// reserve has a staged record reserve ballots, unless another one takes its place.
+func (b *batch) reserve(rec record.Record) {
+	if b.reserving == nil {
+		b.reserving = map[string]record.Version{}
+	}
+	b.reserving[rec.Key] = rec.Version
+}
+
 // changed returns the staged records that have more than a new ballot.
 func (b *batch) changed() []record.Record {
 	if len(b.promised) == 0 {
@@ -113,6 +124,11 @@ func (b *batch) promise(slot int, set *placement.ReplicaSet) wire.Response {
 
 func (b *batch) isEmpty() bool { return len(b.out.Records)+len(b.states) == 0 }
 
+// onlyPromises reports whether the batch changes nothing but ballots, none of which is an intent.
+func (b *batch) onlyPromises() bool {
+	return len(b.promised) == len(b.out.Records) && len(b.states) == 0 && !b.out.Upgrade
+}
+
 // dateDrops notes in the states of dropped slots when that was.
 func (b *batch) dateDrops(at time.Time) {
 	for i := range b.out.Slots {
@@ -129,6 +145,10 @@ func (b *batch) apply() error {
 	if b.isEmpty() {
 		return nil
 	}
+	if b.onlyPromises() && b.r.reserved.Promise(b.out.Records) {
+		b.observe()
+		return nil
+	}
 	for _, slot := range slices.Sorted(maps.Keys(b.states)) {
 		b.states[slot] = b.states[slot].dated(b.r.self, b.r.opt.Now())
 		b.out.Slots = append(b.out.Slots, store.SlotState{Slot: slot, State: b.states[slot].text()})
@@ -139,15 +159,20 @@ func (b *batch) apply() error {
 	}
 	undo := b.hideDropped()
 	b.r.feeds.Begin(b.out.Records)
-	err := b.r.store.Apply(b.out)
+	records, unreserve := b.r.reserved.Begin(b.out.Records, b.reserving)
+	durable := b.out
+	durable.Records = records
+	err := b.r.store.Apply(durable)
+	b.r.opt.Metrics.committed(len(records), err)
 	b.r.feeds.Commit()
 	b.r.rejected.Store(errors.Is(err, store.ErrFull))
 	if err != nil {
 		b.r.marked = nil // the batch may have been stored
+		unreserve()
 		undo()
 		return err
 	}
-	b.r.marked.stored(b.out.Records)
+	b.r.marked.stored(records)
 	b.r.locked.Apply(&b.out)
 	var moved []watches.Move
 	for slot, s := range b.states {
@@ -163,11 +188,14 @@ func (b *batch) apply() error {
 		b.r.forget(slot, watermark)
 	}
 	b.r.opt.Metrics.dropped.Add(float64(len(b.out.Drop)))
-	if b.r.opt.Clock != nil {
-		for i := range b.out.Records {
-			b.r.opt.Clock.Observe(record.Later(b.out.Records[i].Version, b.out.Records[i].Ballot))
-		}
-	}
+	b.observe()
 	b.r.watches.Changed(b.changed(), moved)
 	return nil
+}
+
+// observe moves the node's clock past the versions and ballots of the batch.
+func (b *batch) observe() {
+	for i := 0; i < len(b.out.Records) && b.r.opt.Clock != nil; i++ {
+		b.r.opt.Clock.Observe(record.Later(b.out.Records[i].Version, b.out.Records[i].Ballot))
+	}
 }

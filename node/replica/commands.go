@@ -112,7 +112,7 @@ func (r *Replica) Replace(ctx context.Context, slot int, set *placement.ReplicaS
 		if err := b.mayStage(rec); err != nil {
 			return err
 		}
-		r.accepted.forget(rec.Key)
+		b.forgetAccepted(rec.Key)
 		r.recent.forget(rec.Key)
 		b.link(slot, rec, nil)
 		b.stage(rec)

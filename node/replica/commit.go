@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/poll"
+	"ringkv/node/internal/reservations"
 	"ringkv/node/store"
 )
 
@@ -19,6 +20,9 @@ const (
 	batchItems = 512
 	batchBytes = 4 << 20
 )
+
+// releaseRetry is the time between attempts to release reservations while the store refuses writes.
+const releaseRetry = 5 * time.Second
 
 // An item waits for the committer: a request of somebody else, or a command of this node's own.
 type item struct {
@@ -77,10 +81,18 @@ func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Respons
 func (r *Replica) Run(ctx context.Context) error {
 	r.dateStates()
 	r.Go(func(ctx context.Context) { r.locked.Load(ctx, r.store) })
+	var release <-chan time.Time // nil unless a release of reservations is due
 	for {
+		if release == nil && r.reserved.Len() > 0 {
+			release = time.After(reservations.Reach)
+		}
 		select {
 		case it := <-r.queue:
 			r.commit(r.gather(it))
+		case <-release:
+			if release = nil; !r.releaseIdle(false) {
+				release = time.After(releaseRetry)
+			}
 		case <-ctx.Done():
 			r.cancel()
 			r.stop()
@@ -111,6 +123,29 @@ func (r *Replica) stop() {
 	for len(r.queue) > 0 {
 		r.commit(r.gather(<-r.queue))
 	}
+	r.releaseIdle(true)
+}
+
+// releaseIdle writes the actual promises of idle keys, or of all, and forgets the keys that have no
+// reservation on disk any more. It reports whether the store took the writes. Only the committer may
+// call it.
+func (r *Replica) releaseIdle(all bool) bool {
+	for idle := r.reserved.TakeIdle(all); len(idle) > 0; {
+		b := r.judge()
+		for size := 0; len(idle) > 0 && size < batchBytes; idle = idle[1:] {
+			stored, _, err := r.store.Get(idle[0])
+			if rec := r.reserved.Actual(stored); err == nil && rec.Ballot != stored.Ballot {
+				b.stageBallot(rec)
+				size += len(rec.Key) + len(rec.Value)
+			} else {
+				r.reserved.Forget(idle[0])
+			}
+		}
+		if b.apply() != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // Go starts work that Run waits for, and that ends with Run. It returns false if Run is ending.
@@ -145,21 +180,27 @@ func (r *Replica) commit(items []*item) {
 	for i := 0; i < len(b.links) && err == nil; i++ {
 		r.lineage.Add(b.links[i])
 	}
+	if err != nil {
+		b.restoreAccepted()
+	}
 	for _, it := range items {
 		// An answer may rest on what stood before it in the batch. Without that, it may need no
 		// write, as a read of what is here.
-		if err != nil && !r.judge(it).isEmpty() {
-			it.answer = failure(err)
+		if err != nil {
+			alone := r.judge(it)
+			if alone.restoreAccepted(); !alone.isEmpty() {
+				it.answer = failure(err)
+			}
 		}
 		r.answer(it)
 	}
-	r.opt.Metrics.committed(len(b.out.Records), err)
 }
 
 // judge returns what items change, and gives each its answer.
 func (r *Replica) judge(items ...*item) *batch {
 	b := &batch{r: r, states: map[int]*State{}, records: make(map[string]int, len(items)),
-		dropped: map[int]*State{}}
+		dropped: map[int]*State{},
+		out:     store.Batch{Records: make([]record.Record, 0, len(items))}}
 	for _, it := range items {
 		if it.command != nil {
 			it.answer = it.command(b)

@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"hash/maphash"
 	"math"
+	"slices"
 	"sync"
 
 	"ringkv/gateway/record"
@@ -32,20 +34,44 @@ type acceptance struct {
 // record then counts in no epoch.
 const ofTransaction = math.MaxUint64
 
-func (a *accepted) note(key string, v record.Version, epoch uint64) {
+// swap sets what is known of key, and returns what was. The zero acceptance stands for nothing.
+func (a *accepted) swap(key string, next acceptance) acceptance {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	was := a.keys[key]
+	if next == (acceptance{}) {
+		delete(a.keys, key)
+		return was
+	}
 	if a.keys == nil || len(a.keys) >= maxAccepted {
 		a.keys = map[string]acceptance{}
 	}
-	a.keys[key] = acceptance{v, epoch}
+	a.keys[key] = next
+	return was
 }
 
-// forget forgets about key, whose record is replaced.
-func (a *accepted) forget(key string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.keys, key)
+type keyAcceptance struct {
+	key string
+	acceptance
+}
+
+// noteAccepted takes effect at once, so that reads wait for a write that is on its way to the disk.
+func (b *batch) noteAccepted(key string, v record.Version, epoch uint64) {
+	next := acceptance{v, epoch}
+	if was := b.r.accepted.swap(key, next); was != next {
+		b.replaced = append(b.replaced, keyAcceptance{key, was})
+	}
+}
+
+// forgetAccepted forgets about key, whose record is replaced or below an intent.
+func (b *batch) forgetAccepted(key string) { b.noteAccepted(key, record.Version{}, 0) }
+
+// restoreAccepted is for a batch that wasn't stored. Without it, a write that a full disk has refused
+// could keep its key from being read.
+func (b *batch) restoreAccepted() {
+	for _, was := range slices.Backward(b.replaced) {
+		b.r.accepted.swap(was.key, was.acceptance)
+	}
 }
 
 // counts reports whether a record at version v counts as accepted in the epoch. Below a promised
@@ -71,14 +97,20 @@ func (a *accepted) inTransaction(key string, ballot record.Version) bool {
 // Bounds of recent.
 const (
 	recentVersions = 16      // versions remembered per key
-	recentKeys     = 1 << 14 // most recently stored keys: about 10 MB in all, more with long keys
+	recentKeys     = 1 << 14 // most recently stored keys: about 10 MB in all
 )
 
 // recent remembers which versions the keys stored last have had, so that a refusal can say whether
 // the write was ever held. Only the committer may use it.
 type recent struct {
-	young, old map[string]*versions // equal in capacity; old is dropped when young is full
+	young, old map[uint64]*versions // by hashKey; old is dropped when young is full
 }
+
+var keySeed = maphash.MakeSeed()
+
+// hashKey stands for a key in recent, which then neither keeps nor compares keys. The versions of
+// another key with the same hash are ignored, since they don't end with the version that is held.
+func hashKey(key string) uint64 { return maphash.String(keySeed, key) }
 
 // versions are all those of one key above since that were held here, the newest last. They are of
 // use only if the newest is held now. Else the key may have been anything in between.
@@ -95,7 +127,7 @@ type tenure struct {
 }
 
 // of returns the versions of key if they end with the given one, else nil.
-func (p *recent) of(key string, newest record.Version) *versions {
+func (p *recent) of(key uint64, newest record.Version) *versions {
 	k := p.young[key]
 	if k == nil {
 		k = p.old[key]
@@ -108,7 +140,8 @@ func (p *recent) of(key string, newest record.Version) *versions {
 
 // note remembers that next takes the place of own. seen is what own stands for, watermark included:
 // nothing is known of versions up to there.
-func (p *recent) note(key string, own, seen record.Version, next tenure) {
+func (p *recent) note(name string, own, seen record.Version, next tenure) {
+	key := hashKey(name)
 	k := p.of(key, own)
 	if k == nil {
 		k = &versions{since: seen}
@@ -122,15 +155,15 @@ func (p *recent) note(key string, own, seen record.Version, next tenure) {
 		p.young, p.old = nil, p.young
 	}
 	if p.young == nil {
-		p.young = make(map[string]*versions)
+		p.young = make(map[uint64]*versions)
 	}
 	p.young[key] = k
 }
 
 // forget forgets about key: what is held of it isn't what was noted.
 func (p *recent) forget(key string) {
-	delete(p.young, key)
-	delete(p.old, key)
+	delete(p.young, hashKey(key))
+	delete(p.old, hashKey(key))
 }
 
 // had says whether this replica, which holds own, ever held version v of the key.
@@ -140,7 +173,7 @@ func (p *recent) forget(key string) {
 // What lies below the fence may have been collected.
 func (p *recent) had(v record.Version, own record.Record, fence record.Version,
 	epoch uint64) wire.Held {
-	k := p.of(own.Key, own.Version)
+	k := p.of(hashKey(own.Key), own.Version)
 	if k == nil {
 		return wire.HeldUnknown
 	}

@@ -113,6 +113,10 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	var onDisk []store.Listed // index entries of the records that have to be read
 	var places []int          // their indexes in p.Records
 	size, valueBytes, marked, short := 0, 0, 0, req.List.ShortPage
+	shortest := minShortPage
+	if req.Even && req.Odd { // the page has three times as many values as with one sender for each
+		shortest /= 3
+	}
 	err := r.scan(req, func(k store.Listed) bool {
 		if p.More = len(p.Records) == req.Limit || size > listBytes; p.More {
 			return false
@@ -124,9 +128,10 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		size += recordBytes + len(k.Key) + lockBytes
 		valued := !k.Damaged && r.sendsValue(req, view, &k)
 		if valued {
-			valueBytes += int(k.Place.Size) - lockBytes // the line on disk is longer than type, value and lock
+			// The line on disk is longer than key, type, value and lock.
+			valueBytes += int(k.Place.Size) - len(k.Key) - lockBytes
 			if short && size+valueBytes > listBytes {
-				if p.More = len(p.Records) >= minShortPage; p.More {
+				if p.More = len(p.Records) >= shortest; p.More {
 					return false
 				}
 				short = false
@@ -149,7 +154,7 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	r.store.Read(onDisk, func(i int, rec record.Record, failed error) bool {
 		k, known := &onDisk[i], &p.Records[places[i]]
 		valued := r.sendsValue(req, view, k)
-		if k.Marked {
+		if rec = r.reserved.Actual(rec); k.Marked {
 			rec, marked = r.withoutPassedBallot(rec), marked-1
 		}
 		if valued = valued && rec.Pending().IsZero(); valued {

@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -46,7 +48,7 @@ func TestPageOfNamesFitsIntoAMessage(t *testing.T) {
 func TestNewListsAreRefusedFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		st := newStore()
-		f := start(t, st, true)
+		f := startWith(t, st, true, replica.Options{Limits: limitstest.Expect(t, "list_queue")})
 		first := &wire.Request{Op: wire.OpList, Limit: 9, List: wire.ListOptions{Follow: true}}
 		changes := *first
 		changes.List.Since = f.want(first, wire.OK).Report.Cursor

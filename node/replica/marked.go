@@ -28,7 +28,7 @@ func (h *marked) stored(records []record.Record) {
 func (r *Replica) storedHead(key string) (record.Record, error) {
 	if rec, known := r.marked[key]; known {
 		if h, found := r.store.Head(key); found && h.Marked && !h.Damaged && h.Version == rec.Version {
-			return rec, nil
+			return r.reserved.Actual(rec), nil
 		}
 	}
 	return r.Stored(key, false)

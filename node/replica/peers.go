@@ -15,6 +15,8 @@ import (
 // AskTime is how long one question to another node may take, with a page of values as its answer.
 const AskTime = 10 * time.Second
 
+var errOtherDisk = errors.New("has another disk than before")
+
 // Peers carries requests to other nodes.
 type Peers interface {
 	// Send puts req on its way to the node and returns at once. Exactly one Reply is sent to `to`,
@@ -31,6 +33,11 @@ func (r *Replica) Send(identity string, req *wire.Request, deadline time.Time,
 	}
 	node := view.Locate(&placement.ReplicaSet{Nodes: []string{identity}})[0]
 	if node.Addr == "" {
+		if slices.ContainsFunc(view.Members(), func(m placement.Member) bool {
+			return m.ID == node.ID && placement.Identity(m.ID, m.Disk) != identity
+		}) {
+			return errOtherDisk
+		}
 		return errors.New("is not registered in Consul")
 	}
 	r.opt.Peers.Send(node.ID, node.Addr, req, deadline, to)
@@ -77,7 +84,7 @@ func CheckReply(identity string, req *wire.Request, reply wire.Reply) error {
 	case p == nil:
 		return errors.New("answers a question about a slot without a word about it")
 	case p.Node != identity:
-		return errors.New("has another disk than before")
+		return errOtherDisk
 	case p.Same && req.Digest == 0:
 		return errors.New("says that it holds the same, but was not told what")
 	case p.More && len(p.Records) == 0 && req.Op != wire.OpCopy:

@@ -61,7 +61,7 @@ func (s *State) promisedBeside(set *placement.ReplicaSet, generation uint64) uin
 // Local returns what this node itself holds of key, if it is more than a ballot.
 func (r *Replica) Local(key string) (rec record.Record, slot int, ok bool, err error) {
 	rec, ok, err = r.store.Get(key)
-	return rec, hashring.SlotOf(key), ok && !rec.Version.IsZero(), err
+	return r.reserved.Actual(rec), hashring.SlotOf(key), ok && !rec.Version.IsZero(), err
 }
 
 // Slots returns how many slots this node owns by its promises, and how many of them aren't in sync.

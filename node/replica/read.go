@@ -81,12 +81,12 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 		return refusal
 	}
 	if req.Intent { // from now on, this replica counts for no read of what it holds
-		if b.r.accepted.forget(req.Key); req.Transaction {
-			b.r.accepted.note(req.Key, req.Ballot, ofTransaction)
+		if b.forgetAccepted(req.Key); req.Transaction {
+			b.noteAccepted(req.Key, req.Ballot, ofTransaction)
 		}
 		b.out.Upgrade = true
 	} else if key.Accepted {
-		b.r.accepted.note(req.Key, key.Version, req.ReplicaSet.Epoch)
+		b.noteAccepted(req.Key, key.Version, req.ReplicaSet.Epoch)
 	}
 	answer := wire.Response{Status: wire.OK, Accepted: key.Accepted}
 	answer.Record, answer.Collected = Seen(own, b.state(slot).Watermark)

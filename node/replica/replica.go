@@ -34,6 +34,7 @@ import (
 	"ringkv/node/internal/historyceiling"
 	"ringkv/node/internal/lockset"
 	"ringkv/node/internal/pauses"
+	"ringkv/node/internal/reservations"
 	"ringkv/node/internal/watches"
 	"ringkv/node/store"
 )
@@ -95,6 +96,7 @@ type Replica struct {
 	accepted accepted
 	recent   recent
 	marked   marked
+	reserved reservations.Table
 	lineage  *lineage.Log // only the committer may use it
 	ceilings ceilings
 	allowed  atomic.Uint64 // HLC of the last result of highestCeiling in a read

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -122,7 +123,7 @@ func TestDiskErrors(t *testing.T) {
 func TestQueueIsBounded(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		st := newStore()
-		f := start(t, st, true)
+		f := startWith(t, st, true, replica.Options{Limits: limitstest.Expect(t, "write_queue")})
 		st.gate = make(chan struct{})
 		var answers []<-chan wire.Response
 		for i := range 12 { // one with the committer, eight in the queue

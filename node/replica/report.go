@@ -193,7 +193,7 @@ func (r *Replica) Stored(key string, whole bool) (record.Record, error) {
 	if rec.Key = key; !whole {
 		rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
 	}
-	return rec, nil
+	return r.reserved.Actual(rec), nil
 }
 
 // bare returns a record without its value, from its plain head. After a compare-and-set, the ballot

@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/reservations"
 	"ringkv/node/store"
 )
 
@@ -77,11 +78,14 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 		if plain {
 			rec.Derived, rec.Origin, rec.Lock = false, record.Version{}, nil
 		}
-		b.r.accepted.forget(req.Key)
+		b.forgetAccepted(req.Key)
 		b.r.recent.note(req.Key, own.Version, key.Version,
 			tenure{rec.Version, true, req.ReplicaSet.Epoch})
 		b.link(slot, rec, req.Parent)
 		b.stage(rec)
+		if req.Op == wire.OpAccept && reservations.Worthwhile(own, rec) {
+			b.reserve(rec)
+		}
 		return yes
 	}
 	answer := rejected(key)

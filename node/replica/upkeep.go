@@ -70,7 +70,7 @@ func (b *batch) merge(slot int, rec record.Record) error {
 		if err := b.mayStage(rec); err != nil {
 			return err
 		}
-		b.r.accepted.forget(rec.Key)
+		b.forgetAccepted(rec.Key)
 		b.r.recent.note(rec.Key, own.Version, seen.Version, tenure{version: rec.Version})
 	} else if rec, err = b.held(rec.Key, true); err != nil { // keep the record, with its value
 		return err
