@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/wire"
 )
 
@@ -24,6 +25,7 @@ func TestOwnDiskHoldsNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := make(stuck)
 		p := newPeers("a", disk, nil, nil)
+		p.declareLimits(limitstest.Expect(t, "local_reads"))
 		replies := make(chan wire.Reply, maxOwnReads+1)
 		sent := make(chan struct{})
 		go func() {

@@ -203,7 +203,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		for i := range 100 {
 			f.tokens[fmt.Sprint(i)] = map[string]Permission{"": Write}
 		}
-		ac := start(t, f, "none")
+		ac := start(t, f, "none", "acl_cache")
 		for i := range maxDecisions + 1000 {
 			want(t, with(t, ac, fmt.Sprint(i%100)), fmt.Sprint(i), "read write")
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/limits/limitstest"
 )
 
 // A fake is a Consul whose tokens have rules for the beginnings of keys. The longest one counts.
@@ -100,10 +102,11 @@ func (f *fake) asked(token string) (n int) {
 }
 
 // start returns a Control that asks f, and runs until the test ends.
-func start(t testing.TB, f *fake, trust string) *Control {
+func start(t testing.TB, f *fake, trust string, reached ...string) *Control {
 	t.Helper()
 	o := Options{Consul: f, Placement: "ringkv/ringkv-node/placement", Addr: "127.0.0.1:8001",
-		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}
+		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
+		Limits: limitstest.Expect(t, reached...)}
 	if err := o.Trust.Set(trust); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 // With more tokens than Consul can be asked about, as many are answered as with just enough. The
 // others hear that it is overload.
 func TestMoreQuestionsThanConsulAnswers(t *testing.T) {
-	served := func(clients int) int64 {
+	served := func(clients int, reached ...string) int64 {
 		var count atomic.Int64
 		synctest.Test(t, func(t *testing.T) {
 			f := newFake()
@@ -22,7 +22,7 @@ func TestMoreQuestionsThanConsulAnswers(t *testing.T) {
 			for i := range clients {
 				f.tokens[fmt.Sprint(i)] = map[string]Permission{"": Write}
 			}
-			ac := start(t, f, "none")
+			ac := start(t, f, "none", reached...)
 			for i := range clients {
 				want(t, with(t, ac, fmt.Sprint(i)), "first", "read write")
 			}
@@ -48,7 +48,7 @@ func TestMoreQuestionsThanConsulAnswers(t *testing.T) {
 		})
 		return count.Load()
 	}
-	if few, many := served(maxCalls), served(100*maxCalls); many < few*9/10 {
+	if few, many := served(maxCalls), served(100*maxCalls, "acl_calls"); many < few*9/10 {
 		t.Errorf("%d clients get %d answers, and 100 times as many get %d", maxCalls, few, many)
 	}
 }

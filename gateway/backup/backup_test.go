@@ -20,15 +20,18 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 )
 
 var _ Store = (*coordinator.Coordinator)(nil)
 
 // newRouter serves f with values of up to 1 MB. Keys below locks/ are in Consul.
-func newRouter(t *testing.T, f *fake) http.Handler {
+// The test has to reach the named limits.
+func newRouter(t *testing.T, f *fake, reached ...string) http.Handler {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
+	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
 	Mount(r, f, func(key string) bool { return strings.HasPrefix(key, "locks/") })
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
@@ -290,5 +293,17 @@ func TestWebPagesAreRefused(t *testing.T) {
 		if h.ServeHTTP(w, r); w.Code != http.StatusForbidden {
 			t.Errorf("%s from a page = %d, want 403", line, w.Code)
 		}
+	}
+}
+
+// A session belongs to one cluster's Consul, so an export has the value of a locked key, and no lock.
+func TestAnExportHasNoLocks(t *testing.T) {
+	plain := record.Record{Key: "leader", Value: []byte("a")}
+	locked := plain
+	locked.Lock = &record.Lock{Session: "some-session", Index: 1}
+	_, want := serve(newRouter(t, newFake(plain)), "GET /export", "")
+	code, got := serve(newRouter(t, newFake(locked)), "GET /export", "")
+	if code != http.StatusOK || got != want || !strings.Contains(got, `"leader"`) {
+		t.Errorf("GET /export = %d %s, want %s", code, got, want)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"compress/gzip"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 	"testing"
 
 	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/record"
 )
 
 func zipped(s string) string {
@@ -75,6 +77,29 @@ func TestTheLastValueOfAKeyWins(t *testing.T) {
 			if got := f.get(fmt.Sprint(i)).Value; string(got) != "last" {
 				t.Fatalf("/import%s leaves %q in key %d", query, got, i)
 			}
+		}
+	}
+}
+
+// An import leaves a locked key alone. With ?replace, it overwrites the key, which ends the lock.
+func TestImportOverALockedKey(t *testing.T) {
+	lock := record.Lock{Session: "some-session", Index: 1}
+	for _, tt := range []struct {
+		query, counts, value string
+		lock                 *record.Lock
+	}{
+		{"", `"stored":0,"kept":1`, "old", &lock},
+		{"?replace", `"stored":1,"kept":0`, "new", nil},
+	} {
+		held := lock
+		f := newFake(record.Record{Key: "leader", Value: []byte("old"), Lock: &held})
+		code, text := serve(newRouter(t, f), "POST /import"+tt.query, `{"key":"leader","value":"new"}`)
+		if code != 200 || !strings.Contains(text, tt.counts) {
+			t.Errorf("/import%s = %d %s, want 200 with %s", tt.query, code, text, tt.counts)
+		}
+		if got := f.get("leader"); string(got.Value) != tt.value || !reflect.DeepEqual(got.Lock, tt.lock) {
+			t.Errorf("/import%s leaves %q with the lock %+v, want %q with %+v", tt.query, got.Value,
+				got.Lock, tt.value, tt.lock)
 		}
 	}
 }

@@ -38,12 +38,14 @@ func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
 
 // Of ten times the requests that are served at a time, each is whole or is refused before it begins.
 func TestExportsAndImportsTakeTurns(t *testing.T) {
-	for line, most := range map[string]int64{
-		"GET /export": maxExports, "POST /import?replace": maxImports,
-	} {
+	for limit, c := range map[string]struct {
+		line string
+		most int64
+	}{"exports": {"GET /export", maxExports}, "imports": {"POST /import?replace", maxImports}} {
+		line, most := c.line, c.most
 		synctest.Test(t, func(t *testing.T) {
 			f := newFake(record.Record{Key: "k", Value: []byte("v")})
-			h := newRouter(t, f)
+			h := newRouter(t, f, limit)
 			var active, begun, served atomic.Int64
 			f.before = func(string, string) error {
 				if begun.Add(1); active.Add(1) == most+1 {

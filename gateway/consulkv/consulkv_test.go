@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership/consultest"
 )
@@ -30,8 +31,12 @@ var (
 )
 
 // newRouter returns the routes over a fake, with those of /kv/.
-func newRouter(f *fake, o Options) *httpapi.Router {
+func newRouter(f *fake, o Options) *httpapi.Router { return newRouterWithLimits(f, o, nil) }
+
+// newRouterWithLimits returns a router that serves f, and reports the limits that it reaches to set.
+func newRouterWithLimits(f *fake, o Options, set *limits.Set) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	r.Limits = set
 	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	o.Store, o.Watcher = f, fakeWatcher{f}
 	if o.Datacenter == nil {

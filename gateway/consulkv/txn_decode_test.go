@@ -17,6 +17,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 )
 
@@ -102,7 +103,7 @@ func TestDecodedTransactionsCountAgainstMaxInflight(t *testing.T) {
 func TestTransactionsTakeTurnsToRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
-		h := newRouter(f, Options{})
+		h := newRouterWithLimits(f, Options{}, limitstest.Expect(t, "txn_reads"))
 		var reading atomic.Int64
 		f.before = func(string, string) error {
 			if n := reading.Add(1); n == maxSnapshotReads+1 {

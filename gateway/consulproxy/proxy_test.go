@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/hashring/membership/consultest"
 )
 
@@ -147,6 +148,7 @@ func TestRefusals(t *testing.T) {
 
 func TestRequestsAreBounded(t *testing.T) {
 	p := &Proxy{inflight: make(chan struct{}, 1)}
+	p.DeclareLimits(limitstest.Expect(t, "consul_requests"))
 	p.inflight <- struct{}{}
 	if w := send(mounted(p), "GET /v1/x", ""); w.Code != 500 ||
 		!strings.Contains(w.Body.String(), "too many") {

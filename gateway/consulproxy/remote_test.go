@@ -9,10 +9,12 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/limits/limitstest"
 )
 
 // sendRemote is send for a client behind a proxy, which counts as remote.
@@ -85,6 +87,7 @@ func TestBlockingQueriesCrowdOutNobodyElse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		p.DeclareLimits(limitstest.Expect(t, "session_queries"))
 		changed := make(chan struct{})
 		p.reverse.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
 			if r.URL.Query().Has("index") {
@@ -114,5 +117,19 @@ func TestBlockingQueriesCrowdOutNobodyElse(t *testing.T) {
 		want("a local renewal", send(h, "PUT /v1/session/renew/a", ""), 200)
 		close(changed)
 		clients.Wait()
+	})
+}
+
+// While all places for session calls are taken, another call waits for callWait, and is then refused.
+func TestSessionCallsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &Proxy{calls: make(chan struct{}, 1)}
+		p.DeclareLimits(limitstest.Expect(t, "session_calls"))
+		p.calls <- struct{}{}
+		began := time.Now()
+		w := sendRemote(mounted(p), "PUT /v1/session/renew/a", "")
+		if waited := time.Since(began); w.Code != 500 || waited != callWait {
+			t.Errorf("a renewal = %d %q after %v, want 500 after %v", w.Code, w.Body, waited, callWait)
+		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -127,9 +128,10 @@ func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condi
 // serve returns the routes over f. Keys below locks/ are in Consul.
 func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, f) }
 
-func serveFrom(t *testing.T, source Source, f *fake) *httpapi.Router {
+func serveFrom(t *testing.T, source Source, f *fake, reached ...string) *httpapi.Router {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
+	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }

@@ -50,7 +50,7 @@ func TestOverloadRefusesOnlyNewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, pages = 40, 3
 		source := &slowSource{fake: fakeFolder(10*pages-1, 1)}
-		r := serveFrom(t, source, source.fake)
+		r := serveFrom(t, source, source.fake, "history_queries")
 		var whole, refused atomic.Int64
 		var all sync.WaitGroup
 		for range clients {

@@ -188,7 +188,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
-		p.Sessions = sessions.New(p.Consul.Client)
+		p.Sessions = sessions.New(p.Consul.Client, p.Limits)
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 	}

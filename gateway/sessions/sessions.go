@@ -20,6 +20,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -45,11 +46,14 @@ var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add
 type Consul struct {
 	client  *api.Client
 	lookups chan struct{} // semaphore with one element per lookup in flight
+	busy    *limits.Limit
 }
 
-// New returns the sessions of the agent that client talks to.
-func New(client *api.Client) *Consul {
-	return &Consul{client: client, lookups: make(chan struct{}, maxLookups)}
+// New returns the sessions of the agent that client talks to. set may be nil.
+func New(client *api.Client, set *limits.Set) *Consul {
+	return &Consul{client: client, lookups: make(chan struct{}, maxLookups),
+		busy: set.Declare("session_lookups", maxLookups, "lookups of sessions in Consul",
+			"check Consul's latency, or add a gateway")}
 }
 
 // Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session
@@ -78,6 +82,9 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	case c.lookups <- struct{}{}:
 		defer func() { <-c.lookups }()
 	case <-ctx.Done():
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			c.busy.Reached()
+		}
 		return nil, fmt.Errorf("%d earlier lookups are still unanswered: %w", maxLookups, ctx.Err())
 	}
 	query := &api.QueryOptions{RequireConsistent: true}

@@ -1,6 +1,7 @@
 package sessions
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/hashring/membership/consultest"
 )
@@ -31,13 +33,13 @@ func (f fakeAgent) RoundTrip(r *http.Request) (*http.Response, error) {
 		Header: http.Header{"X-Consul-Index": {"1"}, "X-Consul-Lastcontact": {"0"}}}, nil
 }
 
-func (f fakeAgent) sessions(t *testing.T) *Consul {
+func (f fakeAgent) sessions(t *testing.T, reached ...string) *Consul {
 	t.Helper()
 	client, err := api.NewClient(&api.Config{Address: "localhost:1", HttpClient: &http.Client{Transport: f}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return New(client)
+	return New(client, limitstest.Expect(t, reached...))
 }
 
 func TestOnlyTwoAnswersTogetherEndASession(t *testing.T) {
@@ -86,7 +88,7 @@ func TestLookupsAreBounded(t *testing.T) {
 			asked.Add(1)
 			<-r.Context().Done()
 			return 200, "[]"
-		}).sessions(t)
+		}).sessions(t, "session_lookups")
 		var clients sync.WaitGroup
 		for range 3 * maxLookups {
 			clients.Go(func() {
@@ -97,6 +99,11 @@ func TestLookupsAreBounded(t *testing.T) {
 		}
 		if synctest.Wait(); asked.Load() != maxLookups {
 			t.Errorf("%d requests at once, want %d", asked.Load(), maxLookups)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, _, err := c.Look(ctx, someID); err == nil || !strings.Contains(err.Error(), "earlier lookups") {
+			t.Errorf("one more lookup ends with %v", err)
 		}
 		clients.Wait()
 	})
@@ -116,7 +123,7 @@ func TestRealConsulWithACLs(t *testing.T) {
 	if _, err := agent.Client.Session().Destroy(ended, nil); err != nil {
 		t.Fatal(err)
 	}
-	reader := New(agent.NewClient(agent.Grant(`session_prefix "" { policy = "read" }`).SecretID))
+	reader := New(agent.NewClient(agent.Grant(`session_prefix "" { policy = "read" }`).SecretID), nil)
 	want := record.Lock{Session: living, Delete: true, Delay: time.Minute}
 	if lock, alive, err := reader.Look(t.Context(), living); lock != want || !alive || err != nil {
 		t.Errorf("a living session: %+v, %v, %v, want %+v", lock, alive, err, want)
@@ -128,7 +135,7 @@ func TestRealConsulWithACLs(t *testing.T) {
 		t.Errorf("List = %q, %v, want the living session", ids, err)
 	}
 	for _, token := range []string{"", agent.Grant(`node_prefix "" { policy = "read" }`).SecretID} {
-		if _, _, err := New(agent.NewClient(token)).Look(t.Context(), living); !errors.Is(err, ErrHidden) {
+		if _, _, err := New(agent.NewClient(token), nil).Look(t.Context(), living); !errors.Is(err, ErrHidden) {
 			t.Errorf("with the token %q, which may not read sessions: %v, want ErrHidden", token, err)
 		}
 	}

@@ -94,7 +94,7 @@ func (cl *client) sessions() *sessions.Consul {
 	if err != nil {
 		cl.c.w.fail("%s has no client for Consul: %v", cl.by.m.name, err)
 	}
-	return sessions.New(own)
+	return sessions.New(own, nil)
 }
 
 // RoundTrip implements http.RoundTripper for /v1/session/. Only a consistent read and a renewal get

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -119,6 +120,7 @@ func TestFewReadThePastAtATime(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
+		n.LimitSet = limitstest.Expect(t, "history_reads")
 		h, began := New(n), time.Now()
 		ends := make(chan time.Duration, 4)
 		ask := func(ctx context.Context) {
