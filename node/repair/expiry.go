@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -83,9 +82,17 @@ func expireAll(ctx context.Context, r *replica.Replica, c *coordinator.Coordinat
 // turnOf returns how many of the replicas come before the node. It is -1 if the node isn't one of
 // them.
 func turnOf(id string, replicas []placement.Replica) int {
-	passing := func(r placement.Replica) bool { return r.Passing }
-	failing := func(r placement.Replica) bool { return !r.Passing }
-	order := slices.Concat(slices.DeleteFunc(slices.Clone(replicas), failing),
-		slices.DeleteFunc(slices.Clone(replicas), passing))
-	return slices.IndexFunc(order, func(r placement.Replica) bool { return r.ID == id })
+	turn := 0
+	for _, passing := range [...]bool{true, false} {
+		for i := range replicas {
+			if replicas[i].Passing != passing {
+				continue
+			}
+			if replicas[i].ID == id {
+				return turn
+			}
+			turn++
+		}
+	}
+	return -1
 }

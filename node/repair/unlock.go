@@ -33,6 +33,11 @@ const (
 	unlocksAbreast  = 64 // keys being freed at a time
 	listsPerSecond  = 10 // queries for the list, however fast sessions change
 
+	// Consul sends every node the whole list of sessions at each change, and a longer list changes more
+	// often. So the next query waits listPausePerSession for each session, but no longer than maxListPause.
+	listPausePerSession = 100 * time.Microsecond
+	maxListPause        = 2 * time.Second
+
 	hiddenPause = 10 * time.Second // pause of lookups after ACLs have hidden a session
 	warnEvery   = time.Minute      // least interval between two warnings of one kind
 )
@@ -83,6 +88,7 @@ type unlocker struct {
 type missingSession struct {
 	since time.Time // when a round first missed it
 	tried time.Time // when the last round began that looked it up
+	tries int       // rounds that looked it up
 }
 
 // whileLocked follows the list and runs rounds, until the replica has no lock left.
@@ -126,6 +132,7 @@ func (u *unlocker) followList(ctx context.Context) {
 		}
 		u.list.Publish(&listed)
 		index = max(next, 1) // it goes down if Consul is restored from a snapshot
+		poll.Pause(ctx, min(time.Duration(len(ids))*listPausePerSession, maxListPause))
 	}
 }
 
@@ -155,14 +162,20 @@ func (u *unlocker) due(now time.Time) map[string][]string {
 		if m == nil {
 			m = &missingSession{since: now}
 			u.missing[session] = m
-		} else if now.Sub(m.tried) < unlockEvery/2 { // a busy list doesn't multiply the retries
+		}
+		// A busy list doesn't multiply the retries. But the first lookup may have been due to a list
+		// that was older than the session, and the next list may be the one that shows its end.
+		if m.tries > 1 && now.Sub(m.tried) < unlockEvery/2 {
 			continue
 		}
 		for _, key := range keys {
 			turn := turnOf(self, view.Replicas(hashring.SlotOf(key)))
 			if turn >= 0 && now.Sub(m.since) >= time.Duration(turn)*unlockLater {
-				due[session], m.tried = append(due[session], key), now
+				due[session] = append(due[session], key)
 			}
+		}
+		if due[session] != nil {
+			m.tried, m.tries = now, m.tries+1
 		}
 	}
 	return due

@@ -30,6 +30,7 @@ type fakeSessions struct {
 	index     uint64
 	changed   chan struct{}
 	looks     int
+	lists     int
 	following int // blocking queries under way
 }
 
@@ -65,7 +66,7 @@ func (f *fakeSessions) List(ctx context.Context, index uint64) ([]string, uint64
 		f.mu.Lock()
 		f.following--
 	}
-	if f.unlisted {
+	if f.lists++; f.unlisted {
 		return nil, f.index, nil
 	}
 	return slices.Collect(maps.Keys(f.alive)), f.index, nil
@@ -157,6 +158,29 @@ func TestKeysOfAnEndedSessionAreFreedAtOnce(t *testing.T) {
 	})
 }
 
+func TestALongListOfSessionsIsFetchedLessOften(t *testing.T) {
+	withLocks(t, func(c *lockCluster) {
+		const churn = 1000 // sessions that end in ten seconds
+		for i := range 10_000 + churn {
+			c.consul.alive[fmt.Sprint(i)] = true
+		}
+		c.store("k", record.Lock{Session: "s"}, c.all...)
+		c.unlock(c.all[0])
+		for i := range churn {
+			c.consul.end(fmt.Sprint(i))
+			time.Sleep(10 * time.Millisecond)
+		}
+		c.consul.with(func() {
+			if c.consul.lists > 11 {
+				c.T.Errorf("%d lists in ten seconds, want one each second", c.consul.lists)
+			}
+		})
+		c.consul.end("s")
+		time.Sleep(1200 * time.Millisecond)
+		c.wantHolder("k", "", c.all...)
+	})
+}
+
 func TestSessionEndsBeforeItsLockIsStored(t *testing.T) {
 	withLocks(t, func(c *lockCluster) {
 		c.unlock(c.all...)
@@ -186,6 +210,24 @@ func TestTheListAloneEndsNoSession(t *testing.T) {
 			c.wantHolder("k", "", c.all...)
 		})
 	}
+}
+
+// A session is found alive while the list is older than it, and ends before any list shows it.
+func TestASessionThatWasNeverListedIsFreedAtOnce(t *testing.T) {
+	withLocks(t, func(c *lockCluster) {
+		c.store("key", record.Lock{Index: 1, Session: "s"}, c.all...)
+		c.unlock(c.all[0])
+		time.Sleep(100 * time.Millisecond)
+		c.consul.with(func() { c.consul.alive["new"] = true })
+		c.store("k", record.Lock{Index: 1, Session: "new"}, c.all...)
+		time.Sleep(time.Second)
+		if looks, _ := c.asked(); looks != 1 {
+			c.T.Fatalf("%d lookups before the session ends, want 1", looks)
+		}
+		c.consul.end("new")
+		time.Sleep(50 * time.Millisecond)
+		c.wantHolder("k", "", c.all...)
+	})
 }
 
 func TestTheNextReplicaFreesALockLater(t *testing.T) {
