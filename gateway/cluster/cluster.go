@@ -73,6 +73,8 @@ type Report struct {
 	MoveRate int64  `json:"move_rate,omitempty"`       // rebalance limit, in bytes a second
 	Damaged  int    `json:"damaged"`                   // records found damaged since its start
 	Copying  bool   `json:"history_copying,omitempty"` // history backfill is in progress
+	// Unrepaired is the number of its damaged records that haven't been replaced yet.
+	Unrepaired int `json:"unrepaired"`
 	// While data moves, a node takes over one slot after the other.
 	Owned     int `json:"slots_owned"`     // slots taken over so far
 	Unsettled int `json:"slots_unsettled"` // owned slots that are not in sync yet
@@ -268,6 +270,10 @@ func (f *Facts) advise(s *Status) {
 		}
 		if n.Copying {
 			add("replace no other node until it is done, or history may be lost", "%s is backfilling history", n.ID)
+		}
+		if n.Unrepaired > 0 {
+			add("give the other nodes a minute, and keep their disks. Then see \"Damaged records\" in the manual",
+				"%s has yet to repair %s", n.ID, count(n.Unrepaired, "damaged record", "damaged records"))
 		}
 		if n.Damaged > 0 {
 			add("replace its disk soon. The other nodes repair the data",

@@ -84,6 +84,7 @@ func TestEmptyListsAreNotNull(t *testing.T) {
 func TestText(t *testing.T) {
 	f := factsOf(t, 3)
 	f.Reports["b"].Damaged, *f.Reports["b"].Free = 2, 9<<30
+	f.Reports["a"].Damaged, f.Reports["a"].Unrepaired = 3, 1
 	f.Reports["c"], f.Reports["d"].Copying = nil, true
 	f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2250, Progress: 0.75, Waiting: []string{"d"}}
 	f.Trouble = errors.New("No cluster leader")
@@ -99,6 +100,11 @@ d     up     zd    1       10000  4.0 GiB  90.0 GiB   v1.2.3
 Rebalancing because d joined: 75 % done, about 51 seconds left.
 
 To do:
+  a has yet to repair one damaged record:
+    give the other nodes a minute, and keep their disks.
+    Then see "Damaged records" in the manual.
+  a has found 3 damaged records:
+    replace its disk soon. The other nodes repair the data.
   b has only 9.0 GiB of its disk free:
     give it a larger disk, or add a node.
   b has found 2 damaged records:

@@ -4,6 +4,8 @@ package processes
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 )
 
@@ -73,6 +76,7 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 		if d.pattern != newest {
 			path = pick(rng, files(t, c.NodeData(id), d.pattern))
 		}
+		keys := keysIn(t, path)
 		if d.change != nil {
 			rewrite(t, path, d.change)
 		} else if err := os.Remove(path); err != nil {
@@ -88,9 +92,103 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 			t.Errorf("%s started with %s", id, d.name)
 		}
 		c.WaitWhole(t)
+		c.waitRepaired(t, id, keys)
 		l.Continue(t, load.Rate/4)
 	}
 	l.Judge(t, oneInTrouble)
+}
+
+// Two replicas of a key are damaged. The last copy may be stale, so the key waits for an operator,
+// also after one of the two has got a new disk. The status and the log say what is wrong.
+func TestTwoDamagedReplicasWaitForAnOperator(t *testing.T) {
+	t.Parallel()
+	c := NewCluster(t, Options{})
+	c.put(t, "damaged", "the first value")
+	c.put(t, "other", "the second value")
+	c.waitStored(t, "damaged", "n1", "n2", "n3")
+	for _, id := range []string{"n2", "n3"} {
+		c.Stop(t, id)
+		rewrite(t, last(t, c.NodeData(id)), func(text []byte) []byte {
+			return bytes.ReplaceAll(text, []byte("the first value"), []byte("the worst value"))
+		})
+	}
+	c.Start(t, "n2")
+	c.Start(t, "n3")
+	c.expectUnrepaired(t, "n2 has a damaged copy. Start")
+
+	c.Kill(t, "n2")
+	c.Wipe(t, "n2")
+	c.Start(t, "n2")
+	c.expectUnrepaired(t, "n2 has another disk than before, n3 has a damaged copy. Start")
+
+	c.remove(t, "-yes", "n2")
+	c.WaitWhole(t)
+	c.waitRepaired(t, "n3", []string{"damaged"})
+	c.holds(t, "damaged", "the first value")
+	c.holds(t, "other", "the second value")
+}
+
+// expectUnrepaired waits until the status says that n3 has a record to repair, and its log gives
+// the cause. Then only the key "damaged" must be unavailable.
+func (c *Cluster) expectUnrepaired(t *testing.T, cause string) {
+	t.Helper()
+	gateway := c.Address(t, "g1")
+	load.Eventually(t, patience, "the status and the log say: "+cause, func() error {
+		for _, id := range c.Nodes() { // a node notices damage when it reads the record
+			c.client.Local(t.Context(), c.Address(t, id), "damaged")
+		}
+		var s cluster.Status
+		if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
+			return err
+		}
+		said := s.Text() + c.process(t, "n3").Tail(8<<10)
+		if !strings.Contains(said, "n3 has yet to repair one damaged record") || !strings.Contains(said, cause) {
+			return errors.New(said)
+		}
+		return c.client.Ask(t, gateway, "/kv/other", &struct{}{})
+	})
+	if r := c.client.Get(t.Context(), gateway, "damaged"); r.Status != 503 {
+		t.Fatalf("GET of a key with one copy left = %v, want 503", r)
+	}
+}
+
+// waitStored waits until each of the nodes has a readable record of key.
+func (c *Cluster) waitStored(t testing.TB, key string, ids ...string) {
+	t.Helper()
+	for _, id := range ids {
+		load.Eventually(t, patience, id+" stores "+key, func() error {
+			return c.client.Ask(t, c.Address(t, id), "/local/"+key, &struct{}{})
+		})
+	}
+}
+
+// waitRepaired has a node read its records of keys, and waits until it has repaired those that are
+// damaged. Otherwise the damage could stay unnoticed until the scrub, and be a second fault beside
+// the next one.
+func (c *Cluster) waitRepaired(t testing.TB, id string, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		load.Eventually(t, patience, id+" can read "+key, func() error {
+			r := c.client.Local(t.Context(), c.Address(t, id), key)
+			if r.Status != 200 && r.Status != 404 {
+				return fmt.Errorf("/local/: %v", r)
+			}
+			return nil
+		})
+	}
+}
+
+// keysIn returns the keys of the records in a segment, and none for any other file.
+func keysIn(t testing.TB, path string) (keys []string) {
+	t.Helper()
+	for line := range bytes.Lines(read(t, path)) {
+		var record struct{ Key string }
+		if json.Unmarshal(line, &record) == nil && record.Key != "" {
+			keys = append(keys, record.Key)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
 
 // refusal waits until a node serves, or until it has ended, and returns why.

@@ -282,6 +282,7 @@ func (c *survey) incomplete() error {
 	for _, identity := range slices.Sorted(maps.Keys(c.because)) {
 		said = append(said, placement.NodeID(identity)+" "+c.because[identity])
 	}
+	said = slices.Compact(said) // a node may have had several disks
 	if len(said) == 0 {
 		said = []string{"no answer yet"}
 	}

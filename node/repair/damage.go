@@ -83,14 +83,13 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	var newest record.Record
 	promised := 0
 	var problem error
-	silent := ""
 	for _, other := range others {
 		req := &wire.Request{Op: wire.OpPrepare, ReplicaSet: set, Key: key, Ballot: ballot,
 			Base: above}
 		resp, err := d.r.Ask(ctx, other, req)
 		if err != nil {
 			d.above[key] = record.Later(d.above[key], resp.Version)
-			problem, silent = err, placement.NodeID(other)
+			problem = err
 			continue
 		}
 		newest = record.Newer(newest, resp.Record)
@@ -99,7 +98,7 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	// Maybe only this replica and one other hold the newest write. Of three, both others must
 	// answer.
 	if promised < min(len(set.Nodes)/2+1, len(others)) {
-		return fmt.Errorf("%w. If its disk is lost, run: kvnode remove %s", problem, silent)
+		return fmt.Errorf("%w. Start what is down, or see \"Damaged records\" in the manual", problem)
 	}
 	rec := newest
 	rec.Key, rec.Version, rec.Ballot, rec.Derived = key, ballot, record.Version{}, true

@@ -45,8 +45,8 @@ func TestDamagedValueIsReplacedFromTheOthers(t *testing.T) {
 		s.WantWhole("key7", "value-7.", "a", "b", onDisk)
 		s.WantWhole("key8", "newer", "a", "b", onDisk)
 		s.WantSame("a", "b", onDisk)
-		if n := s.Nodes[onDisk].Data.Stats().Damaged; n == 0 {
-			t.Error("nothing was damaged")
+		if st := s.Nodes[onDisk].Data.Stats(); st.Damaged == 0 || st.Unrepaired != 0 {
+			t.Errorf("Stats() = %+v, want damage that is repaired", st)
 		}
 	})
 }
@@ -241,6 +241,9 @@ func TestDamageWaitsForAMajority(t *testing.T) {
 			wantNoLies(s, onDisk, "key7", "value-7.")
 		}
 		s.Want(onDisk, &wire.Request{Op: wire.OpRead, Key: "key8"}, wire.OK)
+		if n := s.Nodes[onDisk].Data.Stats().Unrepaired; n != 1 {
+			t.Errorf("%d records are unrepaired, want 1", n)
+		}
 		s.Start("b")
 		time.Sleep(time.Minute)
 		s.WantHeld("key7", "value-7.", "a", "b", onDisk)
