@@ -20,13 +20,20 @@ import (
 // may fail, and no client waits longer than a second. Two things are added to that second: the
 // longest wait before anything was broken, and all times when this machine stood still.
 type Promise struct {
-	Errors float64       // of all operations, 0 to 1
-	Gap    time.Duration // without an answer, for any one client
-	Copies int           // of what was acknowledged, in the end; the write quorum if 0
-	Linear bool          // look for an order of operations that explains each key: after Changing
+	Errors float64       // share of operations that may fail, from 0 to 1; 0.001 if zero
+	Gap    time.Duration // longest time that a client may go without an answer
+	Copies int           // replicas that must hold each acknowledged write in the end; a quorum if zero
+	Linear bool          // check each key for linearizability, as the workload Changing needs
+
+	// OnlyRaces allows no error but the unknown outcome of a write that raced with another one. That
+	// may happen whenever a replica restarts or a key moves. Errors bounds how often, but a run that
+	// is too short for that share may have fewRaces.
+	OnlyRaces bool
 
 	Of func(key string) bool // which keys are judged; all if nil
 }
+
+const fewRaces = 2
 
 // Judge stops the load, and holds all promises against what its clients saw. Then it reads each key
 // through each gateway, and asks each node for it. The cluster has to be whole again.
@@ -50,6 +57,14 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 	t.Logf("before the fault: %v\nafter it: %v", calm, available)
 	if available.Errors > 0 {
 		t.Logf("the first error: %v", available.FirstErr)
+	}
+	if p.OnlyRaces {
+		if rest := oracle.Measure(oracle.WithoutLostRaces(ops), first, end, l.watch.seen()...); rest.Errors > 0 {
+			t.Errorf("%d operations failed without a race, the first: %v", rest.Errors, rest.FirstErr)
+		}
+		if available.Errors <= fewRaces {
+			p.Errors = max(p.Errors, available.Share())
+		}
 	}
 	held := l.readAll(t)
 	ops = l.judged(p)

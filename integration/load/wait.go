@@ -36,10 +36,14 @@ func WaitWhole(t testing.TB, c *Client, target Target) {
 				Owned     int `json:"slots_owned"`
 				Unsettled int `json:"slots_unsettled"`
 				Ring      struct{ Passing int }
+				// Move also counts the slots that the node hasn't begun to take over.
+				Move struct {
+					Unsettled int `json:"slots_unsettled"`
+				}
 			}
 			err := c.Ask(t, target.Address(t, id), "/status", &status)
 			if err == nil && (status.Ring.Passing != len(nodes) || status.Owned == 0 ||
-				status.Unsettled > 0) {
+				status.Unsettled > 0 || status.Move.Unsettled > 0) {
 				err = fmt.Errorf("/status of %s: %+v", id, status)
 			}
 			return err

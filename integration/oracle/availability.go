@@ -62,6 +62,17 @@ func Measure(ops []Op, from, to int64, stalls ...Stall) Availability {
 	return a
 }
 
+// WithoutLostRaces returns ops without the writes of unknown outcome that overlap another write of
+// their key.
+func WithoutLostRaces(ops []Op) []Op {
+	return slices.DeleteFunc(slices.Clone(ops), func(op Op) bool {
+		return op.writes() && op.Outcome == Unknown && slices.ContainsFunc(ops, func(other Op) bool {
+			return other.Key == op.Key && other.Client != op.Client && other.writes() &&
+				other.Call <= op.Return && op.Call <= other.Return
+		})
+	})
+}
+
 func (a *Availability) count(op Op, from, to int64, stalls []Stall) {
 	if op.excused(stalls) {
 		a.Excused++

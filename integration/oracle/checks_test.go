@@ -137,3 +137,22 @@ func TestMeasureCountsErrorsAndGaps(t *testing.T) {
 	silent := Measure(append(steady(), get(3, "a", 900*ms, Never).but(Unknown)), from, to)
 	judge(t, "Check", "never answered", silent.Check(0.001, time.Hour), false)
 }
+
+func TestOnlyAnUnknownWriteThatOverlapsAnotherIsALostRace(t *testing.T) {
+	winner := Op{Client: 1, Kind: Put, Key: "k", Call: 10, Return: 20, Outcome: OK}
+	for _, c := range []struct {
+		name string
+		op   Op
+		kept bool
+	}{
+		{"a lost race", Op{Kind: Put, Key: "k", Call: 15, Return: 25}, false},
+		{"a later write", Op{Kind: Put, Key: "k", Call: 21, Return: 25}, true},
+		{"another key", Op{Kind: Put, Key: "other", Call: 15, Return: 25}, true},
+		{"a read", Op{Kind: Get, Key: "k", Call: 15, Return: 25}, true},
+		{"a refusal", Op{Kind: Put, Key: "k", Call: 15, Return: 25, Outcome: Failed}, true},
+	} {
+		if rest := WithoutLostRaces([]Op{winner, c.op}); (len(rest) == 2) != c.kept {
+			t.Errorf("%s: %v are left", c.name, rest)
+		}
+	}
+}

@@ -165,7 +165,7 @@ func (k *counter) send(method, gateway, path string, value *tally, headers ...st
 	for end := time.Now().Add(patience); ; {
 		r := k.client.Do(context.WithoutCancel(k.ctx), method, gateway, path, body, headers...)
 		refused := r.Error == "overloaded" && r.Outcome == "none" ||
-			r.Status == 500 && strings.HasSuffix(strings.TrimSpace(r.Text), "(overloaded)")
+			r.Status == 500 && isRefusal(r.Text)
 		if !refused || time.Now().After(end) {
 			return r
 		}
@@ -173,6 +173,12 @@ func (k *counter) send(method, gateway, path string, value *tally, headers ...st
 		k.refusals++
 		k.mu.Unlock()
 	}
+}
+
+// isRefusal reports whether an error of Consul's API says that overload kept a request from having
+// any effect.
+func isRefusal(text string) bool {
+	return strings.Contains(text, "(overloaded)") && !strings.Contains(text, "a write may have happened")
 }
 
 // write sends a PUT. excused means that its outcome is unknown, and that the key was moving meanwhile.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -54,14 +55,20 @@ func TestCutLinks(t *testing.T) {
 			for _, rule := range q.rules {
 				cuts = append(cuts, cutOff(t, rule))
 			}
+			heal := sync.OnceFunc(func() {
+				for _, cut := range cuts {
+					cut.heal(t)
+				}
+			})
+			defer heal() // the next cases share the network, even if this one fails
 			l.Continue(t, load.Rate)
 			for _, cut := range cuts {
-				// A question to Consul waits in silence, so that one rule may have stopped nothing.
-				if stopped := cut.heal(t); !stopped && !strings.Contains(cut.rule,
-					port(t, c.Consul.Addr)) {
-					t.Errorf("no packet came to the rule %s: nothing was tested", cut.rule)
+				// A question to Consul waits in silence, so that one rule may stop nothing.
+				if !strings.Contains(cut.rule, port(t, c.Consul.Addr)) {
+					cut.waitStopped(t)
 				}
 			}
+			heal()
 			c.WaitWhole(t)
 			l.Continue(t, load.Rate/4)
 			l.Judge(t, q.promise)
@@ -134,18 +141,25 @@ func (c cut) words(verb string) []string {
 	return append(append(words, c.name), strings.Fields(c.rule)...)
 }
 
-// heal removes the rule, and reports whether it has stopped any packet.
-func (c cut) heal(t testing.TB) (stopped bool) {
+// waitStopped waits until the rule has stopped a packet. Before that, it has tested nothing.
+func (c cut) waitStopped(t testing.TB) {
 	t.Helper()
-	out, err := exec.Command("iptables", "-w", "60", "-v", "-S", "OUTPUT").CombinedOutput()
-	if err != nil {
-		t.Fatalf("iptables -v -S: %v: %s", err, out)
-	}
-	for line := range strings.Lines(string(out)) {
-		if strings.Contains(line, c.name+" ") {
-			stopped = !strings.Contains(line, "-c 0 0")
+	load.Eventually(t, patience, "a packet comes to the rule "+c.rule, func() error {
+		out, err := exec.Command("iptables", "-w", "60", "-v", "-S", "OUTPUT").CombinedOutput()
+		if err != nil {
+			t.Fatalf("iptables -v -S: %v: %s", err, out)
 		}
-	}
+		for line := range strings.Lines(string(out)) {
+			if strings.Contains(line, c.name+" ") && !strings.Contains(line, "-c 0 0") {
+				return nil
+			}
+		}
+		return fmt.Errorf("the rules are:\n%s", out)
+	})
+}
+
+// heal removes the rule.
+func (c cut) heal(t testing.TB) {
+	t.Helper()
 	command(t, "iptables", c.words("-D")...)
-	return stopped
 }

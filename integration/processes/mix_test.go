@@ -58,7 +58,9 @@ func (c *Cluster) breakThree(t *testing.T, l *load.Load, rng *rand.Rand) {
 		victims := slices.DeleteFunc(f.victims(c), func(name string) bool { return broken[name] })
 		// A second disk lost would be one too many. While all gateways are frozen no request ends.
 		once := f.name == "wipe" || strings.HasSuffix(f.name, "a gateway")
-		if len(victims) == 0 || once && broken[f.name] {
+		// The manual forbids starting a new node while Consul lacks the placement.
+		forbidden := f.name == "wipe" && broken["empty"] || f.name == "empty" && broken["wipe"]
+		if len(victims) == 0 || once && broken[f.name] || forbidden {
 			continue
 		}
 		victim := pick(rng, victims)

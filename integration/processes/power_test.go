@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"os"
@@ -123,6 +124,14 @@ func TestANodeKilledWhileItIsFilledLosesNothing(t *testing.T) {
 // tear leaves half a line at the end of the log, as a write that was cut off does.
 func (s *solo) tear(t testing.TB) {
 	t.Helper()
+	// A kill during a rotation leaves a new segment after one that isn't sealed. Nothing is written
+	// to the new one before the seal, and recovery removes it.
+	if all := files(t, s.data, "segment-*.jsonl"); len(all) > 1 &&
+		!bytes.Contains(read(t, all[len(all)-2]), []byte(`{"sealed":true`)) {
+		if err := os.Remove(all[len(all)-1]); err != nil {
+			t.Fatal(err)
+		}
+	}
 	rewrite(t, last(t, s.data), func(text []byte) []byte {
 		return append(text, `{"key":"torn","version":"0000`...)
 	})

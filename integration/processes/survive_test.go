@@ -46,7 +46,7 @@ func TestReadsAndWritesSurvive(t *testing.T) {
 			for _, id := range all {
 				c.Stop(t, id)
 				c.Start(t, id)
-				c.WaitRing(t, all...)
+				c.WaitWhole(t) // a gateway may not have noticed the restart, so ask the node, too
 			}
 			if now, err := c.client.Ring(t, c.Address(t, "g1")); err != nil ||
 				now.Generation != before.Generation {

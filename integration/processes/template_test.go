@@ -52,7 +52,7 @@ func TestTemplatesAreWholeAndNew(t *testing.T) {
 					return fmt.Errorf("%v after the PUT of %s, the file has %.500s",
 						soon, value, latest(versions()))
 				}
-				time.Sleep(time.Millisecond)
+				time.Sleep(10 * time.Millisecond) // each poll reads the whole file
 			}
 			worst = max(worst, time.Since(began))
 		}

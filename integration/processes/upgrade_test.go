@@ -26,8 +26,9 @@ const (
 )
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
-// Nobody who reads, writes, lists or watches notices. Nodes go first one time, and gateways the
-// other time. With -long, the cluster uses locks before it goes back for the last time.
+// Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same
+// moment. Nodes go first one time, and gateways the other time. With -long, the cluster uses locks
+// before it goes back for the last time.
 func TestUpgrade(t *testing.T) {
 	t.Run(lastRelease, func(t *testing.T) { upgradeFrom(t, lastRelease) })
 	t.Run(beforeTrust, func(t *testing.T) {
@@ -51,7 +52,7 @@ func upgradeFrom(t *testing.T, release string) {
 			l.Fault("a lock is refused")
 			c.expectNoLocks(t, at, reason)
 			l.Continue(t, load.Rate/4)
-			l.Judge(t, load.Promise{})
+			l.Judge(t, load.Promise{OnlyRaces: true})
 		}
 	}
 	steps := []step{
@@ -170,7 +171,7 @@ func (l upgradeLoad) Judge(t *testing.T, p load.Promise) {
 // replaceNodes restarts one node after the other with another program, while clients use the
 // cluster.
 func (c *Cluster) replaceNodes(t *testing.T, programs string) {
-	c.replaceAll(t, programs, load.Steady, load.Promise{})
+	c.replaceAll(t, programs, load.Steady, load.Promise{OnlyRaces: c.end != syscall.SIGKILL})
 }
 
 // replaceNodesInARace does so while all clients write the same key. Some of these writes fail while
@@ -199,7 +200,7 @@ func (c *Cluster) join(t *testing.T, programs string) {
 	c.Start(t, fmt.Sprintf("n%d", len(c.Nodes())+1))
 	c.WaitWhole(t)
 	l.Continue(t, load.Rate)
-	l.Judge(t, load.Promise{})
+	l.Judge(t, load.Promise{OnlyRaces: true})
 }
 
 // replaceGateways does the same with gateways. Clients use the others meanwhile.

@@ -48,7 +48,7 @@ func TestChangesWakeWaitingClients(t *testing.T) {
 			delays = append(delays, answer.at.Sub(acknowledged))
 		}
 		slices.Sort(delays)
-		half, most := delays[changes/2], delays[changes*95/100]
+		half, most := delays[changes/2], delays[changes*95/100-1]
 		t.Logf("%s: half of the changes come within %v, 95 %% within %v, all within %v",
 			path, half, most, delays[changes-1])
 		if most > promised {

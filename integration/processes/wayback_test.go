@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,7 +64,10 @@ func (c *Cluster) expectNoLocks(t *testing.T, name, reason string) {
 	}
 }
 
-// lockKeys acquires the first locks of the cluster, under load.
+// transactedKeys are written by one transaction, whose records have format 5 as well.
+var transactedKeys = []string{"accounts/a", "accounts/b"}
+
+// lockKeys acquires the first locks of the cluster and commits its first transaction, under load.
 func (c *Cluster) lockKeys(t *testing.T, _ string) {
 	l := c.startUpgradeLoad(t, load.Steady, c.Gateways()...)
 	l.Fault("the first locks")
@@ -74,8 +78,15 @@ func (c *Cluster) lockKeys(t *testing.T, _ string) {
 			t.Fatalf("acquire %s: %v, %v", pair.Key, held, err)
 		}
 	}
+	var ops api.KVTxnOps
+	for _, key := range transactedKeys {
+		ops = append(ops, &api.KVTxnOp{Verb: api.KVSet, Key: key, Value: []byte(key)})
+	}
+	if ok, _, _, err := kv.Txn(ops, nil); !ok || err != nil {
+		t.Fatalf("a transaction of two keys: %v, %v", ok, err)
+	}
 	l.Continue(t, load.Rate)
-	l.Judge(t, load.Promise{})
+	l.Judge(t, load.Promise{OnlyRaces: true})
 }
 
 // refuseOldGateway starts a gateway that would overwrite locks.
@@ -139,6 +150,13 @@ func filesIn(t *testing.T, dir string) map[string]string {
 // ignore it.
 func (c *Cluster) dropLocks(t *testing.T, today string) {
 	for _, id := range c.Nodes() {
+		load.Eventually(t, patience, id+" has no transaction records", func() error {
+			reply := c.client.Do(t.Context(), "GET", c.Address(t, id), "/metrics", nil)
+			if !strings.Contains(reply.Text, "\nringkv_replica_transaction_records 0\n") {
+				return fmt.Errorf("its metrics, with status %d, don't say so", reply.Status)
+			}
+			return nil
+		})
 		command := c.programs[id]
 		command.Env = append(command.Env, "RINGKV_FORMAT=4")
 		c.programs[id] = command
@@ -150,8 +168,11 @@ func (c *Cluster) dropLocks(t *testing.T, today string) {
 
 func (c *Cluster) expectValuesWithoutLocks(t *testing.T, _ string) {
 	kv := c.keysAt(t, "g1")
+	keys := slices.Clone(transactedKeys)
 	for i := range lockedKeys {
-		key := lockedKey(i)
+		keys = append(keys, lockedKey(i))
+	}
+	for _, key := range keys {
 		if pair, _, err := kv.Get(key, nil); pair == nil || string(pair.Value) != key || pair.Session != "" {
 			t.Errorf("%s is %+v, %v, want its value without a session", key, pair, err)
 		}
