@@ -81,7 +81,10 @@ func Open(ctx context.Context, dir, folder string) (_ *Checkout, err error) {
 	if c.dir, err = resolve(dir); err == nil {
 		c.root, err = os.OpenRoot(c.dir + "/") // with the slash, a named pipe fails instead of blocking
 	}
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("open the directory %q: %w: name the directory with the files first, and then "+
+			"the folder of keys", dir, cause(err))
+	} else if err != nil {
 		return nil, fmt.Errorf("open the directory %q: %w", dir, cause(err))
 	}
 	if err = c.walk(ctx, "."); err == nil && len(c.files) == 0 {
