@@ -116,13 +116,20 @@ LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 # packages, which keeps the other cores busy.
 RACE := $(TEST) -tags nomsgpack -timeout 40m -race -cpu 1
 
+# These take over a minute of CPU together. `make test` leaves them to `make packages`, which CI runs.
+EXHAUSTIVE := TestNeverServesDamage|TestLinearizableWhileTheRingChanges|TestLinearizableWhereWritesMeet
+# The slowest packages start first. Otherwise the last one would run alone for a minute.
+SLOWEST := ./node/store/jsonstore ./node ./gateway/coordinator ./node/repair
+SKIP :=
+
 # All that `make test` runs after `packages` is also part of `make verify`. .ci/run relies on that.
+test: SKIP = -skip '$(EXHAUSTIVE)'
 test: packages ## prove what the README promises: 10 minutes on two cores
-	$(TEST) ./integration/simulation -skip TestRepeats -seeds $(SEEDS) -fewslots
+	$(TEST) ./integration/simulation -skip 'TestRepeats|TestAGatewayDiesAtEachStep' -seeds $(SEEDS) -fewslots
 	$(CLUSTERS)
 
 packages: consul
-	$(TEST) $$(go list ./... | grep -v integration/simulation)
+	$(TEST) $(SKIP) $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
 	$(TEST) -timeout 40m ./integration/simulation -seeds 500
