@@ -135,10 +135,10 @@ func (o *overload) run(ctx context.Context) error {
 	turns, about := []int{best, 10 * saturating, best, 10 * saturating, best}, ""
 	peakTime, overloadTime := o.step, 3*o.step
 	if o.during != "" {
-		turns, about, peakTime = turns[:2], ", during a "+o.during, overloadTime
+		turns, about, peakTime = turns[:4], ", during a "+o.during, overloadTime
 	}
 	if o.during == "join" { // requests take seconds then, and most of them must end in the time
-		peakTime, overloadTime = 9*o.step, 9*o.step
+		turns, peakTime, overloadTime = turns[:2], 9*o.step, 9*o.step
 	}
 	var peaks, overloads []float64
 	var outcomes tally
