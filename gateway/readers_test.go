@@ -70,7 +70,6 @@ func TestReadersOfAllGateways(t *testing.T) {
 	here, other := newReadership("gw-1"), httptest.NewServer(newReadership("gw-2").router)
 	defer other.Close()
 	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
 	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var all []api.ServiceEntry
 		for id, url := range map[string]string{"gw-1": gone.URL, "gw-2": other.URL, "gw-3": gone.URL} {
@@ -85,6 +84,7 @@ func TestReadersOfAllGateways(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(all)
 	}))
 	defer consul.Close()
+	gone.Close() // only now, so that consul can't get its port
 	client, err := api.NewClient(&api.Config{Address: consul.URL})
 	if err != nil {
 		t.Fatal(err)

@@ -24,8 +24,9 @@ func TestNodeTellsThePast(t *testing.T) {
 	var versions [2]record.Version
 	for i, value := range []string{"one", "two"} {
 		var written struct{ Version record.Version }
-		if _, text := n.call("PUT", "/kv/k", value); json.Unmarshal([]byte(text), &written) != nil {
-			t.Fatalf("PUT answers %s", text)
+		status, text := n.call("PUT", "/kv/k", value)
+		if status != 200 || json.Unmarshal([]byte(text), &written) != nil {
+			t.Fatalf("PUT answers %d %s", status, text)
 		}
 		versions[i] = written.Version
 	}

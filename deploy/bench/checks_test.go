@@ -120,7 +120,11 @@ func TestLostIncrementsAreAnError(t *testing.T) {
 			io.WriteString(w, `[{"Flags":0,"Value":""}]`)
 		}
 	})
-	_, err := increments(t.Context(), []endpoint{forgetful}, "k", 2, 300*time.Millisecond)
+	// On a busy machine, a run may end before its first increment, and then has lost none.
+	var err error
+	for deadline := time.Now().Add(time.Minute); err == nil && time.Now().Before(deadline); {
+		_, err = increments(t.Context(), []endpoint{forgetful}, "k", 2, 300*time.Millisecond)
+	}
 	if err == nil {
 		t.Error("increments() = nil with a server that stores nothing")
 	}

@@ -360,6 +360,14 @@ func TestBackupsOfACluster(t *testing.T) {
 			}
 		}
 	})
+	if err := process.Await(ctx, "the client has written both keys", func(context.Context) error {
+		if acknowledged.Load() == 0 {
+			return errors.New("no write is acknowledged")
+		}
+		return nil
+	}, nodes...); err != nil {
+		t.Fatal(err)
+	}
 	dir := t.TempDir()
 	for round := range 3 {
 		if round == 2 {

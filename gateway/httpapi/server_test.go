@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -51,6 +52,26 @@ func serveOn(t testing.TB, srv *http.Server, wrap func(net.Listener) net.Listene
 		}
 	})
 	return l.Addr().String()
+}
+
+// servePipes serves in-memory connections until the test ends, so that synctest can fake their
+// time. It returns the function that opens one.
+func servePipes(t testing.TB, srv *http.Server, maxConns int) (connect func() net.Conn) {
+	conns, done := make(chan net.Conn), make(chan error, 1)
+	l := &pipeListener{conns: conns, closed: make(chan struct{})}
+	go func() { done <- Serve(srv, l, maxConns) }()
+	t.Cleanup(func() {
+		if err := errors.Join(srv.Close(), <-done); err != nil {
+			t.Error(err)
+		}
+	})
+	return func() net.Conn {
+		client, server := net.Pipe()
+		_ = client.SetDeadline(time.Now().Add(testTimeout)) // fails only if closed
+		t.Cleanup(func() { _ = client.Close() })
+		conns <- server
+		return client
+	}
 }
 
 func dial(t testing.TB, addr string) net.Conn {
@@ -221,21 +242,24 @@ func TestOutOfDescriptors(t *testing.T) {
 }
 
 func TestSlowHeadersAreCutOff(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 100,
-		func(s *http.Server) { s.ReadHeaderTimeout = 50 * time.Millisecond })
-	var wg sync.WaitGroup
-	for range 20 {
-		c := dial(t, addr)
-		wg.Go(func() {
-			if _, err := exchange(c, "GET /kv/a HTTP/1.1\r\nHost: "); err == nil {
-				t.Error("half of the headers got an answer")
-			}
-		})
-	}
-	if _, err := exchange(dial(t, addr), getA); err != nil {
-		t.Errorf("a good request meanwhile: %v", err)
-	}
-	wg.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		connect := servePipes(t, NewServer(newTestRouter(t, newFake(), Limits{}), quiet()), 100)
+		began := time.Now()
+		var wg sync.WaitGroup
+		for range 20 {
+			c := connect()
+			wg.Go(func() {
+				_, err := exchange(c, "GET /kv/a HTTP/1.1\r\nHost: ")
+				if took := time.Since(began); err == nil || took >= testTimeout {
+					t.Errorf("half of the headers: %v after %v, want to be cut off", err, took)
+				}
+			})
+		}
+		if _, err := exchange(connect(), getA); err != nil || time.Since(began) >= headerTimeout {
+			t.Errorf("a good request meanwhile: %v after %v", err, time.Since(began))
+		}
+		wg.Wait()
+	})
 }
 
 // Half of the writers go away in the middle of their values. None of theirs may be stored.

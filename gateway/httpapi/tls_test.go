@@ -80,20 +80,22 @@ func (c slowWriter) Write(b []byte) (int, error) {
 
 // A client that begins TLS and says nothing more holds up nobody, and not for ever.
 func TestHalfAHandshake(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 8, func(s *http.Server) {
-		takeTLS(t)(s)
-		s.ReadHeaderTimeout = 200 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		srv := NewServer(newTestRouter(t, newFake(), Limits{}), quiet())
+		takeTLS(t)(srv)
+		connect := servePipes(t, srv, 8)
+		began, half := time.Now(), connect()
+		if _, err := half.Write([]byte{tlsHandshakeByte, 3, 1}); err != nil {
+			t.Fatal(err)
+		}
+		other := tls.Client(connect(), &tls.Config{InsecureSkipVerify: true})
+		if _, err := exchange(other, getA); err != nil || time.Since(began) >= headerTimeout {
+			t.Errorf("another client meanwhile: %v after %v", err, time.Since(began))
+		}
+		if got, err := io.ReadAll(half); err != nil || len(got) > 0 {
+			t.Errorf("the half-open handshake ends with %q, %v, want nothing", got, err)
+		}
 	})
-	half := dial(t, addr)
-	if _, err := half.Write([]byte{tlsHandshakeByte, 3, 1}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := exchange(dialTLS(t, addr, same), getA); err != nil {
-		t.Errorf("another client meanwhile: %v", err)
-	}
-	if got, err := io.ReadAll(half); err != nil || len(got) > 0 {
-		t.Errorf("the half-open handshake ends with %q, %v, want nothing", got, err)
-	}
 }
 
 // Errors of net/http are problems over TLS, too, and nothing goes out in plain text.

@@ -73,6 +73,16 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	}
 	c.await(t, "kvgateway", "GET /traffic", `"p99"`) // once its first step has ended
 	f.clientCommands(t, dir, c.addrs["kvgateway"])
+	// -move-rate allows a burst of 1 MiB. About half of these 4 MiB move to n2, so the rebalance is
+	// throttled and stays visible.
+	for i := range 40 {
+		url := fmt.Sprintf("http://%s/kv/moved/%d", c.addrs["kvgateway"], i)
+		if err := process.Await(t.Context(), url+" is stored", func(ctx context.Context) error {
+			return process.Ask(ctx, "PUT", url, strings.Repeat("v", 100<<10), nil)
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	n2 := c.startNode(t, "n2")
 	c.await(t, "kvgateway", "GET /ring", `"from": `) // it copies slowly
 	if err := n2.Kill(); err != nil {

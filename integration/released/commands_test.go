@@ -1,6 +1,7 @@
 package released
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/process"
 )
 
 // targets adds the targets and variables of the Makefile. A list gets those that `make` prints.
@@ -68,11 +71,22 @@ func (f facts) clientCommands(t *testing.T, dir, gateway string) {
 		"status", "status -json", "where large", "readers large", "du", "export", "import",
 		"log large", "log -json large", "diff -since 0s large", "undo -yes -to 0s large",
 	} {
-		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "ringkv"), strings.Fields(line)...)
-		cmd.Env = append(os.Environ(), "RINGKV_GATEWAY="+gateway)
-		cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
-		out, err := cmd.Output()
-		if cmd.ProcessState == nil {
+		var cmd *exec.Cmd
+		var out []byte
+		run := func(ctx context.Context) (err error) {
+			cmd = exec.CommandContext(ctx, filepath.Join(dir, "ringkv"), strings.Fields(line)...)
+			cmd.Env = append(os.Environ(), "RINGKV_GATEWAY="+gateway)
+			cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
+			if out, err = cmd.Output(); cmd.ProcessState == nil {
+				t.Fatal(err)
+			}
+			// Only status is retried: one late answer of a node makes it report a problem.
+			if err != nil && strings.HasPrefix(line, "status") {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			return nil
+		}
+		if err := process.Await(t.Context(), "ringkv "+line+" succeeds", run); err != nil {
 			t.Fatal(err)
 		}
 		f.add("ringkv "+line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))
