@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -90,24 +91,29 @@ func preconditionFailed(present record.Record) error {
 //
 // If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
 // first tries a plain read, which will do if it finds floor or a later version, and f changes
-// nothing.
+// nothing. Otherwise hotkeys.Duel says when to prepare.
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
 	o.above = record.Later(o.above, floor)
 	defer func(author record.Author) { o.author = author }(o.author)
-	for yielded := false; ; {
+	for duel := (hotkeys.Duel{}); ; {
 		if o.contended {
 			o.c.hot.Lose(o.key)
 		}
-		if (o.contended || o.c.hot.Has(o.key)) && !o.checksOthers() {
+		if o.contended || o.c.hot.Has(o.key) {
 			rec, ok := o.peek()
-			if ok && !floor.After(rec.Version) && f(rec) == nil {
+			if ok && !o.checksOthers() && !floor.After(rec.Version) && f(rec) == nil {
 				o.c.hot.Lose(o.key)
 				return rec, rec, nil
 			}
-			if ok && !yielded && o.above.After(rec.Version) { // another ballot is under way
-				yielded = true
+			left := time.Until(o.deadline)
+			if left <= 0 { // a prepare could only preempt others
+				o.contended = true
+				return before, after, o.failed("no quorum of replicas agreed on the key in time")
+			}
+			// All that have waited in vain would otherwise prepare at their last moment.
+			if patient := o.inDoubt || left < o.c.opt.Timeout/4; duel.Yields(o.above, rec.Version, patient) {
 				o.yield()
 				continue
 			}
@@ -169,18 +175,18 @@ func (o *operation) change(
 }
 
 // peek returns what the key holds if a write quorum agrees on that, within a few tries. It waits while
-// others are busy with an intent.
+// others are busy with an intent. Without agreement, rec is the newest record that it has found.
 func (o *operation) peek() (rec record.Record, ok bool) {
 	const tries = 3
 	o.awaited, o.waits = o.above, 1 // the operation has paused for that already
 	for try := 0; try < tries; {
 		o.closeGate()
 		f, err := o.queryQuorum(allValues)
-		switch {
+		switch rec = f.record; {
 		case err != nil:
 			return rec, false
 		case len(f.accepted) >= o.w && f.record.Pending().IsZero():
-			return f.record, true
+			return rec, true
 		case !f.pending && f.record.Pending().IsZero():
 			try++
 		case !o.awaitBallot(1) && !o.awaitTransaction(&f):

@@ -86,11 +86,10 @@ func newCluster(t *testing.T, seed uint64, replicas int, ids ...string) *cluster
 		c.start(id)
 	}
 	t.Cleanup(func() {
-		c.messages.Wait()
-		for _, n := range c.nodes {
+		for _, n := range c.nodes { // first, since a handoff keeps sending messages
 			n.stop()
 		}
-		c.messages.Wait() // of nodes, sent meanwhile
+		c.messages.Wait()
 	})
 	return c
 }

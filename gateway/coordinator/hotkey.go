@@ -21,7 +21,7 @@ import (
 //     fails then costs no fsync, and preempts nobody.
 //
 // The replicas' rules decide as before: the order here only saves work. Ballots of different
-// coordinators still meet, and back off: see operation.pause.
+// coordinators still meet: see operation.pause and hotkeys.Duel.
 
 func declareTurnWait(opt Options) *limits.Limit {
 	return opt.Limits.Declare("hot_key_wait", int(opt.Timeout.Milliseconds()/2),

@@ -46,6 +46,7 @@ type operation struct {
 	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
 	waits      int
 	mayBeThere bool        // the client's write is, or may be, on some disk
+	inDoubt    bool        // the operation is finding out what became of its write: see lookUp
 	overloaded bool        // a replica reported overload in this round, or its queue was full
 	timedOut   bool        // a round has ended at the deadline
 	contended  bool        // concurrent writes of the key interfered
@@ -125,8 +126,8 @@ func (o *operation) follow(later *placement.ReplicaSet) result {
 // pause waits a little before the next try, longer each time. There is no next try without time for
 // its replies: it would only bring what is certain by now into doubt.
 //
-// A ballot that another coordinator has preempted waits much longer. Ballots get through only if all
-// contenders together leave gaps as long as a ballot takes, however many they are.
+// A ballot that another coordinator has preempted waits much longer, so that the contenders leave gaps
+// as long as a ballot takes. An operation in doubt doesn't: it must have its answer before the deadline.
 func (o *operation) pause() result {
 	if o.transactionPreempted() { // the transaction backs off once it has released its other keys
 		return again
@@ -135,7 +136,7 @@ func (o *operation) pause() result {
 	o.openGate()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
-	if o.ballotTime > 0 && o.lane != nil {
+	if o.ballotTime > 0 && o.lane != nil && !o.inDoubt {
 		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.opt.Timeout/8)
 	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))

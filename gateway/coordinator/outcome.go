@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"slices"
 
@@ -10,17 +11,23 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// traceTries is how often replicas are asked for the lineage of a key. One that lags needs a few.
-const traceTries = 6
+const (
+	lookUpTries = 4 // how often a write in doubt gets half a timeout, if only load is in its way
+	traceTries  = 6 // how often replicas are asked for the lineage of a key; one that lags needs a few
+)
 
 // lookUp finds out what became of a record that some replicas may hold and others have rejected.
 // First it has a quorum hold something at or above the record, after which the outcome is final.
 func (a *attempt) lookUp() result {
 	o := a.o
 	defer o.allowToFinish()()
-	defer func(intent *Intent) { o.intent = intent }(o.intent)
-	o.intent = nil
+	defer func(intent *Intent) { o.intent, o.inDoubt = intent, false }(o.intent)
+	o.intent, o.inDoubt = nil, true
 	_, held, err := o.changeInTurn(nil, a.rec.Version)
+	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
+		o.allowToFinish()
+		_, held, err = o.changeInTurn(nil, a.rec.Version)
+	}
 	outcome := lineage.Unknown
 	switch {
 	case err != nil:
@@ -52,6 +59,7 @@ func (a *attempt) lookUp() result {
 // trace asks the replicas whether chosen descends from the attempt's record: see package lineage.
 func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	o := a.o
+	defer o.allowToFinish()()
 	write := lineage.Write{Version: a.rec.Version, Plain: a.op == wire.OpWrite, AskedFirst: a.askedFirst,
 		Replicas: len(a.set.Nodes)}
 	req := &wire.Request{Op: wire.OpTrace, ReplicaSet: a.set, Key: o.key, Ballot: a.rec.Version}

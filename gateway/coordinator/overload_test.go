@@ -82,10 +82,16 @@ func (o *ordered) Unheard(id string) time.Duration {
 // connected returns a coordinator with connections of its own.
 func (c *cluster) connected(writer int, timeout time.Duration) *coordinator.Coordinator {
 	c.t.Helper()
-	peers := &ordered{cluster: c, way: time.Millisecond + time.Duration(writer)*time.Microsecond,
+	return c.distant(writer, time.Millisecond, timeout)
+}
+
+// distant is connected for a coordinator whose messages take at least way to arrive.
+func (c *cluster) distant(writer int, way, timeout time.Duration) *coordinator.Coordinator {
+	c.t.Helper()
+	peers := &ordered{cluster: c, way: way + time.Duration(writer)*time.Microsecond,
 		last: map[string]chan struct{}{}}
 	if writer > 0 { // so that the requests of different gateways reach the nodes in different orders
-		peers.jitter = time.Millisecond
+		peers.jitter = way
 	}
 	co, err := coordinator.New(c.view.Load, peers,
 		record.NewClock(time.Now, uint64(writer+1), 5*time.Second),

@@ -124,7 +124,7 @@ func (a *attempt) run() result {
 	if a.o.author != nil && !a.restoring {
 		a.o.author.Writes(a.rec.Version)
 	}
-	if a.op == wire.OpAccept && (a.o.checksOthers() || !a.restoring && time.Now().Before(a.o.deadline)) {
+	if a.op == wire.OpAccept && (a.o.checksOthers() || !a.restoring) {
 		defer a.o.allowToFinish()()
 	}
 	for {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -29,9 +30,35 @@ type Copies struct {
 	Awaited []string
 }
 
-// Holders returns the nodes to ask for Copies, with their addresses by id: all of the placement, also
+// AskHolders asks all nodes that may hold slots, adds their reports, and returns the value for
+// Copies.Answered. send must deliver exactly one reply for each request.
+func (s *Survey) AskHolders(send func(id, addr string, req *wire.Request, to chan<- wire.Reply)) map[string]bool {
+	ids, addrs, unwell := holders(s.View)
+	replies := make(chan wire.Reply, len(ids))
+	for _, id := range ids {
+		send(id, addrs[id], &wire.Request{Op: wire.OpList, Limit: 1, HeadOnly: true,
+			Generation: s.View.Generation(), List: wire.ListOptions{DiskState: true}}, replies)
+	}
+	answered := map[string]bool{}
+	for range ids {
+		reply := <-replies
+		report := reply.Response.Report
+		if reply.Err != nil || report == nil {
+			continue
+		}
+		if known := s.View.Document().Identities(reply.Node); len(known) > 0 && known[0] == report.Node {
+			answered[reply.Node] = true
+		}
+		if !unwell[report.Node] { // a node whose disk has failed still lists keys from memory
+			s.Add(report)
+		}
+	}
+	return answered
+}
+
+// holders returns the nodes to ask for Copies, with their addresses by id: all of the placement, also
 // if they fail their checks, and others that may still hold slots. unwell is by identity.
-func Holders(view *placement.View) (ids []string, addrs map[string]string, unwell map[string]bool) {
+func holders(view *placement.View) (ids []string, addrs map[string]string, unwell map[string]bool) {
 	doc := view.Document()
 	addrs, unwell = map[string]string{}, map[string]bool{}
 	addNode := func(id, addr string) {

@@ -1,5 +1,6 @@
 // Package hotkeys has what a coordinator remembers of contended keys: a lane for each key with a ballot
-// under way, and the keys on which ballots were lately in vain. coordinator/hotkey.go has the rules.
+// under way, the keys on which ballots were lately in vain, and the duels of other coordinators.
+// coordinator/hotkey.go has the rules.
 package hotkeys
 
 import (

@@ -1,0 +1,99 @@
+package coordinator_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+)
+
+// Each machine of a fleet has its own gateway, 10 to 15 ms from the nodes, and all write one key. Some
+// writes are refused, but none ends as unknown, and the fleet gets a good part of what one client gets done.
+func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
+	const fleet, long = 100, 4 * time.Second // of fake time
+	for name, write := range map[string]use{
+		"a counter":                 increment,
+		"a condition that is true":  overwrite,
+		"a check of another key":    fencedWrite,
+		"a lock and then a release": lockAndRelease,
+	} {
+		t.Run(name, func(t *testing.T) {
+			run := func(gateways int) int64 {
+				var committed atomic.Int64
+				inCluster(t, func(t *testing.T, c *cluster) {
+					c.slowDisks()
+					var clients sync.WaitGroup
+					end := time.Now().Add(long)
+					for gateway := range gateways {
+						co := c.distant(2+2*gateway, 5*time.Millisecond, 0)
+						clients.Go(func() {
+							for time.Now().Before(end) {
+								stored, err := write(t.Context(), co, gateway)
+								if err == nil {
+									committed.Add(int64(stored))
+								} else if e, ok := errors.AsType[*coordinator.Error](err); !ok ||
+									!e.NoEffect || e.Err != coordinator.ErrOverloaded {
+									t.Errorf("gateway %d: %v", gateway, err)
+								}
+							}
+						})
+					}
+					clients.Wait()
+				})
+				return committed.Load()
+			}
+			alone, together := run(1), run(fleet)
+			t.Logf("%d gateways commit %d writes, and one alone %d", fleet, together, alone)
+			if together < alone/4 {
+				t.Error("too few writes have committed")
+			}
+		})
+	}
+}
+
+func fencedWrite(ctx context.Context, co *coordinator.Coordinator, _ int) (int, error) {
+	_, _, err := co.ChangeWithIntent(ctx, "k", coordinator.Intent{Checks: true},
+		func(record.Record) (*record.Record, error) {
+			_, err := co.Get(ctx, "lock", coordinator.ReadOptions{UnderIntent: true})
+			return &record.Record{Value: []byte("v")}, err
+		})
+	return 1, err
+}
+
+// lockAndRelease acquires the lock of the key if it is free, and releases it if the client holds it.
+func lockAndRelease(ctx context.Context, co *coordinator.Coordinator, client int) (stored int, err error) {
+	session := strconv.Itoa(client)
+	_, _, err = co.ChangeWithIntent(ctx, "k", coordinator.Intent{Locking: true},
+		func(held record.Record) (*record.Record, error) {
+			switch stored = 1; held.Holder() {
+			case "":
+				return &record.Record{Lock: &record.Lock{Session: session, Index: 1}}, nil
+			case session:
+				return &record.Record{Lock: &record.Lock{Index: 1}}, nil
+			}
+			stored = 0
+			return nil, nil
+		})
+	return stored, err
+}
+
+// The gateway stalls between its prepare and its accept. The accept still gets time for its replies.
+func TestALateAcceptIsNotLeftInDoubt(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		_, _, err := co.Change(t.Context(), "k", func(record.Record) *record.Record {
+			time.Sleep(3 * time.Second) // fake time
+			return &record.Record{Value: []byte("late")}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+		wantValue(t, co, "k", "late")
+	})
+}
