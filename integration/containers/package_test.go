@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -10,17 +11,34 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/testcontainers/testcontainers-go"
 	inside "github.com/testcontainers/testcontainers-go/exec"
+
+	"ringkv/integration/load"
 )
 
 // The Debian package from its installation to its end, on a machine that has nothing else.
 func TestPackage(t *testing.T) {
 	takesLong(t)
 	run := debian(t)
-	key := func() string { return run("ringkv export 2>/dev/null") } // which says that it waits
+	// Like systemd, systemctl returns before the programs listen.
+	waitServing := func() {
+		t.Helper()
+		load.Eventually(t, time.Minute, "the gateway serves", func() error {
+			if why := run("ringkv status >/tmp/status 2>&1 || tail /tmp/status /var/log/ringkv-*"); why != "" {
+				return errors.New(why)
+			}
+			return nil
+		})
+	}
+	key := func() string {
+		t.Helper()
+		waitServing()
+		return run("ringkv export 2>/dev/null") // without its progress messages
+	}
 
 	run("dpkg -i /ringkv.deb")
 	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service " +
@@ -36,6 +54,7 @@ func TestPackage(t *testing.T) {
 		printf 'RINGKV_NODES=127.0.0.1:5000\nRINGKV_REPLICAS=1\n' >>/etc/default/ringkv-$program
 	done`)
 	run("systemctl start ringkv-node ringkv-gateway")
+	waitServing()
 	run(`echo '{"key":"a","value":"written"}' >/tmp/keys; ringkv import /tmp/keys`)
 	before, node := key(), run("cat /run/ringkv-node")
 

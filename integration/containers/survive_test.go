@@ -42,8 +42,9 @@ func TestNothingIsLostWhileANodeJoins(t *testing.T) {
 	c.StartNode("n4")
 	c.WaitWhole()
 	l.Continue(t, load.Rate)
-	// All programs share this machine. Moving data takes much of it.
-	l.Judge(t, load.Promise{Linear: true, Gap: 5 * time.Second})
+	// All programs share this machine. Moving data takes much of it. All clients race for one key, so
+	// some of their writes may end as unknown while it moves.
+	l.Judge(t, load.Promise{Linear: true, Gap: 5 * time.Second, OnlyRaces: true, Errors: 0.01})
 }
 
 func TestRequestsGoOnWithoutConsul(t *testing.T) {
