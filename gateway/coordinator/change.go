@@ -90,8 +90,8 @@ func preconditionFailed(present record.Record) error {
 // replica alone may have held it, and the next read would find something older.
 //
 // If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
-// first tries a plain read, which will do if it finds floor or a later version, and f changes
-// nothing. Otherwise hotkeys.Duel says when to prepare.
+// first tries a plain read, which will do if it finds floor or a later version, and f changes nothing
+// and checks no other keys. Otherwise hotkeys.Duel says when to prepare.
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
@@ -102,18 +102,20 @@ func (o *operation) change(
 			o.c.hot.Lose(o.key)
 		}
 		if o.contended || o.c.hot.Has(o.key) {
-			rec, ok := o.peek()
+			// A fenced write, or one in doubt, must get its turn even if intents follow each other without a gap.
+			rec, ok := o.peek(!o.checksOthers() && !o.inDoubt)
 			if ok && !o.checksOthers() && !floor.After(rec.Version) && f(rec) == nil {
 				o.c.hot.Lose(o.key)
 				return rec, rec, nil
 			}
+			// Operations that have waited in vain must not all prepare at their last moment.
 			left := time.Until(o.deadline)
-			if left <= 0 { // a prepare could only preempt others
+			yields := duel.Yields(o.above, rec.Version, left < o.c.opt.Timeout/4)
+			if left <= 0 || o.ctx.Err() != nil || yields && left < o.c.opt.Timeout/16 {
 				o.contended = true
-				return before, after, o.failed("no quorum of replicas agreed on the key in time")
+				return before, after, o.failed("the key didn't come to rest at a quorum in time")
 			}
-			// All that have waited in vain would otherwise prepare at their last moment.
-			if patient := o.inDoubt || left < o.c.opt.Timeout/4; duel.Yields(o.above, rec.Version, patient) {
+			if yields {
 				o.yield()
 				continue
 			}
@@ -174,9 +176,9 @@ func (o *operation) change(
 	}
 }
 
-// peek returns what the key holds if a write quorum agrees on that, within a few tries. It waits while
-// others are busy with an intent. Without agreement, rec is the newest record that it has found.
-func (o *operation) peek() (rec record.Record, ok bool) {
+// peek returns what the key holds if a write quorum agrees on that, within a few tries. Otherwise rec is
+// the newest record that it has found. If wait is set, it waits while others are busy with an intent.
+func (o *operation) peek(wait bool) (rec record.Record, ok bool) {
 	const tries = 3
 	o.awaited, o.waits = o.above, 1 // the operation has paused for that already
 	for try := 0; try < tries; {
@@ -189,7 +191,7 @@ func (o *operation) peek() (rec record.Record, ok bool) {
 			return rec, true
 		case !f.pending && f.record.Pending().IsZero():
 			try++
-		case !o.awaitBallot(1) && !o.awaitTransaction(&f):
+		case !wait || !o.awaitBallot(1) && !o.awaitTransaction(&f):
 			return rec, false
 		}
 	}

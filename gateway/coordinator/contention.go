@@ -63,7 +63,7 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 		defer func(deadline time.Time) { m.deadline, m.timedOut = deadline, false }(m.deadline)
 		m.deadline, m.ballotTime, m.pauses = until, 0, 0
 		began := time.Now()
-		rec, ok := m.peek()
+		rec, ok := m.peek(true)
 		if m.openGate(); !ok {
 			return rec, errUnsettled
 		}

@@ -53,7 +53,7 @@ type Peers interface {
 type Options struct {
 	Replicas    int           // N: copies of each key; default 3
 	WriteQuorum int           // W: replicas that must accept a write; default: a majority
-	Timeout     time.Duration // limit for one operation, including its retries; default 2 s
+	Timeout     time.Duration // limit for one operation and its retries, but see lookUp; default 2 s
 	// HedgeAfter is how long replies may take before more replicas are asked; 15 ms. Raising it
 	// saves requests while nodes are slow, and costs as much latency while one of them hangs.
 	HedgeAfter time.Duration

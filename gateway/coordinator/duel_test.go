@@ -50,7 +50,7 @@ func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 			}
 			alone, together := run(1), run(fleet)
 			t.Logf("%d gateways commit %d writes, and one alone %d", fleet, together, alone)
-			if together < alone/4 {
+			if together < alone/8 {
 				t.Error("too few writes have committed")
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/poll"
 )
 
 const (
@@ -25,6 +26,8 @@ func (a *attempt) lookUp() result {
 	o.intent, o.inDoubt = nil, true
 	_, held, err := o.changeInTurn(nil, a.rec.Version)
 	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
+		o.openGate()
+		poll.Pause(o.ctx, o.c.opt.Timeout/16)
 		o.allowToFinish()
 		_, held, err = o.changeInTurn(nil, a.rec.Version)
 	}
