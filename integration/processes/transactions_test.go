@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -86,7 +85,7 @@ func openBank(t *testing.T, c *Cluster) *bank {
 				err := do(new(api.QueryOptions).WithContext(ctx))
 				if err == nil {
 					b.done[kind].Add(1)
-				} else if ctx.Err() == nil && err != errLostRace && !strings.Contains(err.Error(), "(overloaded)") {
+				} else if ctx.Err() == nil && err != errLostRace && !isRefusal(err.Error()) {
 					b.failure.CompareAndSwap(nil, new(kind+": "+err.Error()))
 				}
 				poll.Pause(ctx, pause)
