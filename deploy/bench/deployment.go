@@ -173,6 +173,19 @@ func (d *deployment) command(program string) (c process.Command, addr string, er
 	return c, addr, nil
 }
 
+// growGateways starts gateways beside the first one, and returns the endpoints of all n.
+func (d *deployment) growGateways(ctx context.Context, n int) ([]endpoint, error) {
+	gateways := []endpoint{d.endpoint}
+	for len(gateways) < n {
+		addr, err := d.addGateway(ctx)
+		if err != nil {
+			return nil, err
+		}
+		gateways = append(gateways, endpoint{addr: addr})
+	}
+	return gateways, nil
+}
+
 // addNode starts a node, and doesn't wait for it.
 func (d *deployment) addNode() error {
 	c, addr, err := d.command("kvnode")

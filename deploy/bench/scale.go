@@ -38,6 +38,7 @@ var scenarios = []scenario{
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
 	{"counter", (*scale).counter, 4 * time.Minute},
+	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},
 	{"transactions", (*scale).transactions, 3 * time.Minute},
 	{"single", (*scale).singleKeys, 3 * time.Minute},

@@ -36,13 +36,9 @@ func (s *scale) counter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	gateways := []endpoint{own.endpoint}
-	for range 2 {
-		addr, err := own.addGateway(ctx)
-		if err != nil {
-			return err
-		}
-		gateways = append(gateways, endpoint{addr: addr})
+	gateways, err := own.growGateways(ctx, 3)
+	if err != nil {
+		return err
 	}
 	one, err := s.deployConsul(ctx, layout{})
 	if err != nil {
@@ -69,6 +65,31 @@ func (s *scale) counter(ctx context.Context) error {
 		s.compare(what, wins, "one Consul server", perSecond(median(rounds[1], rate)), "≥ 0.5")
 		s.compare(what, wins, "three", perSecond(median(rounds[2], rate)), "≥ 1")
 	}
+	s.note("failed requests and unknown outcomes", "0", "0") // any would have ended the scenario
+	return nil
+}
+
+// counterApart gives each client of the counter a gateway of its own, far from the nodes. No gateway's
+// queue then keeps their ballots apart. No request may fail.
+func (s *scale) counterApart(ctx context.Context) error {
+	d, err := s.deploy(ctx, setup{roundTrip: 20 * time.Millisecond})
+	if err != nil {
+		return err
+	}
+	gateways, err := d.growGateways(ctx, sized(s, 64, 5))
+	if err != nil {
+		return err
+	}
+	var rates []quantity
+	for _, clients := range []int{3, len(gateways)} {
+		f, err := increments(ctx, gateways[:clients], fmt.Sprint("counter/", clients), clients,
+			sized(s, 10*time.Second, time.Second))
+		if err != nil {
+			return fmt.Errorf("%d gateways: %w", clients, err)
+		}
+		rates = append(rates, perSecond(rate(f)))
+	}
+	s.compare(fmt.Sprintf("%d gateways: increments", len(gateways)), rates[1], "3 gateways", rates[0], "")
 	s.note("failed requests and unknown outcomes", "0", "0") // any would have ended the scenario
 	return nil
 }

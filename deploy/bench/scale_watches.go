@@ -160,13 +160,9 @@ func (s *scale) changeApart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	gateways := []endpoint{d.endpoint}
-	for len(gateways) < clients {
-		addr, err := d.addGateway(ctx)
-		if err != nil {
-			return err
-		}
-		gateways = append(gateways, endpoint{addr: addr})
+	gateways, err := d.growGateways(ctx, clients)
+	if err != nil {
+		return err
 	}
 	cost, err := d.costOfChange(ctx, l.watched(0, gateways))
 	if err != nil {
