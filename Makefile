@@ -108,6 +108,8 @@ TEST := go test -vet=off
 CLUSTERS := $(TEST) -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
 # These play hours of several nodes. With the race detector they would take a third of `make verify`.
 HOURS := TestNothingComesBack|TestCollectionDeletesNoKey|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
+# These send so many requests for one key that they are slow with the race detector.
+DUELS := TestAFleetOfGatewaysOnOneKey|TestABusyGatewayStarvesNoFencedWrite
 # These unpack 240 MB of data directories, which is slow with the race detector.
 LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
 
@@ -137,7 +139,7 @@ verify: integration ## dig deeper: more histories, races, real disks, links and 
 	go test -timeout 40m ./integration/model/locks -runs 50000
 	go test -timeout 40m ./integration/model/moves -runs 50000
 	go test -timeout 40m ./integration/model/transactions -runs 500000
-	$(RACE) -skip '$(HOURS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
+	$(RACE) -skip '$(HOURS)|$(DUELS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
 integration: consul ## run all tests with real containers and processes: 18 minutes

@@ -57,6 +57,38 @@ func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 	}
 }
 
+// One gateway sends fenced writes back to back, so that reads rarely find the key without an intent.
+// The fenced writes of another gateway get their turn about as often as its plain conditional ones would.
+func TestABusyGatewayStarvesNoFencedWrite(t *testing.T) {
+	run := func(write use) (committed int) {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			c.slowDisks()
+			busy, other := c.connected(2, 0), c.connected(4, 0)
+			end := time.Now().Add(time.Minute) // fake time
+			var clients sync.WaitGroup
+			defer clients.Wait()
+			for range 8 {
+				clients.Go(func() {
+					for time.Now().Before(end) {
+						_, _ = write(t.Context(), busy, 0)
+					}
+				})
+			}
+			for ; time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+				if _, err := write(t.Context(), other, 1); err == nil {
+					committed++
+				}
+			}
+		})
+		return committed
+	}
+	fenced, plain := run(fencedWrite), run(overwrite)
+	t.Logf("%d fenced writes and %d plain conditional ones commit", fenced, plain)
+	if fenced < plain*2/3 {
+		t.Error("too few fenced writes have committed")
+	}
+}
+
 func fencedWrite(ctx context.Context, co *coordinator.Coordinator, _ int) (int, error) {
 	_, _, err := co.ChangeWithIntent(ctx, "k", coordinator.Intent{Checks: true},
 		func(record.Record) (*record.Record, error) {

@@ -19,7 +19,7 @@ type Semaphore struct {
 
 	mu      sync.Mutex // guards the fields below
 	free    int64
-	waiters list.List   // of *waiter, the oldest first
+	waiters list.List   // the queue of blocked Acquire calls, as *waiter, in order of arrival
 	timer   *time.Timer // fires at the first waiter's deadline or earlier; nil while nobody waits
 }
 
