@@ -174,13 +174,15 @@ type peers struct {
 	by   *process
 	here wire.Handler // this node's own replica; nil for a gateway
 
-	mu      sync.Mutex // guards the rest
-	silent  map[string]bool
-	watched map[string]time.Time // when the last watch arrives at each node
+	mu       sync.Mutex // guards the rest
+	silent   map[string]bool
+	watched  map[string]time.Time // when the last watch arrives at each node
+	contacts map[string]contact   // see Unheard
 }
 
 func newPeers(by *process) *peers {
-	return &peers{by: by, silent: map[string]bool{}, watched: map[string]time.Time{}}
+	return &peers{by: by, silent: map[string]bool{}, watched: map[string]time.Time{},
+		contacts: map[string]contact{}}
 }
 
 // Silent implements coordinator.Peers.
@@ -211,6 +213,7 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 	if sends := p.by.m.w.sends; sends != nil {
 		sends(p.by.m, req)
 	}
+	p.await(node, addr)
 	c := &call{p: p, net: p.by.m.w.net, node: node, addr: addr, req: req, to: to}
 	// A little before the deadline, as nothing else happens at that very moment then.
 	left, over := time.Until(until), c.timedOut
@@ -268,7 +271,9 @@ func (c *call) settle(r wire.Reply) {
 		if forget != nil {
 			forget()
 		}
-		c.p.hear(c.node, r.Err != nil)
+		if c.p.hear(c.node, r.Err != nil); r.Err == nil {
+			c.p.heardFrom(c.node)
+		}
 		r.Node = c.node
 		c.to <- r
 	})
