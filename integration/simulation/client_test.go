@@ -52,6 +52,11 @@ func (cl *client) see(now *catalog, number int) {
 		return
 	}
 	cl.seen, cl.number = now, number
+	cl.wake()
+}
+
+// wake lets the client's blocking queries look again.
+func (cl *client) wake() {
 	for _, wake := range cl.wakes {
 		select {
 		case wake <- struct{}{}:
@@ -109,7 +114,7 @@ func (cl *client) reach(ctx context.Context, way subject) error {
 	down := cl.c.down
 	cl.c.mu.Unlock()
 	switch {
-	case !cl.by.alive() || cut || down:
+	case !cl.by.alive() || cut || down || cl.by.m.consul() != cl.c:
 		return errAway
 	case !arrives:
 		<-ctx.Done()
@@ -151,7 +156,7 @@ func (cl *client) wait(ctx context.Context, of part, req membership.Question) (*
 	defer timer.Stop()
 	for over := false; ; {
 		cl.c.mu.Lock()
-		seen, cut := cl.seen, cl.c.life != life
+		seen, cut := cl.seen, cl.c.life != life || cl.by.m.consul() != cl.c
 		cl.c.mu.Unlock()
 		switch {
 		case cut:

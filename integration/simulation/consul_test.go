@@ -175,7 +175,7 @@ func (c *consul) checkAll() {
 	changed := false
 	for _, id := range slices.Sorted(maps.Keys(was)) {
 		e := was[id]
-		failing := !c.w.passes("consul", e.Member) || c.flapping[id] && c.flip
+		failing := c.w.node(id).consul() != c || !c.w.passes("consul", e.Member) || c.flapping[id] && c.flip
 		if failing != e.Failing {
 			e.Failing, changed = failing, true
 			is[id] = e

@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/record"
+	"ringkv/gateway/sessions"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -33,14 +34,14 @@ func (g *gateway) start() {
 	w := g.w
 	p := g.begin()
 	purpose := fmt.Sprint("process ", g.name, p.life)
-	cl := w.consul.client(p)
+	local := newAgent(p)
 	carrier := newPeers(p)
 	options := membership.Options{
-		Broken:   carrier.Silent,
-		Replicas: replicas, Log: slog.New(slog.DiscardHandler),
+		Broken:  carrier.Silent,
+		Service: service, Replicas: replicas, Log: slog.New(slog.DiscardHandler),
 		Random: w.random(purpose + " source").Float64,
 	}
-	source, err := membership.FromQueries(cl.members, w.probe(p), cl.placement, options)
+	source, err := membership.FromQueries(local.members, w.probe(p), local.placement, options)
 	if err != nil {
 		w.fail("%s can't follow Consul: %v", g.name, err)
 		return
@@ -61,7 +62,8 @@ func (g *gateway) start() {
 	changes := watch.New(watching)
 	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
-	api := consulAPI(co, consulkv.Options{Store: co, Watcher: changes, Sessions: cl.sessions()}, then)
+	keys := consulkv.Options{Store: co, Watcher: changes, Sessions: sessions.New(local.api(), nil)}
+	api := consulAPI(co, keys, then)
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -10,6 +11,8 @@ import (
 type machine struct {
 	w    *world
 	name string
+
+	joined atomic.Pointer[consul] // see machine.consul
 
 	mu      sync.Mutex // guards the rest
 	running *process   // nil while it's down

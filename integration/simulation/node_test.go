@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
+	"ringkv/gateway/sessions"
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -114,14 +115,14 @@ func (n *node) run(p *process) error {
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)
 	}
-	cl := w.consul.client(p)
+	local := newAgent(p)
 	carrier := newPeers(p)
 	options := membership.Options{
-		Broken:   carrier.Silent,
-		Replicas: replicas, Memory: placementFile{n.disk.Load()}, Log: log,
+		Broken:  carrier.Silent,
+		Service: service, Replicas: replicas, Memory: placementFile{n.disk.Load()}, Log: log,
 		Random: w.random(purpose + " source").Float64,
 	}
-	source, err := membership.FromQueries(cl.members, w.probe(p), cl.placement, options)
+	source, err := membership.FromQueries(local.members, w.probe(p), local.placement, options)
 	if err != nil {
 		return err
 	}
@@ -144,7 +145,7 @@ func (n *node) run(p *process) error {
 	}
 	k := controller.New(controller.Options{
 		ID: n.name, Disk: n.diskID(), Replicas: replicas, RebalanceAfter: w.plan.rebalance,
-		Key: cl, Members: source.Members, Own: source.Documents.Snapshot,
+		Key: local, Members: source.Members, Own: source.Documents.Snapshot,
 		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,
 		Leaving: asked, Remember: leaving.remember, Log: log,
 	})
@@ -172,11 +173,11 @@ func (n *node) run(p *process) error {
 		},
 		func() error { return repair.Expire(p.ctx, data, co) },
 		func() error { return w.newPast(p, source, data).Run(p.ctx) },
-		func() error { return n.register(p, cl) },
+		func() error { return n.register(p, local) },
 		func() error { return n.leave(p, k) },
 		func() error { return n.watchDisk(p, parts) },
 		st.compact,
-		func() error { return repair.Unlock(p.ctx, data, co, cl.sessions()) },
+		func() error { return repair.Unlock(p.ctx, data, co, sessions.New(local.api(), nil)) },
 		func() error { return repair.FinishTransactions(p.ctx, data, co) },
 	)
 	w.lives.Go(func() {
@@ -232,11 +233,12 @@ func (p *process) apart(parts ...func() error) {
 }
 
 // register keeps the node registered, as the registrar does.
-func (n *node) register(p *process, cl *client) error {
+func (n *node) register(p *process, local *agent) error {
 	for {
+		cl := local.client()
 		limited, cancel := context.WithTimeout(p.ctx, time.Second)
 		if err := cl.there(limited); err == nil && p.alive() {
-			n.w.consul.register(n.member())
+			cl.c.register(n.member())
 		}
 		cancel()
 		if sleep(p.ctx, time.Second+exponential(cl.rng, 100*time.Millisecond)) != nil {

@@ -6,21 +6,17 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/sessions"
-	"ringkv/hashring/membership"
 	"ringkv/integration/oracle"
 )
 
 // This file has Consul's sessions. They are part of its catalog, so a snapshot ends some and restores
-// others. Programs reach them with Consul's own client, whose requests client.RoundTrip answers.
+// others. Programs reach them with Consul's own client, whose requests agent.RoundTrip answers.
 
 // createSession returns the ID of a new session. Users reach Consul whatever is wrong with it.
 func (c *consul) createSession(deletes bool, delay time.Duration) string {
@@ -88,40 +84,15 @@ func hideSessions(w *world, rng *rand.Rand) {
 	set(false)
 }
 
-// sessions returns how the process asks for sessions. It never opens a connection.
-func (cl *client) sessions() *sessions.Consul {
-	own, err := api.NewClient(&api.Config{Address: "consul", HttpClient: &http.Client{Transport: cl}})
-	if err != nil {
-		cl.c.w.fail("%s has no client for Consul: %v", cl.by.m.name, err)
-	}
-	return sessions.New(own, nil)
-}
-
-// RoundTrip implements http.RoundTripper for /v1/session/. Only a consistent read and a renewal get
-// the newest catalog.
-func (cl *client) RoundTrip(r *http.Request) (*http.Response, error) {
+// serveSessions answers /v1/session/. Only a consistent read and a renewal get the newest catalog.
+func (cl *client) serveSessions(r *http.Request) (*http.Response, error) {
 	verb, id, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/session/"), "/")
-	query := r.URL.Query()
-	var seen *catalog
-	var err error
-	if verb == "renew" || query.Has("consistent") && !query.Has("index") {
-		// Each session is a subject of its own: a node looks up several at once, in any order.
-		if err = cl.reach(r.Context(), subject{from: cl.by.m.name, to: "consul", key: id}); err == nil {
-			seen = cl.newest()
-			err = cl.reach(r.Context(), subject{from: "consul", to: cl.by.m.name, key: id})
-		}
-	} else {
-		index, _ := strconv.ParseUint(query.Get("index"), 10, 64) // 0 without one
-		wait, _ := time.ParseDuration(query.Get("wait"))
-		seen, err = cl.wait(r.Context(), theSessions, membership.Question{Index: index, Wait: wait})
-	}
+	// Each session is a subject of its own: a node looks up several at once, in any order.
+	seen, err := cl.read(r, theSessions, id, verb == "renew" || r.URL.Query().Has("consistent"))
 	if err != nil {
 		return nil, err
 	}
-	answer := httptest.NewRecorder()
-	answer.Header().Set("X-Consul-Index", fmt.Sprint(max(seen.sessionsAt, 1)))
-	answer.Header().Set("X-Consul-LastContact", "0")
-	answer.Header().Set("X-Consul-KnownLeader", "true")
+	answer := newAnswer(seen.sessionsAt)
 	status, entries := cl.c.answerSessions(seen, verb, id)
 	answer.WriteHeader(status)
 	err = json.NewEncoder(answer).Encode(entries)
