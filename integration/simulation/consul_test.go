@@ -15,13 +15,15 @@ import (
 // A consul is all of Consul that the programs use: registrations with their checks, one key, and
 // sessions. Each program sees it through a client of its own.
 type consul struct {
-	w   *world
-	rng *rand.Rand
+	w    *world
+	name string
+	rng  *rand.Rand
 
 	mu       sync.Mutex // guards the rest, and the clients
 	down     bool
-	life     int // of its servers: what waits is cut off when that changes
-	changes  int // so many catalogs were published
+	founding bool // see allowFounding
+	life     int  // of its servers: what waits is cut off when that changes
+	changes  int  // so many catalogs were published
 	now      *catalog
 	past     []*catalog // some earlier ones
 	clients  []*client
@@ -59,9 +61,9 @@ func (c *catalog) changedAt(p part) uint64 {
 	return [...]uint64{c.servicesAt, c.valueAt, c.sessionsAt}[p]
 }
 
-func newConsul(w *world) *consul {
+func newConsul(w *world, name string) *consul {
 	return &consul{
-		w: w, rng: w.random("consul"), flapping: map[string]bool{},
+		w: w, name: name, rng: w.random(name), flapping: map[string]bool{},
 		now:    &catalog{index: 5, servicesAt: 5, valueAt: 5},
 		parsed: map[string]*placement.Document{}, sessions: oracle.Sessions{},
 	}
@@ -95,23 +97,41 @@ func (c *consul) publishLocked(next *catalog) {
 
 // put writes a placement in place of what was written at modified, as anybody with the right may.
 //
-// It refuses the first placement of a second cluster. A new node writes one if it finds Consul
-// empty and no other node there. It can't know better, and the manual says to start no node then.
+// The first cluster's Consul refuses the first placement of a second cluster, except after allowFounding.
+// A new node writes one if it finds Consul empty and no other node there.
 func (c *consul) put(value []byte, modified uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d, err := c.parseLocked(value)
-	if c.now.modified != modified || err == nil && d.Generation == 0 && c.w.founded() {
+	guarded := c == c.w.consul && !c.founding
+	if c.now.modified != modified || guarded && err == nil && d.Generation == 0 && c.w.founded() {
 		return false
 	}
 	c.changeLocked(func(next *catalog) {
 		next.value, next.modified, next.valueAt = value, next.index, next.index
 	})
 	if err == nil {
-		c.w.trace.note("consul", "placement %d: %s", d.Generation, d.Why)
-		c.w.placed(d)
+		c.w.trace.note(c.name, "placement %d: %s", d.Generation, d.Why)
+		if c == c.w.consul {
+			c.w.placed(d)
+		}
 	}
 	return true
+}
+
+// allowFounding lets a node found a new cluster beside the first one, or no longer. It takes an operator
+// to get that node back, and only the power cut has one.
+func (c *consul) allowFounding(allowed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.founding = allowed
+}
+
+// deletePlacement deletes the placement's key, as an operator may.
+func (c *consul) deletePlacement() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changeLocked(func(next *catalog) { next.value, next.modified, next.valueAt = nil, 0, next.index })
 }
 
 // stored returns the placement that Consul holds, nil for none, and when it was written.
@@ -200,6 +220,14 @@ func (c *consul) register(m placement.Member) {
 		next.services[m.ID] = membership.Entry{Member: m, Created: next.index}
 		next.servicesAt = next.index
 	})
+}
+
+// lists reports whether a node is registered.
+func (c *consul) lists(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, known := c.now.services[id]
+	return known
 }
 
 func (c *consul) deregister(id string) {

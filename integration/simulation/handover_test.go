@@ -120,6 +120,11 @@ func (w *world) newest(d *placement.Document) bool {
 
 // place writes the placement that follows d, as an operator may.
 func (w *world) place(d *placement.Document, modified uint64, nodes []placement.Node) {
+	w.placeIn(w.consul, d, modified, nodes)
+}
+
+// placeIn is place for any Consul.
+func (w *world) placeIn(c *consul, d *placement.Document, modified uint64, nodes []placement.Node) {
 	next, err := placement.Next(d, nodes, "an operator wants it")
 	if err != nil {
 		w.fail("no next placement: %v", err)
@@ -130,5 +135,5 @@ func (w *world) place(d *placement.Document, modified uint64, nodes []placement.
 		w.fail("no next placement: %v", err)
 		return
 	}
-	w.consul.put(value, modified)
+	c.put(value, modified)
 }

@@ -38,6 +38,19 @@ func (b *requestBook) all() []oracle.Request {
 	return slices.Clone(b.requests)
 }
 
+func (b *requestBook) add(r oracle.Request) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.requests = append(b.requests, r)
+}
+
+// indexOf returns the ModifyIndex with which an entry was last read.
+func (b *requestBook) indexOf(e oracle.Entry) uint64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.indexes[e]
+}
+
 // send sends r through a gateway, and returns it with its answer.
 func (b *requestBook) send(t *target, r oracle.Request) oracle.Request {
 	r, _ = b.sendAfter(context.Background(), t, r, "")
@@ -70,9 +83,7 @@ func (b *requestBook) sendAfter(ctx context.Context, t *target, r oracle.Request
 	}
 	r.Return = b.w.history.Now()
 	b.w.trace.note(t.by.m.name, "ends: %v", r)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.requests = append(b.requests, r)
+	b.add(r)
 	return r, answer.Header().Get("X-Consul-Index")
 }
 

@@ -12,7 +12,8 @@ type machine struct {
 	w    *world
 	name string
 
-	joined atomic.Pointer[consul] // see machine.consul
+	joined  atomic.Pointer[consul] // see machine.consul
+	shunned atomic.Bool            // clients send it no requests
 
 	mu      sync.Mutex // guards the rest
 	running *process   // nil while it's down

@@ -207,7 +207,7 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 		})
 		return
 	}
-	if w := p.by.m.w; slices.Index(w.nodes, w.node(node)) < w.plan.oldNodes {
+	if w := p.by.m.w; slices.Contains(w.nodes[:w.plan.oldNodes], w.node(node)) {
 		req = inVersion3(req)
 	}
 	if sends := p.by.m.w.sends; sends != nil {

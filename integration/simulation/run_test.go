@@ -36,6 +36,7 @@ func simulate(t *testing.T, seed uint64) (w *world) {
 // run is one run from beginning to end. It returns nil if so much went wrong that there is nothing
 // to judge.
 func (w *world) run() (o *outcome) {
+	w.slips = newSlipRun(w)
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)
@@ -77,14 +78,21 @@ func (w *world) run() (o *outcome) {
 	if !w.plan.early {
 		w.converge(false)
 	}
-	w.net.makeNoise()
-	w.disturb()
+	if w.slips != nil {
+		w.slips.disturb()
+	} else {
+		w.net.makeNoise()
+		w.disturb()
+	}
 	w.heal()
 	time.Sleep(3 * time.Second)
 	close(stop)
 	running.Wait()
 	w.sight() // which finds what is damaged, so that it's repaired
 	w.converge(true)
+	if w.slips != nil {
+		w.slips.conclude()
+	}
 	if w.bank != nil && len(w.failures) == 0 {
 		w.awaitCleaning()
 	}

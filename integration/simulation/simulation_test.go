@@ -66,6 +66,7 @@ func runWorker(ctx context.Context, first, last, step uint64, more ...string) (s
 		fmt.Sprint("-worker=", step), fmt.Sprint("-seed=", *oneSeed),
 		fmt.Sprint("-from=", first), fmt.Sprint("-seeds=", last-first+1),
 		fmt.Sprint("-fewslots=", *fewSlots), fmt.Sprint("-locks=", *onlyLocks), fmt.Sprint("-bank=", *onlyBank),
+		"-slips=" + withSlips.String(),
 	}
 	cmd := exec.CommandContext(ctx, os.Args[0], append(args, more...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
@@ -124,7 +125,7 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 }
 
 func command(seed uint64) string {
-	return fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -v", seed)
+	return fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s -v", seed, withSlips)
 }
 
 // An effort is how much a number of runs did.
@@ -140,6 +141,9 @@ type effort struct {
 }
 
 func (e *effort) add(w *world) {
+	if w.slips != nil { // such a run checks by itself that its clients were served
+		return
+	}
 	e.runs++
 	if w.locks != nil {
 		e.locks.add(w.locks)

@@ -143,7 +143,7 @@ func (w *world) target(rng *rand.Rand) *target {
 func (g *gateway) target() *target {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.running == nil || g.co == nil {
+	if g.running == nil || g.co == nil || g.shunned.Load() {
 		return nil
 	}
 	return &target{g.running, g.co, g.changes, g.past, g.api}
@@ -152,7 +152,7 @@ func (g *gateway) target() *target {
 func (n *node) target() *target {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.running == nil || n.parts == nil {
+	if n.running == nil || n.parts == nil || n.shunned.Load() {
 		return nil
 	}
 	return &target{n.running, n.parts.co, nil, nil, nil}

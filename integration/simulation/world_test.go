@@ -21,24 +21,26 @@ import (
 
 // A world is all of one run. It lives in a synctest bubble.
 type world struct {
-	seed     uint64
-	plan     *plan
-	trace    *trace
-	net      *network
-	consul   *consul
-	nodes    []*node
-	gateways []*gateway
-	waiters  []*waiter
-	locks    *lockRun // nil unless the plan has locks
-	bank     *bank    // nil unless the plan has one
-	history  *oracle.History
-	expiring *oracle.History // of keys that expire
-	registry *prometheus.Registry
-	metrics  *coordinator.Metrics // of all processes
-	tables   sync.Map             // *placement.Document -> []*placement.ReplicaSet
-	lives    sync.WaitGroup       // of processes
-	faults   sync.WaitGroup       // under way
-	compared [2]int               // statuses that reads confirmed: all keys served, and not
+	seed      uint64
+	plan      *plan
+	trace     *trace
+	net       *network
+	consul    *consul
+	nodes     []*node
+	strangers []*node // of a second cluster; only slips start them
+	gateways  []*gateway
+	waiters   []*waiter
+	locks     *lockRun // nil unless the plan has locks
+	bank      *bank    // nil unless the plan has one
+	slips     *slipRun // nil unless a slip takes the place of the faults
+	history   *oracle.History
+	expiring  *oracle.History // of keys that expire
+	registry  *prometheus.Registry
+	metrics   *coordinator.Metrics // of all processes
+	tables    sync.Map             // *placement.Document -> []*placement.ReplicaSet
+	lives     sync.WaitGroup       // of processes
+	faults    sync.WaitGroup       // under way
+	compared  [2]int               // statuses that reads confirmed: all keys served, and not
 
 	sends func(*machine, *wire.Request) // called before a request is sent; may be nil
 
@@ -84,12 +86,9 @@ func newWorld(seed uint64) *world {
 	}
 	w.ears = w.random("ears")
 	w.net = newNetwork(w)
-	w.consul = newConsul(w)
+	w.consul = newConsul(w, "consul")
 	for i := range w.plan.nodes {
-		n := &node{machine: machine{w: w, name: string(rune('a' + i))}}
-		n.disk.Store(faulty.New())
-		n.port.Store(5000)
-		w.nodes = append(w.nodes, n)
+		w.nodes = append(w.nodes, w.newNode(string(rune('a'+i))))
 	}
 	for i := range w.plan.gateways {
 		w.gateways = append(w.gateways, &gateway{machine: machine{w: w, name: fmt.Sprint("g", i)}})
@@ -118,11 +117,22 @@ func (s *source) Uint64() uint64 {
 	return s.pcg.Uint64()
 }
 
+// newNode returns a machine with an empty disk, for any cluster.
+func (w *world) newNode(name string) *node {
+	n := &node{machine: machine{w: w, name: name}}
+	n.disk.Store(faulty.New())
+	n.port.Store(5000)
+	return n
+}
+
+// node returns the node of any cluster that has the name, nil if none does.
 func (w *world) node(name string) *node {
-	for _, n := range w.nodes {
-		if n.name == name {
-			return n
-		}
+	named := func(n *node) bool { return n.name == name }
+	if i := slices.IndexFunc(w.nodes, named); i >= 0 {
+		return w.nodes[i]
+	}
+	if i := slices.IndexFunc(w.strangers, named); i >= 0 {
+		return w.strangers[i]
 	}
 	return nil
 }

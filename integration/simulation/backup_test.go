@@ -1,0 +1,78 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"ringkv/gateway/keyfile"
+)
+
+// A backup is what a successful run of ringkv backup has saved.
+type backup struct {
+	began  int64 // in the time of the history
+	values map[string]string
+}
+
+// readBackup picks a moment and reads all keys as of then, as ringkv backup does.
+func (w *world) readBackup(t *target) (map[string]string, error) {
+	moment := t.by.m.now().UTC().Truncate(time.Second).Add(time.Second)
+	time.Sleep(time.Second)
+	return w.export(t, "/at/"+moment.Format(time.RFC3339)+"/export")
+}
+
+// export returns the values of the export at a path.
+func (w *world) export(t *target, path string) (values map[string]string, err error) {
+	defer func() {
+		if cause := recover(); cause == http.ErrAbortHandler {
+			err = errors.New("the export broke off")
+		} else if cause != nil {
+			panic(cause)
+		}
+	}()
+	answer := w.request(context.Background(), t, http.MethodGet, path, nil)
+	if answer == nil {
+		return nil, errors.New("the process died")
+	}
+	if answer.Code != http.StatusOK {
+		return nil, fmt.Errorf("%s is answered with %d %s", path, answer.Code, answer.Body)
+	}
+	values = map[string]string{}
+	for lines := keyfile.NewTextReader(answer.Body.Bytes()); ; {
+		rec, err := lines.Next()
+		if errors.Is(err, io.EOF) {
+			return values, nil
+		}
+		if err != nil {
+			w.fail("%s is answered with a malformed line: %v", path, err)
+			return nil, err
+		}
+		values[rec.Key] = string(rec.Value)
+	}
+}
+
+// takeBackups takes one backup after the other until ctx is done. Each may fail.
+func (s *slipRun) takeBackups(ctx context.Context) {
+	rng := s.w.random("backups")
+	for pace := time.Second; sleep(ctx, between(rng, 0, pace)) == nil; pace += pace / 8 {
+		if t := s.anyGateway(rng); t != nil {
+			_ = s.takeBackup(t) // the trace has the error
+		}
+	}
+}
+
+// takeBackup takes a backup through a gateway, and keeps it for the judge if it succeeds.
+func (s *slipRun) takeBackup(t *target) error {
+	began := s.w.history.Now()
+	values, err := s.w.readBackup(t)
+	s.w.trace.note(t.by.m.name, "the backup of %v has %d keys, error: %v", time.Duration(began), len(values), err)
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.backups = append(s.backups, backup{began, values})
+	}
+	return err
+}
