@@ -27,6 +27,7 @@ type Set struct {
 	prefixes map[string]group
 	lengths  map[int]int // how many prefixes there are of each length
 	oldest   uint64      // no watch of a prefix names an earlier generation
+	lastID   uint64
 }
 
 // A Move is the promise of a later epoch in a slot.
@@ -35,17 +36,19 @@ type Move struct {
 	Epoch uint64
 }
 
-// A group is all watches of one key, or of one prefix.
-type group map[*watch]struct{}
+// A group is all watches of one key, or of one prefix, by ID. With pointers as keys, their order would
+// depend on addresses, and a seed of the simulation would not repeat.
+type group map[uint64]*watch
 
 type watch struct {
+	id         uint64
 	tell       func()
 	generation uint64 // the gateway's placement generation; 0 if it names none
 }
 
 // Add starts the watch that req asks for. forget ends it without a call of tell.
 func (ws *Set) Add(req *wire.Request, tell func()) (forget func()) {
-	w := &watch{tell, req.Generation}
+	w := &watch{tell: tell, generation: req.Generation}
 	ws.add(req.Key, req.Prefix, w)
 	return func() { ws.forget(req.Key, req.Prefix, w) }
 }
@@ -73,7 +76,9 @@ func (ws *Set) add(name string, prefix bool, w *watch) {
 	if prefix {
 		ws.oldest = min(ws.oldest, w.generation)
 	}
-	in[name][w] = struct{}{}
+	ws.lastID++
+	w.id = ws.lastID
+	in[name][w.id] = w
 	ws.open.Add(1)
 }
 
@@ -88,14 +93,14 @@ func (ws *Set) remove(name string, prefix bool, w *watch) {
 	if prefix {
 		all = ws.prefixes[name]
 	}
-	switch _, open := all[w]; {
+	switch _, open := all[w.id]; {
 	case !open: // tell was called already
 	case len(all) == 1 && prefix:
 		ws.takePrefix(name)
 	case len(all) == 1:
 		ws.takeKey(name)
 	default:
-		delete(all, w)
+		delete(all, w.id)
 		ws.open.Add(-1)
 	}
 }
@@ -129,7 +134,7 @@ func (ws *Set) Changed(recs []record.Record, moved []Move) {
 	if ws.open.Load() == 0 || len(recs)+len(moved) == 0 {
 		return
 	}
-	for w := range ws.take(recs, moved) {
+	for _, w := range ws.take(recs, moved) {
 		w.tell()
 	}
 }
@@ -164,9 +169,9 @@ func (ws *Set) take(recs []record.Record, moved []Move) group {
 	}
 	ws.oldest = math.MaxUint64
 	for prefix, all := range ws.prefixes { // a prefix may have keys in any slot
-		for w := range all {
+		for _, w := range all {
 			if w.generation < epoch {
-				told[w] = struct{}{}
+				told[w.id] = w
 				ws.remove(prefix, true, w)
 			} else {
 				ws.oldest = min(ws.oldest, w.generation)

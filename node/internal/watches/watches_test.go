@@ -27,7 +27,7 @@ func TestWatchesOfAPrefixOutlastKnownMoves(t *testing.T) {
 	var ws Set
 	var told []uint64
 	for generation := range uint64(4) {
-		ws.add("app/", true, &watch{func() { told = append(told, generation) }, generation})
+		ws.add("app/", true, &watch{tell: func() { told = append(told, generation) }, generation: generation})
 	}
 	for _, step := range []struct {
 		epoch uint64
