@@ -11,6 +11,7 @@ import (
 
 var (
 	runs = flag.Int("runs", 8_000, "how `many` random histories to play")
+	from = flag.Int("from", 0, "the first `seed` of TestHistories")
 	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
 )
 
@@ -29,10 +30,11 @@ func TestHistories(t *testing.T) {
 	}
 	t.Parallel()
 	var next atomic.Int64
+	next.Store(int64(*from))
 	var players sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		players.Go(func() {
-			for seed := int(next.Add(1) - 1); seed < *runs && !t.Failed(); seed = int(next.Add(1) - 1) {
+			for seed := int(next.Add(1) - 1); seed < *from+*runs && !t.Failed(); seed = int(next.Add(1) - 1) {
 				if err := play(seed, "", nil); err != nil {
 					t.Errorf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
 				}

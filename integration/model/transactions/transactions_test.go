@@ -8,6 +8,7 @@ import (
 
 var (
 	runs = flag.Int("runs", 100_000, "how `many` random histories to play")
+	from = flag.Int("from", 0, "the first `seed` of TestHistories")
 	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
 )
 
@@ -22,7 +23,7 @@ func TestHistories(t *testing.T) {
 		return
 	}
 	began := time.Now()
-	for seed := range *runs {
+	for seed := *from; seed < *from+*runs; seed++ {
 		if err := w.play(seed, allRules, nil); err != nil {
 			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
 		}
