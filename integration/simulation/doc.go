@@ -3,9 +3,14 @@
 //
 // Nodes and gateways are made of the real parts: coordinator, replica, store, placement,
 // membership, controller, clock. Everything outside is a model: the network, the disks, Consul and
-// the clocks. One seed decides everything that those do:
+// the clocks. A seed decides the plan of a run, and the random numbers that those models draw. It
+// decides the whole run only on the repeating runtime, a copy of Go's runtime with the edits in
+// overlay_test.go. The stock runtime leaves map order, select and scheduling to chance. With -seed,
+// the repeating runtime is the default:
 //
-//	go test ./integration/simulation -seed 7 -v
+//	go test ./integration/simulation -run 'TestSimulation$' -seed 7 -v
+//
+// A run that fails saves its history to a file, which -judge gives to the oracle again.
 //
 // A run has three acts: faults, healing, and convergence within a bound. At the end, the history of
 // the clients and the data on all disks are judged. Start reading at run, in run_test.go.

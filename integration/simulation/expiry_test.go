@@ -107,5 +107,5 @@ func (w *world) checkExpiring() error {
 				Return: oracle.Never})
 		}
 	}
-	return oracle.CheckRegister(ops)
+	return recorded(w, oracle.CheckRegister)(ops)
 }

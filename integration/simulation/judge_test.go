@@ -55,11 +55,11 @@ func (w *world) judge(o *outcome) {
 		err  error
 	}{
 		{"versions", w.checkVersions(o.ops)},
-		{"stored versions", oracle.CheckVersions(w.sights)},
-		{"values", oracle.CheckValues(o.ops)},
-		{"copies", oracle.CheckCopies(last, o.held, replicas/2+1)},
-		{"a register", oracle.CheckRegister(intact)},
-		{"a register after any loss", oracle.CheckRegister(last)},
+		{"stored versions", recorded(w, oracle.CheckVersions)(w.sights)},
+		{"values", recorded(w, oracle.CheckValues)(o.ops)},
+		{"copies", recorded(w, oracle.CheckCopies)(last, o.held, replicas/2+1)},
+		{"a register", recorded(w, oracle.CheckRegister)(intact)},
+		{"a register after any loss", recorded(w, oracle.CheckRegister)(last)},
 		{"expired", w.checkExpiring()},
 		{"the past", w.checkPast(o.ops)},
 		{"a race in the healed cluster", o.judgeRace()},
@@ -80,7 +80,7 @@ func (w *world) judge(o *outcome) {
 	few := slices.DeleteFunc(slices.Concat(o.ops, w.ledger.losses), func(op oracle.Op) bool {
 		return op.Client >= firstWaiter
 	})
-	if err := oracle.CheckLinear(few, 5*time.Minute); err != nil {
+	if err := recorded(w, oracle.CheckLinear)(few, 5*time.Minute); err != nil {
 		w.fail("linearizable: %v", err)
 	}
 }
@@ -103,7 +103,7 @@ func (w *world) checkVersions(ops []oracle.Op) error {
 			after = append(after, op)
 		}
 	}
-	return errors.Join(oracle.CheckVersions(before), oracle.CheckVersions(after))
+	return errors.Join(recorded(w, oracle.CheckVersions)(before), recorded(w, oracle.CheckVersions)(after))
 }
 
 // readOnce reads every key through every gateway. Nobody has written since the faults ended, and

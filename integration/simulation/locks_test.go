@@ -159,10 +159,10 @@ func showsLock(r oracle.Request) bool {
 // so only the end counts if writes of any slot may be lost.
 func (l *lockRun) judge(freed int64) {
 	w, requests, sessions := l.w, l.book.all(), l.w.consul.allSessions()
-	errs := []error{oracle.CheckFreed(requests, sessions, freed)}
+	errs := []error{recorded(w, oracle.CheckFreed)(requests, sessions, freed)}
 	if len(w.ledger.losses) == 0 {
-		errs = append(errs, oracle.CheckSemaphore(l.semaphore.turns, sessions, l.semaphore.limit),
-			oracle.CheckLocks(requests, sessions, w.past.ahead+w.past.behind+time.Millisecond))
+		errs = append(errs, recorded(w, oracle.CheckSemaphore)(l.semaphore.turns, sessions, l.semaphore.limit),
+			recorded(w, oracle.CheckLocks)(requests, sessions, w.past.ahead+w.past.behind+time.Millisecond))
 	}
 	for _, err := range errs {
 		if err != nil {

@@ -156,7 +156,7 @@ func (w *world) checkPast(ops []oracle.Op) error {
 	reads := slices.DeleteFunc(w.past.reads, func(r oracle.PastRead) bool {
 		return w.ledger.lost(r.Key)
 	})
-	return oracle.CheckPast(ops, reads, w.past.ahead+w.past.behind+time.Microsecond)
+	return recorded(w, oracle.CheckPast)(ops, reads, w.past.ahead+w.past.behind+time.Microsecond)
 }
 
 // noteSkew notes how far a clock is ahead.

@@ -56,10 +56,10 @@ func (w *world) race() (judge func() error) {
 	return func() error {
 		var undecided error
 		if !mayBeUnknown {
-			undecided = oracle.CheckDecided(ops, book.all())
+			undecided = recorded(w, oracle.CheckDecided)(ops, book.all())
 		}
-		return errors.Join(undecided, oracle.CheckLinear(ops, time.Minute),
-			oracle.CheckLocks(book.all(), w.consul.allSessions(), time.Millisecond))
+		return errors.Join(undecided, recorded(w, oracle.CheckLinear)(ops, time.Minute),
+			recorded(w, oracle.CheckLocks)(book.all(), w.consul.allSessions(), time.Millisecond))
 	}
 }
 

@@ -3,7 +3,7 @@ package simulation
 import (
 	"context"
 	"fmt"
-	"runtime"
+	"os"
 	"runtime/debug"
 	"sync"
 	"testing"
@@ -11,22 +11,28 @@ import (
 	"time"
 )
 
-// simulate runs one seed. It collects garbage first: collecting it during the run would change the
-// order in which goroutines go on.
+// runTimeout is how long a run may take in real time, without its judgement. A run that takes longer
+// waits for something that fake time can't move.
+const runTimeout = 5 * time.Minute
+
+// simulate runs one seed, in a worker's process. A garbage collection changes the order in which
+// goroutines go on, so the stock runtime puts it off until the heap has 400 MiB. The repeating runtime
+// collects by itself, at moments when that changes nothing.
 func simulate(t *testing.T, seed uint64) (w *world) {
-	runtime.GC()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(400 << 20))
+	debug.SetGCPercent(-1)
+	if os.Getenv(seedVariable) == "" {
+		debug.SetMemoryLimit(400 << 20)
+	}
 	var o *outcome
-	stuck := time.AfterFunc(patience, func() {
-		panic(fmt.Sprintf("seed %d still runs after %v: repeat it with %s",
-			seed, patience, command(seed)))
+	stuck := time.AfterFunc(runTimeout, func() {
+		panic(fmt.Sprintf("seed %d still runs after %v", seed, runTimeout))
 	})
 	synctest.Test(t, func(*testing.T) {
 		w = newWorld(seed)
 		o = w.run()
 	})
 	stuck.Stop()
+	debug.SetGCPercent(100)
 	if o != nil {
 		w.judge(o)
 	}

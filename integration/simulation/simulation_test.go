@@ -1,14 +1,12 @@
 package simulation
 
 import (
-	"context"
+	"cmp"
+	"crypto/sha256"
 	"flag"
 	"fmt"
-	"os"
-	"os/exec"
-	"runtime"
-	"strings"
-	"sync"
+	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -16,100 +14,101 @@ import (
 )
 
 var (
-	oneSeed  = flag.Uint64("seed", 0, "run only this `seed`, and print its trace")
-	seeds    = flag.Uint64("seeds", manySeeds, "how `many` seeds to run")
-	from     = flag.Uint64("from", 1, "the first `seed`")
-	worker   = flag.Uint64("worker", 0, "for the test's own processes: run every `n`th seed")
-	share    = flag.Uint64("share", 0, "for the test's own processes: `which` of the n, from 0")
-	fewSlots = flag.Bool("fewslots", false,
+	oneSeed     = flag.Uint64("seed", 0, "run only this `seed`, and print its trace")
+	seeds       = flag.Uint64("seeds", manySeeds, "how `many` seeds to run")
+	from        = flag.Uint64("from", 1, "the first `seed`")
+	regressions = flag.Bool("regressions", false, "also run the seeds that once failed")
+	fewSlots    = flag.Bool("fewslots", false,
 		"leave out one seed in 50, which has all slots and takes as long as the others together")
-	onlyLocks = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
-	onlyBank  = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
-	digest    = flag.Bool("digest", false, "print a digest of each trace")
+	onlyLocks   = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
+	onlyBank    = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
+	digest      = flag.Bool("digest", false, "print a digest of each trace")
+	runtimeName = flag.String("runtime", "", "the Go `runtime` to run seeds on: stock, or repeating, which gives a "+
+		"seed the same trace each time but takes minutes to build at first (default repeating with -seed, else stock)")
+	histories  = flag.String("histories", "../../bin/simulation", "the `directory` for the histories of failed runs")
+	judgeFile  = flag.String("judge", "", "run no seed, but let the oracle judge the history in this `file` again")
+	reportFile = flag.String("report", "", "for the test's own processes: run -seed, and report to this `file`")
 )
 
-// TestSimulation runs seeds, each in a world of its own. It spreads them over processes with one
-// processor each. With several, Go itself would decide which goroutine goes on first.
+// onceFailed are the seeds that have found a bug, in ringkv or in the simulation. A change to either
+// changes what a seed does, so each bug needs a test of its own as well.
+var onceFailed = []uint64{
+	39, 61, 86, 136, 545, 683, 921, 1019, 1091, 1146, 1297, 1366, 1422, 1429, 1516, 1934, 3039, 3216, 4694,
+	5022, 7102, 11548, 20039,
+}
+
+// TestSimulation runs seeds, each in a world and a process of its own.
 func TestSimulation(t *testing.T) {
-	first, last := *from, *from+*seeds-1
-	if *oneSeed != 0 {
-		first, last = *oneSeed, *oneSeed
-	}
-	if *worker != 0 {
-		runSeeds(t, first, last, *worker)
+	if *reportFile != "" {
+		work(t, *oneSeed, *reportFile)
 		return
 	}
-	processes := min(uint64(runtime.NumCPU()), last-first+1)
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	var running sync.WaitGroup
-	for i := range processes {
-		running.Go(func() {
-			out, err := runWorker(ctx, first, last, processes, fmt.Sprint("-share=", i))
-			if ctx.Err() != nil { // one failure is enough
-				return
-			}
-			t.Logf("%s", out)
-			if err != nil {
-				stop()
-				t.Errorf("a run failed: %v", err)
-			}
-		})
+	if *judgeFile != "" {
+		if err := judgeAgain(*judgeFile, t.Logf); err != nil {
+			t.Fatal(err)
+		}
+		return
 	}
-	running.Wait()
-}
-
-// runWorker runs a share of the seeds, one in step, in another process, and returns what it says.
-func runWorker(ctx context.Context, first, last, step uint64, more ...string) (string, error) {
-	args := []string{
-		"-test.run=^TestSimulation$", "-test.timeout=0", "-test.v=true",
-		fmt.Sprint("-worker=", step), fmt.Sprint("-seed=", *oneSeed),
-		fmt.Sprint("-from=", first), fmt.Sprint("-seeds=", last-first+1),
-		fmt.Sprint("-fewslots=", *fewSlots), fmt.Sprint("-locks=", *onlyLocks), fmt.Sprint("-bank=", *onlyBank),
-		"-slips=" + withSlips.String(),
+	usual := stock
+	if *oneSeed != 0 {
+		usual = repeating
 	}
-	cmd := exec.CommandContext(ctx, os.Args[0], append(args, more...)...)
-	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-}
-
-// patience is how long a run may take in real time, without its judgement. A run that takes longer
-// waits for something that fake time can't move.
-const patience = 5 * time.Minute
-
-// runSeeds runs its share of the seeds one after the other, and stops at the first that fails. The slow
-// seeds, which have all slots, are dealt out apart from the others, so that all processes end together.
-func runSeeds(t *testing.T, first, last, step uint64) {
+	w, fallback := newWorker(t, cmp.Or(*runtimeName, usual))
+	if fallback != nil {
+		fmt.Println(fallback)
+	}
+	w.traces = *digest || *oneSeed != 0
 	began := time.Now()
 	var all effort
-	dealt := map[bool]uint64{}
-	for s := first; s <= last; s++ {
-		p := newPlan((&world{seed: s}).random("plan"))
-		if *fewSlots && p.slots == nil || *onlyLocks && !p.locks || *onlyBank && !p.bank {
-			continue
+	w.runAll(t, chosenSeeds(), func(seed uint64, r report) {
+		for i, n := range all.counters() {
+			*n += r.Effort[i]
 		}
-		slow := p.slots == nil
-		if dealt[slow]++; dealt[slow]%step != *share {
-			continue
-		}
-		w := simulate(t, s)
-		all.add(w)
 		if *digest {
-			fmt.Printf("digest %d %x\n", s, w.trace.sum())
+			fmt.Printf("digest %d %.8x\n", seed, sha256.Sum256([]byte(r.Trace)))
 		}
-		failed := len(w.failures) > 0
-		if failed || *oneSeed != 0 {
-			t.Logf("trace of seed %d:\n%v", s, w.trace)
+		if *oneSeed != 0 {
+			t.Logf("trace of seed %d:\n%s", seed, r.Trace)
 		}
-		if failed {
-			t.Fatalf("seed %d (repeat with %s):\n%s", s, command(s), strings.Join(w.failures, "\n"))
+	})
+	t.Logf("%v, in %v", &all, time.Since(began).Round(time.Second))
+	all.wantEnough(t)
+}
+
+// chosenSeeds returns the seeds that the flags ask for. The slow ones, which have all slots, come
+// first, so that all processors finish together.
+func chosenSeeds() []uint64 {
+	if *oneSeed != 0 {
+		return []uint64{*oneSeed}
+	}
+	var asked, slow, fast []uint64
+	for i := range *seeds {
+		asked = append(asked, *from+i)
+	}
+	if *regressions {
+		asked = append(asked, onceFailed...)
+	}
+	slices.Sort(asked)
+	for _, seed := range slices.Compact(asked) {
+		switch p := planOf(seed); {
+		case *fewSlots && p.slots == nil || *onlyLocks && !p.locks || *onlyBank && !p.bank:
+		case p.slots == nil:
+			slow = append(slow, seed)
+		default:
+			fast = append(fast, seed)
 		}
 	}
-	t.Logf("%v, in %v", &all, time.Since(began).Round(time.Second))
-	plain, locks, bank := all.runs-all.locks.runs-all.bank.runs, all.locks, all.bank
-	if plain > 7 && (all.acked < 100*plain ||
-		min(all.lists, all.told, all.compacted, all.past) < 10*plain) {
+	return append(slow, fast...)
+}
+
+func planOf(seed uint64) *plan { return newPlan((&world{seed: seed}).random("plan")) }
+
+// wantEnough fails the test if the runs did too little to show anything.
+func (e *effort) wantEnough(t *testing.T) {
+	t.Helper()
+	plain, locks, bank := e.runs-e.locks.runs-e.bank.runs, e.locks, e.bank
+	if plain > 7 && (e.acked < 100*plain ||
+		min(e.lists, e.told, e.compacted, e.past) < 10*plain) {
 		t.Fatal("so few operations were acknowledged that it shows nothing")
 	}
 	if locks.runs > 3 && min(locks.acquired, locks.fenced, locks.turns, locks.frozen) < locks.runs {
@@ -119,13 +118,9 @@ func runSeeds(t *testing.T, first, last, step uint64) {
 		min(bank.refused, bank.past, bank.stopped) < bank.runs/2) {
 		t.Fatal("so few transactions succeeded that it shows nothing")
 	}
-	if plain > 7 && min(all.fast, all.twoPhase, all.retried, all.never) == 0 {
+	if plain > 7 && min(e.fast, e.twoPhase, e.retried, e.never) == 0 {
 		t.Fatal("no write took one of the ways to write, so the runs say nothing about it")
 	}
-}
-
-func command(seed uint64) string {
-	return fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s -v", seed, withSlips)
 }
 
 // An effort is how much a number of runs did.
@@ -138,6 +133,19 @@ type effort struct {
 	served, unserved                         int // statuses that reads confirmed
 	locks                                    lockEffort
 	bank                                     bankEffort
+}
+
+// counters returns all counters of e, those of nested structs included, in a fixed order.
+func (e *effort) counters() []*int { return intsOf(reflect.ValueOf(e).Elem()) }
+
+func intsOf(v reflect.Value) (ints []*int) {
+	if v.Kind() == reflect.Int {
+		return []*int{(*int)(v.Addr().UnsafePointer())}
+	}
+	for i := range v.NumField() {
+		ints = append(ints, intsOf(v.Field(i))...)
+	}
+	return ints
 }
 
 func (e *effort) add(w *world) {
@@ -191,56 +199,4 @@ func (e *effort) String() string {
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.told, e.compacted,
 		e.past, e.refused, e.served, e.unserved, e.locks, e.bank)
-}
-
-// TestRepeats runs each of some seeds until it has made the same trace twice: what can't be
-// repeated can't be understood.
-//
-// Two runs don't always suffice, and a few seeds need many. Go takes the processor from a goroutine
-// after ten milliseconds of real time, and lets chance decide where a select could go two ways. On
-// a busy machine that disturbs most runs, so time is the bound. If anything else were left to
-// chance, no two traces would ever be the same: each has thousands of lines.
-func TestRepeats(t *testing.T) {
-	if racing {
-		t.Skip("the race detector changes the order of things from run to run")
-	}
-	const seeds, most = 16, 4
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	defer cancel()
-	seen := map[string]bool{}
-	repeated := map[uint64]bool{}
-	for i := uint64(0); len(repeated) < most && ctx.Err() == nil; i++ {
-		if seed := 1 + i%seeds; !repeated[seed] && repeats(ctx, t, seed, seen) {
-			repeated[seed] = true
-		}
-	}
-	if len(repeated) < most {
-		t.Errorf("only %d of %d seeds have made the same trace twice, and %d traces were seen",
-			len(repeated), seeds, len(seen))
-	}
-}
-
-// repeats reports whether one of four runs of a seed makes the trace of an earlier one. The
-// earlier traces are in seen, and repeats adds the new ones.
-func repeats(ctx context.Context, t *testing.T, seed uint64, seen map[string]bool) bool {
-	t.Helper()
-	for range 4 {
-		out, err := runWorker(ctx, seed, seed, 1, "-digest", "-fewslots=true") // all slots take too long
-		if ctx.Err() != nil {
-			return false
-		}
-		if err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-		for line := range strings.Lines(out) { // each names its seed
-			if !strings.HasPrefix(line, "digest ") {
-				continue
-			}
-			if seen[line] {
-				return true
-			}
-			seen[line] = true
-		}
-	}
-	return false
 }

@@ -53,6 +53,7 @@ type world struct {
 	left      map[string]int // operations that a key may yet have
 	flying    map[string]int // operations under way
 	sights    []oracle.Op
+	checks    []checkCall[any] // see recorded
 	ledger    ledger
 	past      pastBook
 	ended     bool       // the run is over
