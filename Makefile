@@ -100,7 +100,9 @@ consul:
 	@deploy/consul/install.sh bin
 
 # The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
-# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 500.
+# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 150
+# and those that once failed. Only `make verify` builds the runtime on which a seed repeats, which takes
+# two minutes of CPU. The others use Go's stock runtime, whose interleavings differ from run to run.
 SEEDS := 24
 # `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
 TEST := go test -vet=off
@@ -134,11 +136,8 @@ packages: consul
 	$(TEST) $(SKIP) $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 
 verify: integration ## dig deeper: more histories, races, real disks, links and containers
-	$(TEST) -timeout 40m ./integration/simulation -seeds 500
-	go test -timeout 40m ./integration/model -runs 200000
-	go test -timeout 40m ./integration/model/locks -runs 50000
-	go test -timeout 40m ./integration/model/moves -runs 50000
-	go test -timeout 40m ./integration/model/transactions -runs 500000
+	cd integration/simulation && $(TEST) -timeout 40m -runtime repeating -seeds 150 -regressions
+	$(TEST) ./integration/model/...
 	$(RACE) -skip '$(HOURS)|$(DUELS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
@@ -157,7 +156,14 @@ tools: consul ## run Patroni, Terraform and Vault's storage backend on ringkv
 		-args -tools $(CURDIR)/bin/tools
 
 MINUTES ?= 60
-soak: consul ## break three things at once, again and again, for MINUTES=60
+# The first seed is the time, so that each soak tries new ones. FROM= names another.
+FROM := $(shell date +%s)
+soak: consul ## run new seeds of the simulation and the models, then break three things at once for MINUTES=60
+	$(TEST) -timeout 0 ./integration/simulation -run '^TestSimulation$$' -runtime stock -from $(FROM) -seeds 500
+	$(TEST) -timeout 0 ./integration/model -from $(FROM) -runs 200000
+	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
+	$(TEST) -timeout 0 ./integration/model/moves -from $(FROM) -runs 50000
+	$(TEST) -timeout 0 ./integration/model/transactions -from $(FROM) -runs 500000
 	go test -count=1 -timeout 0 -v -tags integration ./integration/processes \
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
 
