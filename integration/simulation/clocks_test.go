@@ -9,18 +9,26 @@ import (
 
 // This file has the slips after which versions may run ahead of the time.
 
-// clockAhead sets one program's clock far ahead for some seconds, while transactions commit.
+// clockAhead sets one program's clock far ahead for some seconds, while transactions commit. A node mostly
+// starts with that clock, and sometimes again with the right one.
 func (s *slipRun) clockAhead(rng *rand.Rand) {
-	m := &pick(rng, s.w.nodes...).machine
-	if rng.IntN(4) == 0 {
-		m = &pick(rng, s.w.gateways...).machine
+	n := pick(rng, s.w.nodes...)
+	m, restarts := &n.machine, pick(rng, 0, 1, 1, 1, 2, 2)
+	if rng.IntN(5) == 0 {
+		m, restarts = &pick(rng, s.w.gateways...).machine, 0
 	}
 	s.withClockOff(m, pick(rng, time.Minute, time.Hour, 24*time.Hour), func() {
+		if restarts > 0 {
+			n.restart(rng)
+		}
 		repeat(rng, between(rng, 3*time.Second, 8*time.Second), func() {
 			s.transact(rng, s.anyGateway(rng))
 			s.follow(rng, s.lock(rng, s.anyGateway(rng)))
 		})
 	})
+	if restarts > 1 {
+		n.restart(rng)
+	}
 	repeat(rng, maxSkew+2*time.Second, func() { s.transact(rng, s.anyGateway(rng)) })
 }
 
@@ -45,16 +53,20 @@ func (s *slipRun) clockSkew(rng *rand.Rand) {
 // restartAndLock restarts a node while all clocks agree. Then clients acquire locks, and read them.
 func (s *slipRun) restartAndLock(rng *rand.Rand) {
 	for range 2 {
-		n := pick(rng, s.w.nodes...)
-		if rng.IntN(2) == 0 {
-			n.stop()
-		} else {
-			n.kill(rng, rng.IntN(2) == 0)
-		}
-		linger(rng, 20*time.Millisecond, 300*time.Millisecond)
-		n.again(rng)
+		pick(rng, s.w.nodes...).restart(rng)
 		repeat(rng, maxSkew, func() { s.follow(rng, s.lock(rng, s.anyGateway(rng))) })
 	}
+}
+
+// restart stops or kills the node, and starts it a moment later.
+func (n *node) restart(rng *rand.Rand) {
+	if rng.IntN(2) == 0 {
+		n.stop()
+	} else {
+		n.kill(rng, rng.IntN(2) == 0)
+	}
+	linger(rng, 20*time.Millisecond, 300*time.Millisecond)
+	n.again(rng)
 }
 
 func (s *slipRun) withClockOff(m *machine, off time.Duration, meanwhile func()) {
@@ -73,13 +85,13 @@ func (s *slipRun) follow(rng *rand.Rand, ahead string) {
 	s.read(a, ahead)
 	s.read(b, ahead)
 	key := pick(rng, s.keys.swapped...)
-	s.set(a, key)
+	s.put(a, key)
 	first := s.read(a, key)
-	s.set(b, key)
+	s.put(b, key)
 	if s.read(b, key); first.Outcome == oracle.OK {
 		s.set(pick(rng, a, b), key, oracle.Condition{Key: key, Entry: first.Seen[key]})
 	}
-	s.set(a, pick(rng, s.keys.plain...))
+	s.put(a, pick(rng, s.keys.plain...))
 }
 
 // repeat calls f a few times a second, for so long.

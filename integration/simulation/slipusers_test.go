@@ -107,6 +107,20 @@ func (s *slipRun) set(t *target, key string, conditions ...oracle.Condition) ora
 	return s.book.send(t, oracle.Request{Verb: oracle.Set, Key: key, Value: s.newValue(), If: conditions})
 }
 
+// put writes through /kv/, which unlike /v1/kv/ doesn't read the key first. Any error counts as unknown.
+func (s *slipRun) put(t *target, key string) {
+	if t == nil {
+		return
+	}
+	r := oracle.Request{Verb: oracle.Set, Key: key, Value: s.newValue(), Call: s.w.history.Now()}
+	answer := s.w.request(context.Background(), t, http.MethodPut, "/kv/"+key, []byte(r.Value))
+	if r.Return = s.w.history.Now(); answer != nil && answer.Code == http.StatusOK {
+		r.Outcome = oracle.OK
+	}
+	s.w.trace.note(t.by.m.name, "through /kv/: %v", r)
+	s.book.add(r)
+}
+
 func (s *slipRun) acquire(t *target, key, session string) oracle.Request {
 	return s.book.send(t, oracle.Request{Verb: oracle.Acquire, Key: key, Value: s.newValue(), Session: session})
 }
