@@ -57,6 +57,9 @@ func (w *world) converge(quiet bool) {
 			w.trace.note("-", "converged")
 			return
 		}
+		if n >= 60 && w.failed() { // the verdict stands, and a broken cluster may cost much to watch
+			return
+		}
 		if time.Now().After(end) {
 			w.fail("not converged %v after all faults have ended: %s", convergence, why)
 			return

@@ -28,10 +28,11 @@ const (
 // A blackout is one power cut, and what follows it.
 type blackout struct {
 	*slipRun
-	before *placement.Document // the placement when the power went
-	old    []*node             // the nodes of before that keep their disks
-	empty  *node               // the node that loses its disk; may be nil
-	newKey string              // what the new cluster stores; empty for nothing
+	before  *placement.Document // the placement when the power went
+	earlier int                 // how many placements the ledger had then
+	old     []*node             // the nodes of before that keep their disks
+	empty   *node               // the node that loses its disk; may be nil
+	newKey  string              // what the new cluster stores; empty for nothing
 }
 
 func (s *slipRun) powerCut(rng *rand.Rand) {
@@ -69,7 +70,10 @@ func (s *slipRun) powerCut(rng *rand.Rand) {
 func (b *blackout) cut(rng *rand.Rand) {
 	w := b.w
 	n := pick(rng, w.nodes...)
-	if rng.IntN(8) > 0 && eventually(10*time.Second, func() bool { return w.maySpare(n) }) {
+	if !eventually(convergence, func() bool { return w.unsettled() == "" }) {
+		w.fail("the cluster doesn't settle before the power cut: %s", w.unsettled())
+	}
+	if rng.IntN(8) > 0 && w.maySpare(n) {
 		b.empty = n
 		w.lose(n)
 	}
@@ -91,6 +95,9 @@ func (b *blackout) cut(rng *rand.Rand) {
 	time.Sleep(time.Second) // what is on its way ends
 	w.consul.restart(true)
 	w.consul.allowFounding(true)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	b.earlier = len(w.ledger.documents)
 }
 
 // boot starts the nodes in order, and Consul and the gateways at any time. It returns when all run.
@@ -153,7 +160,10 @@ func (b *blackout) abandonNewCluster() {
 // stays in that, the operator empties its disk once more.
 func (b *blackout) rejoin() {
 	n := b.empty
-	if !eventually(5*time.Second, func() bool { return b.continues(n.placement()) }) {
+	if !eventually(5*time.Second, func() bool {
+		own := n.placement()
+		return own != nil && slices.ContainsFunc(b.sinceRestore(), own.Same)
+	}) {
 		b.w.consul.deregister(n.name)
 		n.stop()
 		b.w.enter(b.w.ledger.gone, n)
@@ -163,15 +173,22 @@ func (b *blackout) rejoin() {
 	n.shunned.Store(false)
 }
 
-// restored reports whether Consul has a placement of the old cluster.
-func (b *blackout) restored() bool {
-	d, _ := b.w.consul.stored()
-	return b.continues(d)
-}
+// restored reports whether the old cluster has written its placement to Consul again.
+func (b *blackout) restored() bool { return len(b.sinceRestore()) > 0 }
 
-// continues reports whether d is the placement from before the power cut, or has that in its log.
-func (b *blackout) continues(d *placement.Document) bool {
-	return d != nil && (d.Same(b.before) || slices.ContainsFunc(d.Log, func(e placement.Entry) bool {
+// sinceRestore returns the first placement in Consul that follows the one from before the power cut, and
+// all later ones. Their logs may no longer show where they come from.
+func (b *blackout) sinceRestore() []*placement.Document {
+	b.w.mu.Lock()
+	defer b.w.mu.Unlock()
+	written := b.w.ledger.documents[b.earlier:]
+	isBefore := func(e placement.Entry) bool {
 		return e.Generation == b.before.Generation && slices.Equal(e.Nodes, b.before.Nodes)
-	}))
+	}
+	for i, d := range written {
+		if d.Same(b.before) || slices.ContainsFunc(d.Log, isBefore) {
+			return written[i:]
+		}
+	}
+	return nil
 }

@@ -128,8 +128,10 @@ func (w *world) readFreshKeys(g *gateway, try int) int {
 	var failed atomic.Int64
 	var reads sync.WaitGroup
 	left := map[int]bool{}
-	for _, key := range w.plan.keys {
-		left[hashring.SlotOf(key)] = true
+	for slot := range hashring.Slots {
+		if w.plan.has(slot) {
+			left[slot] = true
+		}
 	}
 	for i := 0; len(left) > 0; i++ {
 		key := fmt.Sprint("status", try, "/", i)

@@ -161,6 +161,13 @@ func (w *world) fail(what string, args ...any) {
 	w.failures = append(w.failures, text)
 }
 
+// failed reports whether a promise was broken.
+func (w *world) failed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.failures) > 0
+}
+
 // placed notes that a placement was written.
 func (w *world) placed(d *placement.Document) {
 	w.mu.Lock()
