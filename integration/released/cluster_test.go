@@ -53,26 +53,19 @@ var requests = []string{
 func (f facts) cluster(t *testing.T, dir, trust string) {
 	t.Helper()
 	agent := consultest.Start(t)
-	c := cluster{facts: f, dir: dir, addrs: map[string]string{},
-		env: []string{"CONSUL_HTTP_ADDR=" + agent.Addr, "RINGKV_TRUST=" + trust}}
+	c := f.newCluster(agent, dir, trust)
 	c.startNode(t, "n1")
 	c.start(t, "kvgateway")
 	c.await(t, "kvgateway", "PUT /kv/large "+strings.Repeat("v", 100<<10), `"version"`)
 	c.await(t, "kvnode", "GET /health-check", "status: ready")
 	// Until the node has looked for history to backfill, some answers have further members.
 	c.await(t, "kvnode", "GET /status", `"history_copying": false`)
-	c.await(t, "kvgateway", "GET /log/large", `"change"`)
-	for name, addr := range c.addrs {
-		for _, request := range requests {
-			a, err := ask(t.Context(), addr, request)
-			if err != nil {
-				t.Fatal(err)
-			}
-			f.answer(name, request, a)
-		}
+	c.await(t, "kvgateway", "GET /log/large", `"by"`) // the author is stored in the background
+	for name := range c.addrs {
+		c.askAll(t, name, requests)
 	}
 	c.await(t, "kvgateway", "GET /traffic", `"p99"`) // once its first step has ended
-	f.clientCommands(t, dir, c.addrs["kvgateway"])
+	c.clientCommands(t)
 	// -move-rate allows a burst of 1 MiB. About half of these 4 MiB move to n2, so the rebalance is
 	// throttled and stays visible.
 	for i := range 40 {
@@ -99,9 +92,15 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 
 type cluster struct {
 	facts
-	dir   string
-	env   []string
-	addrs map[string]string // of the first of each program
+	dir     string
+	env     []string
+	addrs   map[string]string // of the first of each program
+	session string            // replaces SESSION in requests
+}
+
+func (f facts) newCluster(agent *consultest.Agent, dir, trust string) *cluster {
+	return &cluster{facts: f, dir: dir, addrs: map[string]string{},
+		env: []string{"CONSUL_HTTP_ADDR=" + agent.Addr, "RINGKV_TRUST=" + trust}}
 }
 
 func (c *cluster) startNode(t *testing.T, id string) *process.Process {
@@ -127,11 +126,23 @@ func (c *cluster) start(t *testing.T, name string, args ...string) *process.Proc
 	return p
 }
 
+// askAll sends each request once, and adds the answers.
+func (c *cluster) askAll(t *testing.T, name string, requests []string) {
+	t.Helper()
+	for _, request := range requests {
+		a, err := c.ask(t.Context(), name, request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.answer(name, request, a)
+	}
+}
+
 // await asks until the answer has what is wanted, and adds that answer.
 func (c *cluster) await(t *testing.T, name, request, want string) {
 	t.Helper()
 	err := process.Await(t.Context(), name+" has "+want, func(ctx context.Context) error {
-		a, err := ask(ctx, c.addrs[name], request)
+		a, err := c.ask(ctx, name, request)
 		switch {
 		case err != nil:
 			return err
@@ -153,11 +164,12 @@ type answer struct {
 }
 
 // ask sends "METHOD /path", and maybe "Header: value" and a body. NOW is the current time.
-func ask(ctx context.Context, addr, request string) (answer, error) {
+func (c *cluster) ask(ctx context.Context, name, request string) (answer, error) {
+	request = strings.ReplaceAll(request, "SESSION", c.session)
 	request = strings.ReplaceAll(request, "NOW", time.Now().UTC().Format(time.RFC3339Nano))
 	words := regexp.MustCompile(`^(\w+) (\S+) ?(?:([\w-]+): (\S+) ?)?((?s).*)$`).
 		FindStringSubmatch(request)
-	r, err := http.NewRequestWithContext(ctx, words[1], "http://"+addr+words[2],
+	r, err := http.NewRequestWithContext(ctx, words[1], "http://"+c.addrs[name]+words[2],
 		strings.NewReader(words[5]))
 	if err != nil {
 		return answer{}, err
@@ -224,7 +236,7 @@ func (f facts) members(name, path string, value any) {
 
 var sample = regexp.MustCompile(`(?m)^(ringkv_\w+?)(?:_bucket|_sum|_count)?(?:{(.*)})? `)
 
-// metrics adds the names, types and labels of metrics.
+// metrics adds the names, types and labels of metrics, and the names of capacity limits.
 func (f facts) metrics(program, text string) {
 	for _, kind := range regexp.MustCompile(`(?m)^# TYPE (ringkv_\w+) (\w+)$`).
 		FindAllStringSubmatch(text, -1) {
@@ -232,5 +244,6 @@ func (f facts) metrics(program, text string) {
 	}
 	for _, s := range sample.FindAllStringSubmatch(text, -1) {
 		f.add(program+" "+s[1], regexp.MustCompile(`\b\w+=`).FindAllString(s[2], -1)...)
+		f.add(program+" "+s[1], regexp.MustCompile(`\blimit="\w+"`).FindAllString(s[2], -1)...)
 	}
 }

@@ -35,7 +35,7 @@ func (f facts) targets(t *testing.T) {
 // commands adds the flags of the programs in dir, and how commands end that do nothing.
 func (f facts) commands(t *testing.T, dir string) {
 	t.Helper()
-	flags := regexp.MustCompile(`(?m)^  (-[a-z-]+)`)
+	flags := regexp.MustCompile(`(?m)^  (-[a-z0-9-]+)`)
 	for _, line := range []string{
 		"kvnode -h", "kvgateway -h", "kvnode leave -h", "kvnode remove -h",
 		"kvnode -nothing", "kvgateway -nothing", "kvnode -replicas 0", "kvgateway -replicas 0",
@@ -44,6 +44,9 @@ func (f facts) commands(t *testing.T, dir string) {
 		"kvnode -version", "kvgateway -version", "ringkv -version", "ringkv -h", "ringkv",
 		"ringkv status -h", "ringkv where -h", "ringkv readers -h", "ringkv du -h", "ringkv export -h",
 		"ringkv import -h", "ringkv log -h", "ringkv diff -h", "ringkv undo -h",
+		"ringkv get -h", "ringkv put -h", "ringkv ls -h", "ringkv rm -h", "ringkv apply -h",
+		"ringkv backup -h", "ringkv restore -h", "ringkv adopt -h", "ringkv release -h",
+		"ringkv folders -h", "ringkv completion -h",
 	} {
 		args := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, args[0]), args[1:]...)
@@ -65,33 +68,39 @@ func (f facts) commands(t *testing.T, dir string) {
 }
 
 // clientCommands adds the exit status and the JSON members of ringkv's commands against a gateway.
-func (f facts) clientCommands(t *testing.T, dir, gateway string) {
+func (c *cluster) clientCommands(t *testing.T) {
 	t.Helper()
 	for _, line := range []string{
 		"status", "status -json", "where large", "readers large", "du", "export", "import",
 		"log large", "log -json large", "diff -since 0s large", "undo -yes -to 0s large",
 	} {
-		var cmd *exec.Cmd
-		var out []byte
-		run := func(ctx context.Context) (err error) {
-			cmd = exec.CommandContext(ctx, filepath.Join(dir, "ringkv"), strings.Fields(line)...)
-			cmd.Env = append(os.Environ(), "RINGKV_GATEWAY="+gateway)
-			cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
-			if out, err = cmd.Output(); cmd.ProcessState == nil {
-				t.Fatal(err)
-			}
-			// Only status is retried: one late answer of a node makes it report a problem.
-			if err != nil && strings.HasPrefix(line, "status") {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		}
-		if err := process.Await(t.Context(), "ringkv "+line+" succeeds", run); err != nil {
+		c.ringkv(t, t.TempDir(), line, line)
+	}
+}
+
+// ringkv runs that program with args in workDir, and adds the result under the name line.
+func (c *cluster) ringkv(t *testing.T, workDir, line, args string) {
+	t.Helper()
+	var cmd *exec.Cmd
+	var out []byte
+	run := func(ctx context.Context) (err error) {
+		cmd = exec.CommandContext(ctx, filepath.Join(c.dir, "ringkv"), strings.Fields(args)...)
+		cmd.Dir, cmd.Env = workDir, append(os.Environ(), "RINGKV_GATEWAY="+c.addrs["kvgateway"])
+		cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
+		if out, err = cmd.Output(); cmd.ProcessState == nil {
 			t.Fatal(err)
 		}
-		f.add("ringkv "+line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))
-		if line == "export" || strings.Contains(line, "-json") {
-			f.documents("ringkv "+line, string(out))
+		// Only status is retried: one late answer of a node makes it report a problem.
+		if err != nil && strings.HasPrefix(line, "status") {
+			return fmt.Errorf("%w: %s", err, out)
 		}
+		return nil
+	}
+	if err := process.Await(t.Context(), "ringkv "+line+" succeeds", run); err != nil {
+		t.Fatal(err)
+	}
+	c.add("ringkv "+line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))
+	if line == "export" || strings.Contains(line, "-json") {
+		c.documents("ringkv "+line, string(out))
 	}
 }

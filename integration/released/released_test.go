@@ -1,12 +1,13 @@
 // Package released holds today's programs against released versions. Whatever users may have built
-// on goes on working: flags, routes, headers, members of JSON, error names, metrics, exit statuses
-// and make targets. So does what deploy has.
+// on goes on working: flags, routes, headers, members of JSON, error names, metrics, names of
+// limits, exit statuses and make targets. So does what deploy has.
 //
 // testdata has what each released version showed, one thing a line, and behind the tab its
 // properties. Others may join them. If a line is missing today, serve the old name, too. If an old
 // result was wrong, and a user of it gains by the new one, take it out of the list.
 //
-// Of a new release, with its programs in DIR and its source in SOURCE, write a list by
+// For a new release, first add its new commands and routes to those that the test asks. Then, with
+// its programs in DIR and its source in SOURCE, write a list by
 //
 //	go test ./integration/released -programs DIR -source SOURCE -write testdata/COMMIT.txt
 //
@@ -69,7 +70,7 @@ func read(t *testing.T, file string) facts {
 
 func TestWhatWasReleasedGoesOn(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts Consul, two nodes and a gateway")
+		t.Skip("starts Consul, nodes and gateways")
 	}
 	dir := *programs
 	if dir == "" {
@@ -95,6 +96,7 @@ func compare(t *testing.T, dir, trust string) {
 	today.targets(t)
 	today.commands(t, dir)
 	today.cluster(t, dir, trust)
+	today.locksAndFolders(t, dir, trust)
 	if *write != "" {
 		if err := os.WriteFile(*write, []byte(today.String()), 0o644); err != nil {
 			t.Fatal(err)

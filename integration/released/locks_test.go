@@ -1,0 +1,96 @@
+package released
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+
+	"ringkv/hashring/membership/consultest"
+)
+
+// lockRequests are sent to each program, in this order. SESSION is a session of Consul.
+var lockRequests = []string{
+	"PUT /v1/kv/leader?acquire=SESSION value", "GET /v1/kv/leader", "GET /v1/kv/leader?recurse",
+	`PUT /v1/txn [{"KV":{"Verb":"check-session","Key":"leader","Session":"SESSION"}},` +
+		`{"KV":{"Verb":"set","Key":"fenced","Value":"dg=="}}]`,
+	"PUT /v1/kv/leader?release=SESSION value",
+	`PUT /v1/txn [{"KV":{"Key":"leader","Verb":"check-session","Session":"SESSION"}}]`,
+	`PUT /v1/txn [{"KV":{"Verb":"set","Key":"tree/a"}},{"KV":{"Verb":"set","Key":"tree/b"}}]`,
+	`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"tree/"}}]`,
+	`PUT /v1/txn [{"KV":{"Verb":"delete-tree","Key":"tree/"}}]`,
+	"PUT /kv/.ringkv/folders value", "GET /in-sync",
+}
+
+// gatewayRequests follow at the gateway, whose folder app/ begins in Consul.
+var gatewayRequests = []string{
+	`POST /apply/config/?dry-run {"keys":[{"key":"config/a","value":"v"}]}`,
+	`POST /apply/config/ {"keys":[{"key":"config/a","value":"v"},{"key":"config/b","value_base64":"/w=="}]}`,
+	`POST /apply/config/ {"keys":[{"value":"v","key":"config/a"}]}`, // it has that value by now
+	"POST /apply/config/ nonsense",
+	`POST /undo/config/?to=NOW {"keys":[{"key":"config/a"}]}`,
+	`POST /undo/config/?to=NOW&dry-run {"keys":[{"key":"config/a"}]}`,
+	"GET /at/NOW/export", "GET /at/NOW/export?prefix=config/&after=config/a",
+	"GET /log/config/?since=NOW&changed",
+	"PUT /v1/kv/app/a value", "GET /v1/kv/app/a", "GET /kv/app/a",
+	"POST /folders?folder=app/&to=ringkv&plan", "POST /folders?folder=app/&to=ringkv&hold=1m",
+	"GET /folders", "POST /folders?folder=app/&to=consul&hold=1m", "POST /folders?folder=app/&to=nowhere",
+}
+
+// locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
+// backups and folders that move between Consul and ringkv. It is a cluster of its own, so that
+// facts.cluster keeps seeing one that has never used any of these.
+func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
+	t.Helper()
+	agent := consultest.Start(t)
+	c := f.newCluster(agent, dir, trust)
+	c.startNode(t, "n1")
+	c.start(t, "kvgateway", "-from-consul", "app/")
+	c.await(t, "kvgateway", "PUT /kv/large value", `"version"`)
+	c.await(t, "kvnode", "GET /status", `"history_copying": false`)
+	c.await(t, "kvgateway", "PUT /v1/kv/app/first value", "true")
+	c.await(t, "kvgateway", "GET /folders", `"turn"`)
+	var err error
+	if c.session, _, err = agent.Client.Session().CreateNoChecks(nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	for name := range c.addrs {
+		// Each program first has to learn that all others know locks.
+		c.await(t, name, "PUT /v1/kv/first?acquire=SESSION value", "true")
+		c.askAll(t, name, lockRequests)
+	}
+	c.askAll(t, "kvgateway", gatewayRequests)
+	c.await(t, "kvgateway", "GET /log/leader", `"by"`)
+	c.await(t, "kvnode", "GET /status", `"locks_used": true`)
+
+	work := t.TempDir()
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(filepath.Join(work, "config"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"config/c": "v", "key.txt": key.String()} {
+		if err := os.WriteFile(filepath.Join(work, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, line := range []string{
+		"put key value", "put -ttl 1h key value", "get key", "ls", "ls -r config/", "rm key",
+		"get nothing", "ls nothing", "rm nothing",
+		"apply -dry-run config config/", "apply -delete -yes config config/",
+		"undo -yes -key-by-key -to 0s config/", "log -json leader",
+		"backup -keep-days 1 plain", "restore -check plain", "restore -only config/ -replace plain",
+		"backup -encrypt-to RECIPIENT encrypted", "restore -identity key.txt encrypted", "restore encrypted",
+		"adopt -yes -hold 1m app/", "folders", "release -yes -hold 1m -all", "completion bash", "completion zsh",
+	} {
+		c.ringkv(t, work, line, strings.ReplaceAll(line, "RECIPIENT", key.Recipient().String()))
+	}
+	c.await(t, "kvgateway", "GET /cluster", ".jsonl.gz") // the last backup
+	for name := range c.addrs {
+		c.askAll(t, name, []string{"GET /metrics"})
+	}
+}
