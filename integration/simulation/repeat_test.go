@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -32,14 +33,17 @@ func TestRepeats(t *testing.T) {
 		}
 	}
 	w.traces = true
-	first := map[uint64]string{}
-	w.runAll(t, seeds, func(seed uint64, r report) { first[seed] = r.Trace })
+	first := map[uint64]report{}
+	w.runAll(t, seeds, func(seed uint64, r report) { first[seed] = r })
 	w.garbage = "40MiB"
 	w.runAll(t, seeds, func(seed uint64, r report) {
-		if r.Trace == "" {
+		switch before := first[seed]; {
+		case r.Trace == "":
 			t.Errorf("seed %d has no trace", seed)
-		} else if r.Trace != first[seed] {
-			t.Errorf("seed %d made two traces:\n%s", seed, firstDifference(first[seed], r.Trace))
+		case r.Trace != before.Trace:
+			t.Errorf("seed %d made two traces:\n%s", seed, firstDifference(before.Trace, r.Trace))
+		case !slices.Equal(r.Effort, before.Effort): // a trace leaves out some operations
+			t.Errorf("seed %d made one trace, but two efforts:\n%v\n%v", seed, before.Effort, r.Effort)
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestSimulation(t *testing.T) {
 			*n += r.Effort[i]
 		}
 		if *digest {
-			fmt.Printf("digest %d %.8x\n", seed, sha256.Sum256([]byte(r.Trace)))
+			fmt.Printf("digest %d %.8x\n", seed, sha256.Sum256(fmt.Append(nil, r.Trace, r.Effort)))
 		}
 		if *oneSeed != 0 {
 			t.Logf("trace of seed %d:\n%s", seed, r.Trace)
