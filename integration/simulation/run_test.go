@@ -3,7 +3,6 @@ package simulation
 import (
 	"context"
 	"fmt"
-	"os"
 	"runtime/debug"
 	"sync"
 	"testing"
@@ -15,14 +14,8 @@ import (
 // waits for something that fake time can't move.
 const runTimeout = 5 * time.Minute
 
-// simulate runs one seed, in a worker's process. A garbage collection changes the order in which
-// goroutines go on, so the stock runtime puts it off until the heap has 400 MiB. The repeating runtime
-// collects by itself, at moments when that changes nothing.
+// simulate runs one seed, in a worker's process.
 func simulate(t *testing.T, seed uint64) (w *world) {
-	debug.SetGCPercent(-1)
-	if os.Getenv(seedVariable) == "" {
-		debug.SetMemoryLimit(400 << 20)
-	}
 	var o *outcome
 	stuck := time.AfterFunc(runTimeout, func() {
 		panic(fmt.Sprintf("seed %d still runs after %v", seed, runTimeout))
@@ -32,7 +25,7 @@ func simulate(t *testing.T, seed uint64) (w *world) {
 		o = w.run()
 	})
 	stuck.Stop()
-	debug.SetGCPercent(100)
+	debug.SetGCPercent(200) // the repeating runtime starts with GOGC=off, and collects only within a bubble
 	if o != nil {
 		w.judge(o)
 	}

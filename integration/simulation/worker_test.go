@@ -97,6 +97,8 @@ func (w worker) run(ctx context.Context, dir string, seed uint64) (r report, err
 	if w.repeats {
 		cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=off",
 			fmt.Sprint(seedVariable, "=", seed), garbageVariable+"="+w.garbage)
+	} else {
+		cmd.Env = append(cmd.Env, "GOGC=200")
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return r, fmt.Errorf("%w\n%s", err, out)
