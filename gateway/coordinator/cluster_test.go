@@ -3,6 +3,7 @@ package coordinator_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -38,6 +39,9 @@ type cluster struct {
 	messages sync.WaitGroup
 }
 
+// The Peers of both programs are Hearers, and the coordinator takes other branches without one.
+var _ coordinator.Hearer = (*cluster)(nil)
+
 // A testNode is one node and how the network treats it.
 type testNode struct {
 	id    string
@@ -59,6 +63,8 @@ type testNode struct {
 	silent  bool          // what Silent says of it
 	life    int           // counts restarts: answers of an earlier life are lost
 	got     map[wire.Op]int
+
+	awaitedSince time.Time // when it was first asked while mute or deaf; zero while it is neither
 }
 
 // versionIn returns the version that a writer makes when d has passed.
@@ -175,7 +181,9 @@ func (c *cluster) set(id string, change func(*testNode)) {
 	n := c.nodes[id]
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	change(n)
+	if change(n); !n.mute && !n.deaf {
+		n.awaitedSince = time.Time{}
+	}
 }
 
 // coordinator returns one whose clock is off by skew.
@@ -200,6 +208,20 @@ func (c *cluster) Silent(id string) bool {
 	return n.silent
 }
 
+// Unheard implements coordinator.Hearer, as wire.Pool does. A node that is merely slow answers pings.
+func (c *cluster) Unheard(id string) time.Duration {
+	n := c.nodes[id]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch {
+	case n.down:
+		return math.MaxInt64
+	case n.awaitedSince.IsZero():
+		return 0
+	}
+	return time.Since(n.awaitedSince)
+}
+
 // Send implements coordinator.Peers.
 func (c *cluster) Send(
 	id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply,
@@ -209,6 +231,9 @@ func (c *cluster) Send(
 	n.got[req.Op]++
 	if v := req.Record.Known(); !v.IsZero() {
 		c.values.Store(v, string(req.Record.Value))
+	}
+	if (n.mute || n.deaf) && n.awaitedSince.IsZero() {
+		n.awaitedSince = time.Now()
 	}
 	down := n.down
 	n.mu.Unlock()

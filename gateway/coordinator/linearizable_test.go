@@ -237,7 +237,7 @@ func (c *cluster) mend(id string) {
 	n := c.nodes[id]
 	n.mu.Lock()
 	dead := n.down
-	n.mute, n.deaf, n.silent, n.delay = false, false, false, 0
+	n.mute, n.deaf, n.silent, n.delay, n.awaitedSince = false, false, false, 0, time.Time{}
 	n.mu.Unlock()
 	if dead {
 		c.replaceDisk(id)
