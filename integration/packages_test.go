@@ -61,17 +61,22 @@ func topFolder(dir string) string {
 }
 
 // The layers are hashring, gateway and node, from the bottom. None depends on one above it, neither
-// directly nor through another folder. That includes tests, with one exception: the coordinator is
-// tested against real replicas, since a fake would have to repeat the protocol's other half.
+// directly nor through another folder. That includes tests, with one exception: the coordinator and
+// what rests on it are tested against real replicas, since a fake would have to repeat the protocol's
+// other half. The tests of other packages get those from clustertest, which only tests may import.
 func TestImportsPointDown(t *testing.T) {
 	above := map[string][]string{"hashring": {"gateway", "node"}, "gateway": {"node"}}
+	const fixture = "gateway/internal/clustertest"
 	all := sourcePackages(t)
 	for dir, p := range all {
+		if slices.Contains(p.imports, fixture) {
+			t.Errorf("%s imports %s, which is only for tests", dir, fixture)
+		}
 		seen := map[string]bool{}
 		var follow func(chain string, imports []string)
 		follow = func(chain string, imports []string) {
 			for _, next := range imports {
-				if seen[next] || all[next] == nil {
+				if seen[next] || all[next] == nil || next == fixture && topFolder(dir) == "gateway" {
 					continue
 				}
 				seen[next] = true
@@ -82,7 +87,9 @@ func TestImportsPointDown(t *testing.T) {
 				}
 			}
 		}
-		follow(dir, p.imports)
+		if dir != fixture {
+			follow(dir, p.imports)
+		}
 		if dir != "gateway/coordinator" {
 			follow("a test of "+dir, p.testImports)
 		}
