@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
@@ -28,11 +29,7 @@ func (w *forgetful) SetWriteDeadline(time.Time) error { return nil }
 
 // BenchmarkGet is what a read costs besides the coordinator.
 func BenchmarkGet(b *testing.B) {
-	f := newFake()
-	if _, err := f.Put(b.Context(), record.Record{Key: "k", Value: make([]byte, 100)}); err != nil {
-		b.Fatal(err)
-	}
-	h := newRouter(f, Options{})
+	h := newRouter(b, clustertest.NewStore(b), Options{Store: newCluster(0, 100, 0)})
 	for _, query := range []string{"", "?raw"} {
 		b.Run("query"+query, func(b *testing.B) {
 			r := httptest.NewRequest("GET", "/v1/kv/k"+query, nil)
@@ -49,16 +46,17 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// A cluster has n keys with a value each, which comes with a list if it is small. A read takes half
-// a millisecond.
+// A cluster is a fake Store, since the benchmarks leave out the coordinator. It has n keys with a value
+// each, which comes with a list if it is small.
 type cluster struct {
-	*fake
-	keys  []coordinator.Listed
-	value []byte
+	Store   // nil: nothing is written
+	keys    []coordinator.Listed
+	value   []byte
+	latency time.Duration // of a Get
 }
 
-func newCluster(n, size int) *cluster {
-	c := &cluster{fake: newFake(), value: make([]byte, size)}
+func newCluster(n, size int, latency time.Duration) *cluster {
+	c := &cluster{value: make([]byte, size), latency: latency}
 	for i := range n {
 		key, version := fmt.Sprintf("%05d", i), record.Version{HLC: uint64(i) + 1}
 		c.keys = append(c.keys, coordinator.Listed{Key: key, Version: version,
@@ -70,7 +68,7 @@ func newCluster(n, size int) *cluster {
 func (c *cluster) Get(_ context.Context, key string, _ coordinator.ReadOptions) (
 	record.Record, error,
 ) {
-	time.Sleep(time.Millisecond / 2)
+	time.Sleep(c.latency)
 	return record.Record{Key: key, Version: record.Version{HLC: 1}, Value: c.value}, nil
 }
 
@@ -94,8 +92,8 @@ func (c *cluster) List(_ context.Context, _, after string, limit int,
 func BenchmarkList(b *testing.B) {
 	for _, size := range []int{100, 16 << 10} {
 		b.Run(fmt.Sprint("size=", size), func(b *testing.B) {
-			c := newCluster(5000, size)
-			r := newRouter(c.fake, Options{})
+			c := newCluster(5000, size, time.Millisecond/2)
+			r := newRouter(b, clustertest.NewStore(b), Options{})
 			s := &server{Options: Options{Store: c}, values: r.Values()}
 			r.Get("/list", func(w http.ResponseWriter, req *http.Request) error {
 				return s.list(w, req, &query{Values: req.URL.Query(), header: req.Header})

@@ -1,11 +1,8 @@
 package consulkv
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,65 +10,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
-	"ringkv/gateway/wire"
-	"ringkv/hashring"
-	"ringkv/hashring/placement"
 )
 
 var _ folderCache = (*watch.Watcher)(nil)
 
-// A oneNode makes a fake the only node of a cluster, for a real watch.Watcher.
-type oneNode struct{ *fake }
-
-func (oneNode) Silent(string) bool { return false }
-
-func (n oneNode) Send(node, _ string, _ *wire.Request, _ time.Time, to chan<- wire.Reply) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.watches = append(n.watches,
-		func() { to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.OK}} })
-}
-
-// List returns only the first key of each subfolder, as the coordinator does.
-func (n oneNode) List(ctx context.Context, prefix, after string, limit int,
-	opt coordinator.ReadOptions) (coordinator.Page, error) {
-	page, err := n.fake.List(ctx, prefix, after, limit, opt)
-	name := func(key string) string { name, _ := wire.Subfolder(key, prefix, opt.Separator); return name }
-	page.Keys = slices.CompactFunc(page.Keys,
-		func(a, b coordinator.Listed) bool { return name(a.Key) == name(b.Key) })
-	if page.Next != "" && name(page.Next) != page.Next {
-		page.Next = wire.Behind(name(page.Next))
-	}
-	return page, err
-}
-
 // withCache returns the routes over f with a folder cache of so many bytes. The token "app" may
 // read app/, except for app/secret, and lib/open.
-func withCache(t *testing.T, f *fake, bytes int64) (*httpapi.Router, *accesstest.Consul) {
+func withCache(t *testing.T, f *clustertest.Store, bytes int64) (*httpapi.Router, *accesstest.Consul) {
 	t.Helper()
-	doc, err := placement.First([]placement.Node{{ID: "a", Weight: 1}}, 1, "test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	view, err := placement.NewView(doc, &placement.Snapshot{Members: []placement.Member{
-		{Addr: "a:1", Member: hashring.Member{ID: "a", Weight: 1}}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := watch.New(watch.Options{Store: oneNode{f}, Peers: oneNode{f}, CacheBytes: bytes,
-		View: func() *placement.View { return view }})
-	t.Cleanup(w.Close)
-	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	Mount(r, Options{Store: oneNode{f}, Watcher: w})
+	r := newRouterWith(t, f, Options{}, config{cacheBytes: bytes})
 	consul := accesstest.NewConsul(map[string]accesstest.Rules{"all": {"": access.Write},
 		"app": {"app/": access.Write, "app/secret": "", "lib/open": access.Read}})
 	r.Access = accesstest.Start(t, "none", consul)
@@ -83,10 +36,10 @@ func withCache(t *testing.T, f *fake, bytes int64) (*httpapi.Router, *accesstest
 func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 	for _, bytes := range []int64{1, 32 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			f.fill("app/", "app/secret", "app/secret/a", "app/<b>", "lib/closed", "lib/open", "z")
-			for i := range 1500 {
-				f.fill(fmt.Sprintf("app/%d/%04d", i%3, i))
+			f := clustertest.NewStore(t)
+			f.Fill("app/", "app/secret", "app/secret/a", "app/<b>", "lib/closed", "lib/open", "z")
+			for i := range 3 {
+				f.Fill(numbered(fmt.Sprint("app/", i, "/%04d"), 500)...)
 			}
 			r, _ := withCache(t, f, bytes)
 			for _, path := range []string{"?recurse", "?keys", "?keys&separator=/", "app/?recurse&pretty",
@@ -134,17 +87,17 @@ func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
 		"only its names":         {1, "app/?keys", true, http.StatusOK, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, passes := newFake(), 0
-			f.fill("app/.lock", "app/a")
+			f, passes := clustertest.NewStore(t), 0
+			f.Fill("app/.lock", "app/a")
 			for i := 0; c.large && i < 4; i++ {
-				_, _ = f.Put(t.Context(), record.Record{Key: fmt.Sprint("app/", i), Value: make([]byte, 1<<20)})
+				f.Seed(record.Record{Key: fmt.Sprint("app/", i), Value: make([]byte, 1<<20)})
 			}
-			f.before = func(op, _ string) error {
-				if op == "list" {
+			f.Before(func(op clustertest.Op, _ string) error {
+				if op == clustertest.List {
 					passes++
 				}
 				return nil
-			}
+			})
 			r, _ := withCache(t, f, c.cache)
 			if got := do(r, "GET", c.path+"&token=all", ""); got.Code != c.status || passes < c.least {
 				t.Errorf("%s: %d %.99s after %d passes, want %d after %d", name, got.Code, got.Body, passes,
@@ -156,15 +109,13 @@ func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
 
 func TestWaitingClientsShareOneRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.fill("app/a", "app/b", "app/secret")
+		f := clustertest.NewStore(t)
+		f.Fill("app/a", "app/b", "app/secret")
 		var reads atomic.Int64
-		f.before = func(op, _ string) error {
-			if op != "change" {
-				reads.Add(1)
-			}
+		f.Before(func(clustertest.Op, string) error {
+			reads.Add(1)
 			return nil
-		}
+		})
 		r, _ := withCache(t, f, 1<<20)
 		index := do(r, "GET", "app/?recurse&token=all", "").Header().Get("X-Consul-Index")
 		var clients sync.WaitGroup
@@ -182,7 +133,7 @@ func TestWaitingClientsShareOneRead(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		before := reads.Load()
-		f.fill("app/c")
+		f.Fill("app/c")
 		if clients.Wait(); reads.Load()-before > 2 {
 			t.Errorf("one change for 200 clients took %d reads, want a list and a value", reads.Load()-before)
 		}
@@ -198,8 +149,8 @@ func TestWaitingWithASeparator(t *testing.T) {
 		{"app", "PUT", "lib/open", `["app/","lib/"]`}, // behind a first key that it may not read
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			f.fill("app/a", "lib/closed", "top")
+			f := clustertest.NewStore(t)
+			f.Fill("app/a", "lib/closed", "top")
 			r, _ := withCache(t, f, 1<<20)
 			c, path := newPipeClient(t, r), "?keys&separator=/&token="+tt.token
 			index, woken := c.do("GET", path, "").index, make(chan answer)
@@ -218,21 +169,21 @@ func TestWaitingWithASeparator(t *testing.T) {
 // The cache has the folder, but that gives nobody a right, or an answer while the nodes have none.
 func TestTheCacheAnswersNothingByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.fill("app/a")
+		f := clustertest.NewStore(t)
+		f.Fill("app/a")
 		r, consul := withCache(t, f, 1<<20)
 		c, path := newPipeClient(t, r), "app/?recurse&token=app"
 		index, woken := c.do("GET", path, "").index, make(chan answer)
 		go func() { woken <- c.do("GET", path+"&index="+index, "") }()
 		time.Sleep(time.Minute)
 		consul.Forget("app")
-		f.fill("app/a")
+		f.Fill("app/a")
 		if got := <-woken; got.status != http.StatusForbidden {
 			t.Errorf("a deleted token gets %+v", got)
 		}
 		time.Sleep(time.Second)
 		index = c.do("GET", "app/?recurse&token=all", "").index
-		f.before = func(string, string) error { return errDown }
+		f.Before(func(clustertest.Op, string) error { return errDown })
 		for _, wait := range []string{"", "&wait=1s&index=" + index} {
 			if got := c.do("GET", "app/?recurse&token=all"+wait, ""); got.status != 500 {
 				t.Errorf("without a quorum, GET %s = %+v, want 500", wait, got)
@@ -244,22 +195,22 @@ func TestTheCacheAnswersNothingByItself(t *testing.T) {
 // One read of the folder has waited 20 s for its turn. All others take no time.
 func TestOneSlowReadDoesNotDelayTheNextChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.fill("app/a")
+		f := clustertest.NewStore(t)
+		f.Fill("app/a")
 		var slow atomic.Bool
-		f.before = func(op, _ string) error {
-			if op == "list" && slow.Swap(false) {
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.List && slow.Swap(false) {
 				time.Sleep(20 * time.Second)
 			}
 			return nil
-		}
+		})
 		r, _ := withCache(t, f, 1<<20)
 		index := do(r, "GET", "app/?recurse&token=all", "").Header().Get("X-Consul-Index")
 		slow.Store(true)
 		var client sync.WaitGroup
 		client.Go(func() { do(r, "GET", "app/?recurse&token=all&index="+index, "") })
 		time.Sleep(21 * time.Second)
-		f.fill("app/b")
+		f.Fill("app/b")
 		began := time.Now()
 		if client.Wait(); time.Since(began) > 2*time.Second {
 			t.Errorf("the client hears of a change after %v", time.Since(began))
@@ -270,16 +221,16 @@ func TestOneSlowReadDoesNotDelayTheNextChange(t *testing.T) {
 func TestWaitingWithASeparatorAndATokenSharesReads(t *testing.T) {
 	for _, prefix := range []string{"app/x/", ""} { // all first keys are readable; one isn't
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			f.fill("app/x/a/1", "app/x/b/1", "lib/closed")
+			f := clustertest.NewStore(t)
+			f.Fill("app/x/a/1", "app/x/b/1", "lib/closed")
 			var lists atomic.Int64
-			f.before = func(op, _ string) error {
-				if op == "list" {
+			f.Before(func(op clustertest.Op, _ string) error {
+				if op == clustertest.List {
 					lists.Add(1)
 					time.Sleep(time.Millisecond) // fake time
 				}
 				return nil
-			}
+			})
 			r, _ := withCache(t, f, 1<<20)
 			path := prefix + "?keys&separator=/&token=app"
 			index := do(r, "GET", path, "").Header().Get("X-Consul-Index")
@@ -288,7 +239,7 @@ func TestWaitingWithASeparatorAndATokenSharesReads(t *testing.T) {
 				clients.Go(func() { do(r, "GET", path+"&index="+index, "") })
 			}
 			time.Sleep(time.Minute)
-			f.fill("app/x/c/1")
+			f.Fill("app/x/c/1")
 			if clients.Wait(); lists.Load() > 20 {
 				t.Errorf("%s: one change for 200 clients took %d lists", path, lists.Load())
 			}
@@ -296,13 +247,12 @@ func TestWaitingWithASeparatorAndATokenSharesReads(t *testing.T) {
 	}
 }
 
-// Half of the values don't come along with the fake's lists.
 func TestReadsOfAllFoldersAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const folders = 200
-		f := newFake()
+		f := clustertest.NewStore(t)
 		for i := range folders {
-			f.fill(numbered(fmt.Sprint(i, "/%02d"), 70)...)
+			f.Fill(numbered(fmt.Sprint(i, "/%02d"), 10)...) // a folder reads two, and then the rest
 		}
 		var mu sync.Mutex // guards open and most
 		open, most := 0, 0
@@ -312,21 +262,22 @@ func TestReadsOfAllFoldersAreBounded(t *testing.T) {
 			open += n
 			most = max(most, open)
 		}
-		f.before = func(op, _ string) error {
-			if op == "get" {
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.Get {
 				add(1)
 				time.Sleep(time.Millisecond) // fake time
 				add(-1)
 			}
 			return nil
-		}
-		r, _ := withCache(t, f, 32<<20)
+		})
+		f.OmitValues()
+		r := newRouter(t, f, Options{})
 		var clients sync.WaitGroup
 		for i := range folders {
-			clients.Go(func() { do(r, "GET", fmt.Sprint(i, "/?recurse&token=all&index=1"), "") })
+			clients.Go(func() { do(r, "GET", fmt.Sprint(i, "/?recurse&index=1"), "") })
 		}
-		if clients.Wait(); most > 512 {
-			t.Errorf("%d folders read %d values at a time", folders, most)
+		if clients.Wait(); most != 512 {
+			t.Errorf("%d folders read %d values at a time, want 512", folders, most)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package consulkv
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership/consultest"
@@ -30,20 +32,37 @@ var (
 	_ Watcher = (*watch.Watcher)(nil)
 )
 
-// newRouter returns the routes over a fake, with those of /kv/.
-func newRouter(f *fake, o Options) *httpapi.Router { return newRouterWithLimits(f, o, nil) }
+// A config has the settings of a gateway that aren't in Options. Zero fields mean those of a small one.
+type config struct {
+	httpapi.Limits
+	cacheBytes int64
+	reached    *limits.Set // gets the limits that are reached
+}
 
-// newRouterWithLimits returns a router that serves f, and reports the limits that it reaches to set.
-func newRouterWithLimits(f *fake, o Options, set *limits.Set) *httpapi.Router {
+// newRouter returns the routes over s, with those of /kv/. Options.Store, if it is set, stands in for s in
+// all but watches and /kv/.
+func newRouter(t testing.TB, s *clustertest.Store, o Options) *httpapi.Router {
+	return newRouterWith(t, s, o, config{})
+}
+
+func newRouterWith(t testing.TB, s *clustertest.Store, o Options, c config) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	r.Limits = set
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	o.Store, o.Watcher = f, fakeWatcher{f}
+	r.Limits = c.reached
+	httpapi.MountKV(r, s,
+		httpapi.Limits{MaxValue: cmp.Or(c.MaxValue, 1<<20), MaxInflight: cmp.Or(c.MaxInflight, 64<<20)})
+	o.Store = cmp.Or(o.Store, Store(s))
+	o.Watcher = newWatcher(t, s, c.cacheBytes)
 	if o.Datacenter == nil {
 		o.Datacenter = func() string { return "dc1" }
 	}
 	Mount(r, o)
 	return r
+}
+
+func newWatcher(t testing.TB, s *clustertest.Store, cacheBytes int64) *watch.Watcher {
+	w := watch.New(watch.Options{Store: s, View: s.Cluster.View, Peers: s.Cluster, CacheBytes: cacheBytes})
+	t.Cleanup(w.Close)
+	return w
 }
 
 // serve serves h as a gateway does, until the test ends, and returns its address.
@@ -67,7 +86,7 @@ func serve(t *testing.T, h http.Handler) string {
 
 func TestAnswersAreThoseOfConsul(t *testing.T) {
 	consul := consultest.StartDurable(t)
-	ringkv := serve(t, newRouter(newFake(), Options{Datacenter: DatacenterOf(consul.Client)}))
+	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{Datacenter: DatacenterOf(consul.Client)}))
 	kvtest.Run(t, consul.Addr, ringkv)
 	kvtest.RunTable(t, randomPaths(*paths), consul.Addr, ringkv)
 	kvtest.RunTable(t, kvtest.RandomTransactions(200), consul.Addr, ringkv)
@@ -107,7 +126,7 @@ func TestRightsAreThoseOfConsul(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(config.Transport.CloseIdleConnections)
-	r := newRouter(newFake(), Options{})
+	r := newRouter(t, clustertest.NewStore(t), Options{})
 	r.Access = access.New(o)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()

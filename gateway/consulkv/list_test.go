@@ -1,11 +1,9 @@
 package consulkv
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -13,10 +11,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
@@ -25,15 +22,6 @@ func do(h http.Handler, method, path, body string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(method, "/v1/kv/"+path, strings.NewReader(body)))
 	return w
-}
-
-func (f *fake) fill(keys ...string) {
-	for _, key := range keys {
-		rec := record.Record{Key: key, Value: []byte(key)}
-		if _, err := f.Put(context.Background(), rec); err != nil {
-			panic(err)
-		}
-	}
 }
 
 // pages follows a list from page to page, and returns each as text.
@@ -80,9 +68,9 @@ func keysIn(t *testing.T, body []byte) (keys []string) {
 }
 
 func TestPages(t *testing.T) {
-	f := newFake()
-	f.fill("a", "b/", "b/1", "b/2", "b/3", "b&=%/1", "c/1", "c/2", "d", "é/1", "é/2", "z")
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	f.Fill("a", "b/", "b/1", "b/2", "b/3", "b&=%/1", "c/1", "c/2", "d", "é/1", "é/2", "z")
+	h := newRouter(t, f, Options{})
 	tests := []struct {
 		path string
 		want []string
@@ -91,7 +79,7 @@ func TestPages(t *testing.T) {
 		{"?recurse&per_page=5", []string{"a b&=%/1 b/ b/1 b/2", "b/3 c/1 c/2 d z", "é/1 é/2"}},
 		{"b/?keys&per_page=3", []string{"b/ b/1 b/2", "b/3"}},
 		{"?keys&separator=/&per_page=1",
-			[]string{"a", "b&=%/", "b/", "c/", "d", "z", "é/", ""}}, // é/2 is left, and named
+			[]string{"a", "b&=%/", "b/", "c/", "d", "z", "é/"}},
 		{"?keys&separator=/&per_page=3", []string{"a b&=%/ b/", "c/ d z", "é/"}},
 		{"b/?keys&separator=/&per_page=2", []string{"b/ b/1", "b/2 b/3"}},
 		{"?keys&separator=/&per_page=1000000", []string{"a b&=%/ b/ c/ d z é/"}},
@@ -116,13 +104,10 @@ func TestPages(t *testing.T) {
 // A long list is made of many pages of the store. All keys come, in order, and its memory is free
 // again.
 func TestLongList(t *testing.T) {
-	f := newFake()
-	var want []string
-	for i := range 3*pageSize + 1 {
-		want = append(want, fmt.Sprintf("dir/%05d", i))
-	}
-	f.fill(want...)
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	want := numbered("dir/%05d", 3*pageSize+1)
+	f.Fill(want...)
+	h := newRouter(t, f, Options{})
 	for _, path := range []string{"dir/?keys", "dir/?recurse"} {
 		if got := keysIn(t, do(h, "GET", path, "").Body.Bytes()); !slices.Equal(got, want) {
 			t.Errorf("GET %s has %d keys, want %d in order", path, len(got), len(want))
@@ -138,24 +123,25 @@ var errDown = &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect
 
 // A list is complete, or it is an error: 500 at its beginning, and a broken connection after that.
 func TestAListIsCompleteOrAnError(t *testing.T) {
-	f := newFake()
-	for i := range 100 {
-		f.fill(fmt.Sprintf("%03d", i) + strings.Repeat("x", 900))
-	}
-	addr, want := serve(t, newRouter(f, Options{})), errDown.Detail+" (quorum_unavailable)"
-	var reads atomic.Int64 // half of the values come with the list
+	f := clustertest.NewStore(t)
+	f.Fill(numbered("%03d"+strings.Repeat("x", 900), 100)...)
+	f.OmitValues()
+	want := errDown.Detail + " (quorum_unavailable)"
+	var reads atomic.Int64
 	for _, tt := range []struct {
-		op     string
+		op     clustertest.Op
 		after  int64
 		broken bool
-	}{{"list", 0, false}, {"get", 0, false}, {"get", 5, false}, {"get", 45, true}} {
+	}{{clustertest.List, 0, false}, {clustertest.Get, 0, false}, {clustertest.Get, 5, false},
+		{clustertest.Get, 90, true}} {
 		reads.Store(0)
-		f.before = func(op, _ string) error {
+		f.Before(func(op clustertest.Op, _ string) error {
 			if op == tt.op && reads.Add(1) > tt.after {
 				return errDown
 			}
 			return nil
-		}
+		})
+		addr := serve(t, newRouter(t, f, Options{})) // a list that is repeated would come from the cache
 		resp, err := http.Get("http://" + addr + "/v1/kv/?recurse")
 		if err != nil {
 			t.Fatal(err)
@@ -176,31 +162,29 @@ func TestAListIsCompleteOrAnError(t *testing.T) {
 
 // A key that came after the list was made must not be in it: its index doesn't count that key.
 func TestAListHasOnlyWhatItsIndexCounts(t *testing.T) {
-	f := newFake()
-	f.fill("a", "b", "c")
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	f.Fill("a", "b", "c")
+	f.OmitValues()
+	h := newRouter(t, f, Options{})
 	var once atomic.Bool
-	f.before = func(op, _ string) error {
-		if op == "get" && once.CompareAndSwap(false, true) {
-			f.fill("b1")
-			_, _, err := f.Delete(context.Background(), "c")
-			return err
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == clustertest.Get && once.CompareAndSwap(false, true) {
+			f.Fill("b1")
+			f.Remove("c")
 		}
 		return nil
-	}
+	})
 	got := keysIn(t, do(h, "GET", "?recurse", "").Body.Bytes())
-	if slices.Contains(got, "b1") || !slices.Contains(got, "b") {
+	if !once.Load() || slices.Contains(got, "b1") || !slices.Contains(got, "b") {
 		t.Errorf("list has %q, want a and b, perhaps c, and not b1", got)
 	}
 }
 
 func TestDeleteAllWithPrefix(t *testing.T) {
-	f := newFake()
-	for i := range 2*pageSize + 1 {
-		f.fill(fmt.Sprintf("x/%05d", i))
-	}
-	f.fill("x", "y")
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	f.Fill(numbered("x/%05d", 2*pageSize+1)...)
+	f.Fill("x", "y")
+	h := newRouter(t, f, Options{})
 	if w := do(h, "DELETE", "x/?recurse", ""); w.Code != 200 || w.Body.String() != "true" {
 		t.Errorf("DELETE x/?recurse = %d %s, want 200 true", w.Code, w.Body)
 	}
@@ -208,12 +192,12 @@ func TestDeleteAllWithPrefix(t *testing.T) {
 	if !slices.Equal(left, []string{"x", "y"}) {
 		t.Errorf("%d keys are left, want x and y", len(left))
 	}
-	f.before = func(op, key string) error {
-		if op == "change" && key == "y" {
+	f.Before(func(op clustertest.Op, key string) error {
+		if op != clustertest.List && key == "y" {
 			return errDown
 		}
 		return nil
-	}
+	})
 	if w := do(h, "DELETE", "?recurse", ""); w.Code != 500 {
 		t.Errorf("DELETE ?recurse while y can't be deleted = %d %s, want 500", w.Code, w.Body)
 	}
@@ -222,8 +206,8 @@ func TestDeleteAllWithPrefix(t *testing.T) {
 // Values that are read ahead may take more memory together than there is. Alone each has room.
 func TestLargeValuesAreReadOneByOne(t *testing.T) {
 	for _, size := range []func(i int) int{
-		func(i int) int { return i % 3 * 450 },
-		func(i int) int { return map[bool]int{false: 10, true: 1000}[i == 49] },
+		func(i int) int { return i % 3 * 90_000 },
+		func(i int) int { return map[bool]int{false: 10, true: 200_000}[i == 49] },
 	} {
 		wantWholeList(t, size)
 	}
@@ -231,13 +215,10 @@ func TestLargeValuesAreReadOneByOne(t *testing.T) {
 
 func wantWholeList(t *testing.T, size func(i int) int) {
 	t.Helper()
-	f := newFake()
-	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1000, MaxInflight: 3600})
-	Mount(r, Options{Store: f, Watcher: fakeWatcher{f}})
+	f := clustertest.NewStore(t)
+	r := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: 200_000, MaxInflight: 720_000}})
 	for i := range 50 {
-		f.records[fmt.Sprint(i+10)] = record.Record{Key: fmt.Sprint(i + 10),
-			Version: record.Version{HLC: 1}, Value: make([]byte, size(i))}
+		f.Seed(record.Record{Key: fmt.Sprint(i + 10), Value: make([]byte, size(i))})
 	}
 	w := do(r, "GET", "?recurse", "")
 	var got []entryIn
@@ -255,7 +236,7 @@ func wantWholeList(t *testing.T, size func(i int) int) {
 	if w := do(r, "GET", "12", ""); w.Code != http.StatusOK {
 		t.Errorf("GET of a large value = %d %s, want 200", w.Code, w.Body)
 	}
-	if w := do(r, "PUT", "k", strings.Repeat("v", 1000)); w.Code != http.StatusOK {
+	if w := do(r, "PUT", "k", strings.Repeat("v", 200_000)); w.Code != http.StatusOK {
 		t.Errorf("PUT = %d %s, want 200: lists must give back all the room", w.Code, w.Body)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // An entryIn is what clients see of a key, with the members that Consul doesn't have.
@@ -33,7 +34,7 @@ func get(t *testing.T, h http.Handler, key string) entryIn {
 // An expiry time can be renewed, and clients that wait for the value don't notice.
 func TestKeysThatExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newRouter(newFake(), Options{})
+		h := newRouter(t, clustertest.NewStore(t), Options{})
 		do(h, "PUT", "a?ttl=30s", "1")
 		first := get(t, h, "a")
 		if !first.ModifyTime.Equal(time.Now()) || time.Until(first.ExpireTime) != 30*time.Second {
@@ -64,7 +65,7 @@ func TestKeysThatExpire(t *testing.T) {
 }
 
 func TestBothAPIsShowTheSameKeys(t *testing.T) {
-	h := newRouter(newFake(), Options{})
+	h := newRouter(t, clustertest.NewStore(t), Options{})
 	put := httptest.NewRequest("PUT", "/kv/a/b", strings.NewReader("1"))
 	h.ServeHTTP(httptest.NewRecorder(), put)
 	if got := get(t, h, "a/b"); string(got.Value) != "1" {
@@ -80,15 +81,15 @@ func TestBothAPIsShowTheSameKeys(t *testing.T) {
 
 // Consul's clients try again after a 500, and after nothing else.
 func TestWhatPassesByItselfIs500(t *testing.T) {
-	f := newFake()
-	h := newRouter(f, Options{Datacenter: func() string { return "" }})
+	f := clustertest.NewStore(t)
+	h := newRouter(t, f, Options{Datacenter: func() string { return "" }})
 	requests := []string{"GET a", "GET a?recurse", "GET a?keys", "PUT a", "PUT a?cas=0", "DELETE a",
 		"DELETE a?cas=0", "DELETE a?recurse"}
 	for _, err := range []error{coordinator.ErrNoRing, coordinator.ErrQuorumUnavailable,
 		coordinator.ErrOverloaded, coordinator.ErrOutcomeUnknown} {
-		f.before = func(string, string) error {
+		f.Before(func(clustertest.Op, string) error {
 			return &coordinator.Error{Err: err, Detail: "1 of 2"}
-		}
+		})
 		for _, r := range requests {
 			method, path, _ := strings.Cut(r, " ")
 			w := do(h, method, path, "")
@@ -98,7 +99,7 @@ func TestWhatPassesByItselfIs500(t *testing.T) {
 			}
 		}
 	}
-	f.before = nil
+	f.Before(nil)
 	if w := do(h, "GET", "a?dc=dc1", ""); w.Code != http.StatusInternalServerError {
 		t.Errorf("GET a?dc=dc1 without a known datacenter = %d %s, want 500", w.Code, w.Body)
 	}
@@ -117,7 +118,7 @@ func TestWhatPassesByItselfIs500(t *testing.T) {
 
 // Consul gives no reason for these.
 func TestEachRefusalHasAReason(t *testing.T) {
-	h := newRouter(newFake(), Options{})
+	h := newRouter(t, clustertest.NewStore(t), Options{})
 	for path, want := range map[string]string{
 		"a%C2%A0b": "U+00A0", "a%0A": "U+000A", "a%E2%80%8B?recurse": "U+200B",
 		"a?b=%zz": "%zz", "a?b;c": "semicolon",
@@ -147,8 +148,8 @@ func TestKeysThatAreKeptInConsul(t *testing.T) {
 		_, _ = io.WriteString(w, "Consul "+r.Method+" "+r.URL.String()+" "+string(body))
 	})
 	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
-	with := newRouter(newFake(), Options{Consul: consul, InConsul: inConsul})
-	without := newRouter(newFake(), Options{InConsul: inConsul})
+	with := newRouter(t, clustertest.NewStore(t), Options{Consul: consul, InConsul: inConsul})
+	without := newRouter(t, clustertest.NewStore(t), Options{InConsul: inConsul})
 	tests := []struct {
 		method, path, body string
 		to                 bool

@@ -5,14 +5,15 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
 func TestClientsCannotWriteTheOwnershipTable(t *testing.T) {
-	f := newFake()
-	f.fill(record.FoldersKey, ".ringkv/writers/1", ".ringkv/foo")
-	before, _ := f.now(record.FoldersKey)
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	f.Fill(record.FoldersKey, ".ringkv/writers/1", ".ringkv/foo")
+	before := f.Held(record.FoldersKey)
+	h := newRouter(t, f, Options{})
 	txn := func(verb string) string { return `[{"KV":{"Verb":"` + verb + `","Key":".ringkv/folders"}}]` }
 	for _, tt := range []struct {
 		method, path, body string
@@ -39,7 +40,7 @@ func TestClientsCannotWriteTheOwnershipTable(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(tt.method, tt.path, strings.NewReader(tt.body)))
-		if now, _ := f.now(record.FoldersKey); w.Code != tt.code || now.Version != before.Version {
+		if now := f.Held(record.FoldersKey); w.Code != tt.code || now.Version != before.Version {
 			t.Fatalf("%s %s %s = %d %s, want %d; the table is %+v", tt.method, tt.path, tt.body, w.Code,
 				w.Body, tt.code, now)
 		}

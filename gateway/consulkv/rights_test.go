@@ -10,14 +10,15 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // withRights returns the routes over f for clients of a Consul. The token "app" may write app/.
-func withRights(t *testing.T, f *fake) (*httpapi.Router, *accesstest.Consul) {
+func withRights(t *testing.T, f *clustertest.Store) (*httpapi.Router, *accesstest.Consul) {
 	t.Helper()
 	consul := accesstest.NewConsul(map[string]accesstest.Rules{
 		"app": {"app/": access.Write, "app/secret": ""}})
-	r := newRouter(f, Options{})
+	r := newRouter(t, f, Options{})
 	r.Access = accesstest.Start(t, "none", consul)
 	return r, consul
 }
@@ -26,8 +27,8 @@ func withRights(t *testing.T, f *fake) (*httpapi.Router, *accesstest.Consul) {
 func TestATokenIsDeletedWhileItsClientWaits(t *testing.T) {
 	for _, path := range []string{"app/a?token=app", "app/?recurse&token=app"} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			f.fill("app/a")
+			f := clustertest.NewStore(t)
+			f.Fill("app/a")
 			r, consul := withRights(t, f)
 			c := newPipeClient(t, r)
 			for _, deleted := range []bool{false, true} {
@@ -38,9 +39,9 @@ func TestATokenIsDeletedWhileItsClientWaits(t *testing.T) {
 				if deleted {
 					consul.Forget("app")
 				}
-				f.fill("app/a")
+				f.Fill("app/a")
 				got := <-woken
-				if got.took != time.Minute || (got.status == 200) == deleted ||
+				if got.took != time.Minute+wakeUp || (got.status == 200) == deleted ||
 					deleted && got.body != "ACL not found" {
 					t.Errorf("GET %s, token deleted: %v: %+v", path, deleted, got)
 				}
@@ -53,7 +54,7 @@ func TestATokenIsDeletedWhileItsClientWaits(t *testing.T) {
 // changes like everybody.
 func TestAListOfWhichLittleMayBeRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
+		f := clustertest.NewStore(t)
 		var keys, visible []string
 		for i := range 5000 {
 			keys = append(keys, fmt.Sprintf("other/%04d", i))
@@ -61,7 +62,7 @@ func TestAListOfWhichLittleMayBeRead(t *testing.T) {
 				visible = append(visible, fmt.Sprintf("app/%04d", i))
 			}
 		}
-		f.fill(append(keys, visible...)...)
+		f.Fill(append(keys, visible...)...)
 		r, _ := withRights(t, f)
 		for _, query := range []string{"?keys&token=app&per_page=3", "?keys&token=app&per_page=10",
 			"?keys&token=app", "?recurse&token=app&per_page=4"} {
@@ -85,28 +86,28 @@ func TestAListOfWhichLittleMayBeRead(t *testing.T) {
 
 // Either all keys are deleted, or none.
 func TestDeletingKeysOfWhichOneMayNotBeWritten(t *testing.T) {
-	f := newFake()
+	f := clustertest.NewStore(t)
 	var keys []string
 	for i := range 3000 {
 		keys = append(keys, fmt.Sprintf("app/%04d", i))
 	}
-	f.fill(append(keys, "app/secret")...)
+	f.Fill(append(keys, "app/secret")...)
 	r, _ := withRights(t, f)
 	w := do(r, "DELETE", "app/?recurse&token=app", "")
-	if left, _ := f.list(""); w.Code != 403 || len(left) != 3001 ||
+	if left := f.Keys(); w.Code != 403 || len(left) != 3001 ||
 		strings.Contains(w.Body.String(), "secret") {
 		t.Errorf("DELETE = %d %s, and %d keys are left, want 403 and all", w.Code, w.Body, len(left))
 	}
 	if w = do(r, "DELETE", "app/0?recurse&token=app", ""); w.Code != 200 {
 		t.Errorf("DELETE = %d %s, want 200", w.Code, w.Body)
 	}
-	if left, _ := f.list(""); len(left) != 2001 {
+	if left := f.Keys(); len(left) != 2001 {
 		t.Errorf("%d keys are left, want 2001", len(left))
 	}
 }
 
 func TestNoErrorRepeatsTheToken(t *testing.T) {
-	r, _ := withRights(t, newFake())
+	r, _ := withRights(t, clustertest.NewStore(t))
 	w := do(r, "PUT", "app/a?cas=1&acquire=x&token=app", "")
 	if got := w.Body.String(); w.Code != 400 || got != "Conflicting flags: acquire=x&cas=1\n" {
 		t.Errorf("PUT = %d %q, want both flags and no token", w.Code, got)

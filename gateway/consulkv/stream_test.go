@@ -1,9 +1,7 @@
 package consulkv
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -11,16 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 )
 
-func withMemory(f *fake, bytes int64) *httpapi.Router {
-	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 1000, MaxInflight: bytes})
-	Mount(r, Options{Store: f, Watcher: fakeWatcher{f}})
-	return r
+// withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
+func withMemory(t *testing.T, f *clustertest.Store, bytes int64) *httpapi.Router {
+	return newRouterWith(t, f, Options{},
+		config{Limits: httpapi.Limits{MaxValue: 1000, MaxInflight: bytes}, cacheBytes: 1})
 }
 
 func numbered(format string, n int) (keys []string) {
@@ -32,12 +28,12 @@ func numbered(format string, n int) (keys []string) {
 
 // However little memory there is beyond one page, a list is whole, and has the same index.
 func TestAListLongerThanMemoryIsWhole(t *testing.T) {
-	f, keys := newFake(), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*pageSize+1)
-	f.fill(keys...)
+	f, keys := clustertest.NewStore(t), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*pageSize+1)
+	f.Fill(keys...)
 	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
-		want := do(withMemory(f, 64<<20), "GET", path, "")
+		want := do(withMemory(t, f, 64<<20), "GET", path, "")
 		for _, bytes := range []int64{80 << 10, 400 << 10} { // without all fingerprints, and with them
-			r := withMemory(f, bytes)
+			r := withMemory(t, f, bytes)
 			got := do(r, "GET", path, "")
 			if n := len(keysIn(t, got.Body.Bytes())); n != len(keys) || got.Body.String() != want.Body.String() ||
 				got.Header().Get("X-Consul-Index") != want.Header().Get("X-Consul-Index") {
@@ -48,7 +44,7 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 			}
 		}
 	}
-	if got := pages(t, withMemory(f, 80<<10), "dir/?keys&per_page=6000"); len(got) != 2 ||
+	if got := pages(t, withMemory(t, f, 80<<10), "dir/?keys&per_page=6000"); len(got) != 2 ||
 		strings.Join(got, " ") != strings.Join(keys, " ") {
 		t.Errorf("%d pages that don't have all keys once, want 2 that do", len(got))
 	}
@@ -56,20 +52,19 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 
 // Keys come and go between the two passes.
 func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
-	f, keys := newFake(), numbered("%05d", 5*pageSize)
-	f.fill(keys...)
+	f, keys := clustertest.NewStore(t), numbered("%05d", 5*pageSize)
+	f.Fill(keys...)
 	lists := 0
-	f.before = func(op, _ string) error {
-		if op == "list" {
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == clustertest.List {
 			if lists++; lists == 6 {
-				f.fill("04000x", "04001", "z")
-				_, _, err := f.Delete(context.Background(), "04999")
-				return err
+				f.Fill("04000x", "04001", "z")
+				f.Remove("04999")
 			}
 		}
 		return nil
-	}
-	got := keysIn(t, do(withMemory(f, 200<<10), "GET", "?keys", "").Body.Bytes())
+	})
+	got := keysIn(t, do(withMemory(t, f, 200<<10), "GET", "?keys", "").Body.Bytes())
 	if lists < 6 || !slices.Equal(got, keys[:len(keys)-1]) {
 		t.Errorf("%d keys after %d pages, want those of the first pass that are left", len(got), lists)
 	}
@@ -78,9 +73,9 @@ func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 // Deleting takes a few round trips for many keys, and all clients together stay within a bound.
 func TestDeletesRunManyAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
+		f := clustertest.NewStore(t)
 		for _, folder := range []string{"a", "b", "c"} {
-			f.fill(numbered(folder+"/%04d", pageSize)...)
+			f.Fill(numbered(folder+"/%04d", pageSize)...)
 		}
 		var mu sync.Mutex // guards open and most
 		open, most := 0, 0
@@ -90,21 +85,21 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 			open += n
 			most = max(most, open)
 		}
-		f.before = func(op, _ string) error {
-			if op == "change" {
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op != clustertest.List {
 				add(1)
 				time.Sleep(time.Millisecond) // fake time
 				add(-1)
 			}
 			return nil
-		}
-		h := newRouter(f, Options{})
+		})
+		h := newRouter(t, f, Options{})
 		var clients sync.WaitGroup
 		for _, folder := range []string{"a", "b", "c"} {
 			clients.Go(func() { do(h, "DELETE", folder+"/?recurse", "") })
 		}
 		clients.Wait()
-		if left, _ := f.list(""); len(left) > 0 || most != maxDeletes {
+		if left := f.Keys(); len(left) > 0 || most != maxDeletes {
 			t.Errorf("%d keys are left, %d went at a time, want 0 and %d", len(left), most, maxDeletes)
 		}
 	})
@@ -113,25 +108,25 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 // Half of the memory has room for the fingerprints of 260,000 names. The lists have 48,000.
 func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.fill(numbered("%05d"+strings.Repeat("k", 55), 12*pageSize)...)
-		f.before = func(op, _ string) error {
-			if op == "list" {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("dir/%05d"+strings.Repeat("k", 51), 12*pageSize)...)
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.List {
 				time.Sleep(time.Second) // fake time
 			}
 			return nil
-		}
-		r := withMemory(f, 2<<20)
+		})
+		r := withMemory(t, f, 2<<20)
 		var clients sync.WaitGroup
-		for range 4 {
+		for _, prefix := range []string{"", "d", "di", "dir"} { // a list that is repeated tries the cache first
 			clients.Go(func() {
-				if strings.Contains(do(r, "GET", "?keys", "").Body.String(), "11500new") {
+				if strings.Contains(do(r, "GET", prefix+"?keys", "").Body.String(), "11500new") {
 					t.Error("the list has a key that its index doesn't count")
 				}
 			})
 		}
 		time.Sleep(12500 * time.Millisecond) // the first pass is over
-		f.fill("11500new")
+		f.Fill("dir/11500new")
 		clients.Wait()
 	})
 }

@@ -17,6 +17,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 )
@@ -57,7 +58,7 @@ func sendTxn(h http.Handler, body io.Reader) *drain {
 }
 
 func TestATransactionAllocatesASmallMultipleOfItsSize(t *testing.T) {
-	h := newRouter(newFake(), Options{Consul: http.NotFoundHandler()})
+	h := newRouter(t, clustertest.NewStore(t), Options{Consul: http.NotFoundHandler()})
 	for _, pattern := range wideBodies {
 		body := allocs.Widen(pattern, 128<<10)
 		allocs.Check(t, pattern, len(body), 0, func() { sendTxn(h, strings.NewReader(body)) })
@@ -68,12 +69,10 @@ func TestATransactionAllocatesASmallMultipleOfItsSize(t *testing.T) {
 }
 
 func TestATransactionKeepsNoCopiesOfAValueThatItReadsOften(t *testing.T) {
-	f := newFake()
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	h := newRouter(t, f, Options{})
 	const size = 256 << 10
-	if _, err := f.Put(t.Context(), record.Record{Key: "k", Value: make([]byte, size)}); err != nil {
-		t.Fatal(err)
-	}
+	f.Seed(record.Record{Key: "k", Value: make([]byte, size)})
 	const get = `{"KV":{"Verb":"get","Key":"k"}}`
 	body := "[" + strings.Repeat(get+",", maxOperations-1) + get + "]"
 	allocs.Check(t, "128 reads of one value", size, 0, func() {
@@ -84,7 +83,7 @@ func TestATransactionKeepsNoCopiesOfAValueThatItReadsOften(t *testing.T) {
 }
 
 func TestDecodedTransactionsCountAgainstMaxInflight(t *testing.T) {
-	h := newRouter(newFake(), Options{})
+	h := newRouter(t, clustertest.NewStore(t), Options{})
 	body := allocs.Widen(`[{"KV":{"Verb":"set","Key":"k","Value":"«AAAA»"}}]`, 1<<20)
 	if err := h.Values().Take(int(h.Values().MaxInflight) - len(body)*3/2); err != nil {
 		t.Fatal(err)
@@ -102,17 +101,17 @@ func TestDecodedTransactionsCountAgainstMaxInflight(t *testing.T) {
 
 func TestTransactionsTakeTurnsToRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		h := newRouterWithLimits(f, Options{}, limitstest.Expect(t, "txn_reads"))
+		f := clustertest.NewStore(t)
+		h := newRouterWith(t, f, Options{}, config{reached: limitstest.Expect(t, "txn_reads")})
 		var reading atomic.Int64
-		f.before = func(string, string) error {
+		f.Before(func(clustertest.Op, string) error {
 			if n := reading.Add(1); n == maxSnapshotReads+1 {
 				t.Errorf("%d keys are read at a time", n)
 			}
 			time.Sleep(time.Millisecond) // fake time
 			reading.Add(-1)
 			return nil
-		}
+		})
 		var clients sync.WaitGroup
 		for range maxSnapshotReads {
 			clients.Go(func() {

@@ -9,19 +9,20 @@ import (
 	"sync"
 	"testing"
 
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
 // Many values are read twice, and fit into the memory of one reading. All of it is given back.
 func TestATransactionReadsLargeValues(t *testing.T) {
-	f := newFake()
-	h := newRouter(f, Options{}) // takes 64 MiB
+	f := clustertest.NewStore(t)
+	const size = 256 << 10
+	h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: size, MaxInflight: 64 * size}})
 	var reads []string
 	for i := range 40 {
 		key := fmt.Sprint(i)
-		if _, err := f.Put(t.Context(), record.Record{Key: key, Value: make([]byte, 1<<20)}); err != nil {
-			t.Fatal(err)
-		}
+		f.Seed(record.Record{Key: key, Value: make([]byte, size)})
 		reads = append(reads, fmt.Sprintf(`{"KV":{"Verb":"get","Key":"%s"}}`, key))
 	}
 	for range 3 {
@@ -29,7 +30,7 @@ func TestATransactionReadsLargeValues(t *testing.T) {
 		h.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
 			strings.NewReader("["+strings.Join(reads, ",")+"]")))
 		if w.Code != http.StatusOK {
-			t.Fatalf("40 values of 1 MiB: %d %.200s", w.Code, w.Body)
+			t.Fatalf("40 values of 256 KiB: %d %.200s", w.Code, w.Body)
 		}
 	}
 }
@@ -37,21 +38,19 @@ func TestATransactionReadsLargeValues(t *testing.T) {
 // Somebody counts up a, then b, and so on, while a transaction reads both. At any moment, a is b or
 // one more.
 func TestATransactionReadsOneMoment(t *testing.T) {
-	f := newFake()
-	h := newRouter(f, Options{})
+	f := clustertest.NewStore(t)
+	h := newRouter(t, f, Options{})
 	var mu sync.Mutex // guards left and writes: keys are read side by side
 	left, writes := 0, 0
 	write := func() {
 		key, n := []string{"a", "b"}[writes%2], writes/2
-		if _, err := f.Put(t.Context(), record.Record{Key: key, Value: fmt.Append(nil, n)}); err != nil {
-			t.Error(err)
-		}
+		f.Seed(record.Record{Key: key, Value: fmt.Append(nil, n)})
 		writes++
 	}
 	write()
 	write()
-	f.before = func(op, _ string) error {
-		if op != "get" {
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op != clustertest.Get {
 			return nil
 		}
 		mu.Lock()
@@ -61,7 +60,7 @@ func TestATransactionReadsOneMoment(t *testing.T) {
 			write()
 		}
 		return nil
-	}
+	})
 	read := func(most int) *httptest.ResponseRecorder {
 		left = most
 		w := httptest.NewRecorder()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
@@ -20,40 +21,38 @@ func sendOperation(h http.Handler, verb, key string) *httptest.ResponseRecorder 
 
 func TestDeleteTreeBeginsAgainForANewKey(t *testing.T) {
 	for added, want := range map[int]int{2: 200, treeTries: 500} {
-		f, tries := newFake(), 0
-		f.fill("t/a", "u")
-		f.before = func(op, _ string) error {
-			if op == "transact" && tries < added {
+		f, tries := clustertest.NewStore(t), 0
+		f.Fill("t/a", "u")
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.Transact && tries < added {
 				tries++
-				f.fill(fmt.Sprint("t/new", tries))
+				f.Fill(fmt.Sprint("t/new", tries))
 			}
 			return nil
-		}
-		w := sendOperation(newRouter(f, Options{}), "delete-tree", "t/")
-		left, _ := f.list("")
+		})
+		w := sendOperation(newRouter(t, f, Options{}), "delete-tree", "t/")
+		left := f.Keys()
 		if w.Code != want || want == 200 && len(left) != 1 || want == 500 && len(left) != 2+added {
-			t.Errorf("with %d new keys: %d %s, and %v are left", added, w.Code, w.Body, coordinator.Keys(left))
+			t.Errorf("with %d new keys: %d %s, and %v are left", added, w.Code, w.Body, left)
 		}
 	}
 }
 
 func TestDeleteTreeHasALimit(t *testing.T) {
 	for keys, want := range map[int]int{coordinator.MaxTransactionKeys: 200, coordinator.MaxTransactionKeys + 1: 413} {
-		f := newFake()
-		for i := range keys {
-			f.fill(fmt.Sprint("t/", i))
-		}
-		w := sendOperation(newRouter(f, Options{}), "delete-tree", "t/")
-		if left, _ := f.list(""); w.Code != want || want == 200 && len(left) > 0 || want == 413 && len(left) != keys {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("t/%d", keys)...)
+		w := sendOperation(newRouter(t, f, Options{}), "delete-tree", "t/")
+		if left := f.Keys(); w.Code != want || want == 200 && len(left) > 0 || want == 413 && len(left) != keys {
 			t.Errorf("with %d keys: %d %s, and %d are left", keys, w.Code, w.Body, len(left))
 		}
 	}
 }
 
 func TestTransactionsSpareRingkvsOwnKeys(t *testing.T) {
-	f, decision := newFake(), record.DecisionKey(record.Version{HLC: 1, Writer: 1})
-	f.fill(record.FoldersKey, ".ringkv/mine", decision)
-	h := newRouter(f, Options{})
+	f, decision := clustertest.NewStore(t), record.DecisionKey(record.Version{HLC: 1, Writer: 1})
+	f.Fill(record.FoldersKey, ".ringkv/mine", decision)
+	h := newRouter(t, f, Options{})
 	if w := sendOperation(h, "get", decision); w.Code != 403 {
 		t.Errorf("get of a decision = %d %s", w.Code, w.Body)
 	}
@@ -61,7 +60,8 @@ func TestTransactionsSpareRingkvsOwnKeys(t *testing.T) {
 		t.Errorf("get-tree = %d %s", w.Code, w.Body)
 	}
 	w := sendOperation(h, "delete-tree", ".ringkv/")
-	if left, _ := f.list(""); w.Code != 200 || len(left) != 2 {
-		t.Errorf("delete-tree = %d %s, and %q are left", w.Code, w.Body, coordinator.Keys(left))
+	if left := f.Keys(); w.Code != 200 || len(left) > 0 || !f.Held(record.FoldersKey).Exists() ||
+		!f.Held(decision).Exists() || f.Held(".ringkv/mine").Exists() {
+		t.Errorf("delete-tree = %d %s, and %q are left", w.Code, w.Body, left)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/readers"
 )
 
@@ -59,6 +60,9 @@ func newPipeClient(t *testing.T, h http.Handler) *pipeClient {
 	return &pipeClient{t, http.Client{Transport: transport}}
 }
 
+// wakeUp is how long a watch waits for the other replicas to report the same write.
+const wakeUp = 4 * time.Millisecond
+
 // An answer is what a request got, and when.
 type answer struct {
 	status int
@@ -87,18 +91,17 @@ func (c *pipeClient) do(method, path, body string) answer {
 		time.Since(began)}
 }
 
-// inBubble runs test in fake time, with a client of routes over a fake.
-func inBubble(t *testing.T, test func(t *testing.T, c *pipeClient, f *fake)) {
+// inBubble runs test in fake time, with a client of a gateway.
+func inBubble(t *testing.T, test func(t *testing.T, c *pipeClient)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		test(t, newPipeClient(t, newRouter(f, Options{})), f)
+		test(t, newPipeClient(t, newRouter(t, clustertest.NewStore(t), Options{})))
 	})
 }
 
 // Nothing changes: the answer comes when the time is up, with what the client knows already. It
 // isn't cut off by the server's deadlines, which begin with the request.
 func TestAWaitEndsWithItsTime(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *pipeClient, _ *fake) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
 		c.do("PUT", "a", "1")
 		for _, path := range []string{"a?", "a?recurse&", "a?keys&", "none?", "none?recurse&"} {
 			before := c.do("GET", path, "")
@@ -120,7 +123,7 @@ func TestAWaitEndsWithItsTime(t *testing.T) {
 
 // An odd index of ringkv says that the client knows of no value. One of Consul says no such thing.
 func TestAClientWithAnIndexOfConsulHearsOfADeletion(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *pipeClient, _ *fake) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
 		c.do("PUT", "x/a", "1")
 		c.do("DELETE", "x/a", "")
 		for _, path := range []string{"x/a?", "x/?recurse&", "x/?keys&"} {
@@ -153,7 +156,7 @@ func TestAChangeEndsAWait(t *testing.T) {
 		{"?keys", "PUT", "y", "200"},
 		{"?keys&separator=/", "DELETE", "y", "200"}, // [] at the root
 	}
-	inBubble(t, func(t *testing.T, c *pipeClient, _ *fake) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
 		for i, s := range steps {
 			before := c.do("GET", s.wait, "")
 			path := s.wait + "?"
@@ -166,9 +169,9 @@ func TestAChangeEndsAWait(t *testing.T) {
 			synctest.Wait()
 			c.do(s.method, s.path, strings.Repeat("v", i))
 			got := <-woken
-			if got.took != 100*time.Second || got.index == before.index {
-				t.Errorf("GET %s woke after %v with index %s, want 100s and another than %s",
-					s.wait, got.took, got.index, before.index)
+			if got.took != 100*time.Second+wakeUp || got.index == before.index {
+				t.Errorf("GET %s woke after %v with index %s, want %v and another than %s",
+					s.wait, got.took, got.index, 100*time.Second+wakeUp, before.index)
 			}
 			if want := c.do("GET", s.wait, ""); got.body != want.body || got.status != want.status {
 				t.Errorf("GET %s woke with %d %s, want %d %s",
@@ -180,7 +183,7 @@ func TestAChangeEndsAWait(t *testing.T) {
 
 // What changes nothing wakes nobody.
 func TestTheSameValueWakesNobody(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *pipeClient, _ *fake) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
 		c.do("PUT", "x/a", "1")
 		index := c.do("GET", "x/?recurse", "").index
 		woken := make(chan answer)
@@ -202,9 +205,9 @@ func TestTheSameValueWakesNobody(t *testing.T) {
 func TestReadersAreKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Options{Readers: new(readers.Readers)}
-		f := newFake()
-		c := newPipeClient(t, newRouter(f, o))
-		o.Store, o.Watcher = f, fakeWatcher{f}
+		f := clustertest.NewStore(t)
+		c := newPipeClient(t, newRouter(t, f, o))
+		o.Store, o.Watcher = f, newWatcher(t, f, 0)
 		c.do("PUT", "x/a", "1")
 		var waiting sync.WaitGroup
 		for _, path := range []string{"x/a?", "x/?keys&", "x/?recurse&", "x/b?"} {
@@ -213,6 +216,7 @@ func TestReadersAreKnown(t *testing.T) {
 		}
 		check := func(when string, all, newest int) {
 			t.Helper()
+			time.Sleep(100 * time.Millisecond) // a watch pauses between two reads
 			synctest.Wait()
 			found, have := o.Readers.Of("x/a"), 0
 			for _, r := range found {
