@@ -4,150 +4,61 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
-// A fake is three nodes that all hold the same, and tell of changes.
-type fake struct {
-	view *placement.View
-
-	mu      sync.Mutex // guards what follows
-	records map[string]record.Record
-	clock   uint64
-	reads   int
-	broken  error // what reads end with, after 2 s
-	watches []watched
+// A fixture is a gateway on real nodes. It counts what its Watcher asks of them.
+type fixture struct {
+	*clustertest.Store
+	w              *Watcher
+	reads, watches atomic.Int64
+	clients        sync.WaitGroup // those that the test doesn't wait for
 }
 
-type watched struct {
-	node string
-	req  *wire.Request
-	to   chan<- wire.Reply
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{Store: clustertest.NewStore(t)}
+	f.Before(func(clustertest.Op, string) error { f.reads.Add(1); return nil })
+	f.w = New(Options{Store: f.Store, Peers: f, View: f.Cluster.View, Limits: limits.New(nil)})
+	t.Cleanup(func() { f.clients.Wait(); f.w.Close() })
+	return f
 }
 
-func newFake(t *testing.T) *fake {
-	t.Helper()
-	var nodes []placement.Node
-	snap := &placement.Snapshot{}
-	for _, id := range []string{"a", "b", "c"} {
-		nodes = append(nodes, placement.Node{ID: id, Weight: 1})
-		snap.Members = append(snap.Members, placement.Member{Addr: id + ":1",
-			Member: hashring.Member{ID: id, Weight: 1}})
-	}
-	doc, err := placement.First(nodes, 3, "test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	view, err := placement.NewView(doc, snap)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &fake{view: view, records: map[string]record.Record{}}
+func (f *fixture) Silent(node string) bool { return f.Cluster.Silent(node) }
+
+func (f *fixture) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	f.watches.Add(1)
+	f.Cluster.Send(node, addr, req, deadline, to)
 }
 
-func (f *fake) watcher(t *testing.T) *Watcher {
-	w := New(Options{Store: f, Peers: f, View: func() *placement.View { return f.view },
-		Limits: limits.New(nil)})
-	t.Cleanup(w.Close)
-	return w
+// put changes a key, and returns its version.
+func (f *fixture) put(key string) record.Version {
+	f.Fill(key)
+	return f.Held(key).Version
 }
 
-func (f *fake) Silent(string) bool { return false }
-
-func (f *fake) Send(
-	node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply,
-) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.watches = append(f.watches, watched{node, req, to})
+// waitInBackground starts a client that waits for a change of a key, until the test ends.
+func (f *fixture) waitInBackground(t *testing.T, key string) {
+	known := f.Held(key).Version
+	f.clients.Go(func() { _, _ = f.w.Key(t.Context(), key, other(known)) })
+	synctest.Wait()
 }
 
-func (f *fake) Get(_ context.Context, key string, opt coordinator.ReadOptions) (
-	record.Record, error,
-) {
-	f.mu.Lock()
-	f.reads++
-	rec, err := f.records[key], f.asked(opt)
-	f.mu.Unlock()
-	if err != nil {
-		time.Sleep(2 * time.Second) // fake time
-	}
-	return rec, err
-}
-
-// asked returns an error unless a quorum of the nodes may be asked.
-func (f *fake) asked(opt coordinator.ReadOptions) error {
-	n := 0
-	for _, node := range []string{"a", "b", "c"} {
-		if opt.From == nil || opt.From(node) {
-			n++
-		}
-	}
-	if n < 2 {
-		return fmt.Errorf("%d nodes may be asked", n)
-	}
-	return f.broken
-}
-
-func (f *fake) List(_ context.Context, prefix, _ string, _ int, opt coordinator.ReadOptions) (
-	page coordinator.Page, err error,
-) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.reads++
-	for _, key := range slices.Sorted(maps.Keys(f.records)) {
-		if strings.HasPrefix(key, prefix) {
-			page.Keys = append(page.Keys, coordinator.Listed{Key: key, Version: f.records[key].Version})
-		}
-	}
-	return page, f.asked(opt)
-}
-
-// put changes a key, and tells those that watch it.
-func (f *fake) put(key string) record.Version {
-	f.mu.Lock()
-	f.clock++
-	rec := record.Record{Key: key, Version: record.Version{HLC: f.clock}}
-	f.records[key] = rec
-	f.mu.Unlock()
-	f.tell(func(w watched) bool {
-		return w.req.Key == key || w.req.Prefix && strings.HasPrefix(key, w.req.Key)
-	}, nil)
-	return rec.Version
-}
-
-// tell answers some of the watches.
-func (f *fake) tell(which func(watched) bool, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var rest []watched
-	for _, w := range f.watches {
-		if which(w) {
-			w.to <- wire.Reply{Node: w.node, Response: wire.Response{Status: wire.OK}, Err: err}
-		} else {
-			rest = append(rest, w)
-		}
-	}
-	f.watches = rest
-}
-
-func (f *fake) readSoFar() int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.reads
+// listInBackground starts a client that waits until a folder has more than so many keys.
+func (f *fixture) listInBackground(t *testing.T, prefix string, keys int) {
+	f.clients.Go(func() { _, _ = f.w.List(t.Context(), prefix, func(s Summary) bool { return s.Keys > keys }) })
+	synctest.Wait()
 }
 
 func other(than record.Version) func(record.Record) bool {
@@ -156,29 +67,31 @@ func other(than record.Version) func(record.Record) bool {
 
 func TestManyClientsShareARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w, old := f.watcher(t), f.put("k")
+		f := newFixture(t)
+		w, old := f.w, f.put("k")
 		var clients sync.WaitGroup
-		var next record.Version
-		for range 1000 {
+		got := make([]record.Record, 1000)
+		for i := range got {
 			clients.Go(func() {
-				if got, err := w.Key(t.Context(), "k", other(old)); err != nil ||
-					got.Version != next {
-					t.Errorf("Key = %v, %v, want %v", got.Version, err, next)
+				var err error
+				if got[i], err = w.Key(t.Context(), "k", other(old)); err != nil {
+					t.Error(err)
 				}
 			})
 		}
-		time.Sleep(time.Hour)
+		time.Sleep(9 * time.Minute) // nodes end a watch after ten
 		synctest.Wait()
-		before, began := f.readSoFar(), time.Now()
-		next = record.Version{HLC: 2}
-		f.put("k")
+		before, began := f.reads.Load(), time.Now()
+		next := f.put("k")
 		clients.Wait()
+		if i := slices.IndexFunc(got, other(next)); i >= 0 {
+			t.Errorf("Key = %v, want %v", got[i].Version, next)
+		}
 		if took := time.Since(began); took > 100*time.Millisecond {
 			t.Errorf("the change woke them after %v, want 100 ms", took)
 		}
 		time.Sleep(time.Second)
-		if got := f.readSoFar() - before; before > 1 || got > 2 {
+		if got := f.reads.Load() - before; before > 1 || got > 2 {
 			t.Errorf("%d reads before the change and %d after it, want 1 and 2 at most", before,
 				got)
 		}
@@ -187,8 +100,8 @@ func TestManyClientsShareARead(t *testing.T) {
 
 func TestListWakesForEachKeyWithThePrefix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w := f.watcher(t)
+		f := newFixture(t)
+		w := f.w
 		var seen Summary
 		for i := range 3 {
 			go func() { time.Sleep(time.Second); f.put("other"); f.put(fmt.Sprint("a/", i)) }()
@@ -204,35 +117,31 @@ func TestListWakesForEachKeyWithThePrefix(t *testing.T) {
 // A client may know of a write before the topic does.
 func TestNobodyGetsSomethingOlder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w, first := f.watcher(t), f.put("k")
-		go w.Key(t.Context(), "k", other(first))
-		synctest.Wait()
-		f.mu.Lock()
-		f.records["k"] = record.Record{Key: "k", Version: record.Version{HLC: 9}}
-		f.mu.Unlock() // whose nodes tell later
+		f := newFixture(t)
+		f.put("k")
+		f.waitInBackground(t, "k")
+		f.Cluster.HoldReports()
+		known := f.put("k")
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		got, err := w.Key(ctx, "k", other(record.Version{HLC: 9}))
-		if err != nil || got.Version.HLC != 9 {
+		got, err := f.w.Key(ctx, "k", other(known))
+		if err != nil || got.Version != known {
 			t.Errorf("Key = %v, %v, want the version that the client knows", got.Version, err)
 		}
-		f.put("k")
 	})
 }
 
 // A connection that ends may have lost a message. Its node isn't read from until it has a watch.
 func TestLostConnectionIsAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w, old := f.watcher(t), f.put("k")
+		f := newFixture(t)
+		w, old := f.w, f.put("k")
 		woken := make(chan struct{})
 		go func() { defer close(woken); _, _ = w.Key(t.Context(), "k", other(old)) }()
 		time.Sleep(time.Minute)
-		f.mu.Lock()
-		f.records["k"] = record.Record{Key: "k", Version: record.Version{HLC: 9}}
-		f.mu.Unlock()
-		f.tell(func(w watched) bool { return w.node == "b" }, errors.New("reset"))
+		f.Cluster.HoldReports()
+		f.put("k")
+		f.Cluster.Disconnect("b")
 		began := time.Now()
 		<-woken
 		if took := time.Since(began); took > 100*time.Millisecond {
@@ -244,14 +153,18 @@ func TestLostConnectionIsAMessage(t *testing.T) {
 // While too few nodes answer, each read keeps asking them until its time is up.
 func TestReadsThatFailAreFarApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		f.broken = errors.New("too few nodes answer")
+		f := newFixture(t)
+		f.Before(func(clustertest.Op, string) error {
+			f.reads.Add(1)
+			time.Sleep(2 * time.Second) // fake time
+			return errors.New("too few nodes answer")
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := f.watcher(t).Key(ctx, "k", other(record.Version{})); err == nil {
+		if _, err := f.w.Key(ctx, "k", other(record.Version{})); err == nil {
 			t.Error("a key that can't be read was read")
 		}
-		if got := f.readSoFar(); got > 26 {
+		if got := f.reads.Load(); got > 26 {
 			t.Errorf("%d reads of 2 s in a minute, want 2 s after every other one", got)
 		}
 	})
@@ -259,8 +172,8 @@ func TestReadsThatFailAreFarApart(t *testing.T) {
 
 func TestTopicsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w := f.watcher(t)
+		f := newFixture(t)
+		w := f.w
 		for i := range 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := w.Key(ctx, fmt.Sprint(i), other(record.Version{}))
@@ -280,30 +193,26 @@ func TestTopicsEnd(t *testing.T) {
 // The server stops, and a client knows of a write before the topic does.
 func TestNobodyGetsSomethingOlderInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w, first := f.watcher(t), f.put("k")
-		go w.Key(t.Context(), "k", other(first))
-		synctest.Wait()
-		f.mu.Lock()
-		f.records["k"] = record.Record{Key: "k", Version: record.Version{HLC: 9}}
-		f.mu.Unlock() // whose nodes tell later
+		f := newFixture(t)
+		f.put("k")
+		f.waitInBackground(t, "k")
+		f.Cluster.HoldReports()
+		known := f.put("k")
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Millisecond, cancel)
-		got, err := w.Key(ctx, "k", other(record.Version{HLC: 9}))
-		if err != nil || got.Version.HLC != 9 {
+		got, err := f.w.Key(ctx, "k", other(known))
+		if err != nil || got.Version != known {
 			t.Errorf("Key = %v, %v, want the version that the client knows", got.Version, err)
 		}
-		f.put("k")
 	})
 }
 
 // Clients that wait for a moment, each for another key, must not fill the memory.
 func TestTopicsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w := f.watcher(t)
-		go w.Key(t.Context(), "k", other(record.Version{}))
-		synctest.Wait()
+		f := newFixture(t)
+		w := f.w
+		f.waitInBackground(t, "k")
 		w.mu.Lock()
 		for i := range maxTopics - 1 {
 			what, idle := keyTarget(fmt.Sprint("idle", i)), &topic{end: func() {}}
@@ -332,7 +241,7 @@ func TestTopicsAreBounded(t *testing.T) {
 // A topic that has ended leaves its successor alone.
 func TestTopicEndsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFake(t).watcher(t)
+		w := newFixture(t).w
 		what := keyTarget("k")
 		old := newTopic(w, what)
 		time.Sleep(linger)
@@ -348,14 +257,12 @@ func TestTopicEndsOnce(t *testing.T) {
 // that it is gone.
 func TestListIsBackWhereItWas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w := f.watcher(t)
+		f := newFixture(t)
+		w := f.w
 		f.put("a/1")
-		go w.List(t.Context(), "a/", func(s Summary) bool { return s.Keys > 2 })
-		synctest.Wait()
-		f.mu.Lock()
-		f.records["a/2"] = record.Record{Key: "a/2", Version: record.Version{HLC: 9}}
-		f.mu.Unlock()
+		f.listInBackground(t, "a/", 2)
+		release := f.Cluster.HoldReports()
+		f.put("a/2")
 		woken := make(chan struct{})
 		go func() {
 			defer close(woken)
@@ -364,10 +271,8 @@ func TestListIsBackWhereItWas(t *testing.T) {
 			_, _ = w.List(ctx, "a/", func(s Summary) bool { return s.Keys != 2 })
 		}()
 		synctest.Wait()
-		f.mu.Lock()
-		delete(f.records, "a/2")
-		f.mu.Unlock()
-		f.tell(func(watched) bool { return true }, nil)
+		f.Remove("a/2")
+		release()
 		began := time.Now()
 		<-woken
 		if took := time.Since(began); took > 100*time.Millisecond {
@@ -379,29 +284,16 @@ func TestListIsBackWhereItWas(t *testing.T) {
 // A node that leaves hands over what it holds. Until then a list may need it, so it gets a watch.
 func TestLeavingNodesAreWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		var nodes []placement.Node
-		snap := &placement.Snapshot{}
-		for _, id := range []string{"a", "b", "c", "d"} {
-			snap.Members = append(snap.Members, placement.Member{Addr: id + ":1",
-				Member: hashring.Member{ID: id, Weight: 1}})
-			if id != "a" {
-				nodes = append(nodes, placement.Node{ID: id, Weight: 1})
-			}
-		}
-		doc, err := placement.Next(f.view.Document(), nodes, "test")
+		f := newFixture(t)
+		view := f.Cluster.View()
+		doc, err := placement.Next(view.Document(),
+			[]placement.Node{{ID: "b", Weight: 1}, {ID: "c", Weight: 1}, {ID: "d", Weight: 1}}, "test")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if f.view, err = placement.NewView(doc, snap); err != nil {
-			t.Fatal(err)
-		}
-		go f.watcher(t).List(t.Context(), "a/", func(s Summary) bool { return s.Keys > 0 })
-		synctest.Wait()
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if len(f.watches) != 4 {
-			t.Errorf("%d nodes are watched, want all 4", len(f.watches))
+		f.Cluster.SetView(doc, append(slices.Clone(view.Members()), clustertest.Member("d")))
+		if f.listInBackground(t, "a/", 0); f.watches.Load() != 4 {
+			t.Errorf("%d nodes are watched, want all 4", f.watches.Load())
 		}
 	})
 }
@@ -409,38 +301,28 @@ func TestLeavingNodesAreWatched(t *testing.T) {
 // A node that fails its check gets no watch while the others can be read from. If they are too few,
 // clients must hear of changes all the same. Dead nodes that have left the placement don't count.
 func TestFailingNodesAreWatchedIfTheyAreNeeded(t *testing.T) {
-	for failing, want := range map[string]int{"": 3, "c": 2, "b c": 3, "a b c": 3} {
+	for failing, want := range map[string]int64{"": 3, "c": 2, "b c": 3, "a b c": 3} {
 		for _, prefix := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFake(t)
-				snap := &placement.Snapshot{Members: f.view.Members()}
-				for i, m := range snap.Members {
-					snap.Members[i].Failing = strings.Contains(failing, m.ID)
+				f := newFixture(t)
+				var members []placement.Member
+				for _, id := range []string{"a", "b", "c", "x", "y"} {
+					m := clustertest.Member(id)
+					m.Silent = id >= "x"
+					m.Failing = m.Silent || strings.Contains(failing, id)
+					members = append(members, m)
 				}
-				for _, id := range []string{"x", "y"} {
-					snap.Members = append(snap.Members, placement.Member{Addr: id + ":1", Failing: true,
-						Silent: true, Member: hashring.Member{ID: id, Weight: 1}})
-				}
-				var err error
-				if f.view, err = placement.NewView(f.view.Document(), snap); err != nil {
-					t.Fatal(err)
-				}
-				w := f.watcher(t)
-				if prefix {
-					go w.List(t.Context(), "a/", func(s Summary) bool { return s.Keys > 0 })
+				if f.Cluster.SetView(f.Cluster.View().Document(), members); prefix {
+					f.listInBackground(t, "a/", 0)
 				} else {
-					go w.Key(t.Context(), "a/1", func(r record.Record) bool { return r.Exists() })
+					f.waitInBackground(t, "a/1")
 				}
-				synctest.Wait()
-				f.mu.Lock()
-				got := len(f.watches)
-				f.mu.Unlock()
-				if got != want {
+				if got := f.watches.Load(); got != want {
 					t.Errorf("failing: %q, prefix: %t: %d nodes are watched, want %d", failing, prefix,
 						got, want)
 				}
-				f.put("a/1") // which ends the wait
-				synctest.Wait()
+				f.put("a/1")
+				f.clients.Wait()
 			})
 		}
 	}
@@ -450,8 +332,8 @@ func TestFailingNodesAreWatchedIfTheyAreNeeded(t *testing.T) {
 // node of theirs has a watch.
 func TestNodesThatCannotBeWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
-		w, old := f.watcher(t), f.put("k")
+		f := newFixture(t)
+		w, old := f.w, f.put("k")
 		w.opt.View = func() *placement.View { return nil }
 		woken := make(chan struct{})
 		go func() {
