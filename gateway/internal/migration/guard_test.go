@@ -41,7 +41,7 @@ func TestRequestFailsIfOverdueMoveCannotBeCancelled(t *testing.T) {
 		dead := b.beforeStep(switchStep)
 		b.startUntil(dead, adoptApp)
 		for i := range 3 {
-			a.trap("promise "+record.FoldersKey, i).result <- errNoQuorum
+			a.trap("change "+record.FoldersKey, i).result <- errNoQuorum
 		}
 		a.want("PUT /v1/kv/app/a new", http.StatusInternalServerError, "overdue")
 		a.want("GET /v1/kv/web/a", http.StatusNotFound)

@@ -20,8 +20,13 @@ import (
 
 // Both stores have random keys, whose value is the store's name. Lists must show the owner's alone.
 func TestListsOfRandomLayouts(t *testing.T) {
-	for seed := range uint64(60) {
-		inWorld(t, func(w *world) {
+	inWorld(t, func(w *world) {
+		for seed := range uint64(60) {
+			clear(w.consul.pairs)
+			w.inConsul("secret", placementKey)
+			for _, key := range w.nodes.Keys() {
+				w.nodes.Remove(key)
+			}
 			random := rand.New(rand.NewPCG(seed, 1))
 			name := func(most int) (s string) {
 				for range random.IntN(most + 1) {
@@ -87,8 +92,8 @@ func TestListsOfRandomLayouts(t *testing.T) {
 					t.Fatalf("seed %d, %s, with %s:\n got %v\nwant %v", seed, line, value, got, want)
 				}
 			}
-		})
-	}
+		}
+	})
 }
 
 // elementsOf returns the names in a list, each with "=" and its value if the list has values.

@@ -71,7 +71,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 			g.wantValue("app/db/a", "new")
 			g.ok("GET /kv/web/a", "old")
 			for _, key := range []string{"locks/a", placementKey, moverKey} {
-				if rec, _ := w.nodes.held(key); rec.Exists() {
+				if rec := w.nodes.Held(key); rec.Exists() {
 					t.Errorf("with %s, %s has moved", flag, key)
 				}
 			}
@@ -94,11 +94,11 @@ func TestSwitchWithUnknownOutcomeIsDecided(t *testing.T) {
 		a.want(adoptApp, http.StatusServiceUnavailable, `"outcome":"none"`, "stays where it was")
 		a.want("GET /kv/app/a", http.StatusNotImplemented)
 
-		a.trap("accepted "+record.FoldersKey, switchStep).result <- unknown
+		a.trap("changed "+record.FoldersKey, switchStep).result <- unknown
 		a.ok(adoptApp)
 		a.ok("GET /kv/app/a")
 
-		a.trap("accepted "+record.FoldersKey, switchStep).result <- unknown
+		a.trap("changed "+record.FoldersKey, switchStep).result <- unknown
 		a.beforeStep(switchStep + 1).result <- errNoQuorum
 		a.want(releaseApp, http.StatusGatewayTimeout, "may have happened: see ringkv folders")
 	})
@@ -118,7 +118,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	inRingkv := func(rec record.Record) func(*world, *gateway) {
-		return func(w *world, _ *gateway) { w.store(rec) }
+		return func(w *world, _ *gateway) { w.nodes.Seed(rec) }
 	}
 	for _, c := range []struct {
 		line    string
@@ -152,7 +152,7 @@ func TestRefusals(t *testing.T) {
 		{releaseApp, inRingkv(record.Record{Key: key, Value: make([]byte, maxConsulValue+1)}), 409, "512 KB"},
 		{releaseApp, inRingkv(record.Record{Key: key, Lock: &record.Lock{Session: session}}), 409, session},
 		{releaseApp, func(w *world, _ *gateway) {
-			w.store(record.Record{Key: key, Lock: &record.Lock{Until: time.Now().UnixMilli() + 15000}})
+			w.nodes.Seed(record.Record{Key: key, Lock: &record.Lock{Until: time.Now().UnixMilli() + 15000}})
 		}, 409, "start again after"},
 		{releaseApp, inConsul(consul.KVPair{Key: "app/a", Session: session}), 409, session},
 		{"POST /folders?folder=web/&to=ringkv", nil, 409, "outside -from-consul"},

@@ -26,7 +26,7 @@ func TestRule1SlowWriteIsUnknown(t *testing.T) {
 		write.wantUnknown()
 		a.wantValue("app/a", "old")
 
-		toNodes := a.trap("promise app/a", 0)
+		toNodes := a.trap("put app/a", 0)
 		write = a.startUntil(toNodes, "PUT /kv/app/a new")
 		b.ok(releaseApp)
 		toNodes.resume()
@@ -129,7 +129,7 @@ func TestRule7LateWriteToConsulIsFenced(t *testing.T) {
 }
 
 func TestRule8LateWriteToRingkvIsFenced(t *testing.T) {
-	for _, event := range []string{"promise app/a", "accept app/a"} {
+	for _, event := range []string{"change app/a", "accept app/a"} {
 		withApp(t, func(_ *world, a, b *gateway) {
 			late := a.trap(event, 0)
 			first := a.startUntil(late, adoptApp)
@@ -140,4 +140,18 @@ func TestRule8LateWriteToRingkvIsFenced(t *testing.T) {
 			first.want(http.StatusConflict, "taken over")
 		})
 	}
+}
+
+// The successor's list of app/ ends an open ballot there, too. This one moves another folder.
+func TestRule8SuccessorSettlesKeysThatItDoesNotList(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		late := a.trap("accept app/a", 0)
+		first := a.startUntil(late, adoptApp)
+		b.ok("POST /folders?folder=web/&to=ringkv")
+		late.resume()
+		first.want(http.StatusConflict, "taken over")
+		if rec := w.nodes.Held("app/a"); rec.Exists() {
+			t.Errorf("the earlier mover has written %q behind its successor's fence", rec.Value)
+		}
+	})
 }

@@ -25,7 +25,7 @@ func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
 			`POST /import {"key":"web/a","value":"1"}`, `POST /import?replace {"key":"web/b","value":"1"}`} {
 			a.want(line, http.StatusNotImplemented, "ringkv adopt")
 		}
-		if rec, _ := w.nodes.held("web/a"); string(rec.Value) != "old copy" {
+		if rec := w.nodes.Held("web/a"); string(rec.Value) != "old copy" {
 			t.Errorf("a refused request has written %+v", rec)
 		}
 		a.ok(`POST /import {"key":"app/b","value":"1"}`, `"stored":1`)

@@ -69,7 +69,7 @@ func TestForeignTableIsNeverReplaced(t *testing.T) {
 		inWorld(t, func(w *world) {
 			w.inRingkv(value, record.FoldersKey)
 			w.gateway("*").want("GET /kv/a", http.StatusServiceUnavailable, want)
-			if rec, _ := w.nodes.held(record.FoldersKey); string(rec.Value) != value {
+			if rec := w.nodes.Held(record.FoldersKey); string(rec.Value) != value {
 				t.Errorf("%s was replaced by %s", value, rec.Value)
 			}
 		})

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -17,10 +18,14 @@ import (
 
 	"ringkv/gateway/backup"
 	"ringkv/gateway/consulkv"
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/gateway/watch"
 )
 
 const (
@@ -35,18 +40,19 @@ const (
 // A world is both stores, in fake time. Its gateways serve requests without a network.
 type world struct {
 	t      *testing.T
-	nodes  *fakeNodes
+	nodes  *clustertest.Store
 	consul *fakeConsul
+	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t,
-			nodes: &fakeNodes{clock: record.NewClock(time.Now, 7, time.Second), changed: make(chan struct{}),
-				records: map[string]record.Record{}, promised: map[string]record.Version{}},
+			nodes: clustertest.NewStore(t),
 			consul: &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
 				changed: make(chan struct{})}}
+		t.Cleanup(w.calls.Wait)
 		w.inConsul("secret", placementKey)
 		test(w)
 		if synctest.Wait(); w.consul.busy.Load() != 0 {
@@ -62,18 +68,15 @@ func (w *world) inConsul(value string, keys ...string) {
 }
 
 func (w *world) inRingkv(value string, keys ...string) {
+	var records []record.Record
 	for _, key := range keys {
-		w.store(record.Record{Key: key, Value: []byte(value)})
+		records = append(records, record.Record{Key: key, Value: []byte(value)})
 	}
-}
-
-func (w *world) store(rec record.Record) {
-	_, _ = fakeStore{w.nodes, func(string) error { return nil }}.Put(w.t.Context(), rec) // never fails
+	w.nodes.Seed(records...)
 }
 
 func (w *world) table() *table {
-	rec, _ := w.nodes.held(record.FoldersKey)
-	t, err := decodeTable(rec)
+	t, err := decodeTable(w.nodes.Held(record.FoldersKey))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -84,6 +87,7 @@ func (w *world) table() *table {
 type gateway struct {
 	*Migration
 	t      *testing.T
+	calls  *sync.WaitGroup
 	others []string // gateways with another flag
 
 	mu     sync.Mutex
@@ -107,9 +111,13 @@ func (w *world) lazyGateway(flag string) *gateway {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	g, log := &gateway{t: w.t}, slog.New(slog.DiscardHandler)
+	g, log := &gateway{t: w.t, calls: &w.calls}, slog.New(slog.DiscardHandler)
 	router := httpapi.NewRouter(prometheus.NewRegistry(), log)
-	store, watcher := fakeStore{w.nodes, g.event}, fakeWatcher{w.nodes}
+	nodes := w.nodes.Cluster
+	store := tracedStore{nodes.NewStore(), g.event}
+	store.Before(func(op clustertest.Op, key string) error { return g.event(string(op) + " " + key) })
+	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
+	w.t.Cleanup(watcher.Close)
 	pinned := func(key string) bool { return strings.HasPrefix(key, "locks/") }
 	g.Migration = New(Options{Folders: folders, Pinned: pinned, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Router: router, Log: log,
@@ -120,9 +128,58 @@ func (w *world) lazyGateway(flag string) *gateway {
 		Migration: g.Migration})
 	backup.Mount(router, g.Guarded(), pinned)
 	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned})
-	history.Mount(router, history.Options{Source: g.History(w.nodes), Store: g.Guarded()})
+	history.Mount(router, history.Options{Source: g.History(present{w.nodes}), Store: g.Guarded()})
 	Mount(router, g.Migration)
 	return g
+}
+
+// A tracedStore is one gateway's coordinator. Besides an event before each call, such as "get KEY" or
+// "change KEY", it has "got KEY" after a read, and "accept KEY" and "changed KEY" before and after
+// the second phase of a ballot.
+type tracedStore struct {
+	*clustertest.Store
+	event func(string) error
+}
+
+func (s tracedStore) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
+	rec, err := s.Store.Get(ctx, key, opt)
+	if err != nil {
+		return rec, err
+	}
+	return rec, s.event("got " + key)
+}
+
+func (s tracedStore) Change(ctx context.Context, key string, f func(record.Record) *record.Record) (
+	before, after record.Record, err error,
+) {
+	var next *record.Record
+	var injected error
+	before, after, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
+		if next = f(held); next != nil && injected == nil {
+			injected = s.event("accept " + key)
+		}
+		if injected != nil {
+			return nil
+		}
+		return next
+	})
+	if err = cmp.Or(injected, err); err == nil && next != nil {
+		err = s.event("changed " + key)
+	}
+	return before, after, err
+}
+
+// present is a history.Source with one line for each key that has a value now. That is enough to tell
+// which keys the migration hides.
+type present struct{ nodes *clustertest.Store }
+
+func (p present) Changes(_ context.Context, q past.Query) (lines []past.Line, _ *past.Place, _ error) {
+	for _, key := range p.nodes.Keys() {
+		if key == q.Key || q.Key == "" && strings.HasPrefix(key, q.Prefix) {
+			lines = append(lines, past.Line{Key: key, Version: p.nodes.Held(key).Known()})
+		}
+	}
+	return lines, nil, nil
 }
 
 // A trap pauses one call to a store, whatever becomes of its context.
@@ -148,7 +205,7 @@ const (
 	switchStep = 3
 )
 
-func (g *gateway) beforeStep(step int) *trap { return g.trap("promise "+record.FoldersKey, step) }
+func (g *gateway) beforeStep(step int) *trap { return g.trap("change "+record.FoldersKey, step) }
 
 // resume lets the call go on, and returns when all that follows has come to rest.
 func (t *trap) resume() {
@@ -206,10 +263,10 @@ func (g *gateway) start(line string) *call {
 		r.Header.Set("If-Match", "*")
 	}
 	c := &call{g.t, line, make(chan struct{}), httptest.NewRecorder()}
-	go func() {
+	g.calls.Go(func() {
 		defer close(c.done)
 		g.Router.ServeHTTP(c.ResponseRecorder, r)
-	}()
+	})
 	return c
 }
 

@@ -1,0 +1,210 @@
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/wire"
+)
+
+// fakeConsul is Consul's KV in a map, since a real Consul can't run in fake time. Like older versions of
+// Consul, it doesn't clean keys.
+type fakeConsul struct {
+	mu      sync.Mutex
+	index   uint64
+	pairs   map[string]consul.KVPair
+	written map[string]uint64 // the index of each key's last write or deletion
+	changed chan struct{}     // closed by the next write
+
+	acls, filters bool         // it has ACLs; they hide keys from the token
+	sessionName   string       // of all sessions
+	busy          atomic.Int64 // responses that are neither closed nor read to their end
+}
+
+// A fakeAgent is one gateway's way to Consul. Its events are "METHOD PATH?QUERY", and the same after
+// "answered ".
+type fakeAgent struct {
+	*fakeConsul
+	event func(string) error
+}
+
+func (a fakeAgent) Send(r *http.Request) (*http.Response, error) {
+	line := r.Method + " " + r.URL.RequestURI()
+	if err := a.event(line); err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	a.ServeHTTP(w, r)
+	if err := a.event("answered " + line); err != nil {
+		return nil, err
+	} else if r.Context().Err() != nil {
+		return nil, notReady("cancelled")
+	}
+	resp := w.Result()
+	a.busy.Add(1)
+	resp.Body = &connection{resp.Body, sync.OnceFunc(func() { a.busy.Add(-1) })}
+	return resp, nil
+}
+
+type connection struct {
+	io.Reader
+	free func()
+}
+
+func (c *connection) Read(b []byte) (n int, err error) {
+	if n, err = c.Reader.Read(b); err != nil {
+		c.free()
+	}
+	return n, err
+}
+
+func (c *connection) Close() error { c.free(); return nil }
+
+func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	key, isKV := strings.CutPrefix(r.URL.Path, "/v1/kv/")
+	query := r.URL.Query()
+	if index := indexOf(query); isKV && index != 0 {
+		ctx, cancel := context.WithTimeout(r.Context(), waitOf(query))
+		defer cancel()
+		c.wait(ctx, key, index)
+	}
+	body, _ := io.ReadAll(r.Body)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	respond := func(v any) { _ = json.NewEncoder(w).Encode(v) }
+	switch {
+	case r.URL.Path == "/v1/txn":
+		var ops consul.TxnOps
+		_ = json.Unmarshal(body, &ops)
+		result := c.txn(ops)
+		if len(result.Errors) > 0 {
+			w.WriteHeader(http.StatusConflict)
+		}
+		respond(result)
+	case strings.HasPrefix(r.URL.Path, "/v1/session/info/"):
+		respond([]consul.SessionEntry{{Name: c.sessionName, Node: c.sessionName}})
+	case !isKV && c.acls:
+		w.WriteHeader(http.StatusForbidden)
+	case !isKV:
+		w.WriteHeader(http.StatusUnauthorized)
+	case r.Method != http.MethodGet:
+		op := &consul.KVTxnOp{Verb: consul.KVSet, Key: key, Value: body}
+		op.Flags, _ = strconv.ParseUint(query.Get("flags"), 10, 64)
+		op.Index, _ = strconv.ParseUint(query.Get("cas"), 10, 64)
+		switch {
+		case r.Method == http.MethodDelete && query.Has("recurse"):
+			op.Verb = consul.KVDeleteTree
+		case r.Method == http.MethodDelete:
+			op.Verb = consul.KVDelete
+		case query.Has("cas"):
+			op.Verb = consul.KVCAS
+		}
+		respond(len(c.txn(consul.TxnOps{{KV: op}}).Errors) == 0)
+	default:
+		w.Header().Set(indexHeader, fmt.Sprint(c.indexOf(key)))
+		if c.filters {
+			w.Header().Set(filteredHeader, "true")
+		}
+		var pairs []consul.KVPair
+		var names []string
+		for _, k := range slices.Sorted(maps.Keys(c.pairs)) {
+			if k == key || strings.HasPrefix(k, key) && (query.Has("recurse") || query.Has("keys")) {
+				name, _ := wire.Subfolder(k, key, query.Get("separator"))
+				pairs, names = append(pairs, c.pairs[k]), append(names, name)
+			}
+		}
+		switch {
+		case len(pairs) == 0:
+			w.WriteHeader(http.StatusNotFound)
+		case query.Has("keys"):
+			respond(slices.Compact(names))
+		case query.Has("raw"):
+			_, _ = w.Write(pairs[0].Value)
+		default:
+			respond(pairs)
+		}
+	}
+}
+
+// wait returns when a key with the prefix has been written after index, or ctx is done.
+func (c *fakeConsul) wait(ctx context.Context, prefix string, index uint64) {
+	for ctx.Err() == nil {
+		c.mu.Lock()
+		now, changed := c.indexOf(prefix), c.changed
+		c.mu.Unlock()
+		if now > index {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (c *fakeConsul) indexOf(prefix string) uint64 {
+	index := uint64(2)
+	for key, written := range c.written {
+		if strings.HasPrefix(key, prefix) {
+			index = max(index, written)
+		}
+	}
+	return index
+}
+
+func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
+	for i, op := range ops {
+		if (op.KV.Verb == consul.KVCAS || op.KV.Verb == consul.KVCheckIndex) &&
+			c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
+			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: "index is stale"}}}
+		}
+	}
+	c.index++
+	for _, op := range ops {
+		switch op := op.KV; op.Verb {
+		case consul.KVSet, consul.KVCAS:
+			c.pairs[op.Key] = consul.KVPair{Key: op.Key, Value: op.Value, Flags: op.Flags,
+				ModifyIndex: c.index}
+			c.written[op.Key] = c.index
+		case consul.KVDelete, consul.KVDeleteTree:
+			for key := range c.pairs {
+				if key == op.Key || op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key) {
+					delete(c.pairs, key)
+					c.written[key] = c.index
+				}
+			}
+			continue
+		}
+		result.Results = append(result.Results, &consul.TxnResult{KV: new(c.pairs[op.KV.Key])})
+	}
+	close(c.changed)
+	c.changed = make(chan struct{})
+	return result
+}
+
+// put writes a key as a client of Consul itself would.
+func (c *fakeConsul) put(p consul.KVPair) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.txn(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVSet, Key: p.Key}}})
+	p.ModifyIndex = c.index
+	c.pairs[p.Key] = p
+}
+
+func (c *fakeConsul) keys() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return strings.Join(slices.Sorted(maps.Keys(c.pairs)), " ")
+}
