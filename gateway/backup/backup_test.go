@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"net/http/httptest"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,15 +22,46 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 )
 
 var _ Store = (*coordinator.Coordinator)(nil)
 
+func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
+	s := clustertest.NewStore(t)
+	s.Seed(records...)
+	return s
+}
+
+// numbered returns n copies of a record, with format and their number as their keys.
+func numbered(format string, n int, rec record.Record) (records []record.Record) {
+	for i := range n {
+		rec.Key = fmt.Sprintf(format, i)
+		records = append(records, rec)
+	}
+	return records
+}
+
+// typeless has the lists of older nodes, which leave out types.
+type typeless struct{ *clustertest.Store }
+
+func (s typeless) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+	coordinator.Page, error,
+) {
+	page, err := s.Store.List(ctx, prefix, after, limit, opt)
+	for _, k := range page.Keys {
+		if k.Record != nil {
+			k.Record.Type = ""
+		}
+	}
+	return page, err
+}
+
 // newRouter serves f with values of up to 1 MB. Keys below locks/ are in Consul.
 // The test has to reach the named limits.
-func newRouter(t *testing.T, f *fake, reached ...string) http.Handler {
+func newRouter(t *testing.T, f Store, reached ...string) http.Handler {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
@@ -67,13 +100,12 @@ func TestExportAndImport(t *testing.T) {
 		records = append(records, record.Record{Key: fmt.Sprintf("large/%d", i),
 			Value: bytes.Repeat([]byte{byte(i)}, 1<<20)})
 	}
-	from, to := newFake(records...), newFake()
+	from, to := newStore(t, records...), newStore(t)
 	code, lines := serve(newRouter(t, from), "GET /export", "")
 	if n := strings.Count(lines, "\n"); code != http.StatusOK || n != len(records) {
 		t.Fatalf("GET /export = %d with %d lines, want %d", code, n, len(records))
 	}
-	from.typeless = true
-	if _, again := serve(newRouter(t, from), "GET /export", ""); again != lines {
+	if _, again := serve(newRouter(t, typeless{from}), "GET /export", ""); again != lines {
 		t.Error("older nodes make another list")
 	}
 	h := newRouter(t, to)
@@ -82,19 +114,20 @@ func TestExportAndImport(t *testing.T) {
 			t.Fatalf("import %.60s = %d %s", line, code, text)
 		}
 	}
-	for key, want := range from.records {
-		got := to.records[key]
-		if got.Version = want.Version; len(got.Value) == 0 {
+	for _, want := range records {
+		got := to.Held(want.Key)
+		got.Version, got.Origin, got.Ballot, got.Derived = want.Version, want.Origin, want.Ballot, false
+		if len(got.Value)+len(want.Value) == 0 {
 			got.Value = want.Value
 		}
 		if !reflect.DeepEqual(got, want) {
-			t.Errorf("%.40q is %.80v after an import, want %.80v", key, got, want)
+			t.Fatalf("%.40q is %.80v after an import, want %.80v", want.Key, got, want)
 		}
 	}
 }
 
 func TestExportOfSomeKeys(t *testing.T) {
-	h := newRouter(t, newFake(record.Record{Key: "a/1"}, record.Record{Key: "a/ 2"},
+	h := newRouter(t, newStore(t, record.Record{Key: "a/1"}, record.Record{Key: "a/ 2"},
 		record.Record{Key: "b&c"}))
 	for query, want := range map[string]string{
 		"": `"a/ 2" "a/1" "b&c"`, "?prefix=a/": `"a/ 2" "a/1"`, "?after=a%2F+2": `"a/1" "b&c"`,
@@ -116,14 +149,12 @@ func TestExportOfSomeKeys(t *testing.T) {
 // A client that hears nothing for two minutes takes the gateway for dead.
 func TestSizesOfALargeStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		for i := range 500 {
-			f.store(record.Record{Key: fmt.Sprint("a/", i), Value: make([]byte, 5)})
-		}
-		f.before = func(string, string) error {
+		f := newStore(t, numbered("a/%d", 500, record.Record{Value: make([]byte, 5)})...)
+		f.OmitValues()
+		f.Before(func(clustertest.Op, string) error {
 			time.Sleep(20 * time.Second)
 			return nil
-		}
+		})
 		h := newRouter(t, f)
 		w := &listener{ResponseRecorder: httptest.NewRecorder(), heard: time.Now()}
 		h.ServeHTTP(w, httptest.NewRequest("GET", "/du", nil))
@@ -184,20 +215,20 @@ func TestImport(t *testing.T) {
 		{"overloaded", "?replace", a + `{"key":"busy","value":""}`, 503,
 			[]string{`"retryable":true,"line":2`}, "new"},
 	} {
-		f := newFake(record.Record{Key: "a", Value: []byte("old")})
-		f.before = func(_, key string) error {
+		f := newStore(t, record.Record{Key: "a", Value: []byte("old")})
+		f.Before(func(_ clustertest.Op, key string) error {
 			if key != "busy" {
 				return nil
 			}
 			return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true}
-		}
+		})
 		code, text := serve(newRouter(t, f), "POST /import"+tt.query, tt.lines)
 		for _, part := range tt.want {
 			if code != tt.code || !strings.Contains(text, part) {
 				t.Errorf("%s: %d %s, want %d with %s", tt.name, code, text, tt.code, part)
 			}
 		}
-		if got := string(f.get("a").Value); got != tt.value {
+		if got := string(f.Held("a").Value); got != tt.value {
 			t.Errorf("%s: a is %q, want %q", tt.name, got, tt.value)
 		}
 	}
@@ -205,39 +236,35 @@ func TestImport(t *testing.T) {
 
 // Somebody may write a key after the import has looked at it.
 func TestImportDoesNotOverwriteAConcurrentWrite(t *testing.T) {
-	f := newFake(record.Record{Key: "a"})
-	f.before = func(op, key string) error {
-		if op == "putif" && key != "a" {
-			f.store(record.Record{Key: key, Value: []byte("theirs")})
+	f := newStore(t, record.Record{Key: "a"})
+	f.Before(func(op clustertest.Op, key string) error {
+		if op == clustertest.Change && key != "a" {
+			f.Seed(record.Record{Key: key, Value: []byte("theirs")})
 		}
 		return nil
-	}
+	})
 	h := newRouter(t, f)
 	serve(h, "POST /import", `{"key":"a","value":""}`+"\n"+`{"key":"b","value":"ours"}`)
-	if got := string(f.get("b").Value); got != "theirs" {
+	if got := string(f.Held("b").Value); got != "theirs" {
 		t.Errorf("b is %q, want theirs", got)
 	}
 }
 
 // Nobody may take half of a list for the whole.
 func TestExportThatFails(t *testing.T) {
-	f := newFake()
-	for i := range 3000 {
-		f.store(record.Record{Key: fmt.Sprintf("%04d", i), Value: []byte("v"),
-			Type: strings.Repeat("t", 100)})
-	}
-	bad := ""
-	f.before = func(op, after string) error {
-		if op == "list" && after >= bad {
+	f := newStore(t, numbered("%04d", 3000, record.Record{Value: []byte("v"), Type: strings.Repeat("t", 100)})...)
+	var goodPages atomic.Int64
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == clustertest.List && goodPages.Add(-1) < 0 {
 			return &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true}
 		}
 		return nil
-	}
+	})
 	h := newRouter(t, f)
 	if code, text := serve(h, "GET /export", ""); code != 503 || !strings.Contains(text, "quorum") {
 		t.Errorf("with an error at once: %d %s, want 503", code, text)
 	}
-	bad = "1"
+	goodPages.Store(2)
 	server := httptest.NewServer(h)
 	defer server.Close()
 	resp, err := http.Get(server.URL + "/export")
@@ -259,10 +286,10 @@ func TestExportThatFails(t *testing.T) {
 }
 
 func TestSizesOfFolders(t *testing.T) {
-	f := newFake()
+	f := newStore(t)
 	for key, size := range map[string]int{"app": 1, "app/x": 2, "app/a/1": 3, "app/a/b/2": 4,
 		"app/a//": 5, "app/b/1": 6, "apple/1": 7, "app/z": 8, "app/\n/1": 9} {
-		f.store(record.Record{Key: key, Value: bytes.Repeat([]byte{'v'}, size)})
+		f.Seed(record.Record{Key: key, Value: bytes.Repeat([]byte{'v'}, size)})
 	}
 	h := newRouter(t, f)
 	for query, want := range map[string]string{
@@ -284,7 +311,7 @@ func TestSizesOfFolders(t *testing.T) {
 }
 
 func TestWebPagesAreRefused(t *testing.T) {
-	h := newRouter(t, newFake())
+	h := newRouter(t, newStore(t))
 	for _, line := range []string{"GET /export", "POST /import"} {
 		method, path, _ := strings.Cut(line, " ")
 		r := httptest.NewRequest(method, path, strings.NewReader(`{"key":"a","value":""}`))
@@ -298,11 +325,11 @@ func TestWebPagesAreRefused(t *testing.T) {
 
 // A session belongs to one cluster's Consul, so an export has the value of a locked key, and no lock.
 func TestAnExportHasNoLocks(t *testing.T) {
-	plain := record.Record{Key: "leader", Value: []byte("a")}
+	plain := record.Record{Key: "leader", Value: []byte("a"), Origin: record.Version{HLC: 1, Writer: 1}}
 	locked := plain
 	locked.Lock = &record.Lock{Session: "some-session", Index: 1}
-	_, want := serve(newRouter(t, newFake(plain)), "GET /export", "")
-	code, got := serve(newRouter(t, newFake(locked)), "GET /export", "")
+	_, want := serve(newRouter(t, newStore(t, plain)), "GET /export", "")
+	code, got := serve(newRouter(t, newStore(t, locked)), "GET /export", "")
 	if code != http.StatusOK || got != want || !strings.Contains(got, `"leader"`) {
 		t.Errorf("GET /export = %d %s, want %s", code, got, want)
 	}

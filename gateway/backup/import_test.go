@@ -45,9 +45,9 @@ func TestImportOfFiles(t *testing.T) {
 		{"cut gzip", zipped(line)[:20], 400, "cut off", ""},
 		{"a gzip bomb", zipped(line + strings.Repeat(" ", 3<<20)), 413, "send fewer lines", ""},
 	} {
-		f := newFake()
+		f := newStore(t)
 		code, text := serve(newRouter(t, f), "POST /import?replace", tt.file)
-		if got := string(f.get("a").Value); code != tt.code || !strings.Contains(text, tt.want) ||
+		if got := string(f.Held("a").Value); code != tt.code || !strings.Contains(text, tt.want) ||
 			got != tt.value {
 			t.Errorf("%s: %d %s, a is %q, want %d with %s, and %q", tt.name, code, text, got, tt.code,
 				tt.want, tt.value)
@@ -56,7 +56,7 @@ func TestImportOfFiles(t *testing.T) {
 }
 
 func TestAGzipBombTakesNoMemory(t *testing.T) {
-	h, bomb := newRouter(t, newFake()), strings.Repeat(zipped(strings.Repeat(" ", 1<<20)), 100)
+	h, bomb := newRouter(t, newStore(t)), strings.Repeat(zipped(strings.Repeat(" ", 1<<20)), 100)
 	allocs.Check(t, "gzip", len(bomb), 0, func() { serve(h, "POST /import", bomb) })
 }
 
@@ -68,13 +68,13 @@ func TestTheLastValueOfAKeyWins(t *testing.T) {
 	for query, want := range map[string]string{
 		"": `"stored":200,"kept":200`, "?replace": `"stored":400,"kept":0`,
 	} {
-		f := newFake()
+		f := newStore(t)
 		if _, text := serve(newRouter(t, f), "POST /import"+query, file.String()); !strings.Contains(
 			text, want) {
 			t.Errorf("/import%s = %s, want %s", query, text, want)
 		}
 		for i := range 200 {
-			if got := f.get(fmt.Sprint(i)).Value; string(got) != "last" {
+			if got := f.Held(fmt.Sprint(i)).Value; string(got) != "last" {
 				t.Fatalf("/import%s leaves %q in key %d", query, got, i)
 			}
 		}
@@ -92,12 +92,12 @@ func TestImportOverALockedKey(t *testing.T) {
 		{"?replace", `"stored":1,"kept":0`, "new", nil},
 	} {
 		held := lock
-		f := newFake(record.Record{Key: "leader", Value: []byte("old"), Lock: &held})
+		f := newStore(t, record.Record{Key: "leader", Value: []byte("old"), Lock: &held})
 		code, text := serve(newRouter(t, f), "POST /import"+tt.query, `{"key":"leader","value":"new"}`)
 		if code != 200 || !strings.Contains(text, tt.counts) {
 			t.Errorf("/import%s = %d %s, want 200 with %s", tt.query, code, text, tt.counts)
 		}
-		if got := f.get("leader"); string(got.Value) != tt.value || !reflect.DeepEqual(got.Lock, tt.lock) {
+		if got := f.Held("leader"); string(got.Value) != tt.value || !reflect.DeepEqual(got.Lock, tt.lock) {
 			t.Errorf("/import%s leaves %q with the lock %+v, want %q with %+v", tt.query, got.Value,
 				got.Lock, tt.value, tt.lock)
 		}

@@ -15,11 +15,12 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
 func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
-	h := newRouter(t, newFake())
+	h := newRouter(t, newStore(t))
 	for _, pattern := range []string{
 		"«\n»", `«[»`, `{«"a":1,»"key":"k"}`, `{«"key":1,»"key":"k"}`, `{«"key":"ab",»"flags":1}`,
 		`{«"VALUE":"\n",»"key":"k"}`, `{"key":"k","value_base64":[«0,»0]}`,
@@ -44,21 +45,21 @@ func TestExportsAndImportsTakeTurns(t *testing.T) {
 	}{"exports": {"GET /export", maxExports}, "imports": {"POST /import?replace", maxImports}} {
 		line, most := c.line, c.most
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake(record.Record{Key: "k", Value: []byte("v")})
+			f := newStore(t, record.Record{Key: "k", Value: []byte("v")})
 			h := newRouter(t, f, limit)
 			var active, begun, served atomic.Int64
-			f.before = func(string, string) error {
+			f.Before(func(clustertest.Op, string) error {
 				if begun.Add(1); active.Add(1) == most+1 {
 					t.Errorf("%s: more than %d at a time", line, most)
 				}
 				time.Sleep(admission.MaxWait * 2 / 5) // fake time
 				active.Add(-1)
 				return nil
-			}
+			})
 			var clients sync.WaitGroup
-			for range 10 * most {
+			for i := range 10 * most {
 				clients.Go(func() {
-					if code, text := serve(h, line, `{"key":"k","value":""}`); code == http.StatusOK {
+					if code, text := serve(h, line, fmt.Sprintf(`{"key":"%d","value":""}`, i)); code == http.StatusOK {
 						served.Add(1)
 					} else if !strings.Contains(text, `"error":"overloaded"`) {
 						t.Errorf("%s = %d %s", line, code, text)
@@ -75,7 +76,9 @@ func TestExportsAndImportsTakeTurns(t *testing.T) {
 
 func TestAnExportWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newRouter(t, newFake(record.Record{Key: "k", Value: []byte("value")}))
+		f := newStore(t, record.Record{Key: "k", Value: []byte("value")})
+		f.OmitValues()
+		h := newRouter(t, f)
 		values := h.(*httpapi.Router).Values()
 		if err := values.Take(int(values.MaxInflight)); err != nil {
 			t.Fatal(err)
@@ -90,17 +93,17 @@ func TestAnExportWaitsForMemory(t *testing.T) {
 }
 
 func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
-	f := newFake()
+	f := newStore(t)
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
-	f.before = func(string, string) error { leave(); return nil }
+	f.Before(func(clustertest.Op, string) error { leave(); return nil })
 	var lines strings.Builder
 	for i := range 5 * disconnectCheckInterval {
 		fmt.Fprintf(&lines, "{\"key\":\"%d\",\"value\":\"\"}\n", i)
 	}
 	newRouter(t, f).ServeHTTP(httptest.NewRecorder(),
 		httptest.NewRequestWithContext(ctx, "POST", "/import", strings.NewReader(lines.String())))
-	if len(f.records) > disconnectCheckInterval {
-		t.Errorf("%d keys were stored, want %d at most", len(f.records), disconnectCheckInterval)
+	if n := len(f.Keys()); n > disconnectCheckInterval {
+		t.Errorf("%d keys were stored, want %d at most", n, disconnectCheckInterval)
 	}
 }

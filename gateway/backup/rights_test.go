@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -13,12 +12,9 @@ import (
 
 // A backup has all keys, or there is none.
 func TestRightsOfExportAndImport(t *testing.T) {
-	f := newFake()
-	for i := range 3000 {
-		f.store(record.Record{Key: fmt.Sprintf("app/%04d", i), Value: []byte("v")})
-	}
-	f.store(record.Record{Key: "app/secret"})
-	f.store(record.Record{Key: "other"})
+	f := newStore(t, numbered("app/%04d", 3000, record.Record{Value: []byte("v")})...)
+	f.Seed(record.Record{Key: "app/secret"})
+	f.Seed(record.Record{Key: "other"})
 	h := newRouter(t, f).(*httpapi.Router)
 	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"all": {"": access.Read}, "app": {"app/": access.Write, "app/secret": ""}}))

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
 	"ringkv/hashring"
@@ -25,15 +26,18 @@ import (
 // Whichever ranges the nodes add up, the answer is the one that reading all keys gives.
 func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	const rangeKeys = 3000
-	f := newFake()
 	var keys []string
+	var records []record.Record
+	sizes := map[string]int64{}
 	for i := range fallbackKeys + 3*rangeKeys {
 		keys = append(keys, fmt.Sprintf("app/%02d%s%d", i/2000, []string{"/", "-", "-/"}[i%3], i))
-		f.store(record.Record{Key: keys[i], Value: make([]byte, 1+i%4), Type: "t"})
+		records = append(records, record.Record{Key: keys[i], Value: make([]byte, 1+i%4), Type: "t"})
+		sizes[keys[i]] = int64(1 + i%4)
 	}
+	f := newStore(t, records...)
 	slices.Sort(keys)
 	var reads, asked atomic.Int64
-	f.before = func(string, string) error { reads.Add(1); return nil }
+	f.Before(func(clustertest.Op, string) error { reads.Add(1); return nil })
 	view, err := placement.NewView(placementtest.Chain(t, 1, "a"), &placement.Snapshot{
 		Members: []placement.Member{{Member: hashring.Member{ID: "a", Weight: 1}, Addr: "a:1"}}})
 	if err != nil {
@@ -52,7 +56,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 		}
 		for _, key := range some {
 			a.Folders = append(a.Folders, usage.Folder{Name: key[:strings.LastIndex(key, "/")+1],
-				Keys: 1, Bytes: int64(len(f.get(key).Value))})
+				Keys: 1, Bytes: sizes[key]})
 		}
 		return a, spoil(q, a)
 	}
