@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // newConsul returns one that knows the token "app", which may write app/ and read doc/.
@@ -17,7 +18,7 @@ func newConsul() *accesstest.Consul {
 }
 
 func TestRightsOfRequestsForKeys(t *testing.T) {
-	r := newTestRouter(t, newFake(), Limits{})
+	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	r.Access = accesstest.Start(t, "none", newConsul())
 	left := func(http.ResponseWriter, *http.Request) error { return nil }
 	r.Operators().Handle("POST", "/leave", left)
@@ -100,7 +101,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 		{"10.0.0.0/8", "127.0.0.1:1", "localhost", "", 403, "needs a Consul token"},
 		{"none", "127.0.0.1:1", "localhost", "", 403, "needs a Consul token"},
 	} {
-		r := newTestRouter(t, newFake(), Limits{})
+		r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 		r.Names = []string{"kv.example"}
 		r.Access = accesstest.Start(t, tt.trust, newConsul())
 		req := httptest.NewRequest("GET", "/kv/a", nil)
@@ -117,7 +118,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 
 // Others can read a token on its way, unless it comes by TLS.
 func TestTokensComeByTLS(t *testing.T) {
-	r := newTestRouter(t, newFake(), Limits{})
+	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	r.Access = accesstest.Start(t, "none", newConsul())
 	r.HTTPS = true
 	for from, code := range map[string]int{"10.0.0.7:1": 403, "127.0.0.1:1": 404} {
@@ -135,7 +136,7 @@ func TestTokensComeByTLS(t *testing.T) {
 }
 
 func TestConsulDoesNotSay(t *testing.T) {
-	r := newTestRouter(t, newFake(), Limits{})
+	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	c := newConsul()
 	r.Access = accesstest.Start(t, "none", c)
 	do(r, "GET /kv/app/a", nil, "X-Consul-Token: app")

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"ringkv/gateway/internal/clustertest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -39,17 +41,17 @@ type row struct {
 // This sends to /kv/ what no client should. Each request must get its answer and store nothing, and
 // the server must go on without a leak.
 func TestBadInput(t *testing.T) {
-	fake := newFake()
-	h := newTestRouter(t, fake, Limits{MaxValue: maxValue})
+	store := clustertest.NewStore(t)
+	h := newTestRouter(t, store, Limits{MaxValue: maxValue})
 	h.Values().pieceTime = 500 * time.Millisecond
 	addr := serve(t, h, 1000, nil)
 	get(t, addr, "/kv/warm-up")
 	for _, r := range slices.Concat(pathRows(), methodRows(), headerRows(), bodyRows()) {
 		t.Run(r.name, func(t *testing.T) {
 			defer noGoroutineLeft(t, goleak.IgnoreCurrent())
-			before := fake.Writes()
+			writes := countWrites(store)
 			r.run(t, addr)
-			r.checkStored(t, fake, fake.Writes()-before)
+			r.checkStored(t, store, writes.Load())
 			get(t, addr, "/kv/still-there")
 		})
 	}
@@ -96,12 +98,15 @@ func (r *row) run(t *testing.T, addr string) {
 
 // checkStored makes sure that a good PUT is stored once and whole, and that nothing else is stored
 // at all.
-func (r *row) checkStored(t *testing.T, fake *fake, writes int) {
+func (r *row) checkStored(t *testing.T, store *clustertest.Store, writes int64) {
 	t.Helper()
-	want := 0
+	want := int64(0)
+	if r.status == http.StatusPreconditionFailed && !strings.HasPrefix(r.request, "GET ") {
+		want = 1 // only the coordinator can tell
+	}
 	if r.status == http.StatusOK && strings.HasPrefix(r.request, "PUT ") {
 		want = 1
-		if stored, _ := fake.Record(r.key); string(stored.Value) != r.value {
+		if stored := store.Held(r.key); string(stored.Value) != r.value {
 			t.Errorf("stored %d bytes under %q, want %d", len(stored.Value), r.key, len(r.value))
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
@@ -25,8 +26,8 @@ func FuzzKey(f *testing.F) {
 		"a?b#c;d=e", "..", "a/../b", "\x00", "\u0085", "\xff", strings.Repeat("k", 1025)} {
 		f.Add(key)
 	}
-	fake := newFake()
-	h := newTestRouter(f, fake, Limits{})
+	store := clustertest.NewStore(f)
+	h := newTestRouter(f, store, Limits{})
 	f.Fuzz(func(t *testing.T, key string) {
 		_, bad := checkKey(key)
 		for _, path := range []string{url.PathEscape(key),
@@ -96,9 +97,9 @@ func FuzzServer(f *testing.F) {
 	} {
 		f.Add([]byte(request))
 	}
-	fake := newFake()
+	store := clustertest.NewStore(f)
 	conns := make(chan net.Conn)
-	srv := NewServer(newTestRouter(f, fake, Limits{}), quiet())
+	srv := NewServer(newTestRouter(f, store, Limits{}), quiet())
 	done := make(chan error, 1)
 	go func() {
 		done <- srv.Serve(NewListener(&pipeListener{conns: conns,

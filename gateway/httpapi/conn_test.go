@@ -8,23 +8,22 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
 // TestValuesAreNotTakenForErrors asks for values of which the part behind the first 4 KiB of the
 // answer, a write of its own, reads as one of net/http's errors does.
 func TestValuesAreNotTakenForErrors(t *testing.T) {
-	fake := newFake()
-	c := dial(t, serve(t, newTestRouter(t, fake, Limits{}), 8, nil))
+	store := clustertest.NewStore(t)
+	c := dial(t, serve(t, newTestRouter(t, store, Limits{}), 8, nil))
 	in := bufio.NewReader(c)
 	const gathered = 4 << 10 // bytes that net/http gathers before it writes
 	const likeAnError = "HTTP/1.1 400 Bad Request\r\n" +
 		"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
 	for at := gathered - 600; at < gathered; at++ { // the head takes less than that
 		value := []byte(strings.Repeat("v", at) + likeAnError)
-		if _, err := fake.Put(t.Context(), record.Record{Key: "a", Value: value}); err != nil {
-			t.Fatal(err)
-		}
+		store.Seed(record.Record{Key: "a", Value: value})
 		if _, err := io.WriteString(c, "GET /kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}

@@ -10,12 +10,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/internal/allocs"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // headRouter has /kv/, and a route that decodes its query as most do.
-func headRouter(maxInflight int64, query Handler) *Router {
+func headRouter(t *testing.T, maxInflight int64, query Handler) *Router {
 	r := NewRouter(prometheus.NewRegistry(), quiet())
-	MountKV(r, newFake(), Limits{MaxValue: 4 << 10, MaxInflight: maxInflight})
+	MountKV(r, clustertest.NewStore(t), Limits{MaxValue: 4 << 10, MaxInflight: maxInflight})
 	r.Get("/query", query)
 	return r
 }
@@ -29,7 +30,7 @@ func numbered(format string, n int) string {
 }
 
 func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
-	server := NewServer(headRouter(1<<20, func(_ http.ResponseWriter, r *http.Request) error {
+	server := NewServer(headRouter(t, 1<<20, func(_ http.ResponseWriter, r *http.Request) error {
 		r.URL.Query()
 		HeaderToken(r.Header)
 		return nil
@@ -68,7 +69,7 @@ func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
 }
 
 func TestHeadersAreCountedForEachRequest(t *testing.T) {
-	c := dial(t, serve(t, headRouter(1<<20, nil), 10, nil))
+	c := dial(t, serve(t, headRouter(t, 1<<20, nil), 10, nil))
 	for _, row := range []struct{ headers, want int }{
 		{maxHeaders, http.StatusOK}, {maxHeaders, http.StatusOK},
 		{maxHeaders + 1, http.StatusRequestHeaderFieldsTooLarge},
@@ -83,7 +84,7 @@ func TestHeadersAreCountedForEachRequest(t *testing.T) {
 
 func TestLargeHeadsCountAgainstMaxInflight(t *testing.T) {
 	entered, release := make(chan struct{}), make(chan struct{})
-	r := headRouter(64<<10, func(http.ResponseWriter, *http.Request) error {
+	r := headRouter(t, 64<<10, func(http.ResponseWriter, *http.Request) error {
 		close(entered)
 		<-release
 		return nil

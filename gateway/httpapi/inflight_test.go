@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,22 +10,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // While one value takes all the room, others are refused at once, their bodies unread; then there
 // is room again.
 func TestOverloadedByBytes(t *testing.T) {
 	const room = 8 << 10
-	fake := newFake()
+	store := clustertest.NewStore(t)
 	entered, gate := make(chan struct{}), make(chan struct{})
-	fake.Before = func(_ context.Context, op, key string) error {
-		if key == "large" && op == "put" {
+	store.Before(func(op clustertest.Op, key string) error {
+		if key == "large" && op == clustertest.Put {
 			close(entered)
 			<-gate
 		}
 		return nil
-	}
-	h := newTestRouter(t, fake, Limits{MaxValue: room, MaxInflight: room}, "inflight_bytes")
+	})
+	h := newTestRouter(t, store, Limits{MaxValue: room, MaxInflight: room}, "inflight_bytes")
 	first := make(chan *httptest.ResponseRecorder)
 	go func() { first <- do(h, "PUT /kv/large", text(strings.Repeat("v", room))) }()
 	<-entered
@@ -64,8 +64,8 @@ func (u unread) Read([]byte) (int, error) {
 // Whatever becomes of requests, the room that they took is given back.
 func TestRoomIsGivenBack(t *testing.T) {
 	var mode string
-	fake := newFake()
-	fake.Before = func(context.Context, string, string) error {
+	store := clustertest.NewStore(t)
+	store.Before(func(clustertest.Op, string) error {
 		switch mode {
 		case "refuse":
 			return &coordinator.Error{Err: coordinator.ErrQuorumUnavailable}
@@ -73,10 +73,10 @@ func TestRoomIsGivenBack(t *testing.T) {
 			panic("a bug")
 		}
 		return nil
-	}
+	})
 	reg := prometheus.NewRegistry()
 	r := NewRouter(reg, quiet())
-	MountKV(r, fake, Limits{MaxValue: 8 << 10, MaxInflight: 12 << 10})
+	MountKV(r, store, Limits{MaxValue: 8 << 10, MaxInflight: 12 << 10})
 	for _, mode = range []string{"", "refuse", "panic"} {
 		for range 3 {
 			do(r, "PUT /kv/a", text(strings.Repeat("v", 8<<10)))
@@ -115,9 +115,9 @@ func gauge(t *testing.T, reg *prometheus.Registry, name string) float64 {
 }
 
 func TestPanicIsAnError(t *testing.T) {
-	fake := newFake()
-	fake.Before = func(context.Context, string, string) error { panic("a bug") }
-	h := newTestRouter(t, fake, Limits{})
+	store := clustertest.NewStore(t)
+	store.Before(func(clustertest.Op, string) error { panic("a bug") })
+	h := newTestRouter(t, store, Limits{})
 	w := do(h, "PUT /kv/a", text("v"))
 	if p := problemIn(t, w); w.Code != 500 || p.Error != "internal" || p.Outcome != "unknown" {
 		t.Errorf("PUT into a bug = %d %+v, want 500 internal with outcome unknown", w.Code, p)

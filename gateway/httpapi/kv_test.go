@@ -3,19 +3,19 @@ package httpapi
 import (
 	"cmp"
 	"compress/gzip"
-	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 )
 
@@ -28,6 +28,18 @@ func newTestRouter(t testing.TB, c Coordinator, limits Limits, reached ...string
 	r.Limits = limitstest.Expect(t, reached...)
 	MountKV(r, c, limits)
 	return r
+}
+
+// countWrites counts the calls to s that write, from now on.
+func countWrites(s *clustertest.Store) *atomic.Int64 {
+	writes := new(atomic.Int64)
+	s.Before(func(op clustertest.Op, _ string) error {
+		if op != clustertest.Get {
+			writes.Add(1)
+		}
+		return nil
+	})
+	return writes
 }
 
 // do serves one request: a method and a path, then headers as "Name: value", with body unless it is
@@ -54,31 +66,34 @@ func do(h http.Handler, line string, body *string, headers ...string) *httptest.
 func text(s string) *string { return &s }
 
 func TestSeedCommands(t *testing.T) {
-	h := newTestRouter(t, newFake(), Limits{})
+	store := clustertest.NewStore(t)
+	h := newTestRouter(t, store, Limits{})
 	const form = "Content-Type: application/x-www-form-urlencoded"
-	version := func(n int) string { return fmt.Sprintf(`"version":"%016x-%016x"}`, n, 7) }
+	const version = `"version":"VERSION"}` // stands for that of the key
 	steps := []struct {
 		line string
 		body *string
 		want string
 	}{
-		{"PUT /kv/mykey1", text("myvalue1"), `{"success":true,"key":"mykey1",` + version(1)},
-		{"GET /kv/mykey1", nil, `{"success":true,"key":"mykey1","value":"myvalue1",` + version(1)},
+		{"PUT /kv/mykey1", text("myvalue1"), `{"success":true,"key":"mykey1",` + version},
+		{"GET /kv/mykey1", nil, `{"success":true,"key":"mykey1","value":"myvalue1",` + version},
 		{"DELETE /kv/mykey1", nil, `{"success":true,"key":"mykey1","deleted":true}`},
 		{"DELETE /kv/mykey1", nil, `{"success":true,"key":"mykey1","deleted":false}`},
-		{"PUT /kv/bin", text("\xff\x00"), `{"success":true,"key":"bin",` + version(4)},
+		{"PUT /kv/bin", text("\xff\x00"), `{"success":true,"key":"bin",` + version},
 		{"GET /kv/bin", nil,
-			`{"success":true,"key":"bin","value":"/wA=","encoding":"base64",` + version(4)},
-		{"PUT /kv/empty", text(""), `{"success":true,"key":"empty",` + version(5)},
-		{"GET /kv/empty", nil, `{"success":true,"key":"empty","value":"",` + version(5)},
-		{"PUT /kv/q%22", text("<a>\"\\\n\x01é"), `{"success":true,"key":"q\"",` + version(6)},
+			`{"success":true,"key":"bin","value":"/wA=","encoding":"base64",` + version},
+		{"PUT /kv/empty", text(""), `{"success":true,"key":"empty",` + version},
+		{"GET /kv/empty", nil, `{"success":true,"key":"empty","value":"",` + version},
+		{"PUT /kv/q%22", text("<a>\"\\\n\x01é"), `{"success":true,"key":"q\"",` + version},
 		{"GET /kv/q%22", nil,
-			`{"success":true,"key":"q\"","value":"<a>\"\\\n\u0001é",` + version(6)},
+			`{"success":true,"key":"q\"","value":"<a>\"\\\n\u0001é",` + version},
 	}
 	for _, s := range steps {
 		w := do(h, s.line, s.body, form)
-		if w.Code != http.StatusOK || w.Body.String() != s.want {
-			t.Errorf("%s = %d %s, want 200 %s", s.line, w.Code, w.Body, s.want)
+		key := strings.ReplaceAll(s.line[strings.LastIndex(s.line, "/")+1:], "%22", `"`)
+		want := strings.Replace(s.want, "VERSION", store.Held(key).Known().String(), 1)
+		if w.Code != http.StatusOK || w.Body.String() != want {
+			t.Errorf("%s = %d %s, want 200 %s", s.line, w.Code, w.Body, want)
 		}
 		if got := w.Header().Get("Content-Type"); got != "application/json" {
 			t.Errorf("%s: Content-Type %q, want application/json", s.line, got)
@@ -102,6 +117,7 @@ func zip(t *testing.T, value string) string {
 func TestZippedValues(t *testing.T) {
 	const most = 1 << 20
 	hello, full := zip(t, "hello"), strings.Repeat("v", most)
+	store := clustertest.NewStore(t)
 	for name, tt := range map[string]struct {
 		coding, body string
 		code         int
@@ -121,10 +137,10 @@ func TestZippedValues(t *testing.T) {
 		"brotli":              {"br", "hello", 501, "gzip"},
 		"one after the other": {"gzip, gzip", zip(t, hello), 501, "gzip"},
 	} {
-		fake := newFake()
-		h := newTestRouter(t, fake, Limits{MaxValue: most, MaxInflight: 2 * most})
+		store.Remove("a")
+		h := newTestRouter(t, store, Limits{MaxValue: most, MaxInflight: 2 * most})
 		w := do(h, "PUT /kv/a", &tt.body, "Content-Encoding: "+tt.coding)
-		stored, _ := fake.Record("a")
+		stored := store.Held("a")
 		if w.Code != tt.code || tt.code == 200 && string(stored.Value) != tt.want ||
 			tt.code != 200 && !strings.Contains(problemIn(t, w).Detail, tt.want) {
 			t.Errorf("%s: PUT = %d %s, stored %.20q, want %d %.20q",
@@ -138,9 +154,9 @@ func TestZippedValues(t *testing.T) {
 
 func TestErrorsOfTheCoordinator(t *testing.T) {
 	var fail error
-	fake := newFake()
-	fake.Before = func(context.Context, string, string) error { return fail }
-	h := newTestRouter(t, fake, Limits{})
+	store := clustertest.NewStore(t)
+	store.Before(func(clustertest.Op, string) error { return fail })
+	h := newTestRouter(t, store, Limits{})
 	refused := func(sentinel error, none bool) error {
 		return &coordinator.Error{Err: sentinel, NoEffect: none,
 			Detail: "1 of 2 needed: node-b refused"}
@@ -184,9 +200,9 @@ func TestErrorsOfTheCoordinator(t *testing.T) {
 
 // An error that isn't the coordinator's leaves a write in doubt, and is harmless for a read.
 func TestUnexplainedErrors(t *testing.T) {
-	fake := newFake()
-	fake.Before = func(context.Context, string, string) error { return errors.New("unexplained") }
-	h := newTestRouter(t, fake, Limits{})
+	store := clustertest.NewStore(t)
+	store.Before(func(clustertest.Op, string) error { return errors.New("unexplained") })
+	h := newTestRouter(t, store, Limits{})
 	if w := do(h, "PUT /kv/a", text("v")); w.Code != 500 || problemIn(t, w).Outcome != "unknown" {
 		t.Errorf("PUT = %d %s, want 500 with outcome unknown", w.Code, w.Body)
 	}

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/internal/clustertest"
 )
 
 func TestRequestsAreCounted(t *testing.T) {
 	r := NewRouter(prometheus.NewRegistry(), quiet())
-	MountKV(r, newFake(), Limits{MaxValue: 4, MaxInflight: 1 << 20})
+	MountKV(r, clustertest.NewStore(t), Limits{MaxValue: 4, MaxInflight: 1 << 20})
 	r.Get("/metrics", Metrics(r.metrics.registry))
 	do(r, "PUT /kv/a", text("v"))
 	do(r, "PUT /kv/b", text("v"))

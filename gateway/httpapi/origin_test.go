@@ -7,11 +7,14 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/internal/clustertest"
 )
 
 // Programs of this machine, and whoever is let in by the network, reach all keys. A page in a
 // browser of this machine must not.
 func TestWebPagesReachNoKeys(t *testing.T) {
+	store := clustertest.NewStore(t)
 	const here, away = "127.0.0.1:1234", "10.0.0.7:1234"
 	for _, tt := range []struct {
 		line, remote, host string
@@ -37,7 +40,7 @@ func TestWebPagesReachNoKeys(t *testing.T) {
 	} {
 		r := NewRouter(prometheus.NewRegistry(), quiet())
 		r.Names = []string{"kv.example.com"}
-		MountKV(r, newFake(), Limits{MaxValue: 100, MaxInflight: 1 << 20})
+		MountKV(r, store, Limits{MaxValue: 100, MaxInflight: 1 << 20})
 		r.Open.Get("/metrics", Metrics(prometheus.NewRegistry()))
 		put := httptest.NewRequest("PUT", "/kv/a", strings.NewReader("value"))
 		put.Host = "localhost"
@@ -104,7 +107,7 @@ func TestFromLoopback(t *testing.T) {
 
 // A proxy may hand on the name by which its clients know it. A web page can send all of this, too.
 func TestProxyThatKeepsTheHost(t *testing.T) {
-	h := newTestRouter(t, newFake(), Limits{})
+	h := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	r := httptest.NewRequest("GET", "/kv/a", nil)
 	r.RemoteAddr, r.Host = "127.0.0.1:1234", "kv.example.com"
 	r.Header.Set("X-Forwarded-For", "10.0.0.7")
@@ -123,7 +126,7 @@ func TestProxyThatKeepsTheHost(t *testing.T) {
 // Behind a proxy that changes Host, the gateway's own page says what it is. A page of another site
 // can't, and where the browser names that site, it counts.
 func TestOwnPageBehindAProxy(t *testing.T) {
-	h := newTestRouter(t, newFake(), Limits{})
+	h := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	const origin, own = "Origin: http://kv.example.com", "Ringkv-Page: true"
 	for _, tt := range []struct {
 		headers []string

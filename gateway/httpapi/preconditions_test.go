@@ -1,18 +1,18 @@
 package httpapi
 
 import (
-	"context"
 	"strings"
 	"testing"
 
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
+	"ringkv/gateway/internal/clustertest"
 )
 
 // The conditions of RFC 9110, 13.1.1 and 13.1.2, over a key whose value has the version versionA,
 // and over one that isn't there.
 func TestConditionalWrites(t *testing.T) {
 	const tag, rawTag = `"` + versionA + `"`, `"` + versionA + `-raw"`
+	h, store := withValue(t, "v", "")
 	for _, tt := range []struct {
 		headers         []string
 		present, absent bool // the write happens
@@ -38,7 +38,9 @@ func TestConditionalWrites(t *testing.T) {
 	} {
 		for key, happens := range map[string]bool{"a": tt.present, "absent": tt.absent} {
 			for _, method := range []string{"PUT", "DELETE"} {
-				h, fake := withValue(t, "v", "")
+				putA(store, "v", "")
+				store.Remove("absent")
+				before := store.Held(key)
 				var body *string
 				if method == "PUT" {
 					body = text("new")
@@ -49,8 +51,10 @@ func TestConditionalWrites(t *testing.T) {
 						method, key, tt.headers, w.Code, w.Body, want)
 					continue
 				}
-				if writes := fake.Writes() - 1; (writes > 0) != happens {
-					t.Errorf("%s %s with %q wrote %d times", method, key, tt.headers, writes)
+				now := store.Held(key)
+				changed := now.Exists() != before.Exists() || now.Exists() && now.Known() != before.Known()
+				if changed != (happens && (method == "PUT" || before.Exists())) {
+					t.Errorf("%s %s with %q turns %+v into %+v", method, key, tt.headers, before, now)
 				}
 				etag := w.Header().Get("ETag")
 				switch {
@@ -91,33 +95,23 @@ func TestUpdateByReadAndCompareAndSet(t *testing.T) {
 
 // A condition whose write may have happened says so, and never 412.
 func TestConditionalWriteInDoubt(t *testing.T) {
-	fake := newFake()
-	fake.Before = func(context.Context, string, string) error {
+	store := clustertest.NewStore(t)
+	store.Before(func(clustertest.Op, string) error {
 		return &coordinator.Error{Err: coordinator.ErrOutcomeUnknown, Detail: "1 of 2"}
-	}
-	h := newTestRouter(t, fake, Limits{})
+	})
+	h := newTestRouter(t, store, Limits{})
 	if w := do(h, "PUT /kv/a", text("v"), "If-None-Match: *"); w.Code != 504 ||
 		problemIn(t, w).Outcome != "unknown" {
 		t.Errorf("PUT = %d %s, want 504 with outcome unknown", w.Code, w.Body)
 	}
 }
 
-// again is a coordinator that knows a value by an earlier version than the one under which it is
-// stored.
-type again struct{ *fake }
-
-func (a *again) Get(
-	ctx context.Context, key string, opt coordinator.ReadOptions,
-) (record.Record, error) {
-	rec, err := a.fake.Get(ctx, key, opt)
-	rec.Origin, rec.Version.HLC = rec.Version, rec.Version.HLC+100
-	return rec, err
-}
-
 func TestVersionIsTheOneThatClientsKnow(t *testing.T) {
 	for _, value := range []string{"v", strings.Repeat("v", piece+1)} {
-		_, fake := withValue(t, value, "")
-		h := newTestRouter(t, &again{fake}, Limits{})
+		h, store := withValue(t, value, "")
+		if stored := store.Held("a").Version; stored.String() == versionA {
+			t.Fatalf("the value is stored under %v, want a later version", stored)
+		}
 		for _, line := range []string{"GET /kv/a", "HEAD /kv/a", "GET /kv/a?raw"} {
 			w := do(h, line, nil)
 			if !strings.HasPrefix(w.Header().Get("ETag"), `"`+versionA) || line == "GET /kv/a" &&

@@ -10,19 +10,23 @@ import (
 	"testing"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
 
-const versionA = "0000000000000001-0000000000000007" // of the first write to a Fake
+// versionA is the version by which clients know what putA writes. It is stored under a later one.
+const versionA = "0000000000000001-0000000000000007"
 
-func withValue(t *testing.T, value, contentType string) (http.Handler, *fake) {
+func putA(s *clustertest.Store, value, contentType string) {
+	s.Seed(record.Record{Key: "a", Value: []byte(value), Type: contentType,
+		Origin: record.Version{HLC: 1, Writer: 7}})
+}
+
+func withValue(t *testing.T, value, contentType string) (http.Handler, *clustertest.Store) {
 	t.Helper()
-	fake := newFake()
-	rec := record.Record{Key: "a", Value: []byte(value), Type: contentType}
-	if _, err := fake.Put(context.Background(), rec); err != nil {
-		t.Fatal(err)
-	}
-	return newTestRouter(t, fake, Limits{}), fake
+	store := clustertest.NewStore(t)
+	putA(store, value, contentType)
+	return newTestRouter(t, store, Limits{}), store
 }
 
 func TestEnvelopeOrBytes(t *testing.T) {
@@ -79,7 +83,7 @@ func TestEnvelopeOrBytes(t *testing.T) {
 }
 
 func TestStoredType(t *testing.T) {
-	h := newTestRouter(t, newFake(), Limits{})
+	h := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	for given, want := range map[string]string{
 		"":                                  "application/octet-stream",
 		"application/x-www-form-urlencoded": "application/octet-stream",
@@ -153,7 +157,7 @@ func TestConditionInTwoHeaders(t *testing.T) {
 
 // reads remembers how it was asked.
 type reads struct {
-	*fake
+	*clustertest.Store
 	asked coordinator.ReadOptions
 }
 
@@ -161,11 +165,11 @@ func (r *reads) Get(
 	ctx context.Context, key string, opt coordinator.ReadOptions,
 ) (record.Record, error) {
 	r.asked = opt
-	return r.fake.Get(ctx, key, opt)
+	return r.Store.Get(ctx, key, opt)
 }
 
 func TestStaleReads(t *testing.T) {
-	c := &reads{fake: newFake()}
+	c := &reads{Store: clustertest.NewStore(t)}
 	h := newTestRouter(t, c, Limits{})
 	for path, want := range map[string]string{"/kv/a": "", "/kv/a?stale": "true",
 		"/kv/a?raw&stale=": "true", "/kv/stale?x": "", "/kv/a?stale&consistent": ""} {
@@ -177,7 +181,7 @@ func TestStaleReads(t *testing.T) {
 }
 
 func TestHeadOfAbsentKey(t *testing.T) {
-	h := newTestRouter(t, newFake(), Limits{})
+	h := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	if w := do(h, "HEAD /kv/a", nil); w.Code != 404 {
 		t.Errorf("HEAD of an absent key = %d, want 404", w.Code)
 	}

@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 )
 
@@ -108,7 +109,7 @@ const getA = "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n"
 
 func TestIdleConnectionsLockNobodyOut(t *testing.T) {
 	const room = 8
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), room, nil)
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), room, nil)
 	for i := range 3 * room {
 		c := dial(t, addr)
 		if i%2 == 0 { // the others never say anything
@@ -157,8 +158,8 @@ func TestOldestIdleConnectionMakesRoom(t *testing.T) {
 func TestBusyConnectionsStay(t *testing.T) {
 	const room = 4
 	gate := make(chan struct{})
-	fake := newFake()
-	router := newTestRouter(t, fake, Limits{})
+	store := clustertest.NewStore(t)
+	router := newTestRouter(t, store, Limits{})
 	arrived := make(chan struct{}, room)
 	blocking := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		arrived <- struct{}{}
@@ -210,7 +211,7 @@ func TestOutOfDescriptors(t *testing.T) {
 	poor := &starved{Listener: inner}
 	l := newListener(poor,
 		Capacity{Conns: 100, Files: 100, Limits: limitstest.Expect(t, "http_connections")})
-	srv := NewServer(newTestRouter(t, newFake(), Limits{}), quiet())
+	srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
 	done := make(chan error, 1)
 	go func() { done <- srv.Serve(l) }()
 	idle := dial(t, inner.Addr().String())
@@ -243,7 +244,7 @@ func TestOutOfDescriptors(t *testing.T) {
 
 func TestSlowHeadersAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		connect := servePipes(t, NewServer(newTestRouter(t, newFake(), Limits{}), quiet()), 100)
+		connect := servePipes(t, NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet()), 100)
 		began := time.Now()
 		var wg sync.WaitGroup
 		for range 20 {
@@ -264,15 +265,17 @@ func TestSlowHeadersAreCutOff(t *testing.T) {
 
 // Half of the writers go away in the middle of their values. None of theirs may be stored.
 func TestAbortedWritesStoreNothing(t *testing.T) {
-	fake := newFake()
-	addr := serve(t, newTestRouter(t, fake, Limits{}), 1000, nil)
+	store := clustertest.NewStore(t)
+	addr := serve(t, newTestRouter(t, store, Limits{}), 1000, nil)
 	const writers = 200
+	writes := countWrites(store)
 	value := strings.Repeat("v", 4<<10)
-	put := fmt.Sprintf("PUT /kv/hot HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", len(value))
 	var wg sync.WaitGroup
 	for i := range writers {
 		wg.Go(func() {
 			c := dial(t, addr)
+			// Each has its own key, since writes that meet may end with an unknown outcome.
+			put := fmt.Sprintf("PUT /kv/%d HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", i, len(value))
 			if i%2 == 0 {
 				_, _ = io.WriteString(c, put+value[:1000])
 				_ = c.Close()
@@ -284,17 +287,19 @@ func TestAbortedWritesStoreNothing(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if got := fake.Writes(); got != writers/2 {
+	if got := writes.Load(); got != writers/2 {
 		t.Errorf("%d writes, want %d", got, writers/2)
 	}
-	if r, _ := fake.Record("hot"); string(r.Value) != value {
-		t.Errorf("stored %d bytes, want %d", len(r.Value), len(value))
+	for i := range writers {
+		if r := store.Held(fmt.Sprint(i)); r.Exists() != (i%2 == 1) || r.Exists() && string(r.Value) != value {
+			t.Errorf("writer %d has stored %d bytes of %d", i, len(r.Value), len(value))
+		}
 	}
 }
 
 // A refusal for which no body is left unread keeps the connection.
 func TestErrorsKeepTheConnection(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 10, nil)
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 10, nil)
 	c := dial(t, addr)
 	for _, path := range []string{"/kv/a", "/kv/..", "/nothing"} {
 		resp, err := exchange(c, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -318,7 +323,7 @@ func TestTimeForLargeValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 4 << 20
 		value := strings.Repeat("v", size)
-		h := newTestRouter(t, newFake(), Limits{MaxValue: size})
+		h := newTestRouter(t, clustertest.NewStore(t), Limits{MaxValue: size})
 		put := &deadlines{ResponseRecorder: httptest.NewRecorder()}
 		r := httptest.NewRequest("PUT", "/kv/a", strings.NewReader(value))
 		h.ServeHTTP(put, r)
@@ -339,7 +344,7 @@ func TestTimeForLargeValues(t *testing.T) {
 func TestTimeForStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stream := &deadlines{ResponseRecorder: httptest.NewRecorder()}
-		h := newTestRouter(t, newFake(), Limits{})
+		h := newTestRouter(t, clustertest.NewStore(t), Limits{})
 		h.Open.Get("/stream", func(w http.ResponseWriter, _ *http.Request) error {
 			for i := range 3 {
 				_, err := io.WriteString(w, "piece")
@@ -373,7 +378,7 @@ func TestSlowBodies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newTestRouter(t, newFake(), Limits{MaxInflight: 1_500_000})
+				h := newTestRouter(t, clustertest.NewStore(t), Limits{MaxInflight: 1_500_000})
 				if full := h.Values().Take(tt.others); full != nil {
 					t.Fatal(full)
 				}
@@ -414,7 +419,7 @@ func TestSlowBodies(t *testing.T) {
 // Some clients read nothing before they have sent all, far more than the buffers in between hold.
 func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 	closed := make(chan struct{}, 8)
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 8, func(s *http.Server) {
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, func(s *http.Server) {
 		note := s.ConnState
 		s.ConnState = func(c net.Conn, state http.ConnState) {
 			note(c, state)
@@ -450,7 +455,7 @@ func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 
 // Whoever doesn't send the body, and reads until the connection ends, isn't left waiting.
 func TestRefusalsEndTheConnection(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 8, nil)
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, nil)
 	for _, head := range []string{"PUT /kv/.. HTTP/1.1\r\nExpect: 100-continue\r\n",
 		"PUT /kv/a?cas=1 HTTP/1.1\r\n", "POST /kv/a HTTP/1.1\r\n", "DELETE /kv/a HTTP/1.1\r\n"} {
 		c := dial(t, addr)

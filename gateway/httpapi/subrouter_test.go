@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/internal/clustertest"
 )
 
 func TestBelow(t *testing.T) {
@@ -49,7 +50,7 @@ func TestBelow(t *testing.T) {
 
 // Whoever is refused by a router is refused below it, too, whenever that was set up.
 func TestClientsBelowAreTheSame(t *testing.T) {
-	r := newTestRouter(t, newFake(), Limits{})
+	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	in := r.Below("/at/", "TIME")
 	in.Keys("/kv/").Get("/kv/", func(http.ResponseWriter, *http.Request) error { return OK })
 	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{

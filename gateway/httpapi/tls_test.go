@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -81,7 +82,7 @@ func (c slowWriter) Write(b []byte) (int, error) {
 // A client that begins TLS and says nothing more holds up nobody, and not for ever.
 func TestHalfAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		srv := NewServer(newTestRouter(t, newFake(), Limits{}), quiet())
+		srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
 		takeTLS(t)(srv)
 		connect := servePipes(t, srv, 8)
 		began, half := time.Now(), connect()
@@ -100,7 +101,7 @@ func TestHalfAHandshake(t *testing.T) {
 
 // Errors of net/http are problems over TLS, too, and nothing goes out in plain text.
 func TestErrorsOverTLS(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 8, takeTLS(t))
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, takeTLS(t))
 	var raw bytes.Buffer
 	c := dialTLS(t, addr, func(c net.Conn) net.Conn { return recorded{c, &raw} })
 	resp, err := exchange(c, "GET /%zz HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -129,7 +130,7 @@ func (c recorded) Read(b []byte) (int, error) {
 
 // Without a TLSConfig, a client that speaks TLS gets what it always got.
 func TestTLSThatIsOff(t *testing.T) {
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), 8, nil)
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, nil)
 	err := dialTLS(t, addr, same).Handshake()
 	if alert := (tls.RecordHeaderError{}); !errors.As(err, &alert) ||
 		string(alert.RecordHeader[:]) != "HTTP/" {
@@ -140,7 +141,7 @@ func TestTLSThatIsOff(t *testing.T) {
 // TestTLSConnectionsMakeRoom: whoever closes an idle connection doesn't wait for its client.
 func TestTLSConnectionsMakeRoom(t *testing.T) {
 	const room = 4
-	addr := serve(t, newTestRouter(t, newFake(), Limits{}), room, takeTLS(t))
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), room, takeTLS(t))
 	for i := range 3 * room {
 		if _, err := exchange(dialTLS(t, addr, same), getA); err != nil {
 			t.Fatalf("connection %d: %v", i, err)

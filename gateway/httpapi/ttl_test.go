@@ -6,12 +6,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/internal/clustertest"
 )
 
 func TestTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fake := newFake()
-		h := newTestRouter(t, fake, Limits{})
+		store := clustertest.NewStore(t)
+		h := newTestRouter(t, store, Limits{})
 		time.Sleep(time.Second / 2) // fake time: a part of a second counts as a whole one
 		for _, c := range []struct {
 			line string
@@ -34,10 +36,10 @@ func TestTTL(t *testing.T) {
 			if strings.HasPrefix(c.line, "PUT") {
 				body = text("v")
 			}
-			before := fake.Writes()
+			writes := countWrites(store)
 			w := do(h, c.line, body)
 			if c.want < 0 {
-				if w.Code != http.StatusBadRequest || fake.Writes() != before {
+				if w.Code != http.StatusBadRequest || writes.Load() != 0 {
 					t.Errorf("%s = %d %s, want 400 and no write", c.line, w.Code, w.Body)
 				}
 				continue
@@ -46,7 +48,7 @@ func TestTTL(t *testing.T) {
 			if want > 0 {
 				want += time.Now().Unix()
 			}
-			if rec, _ := fake.Record("k"); w.Code != http.StatusOK || rec.Expires != want {
+			if rec := store.Held("k"); w.Code != http.StatusOK || rec.Expires != want {
 				t.Errorf("%s = %d, expires at %d, want 200, %d", c.line, w.Code, rec.Expires, want)
 			}
 		}
@@ -56,8 +58,8 @@ func TestTTL(t *testing.T) {
 // Who writes a value again can keep what would go.
 func TestReadsTellWhatAPutWouldRemove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fake := newFake()
-		h := newTestRouter(t, fake, Limits{})
+		store := clustertest.NewStore(t)
+		h := newTestRouter(t, store, Limits{})
 		get := func() (ttl, flags string) {
 			w := do(h, "GET /kv/k?raw", nil)
 			return w.Header().Get("Ringkv-Ttl"), w.Header().Get("Ringkv-Flags")
@@ -66,11 +68,9 @@ func TestReadsTellWhatAPutWouldRemove(t *testing.T) {
 		if ttl, flags := get(); ttl != "" || flags != "" {
 			t.Errorf("of a plain value: ttl %q, flags %q", ttl, flags)
 		}
-		rec, _ := fake.Record("k")
+		rec := store.Held("k")
 		rec.Flags, rec.Expires = 42, time.Now().Unix()+31
-		if _, err := fake.Put(t.Context(), rec); err != nil {
-			t.Fatal(err)
-		}
+		store.Seed(rec)
 		time.Sleep(time.Second)
 		if ttl, flags := get(); ttl != "30s" || flags != "42" {
 			t.Errorf("ttl %q, flags %q, want 30s and 42", ttl, flags)
