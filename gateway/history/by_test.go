@@ -42,7 +42,7 @@ func TestWhomALogNames(t *testing.T) {
 	}}
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-	Mount(r, Options{Source: f, Store: f, Notes: lastDigit{}})
+	Mount(r, Options{Source: f, Notes: lastDigit{}})
 	for path, want := range map[string]string{
 		"a": "put1 put delete2", "again": "put1", "lost": "put1 put3 put", "ttl": "put1 expire",
 		"again?values=9&since=" + minute(5).String(): "put1",

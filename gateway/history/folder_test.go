@@ -10,22 +10,10 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
-
-func (f *fake) Transact(ctx context.Context, t coordinator.Transaction) (v record.Version, err error) {
-	held := map[string]record.Record{}
-	for _, key := range t.Keys {
-		held[key] = f.newest(key)
-	}
-	records, err := t.Decide(held)
-	for _, rec := range records {
-		v, _ = f.PutIf(ctx, rec, func(record.Record) bool { return true })
-	}
-	return v, err
-}
 
 // A lockedSource lets a fake take concurrent queries.
 type lockedSource struct {
@@ -77,10 +65,12 @@ func TestUndoOfAFolder(t *testing.T) {
 		if tt.header != "" {
 			r.Header.Set("If-Match", tt.header)
 		}
-		serveFrom(t, &lockedSource{fake: f}, f).ServeHTTP(w, r)
+		keys := []string{"d/", "d/changed", "d/gone", "d/new"}
+		store := storeOf(t, f, keys...)
+		serveFrom(t, &lockedSource{fake: f}, store).ServeHTTP(w, r)
 		var now []string
-		for _, key := range []string{"d/", "d/changed", "d/gone", "d/new"} {
-			if rec := f.newest(key); rec.Exists() {
+		for _, key := range keys {
+			if rec := store.Held(key); rec.Exists() {
 				now = append(now, strings.TrimSuffix(
 					fmt.Sprintf("%s:%s%s%s%d", key, rec.Value, rec.Holder(), rec.Type, rec.Flags), "0"))
 			}
@@ -93,8 +83,8 @@ func TestUndoOfAFolder(t *testing.T) {
 }
 
 func TestEachKeyIsAuthorized(t *testing.T) {
-	f := &fake{since: noon}
-	router := serveFrom(t, &lockedSource{fake: f}, f)
+	store := clustertest.NewStore(t)
+	router := serveFrom(t, &lockedSource{fake: &fake{since: noon}}, store)
 	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"t": {"d/": access.Read, "d/own": access.Write}}))
 	to := "&to=" + minute(1).String()
@@ -111,8 +101,8 @@ func TestEachKeyIsAuthorized(t *testing.T) {
 		path, keys, _ := strings.Cut(request, " ")
 		w := httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", path, strings.NewReader(`{"keys":[`+keys+`]}`)))
-		if w.Code != want || len(f.lines) > 0 {
-			t.Errorf("POST %s = %d %s, and writes %v, want %d", request, w.Code, w.Body, f.lines, want)
+		if written := store.Keys(); w.Code != want || len(written) > 0 {
+			t.Errorf("POST %s = %d %s, and writes %v, want %d", request, w.Code, w.Body, written, want)
 		}
 	}
 }

@@ -49,8 +49,9 @@ func TestLocksAtATime(t *testing.T) {
 
 func TestUndoBringsBackNoSession(t *testing.T) {
 	f := anElection()
-	w := ask(serve(t, f), "POST /undo/leader?to="+minute(4).String(), "If-None-Match: *")
-	if now := f.newest("leader"); w.Code != 200 || !now.Exists() || now.Lock != nil {
+	store := storeOf(t, f, "leader")
+	w := ask(serveFrom(t, f, store), "POST /undo/leader?to="+minute(4).String(), "If-None-Match: *")
+	if now := store.Held("leader"); w.Code != 200 || !now.Exists() || now.Lock != nil {
 		t.Errorf("undo = %d, and writes %+v, want the value without a lock", w.Code, now)
 	}
 }

@@ -204,7 +204,7 @@ func TestRights(t *testing.T) {
 	f := &fake{since: noon, lines: aDay()}
 	f.lines = append(f.lines, past.Line{Key: "app/b/secret", Version: minute(2)},
 		past.Line{Key: "app/b/secret", Version: minute(3), Deleted: true})
-	r := serve(t, f)
+	r := serveFrom(t, f, storeOf(t, f, "app/a"))
 	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"all": {"": access.Read},
 		"app": {"app/": access.Write, "app/b/secret": ""}}))

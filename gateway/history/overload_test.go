@@ -50,7 +50,7 @@ func TestOverloadRefusesOnlyNewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, pages = 40, 3
 		source := &slowSource{fake: fakeFolder(10*pages-1, 1)}
-		r := serveFrom(t, source, source.fake, "history_queries")
+		r := serveFrom(t, source, nil, "history_queries")
 		var whole, refused atomic.Int64
 		var all sync.WaitGroup
 		for range clients {
@@ -76,7 +76,7 @@ func TestOverloadRefusesOnlyNewRequests(t *testing.T) {
 func TestLargeListsDoNotTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &slowSource{fake: fakeFolder(29, waitingBytes)}
-		r := serveFrom(t, source, source.fake)
+		r := serveFrom(t, source, nil)
 		var all sync.WaitGroup
 		for _, at := range []string{"9998", "9999"} {
 			all.Go(func() { ask(r, "GET /at/"+at+"/v1/kv/a/?recurse") })
@@ -106,7 +106,7 @@ func TestLogsCountTheirMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, bytes = 8, 4 << 20
 		source := &slowSource{fake: fakeFolder(1, bytes)}
-		r, resume := serveFrom(t, source, source.fake), make(chan struct{})
+		r, resume := serveFrom(t, source, nil), make(chan struct{})
 		var refused atomic.Int64
 		var all sync.WaitGroup
 		for range clients {
@@ -130,7 +130,7 @@ func TestLogsCountTheirMemory(t *testing.T) {
 func TestALogOfChangedKeysIsNeverSilentForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &slowSource{fake: fakeFolder(249, 1)}
-		w := ask(serveFrom(t, source, source.fake), "GET /log/a/?since=9999&changed")
+		w := ask(serveFrom(t, source, nil), "GET /log/a/?since=9999&changed")
 		if w.Code != 200 || w.Body.String() != "\n\n" || !w.Flushed {
 			t.Errorf("GET = %d %q, want two empty lines in 25 s", w.Code, w.Body)
 		}

@@ -72,7 +72,7 @@ func TestPendingLinesFollowTheirDecision(t *testing.T) {
 		for most := range 4 {
 			f, lookups := pendingKeys(slices.Clone(tt.lines)...), 0
 			f.most = most
-			r := serveFrom(t, withVerdict(f, tt.verdict, &lookups), f)
+			r := serveFrom(t, withVerdict(f, tt.verdict, &lookups), nil)
 			log, changed, after := "a put 1, b put 1", "", "old old"
 			if tt.committed {
 				log, after = "a put 1, a put 5, b put 1, b delete 5", "new"
@@ -100,7 +100,7 @@ func TestPendingLinesFollowTheirDecision(t *testing.T) {
 		}
 	}
 	f, lookups := pendingKeys(stored...), 0
-	if ask(serveFrom(t, withVerdict(f, record.Committed, &lookups), f), "GET /log/"); lookups > 0 {
+	if ask(serveFrom(t, withVerdict(f, record.Committed, &lookups), nil), "GET /log/"); lookups > 0 {
 		t.Error("the outcome is looked up, although both keys have a line at the commit version")
 	}
 }
@@ -112,7 +112,7 @@ func TestAnOutcomeIsNeverGuessed(t *testing.T) {
 			{Key: decisionKey, Version: minute(6), Origin: commitVersion, Deleted: true}}},
 	} {
 		f.lines = pendingKeys(f.lines...).lines
-		r := serveFrom(t, withVerdict(f, record.Forgotten, new(int)), f)
+		r := serveFrom(t, withVerdict(f, record.Forgotten, new(int)), nil)
 		w := ask(r, "GET /at/"+minute(7).String()+"/kv/a")
 		if w.Code != want || !strings.Contains(w.Body.String(), "transaction") {
 			t.Errorf("got %d %s, want %d", w.Code, w.Body, want)

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,26 +50,23 @@ func TestUndo(t *testing.T) {
 		{"?to=1740830600", free, 400, "bad_key", nil},
 	} {
 		f := &fake{since: noon, lines: lines}
-		w := ask(serve(t, f), "POST /undo/"+tt.path, tt.condition)
+		key, _, _ := strings.Cut(strings.TrimPrefix(tt.path, "?"), "?")
+		store := storeOf(t, f, key)
+		before := store.Held(key)
+		w := ask(serveFrom(t, f, store), "POST /undo/"+tt.path, tt.condition)
 		if got := headersOf(w.Header()) + w.Body.String(); w.Code != tt.code ||
 			!strings.Contains(got, tt.want) {
 			t.Errorf("POST /undo/%s = %d %s, want %d with %s", tt.path, w.Code, got,
 				tt.code, tt.want)
 		}
-		written := f.lines[len(lines):]
-		if tt.now == nil && len(written) == 0 {
-			continue
-		}
-		if tt.now == nil || len(written) != 1 {
-			t.Errorf("POST /undo/%s writes %v", tt.path, written)
-			continue
-		}
-		got, want := written[0], *tt.now
-		want.Key, _, _ = strings.Cut(tt.path, "?")
-		want.Version = got.Version
-		if !bytes.Equal(got.Value, want.Value) || !bytes.Equal(got.Type, want.Type) ||
-			got.Flags != want.Flags || got.Expires != want.Expires || got.Deleted != want.Deleted || got.Key != want.Key {
-			t.Errorf("POST /undo/%s writes %.200v, want %.200v", tt.path, got, want)
+		got := store.Held(key)
+		written := got.Exists() != before.Exists() || got.Exists() && got.Known() != before.Known()
+		if others := slices.DeleteFunc(store.Keys(), func(k string) bool { return k == key }); len(others) > 0 ||
+			written != (tt.now != nil) {
+			t.Errorf("POST /undo/%s turns %.200v into %.200v, and writes %q", tt.path, before, got, others)
+		} else if want := tt.now; written && (!bytes.Equal(got.Value, want.Value) || got.Deleted != want.Deleted ||
+			got.Type != string(want.Type) || got.Flags != want.Flags || got.Expires != want.Expires) {
+			t.Errorf("POST /undo/%s writes %.200v, want %.200v", tt.path, got, *want)
 		}
 	}
 }

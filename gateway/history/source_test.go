@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -35,7 +36,8 @@ func minute(n int) record.Version {
 	return v
 }
 
-// A fake is a Source and a Store over a list of lines.
+// A fake is a Source over a list of lines. Real replicas can't be given such a past: versions of a fixed
+// day, damaged lines, history that begins at a given time, and answers that end early.
 type fake struct {
 	lines []past.Line
 	most  int       // lines in an answer, even if more are asked for; 0 for no limit
@@ -90,53 +92,42 @@ func (f *fake) changes(q past.Query) ([]past.Line, *past.Place, error) {
 	return found, nil, nil
 }
 
-// newest returns what a key holds now.
-func (f *fake) newest(key string) (rec record.Record) {
-	for _, l := range f.lines {
-		if l.Key == key && l.Version.After(rec.Version) {
-			rec = recordOf(l)
+// storeOf returns real replicas on which these keys hold the newest of their lines.
+func storeOf(t *testing.T, f *fake, keys ...string) *clustertest.Store {
+	s := clustertest.NewStore(t)
+	for _, key := range keys {
+		var newest past.Line
+		for _, l := range f.lines {
+			if l.Key == key && l.Version.After(newest.Version) {
+				newest = l
+			}
+		}
+		if rec := recordOf(newest); rec.Exists() {
+			rec.Origin = rec.Known()
+			s.Seed(rec)
 		}
 	}
-	return rec
+	return s
 }
 
-func (f *fake) PutIf(_ context.Context, rec record.Record, holds coordinator.Condition) (
-	v record.Version, err error,
-) {
-	present := f.newest(rec.Key)
-	if !holds(present) {
-		return v, &coordinator.Error{Err: coordinator.ErrPreconditionFailed, NoEffect: true,
-			Present: present.Known()}
-	}
-	v = record.At(time.Now())
-	f.lines = append(f.lines, past.Line{Key: rec.Key, Version: v, Deleted: rec.Deleted,
-		Expires: rec.Expires, Type: []byte(rec.Type), Flags: rec.Flags, Value: rec.Value, Lock: rec.Lock})
-	return v, nil
+// An undoStore takes the writes of an undo, of a key or a folder.
+type undoStore interface {
+	Store
+	apply.Store
 }
 
-func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (
-	v record.Version, deleted bool, err error,
-) {
-	present := f.newest(key)
-	if !present.Exists() && holds(present) {
-		return v, false, nil
-	}
-	v, err = f.PutIf(ctx, record.Record{Key: key, Deleted: true}, holds)
-	return v, err == nil, err
-}
+// serve returns the routes over f, for tests that write nothing. Keys below locks/ are in Consul.
+func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, nil) }
 
-// serve returns the routes over f. Keys below locks/ are in Consul.
-func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, f) }
-
-func serveFrom(t *testing.T, source Source, f *fake, reached ...string) *httpapi.Router {
+func serveFrom(t *testing.T, source Source, store undoStore, reached ...string) *httpapi.Router {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
-	Mount(r, Options{Source: source, Store: f, InConsul: inConsul,
-		Folders: apply.Mount(r, apply.Options{Store: f, InConsul: inConsul})})
+	Mount(r, Options{Source: source, Store: store, InConsul: inConsul,
+		Folders: apply.Mount(r, apply.Options{Store: store, InConsul: inConsul})})
 	t.Cleanup(func() {
 		if w := ask(r, "GET /metrics"); !strings.Contains(w.Body.String(), "inflight_bytes 0\n") {
 			t.Error("some room for values was not given back")
