@@ -24,9 +24,9 @@ import (
 
 // testdata has the data directories of three nodes of each released version, and expected.json, what
 // the cluster held. Add those of the next release.
-var released = []string{"3470fe2", "f621583", "3b7a25c"}
+var released = []string{"3470fe2", "f621583", "3b7a25c", withLocks}
 
-// onePerFormat has a release for each segment format, for tests that damage a node's only segment.
+// onePerFormat has a release for segment formats 2 and 4, for tests that damage a node's only segment.
 var onePerFormat = []string{"3470fe2", "f621583"}
 
 // An expectation is the value of a key, nil if the key was deleted.
@@ -37,6 +37,10 @@ type expectation *struct {
 	TTL     int64
 	Expires int64 // recorded since 3b7a25c
 	Version string
+
+	// These are recorded since 9779ff6d, the first release with locks.
+	Session   string
+	LockIndex uint64 `json:"lock_index"`
 }
 
 // unpack returns the data directories of a released version, and what they hold.
@@ -118,7 +122,8 @@ func compare(t *testing.T, got map[string]record.Record, want map[string]expecta
 			t.Errorf("%q is missing", key)
 		case !bytes.Equal(rec.Value, w.Value) || rec.Type != w.Type || rec.Flags != w.Flags ||
 			rec.Known().String() != w.Version || (rec.Expires > 0) != (w.TTL > 0) ||
-			w.Expires != 0 && rec.Expires != w.Expires:
+			w.Expires != 0 && rec.Expires != w.Expires ||
+			rec.Holder() != w.Session || rec.LockIndex() != w.LockIndex:
 			t.Errorf("%.40q = %.200v, want %.200v", key, rec, *w)
 		}
 	}
@@ -180,6 +185,10 @@ func TestNodesOpenWhatReleasedVersionsStored(t *testing.T) {
 
 func openAsNodes(t *testing.T, version string) {
 	dirs, expected := unpack(t, version)
+	// No node alone can say what these keys hold. locks_test.go reads them from a quorum.
+	maps.DeleteFunc(expected, func(key string, _ expectation) bool {
+		return strings.HasPrefix(key, interruptedFolder)
+	})
 	before := content(t, dirs)
 	for _, path := range dirs {
 		dir, err := datadir.Open(path, "")
