@@ -1,0 +1,39 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// The folder has backups that release 0.4 made of a cluster with held locks, a table of folders and notes
+// about authors, none of which belongs in a backup. export.jsonl is what that cluster exported at the
+// same time. Never replace them: every later version restores them.
+const releasedBackups = "testdata/backups/9779ff6d"
+
+func TestRestoreOfAReleasedCluster(t *testing.T) {
+	versions := regexp.MustCompile(`,"version":"[0-9a-f-]+"`) // restored keys get new ones
+	want := versions.ReplaceAllString(string(readFile(t, filepath.Join(releasedBackups, "export.jsonl"))), "")
+	stored := fmt.Sprintf("%d keys stored, 0 left alone since they were there, 0 expired\n", strings.Count(want, "\n"))
+	for place, command := range map[string][]string{
+		"plain":     {"restore"},
+		"encrypted": {"restore", "-identity", "testdata/backups/identity.txt"},
+	} {
+		t.Run(place, func(t *testing.T) {
+			s := session{t, hints(t)}
+			t.Setenv("RINGKV_GATEWAY", startNode(t))
+			if status, _, errs := ringkv("rm", "ready"); status != 0 { // startNode has stored it
+				t.Fatal(errs)
+			}
+			s.expect(0, stored, "", append(command, filepath.Join(releasedBackups, place))...)
+			status, lines, errs := ringkv("export")
+			if got := versions.ReplaceAllString(lines, ""); status != 0 || got != want {
+				t.Errorf("the export ends with %d %s, and has\n%s\nwant\n%s", status, errs, got, want)
+			}
+		})
+	}
+}
