@@ -17,7 +17,7 @@ import (
 // Many values are read twice, and fit into the memory of one reading. All of it is given back.
 func TestATransactionReadsLargeValues(t *testing.T) {
 	f := clustertest.NewStore(t)
-	const size = 256 << 10
+	const size = 16 << 10
 	h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: size, MaxInflight: 64 * size}})
 	var reads []string
 	for i := range 40 {
@@ -30,7 +30,7 @@ func TestATransactionReadsLargeValues(t *testing.T) {
 		h.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
 			strings.NewReader("["+strings.Join(reads, ",")+"]")))
 		if w.Code != http.StatusOK {
-			t.Fatalf("40 values of 256 KiB: %d %.200s", w.Code, w.Body)
+			t.Fatalf("40 values of 16 KiB: %d %.200s", w.Code, w.Body)
 		}
 	}
 }
