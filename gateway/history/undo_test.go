@@ -2,11 +2,11 @@ package history
 
 import (
 	"bytes"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/past"
 )
 
@@ -53,6 +53,12 @@ func TestUndo(t *testing.T) {
 		key, _, _ := strings.Cut(strings.TrimPrefix(tt.path, "?"), "?")
 		store := storeOf(t, f, key)
 		before := store.Held(key)
+		store.Before(func(_ clustertest.Op, written string) error {
+			if written != key {
+				t.Errorf("POST /undo/%s writes %q", tt.path, written)
+			}
+			return nil
+		})
 		w := ask(serveFrom(t, f, store), "POST /undo/"+tt.path, tt.condition)
 		if got := headersOf(w.Header()) + w.Body.String(); w.Code != tt.code ||
 			!strings.Contains(got, tt.want) {
@@ -61,9 +67,8 @@ func TestUndo(t *testing.T) {
 		}
 		got := store.Held(key)
 		written := got.Exists() != before.Exists() || got.Exists() && got.Known() != before.Known()
-		if others := slices.DeleteFunc(store.Keys(), func(k string) bool { return k == key }); len(others) > 0 ||
-			written != (tt.now != nil) {
-			t.Errorf("POST /undo/%s turns %.200v into %.200v, and writes %q", tt.path, before, got, others)
+		if written != (tt.now != nil) {
+			t.Errorf("POST /undo/%s turns %.200v into %.200v", tt.path, before, got)
 		} else if want := tt.now; written && (!bytes.Equal(got.Value, want.Value) || got.Deleted != want.Deleted ||
 			got.Type != string(want.Type) || got.Flags != want.Flags || got.Expires != want.Expires) {
 			t.Errorf("POST /undo/%s writes %.200v, want %.200v", tt.path, got, *want)
