@@ -41,6 +41,8 @@ type Options struct {
 	// loopback.
 	Away   bool
 	Consul *consultest.Agent // one of its own without ACLs if nil
+	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
+	Static bool
 	// Grouped runs each program under a group id of its own, by which firewall rules tell it apart.
 	Grouped bool
 	// Advertise returns the address at which others reach a node that listens at addr; nil means addr.
@@ -57,6 +59,8 @@ type Cluster struct {
 	options Options
 	client  *load.Client
 	end     syscall.Signal // how replace ends a program; SIGTERM if 0
+	lasting lastingClient  // joins each upgradeLoad; may be nil
+	static  []string       // the addresses of n1, n2 and so on, if Options.Static is set
 
 	mu       sync.Mutex // guards what follows
 	programs map[string]process.Command
@@ -70,7 +74,7 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 	o.Nodes, o.Gateways = cmp.Or(o.Nodes, 3), cmp.Or(o.Gateways, 1)
 	o.Replicas, o.NodeProgram = cmp.Or(o.Replicas, 3), cmp.Or(o.NodeProgram, "kvnode")
 	o.Programs = cmp.Or(o.Programs, program(""))
-	if o.Consul == nil {
+	if o.Consul == nil && !o.Static {
 		o.Consul = consultest.StartDurable(t)
 	}
 	c := &Cluster{
@@ -79,6 +83,16 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 		addrs: map[string]string{}, running: map[string]*process.Process{},
 	}
 	t.Cleanup(c.discard)
+	if o.Static {
+		ports, err := process.FreePorts(o.Nodes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, port := range ports {
+			c.static = append(c.static, process.Loopback(port))
+			c.addrs[fmt.Sprintf("n%d", i+1)] = c.static[i]
+		}
+	}
 	for i := range o.Nodes {
 		c.Start(t, fmt.Sprintf("n%d", i+1))
 	}
@@ -115,6 +129,9 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 		t.Fatal(err)
 	}
 	addr := process.Loopback(ports[0])
+	if slices.Contains(c.static, c.addrs[name]) {
+		addr = c.addrs[name]
+	}
 	c.addrs[name] = addr
 	advertised := addr
 	if c.options.Away {
@@ -129,7 +146,11 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 		Log: filepath.Join(c.dir, name+".log"),
 		Args: []string{"-addr", addr, "-advertise", advertised, "-replicas",
 			fmt.Sprint(c.options.Replicas)},
-		Env: []string{"CONSUL_HTTP_ADDR=" + c.Consul.Addr},
+	}
+	if c.options.Static {
+		command.Args = append(command.Args, "-nodes", strings.Join(c.static, ","))
+	} else {
+		command.Env = []string{"CONSUL_HTTP_ADDR=" + c.Consul.Addr}
 	}
 	if c.options.Grouped {
 		const first = 70000 // above the groups that systems have
@@ -140,7 +161,10 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 		return command
 	}
 	command.Path = filepath.Join(c.options.Programs, c.options.NodeProgram)
-	command.Args = append(command.Args, "-id", name, "-data", c.NodeData(name), "-destroy", "any")
+	if !c.options.Static {
+		command.Args = append(command.Args, "-id", name)
+	}
+	command.Args = append(command.Args, "-data", c.NodeData(name), "-destroy", "any")
 	command.Args = append(command.Args, c.options.NodeArgs...)
 	command.Env = append(command.Env, c.options.NodeEnv...)
 	if n := c.options.NodeFiles; n > 0 {
@@ -308,7 +332,27 @@ func (c *Cluster) named(prefix string) (names []string) {
 }
 
 // WaitWhole waits until all gateways use all nodes, and each node holds all that it should.
-func (c *Cluster) WaitWhole(t testing.TB) { t.Helper(); load.WaitWhole(t, c.client, c) }
+func (c *Cluster) WaitWhole(t testing.TB) {
+	t.Helper()
+	if c.options.Static {
+		load.WaitWhole(t, c.client, staticCluster{c})
+	} else {
+		load.WaitWhole(t, c.client, c)
+	}
+}
+
+// A staticCluster is a load.Target that names nodes by their addresses, as a ring of -nodes does.
+type staticCluster struct{ *Cluster }
+
+func (c staticCluster) Nodes() []string { return slices.Sorted(slices.Values(c.static)) }
+
+func (c staticCluster) Address(t testing.TB, name string) string {
+	t.Helper()
+	if slices.Contains(c.static, name) {
+		return name
+	}
+	return c.Cluster.Address(t, name)
+}
 
 // WaitRing waits until each gateway uses these nodes and no others.
 func (c *Cluster) WaitRing(t testing.TB, ids ...string) {

@@ -19,7 +19,8 @@
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
-//	wayback_test.go   locks wait for the upgrade, and -format 4 drops them for the way back
+//	heldlocks_test.go clients hold locks and commit transactions meanwhile
+//	wayback_test.go   locks wait for the upgrade from 0.3, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die

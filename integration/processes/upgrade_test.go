@@ -19,33 +19,117 @@ import (
 // Released versions, by commit. testdata has the files that their programs are built from. In that
 // commit, with DIRS for the folders that `go list -deps ./node ./gateway` names:
 //
-//	git archive --format=tar COMMIT go.mod go.sum $(git ls-files DIRS | grep -v _test.go) | gzip -9n
+//	git archive --format=tar COMMIT go.mod go.sum \
+//		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease = "3b7a25c"
+	lastRelease = "9779ff6d"
+	beforeLocks = "3b7a25c" // the last one without locks and transactions
 	beforeTrust = "f621583" // the last one without -trust
 )
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
 // Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same
-// moment. Nodes go first one time, and gateways the other time. With -long, the cluster uses locks
-// before it goes back for the last time.
+// moment. Without -long, it runs only for the last release, with Consul.
 func TestUpgrade(t *testing.T) {
-	t.Run(lastRelease, func(t *testing.T) { upgradeFrom(t, lastRelease) })
-	t.Run(beforeTrust, func(t *testing.T) {
-		if !*long {
-			t.Skip("an earlier release: add -args -long")
-		}
-		upgradeFrom(t, beforeTrust)
+	t.Run(lastRelease, upgradeWithLocksHeld)
+	for _, variant := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"static", upgradeWithoutConsul},
+		{beforeLocks, upgradeToLocks},
+		{beforeTrust, upgradeFromBeforeTrust},
+	} {
+		t.Run(variant.name, func(t *testing.T) {
+			if !*long {
+				t.Skip("add -args -long")
+			}
+			variant.run(t)
+		})
+	}
+}
+
+// An upgradeStep is a subtest. programs is the directory of the programs that it starts, if any.
+type upgradeStep struct {
+	name, programs string
+	run            func(t *testing.T, programs string)
+}
+
+func (c *Cluster) runSteps(t *testing.T, steps []upgradeStep) {
+	for _, step := range steps {
+		t.Run(step.name, func(t *testing.T) {
+			step.run(t, step.programs)
+			c.checkLasting(t)
+		})
+	}
+}
+
+// upgradeWithLocksHeld acquires locks on the last release. They stay with their sessions through each
+// upgrade and each way back, which are plain restarts. Nodes go first one time, and gateways the other.
+func upgradeWithLocksHeld(t *testing.T) {
+	old, today := buildReleased(t, lastRelease), program("")
+	c := NewCluster(t, Options{Gateways: 2, Programs: old})
+	locks := c.holdLocks(t)
+	c.lasting = locks
+	handOver := func(t *testing.T, _ string) { locks.handOver(t, c) }
+	c.runSteps(t, []upgradeStep{
+		{"nodes", today, c.replaceNodes},
+		{"then gateways", today, c.replaceGateways},
+		{"a session of the old version ends", "", handOver},
+		{"nodes back", old, c.replaceNodesInARace},
+		{"then gateways back", old, c.replaceGateways},
+		{"a session of the new version ends", "", handOver},
+		{"a new node joins", today, c.join},
+		{"gateways", today, c.replaceGateways},
+		{"then nodes", today, c.replaceNodesInARace},
+		{"an old node joins", old, c.join},
+		{"only nodes back", old, c.replaceNodes},
 	})
 }
 
-func upgradeFrom(t *testing.T, release string) {
-	old, today := buildReleased(t, release), program("")
+// upgradeWithoutConsul upgrades a cluster of the last release that runs with -nodes. Such a cluster
+// has no sessions, and so no locks. Its transactions store the same format, and go on throughout.
+func upgradeWithoutConsul(t *testing.T) {
+	old, today := buildReleased(t, lastRelease), program("")
+	c := NewCluster(t, Options{Gateways: 2, Programs: old, Static: true})
+	c.lasting = new(transactor)
+	load.Eventually(t, patience, "the first transaction", func() error {
+		return c.lasting.use(c.keysAt(t, "g1"))
+	})
+	c.runSteps(t, []upgradeStep{
+		{"nodes", today, c.replaceNodes},
+		{"then gateways", today, c.replaceGateways},
+		{"nodes back", old, c.replaceNodes},
+		{"then gateways back", old, c.replaceGateways},
+	})
+}
+
+// upgradeToLocks upgrades the last release without locks, uses them, and goes back by -format 4.
+func upgradeToLocks(t *testing.T) {
+	old, today := buildReleased(t, beforeLocks), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old})
-	type step struct {
-		name, programs string
-		replace        func(t *testing.T, programs string)
-	}
+	c.runSteps(t, append(c.stepsWithoutLocks(old, today), []upgradeStep{
+		{"gateways", today, c.replaceGateways},
+		{"then nodes", today, c.replaceNodesInARace},
+		{"the first locks", "", c.lockKeys},
+		{"an old gateway is refused", old, c.refuseOldGateway},
+		{"an old node refuses the data", old, c.refuseOldNode},
+		{"nodes with format 4", today, c.dropLocks},
+		{"only nodes back", old, c.replaceNodes},
+		{"values are there", "", c.expectValuesWithoutLocks},
+	}...))
+}
+
+func upgradeFromBeforeTrust(t *testing.T) {
+	old, today := buildReleased(t, beforeTrust), program("")
+	c := NewCluster(t, Options{Gateways: 2, Programs: old})
+	c.runSteps(t, append(c.stepsWithoutLocks(old, today),
+		upgradeStep{"the new node back", old, c.replaceNodes}))
+}
+
+// stepsWithoutLocks upgrade a release without locks, and go back but for one new node. Old and new
+// nodes meet both old and new gateways on the way.
+func (c *Cluster) stepsWithoutLocks(old, today string) []upgradeStep {
 	noLocks := func(at, reason string) func(*testing.T, string) {
 		return func(t *testing.T, _ string) {
 			l := load.Start(t, c, load.Steady, c.Gateways()...)
@@ -55,7 +139,7 @@ func upgradeFrom(t *testing.T, release string) {
 			l.Judge(t, load.Promise{OnlyRaces: true})
 		}
 	}
-	steps := []step{
+	return []upgradeStep{
 		{"nodes", today, c.replaceNodes},
 		{"old gateways prevent locks", "", noLocks("n1", "gateway ")},
 		{"an old node joins", old, c.join},
@@ -64,22 +148,6 @@ func upgradeFrom(t *testing.T, release string) {
 		{"nodes back", old, c.replaceNodesInARace},
 		{"a new node joins", today, c.join},
 		{"then gateways back", old, c.replaceGateways},
-		{"gateways", today, c.replaceGateways},
-		{"then nodes", today, c.replaceNodesInARace},
-	}
-	back := []step{{"only nodes back", old, c.replaceNodes}}
-	if *long && release == lastRelease {
-		back = []step{
-			{"the first locks", "", c.lockKeys},
-			{"an old gateway is refused", old, c.refuseOldGateway},
-			{"an old node refuses the data", old, c.refuseOldNode},
-			{"nodes with format 4", today, c.dropLocks},
-			back[0],
-			{"values are there", "", c.expectValuesWithoutLocks},
-		}
-	}
-	for _, step := range append(steps, back...) {
-		t.Run(step.name, func(t *testing.T) { step.replace(t, step.programs) })
 	}
 }
 
@@ -144,46 +212,72 @@ func buildReleased(t *testing.T, release string) string {
 	return dir
 }
 
-// An upgradeLoad is clients of single keys and clients of a folder, at the same time.
+// An upgradeLoad is clients of single keys, clients of a folder and the cluster's lasting client, at
+// the same time.
 type upgradeLoad struct {
 	*load.Load
-	folder *folderLoad
+	folder  *folderLoad
+	lasting *lastingLoad // nil if the cluster has no such client
 }
 
 func (c *Cluster) startUpgradeLoad(t *testing.T, w load.Workload, gateways ...string) upgradeLoad {
 	t.Helper()
-	folder := c.startFolderLoad(t, gateways...)
-	return upgradeLoad{load.Start(t, c, w, gateways...), folder}
+	l := upgradeLoad{folder: c.startFolderLoad(t, gateways...)}
+	if c.lasting != nil {
+		l.lasting = c.startLastingLoad(t, gateways...)
+	}
+	l.Load = load.Start(t, c, w, gateways...)
+	return l
 }
 
 func (l upgradeLoad) Continue(t *testing.T, n int) {
 	t.Helper()
 	l.Load.Continue(t, n)
 	l.folder.Continue(t)
+	if l.lasting != nil {
+		l.lasting.Continue(t)
+	}
 }
 
 func (l upgradeLoad) Judge(t *testing.T, p load.Promise) {
 	t.Helper()
 	l.Load.Judge(t, p)
 	l.folder.Judge(t)
+	if l.lasting != nil {
+		l.lasting.Judge(t)
+	}
 }
 
 // replaceNodes restarts one node after the other with another program, while clients use the
-// cluster.
+// cluster. It leaves out the nodes that run that program already.
 func (c *Cluster) replaceNodes(t *testing.T, programs string) {
-	c.replaceAll(t, programs, load.Steady, load.Promise{OnlyRaces: c.end != syscall.SIGKILL})
+	c.restartNodes(t, c.nodesWithout(programs), programs, load.Steady,
+		load.Promise{OnlyRaces: c.end != syscall.SIGKILL})
 }
 
 // replaceNodesInARace does so while all clients write the same key. Some of these writes fail while
 // any node is down, with or without an upgrade. The judge looks for an order that explains all
 // answers.
 func (c *Cluster) replaceNodesInARace(t *testing.T, programs string) {
-	c.replaceAll(t, programs, load.Changing, load.Promise{Linear: true, Errors: 0.05})
+	c.restartNodes(t, c.nodesWithout(programs), programs, load.Changing,
+		load.Promise{Linear: true, Errors: 0.05})
 }
 
-func (c *Cluster) replaceAll(t *testing.T, programs string, work load.Workload, p load.Promise) {
+// nodesWithout returns the nodes whose program is not in that directory.
+func (c *Cluster) nodesWithout(programs string) []string {
+	nodes := c.Nodes()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(nodes, func(id string) bool {
+		return filepath.Dir(c.programs[id].Path) == programs
+	})
+}
+
+func (c *Cluster) restartNodes(
+	t *testing.T, nodes []string, programs string, work load.Workload, p load.Promise,
+) {
 	l := c.startUpgradeLoad(t, work, c.Gateways()...)
-	for _, id := range c.Nodes() {
+	for _, id := range nodes {
 		l.Fault("replace %s", id)
 		c.replace(t, id, programs)
 		c.WaitWhole(t)

@@ -12,14 +12,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/integration/load"
 )
 
-// The steps of TestUpgrade that are about locks. They change the format of the data, after which the
-// way back to an old release takes -format 4.
+// The steps of TestUpgrade for releases without locks. The first lock changes the format of the data,
+// after which the way back to such a release takes -format 4.
 
 // lockedKeys is enough for every node to store a lock.
 const lockedKeys = 20
@@ -44,10 +45,11 @@ func apiAt(t *testing.T, addr string) *api.Client {
 	return client
 }
 
-// lastingSession returns a session that ends only with Consul.
+// lastingSession returns a session that has no TTL and no checks, and a short lock delay.
 func (c *Cluster) lastingSession(t *testing.T) string {
 	t.Helper()
-	id, _, err := apiAt(t, c.Consul.Addr).Session().CreateNoChecks(nil, nil)
+	entry := &api.SessionEntry{LockDelay: time.Millisecond}
+	id, _, err := apiAt(t, c.Consul.Addr).Session().CreateNoChecks(entry, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +163,7 @@ func (c *Cluster) dropLocks(t *testing.T, today string) {
 		command.Env = append(command.Env, "RINGKV_FORMAT=4")
 		c.programs[id] = command
 	}
-	c.replaceNodes(t, today)
+	c.restartNodes(t, c.Nodes(), today, load.Steady, load.Promise{OnlyRaces: true})
 	c.expectNoLocks(t, "g1", "-format 4")
 	c.expectValuesWithoutLocks(t, "")
 }
