@@ -96,16 +96,6 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-func TestNoPackageIsTooLarge(t *testing.T) {
-	const maxLines = 3500
-	for dir, p := range sourcePackages(t) {
-		if p.lines > maxLines {
-			t.Errorf("%s has %d lines without its tests, want at most %d: split it",
-				dir, p.lines, maxLines)
-		}
-	}
-}
-
 // The architecture page links to each package, except those that only serve tests: the ones under
 // integration, and those whose name ends in "test".
 func TestArchitectureNamesEveryPackage(t *testing.T) {

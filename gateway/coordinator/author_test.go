@@ -65,7 +65,8 @@ func TestAFailedConditionLeavesNoName(t *testing.T) {
 	})
 }
 
-// Nodes that have restarted assume a ceiling that lies seconds ahead.
+// Nodes that have restarted assume a ceiling that lies ahead. The lock is above it, and yet its client
+// is answered only once that time has come.
 func TestLocksAboveACeilingShareAWriter(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co, a := c.coordinator(1, 0, coordinator.Options{}), &author{tag: 0xf0f0}
@@ -74,11 +75,13 @@ func TestLocksAboveACeilingShareAWriter(t *testing.T) {
 			for _, id := range c.ids {
 				c.restart(id)
 			}
+			ceiling := record.At(time.Now().Add(record.MaxCeilingLead - 10*time.Millisecond))
 			_, after, err := co.ChangeWithIntent(a.context(t), key, coordinator.Intent{Locking: true},
 				func(record.Record) (*record.Record, error) {
 					return &record.Record{Lock: &record.Lock{Session: "s", Index: 1}}, nil
 				})
-			if err != nil || time.Until(after.Version.Time()) <= 0 || !slices.Contains(a.sent, after.Version) ||
+			if err != nil || !after.Version.After(ceiling) || time.Until(after.Version.Moment()) > 0 ||
+				!slices.Contains(a.sent, after.Version) ||
 				after.Version.Writer != a.sent[0].Writer {
 				t.Errorf("%s was locked at %v, %v, and %v were announced", key, after.Version, err, a.sent)
 			}

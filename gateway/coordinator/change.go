@@ -65,6 +65,7 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	defer o.leave()
 	defer c.opt.Metrics.wrote(time.Now())
 	o.intent = intent
+	defer o.awaitLead()
 	return o.changeInTurn(f, record.Version{})
 }
 
@@ -149,7 +150,7 @@ func (o *operation) change(
 		}
 		if next != nil {
 			if after = *next; after.Lock == nil {
-				after.Lock = before.LockAfterWrite(after.Deleted, time.Now())
+				after.Lock = before.LockAfterWrite(after.Deleted, o.c.clock.Now())
 			}
 		} else { // clients know a value by its first version, however often it is stored again
 			o.c.hot.Lose(o.key)

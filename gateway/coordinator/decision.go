@@ -54,7 +54,7 @@ func (o *operation) commit(id record.Version, changes []byte) error {
 func (o *operation) giveUp(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
 
 // discard deletes a committed decision that no key needs any more.
-func (o *operation) discard(id record.Version) { o.sendTombstone(o.c.clock.Next(id), id) }
+func (o *operation) discard(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
 
 // sendTombstone doesn't wait for the replicas: if it is lost, others do the same by a ballot.
 func (o *operation) sendTombstone(version, origin record.Version) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
 )
 
 // An Intent says why a change needs a ballot that no read may pass. Take "if session s holds lock,
@@ -54,20 +55,36 @@ func (o *operation) transactionPreempted() bool {
 // nextBallot returns the ballot for the next prepare, and the version that it follows.
 //
 // If a ceiling was in the way, the ballot leads it by more than a try takes, since in a busy slot it
-// rises all the time. That ballot doesn't come from the clock, or the ceilings of this coordinator's
-// own reads would overtake it at once.
+// rises all the time. A node that has just restarted has one in the future. The operation first waits
+// for that time, or its write would be dated ahead.
 func (o *operation) nextBallot() (ballot, base record.Version) {
 	if !o.transaction.IsZero() {
 		return o.transaction, o.above
 	}
-	ballot, base = o.c.clock.Next(o.above), o.above
-	if !o.barrier.IsZero() {
-		ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
-		if past := record.At(o.barrier.Moment().Add(ahead)); past.After(ballot) {
-			ballot, base, o.barrier = o.c.clock.Lead(past), past, record.Version{}
-		}
+	if o.barrier.IsZero() {
+		return o.c.clock.Stamp(o.above).By(o.author), o.above
 	}
-	return ballot.By(o.author), base
+	ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
+	if wait := o.barrier.Moment().Sub(o.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead &&
+		!o.waitedOut {
+		o.waitedOut = true
+		poll.Pause(o.ctx, min(wait, time.Until(o.deadline)/2))
+	}
+	base, o.barrier = record.Later(o.above, record.At(o.barrier.Moment().Add(ahead))), record.Version{}
+	o.led = o.c.clock.Stamp(base).By(o.author)
+	return o.led, base
+}
+
+// awaitLead is the commit wait of an operation whose ballot has led a ceiling. So its client is answered
+// only once the time of its version has come, provided that clocks agree.
+func (o *operation) awaitLead() {
+	if o.led.IsZero() {
+		return
+	}
+	if wait := o.led.Moment().Sub(o.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead+o.c.opt.Timeout/8 {
+		o.leave()
+		poll.Pause(o.ctx, wait)
+	}
 }
 
 // awaitBallot pauses for the writer of the highest ballot that replicas have named. It returns false

@@ -32,6 +32,8 @@ type operation struct {
 	intent      *Intent        // the operation's ballots are intents; nil if they aren't
 	underIntent bool           // see ReadOptions.UnderIntent
 	barrier     record.Version // a ceiling that kept the last intent from its quorum
+	waitedOut   bool           // the operation has waited for the time of a barrier
+	led         record.Version // the last ballot that was put ahead of the clock to pass a barrier
 	ceiling     record.Version // named by reads; zero for none, or once a replica has refused it
 	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read

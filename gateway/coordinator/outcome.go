@@ -36,6 +36,8 @@ func (a *attempt) lookUp() result {
 	case err != nil:
 	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted: // not a watermark at the ballot
 		outcome = lineage.Committed
+	case a.op == wire.OpWrite && held.Known() == a.rec.Version.Reindexed():
+		outcome, a.rec.Version = lineage.Committed, held.Known()
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
 		// The key is known by that version with the record and without it.
 		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&

@@ -140,7 +140,14 @@ type found struct {
 	pending bool
 	// transaction is the highest ballot that a replica knows to be the intent of a transaction.
 	transaction record.Version
+
+	collided bool // some replica holds, or has held, an earlier version with the index of record
+	unmarked int  // replicas that hold record, and have held no such version
 }
+
+// inCollision reports whether a client may have read another value under the index of the record: see
+// record.Record.Collides.
+func (f *found) inCollision(replicas int) bool { return f.collided && f.unmarked < majority(replicas) }
 
 // isChosen reports whether a read may return the record as it is.
 func (f *found) isChosen(quorum int) bool {
@@ -169,7 +176,6 @@ func (o *operation) queryQuorum(q question) (found, error) {
 		f, res := o.queryOnce(q, need, candidates, reserve)
 		switch res {
 		case answered:
-			o.c.clock.Observe(o.above)
 			return f, nil
 		case again:
 			if q == promise && (o.contended || o.transactionPreempted()) {
@@ -210,8 +216,12 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 	}
 	preempted := 0  // replicas that have promised a later ballot, hold something newer, or expect it
 	outbid := false // one of them has a later ballot or record
-	for f.answers < need {
+	for f.answers < need || q == promise && f.inCollision(len(o.replicas)) && r.pending > 0 {
+		r.hasty = r.hasty || f.answers >= need
 		reply, res := r.next()
+		if res == rejected && f.answers >= need {
+			break
+		}
 		if res == rejected { // a higher ballot may get through without the slow replicas
 			return f, o.pause()
 		}
@@ -225,11 +235,13 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 			resp := &reply.Response
 			o.above = record.Later(o.above, record.Later(resp.Record.Version, resp.Version))
 		case wire.Rejected, wire.BelowCeiling:
-			// The ceiling of a node that has restarted lies seconds ahead, and passing it pushes the
-			// clocks forward. So the next ballot does that only if nothing else was in the way.
-			o.barrier = record.Later(o.barrier, reply.Response.Version)
+			// The next ballot leads a ceiling only if nothing else was in the way. It leads the lowest,
+			// since the replica that has a higher one may not be needed.
 			if outbid = outbid || reply.Response.Status == wire.Rejected; outbid {
-				o.barrier = record.Version{}
+				o.barrier, r.linger = record.Version{}, 0
+			} else if ceiling := reply.Response.Version; preempted == 0 || o.barrier.After(ceiling) {
+				o.barrier = ceiling
+				r.lingerFor(ceiling)
 			}
 			if preempted++; preempted > len(o.replicas)-need {
 				return f, r.missed()
@@ -239,6 +251,12 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 	}
 	if q == promise { // the accept follows the same version as its prepare did
 		o.barrier, o.above = record.Version{}, record.Later(o.above, req.Base)
+	}
+	if q == promise && f.inCollision(len(o.replicas)) {
+		if f.record.Origin = f.record.Version.Reindexed(); f.ballot.HLC <= f.record.Origin.HLC {
+			o.above, o.contended = record.Later(o.above, f.record.Origin), true
+			return f, again
+		}
 	}
 	return f, answered
 }
@@ -255,10 +273,16 @@ func (f *found) add(node string, resp *wire.Response, value bool) {
 	}
 	switch c := resp.Record.Version.Compare(f.record.Version); {
 	case c < 0:
+		f.collided = f.collided || f.record.Collides(resp.Record.Version)
 		return
 	case c > 0:
 		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot, pending: f.pending,
-			transaction: f.transaction}
+			transaction: f.transaction, collided: resp.Record.Collides(f.record.Version)}
+	}
+	if resp.Record.Collided() {
+		f.collided = true
+	} else {
+		f.unmarked++
 	}
 	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // a node with -format 4 has stored it without
 	if f.record.Version.IsZero() || value {

@@ -23,7 +23,7 @@ var errAboveCeiling = errors.New("the write needs a version above its ceiling")
 //
 // The first ceiling is the write's version itself, made beforehand. If the read finds something
 // newer, others write the key too, and the next ceiling lies ahead by twice the time taken so far.
-// Always lying ahead would push the clocks forward with each lock in a busy slot.
+// Always lying ahead would date each lock in a busy slot ahead.
 func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
@@ -36,14 +36,14 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	if rec.Deleted {
 		first = versions
 	}
-	o.reserved = c.clock.Next(record.Version{}).By(o.author)
+	o.reserved = c.clock.Stamp(record.Version{}).By(o.author)
 	o.ceiling = o.reserved
 	for range ceilingTries {
 		present, err := o.read(first, record.Version{})
 		if err != nil || keep(present) {
 			return present.Known(), err
 		}
-		if o.ceiling.IsZero() || present.Lock != nil && present.Locked(time.Now()) {
+		if o.ceiling.IsZero() || present.Lock != nil && present.Locked(c.clock.Now()) {
 			break
 		}
 		o.limit = o.ceiling
@@ -51,7 +51,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 			return v, err
 		}
 		ahead := min(2*time.Since(o.began)+time.Millisecond, c.opt.Timeout/2)
-		o.ceiling = record.At(c.clock.Next(o.above).Moment().Add(ahead))
+		o.ceiling = record.At(c.clock.Stamp(o.above).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.wrote(time.Now())
 	_, after, err := o.changeInTurn(func(held record.Record) *record.Record {
@@ -67,7 +67,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 func (o *operation) nextVersion() (record.Version, error) {
 	v := o.reserved
 	if o.reserved = (record.Version{}); v.HLC <= o.above.HLC {
-		v = o.c.clock.Next(o.above).By(o.author)
+		v = o.c.clock.Stamp(o.above).By(o.author)
 	}
 	if !o.limit.IsZero() && v.After(o.limit) {
 		return v, errAboveCeiling

@@ -37,6 +37,7 @@ type round struct {
 	pending int                 // replies that are still to come
 	waiting uint64              // bit i is set while a reply of o.replicas[i] is pending
 	hasty   bool                // a newer record exists, so slow replicas aren't awaited
+	linger  time.Duration       // how long they are awaited all the same
 
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
 	// replica is asked again only after it has replied: there is always room.
@@ -128,7 +129,7 @@ func (r *round) next() (wire.Reply, result) {
 		case left <= 0 || r.o.ctx.Err() != nil:
 			r.noteLate()
 			return wire.Reply{}, gaveUp
-		case r.hasty:
+		case r.hasty && time.Since(r.began) >= r.linger:
 			return wire.Reply{}, rejected
 		case !r.heard && r.pending > len(r.rest)+len(r.reserve):
 			// The others are too few without one of these. If none replies, it is likely this program
@@ -178,6 +179,9 @@ func (r *round) take(reply *wire.Reply) result {
 		o.ceiling = record.Version{}
 		return again
 	}
+	if resp.Status == wire.BelowCeiling && o.c.clock.TooFarAhead(resp.Version, r.req.Ballot) {
+		resp.Status, resp.Detail = wire.TooFarAhead, "has had a clock that was too far ahead: see ringkv status"
+	}
 	switch resp.Status {
 	case wire.OK:
 		o.notes.Excuse(reply.Node)
@@ -192,8 +196,11 @@ func (r *round) take(reply *wire.Reply) result {
 		if !o.prepared.IsZero() {
 			o.ballotTime = max(time.Since(o.prepared), time.Millisecond)
 		}
-		o.c.clock.Observe(resp.Version)
-		o.above = record.Later(o.above, resp.Version)
+		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() { // a ceiling, which the next prepare meets
+			r.lingerFor(resp.Version)
+		} else {
+			o.above = record.Later(o.above, resp.Version)
+		}
 	case wire.Overloaded:
 		o.overloaded = true
 	case wire.Full:
@@ -216,6 +223,14 @@ func (r *round) take(reply *wire.Reply) result {
 		}
 	}
 	return answered
+}
+
+// lingerFor has the round wait for slow replicas if a ceiling comes from a clock that is ahead of this one.
+// Passing it would date the write ahead.
+func (r *round) lingerFor(ceiling record.Version) {
+	if r.linger = 0; ceiling.Moment().Sub(r.o.c.clock.Now()) > record.MaxCeilingLead {
+		r.linger = min(r.o.c.opt.Timeout, time.Until(r.o.deadline)) / 4
+	}
 }
 
 func (r *round) fail(reply *wire.Reply) {

@@ -155,6 +155,9 @@ func (r *transactionRun) end() {
 		r.c.lanes.Leave(m.key, m.joined)
 	}
 	r.c.transacting.places.Release(r.places)
+	if len(r.members) > 0 {
+		r.members[0].awaitLead()
+	}
 }
 
 // exhausted is the error of a transaction that has no time for another try.
@@ -348,7 +351,7 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 			panic("Transaction.Decide changes a key that isn't in Keys")
 		}
 		if rec.Lock == nil {
-			rec.Lock = old.LockAfterWrite(rec.Deleted, time.Now())
+			rec.Lock = old.LockAfterWrite(rec.Deleted, r.c.clock.Now())
 		}
 		records[i] = rec.WithPending(record.Version{})
 		changes[rec.Key] = records[i]

@@ -58,7 +58,7 @@ func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version,
 		a.askedFirst = askedFirst
 		res := a.run()
 		if res == committed {
-			return rec.Version, nil
+			return a.rec.Version, nil
 		}
 		// Replicas that have rejected the write have said what they hold. A quorum of them is as
 		// good as having asked first.

@@ -4,7 +4,7 @@ import "context"
 
 // An Author is the client for which a gateway writes. Its tag is mixed into the Writer of each
 // version, so that history can name the client, and records need no field for that. Versions stay
-// unique and in order, because a Clock never gives a time twice under one Writer.
+// unique, because a Clock never gives a time twice under one Writer.
 type Author interface {
 	// Tag returns a number that is random, and the same for all writes of the client.
 	Tag() uint64

@@ -17,18 +17,18 @@ func TestLeadingVersionsAreUnique(t *testing.T) {
 		if now = now.Add(time.Duration(random.IntN(3)) * time.Microsecond); i == 10_000 {
 			now = now.Add(-time.Hour)
 		}
-		next := clock.Next(record.Version{})
+		next := clock.Stamp(record.Version{})
 		ceiling := record.At(now.Truncate(time.Millisecond).Add(time.Duration(random.IntN(3)) * time.Millisecond))
-		lead := clock.Lead(ceiling)
+		lead := clock.Stamp(ceiling)
 		if !lead.After(ceiling) || !lead.After(next) || seen[lead] || seen[next] {
-			t.Fatalf("after %v, Lead(%v) = %v: too early, or given twice", next, ceiling, lead)
+			t.Fatalf("after %v, Stamp(%v) = %v: too early, or given twice", next, ceiling, lead)
 		}
 		if next.Moment().Sub(now) > 100*time.Microsecond {
 			t.Fatalf("the clock was pushed to %v at %v", next.Moment(), now)
 		}
 		seen[lead], seen[next], writers[lead.Writer], writers[next.Writer] = true, true, true, true
 	}
-	if len(writers) != 4 {
-		t.Errorf("%d writers, want two before the clock was set back, and two after", len(writers))
+	if len(writers) != 3 {
+		t.Errorf("%d writers, want one before the clock was set back, one after, and one for all leads", len(writers))
 	}
 }

@@ -1,8 +1,8 @@
 package record
 
 import (
+	"maps"
 	"math/bits"
-	"slices"
 	"sync"
 	"time"
 )
@@ -11,70 +11,81 @@ import (
 // may be.
 const DefaultMaxSkew = 5 * time.Second
 
-// A Clock makes versions, no two of them alike, each later than the one before. It is safe for
-// concurrent use.
+// MaxCeilingLead is how far the ceiling of a plain write may lie ahead of a replica's clock. A higher
+// value spares gateways whose clock is ahead a ballot, and makes locks wait longer after a restart.
+const MaxCeilingLead = 500 * time.Millisecond
+
+// A Clock makes versions, no two of them alike. It is safe for concurrent use.
 //
-// There is one exception. Say that the computer's clock ran an hour ahead and is set right. Nodes
-// would refuse all further versions for an hour. So the Clock begins again at the present time,
-// with another Writer.
+// Writes take theirs from Stamp, which follows the time and the key alone. History reads a version as
+// a time, so a key that lies ahead must not take other keys along.
+//
+// Say that the computer's clock ran an hour ahead and is set right. Nodes would refuse all further
+// versions for an hour. So the Clock begins again at the present time, with another Writer.
 type Clock struct {
 	now  func() time.Time
 	skew uint64 // maximum clock skew, in HLC steps
 
-	mu   sync.Mutex // guards what follows
-	near series     // ordinary versions
-	far  series     // successors of versions that lie too far ahead
-
-	leads []uint64 // the times that Lead has returned and near may not have reached, sorted
+	mu        sync.Mutex // guards what follows
+	present   series     // versions of the present time
+	followers followers  // versions that follow one in the future
+	highest   Version    // what Next has returned or Observe was given, unless it was too far ahead
 }
 
 // NewClock returns a clock that reads the time from now. writer must be random, and of this process
-// alone. A version from elsewhere that is more than maxSkew ahead doesn't push the clock forward,
-// so that one runaway clock can't drag the others along.
+// alone. maxSkew is -max-clock-skew.
 func NewClock(now func() time.Time, writer uint64, maxSkew time.Duration) *Clock {
-	return &Clock{now: now, skew: hlcOf(maxSkew),
-		near: series{writer: writer}, far: series{writer: ^writer}}
+	return &Clock{now: now, skew: hlcOf(maxSkew), present: series{writer: writer},
+		followers: followers{writer: bits.Reverse64(renamed(writer))}}
 }
 
-// Next returns a version after `after` and after every version this clock has returned.
+// Now returns the time by which the clock goes.
+func (c *Clock) Now() time.Time { return c.now() }
+
+// Stamp returns a version of the present time, or one just after `after` if that is later. Such a
+// version has no effect on later calls.
+func (c *Clock) Stamp(after Version) Version {
+	wall := hlc(c.now())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.stampLocked(after, wall)
+}
+
+func (c *Clock) stampLocked(after Version, wall uint64) Version {
+	if v := c.present.next(wall, wall+c.skew); v.HLC > after.HLC {
+		return v
+	}
+	return c.followers.next(after.HLC, wall)
+}
+
+// Lead is Stamp.
 //
-// A key whose newest version is too far ahead must stay writable. Its next version comes from a
-// second series, which leaves all other keys alone. Versions of that series are in order only if
-// the versions that they follow are no further apart than the allowed skew.
+// Deprecated: use Stamp.
+func (c *Clock) Lead(after Version) Version { return c.Stamp(after) }
+
+// Next returns a version after `after`, and after every version that Next has returned or Observe has
+// been given, except those that are too far ahead. It is for a ballot that has to pass versions which a
+// node has forgotten.
 func (c *Clock) Next(after Version) Version {
 	wall := hlc(c.now())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := &c.near
-	if after.HLC > wall+c.skew {
-		s = &c.far // has its own writer, since near reaches the same numbers one day
+	if c.highest.HLC > wall+c.skew+maxStride {
+		c.highest = Version{}
 	}
-	return s.next(max(wall, after.HLC+1), max(wall, after.HLC)+c.skew)
+	v := c.stampLocked(Later(after, c.highest), wall)
+	if after.HLC <= wall+c.skew {
+		c.highest = v
+	}
+	return v
 }
 
-// Lead returns a version just after `after` and the clock's own time, without pushing the clock
-// there. These versions are in no order, and share a Writer that those of Next don't have.
-func (c *Clock) Lead(after Version) Version {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	reached, _ := slices.BinarySearch(c.leads, c.near.last+1)
-	c.leads = c.leads[reached:]
-	at := max(after.HLC, c.near.last) + 1
-	i, _ := slices.BinarySearch(c.leads, at)
-	for ; i < len(c.leads) && c.leads[i] == at; i++ {
-		at++
-	}
-	c.leads = slices.Insert(c.leads, i, at)
-	return Version{at, bits.Reverse64(renamed(c.near.writer))}
-}
-
-// Observe pushes the clock to v, so that the next version is later, unless v is too far ahead.
+// Observe makes the versions of Next later than v, unless v is too far ahead.
 func (c *Clock) Observe(v Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Most versions are older, which saves reading the time.
-	if v.HLC > c.near.last && v.HLC <= hlc(c.now())+c.skew {
-		c.near.last = v.HLC
+	if v.HLC > c.highest.HLC && v.HLC <= hlc(c.now())+c.skew {
+		c.highest = v
 	}
 }
 
@@ -88,6 +99,51 @@ func (s *series) next(from, limit uint64) Version {
 	}
 	s.last = max(s.last+1, from)
 	return Version{s.last, s.writer}
+}
+
+// followers are the versions that follow others in the future. They are in no order, so it takes a
+// table to give none of them twice.
+type followers struct {
+	writer uint64
+	last   map[uint64]uint64 // the highest HLC given in each millisecond
+	floor  uint64            // milliseconds before this one have been removed from last
+	count  uint64            // versions given so far
+}
+
+const (
+	maxFollowed = 1 << 14 // milliseconds in the table
+	// maxStride is how many steps a follower may skip. Gateways that follow the same version would
+	// otherwise always collide.
+	maxStride = 128
+)
+
+// next returns a version shortly after the HLC `after`.
+func (f *followers) next(after, wall uint64) Version {
+	if len(f.last) >= maxFollowed {
+		f.floor = max(f.floor, wall>>stepBits)
+		maps.DeleteFunc(f.last, func(ms, _ uint64) bool { return ms < f.floor })
+		if len(f.last) >= maxFollowed/2 {
+			f.beginAgain()
+		}
+	}
+	if f.last == nil {
+		f.last = map[uint64]uint64{}
+	}
+	if after>>stepBits < f.floor { // the time has gone back
+		f.beginAgain()
+	}
+	f.count++
+	at := after + 1 + renamed(f.writer+f.count)%maxStride
+	for at <= f.last[at>>stepBits] {
+		at = f.last[at>>stepBits] + 1
+	}
+	f.last[at>>stepBits] = at
+	return Version{at, f.writer}
+}
+
+func (f *followers) beginAgain() {
+	clear(f.last)
+	f.writer, f.floor = renamed(f.writer), 0
 }
 
 // renamed returns the next name of a writer, as random as its last one (the finalizer of
@@ -104,6 +160,12 @@ func renamed(writer uint64) uint64 {
 func TooFarAhead(v, base Version, now time.Time, maxSkew time.Duration) bool {
 	limit := max(hlc(now), base.HLC) + hlcOf(maxSkew)
 	return v.HLC > limit
+}
+
+// TooFarAhead reports whether v lies further ahead of this clock and of base than any ceiling that a
+// node with an allowed skew can have.
+func (c *Clock) TooFarAhead(v, base Version) bool {
+	return v.HLC > max(hlc(c.now()), base.HLC)+2*c.skew+hlcOf(MaxCeilingLead)
 }
 
 func hlc(t time.Time) uint64 {

@@ -2,7 +2,7 @@
 // or its tombstone), and the hybrid logical clock that makes versions. It does no I/O.
 //
 //	clock := record.NewClock(time.Now, rand.Uint64(), record.DefaultMaxSkew)
-//	rec := record.Record{Key: "mykey1", Version: clock.Next(record.Version{}), Value: []byte("v")}
+//	rec := record.Record{Key: "mykey1", Version: clock.Stamp(record.Version{}), Value: []byte("v")}
 //
 // The newest version wins, on each replica alike. Start reading at Record, then Version and Clock.
 package record
@@ -48,10 +48,14 @@ func (r Record) Known() Version {
 }
 
 // Newer returns the newer of two records of one key, with the higher of their ballots. Replicas
-// that have seen the same records, in any order and any number of times, hold the same one.
+// that have seen the same records, in any order and any number of times, hold the same one. It is
+// marked if the two collide.
 func Newer(a, b Record) Record {
 	if b.Version.After(a.Version) {
 		a, b = b, a
+	}
+	if a.Collides(b.Version) || a.Version == b.Version && b.Collided() {
+		a = a.MarkCollided()
 	}
 	a.Ballot = Later(a.Ballot, b.Ballot)
 	return a

@@ -68,8 +68,8 @@ func At(t time.Time) Version { return Version{hlc(t), math.MaxUint64} }
 func (v Version) IsReservation() bool { return v.Writer == math.MaxUint64 }
 
 // Index returns the version as clients of Consul's KV know it: an even number that grows with each
-// write of the key. It stays below 1<<53, since JavaScript and jq read it as a float64. Writers of
-// two gateways may share an index if they write a key in the same step.
+// write of the key. It stays below 1<<53, since JavaScript and jq read it as a float64. Two
+// versions may share an index, but never two values that clients read: see collision.go.
 func (v Version) Index() uint64 {
 	const year2024 = 1_704_067_200_000 << stepBits
 	return 2 * (v.HLC - year2024) & (1<<53 - 1)

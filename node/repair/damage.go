@@ -103,6 +103,12 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	rec := newest
 	rec.Key, rec.Version, rec.Ballot, rec.Derived = key, ballot, record.Version{}, true
 	rec.Origin, rec.Deleted = newest.Known(), !newest.Exists()
+	if newest.Collided() {
+		if rec.Origin = newest.Version.Reindexed(); ballot.HLC <= rec.Origin.HLC {
+			d.above[key] = rec.Origin
+			return errors.New("the ballot has to be later")
+		}
+	}
 	if err := d.r.Replace(ctx, slot, set, rec); err != nil {
 		return err
 	}

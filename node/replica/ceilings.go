@@ -1,12 +1,14 @@
 package replica
 
 import (
+	"context"
 	"math"
 	"sync/atomic"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/poll"
 )
 
 // This file keeps a plain write from replacing a lock that its gateway hasn't seen.
@@ -28,7 +30,41 @@ import (
 type ceilings [hashring.Slots]atomic.Uint64
 
 // highestCeiling returns the highest ceiling that a read may name now.
-func (r *Replica) highestCeiling() record.Version { return record.At(r.opt.Now().Add(r.opt.MaxSkew)) }
+func (r *Replica) highestCeiling() record.Version {
+	return record.At(r.opt.Now().Add(min(r.opt.MaxSkew, record.MaxCeilingLead)))
+}
+
+// assumedCeiling returns the highest ceiling that this node may have taken before it started.
+func (r *Replica) assumedCeiling() record.Version {
+	if r.opt.AfterOlderRelease {
+		return record.At(r.opt.Now().Add(r.opt.MaxSkew))
+	}
+	return r.highestCeiling()
+}
+
+// lowerCeilings takes back the ceilings that a wrong clock has left far in the future, until ctx is done.
+// They would keep this node from all locks and transactions until then. It may also be that the clock
+// has gone wrong only now. So a ceiling first stays until every clock within the allowed skew is past it.
+func (r *Replica) lowerCeilings(ctx context.Context) {
+	wait := 2*r.opt.MaxSkew + record.MaxCeilingLead
+	var suspects []int
+	poll.Every(ctx, wait, nil, func(context.Context) {
+		limit, to := record.At(r.opt.Now().Add(wait)), r.highestCeiling()
+		for _, slot := range suspects {
+			if was := r.ceilings[slot].Load(); was > limit.HLC {
+				r.ceilings[slot].CompareAndSwap(was, to.HLC)
+			}
+			r.history.Lower(slot, limit, to)
+		}
+		r.allowed.Store(0)
+		suspects = suspects[:0]
+		for slot := range r.ceilings {
+			if r.ceilings[slot].Load() > limit.HLC || r.history.Of(slot).After(limit) {
+				suspects = append(suspects, slot)
+			}
+		}
+	})
+}
 
 // allowsCeiling reports whether a read may name v. Most reads are spared a look at the clock.
 func (r *Replica) allowsCeiling(v record.Version) bool {

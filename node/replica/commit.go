@@ -81,6 +81,7 @@ func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Respons
 func (r *Replica) Run(ctx context.Context) error {
 	r.dateStates()
 	r.Go(func(ctx context.Context) { r.locked.Load(ctx, r.store) })
+	r.Go(r.lowerCeilings)
 	var release <-chan time.Time // nil unless a release of reservations is due
 	for {
 		if release == nil && r.reserved.Len() > 0 {

@@ -30,7 +30,12 @@ func (r *Replica) Lacks(d Difference) bool {
 func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 	fence record.Version, differ []Difference) error {
 	told := make([]record.Record, len(differ)) // what can be stored without fetching a value
+	var collided []record.Record               // marks for the records that this node holds in the end
 	for i, d := range differ {
+		if d.Newest.Collided() {
+			collided = append(collided,
+				record.Record{Key: d.Newest.Key, Origin: d.Newest.Origin, Ballot: d.Newest.Version})
+		}
 		if told[i] = d.Newest; d.Newest.Exists() {
 			told[i] = record.Record{Key: d.Newest.Key, Ballot: d.Newest.Ballot}
 		}
@@ -38,9 +43,11 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 	if err := r.Merge(ctx, slot, set, fence, told); err != nil {
 		return err
 	}
-	return r.copy(ctx, slot, set, slices.DeleteFunc(slices.Clone(differ), func(d Difference) bool {
-		return !r.Lacks(d)
-	}))
+	lacking := slices.DeleteFunc(slices.Clone(differ), func(d Difference) bool { return !r.Lacks(d) })
+	if err := r.copy(ctx, slot, set, lacking); err != nil {
+		return err
+	}
+	return r.Merge(ctx, slot, set, record.Version{}, collided)
 }
 
 // copy gets the newest records of keys from those who hold them, some at a time, and stores them

@@ -27,6 +27,7 @@ type Write struct {
 	Version    record.Version
 	Deleted    bool
 	AskedFirst bool // a plain PUT or DELETE, whose gateway asked a quorum for its versions first
+	Collides   bool // the write has the index of the record that is held: see record.Record.Collides
 }
 
 // Decide says what a replica does with a write. It is the heart of the protocol.
@@ -48,6 +49,8 @@ func Decide(key KeyState, w Write) Verdict {
 	switch {
 	case w.Version == key.Version && w.Deleted == key.Deleted && key.Accepted:
 		return AlreadyStored // also up to the fence: the answer changes nothing
+	case w.Collides:
+		return Reject
 	case allowed && w.Version.After(key.Version):
 		return Accept
 	case allowed && w.AskedFirst && key.Version.After(w.Version) && key.Accepted && !key.Derived:

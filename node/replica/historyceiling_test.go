@@ -59,11 +59,11 @@ func TestAHistoryQueryForOneKeyLeavesOtherSlotsAlone(t *testing.T) {
 	})
 }
 
-func TestAHistoryQueryWaitsForItsTimeOnlyAmongTransactions(t *testing.T) {
+func TestAHistoryQueryWaitsForItsTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)
 		for i, c := range []struct{ ahead, want time.Duration }{ // of fake time
-			{time.Second, 0}, {2 * time.Second, 2 * time.Second}, {time.Hour, 0},
+			{time.Second, time.Second}, {2 * time.Second, 2 * time.Second}, {time.Hour, 0},
 		} {
 			began := time.Now()
 			if f.queryAt(t, "", record.At(began.Add(c.ahead))); time.Since(began) != c.want {

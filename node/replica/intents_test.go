@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/node/replica"
 )
 
 func (f *fixture) acquiring(key string, ballot record.Version) *wire.Request {
@@ -82,4 +83,19 @@ func TestAListPausesAcquisitionsAndThenLetsThemRun(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Release 0.4 takes ceilings up to the allowed skew ahead.
+func TestAfterAnOlderReleaseARestartAssumesItsCeilings(t *testing.T) {
+	for older, want := range map[bool]wire.Status{false: wire.OK, true: wire.BelowCeiling} {
+		bubble(t, func(t *testing.T) {
+			st := newStore()
+			start(t, st, true).stop()
+			f := startWith(t, st, true, replica.Options{AfterOlderRelease: older})
+			ballot := record.At(time.Now().Add(2 * time.Second))
+			f.want(f.readUpTo("k", ballot), wire.TooFarAhead)
+			ballot.Writer = 1
+			f.want(f.acquiring("k", ballot), want)
+		})
+	}
 }

@@ -68,6 +68,9 @@ type Options struct {
 	// NoLocks keeps the store in the format of releases without locks, as on the way back to one: the
 	// node refuses intents, pending records and decisions, and stores other records without their Lock.
 	NoLocks bool
+	// AfterOlderRelease says that the last program on this store may have been of release 0.4, which
+	// takes ceilings up to MaxSkew ahead.
+	AfterOlderRelease bool
 }
 
 // A Handoff gets single keys of a slot that this node hasn't caught up with.
@@ -165,7 +168,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		}
 		s.Promised, s.InSync = shared.Of(s.Promised), shared.Of(s.InSync)
 		r.slots[slot].Store(s)
-		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.highestCeiling()))
+		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.assumedCeiling()))
 		r.history.Raise(slot, record.At(opt.Now()))
 	}
 	if opt.Clock != nil {

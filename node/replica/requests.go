@@ -68,7 +68,8 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 		key.Accepted = false // a GC watermark at the transaction's ballot isn't its pending tombstone
 	}
 	plain := req.Op == wire.OpWrite
-	w := Write{Version: rec.Version, Deleted: rec.Deleted, AskedFirst: plain && req.AskedFirst}
+	w := Write{Version: rec.Version, Deleted: rec.Deleted, AskedFirst: plain && req.AskedFirst,
+		Collides: req.Op != wire.OpAccept && (rec.Collides(key.Version) || rec.Collided())}
 	switch Decide(key, w) {
 	case AlreadyStored, Overlapped: // there is nothing to store
 		return yes

@@ -62,7 +62,11 @@ func (b *batch) merge(slot int, rec record.Record) error {
 	}
 	seen, _ := Seen(own, b.state(slot).Watermark)
 	newer := rec.Version.After(seen.Version)
-	if !newer && !rec.Ballot.After(own.Ballot) {
+	collided := newer && (rec.Collides(seen.Version) || rec.Collided())
+	if !newer && !b.state(slot).Ready() { // what this replica accepted counts in its old epoch only
+		collided = own.Exists() && !own.Derived && !own.Collided() && rec.Origin == own.Version
+	}
+	if !newer && !collided && !rec.Ballot.After(own.Ballot) {
 		return nil
 	}
 	ballot := record.Later(rec.Ballot, own.Ballot)
@@ -74,6 +78,10 @@ func (b *batch) merge(slot int, rec record.Record) error {
 		b.r.recent.note(rec.Key, own.Version, seen.Version, tenure{version: rec.Version})
 	} else if rec, err = b.held(rec.Key, true); err != nil { // keep the record, with its value
 		return err
+	}
+	if collided { // below a ballot it counts for no read, so readers take one of their own
+		b.forgetAccepted(rec.Key)
+		rec, ballot = rec.MarkCollided(), record.Later(ballot, rec.Version.Reindexed())
 	}
 	if rec.Ballot = ballot; newer {
 		b.link(slot, rec, nil)

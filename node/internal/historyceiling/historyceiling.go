@@ -30,19 +30,17 @@ import (
 type Set struct {
 	slots    [hashring.Slots]atomic.Uint64 // HLCs, raised by queries for one key
 	prefixes atomic.Uint64                 // HLC for all slots, raised by queries for a prefix
-	inUse    atomic.Bool                   // the node has seen a transaction
 }
 
 // Read raises the ceiling to the From of a query, which must not read the store before. margin is how far
 // that may be ahead of now.
 //
-// A ceiling in the future would push the versions of transactions there, and with them the clocks of
-// gateways. So a node that has seen a transaction first waits for that time.
+// A ceiling in the future would push the versions of transactions there. So Read first waits for that time.
 func (s *Set) Read(ctx context.Context, q *past.Query, now time.Time, margin time.Duration) error {
 	at := q.From
 	if ahead := at.Moment().Sub(now); ahead > margin {
 		at = record.At(now)
-	} else if ahead > 0 && s.inUse.Load() {
+	} else if ahead > 0 {
 		if poll.Pause(ctx, ahead); ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -57,6 +55,15 @@ func (s *Set) Read(ctx context.Context, q *past.Query, now time.Time, margin tim
 
 // Raise keeps the transactions that write a key of the slot above v.
 func (s *Set) Raise(slot int, v record.Version) { raise(&s.slots[slot], v) }
+
+// Lower sets the ceiling of a slot to `to`, if it is above limit.
+func (s *Set) Lower(slot int, limit, to record.Version) {
+	for _, ceiling := range []*atomic.Uint64{&s.slots[slot], &s.prefixes} {
+		if was := ceiling.Load(); was > limit.HLC {
+			ceiling.CompareAndSwap(was, to.HLC)
+		}
+	}
+}
 
 func raise(ceiling *atomic.Uint64, v record.Version) {
 	for {
@@ -81,7 +88,6 @@ func (s *Set) Refuses(req *wire.Request) (refusal wire.Response, refused bool) {
 	switch {
 	case req.Op == wire.OpPrepare && req.Transaction:
 		version, refusal.Status = req.Ballot, wire.BelowCeiling
-		s.inUse.Store(true)
 	case req.Op == wire.OpAccept && !req.Record.Pending().IsZero():
 		version, refusal.Status = req.Record.Pending(), wire.Rejected
 	default:
