@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/poll"
@@ -79,6 +81,8 @@ const (
 	// authorizeTimeout limits the wait for the first key. Before a gateway sends any, it checks a token
 	// against all keys, which takes minutes for millions of them.
 	authorizeTimeout = 30 * time.Minute
+	// maxClockDifference is how far a backup may be dated ahead of this machine's clock without a warning.
+	maxClockDifference = time.Minute
 )
 
 // A backupRun is one invocation of ringkv backup.
@@ -120,7 +124,13 @@ func (b *backupRun) run(ctx context.Context) error {
 	if b.keepDays == 0 {
 		return nil
 	}
-	deleted, err := backups.Prune(ctx, b.place, b.note.Time, b.keepDays)
+	now := b.note.Time // of two clocks, the earlier one deletes less
+	if here := time.Now(); here.Add(maxClockDifference).Before(now) {
+		hint("the cluster's clock is %s ahead of this machine's: -keep-days goes by this machine's",
+			now.Sub(here).Round(time.Second))
+		now = here
+	}
+	deleted, err := backups.Prune(ctx, b.place, now, b.keepDays)
 	if deleted > 0 {
 		hint("deleted %s", count(deleted, "older backup"))
 	}
@@ -137,9 +147,6 @@ func (b *backupRun) save(ctx context.Context) error {
 		return err
 	}
 	defer draft.Close()
-	if b.note.Time, err = awaitNextSecond(ctx, b.gateway); err != nil {
-		return err
-	}
 	if err := b.export(ctx, draft); err != nil {
 		return fmt.Errorf("read the keys through the gateway %s: %w", b.gateway, err)
 	}
@@ -148,10 +155,63 @@ func (b *backupRun) save(ctx context.Context) error {
 	return err
 }
 
-// awaitNextSecond returns the next full second of the gateway's clock, once it has passed. That clock
-// stamps the writes. By this machine's clock, a backup could lack recent writes, or get a name that
-// makes all other backups look old.
-func awaitNextSecond(ctx context.Context, gateway *client.Client) (time.Time, error) {
+// cut asks the gateway what to read. The nodes' versions decide that. By this machine's clock, a backup
+// could lack recent writes, or get a name that makes all other backups look old.
+func (b *backupRun) cut(ctx context.Context, query url.Values) (cut past.Cut, err error) {
+	err = b.gateway.Retry(ctx, func() (bool, error) {
+		_, err := b.gateway.FetchJSON(ctx, client.Request{Path: "/cut", Query: query}, &cut)
+		return false, err
+	})
+	return cut, err
+}
+
+// export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
+// ones. Either way they have all writes that were acknowledged before.
+func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
+	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
+	defer func() { _ = e.bar.Finish() }()
+	if transport, ok := b.gateway.HTTP.Transport.(*http.Transport); ok {
+		transport.ResponseHeaderTimeout = authorizeTimeout
+		defer func() { transport.ResponseHeaderTimeout = client.IdleTimeout }()
+	}
+	cut, err := b.cut(ctx, nil)
+	b.note.Time, b.notOneMoment = cut.Time, ""
+	if err == nil && !cut.NoHistory {
+		err = b.exportCut(ctx, &e, cut)
+	}
+	switch f, failed := errors.AsType[*client.Failure](err); {
+	case cut.NoHistory, failed && f.Status == http.StatusGone:
+		b.notOneMoment = "the nodes' history doesn't cover it"
+	case failed && f.Status == http.StatusNotFound:
+		b.notOneMoment = "the gateway can't export a point in time"
+		if b.note.Time, err = nextSecond(ctx, b.gateway); err != nil {
+			return err
+		}
+	default:
+		return err
+	}
+	poll.Pause(ctx, time.Second) // so that the next backup gets another name
+	e.future = ""
+	return e.run(ctx, "/export")
+}
+
+// exportCut exports the keys of a cut, and finds out whether they are of one moment.
+func (b *backupRun) exportCut(ctx context.Context, e *exporter, cut past.Cut) error {
+	if !cut.Future.IsZero() {
+		e.future = cut.Future.String()
+	}
+	if err := e.run(ctx, "/at/"+cut.Time.Format(time.RFC3339)+"/export"); err != nil || e.future == "" {
+		return err
+	}
+	after, err := b.cut(ctx, url.Values{"future": {e.future}})
+	if err == nil && after.Digest != cut.Digest {
+		b.notOneMoment = "keys that a wrong clock has dated in the future have changed meanwhile"
+	}
+	return err
+}
+
+// nextSecond returns the next full second of the clock of a program that has no /cut.
+func nextSecond(ctx context.Context, gateway *client.Client) (time.Time, error) {
 	header, err := gateway.HealthHeader(ctx)
 	if err != nil {
 		return time.Time{}, err
@@ -160,29 +220,7 @@ func awaitNextSecond(ctx context.Context, gateway *client.Client) (time.Time, er
 	if err != nil { // a proxy has removed it
 		now = time.Now()
 	}
-	poll.Pause(ctx, time.Second)
-	return now.UTC().Truncate(time.Second).Add(time.Second), context.Cause(ctx)
-}
-
-// export adds the keys as of the note's time. Where those can't be had, it goes on with the present ones.
-func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
-	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
-	defer func() { _ = e.bar.Finish() }()
-	if transport, ok := b.gateway.HTTP.Transport.(*http.Transport); ok {
-		transport.ResponseHeaderTimeout = authorizeTimeout
-		defer func() { transport.ResponseHeaderTimeout = client.IdleTimeout }()
-	}
-	b.notOneMoment = ""
-	err := e.run(ctx, "/at/"+b.note.Time.Format(time.RFC3339)+"/export")
-	switch f, failed := errors.AsType[*client.Failure](err); {
-	case failed && f.Status == http.StatusGone:
-		b.notOneMoment = "the nodes' history doesn't cover it"
-	case failed && f.Status == http.StatusNotFound:
-		b.notOneMoment = "the gateway can't export a point in time"
-	default:
-		return err
-	}
-	return e.run(ctx, "/export")
+	return now.UTC().Truncate(time.Second).Add(time.Second), nil
 }
 
 // storeNote writes at /kv/, which -consul-keys never sends on to Consul.

@@ -60,6 +60,7 @@ earlier versions, and needs no gateway.`,
 type exporter struct {
 	gateway *client.Client
 	prefix  string
+	future  string // see past.Cut; empty for none
 	write   func(line []byte) error
 	bar     *progressbar.ProgressBar
 	keys    int
@@ -101,6 +102,9 @@ func (e *exporter) run(ctx context.Context, path string) error {
 // copy requests the lines after the last one written, and writes them.
 func (e *exporter) copy(ctx context.Context, path string) error {
 	query := url.Values{"prefix": {e.prefix}}
+	if e.future != "" {
+		query.Set("future", e.future)
+	}
 	if e.last != nil {
 		last, err := keyfile.ParseLine(e.last)
 		if err != nil {

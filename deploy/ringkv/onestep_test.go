@@ -18,7 +18,7 @@ import (
 // A stepper is a gateway that has app/a and app/b, and history. Its responses to the requests for one step
 // are given, such as `412 "changed":[]`, or "lost".
 type stepper struct {
-	*past
+	*fakeHistory
 	dryRun  string
 	commits []string // the last one repeats
 	body    string   // of the last commit
@@ -34,7 +34,7 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return w.Result(), nil
 	case r.ContentLength == 0:
-		return s.past.RoundTrip(r)
+		return s.fakeHistory.RoundTrip(r)
 	case r.ContentLength == int64(len(`{"keys":[]}`)):
 		reply = "200"
 	case !r.URL.Query().Has("dry-run"):
@@ -120,7 +120,7 @@ func TestUndoInOneStep(t *testing.T) {
 		{dryRun: "501", keyByKey: true, end: done},
 		{dryRun: `403 "key":"app/db/port"`, err: "nothing was changed: app/db/port"},
 	} {
-		gateway := &stepper{past: aDay(), dryRun: tt.dryRun, commits: []string{tt.commit}}
+		gateway := &stepper{fakeHistory: aDay(), dryRun: tt.dryRun, commits: []string{tt.commit}}
 		out, _, err := playOver(t, gateway, undoCommand, strings.Fields(tt.flags+" -yes -to 1h app/db/")...)
 		if !strings.HasSuffix(out, tt.end) || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
 			t.Errorf("%+v:\n%s%v", tt, out, err)

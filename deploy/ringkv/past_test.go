@@ -48,8 +48,8 @@ type write struct {
 	by      author
 }
 
-// A past is a gateway that answers as the documents say.
-type past struct {
+// A fakeHistory is a gateway that answers as the documents say.
+type fakeHistory struct {
 	mu     sync.Mutex
 	writes []write
 	before func(r *http.Request) error // is asked first, and may cut the connection
@@ -59,7 +59,7 @@ type past struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (p *past) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *fakeHistory) RoundTrip(r *http.Request) (*http.Response, error) {
 	if p.before != nil {
 		if err := p.before(r); err != nil {
 			return nil, err
@@ -81,7 +81,7 @@ func (p *past) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func (p *past) serve(w http.ResponseWriter, r *http.Request) {
+func (p *fakeHistory) serve(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	slices.SortStableFunc(p.writes, func(a, b write) int {
@@ -174,7 +174,7 @@ func problem(w http.ResponseWriter, status int, name string) {
 }
 
 // at returns what a key was.
-func (p *past) at(key string, at record.Version) write {
+func (p *fakeHistory) at(key string, at record.Version) write {
 	was := write{key: key, change: "delete"}
 	for _, x := range p.writes {
 		if x.key == key && !x.version.After(at) && x.version.After(was.version) {
@@ -185,8 +185,8 @@ func (p *past) at(key string, at record.Version) write {
 }
 
 // aDay is what happened to some keys until noon.
-func aDay() *past {
-	return &past{writes: []write{
+func aDay() *fakeHistory {
+	return &fakeHistory{writes: []write{
 		{key: "app/db/host", version: ago(90), value: "db1.internal"},
 		{key: "app/db/host", version: ago(20), change: "delete"},
 		{key: "app/db/port", version: ago(200), value: "5432"},
@@ -370,7 +370,7 @@ func TestAValueCannotBeRead(t *testing.T) {
 }
 
 // undoAll undoes the last hour. The answer of a person may take a while.
-func undoAll(t *testing.T, p *past, folder string, answer func() error) (out string, err error) {
+func undoAll(t *testing.T, p *fakeHistory, folder string, answer func() error) (out string, err error) {
 	t.Helper()
 	out, _, err = playOver(t, p, command{run: func(ctx context.Context, c call) error {
 		ctx, p.stop = context.WithCancel(ctx)
@@ -388,7 +388,7 @@ func TestUndo(t *testing.T) {
 		"app/db/port	put back	changed 11:42:00	\"5432\", is \"5433\" now\n"
 	for _, tt := range []struct {
 		name, key string
-		change    func(p *past) // while a person thinks
+		change    func(p *fakeHistory) // while a person thinks
 		before    func(r *http.Request) error
 		after     func(r *http.Request) error
 		answer    error
@@ -399,11 +399,11 @@ func TestUndo(t *testing.T) {
 			now: "db1.internal 5432"},
 		{name: "no", key: "app/db/", answer: errors.New("the answer was no"), want: plan,
 			err: "nothing was changed: the answer was no", now: " 5433"},
-		{name: "somebody else", key: "app/db/", change: func(p *past) {
+		{name: "somebody else", key: "app/db/", change: func(p *fakeHistory) {
 			p.writes = append(p.writes, write{key: "app/db/port", version: ago(0), value: "5434"})
 		}, want: plan + "app/db/port stays: somebody changed it at 12:00:00\n1 of 2 keys changed\n",
 			err: "exit status 1", now: "db1.internal 5434"},
-		{name: "somebody deletes", key: "app/db/port", change: func(p *past) {
+		{name: "somebody deletes", key: "app/db/port", change: func(p *fakeHistory) {
 			p.writes = append(p.writes,
 				write{key: "app/db/port", version: ago(0), change: "delete"})
 		}, want: plan[strings.Index(plan, "app/db/port"):] +
@@ -444,7 +444,7 @@ func TestUndo(t *testing.T) {
 
 // The plans in the documents are what the program prints, but for the times.
 func TestTheDocumentsShowAPlan(t *testing.T) {
-	out, err := undoAll(t, &past{writes: []write{
+	out, err := undoAll(t, &fakeHistory{writes: []write{
 		{key: "app/db/host", version: ago(90), value: "db1.internal"},
 		{key: "app/db/host", version: ago(20), change: "delete"},
 		{key: "app/db/port", version: ago(90), value: "5432"},
@@ -507,7 +507,7 @@ func TestUndoAllKeys(t *testing.T) {
 
 func TestAYoungCluster(t *testing.T) {
 	inUTC(t)
-	young := func() *past {
+	young := func() *fakeHistory {
 		p := aDay()
 		p.begin = ago(13)
 		p.begin.HLC++
@@ -553,8 +553,8 @@ func TestNothingHasChanged(t *testing.T) {
 }
 
 // many has keys that were changed, and some that weren't.
-func many() *past {
-	p := new(past)
+func many() *fakeHistory {
+	p := new(fakeHistory)
 	for i := range 1000 {
 		key := fmt.Sprintf("many/%04d", i)
 		p.writes = append(p.writes, write{key: key, version: ago(90), value: "old"})
@@ -565,7 +565,7 @@ func many() *past {
 	return p
 }
 
-func (p *past) holding(value string) (n int) {
+func (p *fakeHistory) holding(value string) (n int) {
 	for i := range 1000 {
 		if p.at(fmt.Sprintf("many/%04d", i), record.At(noon.Add(time.Hour))).value == value {
 			n++
@@ -578,7 +578,7 @@ func TestUndoInTrouble(t *testing.T) {
 	inUTC(t)
 	isUndo := func(r *http.Request) bool { return r.Method == "POST" && !r.URL.Query().Has("dry-run") }
 	var asked atomic.Int32
-	var p *past
+	var p *fakeHistory
 	for _, tt := range []struct {
 		name          string
 		before, after func(r *http.Request) error

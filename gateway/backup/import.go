@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
@@ -305,7 +304,7 @@ func (b *batch) check(rec *record.Record) (err error) {
 
 // write stores a record, unless it has expired or the key is to be kept.
 func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
-	if rec.Expires != 0 && rec.Expires <= time.Now().Unix() {
+	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
 		return expired, nil
 	}
 	if b.replace {

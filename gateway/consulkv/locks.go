@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -25,7 +24,7 @@ func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, rec 
 	if q.has("acquire") {
 		op.Verb, op.Session = consul.KVLock, q.Get("acquire")
 	}
-	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires}
+	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires, now: s.router.Now}
 	if err := s.run(ctx, t); err != nil {
 		return err
 	}
@@ -42,7 +41,7 @@ const refusal = "failed to "
 func (t *transaction) acquire(now, set record.Record, session string) (*record.Record, string) {
 	lock, alive := t.sessions[session]
 	switch holder := now.Holder(); {
-	case now.Delayed(time.Now()):
+	case now.Delayed(t.now()):
 		return nil, fmt.Sprintf(refusal+"lock key %q due to lock delay", set.Key)
 	case session == "":
 		return nil, "missing session"
@@ -126,7 +125,7 @@ func (s *server) freeIfEnded(ctx context.Context, t *transaction, key string) (r
 		} else if !alive {
 			ctx := record.WithoutAuthor(ctx) // the session's end frees the key, and not this client
 			_, held, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
-				return held.AfterSessionEnd(holder, time.Now())
+				return held.AfterSessionEnd(holder, t.now())
 			})
 			return held, err
 		}

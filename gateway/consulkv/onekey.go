@@ -99,7 +99,7 @@ var (
 
 // put stores a value.
 func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
-	rec, err := checkPut(r, q)
+	rec, err := s.checkPut(r, q)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 }
 
 // checkPut returns the record that a PUT stores, without its value.
-func checkPut(r *http.Request, q *query) (rec record.Record, err error) {
+func (s *server) checkPut(r *http.Request, q *query) (rec record.Record, err error) {
 	if err := q.checkEnterprise(); err != nil {
 		return rec, err
 	}
@@ -158,7 +158,7 @@ func checkPut(r *http.Request, q *query) (rec record.Record, err error) {
 	if rec.Flags, _, err = q.number("flags"); err != nil {
 		return rec, err
 	}
-	rec.Expires, err = httpapi.ExpiryTime(r)
+	rec.Expires, err = s.router.ExpiryTime(r)
 	return rec, err
 }
 

@@ -25,6 +25,8 @@ import (
 // A transaction is a list of operations, and their results. txn_http.go has the HTTP handler, txn_run.go
 // reads and writes the keys, and txn_tree.go has the operations on prefixes.
 type transaction struct {
+	now func() time.Time // the time by which lock delays are judged
+
 	ops             consul.TxnOps // every operation has KV set
 	results         []result
 	failed          []failedOp
@@ -188,7 +190,7 @@ func (t *transaction) applyTo(i int, now record.Record, op *consul.KVTxnOp) {
 	}
 	if next != nil {
 		if next.Lock == nil {
-			next.Lock = now.LockAfterWrite(next.Deleted, time.Now())
+			next.Lock = now.LockAfterWrite(next.Deleted, t.now())
 		}
 		if next.Lock == nil && now.Lock != nil && now.Version == noVersion {
 			next.Lock = &record.Lock{} // or the store would keep the lock that has just ended

@@ -59,7 +59,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		r.TransferEncoding = nil
 		return s.toConsul(w, r)
 	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}}
+	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now}
 	defer func() { s.values.Give(t.room) }()
 	for _, op := range ops {
 		if len(op.KV.Key) > httpapi.MaxKey { // before the key goes to Consul or into an error

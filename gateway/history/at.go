@@ -38,8 +38,9 @@ type timeKey struct{}
 
 // A parsedTime is the TIME in the path of a request, or why it is invalid.
 type parsedTime struct {
-	at  record.Version
-	err error
+	at     record.Version
+	future record.Version // ?future, which only an export looks at: see past.Cut
+	err    error
 }
 
 // resolveTime parses the TIME of a request for requestTime, and sets the headers by which clients
@@ -51,9 +52,13 @@ func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
 	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 	}
+	var future record.Version
+	if err == nil && strings.HasSuffix(r.URL.Path, "/export") {
+		future, err = futureOf(r)
+	}
 	w.Header().Set("Cache-Control", "no-store")
 	// r is a copy that Router.Below has made for these routes.
-	*r = *r.WithContext(context.WithValue(r.Context(), timeKey{}, parsedTime{at, err}))
+	*r = *r.WithContext(context.WithValue(r.Context(), timeKey{}, parsedTime{at, future, err}))
 	return nil
 }
 

@@ -34,13 +34,13 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 	if err != nil {
 		return page, err
 	}
-	poll.Pause(ctx, time.Until(at.Time().Add(exportDelay)))
+	poll.Pause(ctx, at.Time().Add(exportDelay).Sub(r.router.Now()))
 	if ctx.Err() != nil {
 		return page, httpapi.BadRequest.WithDetail("the client has closed the connection: keep it open " +
 			"until the answer has come")
 	}
-	lines, next, err := r.query(ctx, past.Query{Prefix: prefix, After: afterKey(after), From: at, To: at,
-		Most: exportPage, Values: opt.Values})
+	lines, next, err := ReadCut(ctx, admitted(r), past.Query{Prefix: prefix, After: afterKey(after), From: at,
+		To: at, Most: exportPage, Values: opt.Values}, ctx.Value(timeKey{}).(parsedTime).future)
 	if err != nil {
 		return page, clientError(err)
 	}

@@ -2,6 +2,7 @@
 //
 //	GET  /at/TIME/kv/KEY     /kv/KEY as of TIME; also /at/TIME/v1/kv/…   (at.go)
 //	GET  /at/TIME/export     /export as of TIME                          (export.go)
+//	GET  /cut                what a backup has to read                   (cut.go)
 //	GET  /log/KEY            the changes of a key, or of a folder        (log.go)
 //	POST /undo/KEY?to=TIME   restores the value that the key had then    (undo.go)
 //	POST /undo/FOLDER/?to=…  the same for several keys, in one step      (undo.go)
@@ -121,6 +122,7 @@ func Mount(r *httpapi.Router, o Options) {
 	s.mountAt()
 	s.mountLog()
 	s.mountUndo()
+	r.Get("/cut", s.serveCut)
 }
 
 // admit waits until q may be sent to the Source, first come first served. The caller calls release.
@@ -177,6 +179,8 @@ func sizeOf(lines []past.Line) (bytes int) {
 	return bytes
 }
 
+var errDamagedValue = httpapi.Internal.WithDetail("the value at that time is damaged on all nodes that have it")
+
 // readAt returns the record that a key had at a point in time.
 func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 	rec record.Record, err error,
@@ -185,8 +189,7 @@ func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 		func(lines []past.Line) error {
 			for _, l := range lines {
 				if l.Damaged {
-					return httpapi.Internal.WithDetail(
-						"the value at that time is damaged on all nodes that have it")
+					return errDamagedValue
 				}
 				rec = recordOf(l)
 			}

@@ -68,7 +68,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if r.URL.Query().Has("changed") {
 		q.Filter = past.Changed
 	}
-	q.To = record.Later(q.From, record.At(time.Now().Add(past.Margin(s.MaxSkew))))
+	q.To = past.Never // a wrong clock may have dated a change far ahead
 	if q.Key != "" || client.Free() {
 		return s.send(ctx, w, q, func([]past.Line) error { return nil })
 	}

@@ -28,7 +28,7 @@ func (s *server) parsePointInTime(text string) (record.Version, error) {
 		}
 		at = record.At(t)
 	}
-	if now := time.Now(); at.Time().After(now.Add(past.Margin(s.MaxSkew))) {
+	if now := s.router.Now(); at.Time().After(now.Add(past.Margin(s.MaxSkew))) {
 		return at, httpapi.BadRequest.WithDetail("this time hasn't come yet: here it is " +
 			now.UTC().Format(time.RFC3339) + ", in Unix seconds " + strconv.FormatInt(now.Unix(), 10))
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -76,7 +75,7 @@ func (s *server) restoring(ctx context.Context, key string, at record.Version) (
 	switch {
 	case err != nil || !old.Exists():
 		return record.Record{Key: key, Deleted: true}, err
-	case old.Expires != 0 && old.Expires <= time.Now().Unix():
+	case old.Expires != 0 && old.Expires <= s.router.Now().Unix():
 		return record.Record{}, httpapi.Conflict.WithDetail(
 			"the value at that time had a ttl, which has expired")
 	}

@@ -39,7 +39,7 @@ func (r *Router) Keys(prefix string) Routes {
 // key of the placement.
 func (r *Router) Operators() Routes {
 	return r.With(func(_ http.ResponseWriter, req *http.Request) error {
-		client, err := r.Client(req)
+		client, err := r.authenticate(req)
 		if err == nil {
 			err = client.Valid(req.Context())
 		}
@@ -68,6 +68,15 @@ func withKey(key string, err error) error {
 // Client identifies the sender of a request. A handler uses it for authorization when the path
 // alone doesn't name the key.
 func (r *Router) Client(req *http.Request) (access.Client, error) {
+	if r.Cluster != nil { // every route of keys comes here first
+		if err := r.Cluster.Admit(req.Context()); err != nil {
+			return access.Client{}, err
+		}
+	}
+	return r.authenticate(req)
+}
+
+func (r *Router) authenticate(req *http.Request) (access.Client, error) {
 	if r.Access == nil {
 		return access.Client{}, nil
 	}

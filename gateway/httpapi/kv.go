@@ -33,6 +33,7 @@ type Limits struct {
 type kv struct {
 	coordinator Coordinator
 	values      *Values
+	router      *Router
 }
 
 const kvPrefix = "/kv/"
@@ -43,8 +44,8 @@ func MountKV(r *Router, c Coordinator, limits Limits) {
 	r.values.limit = r.Limits.Declare("inflight_bytes", int(limits.MaxInflight),
 		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
 	r.metrics.watchInflight(r.values)
-	MountReads(r, c, func(*http.Request) time.Time { return time.Now() })
-	k, keys := &kv{c, r.values}, r.Keys(kvPrefix)
+	MountReads(r, c, func(*http.Request) time.Time { return r.Now() })
+	k, keys := &kv{c, r.values, r}, r.Keys(kvPrefix)
 	keys.Handle(http.MethodPut, kvPrefix, Keyed(kvPrefix, k.put))
 	keys.Handle(http.MethodDelete, kvPrefix, Keyed(kvPrefix, k.delete))
 }
@@ -89,7 +90,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if rec.Type, err = ValueType(r.Header); err != nil {
 		return err
 	}
-	if rec.Expires, err = ExpiryTime(r); err != nil {
+	if rec.Expires, err = k.router.ExpiryTime(r); err != nil {
 		return err
 	}
 	if rec.Value, err = k.values.ReadDecoded(w, r); err != nil {
@@ -112,22 +113,6 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 func Stored(w http.ResponseWriter, key string, v record.Version) error {
 	w.Header()["Etag"] = []string{entityTag(v, asJSON)}
 	return RawJSON(w, http.StatusOK, putBody(key, v))
-}
-
-// minTTL is far above both the time that replicas take to delete a key and the clock skew.
-const minTTL = 10 * time.Second
-
-// ExpiryTime returns the Unix second at which the value of a PUT expires, 0 for never.
-func ExpiryTime(r *http.Request) (int64, error) {
-	ttl, given := parameter(r, "ttl")
-	if !given {
-		return 0, nil
-	}
-	long, err := time.ParseDuration(ttl)
-	if err != nil || long < minTTL {
-		return 0, BadRequest.WithDetail("ttl is a time of at least 10s, such as ?ttl=30s")
-	}
-	return time.Now().Add(long).Add(time.Second - 1).Unix(), nil // the sum of both might overflow
 }
 
 func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {

@@ -148,7 +148,7 @@ func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *con
 		return v.heldLock(ctx, rec.Key, rec.Holder())
 	case old != nil && old.Session != "":
 		return v.heldLock(ctx, rec.Key, old.Session)
-	case rec.Delayed(time.Now()):
+	case rec.Delayed(v.Router.Now()):
 		return refuseKey("the lock %s has lost its session, and Consul wouldn't keep its lock delay: "+
 			"start again after %s", rec.Key, time.UnixMilli(rec.Lock.Until+999).UTC().Format(time.RFC3339))
 	case rec.Expires != 0:

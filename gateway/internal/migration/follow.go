@@ -163,7 +163,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (record.Record, er
 	rec, err := m.update(ctx, func(t *table) bool {
 		missing := t.lacks(m.Folders)
 		for _, folder := range missing {
-			t.Folders[folder] = owner{In: inConsul, Since: time.Now().UTC()}
+			t.Folders[folder] = owner{In: inConsul, Since: m.Router.Now().UTC()}
 			t.Move = nil // it has planned without this folder
 		}
 		return len(missing) > 0

@@ -211,7 +211,7 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 
 // switchOwner gives the folder to the new store, and ends the move.
 func (v *mover) switchOwner(ctx context.Context) error {
-	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: time.Now().UTC()}
+	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC()}
 	if v.To == inRingkv {
 		next.ConsulIndex = v.consulIndex
 		if v.newest.After(next.Since) { // history must begin after all copies, whatever the clocks say
