@@ -113,7 +113,8 @@ func (o *overview) judge(view *placement.View) *cluster.Status {
 	if view == nil {
 		return cluster.Unknown(o.waits())
 	}
-	return new(cluster.Judge(cluster.Facts{View: view, Copies: o.copies(view, nodesTimeout)}))
+	return new(cluster.Judge(cluster.Facts{View: view, Copies: o.copies(view, nodesTimeout),
+		Contested: o.Source.Contested()}))
 }
 
 // scraped returns the program's metrics together with the status. That is kept out of the program's

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/cluster"
+	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
@@ -44,7 +45,8 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 	}
 	return o.last.get(ctx, view, func(ctx context.Context) *cluster.Status {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
-			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent()}
+			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
+			Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
 		var about situation
 		var backup *cluster.Backup
 		var asking sync.WaitGroup
@@ -58,6 +60,8 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		all = append(append(all, view.Joining()...), view.Refused()...)
 		for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 			facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
+			facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
+			facts.Waiting = cmp.Or(answer.Waiting, facts.Waiting)
 		}
 		asking.Wait()
 		status := cluster.Judge(facts)
@@ -72,7 +76,9 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 // A nodeStatus is what the overview uses of a node's /status.
 type nodeStatus struct {
 	cluster.Report
-	Limits []limits.Report `json:"limits"`
+	Limits      []limits.Report       `json:"limits"`
+	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
+	Waiting     string                `json:"waiting"`
 }
 
 func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatus, err error) {

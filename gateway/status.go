@@ -90,6 +90,7 @@ func (g *gateway) status(w http.ResponseWriter, r *http.Request) error {
 	out := struct {
 		ID          string     `json:"id"`
 		Version     string     `json:"version"`
+		Cluster     string     `json:"cluster"` // its ID; empty while it has none
 		Uptime      float64    `json:"uptime_seconds"`
 		Ring        *ring      `json:"ring"`
 		LastContact *time.Time `json:"last_contact"` // with Consul, or with the nodes of -nodes
@@ -105,6 +106,7 @@ func (g *gateway) status(w http.ResponseWriter, r *http.Request) error {
 		Access: g.ShowAccess(), Limits: g.Limits.Recent(),
 	}
 	out.ReadQuorum = out.WriteQuorum
+	out.Cluster, _ = g.Source.Cluster()
 	if at := g.Source.Members.LastContact(); !at.IsZero() {
 		out.LastContact = &at
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"time"
@@ -112,7 +111,7 @@ func (s *storage) memory() membership.Memory {
 	if s.dir == nil {
 		return noFile{}
 	}
-	return placementFile{s.disk}
+	return datadir.Placement{Disk: s.disk}
 }
 
 // noFile is the membership.Memory of a node without a disk. Its data lives as long as its process.
@@ -123,29 +122,3 @@ func (noFile) Load() (*placement.Document, error) { return nil, nil }
 
 // Save implements membership.Memory.
 func (noFile) Save(*placement.Document) error { return nil }
-
-// placementFile is a membership.Memory in the data directory.
-type placementFile struct{ disk disk.Disk }
-
-const placementName = "placement.json"
-
-// Load implements membership.Memory.
-func (f placementFile) Load() (*placement.Document, error) {
-	text, err := disk.ReadFile(f.disk, placementName, placement.MaxBytes)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return placement.Parse(text)
-}
-
-// Save implements membership.Memory.
-func (f placementFile) Save(d *placement.Document) error {
-	text, err := d.Encode()
-	if err != nil {
-		return err
-	}
-	return disk.WriteFile(f.disk, placementName, text)
-}

@@ -12,9 +12,11 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/limits"
 	"ringkv/hashring"
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
@@ -48,6 +50,12 @@ type Status struct {
 	Awaited []string `json:"awaited"`
 	// Backup is the last successful backup, and null if none is known.
 	Backup *Backup `json:"backup"`
+	// Cluster is the cluster's ID, and empty while it has none.
+	Cluster string `json:"cluster"`
+	// Foreign has the running nodes that belong to other clusters. Todo has them, too.
+	Foreign []ForeignNode `json:"foreign_nodes"`
+	// WrongClocks has the programs whose clock is off by more than -max-clock-skew. Todo has them, too.
+	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 }
 
 // A Node is one row of the table.
@@ -111,13 +119,18 @@ type Facts struct {
 	GatewayLimits []limits.Report
 	// Refusing has the ids of nodes that are up, and refuse this gateway because they are full.
 	Refusing []string
+
+	Service              string                // the nodes' service in Consul
+	Displaced, Contested *membership.Conflict  // see membership.Source
+	Waiting              string                // why the active controller proposes nothing
+	WrongClocks          []clusterclock.Report // as this gateway and the nodes report them, in any order
 }
 
 // Unknown is the status while no nodes are known. why says what stands in the way.
 func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
 		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}, Unavailable: hashring.Slots,
-		Awaited: []string{}}
+		Awaited: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{}}
 }
 
 // Judge says how the cluster is.
@@ -152,6 +165,8 @@ func Judge(f Facts) Status {
 	s.MoveLeft = s.Left().Seconds()
 	f.advise(&s)
 	f.addLimits(&s)
+	f.addClocks(&s)
+	f.addConflicts(&s)
 	return s
 }
 

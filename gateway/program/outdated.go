@@ -23,7 +23,7 @@ import (
 //
 //	a node is old, or was when last seen           no
 //	else, a node has stored locks already          yes: it was decided before, and nodes enforce it
-//	else, a node of the placement was never seen   no
+//	else, a node of the placement was never seen   no, unless the placement has its version
 //	else, Consul lists a running old gateway       no
 //	else                                           yes
 //
@@ -118,6 +118,9 @@ func versionsOf(view *placement.View) *nodeVersions {
 		}
 	}
 	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
+		if known := view.Document().Wire; n.Wire == 0 && known >= wire.LocksVersion {
+			n.Wire = known // it was down before this program started, and the controller has seen it
+		}
 		note(n.ID, n.Wire)
 	}
 	for _, m := range view.Members() { // also nodes that are joining or leaving

@@ -76,6 +76,13 @@ func TestNodesCountAsTheyWereLastSeen(t *testing.T) {
 	f.want("node a is too old", nil)
 }
 
+func TestThePlacementSpeaksForANodeThatWasNeverSeen(t *testing.T) {
+	f := newVersionFixture(t)
+	f.register(5, 5, 0)
+	f.current.Document().Wire = 5
+	f.want("", nil)
+}
+
 func TestUnknownsCountOnlyUntilLocksAreInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVersionFixture(t)

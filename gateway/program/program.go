@@ -5,7 +5,7 @@
 // The package does not parse flags (see package settings) and defines no routes.
 //
 // Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
-// TLS, and outdated.go finds programs that are too old for locks.
+// TLS, cluster.go keeps the program to its cluster and that one's time, and outdated.go finds programs that are too old for locks.
 package program
 
 import (
@@ -30,6 +30,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/callers"
+	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -41,6 +42,7 @@ import (
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
 )
 
@@ -60,6 +62,7 @@ type Program struct {
 	Draining   atomic.Bool // shutdown has begun
 	Pool       *wire.Pool  // carries requests to nodes
 	Source     *membership.Source
+	Clock      *clusterclock.Clock // set by KeepTime
 	Consul     *settings.Consul
 	Sessions   *sessions.Consul
 	Registrar  *registry.Registrar
@@ -68,6 +71,8 @@ type Program struct {
 	Identity   *identity.Identity // the key for mutual TLS; nil if the program has none
 	Callers    *callers.Callers   // the allowlist of peers; nil without Identity
 
+	// Node describes the local node, for Follow. It is zero in a gateway.
+	Node LocalNode
 	// FolderCache is watch.Options.CacheBytes for Coordinate.
 	FolderCache int64
 	// WireVersion is the version of the wire protocol that the program announces to the cluster.
@@ -81,6 +86,12 @@ type Program struct {
 	failed        context.Context // done once a component has failed
 	fail          context.CancelCauseFunc
 	shutdownHooks []func(context.Context)
+}
+
+// A LocalNode is what discovery has to know of the node that a program is: see membership.Options.
+type LocalNode struct {
+	ID, Disk string
+	HasData  bool
 }
 
 // New returns the Program of a gateway. It binds the port first, since that is the likeliest thing
@@ -119,10 +130,10 @@ func newProgram(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
-		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.LocksVersion}
+		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.ClusterVersion}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
-		IsNode: isNode, Limits: p.Limits})
+		IsNode: isNode, Limits: p.Limits, ClusterID: p.clusterID})
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.AtEnd(func(context.Context) {
 		p.Pool.Close()
@@ -172,6 +183,7 @@ func (p *Program) End(err *error) {
 // of clients. memory may be nil. For single, see settings.NewConsul.
 func (p *Program) Follow(ctx context.Context, memory membership.Memory, single bool) (err error) {
 	opt := membership.Options{Service: p.Service, Replicas: p.Replicas, Memory: memory,
+		ID: p.Node.ID, Disk: p.Node.Disk, HasData: p.Node.HasData,
 		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent, Lag: p.Pool.Lag}
 	if !p.isNode {
 		opt.RoutineEvery = 15 * time.Second
@@ -188,7 +200,8 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
-		p.Sessions = sessions.New(p.Consul.Client, p.Limits)
+		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service,
+			func() *placement.View { return p.Source.View() })
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 	}
@@ -210,7 +223,7 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 		return err
 	}
 	p.Registrar, err = registry.New(registry.NewAgent(p.Consul.Client), *self,
-		registry.Options{Log: p.Log, Seen: seen, Token: p.Consul.Token})
+		registry.Options{Log: p.Log, Seen: seen, Token: p.Consul.Token, Cluster: p.Source.RegisteredCluster})
 	return err
 }
 
@@ -245,6 +258,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	if p.Registrar != nil {
 		p.Go(p.Consul.Run)
 		p.Go(p.Registrar.Run)
+		p.Go(p.registerCluster)
 		p.AtEnd(func(ctx context.Context) {
 			if err := p.Registrar.Drain(ctx, permanent); err != nil {
 				p.Log.Warn("can't deregister: Consul may list this program until its health check fails",

@@ -3,6 +3,7 @@
 //
 //	GET /v1/session/info/ID?consistent    has it        alive
 //	                                      lacks it      ended, or hidden by ACLs:
+//	GET /v1/health/service/NODES              too few   this is another Consul: ErrForeignConsul
 //	PUT /v1/session/renew/ID                  404       ended
 //	                                          403       hidden: ErrHidden
 //
@@ -15,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +24,8 @@ import (
 
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
+	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
 )
 
 const (
@@ -42,11 +46,19 @@ const (
 var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add " +
 	`session_prefix "" { policy = "read" } to the policies of nodes and gateways`)
 
+// ErrForeignConsul is wrapped by the error about a session that was looked up in a Consul which may not
+// be the cluster's own.
+var ErrForeignConsul = errors.New("this program's Consul agent lists too few of the cluster's nodes, and " +
+	"so may belong to another Consul: check CONSUL_HTTP_ADDR and the agent's servers, or start the nodes")
+
 // A Consul looks up sessions with the program's own token. It is safe for concurrent use.
 type Consul struct {
 	client  *api.Client
 	lookups chan struct{} // semaphore with one element per lookup in flight
 	busy    *limits.Limit
+
+	view  func() *placement.View // nil if any Consul is believed
+	nodes membership.Query[membership.Registrations]
 }
 
 // New returns the sessions of the agent that client talks to. set may be nil.
@@ -54,6 +66,44 @@ func New(client *api.Client, set *limits.Set) *Consul {
 	return &Consul{client: client, lookups: make(chan struct{}, maxLookups),
 		busy: set.Declare("session_lookups", maxLookups, "lookups of sessions in Consul",
 			"check Consul's latency, or add a gateway")}
+}
+
+// OfCluster is New for a program of the cluster that view describes, whose nodes register as service. It
+// believes only that cluster's own Consul.
+func OfCluster(client *api.Client, set *limits.Set, service string, view func() *placement.View) *Consul {
+	c := New(client, set)
+	c.view, c.nodes = view, membership.NewNodesQuery(client, service)
+	return c
+}
+
+// checkOwn returns an error unless the agent belongs to the cluster's Consul. Without fresh, what the
+// program's watch of the nodes has seen last may be enough.
+func (c *Consul) checkOwn(ctx context.Context, fresh bool) error {
+	if c.view == nil {
+		return nil
+	}
+	view := c.view()
+	if view == nil {
+		return ErrForeignConsul
+	}
+	unlisted := func(m placement.Member) bool { return m.Unlisted }
+	if !fresh && view.IsOwnConsul(slices.DeleteFunc(slices.Clone(view.Members()), unlisted)) {
+		return nil
+	}
+	registered, _, err := c.nodes(ctx, membership.Question{})
+	if err != nil {
+		return err
+	}
+	var listed []placement.Member
+	for _, e := range registered.Entries {
+		if !e.Ended {
+			listed = append(listed, e.Member)
+		}
+	}
+	if !view.IsOwnConsul(listed) {
+		return ErrForeignConsul
+	}
+	return nil
 }
 
 // Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session
@@ -90,10 +140,17 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	query := &api.QueryOptions{RequireConsistent: true}
 	session, meta, err := c.client.Session().Info(id, query.WithContext(ctx))
 	switch {
-	case err != nil || session != nil:
-		return session, err
+	case err != nil:
+		return nil, err
+	case session != nil: // the nodes would free a lock whose session is in another Consul
+		return session, c.checkOwn(ctx, false)
 	case meta.ResultsFilteredByACLs:
 		return nil, ErrHidden
+	}
+	// This stands between the two questions about the session, so that it also holds if the agent is
+	// replaced meanwhile.
+	if err := c.checkOwn(ctx, true); err != nil {
+		return nil, err
 	}
 	// Consul doesn't tell the anonymous token that it has filtered a result. A renewal checks for the
 	// session before it checks the token. It can't keep an abandoned session alive: a token that may

@@ -17,6 +17,8 @@ import (
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 const someID = "c41fefd8-6186-0bf9-86f1-2ac2e65f5085"
@@ -65,6 +67,34 @@ func TestOnlyTwoAnswersTogetherEndASession(t *testing.T) {
 		}).sessions(t).Look(t.Context(), someID)
 		if alive != tt.alive || (err != nil) != tt.failed {
 			t.Errorf("%+v: Look = %v, %v", tt, alive, err)
+		}
+	}
+}
+
+func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
+	view, err := placement.NewView(placementtest.Chain(t, 3, "a b c"), new(placement.Snapshot))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for listed, want := range map[string]error{"a b": nil, "c": ErrForeignConsul, "x y z": ErrForeignConsul} {
+		for _, info := range []string{"[]", `[{"ID":"` + someID + `"}]`} {
+			agent := fakeAgent(func(r *http.Request) (int, string) {
+				if r.Method == http.MethodPut {
+					return 404, ""
+				}
+				if r.URL.Path != "/v1/health/service/prod" {
+					return 200, info
+				}
+				var entries []string
+				for _, id := range strings.Fields(listed) {
+					entries = append(entries, `{"Service":{"Address":"h","Port":1,"Meta":{"node_id":"`+id+`"}}}`)
+				}
+				return 200, "[" + strings.Join(entries, ",") + "]"
+			})
+			c := OfCluster(agent.sessions(t).client, nil, "prod", func() *placement.View { return view })
+			if _, alive, err := c.Look(t.Context(), someID); !errors.Is(err, want) || alive != (want == nil && info != "[]") {
+				t.Errorf("with %s in a Consul that lists %s: %v, %v, want %v", info, listed, alive, err, want)
+			}
 		}
 	}
 }

@@ -20,15 +20,19 @@ const Path = "/wire"
 // LocksVersion is the first version of the protocol that has locks and intents.
 const LocksVersion = 4
 
+// ClusterVersion is the first version of the protocol that names the cluster's ID, and has OpTime.
+const ClusterVersion = 5
+
 const (
 	oldestVersion  = 3 // oldest protocol version that this program speaks
-	version        = 4 // newest protocol version that this program speaks
-	versions       = "3-4"
+	version        = 5 // newest protocol version that this program speaks
+	versions       = "3-5"
 	upgradeToken   = "ringkv"
 	headerVersions = "Ringkv-Versions" // a range in the request, one version in the response
 	headerNode     = "Ringkv-Node"
 	headerReplicas = "Ringkv-Replicas"
-	headerCluster  = "Ringkv-Cluster"
+	headerCluster  = "Ringkv-Cluster" // the service name
+	headerID       = "Ringkv-Cluster-Id"
 	headerMaxValue = "Ringkv-Max-Value" // largest value that the sender accepts, in bytes
 	maxRefusal     = 1023               // size limit of a refusal's body, in bytes
 	maxHeaders     = 16 << 10
@@ -70,6 +74,11 @@ func (o *PoolOptions) hello(l link, addr string) (*http.Request, error) {
 		headerCluster:  {o.Cluster},
 		headerMaxValue: {strconv.Itoa(o.MaxValue)},
 		"User-Agent":   {"ringkv"},
+	}
+	if o.ClusterID != nil {
+		if id := o.ClusterID(); id != "" {
+			req.Header.Set(headerID, id)
+		}
 	}
 	if o.IsNode {
 		req.Header.Set(headerRole, "node")
@@ -176,6 +185,15 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 		return t, newRefusal(http.StatusConflict,
 			"this node belongs to the cluster %s, the asker to %s: compare -service",
 			o.Cluster, orNone(cluster))
+	}
+	if asker := get(headerID); asker != "" && o.ClusterID != nil {
+		switch id, known := o.ClusterID(); {
+		case !known: // the connection would outlast the node's joining another cluster
+			return t, newRefusal(http.StatusServiceUnavailable, "this node knows no placement yet")
+		case id != "" && id != asker:
+			return t, newRefusal(http.StatusConflict,
+				"this node belongs to the cluster %s, the asker to %s: see ringkv status", id, orNone(asker))
+		}
 	}
 	if node := get(headerNode); node != o.Node {
 		return t, newRefusal(http.StatusMisdirectedRequest, "this is node %s, not %s", o.Node,

@@ -44,6 +44,28 @@ func TestHandshakeRefusals(t *testing.T) {
 	}
 }
 
+func TestTheHandshakeComparesClusterIDs(t *testing.T) {
+	for _, c := range []struct {
+		node, asker string
+		known       bool
+		want        string // in the refusal; empty for none
+	}{
+		{"p:1", "p:1", true, ""},
+		{"p:1", "p:2", true, "this node belongs to the cluster p:1, the asker to p:2"},
+		{"p:1", "", true, ""}, // either has yet to get its ID in an upgrade
+		{"", "p:1", true, ""},
+		{"", "p:1", false, "this node knows no placement yet"},
+	} {
+		n := startNode(t, "127.0.0.1:0", ServerOptions{ClusterID: func() (string, bool) { return c.node, c.known }},
+			newMemory())
+		p := startPool(t, PoolOptions{ClusterID: func() string { return c.asker }})
+		got := ask(t, p, "n1", n.addr, readOf("key"), patience)
+		if (got.Err == nil) != (c.want == "") || got.Err != nil && !strings.Contains(got.Err.Error(), c.want) {
+			t.Errorf("%+v: the reply is %v", c, got.Err)
+		}
+	}
+}
+
 func TestHandshakeOverRawHTTP(t *testing.T) {
 	n := startNode(t, "127.0.0.1:0", ServerOptions{}, newMemory())
 	good := http.Header{"Connection": {"keep-alive, Upgrade"}, "Upgrade": {"ringkv"},
@@ -55,12 +77,12 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		want          string
 	}{
 		"good":        {"", "", 101, "3"},
-		"later range": {headerVersions, "1-9", 101, "4"},
+		"later range": {headerVersions, "1-9", 101, "5"},
 		"next range":  {headerVersions, "3-4", 101, "4"},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "5-6", 426,
-			"this node speaks versions 3-4 of the protocol, the asker 5-6"},
+		"version too new": {headerVersions, "6-7", 426,
+			"this node speaks versions 3-5 of the protocol, the asker 6-7"},
 		"version turned":  {headerVersions, "3-1", 426, "the asker 3-1"},
 		"no version":      {headerVersions, "", 426, "the asker none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},

@@ -68,8 +68,12 @@ const (
 	// OpTrace asks for the lineage of Key from the version Ballot on, which was written in
 	// ReplicaSet. It promises nothing, and needs version 4 of the protocol.
 	OpTrace
+	// OpTime asks for the time of the node's system clock, which comes in Response.Version. A caller whose
+	// clock is off names itself in Key, that clock's time in Ballot, and the right one in Base. It needs
+	// no ReplicaSet, and version 5 of the protocol.
+	OpTime
 
-	lastOp = OpTrace
+	lastOp = OpTime
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.

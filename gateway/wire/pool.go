@@ -26,6 +26,10 @@ type PoolOptions struct {
 	MaxValue int    // bytes of the largest value; default 1 MiB
 	IsNode   bool   // the caller is a node, for which other nodes reserve connections
 
+	// ClusterID, if given, returns the ID of the caller's cluster, or "" while that has none. A node of
+	// another cluster refuses.
+	ClusterID func() string
+
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: the function Dial
 	DialTimeout time.Duration                                            // with handshake; 300 ms
 	Logger      *slog.Logger                                             // default: no logging

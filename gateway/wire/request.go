@@ -16,12 +16,12 @@ func (op Op) ofSlotOnly() bool {
 }
 
 // ofNode reports whether requests of this op are about all that a node holds, in whatever epoch.
-func (op Op) ofNode() bool { return op == OpStatus || op == OpList || op == OpWatch }
+func (op Op) ofNode() bool { return op == OpStatus || op == OpList || op == OpWatch || op == OpTime }
 
 // ofGateways reports whether gateways send requests of this op. Nodes send all.
 func (op Op) ofGateways() bool {
 	switch op {
-	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace:
+	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace, OpTime:
 		return true
 	}
 	return false
@@ -166,10 +166,10 @@ func (c *codec) request(req *Request) {
 		}
 	case OpFence, OpCollect, OpTrace:
 		c.version(&req.Ballot)
-	case OpPrepare:
+	case OpPrepare, OpTime:
 		c.version(&req.Ballot)
 		c.version(&req.Base)
-		if extended {
+		if extended && req.Op == OpPrepare {
 			c.flags(&req.Intent, &req.Locking, &req.Transaction)
 		}
 	case OpWrite, OpWriteBack, OpAccept, OpRepair:

@@ -29,6 +29,7 @@ type Documents struct {
 	*follower
 	o       Options
 	problem atomic.Pointer[error]
+	rivals  atomic.Pointer[[]placement.Member] // the nodes that have last contested this program's cluster
 
 	refused, unsavable prometheus.Counter
 
@@ -100,7 +101,7 @@ func (w *Documents) take(value []byte) {
 		return
 	}
 	w.stored = true
-	if held == nil || !d.Same(held) {
+	if held == nil || !d.Same(held) || d.Cluster != held.Cluster || d.Wire != held.Wire {
 		w.unsaved = d
 		w.save()
 		w.Publish(d)
@@ -116,26 +117,30 @@ const restoreTime = 30 * time.Second
 // then asks the nodes, and goes above both. It doesn't ask gateways, which have no memory. So a
 // gateway uses what Consul has, or nodes would refuse its requests until the next generation.
 //
-// It also does so with an earlier generation that stays in Consul, and with another generation 0: a
-// new node may have begun again, and says of each key that there is none. As a rule, no node
-// remembers the later one then, and a gateway that kept it would miss nodes that join. If nodes do
-// remember it and can't write it yet, they name their replica sets to the gateway, as to one that
-// has just started.
+// It also does so with an earlier generation that stays in Consul. As a rule, no node remembers the
+// later one then, and a gateway that kept it would miss nodes that join. If nodes do remember it and
+// can't write it yet, they name their replica sets to the gateway, as to one that has just started.
 func (w *Documents) judge(value []byte, held *placement.Document) (*placement.Document, error) {
 	d, err := placement.Parse(value)
 	if err != nil {
 		return nil, err
 	}
+	since := w.earlier
+	w.earlier = time.Time{}
+	if !w.belongs(d, held) {
+		return nil, w.o.displacedBy(d, held)
+	}
 	if err := w.agree(d); err != nil {
 		return nil, err
 	}
-	since := w.earlier
-	w.earlier = time.Time{}
-	switch {
-	case held == nil || d.Generation > held.Generation || d.Same(held):
+	if held == nil || !d.SameCluster(held) {
+		return d, nil
+	}
+	switch inherit(d, held); {
+	case d.Generation > held.Generation || d.Same(held):
 		return d, nil
 	case w.o.Memory != nil: // a node writes the placement that it remembers back to Consul
-	case d.Generation == held.Generation && d.Generation > 0,
+	case d.Generation == held.Generation,
 		!since.IsZero() && time.Since(since) >= restoreTime:
 		return d, nil
 	default:
@@ -163,7 +168,7 @@ func (w *Documents) report(err error) {
 	}
 	w.problem.Store(&err)
 	w.refused.Inc()
-	if before == nil || before.Error() != err.Error() {
+	if _, conflict := err.(*Conflict); !conflict && (before == nil || before.Error() != err.Error()) {
 		w.log.Error("can't use the placement in Consul", "error", err)
 	}
 }

@@ -97,13 +97,15 @@ func TestDocumentsRefuses(t *testing.T) {
 		want  string
 	}{
 		"an older one": {func() []byte {
-			return encode(t, chain(t, 3, "x y z", "x y z"))
+			return encode(t, chain(t, 3, "a b", "x y z"))
 		}, "another of generation 1, and generation 2"},
 		"another one of its generation": {func() []byte {
 			return encode(t, chain(t, 3, "a b", "a b c", "a b c e"))
 		}, "another of generation 2, and generation 2"},
 		"one with other replicas": {func() []byte {
-			return encode(t, chain(t, 2, "a", "a", "a", "a"))
+			other := *after
+			other.Replicas = 2
+			return encode(t, &other)
 		}, "-replicas is 3 here and 2 in the placement"},
 		"junk":    {func() []byte { return []byte("hello") }, "malformed"},
 		"nothing": {func() []byte { return []byte{} }, "malformed"},
@@ -157,7 +159,7 @@ func TestWhoRemembersNothingGoesByWhatConsulHolds(t *testing.T) {
 
 // Consul lost everything, and a new node has begun again while the others were away. It would say
 // of each key that there is none.
-func TestAGatewayWaitsBeforeItBeginsAgain(t *testing.T) {
+func TestAGatewayNeverBeginsAgain(t *testing.T) {
 	kv := newFakeKV()
 	first, again := chain(t, 3, "a b c"), chain(t, 3, "d")
 	watchKey(t, kv, Options{}, func(w *Documents) {
@@ -165,8 +167,8 @@ func TestAGatewayWaitsBeforeItBeginsAgain(t *testing.T) {
 		wantDocument(t, w, first)
 		kv.put(t, again)
 		wantDocument(t, w, first)
-		time.Sleep(3 * time.Minute) // nobody remembers the first one
-		wantDocument(t, w, again)
+		time.Sleep(3 * time.Minute) // fake time
+		wantDocument(t, w, first)
 	})
 }
 

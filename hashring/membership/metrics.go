@@ -30,6 +30,8 @@ func (s *Source) register(metrics promauto.Factory) {
 		func(v *placement.View) float64 { return float64(len(v.Joining())) })
 	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas setting differs.",
 		func(v *placement.View) float64 { return float64(len(v.Refused())) })
+	gauge("ringkv_ring_foreign_nodes", "Running nodes that are ignored because they belong to another cluster.",
+		func(v *placement.View) float64 { return float64(len(v.Foreign())) })
 	gauge("ringkv_ring_age_seconds", "Staleness of the ring: time since Consul last confirmed it.",
 		func(*placement.View) float64 { return s.Age().Seconds() })
 	gauge("ringkv_membership_members", "Healthy nodes, whether in the placement or not.",

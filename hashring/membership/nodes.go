@@ -43,10 +43,15 @@ type Nodes struct {
 	log     *slog.Logger
 	routine int // every this many turns, one node is probed without being suspect
 
+	cluster func() *placement.Document // the placement of this program's cluster; may be nil, or return nil
+	probed  func()                     // called after each round of probes; may be nil
+
 	mu      sync.Mutex // guards the rest
 	known   map[string]*node
-	turn    int    // counts the calls of probeSuspects
-	ignored string // the last log message about invalid registrations
+	last    *Registrations     // what Consul said last
+	foreign []placement.Member // running nodes of other clusters
+	turn    int                // counts the calls of probeSuspects
+	ignored string             // the last log message about invalid registrations
 
 	skipped atomic.Int64 // number of invalid registrations
 }
@@ -54,9 +59,8 @@ type Nodes struct {
 // A node is what Nodes knows of one.
 type node struct {
 	placement.Member
-	listed bool      // the node is registered in Consul, or in the fixed list
-	why    string    // why the node is silent, for the log; empty while it answers
-	heard  time.Time // when the node last answered, or first appeared
+	why   string    // why the node is silent, for the log; empty while it answers
+	heard time.Time // when the node last answered, or first appeared
 	// Consul's address for it, while it still answers where it was. Consul may have been restored
 	// from an old snapshot.
 	moved string
@@ -75,26 +79,73 @@ func listNodes(list []string, probe Probe, log *slog.Logger) *Nodes {
 	n := newNodes(probe, func(string) bool { return true }, log)
 	for _, id := range list {
 		m := placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id}
-		n.known[id] = &node{Member: m, listed: true}
+		n.known[id] = &node{Member: m}
 	}
 	return n
 }
 
-// speaks notes the wire version of a node of a fixed list, for the next snapshot.
-func (n *Nodes) speaks(id string, wire int) {
+// describe notes what a node of a fixed list says of itself, for the next snapshot, and returns the node.
+func (n *Nodes) describe(id string, t told) placement.Member {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.known[id].Wire = wire
+	k := n.known[id]
+	k.Wire, k.Cluster = t.wire, t.cluster
+	return placement.Member{Member: k.Member.Member, Addr: k.Addr, Cluster: t.cluster}
+}
+
+// setForeign notes which nodes of a fixed list are of other clusters, for the next snapshot.
+func (n *Nodes) setForeign(foreign []placement.Member) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.foreign = foreign
 }
 
 // take takes in what Consul says.
 func (n *Nodes) take(r Registrations) {
-	members, ignored := newest(r.Entries)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.reportLocked(append(ignored, r.Skipped...))
+	n.last = &r
+	n.takeLocked()
+}
+
+// takeAgain does so once more, since the placement decides which nodes are foreign.
+func (n *Nodes) takeAgain() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.last != nil {
+		n.takeLocked()
+	}
+}
+
+// separateLocked returns the registrations of this program's cluster, and notes the others. That comes
+// first, since a foreign node may have the id or the address of a member.
+func (n *Nodes) separateLocked() (own []Entry) {
+	var doc *placement.Document
+	if n.cluster != nil {
+		doc = n.cluster()
+	}
+	n.foreign = nil
+	for _, e := range n.last.Entries {
+		if !doc.Excludes(e.Member) {
+			own = append(own, e)
+			continue
+		}
+		if k := n.known[e.ID]; k != nil && k.Disk == e.Disk {
+			delete(n.known, e.ID)
+		}
+		if !e.Ended {
+			n.foreign = append(n.foreign, e.Member)
+		}
+	}
+	slices.SortFunc(n.foreign, func(a, b placement.Member) int { return cmp.Compare(a.ID, b.ID) })
+	return own
+}
+
+func (n *Nodes) takeLocked() {
+	members, ignored := newest(n.separateLocked())
+	n.reportLocked(append(ignored, n.last.Skipped...))
 	for _, k := range n.known {
-		k.listed, k.Failing = false, true
+		k.Unlisted, k.Failing = true, true
 	}
 	for _, m := range members {
 		k, moved := n.known[m.ID], ""
@@ -106,7 +157,7 @@ func (n *Nodes) take(r Registrations) {
 			m.Addr, moved = k.Addr, m.Addr
 		}
 		m.Silent = k.Silent
-		k.Member, k.listed, k.moved = m, true, moved
+		k.Member, k.moved = m, moved
 	}
 	n.publishLocked()
 }
@@ -135,6 +186,9 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 	if ctx.Err() != nil { // cancelled probes say nothing about the nodes
 		return
 	}
+	if n.probed != nil {
+		n.probed()
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i, m := range asked {
@@ -153,7 +207,7 @@ func (n *Nodes) heardLocked(k *node, err error) {
 	}
 	if k.Silent = err != nil; !k.Silent {
 		k.heard = time.Now()
-	} else if !k.listed && time.Since(k.heard) >= forgetAfter {
+	} else if k.Unlisted && time.Since(k.heard) >= forgetAfter {
 		delete(n.known, k.ID)
 		return
 	}
@@ -171,8 +225,9 @@ func (n *Nodes) publishLocked() {
 		members = append(members, k.Member)
 	}
 	slices.SortFunc(members, func(a, b placement.Member) int { return cmp.Compare(a.ID, b.ID) })
-	if old := n.Snapshot(); old == nil || !slices.Equal(old.Members, members) {
-		n.Publish(&placement.Snapshot{Members: members, Changed: time.Now()})
+	if old := n.Snapshot(); old == nil || !slices.Equal(old.Members, members) ||
+		!slices.Equal(old.Foreign, n.foreign) {
+		n.Publish(&placement.Snapshot{Members: members, Foreign: n.foreign, Changed: time.Now()})
 	}
 }
 

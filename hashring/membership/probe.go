@@ -18,8 +18,19 @@ import (
 
 const probesAtOnce = 64 // bounds sockets and goroutines, however long the list
 
-// WireHeader is the header in which a node's health check names its version of the wire protocol.
-const WireHeader = "Ringkv-Wire"
+// The headers in which a node's health check names its version of the wire protocol, its cluster, and
+// its disk.
+const (
+	WireHeader    = "Ringkv-Wire"
+	ClusterHeader = "Ringkv-Cluster-Id"
+	DiskHeader    = "Ringkv-Disk"
+)
+
+// told is what these headers say.
+type told struct {
+	wire          int
+	cluster, disk string
+}
 
 // A Probe asks a node itself whether it serves under its id. It returns nil if so, and otherwise
 // what was wrong: no answer, another id, starting, draining, broken. It is safe for concurrent use.
@@ -27,10 +38,17 @@ type Probe func(ctx context.Context, m placement.Member) error
 
 // NewHTTPProbe returns a Probe that asks GET /health-check?node=<id>, with a fresh connection each
 // time, since an open one says nothing about whether new ones are accepted.
-func NewHTTPProbe() Probe { return newHTTPProbe(func(string, int) {}) }
+func NewHTTPProbe() Probe {
+	return newHTTPProbe(func(m placement.Member, t told) error {
+		if m.Disk != "" && t.disk != "" && t.disk != m.Disk {
+			return fmt.Errorf("%s at %s has another data directory", m.ID, m.Addr)
+		}
+		return nil
+	})
+}
 
-// newHTTPProbe is NewHTTPProbe, and reports the wire version of each node that serves.
-func newHTTPProbe(speaks func(id string, wire int)) Probe {
+// newHTTPProbe returns a Probe that leaves the last word on a node that serves to judge.
+func newHTTPProbe(judge func(placement.Member, told) error) Probe {
 	client := &http.Client{
 		Transport: &http.Transport{
 			DisableKeepAlives:      true,
@@ -59,8 +77,12 @@ func newHTTPProbe(speaks func(id string, wire int)) Probe {
 			reason, _, _ := strings.Cut(string(body), "\n")
 			return fmt.Errorf("%s at %s answers %d: %q", m.ID, m.Addr, resp.StatusCode, reason)
 		}
-		speaks(m.ID, parseWire(resp.Header.Get(WireHeader)))
-		return nil
+		t := told{parseWire(resp.Header.Get(WireHeader)), resp.Header.Get(ClusterHeader),
+			resp.Header.Get(DiskHeader)}
+		if t.cluster != "" && (checkID(t.cluster) != nil || len(t.cluster) > 255) {
+			return fmt.Errorf("%s at %s names no valid cluster", m.ID, m.Addr)
+		}
+		return judge(m, t)
 	}
 }
 

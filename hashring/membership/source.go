@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/consul/api"
@@ -23,6 +24,10 @@ type Options struct {
 	// copies of each key, as this program was started with; another placement is refused
 	Replicas int
 	Memory   Memory // persists the placement over restarts; may be nil
+	// ID and Disk are those of the local node. HasData says that it has stored something: without a
+	// remembered placement, it then follows only one that lists it.
+	ID, Disk string
+	HasData  bool
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer // where metrics are registered; may be nil
 	Random   func() float64        // source of jitter in [0,1); default: math/rand/v2
@@ -50,9 +55,15 @@ type Source struct {
 	// why Consul's last answer, to either question, is of no use; nil if it is
 	Trouble func() error
 
+	displaced, contested atomic.Pointer[Conflict]
+	conflicts            poll.Latest[Conflict] // published whenever one of these changes
+
+	o     Options
 	views poll.Latest[placement.View]
 	log   *slog.Logger
 	parts []func(context.Context) error
+
+	consul *Documents // nil for a fixed list
 }
 
 // FromConsul follows Consul.
@@ -84,6 +95,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		return documents.Outage()
 	}
 	s.Problem = documents.Err
+	s.consul, nodes.cluster = documents, documents.Snapshot
 	s.Trouble = func() error { return cmp.Or(asked.Trouble(), documents.Trouble()) }
 	s.registerConsul(promauto.With(o.Metrics), nodes)
 	s.parts = append(s.parts,
@@ -92,7 +104,13 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 			return follow(ctx, asked, registered, taken, nodes.Touch)
 		},
 		func(ctx context.Context) error {
-			return follow(ctx, documents.follower, document, documents.take, documents.confirmed)
+			taken := func(value []byte) {
+				documents.take(value)
+				conflict, _ := errors.AsType[*Conflict](documents.Err())
+				s.setConflict(&s.displaced, conflict)
+				nodes.takeAgain()
+			}
+			return follow(ctx, documents.follower, document, taken, documents.confirmed)
 		},
 		func(ctx context.Context) error {
 			poll.Every(ctx, probeEvery, nil, nodes.probeSuspects)
@@ -102,38 +120,9 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	return s, nil
 }
 
-// FromList follows a list of nodes given by hand, each host:port and each once. The placement never
-// changes: all nodes are alike, and their disks unknown.
-func FromList(list []string, o Options) (*Source, error) {
-	entries := make([]placement.Node, len(list))
-	for i, id := range list {
-		entries[i] = placement.Node{ID: id, Weight: 1}
-	}
-	doc, err := placement.First(entries, o.Replicas, "fixed list of nodes")
-	if err != nil {
-		return nil, err
-	}
-	documents := new(poll.Latest[placement.Document])
-	documents.Publish(doc)
-	nodes := listNodes(list, nil, o.Log)
-	nodes.probe, nodes.lag = newHTTPProbe(nodes.speaks), o.Lag
-	s := newSource(&nodes.Latest, documents, o)
-	s.Outage = func() time.Time { return time.Time{} }
-	s.Problem = func() error { return nil }
-	s.Trouble = s.Problem
-	s.parts = append(s.parts, func(ctx context.Context) error {
-		poll.Every(ctx, probeEvery, nil, func(ctx context.Context) {
-			nodes.probeSuspects(ctx)
-			nodes.Touch()
-		})
-		return nil
-	})
-	return s, nil
-}
-
 func newSource(members *poll.Latest[placement.Snapshot], documents *poll.Latest[placement.Document],
 	o Options) *Source {
-	s := &Source{Members: members, Documents: documents, log: o.Log}
+	s := &Source{Members: members, Documents: documents, o: o, log: o.Log}
 	s.parts = append(s.parts, s.follow)
 	s.register(promauto.With(o.Metrics))
 	return s
@@ -185,7 +174,13 @@ func (s *Source) build() {
 	if doc == nil || members == nil || old != nil && old.Joins(doc, members) {
 		return
 	}
+	if old != nil && old.Document() != doc && !old.Document().SameCluster(doc) {
+		old = nil // the addresses that it remembers are those of other nodes
+	}
 	next := old.Next(doc, members)
+	if s.consul != nil {
+		s.judgeContest(doc, members)
+	}
 	s.views.Publish(next)
 	s.logChange(old, next)
 }
@@ -200,7 +195,13 @@ func (s *Source) logChange(old, next *placement.View) {
 	}
 	var known []placement.Member
 	if old != nil {
-		known = old.Refused()
+		known = slices.Concat(old.Refused(), old.Foreign())
+	}
+	for _, m := range next.Foreign() {
+		if !slices.ContainsFunc(known, func(k placement.Member) bool { return k.ID == m.ID }) {
+			s.log.Error("ignoring a node of another cluster: see ringkv status", "node", m.ID,
+				"cluster", m.Cluster, "own", next.Document().ClusterID())
+		}
 	}
 	for _, m := range next.Refused() {
 		if !slices.Contains(known, m) {
@@ -235,6 +236,8 @@ func without(a, b []string) []string {
 func (s *Source) Waits() string {
 	view, problem, trouble := s.View(), s.Problem(), s.Trouble()
 	switch {
+	case s.Contested() != nil:
+		return s.Contested().Error()
 	case view == nil && errors.Is(trouble, ErrForbidden):
 		return trouble.Error()
 	case view == nil && s.Members.Snapshot() == nil:

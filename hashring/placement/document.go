@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -53,6 +54,13 @@ type Entry struct {
 // A Document says which nodes should hold the data. It is immutable once made; use Next for the one
 // that follows.
 type Document struct {
+	// Cluster is the ID of the cluster: see cluster.go. Founded is when that began, zero if it was before
+	// release 0.5. Wire is the lowest version of the wire protocol that a node was last seen to offer, 0
+	// if that isn't known. Earlier releases drop these three, and the controller writes them again.
+	Cluster string    `json:"cluster,omitempty"`
+	Founded time.Time `json:"founded,omitzero"`
+	Wire    int       `json:"wire,omitempty"`
+
 	Generation uint64 `json:"generation"`
 	Slots      int    `json:"slots"`
 	// copies of each key; where there are fewer nodes, each holds all
@@ -113,6 +121,8 @@ func (d *Document) Validate() error {
 	case d.Generation > MaxGeneration:
 		return fmt.Errorf("%w: generation %d is above %d", ErrMalformed, d.Generation,
 			uint64(MaxGeneration))
+	case !printable(d.Cluster):
+		return fmt.Errorf("%w: cluster is longer than %d bytes or not printable", ErrMalformed, maxName)
 	case len(d.Why) > maxWhy || !utf8.ValidString(d.Why):
 		return fmt.Errorf("%w: why is longer than %d bytes, or no UTF-8", ErrMalformed, maxWhy)
 	}

@@ -16,7 +16,10 @@ type Member struct {
 	Key      string // hash of its key for TLS, empty if it has none: see package identity
 	Replicas int    // copies of each key it was started with, 0 where it is not known
 	Wire     int    // newest version of the wire protocol that it offers, 0 where it is not known
+	Cluster  string // ID of its cluster; empty for a new node, and for one of a release before 0.5
 
+	// Unlisted says that the node isn't registered in the Consul that this program asks.
+	Unlisted bool
 	// Failing says that Consul doesn't recommend the node: one of its checks fails, whoever made
 	// that check, or the node isn't registered any more.
 	Failing bool
@@ -30,6 +33,7 @@ func (m *Member) Passing() bool { return !m.Failing && !m.Silent }
 // A Snapshot is which nodes there were at one moment, and how. It is immutable.
 type Snapshot struct {
 	Members []Member  // sorted by ID, IDs distinct
+	Foreign []Member  // running nodes of other clusters, which are no members; sorted by ID
 	Changed time.Time // when this was first seen
 }
 

@@ -19,6 +19,9 @@ const ttl = "15s" // the TTL check expires after three heartbeats
 // WireMeta is the key of the service metadata that holds Desired.Wire.
 const WireMeta = "wire"
 
+// ClusterMeta is the key of the service metadata that holds Options.Cluster.
+const ClusterMeta = "cluster"
+
 // Desired is what should stand in Consul. It doesn't change while the program runs.
 type Desired struct {
 	Service string // name that all instances share, such as ringkv-node
@@ -34,6 +37,16 @@ type Desired struct {
 
 	host string // host part of Addr
 	port int
+}
+
+// inCluster returns d with the ID of a cluster in its metadata, unless that is empty.
+func (d Desired) inCluster(id string) Desired {
+	if id != "" {
+		meta := map[string]string{ClusterMeta: id}
+		maps.Copy(meta, d.Meta)
+		d.Meta = meta
+	}
+	return d
 }
 
 // ServiceID is what Consul's UI shows the instance as.

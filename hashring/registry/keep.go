@@ -56,9 +56,10 @@ func (r *Registrar) beat(ctx context.Context) error {
 	}
 	now.shared = shared(id, checks)
 	status, output := r.health()
-	if r.last == nil || *r.last != now || !r.desired.matches(have, checks) {
+	desired := r.desired.inCluster(r.opt.Cluster())
+	if r.last == nil || *r.last != now || !desired.matches(have, checks) {
 		r.opt.Log.Info("registering in Consul", "service", id, "address", r.desired.Addr)
-		if err := r.agent.Register(ctx, r.desired.registration(status, now.shared)); err != nil {
+		if err := r.agent.Register(ctx, desired.registration(status, now.shared)); err != nil {
 			return fmt.Errorf("register %s: %w", id, err)
 		}
 		r.last = &now

@@ -31,6 +31,9 @@ type Options struct {
 	Seen func() bool
 	// Token returns the token that the agent is sent now. Default: it never changes.
 	Token func() string
+	// Cluster returns the ID of the program's cluster, "" for none. Call Refresh when it changes.
+	// Default: none.
+	Cluster func() string
 }
 
 // A Registrar keeps one program registered. Its methods are safe for concurrent use.
@@ -60,6 +63,9 @@ func New(agent Agent, d Desired, o Options) (*Registrar, error) {
 	if o.Token == nil {
 		o.Token = func() string { return "" }
 	}
+	if o.Cluster == nil {
+		o.Cluster = func() string { return "" }
+	}
 	r := &Registrar{desired: d, agent: agent, opt: o, wake: make(chan struct{}, 1),
 		running: make(chan struct{}, 1)}
 	r.drained, r.drain = context.WithCancel(context.Background())
@@ -87,6 +93,9 @@ func (r *Registrar) Fail(reason string) { r.failure.Store(&reason); r.beatNow() 
 
 // Recover takes Fail back.
 func (r *Registrar) Recover() { r.failure.Store(nil); r.beatNow() }
+
+// Refresh brings the registration up to date within milliseconds. It doesn't wait.
+func (r *Registrar) Refresh() { r.beatNow() }
 
 func (r *Registrar) beatNow() {
 	select {

@@ -52,6 +52,13 @@ type Node struct {
 
 	// WireVersion is named in a header of /health-check, for programs that have no Consul to ask.
 	WireVersion int
+	// Identity returns the IDs of the node's cluster and disk for further headers there. It may be nil.
+	Identity func() (cluster, disk string)
+	// Displaced says why the node stays out of the cluster that it was started in; empty if it doesn't.
+	// It may be nil.
+	Displaced func() string
+	// Cluster is that of the router.
+	Cluster httpapi.Cluster
 	// OutOfSync says why the node lacks some of its data; empty if it has all. Without it, the node
 	// has no route /in-sync.
 	OutOfSync func() string
@@ -67,8 +74,9 @@ type Node struct {
 func New(n Node) *httpapi.Router {
 	r := httpapi.NewRouter(n.Registry, n.Log)
 	r.Names, r.Access, r.HTTPS, r.Limits = n.Names, n.Access, n.HTTPS, n.LimitSet
+	r.Cluster = n.Cluster
 	httpapi.MountKV(r, n.Coordinator, n.Limits)
-	r.Open.With(n.nameWireVersion).Get("/health-check", httpapi.Health(n.Health))
+	r.Open.With(n.describe).Get("/health-check", httpapi.Health(n.Health))
 	if n.OutOfSync != nil {
 		r.Open.Get("/in-sync", httpapi.Health(n.syncPage))
 	}
@@ -96,8 +104,13 @@ func New(n Node) *httpapi.Router {
 	return r
 }
 
-func (n *Node) nameWireVersion(w http.ResponseWriter, _ *http.Request) error {
+func (n *Node) describe(w http.ResponseWriter, _ *http.Request) error {
 	w.Header().Set(membership.WireHeader, strconv.Itoa(n.WireVersion))
+	if n.Identity != nil {
+		cluster, disk := n.Identity()
+		w.Header().Set(membership.ClusterHeader, cluster)
+		w.Header().Set(membership.DiskHeader, disk)
+	}
 	return nil
 }
 
@@ -132,6 +145,9 @@ func (n *Node) move(w http.ResponseWriter, _ *http.Request) error {
 }
 
 func (n *Node) placement(w http.ResponseWriter, _ *http.Request) error {
+	if n.Displaced != nil && n.Displaced() != "" { // a controller of release 0.4 would restore it
+		return httpapi.NotReady.WithDetail(n.Displaced())
+	}
 	doc := n.Placement()
 	if doc == nil {
 		return httpapi.NotFound.WithDetail("this node has not seen a placement yet")

@@ -25,6 +25,7 @@
 //
 // These rules keep data safe:
 //
+//   - Only nodes and placements of the own cluster count, and only its own Consul is written to.
 //   - Each generation follows from exactly one other. Its number is above all that nodes remember.
 //   - Generation 0 is written only if every node says that it remembers no placement.
 //     Beginning twice would lose what was written in between.
@@ -68,10 +69,13 @@ type Key interface {
 	CompareAndSet(ctx context.Context, value []byte, modified uint64) (bool, error)
 }
 
-// Options are what a Controller is made from. All are required but LastOutage and Metrics.
+// Options are what a Controller is made from. All are required but Service, HasData, LastOutage and
+// Metrics.
 type Options struct {
 	ID, Disk string // this node's identity
 	Replicas int    // the replication factor that this node was started with
+	Service  string // the nodes' service in Consul; without it, the cluster gets no ID
+	HasData  bool   // see membership.Options
 	Key      Key
 	Members  *poll.Latest[placement.Snapshot] // which nodes there are
 
@@ -233,9 +237,12 @@ func (c *Controller) proposeNext(ctx context.Context, snap *placement.Snapshot) 
 	}
 	next, why := propose(s)
 	c.behind = next == nil && s.behind()
+	if next == nil && s.remembered != nil && !c.behind && !s.uncertain() && s.described(s.stored) != s.stored {
+		next = s.stored
+	}
 	if next == nil {
 		return why, nil
 	}
-	_, err = c.write(ctx, next, s.modified)
+	_, err = c.write(ctx, s.described(next), s.modified)
 	return "", err
 }

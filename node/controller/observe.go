@@ -31,7 +31,9 @@ func later(format string, args ...any) error {
 
 // observe returns what Consul and this node know. Call ask for what the other nodes know.
 func (c *Controller) observe(ctx context.Context, snap *placement.Snapshot) (*state, error) {
-	s := &state{replicas: c.o.Replicas, own: c.o.Own()} // before the key, which is never older then
+	s := &state{replicas: c.o.Replicas, service: c.o.Service, hasData: c.o.HasData,
+		strangers: slices.Clone(snap.Foreign), wires: map[string]int{},
+		own: c.o.Own()} // before the key, which is never older then
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	value, modified, err := c.o.Key.Get(limited)
@@ -47,6 +49,7 @@ func (c *Controller) observe(ctx context.Context, snap *placement.Snapshot) (*st
 		}
 	}
 	for _, m := range snap.Members {
+		s.wires[placement.Identity(m.ID, m.Disk)] = m.Wire
 		if c := (candidate{Member: m}); !m.Silent {
 			s.present = append(s.present, c)
 		} else if !m.Failing {
@@ -54,7 +57,7 @@ func (c *Controller) observe(ctx context.Context, snap *placement.Snapshot) (*st
 		}
 	}
 	s.now = time.Now()
-	return s, nil
+	return s, s.checkHome(placement.Identity(c.o.ID, c.o.Disk))
 }
 
 // noteOutage takes in whether Consul answered, and returns when it was last out of reach. Until it
@@ -83,6 +86,12 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	nodes := snap.Answering()
 	s.remembered = nodeclient.AskAll(ctx, nodes, c.o.Remembered)
 	s.progress = nodeclient.AskAll(ctx, nodes, c.o.Progress)
+	s.separate()
+	if s.stored != nil && c.o.Load != nil { // a node of release 0.4 follows any placement, whatever it stores
+		s.loads = nodeclient.AskAll(ctx, slices.DeleteFunc(nodes, func(m placement.Member) bool {
+			return m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk))
+		}), c.o.Load)
+	}
 	s.now = time.Now()
 	if s.stored != nil {
 		c.mu.Lock()
@@ -145,7 +154,7 @@ func (c *Controller) change(
 		if err != nil || next == nil {
 			return err
 		}
-		if written, err := c.write(ctx, next, s.modified); err != nil || written {
+		if written, err := c.write(ctx, s.described(next), s.modified); err != nil || written {
 			return err
 		}
 	}

@@ -35,6 +35,10 @@ type state struct {
 	now            time.Time
 	replicas       int                  // copies of each key, as this program was started
 	rebalanceAfter time.Duration        // see Options
+	service        string               // see Options
+	hasData        bool                 // see Options
+	strangers      []placement.Member   // running nodes that have registered with another cluster
+	wires          map[string]int       // the wire version of each node that is known, by identity
 	present        []candidate          // nodes that answer, sorted by id
 	changed        time.Time            // when a node last came or went
 	down           map[string]time.Time // nodes of stored that don't answer, by id, and since when
@@ -48,6 +52,8 @@ type state struct {
 	// By id of the present nodes that have answered:
 	remembered map[string]*placement.Document // nil if the node remembers none
 	progress   map[string]placement.Progress  // nil if nobody was asked
+	foreign    map[string]string              // the cluster of a node that remembers another one's placement
+	loads      map[string]Load                // of nodes that name no cluster, and never were in the placement
 
 	stalled bool // nodes make no progress with what is stored
 }
@@ -83,7 +89,7 @@ func (s *state) begin() (*placement.Document, string, error) {
 	starting := false // a node answers, and Consul has yet to check it
 	for _, c := range s.present {
 		starting = starting || c.Failing && s.now.Sub(c.since) < joinWait
-		if _, answered := s.remembered[c.ID]; !answered {
+		if _, answered := s.remembered[c.ID]; !answered || c.Cluster != "" {
 			silent = append(silent, c.ID)
 		}
 		if s.unfit(c) == nil {
@@ -100,6 +106,9 @@ func (s *state) begin() (*placement.Document, string, error) {
 	}
 	why := "first nodes: " + names(ids)
 	next, err := placement.First(nodes, s.replicas, why)
+	if err == nil && s.service != "" {
+		next.Founded = s.now.UTC()
+	}
 	return next, why, err
 }
 
@@ -236,6 +245,12 @@ func (s *state) unfit(c candidate) error {
 	known := s.stored != nil && s.stored.Has(c.ID, c.Disk)
 	_, answered := s.remembered[c.ID]
 	switch {
+	case s.stored.Excludes(c.Member):
+		return fmt.Errorf("it belongs to the cluster %s", c.Cluster)
+	case s.foreign[c.ID] != "" && !known:
+		return fmt.Errorf("it belongs to the cluster %s", s.foreign[c.ID])
+	case s.loads[c.ID].Bytes > 0:
+		return errors.New("it has keys of another cluster")
 	case c.Replicas != 0 && c.Replicas != s.replicas:
 		return fmt.Errorf("-replicas is %d there and %d in the placement", c.Replicas, s.replicas)
 	case s.stored != nil && s.stored.IsLost(c.identity()):

@@ -26,7 +26,8 @@ func (s *state) mustAsk(behind bool, asked time.Time) bool {
 	if s.uncertain() {
 		return s.quiet() && (s.stored == nil || s.behind())
 	}
-	return s.target().why != "" || behind || s.behind() || s.now.Sub(asked) >= auditEvery
+	return s.target().why != "" || behind || s.behind() || s.described(s.stored) != s.stored ||
+		s.now.Sub(asked) >= auditEvery
 }
 
 // plainlyLost reports whether Consul has lost newest for sure: it holds nothing as late, and all
@@ -46,7 +47,7 @@ func (s *state) plainlyLost(newest *placement.Document) bool {
 
 // newest returns the latest placement that Consul or any node knows, nil if there is none. It is
 // disputed if there are two of one generation. Then the one counts that more nodes remember, else
-// Consul's: a new node may have begun again with generation 0 while all others were away.
+// Consul's.
 func (s *state) newest() (d *placement.Document, disputed bool) {
 	known := []*placement.Document{s.own}
 	for _, c := range s.present {
@@ -106,6 +107,9 @@ func (s *state) restore(newest *placement.Document) (*placement.Document, string
 	if missing := s.missing(newest); 2*len(missing) >= len(newest.Nodes) {
 		return nil, fmt.Sprintf("%s; it is restored once a majority of its nodes answers: "+
 			"waiting for some of %s", s.lost(newest), names(missing)), nil
+	}
+	if rival := s.rival(newest); rival != "" && s.stored == nil {
+		return nil, fmt.Sprintf("%s, but %s", s.lost(newest), rival), nil
 	}
 	why := fmt.Sprintf("restored generation %d, which Consul had lost", newest.Generation)
 	if promised := s.promised(); promised > newest.Generation {

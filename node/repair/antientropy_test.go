@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -126,5 +127,25 @@ func TestMovedSlotsAreFreed(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.WantWhole("k", "", "a")
 		s.Want("a", &wire.Request{Op: wire.OpRead, Key: "k"}, wire.NotReplica)
+	})
+}
+
+// The operator was wrong about a, whose disk is well. The others have begun the slot again without it.
+func TestANodeThatWasRemovedByForceFreesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
+		time.Sleep(10 * time.Second) // fake time
+		s.Write("k", s.At(0), "last copy", "a")
+		s.Kill("a")
+		doc, err := placement.NextLost(s.Doc, replicatest.NodesOf("b", "c", "d"), []string{"a/disk-a"}, "test")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Doc = doc
+		s.PublishView()
+		time.Sleep(time.Minute)
+		s.Start("a")
+		time.Sleep(5 * time.Minute)
+		s.WantWhole("k", "last copy", "a")
 	})
 }

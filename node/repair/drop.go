@@ -14,10 +14,13 @@ import (
 
 // drop frees slots that this node holds something of and doesn't own any more. Others may still
 // need what it holds: so a slot stays until each member of its replica set has said itself that it
-// is in sync.
+// is in sync. They are of this node's cluster, since a node follows and reaches no other one.
+//
+// A node that was removed by force frees nothing. The others are in sync without its data then, and it
+// may have the last copy.
 func drop(ctx context.Context, r *replica.Replica) error {
 	view := r.View()
-	if view == nil {
+	if view == nil || r.Lost(r.Self()) {
 		return nil
 	}
 	held := map[int]*placement.ReplicaSet{}

@@ -24,6 +24,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/node/replica"
 	"ringkv/node/store"
+	"ringkv/node/store/datadir"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore"
 )
@@ -44,6 +45,9 @@ func (n *node) identity() string { return placement.Identity(n.id, n.disk) }
 // Open opens data directories, whose nodes must have stopped. It includes damaged files that a node
 // has quarantined in its directory, and excludes the data of nodes that were removed by force.
 func Open(dirs []string) (*Cluster, error) {
+	if err := checkOneCluster(dirs); err != nil {
+		return nil, err
+	}
 	c := &Cluster{}
 	var last struct { // the latest placement that any node has seen
 		Generation uint64
@@ -69,6 +73,32 @@ func Open(dirs []string) (*Cluster, error) {
 	}
 	c.nodes = slices.DeleteFunc(c.nodes, isLost)
 	return c, errors.Join(errs...)
+}
+
+// checkOneCluster returns an error if the directories are of different clusters, whose keys would mix.
+func checkOneCluster(dirs []string) error {
+	docs := map[string]*placement.Document{}
+	var named []string
+	for _, dir := range dirs {
+		// A placement that is damaged, or of release 0.1, says nothing. The keys can be read all the same.
+		if doc, _ := (datadir.Placement{Disk: disk.OpenReadOnly(dir, "")}).Load(); doc != nil {
+			docs[dir], named = doc, append(named, dir)
+		}
+	}
+	// A node that was away for long may be related to the first one only through others.
+	for n := 1; n < len(named); n++ {
+		i := slices.IndexFunc(named[n:], func(dir string) bool {
+			return slices.ContainsFunc(named[:n], func(other string) bool {
+				return docs[dir].SameCluster(docs[other])
+			})
+		})
+		if i < 0 {
+			return fmt.Errorf("%s belongs to the cluster %s, and %s to %s: name the directories of one cluster",
+				named[0], docs[named[0]].ClusterID(), named[n], docs[named[n]].ClusterID())
+		}
+		named[n], named[n+i] = named[n+i], named[n]
+	}
+	return nil
 }
 
 // Close closes the files.

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 )
 
 var (
@@ -195,4 +196,14 @@ type Store interface {
 	Stats() Stats
 	// Close ends the store, after the Apply under way. Closing twice is no error.
 	Close() error
+}
+
+// HasSlots reports whether s has the state of any slot, and so belongs to a cluster.
+func HasSlots(s Store) bool {
+	for slot := range hashring.Slots {
+		if s.SlotState(slot) != nil {
+			return true
+		}
+	}
+	return false
 }

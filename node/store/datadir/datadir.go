@@ -1,5 +1,6 @@
 // Package datadir manages a node's data directory and identity. It locks the directory, proves that
-// it can be written to, and keeps in node.json which node and disk it belongs to.
+// it can be written to, and keeps in node.json which node and disk it belongs to. placement.json names its
+// cluster.
 //
 // It knows nothing of records. Start reading at Open. A storage engine keeps its files in Dir.Disk.
 package datadir
@@ -41,6 +42,8 @@ type Dir struct {
 	disk     disk.Disk
 	lock     *flock.Flock // the kernel releases it when the process dies
 	identity Identity
+
+	afterOlder bool
 }
 
 // Open opens the directory at path, and makes it if it isn't there. id is the node's id. If id is
@@ -70,7 +73,7 @@ func Open(path, id string) (*Dir, error) {
 }
 
 func (d *Dir) prepare(id string) error {
-	identity, err := loadIdentity(d.disk, id)
+	identity, err := d.loadIdentity(id)
 	if err != nil {
 		return err
 	}
@@ -134,6 +137,9 @@ func (d *Dir) removeTemps() error {
 
 // Identity returns who the directory belongs to.
 func (d *Dir) Identity() Identity { return d.identity }
+
+// AfterOlderRelease reports whether the last program to open the directory was of 0.4 or earlier.
+func (d *Dir) AfterOlderRelease() bool { return d.afterOlder }
 
 // Disk returns the directory for an engine that keeps files in it. Don't use it after Close.
 func (d *Dir) Disk() disk.Disk { return d.disk }

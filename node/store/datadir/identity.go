@@ -49,6 +49,8 @@ type stored struct {
 	Identity
 	CRC        string `json:"crc"`
 	HistoryCRC string `json:"history_crc"` // checksum of History, which older programs don't know
+	// ShortCeilings says that the last program kept to record.MaxCeilingLead. Older ones leave it out.
+	ShortCeilings bool `json:"short_ceilings,omitempty"`
 }
 
 // sum is over the fields, not their JSON text. A format with further members needs a sum over them.
@@ -64,10 +66,10 @@ func checksum(text string) string {
 }
 
 // loadIdentity returns the stored identity, or a new one if there is none.
-func loadIdentity(d disk.Disk, id string) (Identity, error) {
-	data, err := disk.ReadFile(d, identityFile, identityLimit)
+func (d *Dir) loadIdentity(id string) (Identity, error) {
+	data, err := disk.ReadFile(d.disk, identityFile, identityLimit)
 	if errors.Is(err, fs.ErrNotExist) {
-		return newOnEmpty(d, id)
+		return newOnEmpty(d.disk, id)
 	}
 	if err != nil {
 		return Identity{}, err
@@ -89,6 +91,7 @@ func loadIdentity(d disk.Disk, id string) (Identity, error) {
 	if s.HistoryCRC != s.historySum() {
 		s.History = time.Time{}
 	}
+	d.afterOlder = !s.ShortCeilings
 	return s.Identity, nil
 }
 
@@ -109,7 +112,7 @@ func newOnEmpty(d disk.Disk, id string) (Identity, error) {
 }
 
 func (i Identity) save(d disk.Disk) error {
-	s := stored{Format: format, Identity: i}
+	s := stored{Format: format, Identity: i, ShortCeilings: true}
 	s.CRC, s.HistoryCRC = s.sum(), s.historySum()
 	data, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {

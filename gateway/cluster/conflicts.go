@@ -1,0 +1,71 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"ringkv/hashring"
+	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
+)
+
+// A ForeignNode is a running node that stays out, since it belongs to another cluster.
+type ForeignNode struct {
+	ID      string `json:"id"`
+	Address string `json:"address"`
+	Cluster string `json:"cluster"`
+}
+
+// addConflicts puts what is to do about other clusters first. Advice about nodes that seem down would
+// mislead until that is settled.
+func (f *Facts) addConflicts(s *Status) {
+	doc := f.View.Document()
+	s.Cluster, s.Foreign = doc.Cluster, []ForeignNode{}
+	clusters := map[string][]string{}
+	for _, m := range f.View.Foreign() {
+		s.Foreign = append(s.Foreign, ForeignNode{m.ID, m.Addr, m.Cluster})
+		clusters[m.Cluster] = append(clusters[m.Cluster], m.ID)
+	}
+	var todo []Todo
+	switch {
+	case f.Contested != nil:
+		s.State, s.Unavailable, s.MayFail = Down, hashring.Slots, 0
+		s.Summary = "No key can be read or written now: it isn't clear which cluster is meant."
+		todo = append(todo, Todo(*f.Contested))
+	case f.Displaced != nil:
+		todo = append(todo, Todo(*f.Displaced))
+	default:
+		for _, other := range slices.Sorted(maps.Keys(clusters)) {
+			todo = append(todo, f.adviseOnForeign(other, clusters[other]))
+		}
+	}
+	for _, m := range f.View.Joining() { // a node of release 0.4 names no cluster, so only the controller knows
+		if why, found := strings.CutPrefix(f.Waiting, "node "+m.ID+" is left out: "); found {
+			todo = append(todo, Todo{m.ID + " is left out: " + why,
+				"check its -service and CONSUL_HTTP_ADDR. To add it here, start it with an empty -data"})
+		}
+	}
+	s.Todo = slices.Insert(s.Todo, 0, todo...)
+}
+
+func (f *Facts) adviseOnForeign(other string, ids []string) Todo {
+	doc, verb := f.View.Document(), "belongs"
+	if len(ids) > 1 {
+		verb = "belong"
+	}
+	todo := Todo{
+		Trouble: fmt.Sprintf("%s %s to another cluster, %s, and must stay out of %s", strings.Join(ids, ", "),
+			verb, other, doc.ClusterID()),
+		Do: "check -service and CONSUL_HTTP_ADDR there. To add a node here, start it with an empty -data",
+	}
+	switch {
+	case doc.Nodes[0].Disk == "": // a fixed list
+		todo.Do = "start each node with its own -data, or with an empty one"
+	case other != placement.UnknownCluster && !placement.OfOtherService(other, f.Service):
+		todo.Do += ". If this cluster was founded by mistake, stop its nodes and gateways. " +
+			membership.WayBack(f.Service, other)
+	}
+	return todo
+}

@@ -1,0 +1,149 @@
+// Package clusterclock keeps one wrong clock from dating writes, and from expiring keys. Each program
+// compares its system clock with those of some nodes. While it is off by more than -max-clock-skew, the
+// program goes by their time, and reports itself.
+//
+//	n1 14:05:00    n2 14:05:00    n3 tomorrow 14:05:00    ──►    n3 uses the median, 14:05:00
+//
+// Of two middle values the earlier one counts, since a time that is too late deletes keys early. The
+// nodes' times are carried forward by the monotonic clock, so a jump of the system clock is corrected
+// from its first moment on.
+//
+// This is no replacement for NTP: smaller differences stay. Start reading at Clock.Now.
+package clusterclock
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
+)
+
+// Peers carries requests to nodes, as wire.Pool does.
+type Peers interface {
+	Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply)
+}
+
+// Options are what a Clock is made from. View and Peers are required.
+type Options struct {
+	Name    string                 // names this program in reports, such as "node n1"
+	Self    string                 // id of the local node; empty in a gateway
+	View    func() *placement.View // returns nil until a placement is known
+	Peers   Peers
+	MaxSkew time.Duration    // -max-clock-skew; default record.DefaultMaxSkew
+	System  func() time.Time // the system clock; default time.Now
+	Random  func() float64   // in [0,1), for jitter and the choice of nodes; default math/rand/v2
+	Log     *slog.Logger     // default: no logging
+	Metrics prometheus.Registerer
+}
+
+// A Clock is the time of one program. Run it once. Everything else is safe for concurrent use.
+type Clock struct {
+	opt       Options
+	reference atomic.Pointer[reference] // nil until a node has told its time
+	checked   chan struct{}             // closed once a comparison has had an answer
+	wake      chan struct{}             // asks Run for a comparison
+
+	mu       sync.Mutex         // guards the rest
+	compared chan struct{}      // closed at the end of the next comparison
+	reports  map[string]noticed // of other programs, by name
+}
+
+// New returns a Clock that goes by the system clock until Run has compared it.
+func New(opt Options) *Clock {
+	opt.MaxSkew = cmp.Or(opt.MaxSkew, record.DefaultMaxSkew)
+	opt.Log = cmp.Or(opt.Log, slog.New(slog.DiscardHandler))
+	if opt.System == nil {
+		opt.System = time.Now
+	}
+	if opt.Random == nil {
+		opt.Random = rand.Float64
+	}
+	c := &Clock{opt: opt, checked: make(chan struct{}), wake: make(chan struct{}, 1),
+		compared: make(chan struct{}), reports: map[string]noticed{}}
+	promauto.With(opt.Metrics).NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_clock_offset_seconds",
+		Help: "How far the system clock is ahead of the nodes' median, or behind it if negative. 0 while " +
+			"it is within -max-clock-skew.",
+	}, func() float64 { return c.Offset().Seconds() })
+	return c
+}
+
+// Now returns the system clock's time, or the cluster's if the two differ by more than the allowed skew.
+func (c *Clock) Now() time.Time {
+	now := c.opt.System()
+	if offset := c.offsetAt(now); offset != 0 {
+		return now.Add(-offset)
+	}
+	return now
+}
+
+// Offset returns how far the system clock is ahead of Now.
+func (c *Clock) Offset() time.Duration { return c.offsetAt(c.opt.System()) }
+
+func (c *Clock) offsetAt(system time.Time) time.Duration {
+	r := c.reference.Load()
+	if r == nil {
+		return 0
+	}
+	own := system.UnixNano() - int64(time.Since(r.at))
+	if offset := time.Duration(own - min(max(own, r.floor), r.ceiling)); offset.Abs() > c.opt.MaxSkew {
+		return offset
+	}
+	return 0
+}
+
+// Latest is Now, or the nodes' time if that is later by however little. A ttl counts from there, so
+// that the nodes don't end it early.
+func (c *Clock) Latest() time.Time {
+	now := c.Now()
+	if r := c.reference.Load(); r != nil {
+		if theirs := time.Unix(0, r.upper).Add(time.Since(r.at)); theirs.After(now) {
+			return theirs
+		}
+	}
+	return now
+}
+
+// Await returns once Now can be relied on, or an attempt to compare the clock has failed. No quorum can
+// be reached then.
+func (c *Clock) Await(ctx context.Context) {
+	select {
+	case <-c.checked:
+		return
+	default:
+	}
+	c.mu.Lock()
+	compared := c.compared
+	c.mu.Unlock()
+	select {
+	case c.wake <- struct{}{}:
+	default: // Run is about to compare
+	}
+	select {
+	case <-c.checked:
+	case <-compared:
+	case <-ctx.Done():
+	}
+}
+
+// WhenChecked returns a task that runs task once Now can be relied on. It is for tasks that delete or
+// write by the time.
+func (c *Clock) WhenChecked(task func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		select {
+		case <-c.checked:
+			return task(ctx)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

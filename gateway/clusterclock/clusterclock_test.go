@@ -1,0 +1,187 @@
+package clusterclock
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
+)
+
+const day = 24 * time.Hour
+
+// A fleet is the clocks of the nodes a, b and c, and of the gateway g, in fake time.
+type fleet struct {
+	clocks map[string]*Clock
+	skews  map[string]*atomic.Int64
+	delay  time.Duration // of each answer
+	down   sync.Map      // ids of nodes that can't be reached
+	old    bool          // the nodes don't know wire.OpTime
+	asked  atomic.Int64
+}
+
+// Send implements Peers.
+func (f *fleet) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
+	f.asked.Add(1)
+	if _, down := f.down.Load(node); down {
+		to <- wire.Reply{Node: node, Err: wire.ErrNotSent}
+	} else if f.old {
+		to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.BadRequest}}
+	} else {
+		f.clocks[node].Handler(nil).Handle(req, func(resp wire.Response) {
+			time.AfterFunc(f.delay, func() { to <- wire.Reply{Node: node, Response: resp} })
+		})
+	}
+}
+
+func (f *fleet) run(t *testing.T, skews map[string]time.Duration, test func(t *testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		snap := new(placement.Snapshot)
+		for _, id := range []string{"a", "b", "c"} {
+			snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
+		}
+		view, err := placement.NewView(placementtest.Chain(t, 3, "a b c"), snap)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.clocks, f.skews = map[string]*Clock{}, map[string]*atomic.Int64{}
+		for _, id := range []string{"a", "b", "c", "g"} {
+			skew := new(atomic.Int64)
+			skew.Store(int64(skews[id]))
+			f.skews[id], f.clocks[id] = skew, New(Options{Name: id, Self: id, Peers: f,
+				View:   func() *placement.View { return view },
+				System: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }})
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		for _, c := range f.clocks {
+			running.Go(func() { _ = c.Run(ctx) })
+		}
+		test(t)
+	})
+}
+
+// wantTimes fails unless each program's Now is ahead by so much, give or take the delay of answers.
+func (f *fleet) wantTimes(t *testing.T, ahead map[string]time.Duration) {
+	t.Helper()
+	for id, c := range f.clocks {
+		if got := time.Until(c.Now()); (got - ahead[id]).Abs() > f.delay+time.Millisecond {
+			t.Errorf("%s is %v ahead, want %v", id, got, ahead[id])
+		}
+	}
+}
+
+func TestOneWrongClockIsOutvotedAndNamed(t *testing.T) {
+	for _, id := range []string{"a", "g"} {
+		for _, skew := range []time.Duration{day, -time.Minute} {
+			f := &fleet{delay: 10 * time.Millisecond}
+			f.run(t, map[string]time.Duration{id: skew}, func(t *testing.T) {
+				for _, c := range f.clocks {
+					c.Await(t.Context())
+				}
+				f.wantTimes(t, nil)
+				time.Sleep(2 * lookEvery) // fake time
+				got := f.clocks["b"].Reports()
+				if len(got) != 1 || got[0].Program != id || fmt.Sprintf("%.0f", got[0].Ahead) != fmt.Sprint(skew.Seconds()) {
+					t.Errorf("with %s off by %v, b reports %v", id, skew, got)
+				}
+				f.skews[id].Store(0)
+				f.wantTimes(t, nil)
+				if time.Sleep(2 * reportTime); len(f.clocks["b"].Reports()) > 0 {
+					t.Errorf("%s is set right, and b reports %v", id, f.clocks["b"].Reports())
+				}
+			})
+		}
+	}
+}
+
+func TestAJumpIsCorrectedAtOnce(t *testing.T) {
+	f := new(fleet)
+	f.run(t, nil, func(t *testing.T) {
+		f.clocks["a"].Await(t.Context())
+		f.skews["a"].Store(int64(day))
+		f.wantTimes(t, nil)
+	})
+}
+
+func TestAllClocksMayBeSetTogether(t *testing.T) {
+	f := new(fleet)
+	f.run(t, nil, func(t *testing.T) {
+		time.Sleep(time.Minute) // fake time
+		for _, skew := range f.skews {
+			skew.Store(int64(day))
+		}
+		time.Sleep(2 * lookEvery)
+		f.wantTimes(t, map[string]time.Duration{"a": day, "b": day, "c": day, "g": day})
+	})
+}
+
+func TestAnAllowedSkewStaysButShortensNoTTL(t *testing.T) {
+	f, skews := new(fleet), map[string]time.Duration{"a": 4 * time.Second, "g": -4 * time.Second}
+	f.run(t, skews, func(t *testing.T) {
+		time.Sleep(time.Minute) // fake time
+		f.wantTimes(t, skews)
+		if got := time.Until(f.clocks["g"].Latest()); got.Abs() > time.Millisecond {
+			t.Errorf("a ttl at g counts from %v ahead, want the time of b and c", got)
+		}
+	})
+}
+
+func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
+	f := new(fleet)
+	f.down.Store("c", true)
+	f.run(t, map[string]time.Duration{"a": day}, func(t *testing.T) {
+		time.Sleep(time.Minute) // fake time
+		f.wantTimes(t, nil)
+	})
+}
+
+func TestNothingIsDeletedByAClockThatNobodyHasConfirmed(t *testing.T) {
+	f := new(fleet)
+	f.down.Store("b", true)
+	f.down.Store("c", true)
+	f.run(t, map[string]time.Duration{"a": day}, func(t *testing.T) {
+		c := f.clocks["a"]
+		c.Await(t.Context()) // returns, so that requests fail for lack of a quorum
+		time.AfterFunc(time.Minute, func() { f.down.Delete("b") })
+		began := time.Now()
+		_ = c.WhenChecked(func(context.Context) error {
+			if time.Since(began) < time.Minute || time.Until(c.Now()) > time.Second {
+				t.Errorf("the task begins after %v, %v ahead", time.Since(began), time.Until(c.Now()))
+			}
+			return nil
+		})(t.Context())
+	})
+}
+
+func TestAmongOlderNodesTheSystemClockCounts(t *testing.T) {
+	f, skews := &fleet{old: true}, map[string]time.Duration{"a": time.Minute}
+	f.run(t, skews, func(t *testing.T) {
+		_ = f.clocks["a"].WhenChecked(func(context.Context) error { f.wantTimes(t, skews); return nil })(t.Context())
+	})
+}
+
+func TestRightClocksCostLittle(t *testing.T) {
+	f := new(fleet)
+	f.run(t, nil, func(t *testing.T) {
+		time.Sleep(time.Hour) // fake time
+		if most := 2 * 9 * int64(time.Hour/compareEvery); f.asked.Load() > most {
+			t.Errorf("%d requests in an hour, want %d at most", f.asked.Load(), most)
+		}
+		for _, c := range f.clocks {
+			if !slices.Equal(c.Reports(), nil) {
+				t.Errorf("all clocks agree, and %s reports %v", c.opt.Name, c.Reports())
+			}
+		}
+	})
+}

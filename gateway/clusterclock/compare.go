@@ -1,0 +1,134 @@
+package clusterclock
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
+)
+
+const (
+	nodesAsked = 5 // per comparison; with this program's own clock, enough to outvote two wrong ones
+	// lookEvery is the interval of comparisons while the clock is off, or has yet to be compared.
+	lookEvery    = time.Second
+	compareEvery = 20 * time.Second // their mean interval otherwise
+	answerWait   = time.Second      // for the first answer
+	// stragglerWait is how long the other nodes have after the first answer.
+	stragglerWait = 100 * time.Millisecond
+	// keepFor is how long the times of several nodes count for more than a newer one of a single node.
+	keepFor = time.Minute
+)
+
+// A reference is what the nodes' clocks showed at one moment, in Unix nanoseconds.
+type reference struct {
+	at    time.Time // that moment, by the monotonic clock
+	nodes int       // how many nodes have told their time
+	// The lower median of their clocks and one more is that clock, kept between floor and ceiling.
+	floor, ceiling int64
+	upper          int64 // the floor of the upper median
+}
+
+// newReference takes bounds for the time of each node. A slow answer widens them, so it never makes a
+// clock look wrong.
+func newReference(at time.Time, earliest, latest []int64) *reference {
+	slices.Sort(earliest)
+	slices.Sort(latest)
+	n := len(earliest)
+	r := &reference{at: at, nodes: n, floor: math.MinInt64, ceiling: latest[n/2], upper: earliest[(n-1)/2]}
+	if n > 1 {
+		r.floor = earliest[n/2-1]
+	}
+	return r
+}
+
+// Run compares the clock with those of nodes, until ctx is done. It returns nil.
+func (c *Clock) Run(ctx context.Context) error {
+	var due time.Time
+	checked, wasOff := false, false
+	poll.Every(ctx, lookEvery, c.wake, func(ctx context.Context) {
+		if checked && c.Offset() == 0 && time.Now().Before(due) {
+			return
+		}
+		due = time.Now().Add(time.Duration((0.5 + c.opt.Random()) * float64(compareEvery)))
+		if c.compare(ctx) && !checked {
+			checked = true
+			close(c.checked)
+		}
+		c.mu.Lock()
+		close(c.compared)
+		c.compared = make(chan struct{})
+		c.mu.Unlock()
+		offset := c.Offset()
+		if offset != 0 && !wasOff {
+			c.opt.Log.Warn("this machine's clock is off: using the time of the nodes until it is set right",
+				"ahead", offset.Round(time.Second))
+		} else if offset == 0 && wasOff {
+			c.opt.Log.Info("this machine's clock agrees with the nodes again")
+		}
+		wasOff = offset != 0
+	})
+	return nil
+}
+
+// compare asks some nodes for their time. It reports whether any has answered, or there is none to ask.
+func (c *Clock) compare(ctx context.Context) bool {
+	view := c.opt.View()
+	if view == nil {
+		return false
+	}
+	doc := view.Document()
+	if len(doc.Nodes) == 1 && doc.Nodes[0].ID == c.opt.Self {
+		c.reference.Store(nil)
+		return true
+	}
+	nodes, began := c.choose(view), time.Now()
+	req, replies := c.request(), make(chan wire.Reply, len(nodes))
+	for _, n := range nodes {
+		c.opt.Peers.Send(n.ID, n.Addr, req, began.Add(answerWait), replies)
+	}
+	timeout := time.NewTimer(answerWait)
+	defer timeout.Stop()
+	var earliest, latest []int64
+	answered := false
+	for waiting := len(nodes); waiting > 0; waiting-- {
+		select {
+		case reply := <-replies:
+			if reply.Err != nil || reply.Response.Status == wire.Overloaded {
+				continue
+			}
+			if !answered {
+				answered = true
+				timeout.Reset(stragglerWait + time.Since(began))
+			}
+			if reply.Response.Status == wire.OK { // nodes before 0.5 don't know the request
+				told := reply.Response.Version.Moment().UnixNano()
+				earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told)
+			}
+		case <-timeout.C:
+			waiting = 0
+		case <-ctx.Done():
+			return false
+		}
+	}
+	old := c.reference.Load()
+	switch n := len(earliest); {
+	case n > 1 || n == 1 && (old == nil || old.nodes == 1 || time.Since(old.at) > keepFor):
+		c.reference.Store(newReference(began, earliest, latest))
+	case n == 0 && answered:
+		c.reference.Store(nil)
+	}
+	return answered
+}
+
+// choose returns the nodes to ask, those that pass their checks first.
+func (c *Clock) choose(view *placement.View) []placement.RingNode {
+	nodes := view.Nodes()
+	first := int(c.opt.Random() * float64(len(nodes)))
+	nodes = slices.DeleteFunc(slices.Concat(nodes[first:], nodes[:first], view.Down()),
+		func(n placement.RingNode) bool { return n.ID == c.opt.Self || n.Addr == "" })
+	return nodes[:min(len(nodes), nodesAsked)]
+}

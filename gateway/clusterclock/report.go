@@ -1,0 +1,85 @@
+package clusterclock
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// This file lets the status name any program whose clock is off. Such a program says so whenever it
+// asks a node for the time, and the gateway that makes the status asks all nodes.
+
+const (
+	maxReports = 32            // that a node remembers
+	reportTime = 4 * lookEvery // for which it does
+)
+
+// A Report names a program whose system clock is off by more than the allowed skew.
+type Report struct {
+	Program string  `json:"program"`
+	Ahead   float64 `json:"ahead_seconds"` // negative if the clock is behind
+}
+
+type noticed struct {
+	offset time.Duration
+	at     time.Time
+}
+
+// request returns the question for a node's time.
+func (c *Clock) request() *wire.Request {
+	req, system := &wire.Request{Op: wire.OpTime}, c.opt.System()
+	if offset := c.offsetAt(system); offset != 0 {
+		req.Key, req.Ballot, req.Base = c.opt.Name, record.At(system), record.At(system.Add(-offset))
+	}
+	return req
+}
+
+// Handler returns a node's handler: it answers wire.OpTime, and passes all other requests to next.
+func (c *Clock) Handler(next wire.Handler) wire.Handler { return handler{c, next} }
+
+type handler struct {
+	*Clock
+	next wire.Handler
+}
+
+// Handle implements wire.Handler. It tells the uncorrected time, or programs would only hear their own
+// echo after all clocks were set.
+func (h handler) Handle(req *wire.Request, respond func(wire.Response)) {
+	if req.Op != wire.OpTime {
+		h.next.Handle(req, respond)
+		return
+	}
+	if req.Key != "" {
+		h.mu.Lock()
+		h.forgetLocked()
+		if _, known := h.reports[req.Key]; known || len(h.reports) < maxReports {
+			h.reports[req.Key] = noticed{req.Ballot.Time().Sub(req.Base.Time()), time.Now()}
+		}
+		h.mu.Unlock()
+	}
+	respond(wire.Response{Status: wire.OK, Version: record.At(h.opt.System())})
+}
+
+func (c *Clock) forgetLocked() {
+	maps.DeleteFunc(c.reports, func(_ string, n noticed) bool { return time.Since(n.at) > reportTime })
+}
+
+// Reports returns this program if its clock is off, and those that have just said so, sorted by name.
+func (c *Clock) Reports() []Report {
+	reports := []Report{}
+	if offset := c.Offset(); offset != 0 {
+		reports = append(reports, Report{c.opt.Name, offset.Round(time.Millisecond).Seconds()})
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forgetLocked()
+	for name, n := range c.reports {
+		reports = append(reports, Report{name, n.offset.Seconds()})
+	}
+	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Program, b.Program) })
+	return reports
+}

@@ -1,0 +1,63 @@
+package program
+
+import (
+	"context"
+
+	"ringkv/gateway/clusterclock"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/membership"
+)
+
+// KeepTime sets Clock, and has it compared with the nodes. name is how the status calls this program.
+// Call it after Follow.
+func (p *Program) KeepTime(name string) {
+	p.Clock = clusterclock.New(clusterclock.Options{Name: name, Self: p.Node.ID, View: p.Source.View,
+		Peers: p.Pool, MaxSkew: p.MaxSkew, Log: p.Log, Metrics: p.Metrics})
+	p.Go(p.Clock.Run)
+}
+
+// Keys returns the Cluster of the program's router. Call it after KeepTime.
+func (p *Program) Keys() httpapi.Cluster { return Gate{p.Clock, p.Source} }
+
+// A Gate is the httpapi.Cluster of a node or gateway.
+type Gate struct {
+	*clusterclock.Clock
+	Source *membership.Source
+}
+
+// Admit refuses requests while it is open which cluster they are meant for. Those of a program that has
+// just started wait until its clock has been compared.
+func (g Gate) Admit(ctx context.Context) error {
+	if conflict := g.Source.Contested(); conflict != nil {
+		return httpapi.NoRing.WithDetail(conflict.Error())
+	}
+	if g.Source.View() != nil {
+		g.Await(ctx)
+	}
+	return nil
+}
+
+func (p *Program) clusterID() string {
+	if p.Source == nil {
+		return ""
+	}
+	id, _ := p.Source.Cluster()
+	return id
+}
+
+// registerCluster keeps the cluster's ID in the program's registration up to date, until ctx is done.
+func (p *Program) registerCluster(ctx context.Context) error {
+	documents, conflicts := p.Source.Documents.Subscribe(), p.Source.Conflicts()
+	for last := ""; ; {
+		if id := p.Source.RegisteredCluster(); id != last {
+			last = id
+			p.Registrar.Refresh()
+		}
+		select {
+		case <-documents:
+		case <-conflicts:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

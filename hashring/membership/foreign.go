@@ -1,0 +1,169 @@
+package membership
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"ringkv/hashring/placement"
+)
+
+// This file keeps a program with its own cluster. A node belongs to that of the placement on its disk,
+// and a gateway to that of the first placement which it sees. Nodes of other clusters aren't members,
+// and their placements aren't followed.
+
+// A Conflict is a meeting of two clusters, as an operator is told of it.
+type Conflict struct {
+	Trouble string
+	Do      string
+}
+
+// Error implements error.
+func (c *Conflict) Error() string { return c.Trouble + ": " + c.Do }
+
+// Cluster returns the ID of this program's cluster, or "" while that has none. known is false while the
+// program is in no cluster.
+func (s *Source) Cluster() (id string, known bool) {
+	if doc := s.Documents.Snapshot(); doc != nil {
+		return doc.Cluster, true
+	}
+	return "", false
+}
+
+// RegisteredCluster returns the cluster that this program names in Consul. It is "" for a node that any
+// cluster may take in, and during an upgrade.
+func (s *Source) RegisteredCluster() string {
+	switch doc := s.Documents.Snapshot(); {
+	case doc == nil && s.o.HasData:
+		return placement.UnknownCluster
+	case doc == nil:
+		return ""
+	case s.Displaced() != nil:
+		return doc.ClusterID()
+	default:
+		return doc.Cluster
+	}
+}
+
+// Displaced returns why this program stays out of the cluster that Consul, or a fixed list, leads to. It
+// is nil if that is its own. The program goes on with its own cluster, as far as it reaches that.
+func (s *Source) Displaced() *Conflict { return s.displaced.Load() }
+
+// Contested returns why this program must serve no keys: its cluster may not be the one that clients
+// mean. That is so if a node without data has founded it, and the old nodes have come back since.
+func (s *Source) Contested() *Conflict { return s.contested.Load() }
+
+// Conflicts returns a channel that holds a wake-up whenever Displaced or Contested has changed.
+func (s *Source) Conflicts() <-chan struct{} { return s.conflicts.Subscribe() }
+
+// setConflict stores one of the two, and logs it if it is new.
+func (s *Source) setConflict(to *atomic.Pointer[Conflict], c *Conflict) {
+	old := to.Swap(c)
+	switch {
+	case old == c || old != nil && c != nil && *old == *c:
+		return
+	case c == nil:
+		s.log.Info("the conflict with another cluster is over")
+	default:
+		s.log.Error("conflict with another cluster", "trouble", c.Trouble, "do", c.Do)
+	}
+	s.conflicts.Publish(c)
+}
+
+// contest returns the conflict between a view's cluster and a rival of at least its size, nil for none.
+func (o *Options) contest(doc *placement.Document, members *placement.Snapshot) *Conflict {
+	if len(members.Foreign) < len(doc.Nodes) || !doc.Provisional(o.Service, time.Now()) {
+		return nil
+	}
+	clusters := members.Clusters()
+	for _, rival := range slices.Sorted(maps.Keys(clusters)) {
+		if ids := clusters[rival]; len(ids) >= len(doc.Nodes) && !placement.OfOtherService(rival, o.Service) {
+			return &Conflict{
+				Trouble: fmt.Sprintf("two clusters use the service %s: %s (%s), and %s (%s)", o.Service,
+					doc.ClusterID(), few(idsOf(doc)), rival, few(ids)),
+				Do: "stop the nodes of the one that you don't want. " + WayBack(o.Service, rival),
+			}
+		}
+	}
+	return nil
+}
+
+// WayBack says how to make a cluster the one that Consul leads to.
+func WayBack(service, cluster string) string {
+	return fmt.Sprintf("To go on with the keys of %s, then run `consul kv delete %s`", cluster, Key(service))
+}
+
+// displacedBy returns the conflict with the placement in Consul. held is nil for a node that has lost its own.
+func (o *Options) displacedBy(stored, held *placement.Document) *Conflict {
+	theirs := fmt.Sprintf("%s (%s)", stored.ClusterID(), few(idsOf(stored)))
+	if held == nil {
+		return &Conflict{"this node has data and no placement.json, and Consul's cluster " + theirs +
+			" doesn't know it", "check -service, -nodes and CONSUL_HTTP_ADDR, or start it with an empty -data"}
+	}
+	c := &Conflict{
+		Trouble: fmt.Sprintf("this gateway belongs to the cluster %s, and Consul has the placement of %s",
+			held.ClusterID(), theirs),
+		Do: "to serve that one, restart this gateway. Otherwise stop its nodes. " +
+			WayBack(o.Service, held.ClusterID()),
+	}
+	if o.Memory != nil {
+		c.Trouble = strings.Replace(c.Trouble, "this gateway", "this node", 1)
+		c.Do = "check -service and CONSUL_HTTP_ADDR, and see ringkv status. To join that cluster, start " +
+			"with an empty -data"
+	}
+	return c
+}
+
+// belongs reports whether a program that holds one placement may go on to another. held may be nil.
+func (w *Documents) belongs(stored, held *placement.Document) bool {
+	switch {
+	case held == nil:
+		return !w.o.HasData || stored.Knows(placement.Identity(w.o.ID, w.o.Disk))
+	case stored.SameCluster(held):
+		return true
+	}
+	// A gateway goes back from a cluster that was founded by mistake to the one that has contested it.
+	rivals := w.rivals.Load()
+	return w.o.Memory == nil && rivals != nil && stored.Cluster != "" &&
+		slices.ContainsFunc(*rivals, func(m placement.Member) bool { return stored.Has(m.ID, m.Disk) }) &&
+		(!stored.Founded.After(held.Founded) || placement.OfOtherService(held.Cluster, w.o.Service))
+}
+
+// judgeContest sets Contested for a new view. It notes the rivals if Consul lists them beside nodes of the
+// own cluster. Otherwise the agent may have moved to another Consul.
+func (s *Source) judgeContest(doc *placement.Document, members *placement.Snapshot) {
+	conflict := s.o.contest(doc, members)
+	s.setConflict(&s.contested, conflict)
+	if conflict != nil && slices.ContainsFunc(members.Members,
+		func(m placement.Member) bool { return !m.Unlisted && doc.Has(m.ID, m.Disk) }) {
+		s.consul.rivals.Store(&members.Foreign)
+	}
+}
+
+// inherit gives d what an earlier release has dropped from held, a placement of the same cluster.
+func inherit(d, held *placement.Document) {
+	if d.Cluster == "" {
+		d.Cluster, d.Founded = held.Cluster, cmp.Or(d.Founded, held.Founded)
+	}
+}
+
+func idsOf(d *placement.Document) []string {
+	ids := make([]string, len(d.Nodes))
+	for i, n := range d.Nodes {
+		ids[i] = n.ID
+	}
+	return ids
+}
+
+// few lists some ids for people.
+func few(ids []string) string {
+	const most = 3
+	if len(ids) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(ids[:most], ", "), len(ids)-most)
+	}
+	return strings.Join(ids, ", ")
+}

@@ -1,0 +1,159 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
+)
+
+// listService stands for the service in the ID of a cluster without Consul.
+const listService = "nodes"
+
+// FromList follows a list of nodes given by hand, each host:port and each once. The placement never
+// changes: all nodes are alike, and it names no disks. It only gets its cluster's ID, once all nodes
+// have answered.
+func FromList(list []string, o Options) (*Source, error) {
+	entries := make([]placement.Node, len(list))
+	for i, id := range list {
+		entries[i] = placement.Node{ID: id, Weight: 1}
+	}
+	doc, err := placement.First(entries, o.Replicas, "fixed list of nodes")
+	if err != nil {
+		return nil, err
+	}
+	if err := recall(doc, o.Memory); err != nil {
+		return nil, err
+	}
+	documents := new(poll.Latest[placement.Document])
+	documents.Publish(doc)
+	nodes := listNodes(list, nil, o.Log)
+	s := newSource(&nodes.Latest, documents, o)
+	l := &fixedList{Source: s, nodes: nodes, told: map[string]told{}}
+	nodes.probe, nodes.lag, nodes.probed = newHTTPProbe(l.hear), o.Lag, l.identify
+	s.Outage = func() time.Time { return time.Time{} }
+	s.Problem = func() error { return nil }
+	s.Trouble = s.Problem
+	s.parts = append(s.parts, func(ctx context.Context) error {
+		poll.Every(ctx, probeEvery, nil, func(ctx context.Context) {
+			nodes.probeSuspects(ctx)
+			nodes.Touch()
+		})
+		return nil
+	})
+	return s, nil
+}
+
+// recall gives the placement of a list the cluster that a node remembers. memory may be nil.
+func recall(doc *placement.Document, memory Memory) error {
+	if memory == nil {
+		return nil
+	}
+	last, err := memory.Load()
+	switch {
+	case err != nil:
+		return fmt.Errorf("read this node's copy of the placement: %w; remove it from the data directory", err)
+	case last == nil:
+	case !slices.Equal(last.Nodes, doc.Nodes):
+		return fmt.Errorf("the data directory belongs to the cluster %s of the nodes %s, and -nodes names "+
+			"others: start with the same -nodes as before, or with an empty -data. To move keys to other "+
+			"nodes, use ringkv export and import", last.ClusterID(), few(idsOf(last)))
+	default:
+		doc.Cluster, doc.Wire = last.Cluster, last.Wire
+	}
+	return nil
+}
+
+// A fixedList finds the ID of a cluster without Consul. That is a hash of the disks of all nodes when they
+// first meet, so each program computes the same. Later programs take it from the nodes.
+type fixedList struct {
+	*Source
+	nodes *Nodes
+
+	mu   sync.Mutex      // guards told
+	told map[string]told // by node id
+}
+
+// hear notes what a node says of itself, and fails its probe if it is of another cluster.
+func (l *fixedList) hear(m placement.Member, t told) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.told[m.ID] = t
+	return l.foreign(m.ID, t)
+}
+
+func (l *fixedList) foreign(id string, t told) error {
+	if own, _ := l.Cluster(); own != "" && t.cluster != "" && t.cluster != own {
+		return fmt.Errorf("%s belongs to the cluster %s, not %s", id, t.cluster, own)
+	}
+	return nil
+}
+
+// identify draws the conclusions from a round of probes, before its members are published.
+func (l *fixedList) identify() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	doc := *l.Documents.Snapshot()
+	clusters, disks, wire := map[string][]string{}, []placement.Node{}, 0
+	for _, n := range doc.Nodes {
+		t := l.told[n.ID]
+		if t.cluster != "" {
+			clusters[t.cluster] = append(clusters[t.cluster], n.ID)
+		}
+		if t.disk != "" { // releases before 0.5 name none
+			disks = append(disks, placement.Node{ID: n.ID, Disk: t.disk})
+		}
+		if t.wire != 0 && (wire == 0 || t.wire < wire) {
+			wire = t.wire
+		}
+	}
+	agreed, all := "", len(disks) == len(doc.Nodes)
+	if all && len(clusters) == 0 {
+		agreed = placement.NewClusterID(listService, disks)
+	}
+	for cluster, ids := range clusters {
+		if 2*len(ids) > len(doc.Nodes) || all && len(clusters) == 1 {
+			agreed = cluster
+		}
+	}
+	if doc.Cluster == "" && agreed != "" {
+		doc.Cluster, doc.Wire = agreed, wire
+		l.adopt(&doc)
+	}
+	var displaced, contested *Conflict
+	if doc.Cluster == "" && len(clusters) > 1 {
+		contested = &Conflict{fmt.Sprintf("the -nodes belong to several clusters: %s",
+			few(slices.Sorted(maps.Keys(clusters)))), "start all nodes, each with its own -data"}
+	} else if agreed != "" && doc.Cluster != "" && agreed != doc.Cluster {
+		displaced = &Conflict{fmt.Sprintf("this program belongs to the cluster %s, and most of its -nodes to %s",
+			doc.Cluster, agreed), "restart it, and a node with the right -data or an empty one"}
+	}
+	l.setConflict(&l.displaced, displaced)
+	l.setConflict(&l.contested, contested)
+	var foreign []placement.Member
+	for _, n := range doc.Nodes {
+		t := l.told[n.ID]
+		m := l.nodes.describe(n.ID, t)
+		if l.foreign(n.ID, t) != nil {
+			foreign = append(foreign, m)
+		}
+	}
+	l.nodes.setForeign(foreign)
+}
+
+// adopt publishes the placement that has got its ID. Without room on the disk, the next round tries again.
+func (l *fixedList) adopt(doc *placement.Document) {
+	if l.o.Memory != nil {
+		if err := l.o.Memory.Save(doc); err != nil {
+			l.log.Error("can't save the cluster's ID on disk; trying again", "error", err)
+			doc.Cluster = ""
+			return
+		}
+	}
+	l.Documents.Publish(doc)
+}
