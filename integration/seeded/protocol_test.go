@@ -95,7 +95,7 @@ var protocolBugs = []testedBug{
 		"if !found && (p.Same || ", "if !found && ("},
 		"./node/replica -run TestWhoHoldsTheSame"},
 	{bug{"ballots of a key that is here left behind", "node/replica/upkeep.go",
-		"if !newer && !rec.Ballot.After(own.Ballot) {", "if !newer {"},
+		" && !rec.Ballot.After(own.Ballot) {", " {"},
 		"./node/replica -run TestHandoffOfAHeldKey"},
 	{bug{"copy under a ballot counted as accepted", "node/replica/held.go",
 		"return ok && was == acceptance{v, epoch}", "return !ok || was == acceptance{v, epoch}"},
@@ -225,7 +225,7 @@ var protocolBugs = []testedBug{
 
 	// An empty answer of Consul is taken for the truth.
 	{bug{"empty answer believed", "hashring/membership/nodes.go",
-		"k.listed, k.Failing = false, true", "delete(n.known, k.ID)"},
+		"k.Unlisted, k.Failing = true, true", "delete(n.known, k.ID)"},
 		"./hashring/membership -run TestHowNodesAre"},
 	{bug{"quorum of those that pass", "gateway/coordinator/operation.go",
 		"o.set, o.replicas = set, replicas",

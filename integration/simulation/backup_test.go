@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/past"
 )
 
 // A backup is what a successful run of ringkv backup has saved.
@@ -17,11 +19,18 @@ type backup struct {
 	values map[string]string
 }
 
-// readBackup picks a moment and reads all keys as of then, as ringkv backup does.
+// readBackup asks for a cut and reads its keys, as ringkv backup does.
 func (w *world) readBackup(t *target) (map[string]string, error) {
-	moment := t.by.m.now().UTC().Truncate(time.Second).Add(time.Second)
-	time.Sleep(time.Second)
-	return w.export(t, "/at/"+moment.Format(time.RFC3339)+"/export")
+	var cut past.Cut
+	answer := w.request(context.Background(), t, http.MethodGet, "/cut", nil)
+	if answer == nil || answer.Code != http.StatusOK || json.Unmarshal(answer.Body.Bytes(), &cut) != nil {
+		return nil, fmt.Errorf("/cut is answered with %+v", answer)
+	}
+	path := "/at/" + cut.Time.Format(time.RFC3339) + "/export"
+	if !cut.Future.IsZero() {
+		path += "?future=" + cut.Future.String()
+	}
+	return w.export(t, path)
 }
 
 // export returns the values of the export at a path.

@@ -195,7 +195,8 @@ func (c *consul) checkAll() {
 	changed := false
 	for _, id := range slices.Sorted(maps.Keys(was)) {
 		e := was[id]
-		failing := c.w.node(id).consul() != c || !c.w.passes("consul", e.Member) || c.flapping[id] && c.flip
+		failing := c.w.node(id).consul() != c || !c.w.passes("consul", e.Member) ||
+			c.w.node(id).displaced() || c.flapping[id] && c.flip
 		if failing != e.Failing {
 			e.Failing, changed = failing, true
 			is[id] = e
@@ -215,7 +216,9 @@ func (c *consul) register(m placement.Member) {
 	if known && e.Member == m {
 		return
 	}
-	m.Failing = true // until its first check
+	renamed := e.Member
+	renamed.Cluster = m.Cluster
+	m.Failing = m.Failing || !known || renamed != m // until its first check
 	c.changeLocked(func(next *catalog) {
 		next.services[m.ID] = membership.Entry{Member: m, Created: next.index}
 		next.servicesAt = next.index

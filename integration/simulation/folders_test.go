@@ -22,8 +22,10 @@ import (
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
-func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then history.Source) http.Handler {
+func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then history.Source,
+	cluster httpapi.Cluster) http.Handler {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	r.Cluster = cluster
 	httpapi.MountKV(r, co, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(r, options)
 	history.Mount(r, history.Options{Source: then, Store: co, MaxSkew: maxSkew})

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
+	"ringkv/gateway/program"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
 	"ringkv/gateway/watch"
@@ -46,7 +47,9 @@ func (g *gateway) start() {
 		w.fail("%s can't follow Consul: %v", g.name, err)
 		return
 	}
-	clock := record.NewClock(g.now, w.random(purpose).Uint64(), maxSkew)
+	carrier.source = source
+	times := newClock(p, "", source, carrier)
+	clock := record.NewClock(times.Now, w.random(purpose).Uint64(), maxSkew)
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
 		Replicas: replicas, Timeout: w.plan.timeout, Metrics: w.metrics,
 		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has,
@@ -62,12 +65,14 @@ func (g *gateway) start() {
 	changes := watch.New(watching)
 	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
-	keys := consulkv.Options{Store: co, Watcher: changes, Sessions: sessions.New(local.api(), nil)}
-	api := consulAPI(co, keys, then)
+	keys := consulkv.Options{Store: co, Watcher: changes,
+		Sessions: sessions.OfCluster(local.api(), nil, service, source.View)}
+	api := consulAPI(co, keys, then, program.Gate{Clock: times, Source: source})
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()
 	w.trace.note(g.name, "starts, life %d", p.life)
+	w.lives.Go(func() { _ = times.Run(p.ctx) }) // it returns nil
 	w.lives.Go(func() {
 		if err := source.Run(p.ctx); err != nil {
 			w.fail("%s: %v", g.name, err)
@@ -131,7 +136,7 @@ func (w *world) remembered(by *process) ask[*placement.Document] {
 			return nil, err
 		}
 		parts := w.node(m.ID).look()
-		if parts == nil {
+		if parts == nil || parts.source.Displaced() != nil {
 			return nil, errAway
 		}
 		doc := parts.source.Documents.Snapshot()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/wire"
+	"ringkv/hashring/membership"
 )
 
 // A network carries messages between machines: each at most once, late, out of order, or never.
@@ -27,6 +28,14 @@ type network struct {
 type host struct {
 	by      *process
 	handler server
+	source  *membership.Source
+}
+
+// refuses reports whether the handshake with a caller would fail, since that is of another cluster.
+func (h *host) refuses(caller *peers) bool {
+	asker, _ := caller.source.Cluster()
+	own, known := h.source.Cluster()
+	return asker != "" && (!known || own != "" && own != asker)
 }
 
 // A server is what answers on a node.
@@ -153,10 +162,10 @@ func exponential(rng *rand.Rand, mean time.Duration) time.Duration {
 }
 
 // serve lets a process answer at an address, in place of whoever did before.
-func (n *network) serve(addr string, by *process, handler server) {
+func (n *network) serve(addr string, by *process, handler server, source *membership.Source) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.hosts[addr] = &host{by, handler}
+	n.hosts[addr] = &host{by, handler, source}
 }
 
 // at returns who answers at addr; nil for nobody.
@@ -173,6 +182,8 @@ func (n *network) at(addr string) *host {
 type peers struct {
 	by   *process
 	here wire.Handler // this node's own replica; nil for a gateway
+	// source says which cluster the process belongs to.
+	source *membership.Source
 
 	mu       sync.Mutex // guards the rest
 	silent   map[string]bool
@@ -320,7 +331,7 @@ func (c *call) lose(from, to string, resp *wire.Response) {
 // arrive hands the request to whoever is there.
 func (c *call) arrive() {
 	h := c.net.at(c.addr)
-	if h == nil || h.by.m.name != c.node {
+	if h == nil || h.by.m.name != c.node || h.refuses(c.p) {
 		c.refused()
 		return
 	}

@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
+	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -21,7 +22,7 @@ import (
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 	"ringkv/node/store"
-	"ringkv/node/store/disk"
+	"ringkv/node/store/datadir"
 	"ringkv/node/store/disk/faulty"
 )
 
@@ -119,16 +120,19 @@ func (n *node) run(p *process) error {
 	carrier := newPeers(p)
 	options := membership.Options{
 		Broken:  carrier.Silent,
-		Service: service, Replicas: replicas, Memory: placementFile{n.disk.Load()}, Log: log,
+		Service: service, Replicas: replicas, Memory: datadir.Placement{Disk: n.disk.Load()}, Log: log,
+		ID: n.name, Disk: n.diskID(), HasData: store.HasSlots(st),
 		Random: w.random(purpose + " source").Float64,
 	}
 	source, err := membership.FromQueries(local.members, w.probe(p), local.placement, options)
 	if err != nil {
 		return err
 	}
-	clock := record.NewClock(n.now, w.random(purpose).Uint64(), maxSkew)
+	carrier.source = source
+	times := newClock(p, n.name, source, carrier)
+	clock := record.NewClock(times.Now, w.random(purpose).Uint64(), maxSkew)
 	data, err := replica.New(st, replica.Options{
-		ID: n.name, Disk: n.diskID(), Now: n.now, MaxSkew: maxSkew, Clock: clock,
+		ID: n.name, Disk: n.diskID(), Now: times.Now, MaxSkew: maxSkew, Clock: clock,
 		View: source.View, Peers: carrier, Only: w.plan.has,
 	})
 	if err != nil {
@@ -145,6 +149,7 @@ func (n *node) run(p *process) error {
 	}
 	k := controller.New(controller.Options{
 		ID: n.name, Disk: n.diskID(), Replicas: replicas, RebalanceAfter: w.plan.rebalance,
+		Service: service, HasData: options.HasData,
 		Key: local, Members: source.Members, Own: source.Documents.Snapshot,
 		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,
 		Leaving: asked, Remember: leaving.remember, Log: log,
@@ -156,29 +161,38 @@ func (n *node) run(p *process) error {
 	n.mu.Lock()
 	n.parts = parts
 	n.mu.Unlock()
-	w.net.serve(n.member().Addr, p, data)
+	w.net.serve(n.member().Addr, p, struct {
+		wire.Handler
+		wire.Watcher
+	}{times.Handler(data), data}, source)
 	w.trace.note(n.name, "starts, life %d, %s, at %s", p.life, n.diskID(), n.member().Addr)
 
 	committing, stopCommitting := context.WithCancel(context.Background())
 	settled, kept := source.Subscribe(), source.Subscribe()
+	checked := func(task func(context.Context) error) func() error {
+		return func() error { return times.WhenChecked(task)(p.ctx) }
+	}
 	p.apart(
 		func() error { return source.Run(p.ctx) },
 		func() error { return k.Run(p.ctx) },
 		func() error { return moves.Run(p.ctx, settled) },
-		func() error {
-			return repair.Run(p.ctx, data, repair.Options{
+		checked(func(ctx context.Context) error {
+			return repair.Run(ctx, data, repair.Options{
 				Every: w.plan.upkeep, CollectAfter: w.plan.collect, Changed: kept,
 				Rand: w.random(fmt.Sprint("upkeep ", n.name, p.life)),
 			})
-		},
-		func() error { return repair.Expire(p.ctx, data, co) },
-		func() error { return w.newPast(p, source, data).Run(p.ctx) },
+		}),
+		checked(func(ctx context.Context) error { return repair.Expire(ctx, data, co) }),
+		checked(w.newPast(p, source, data).Run),
 		func() error { return n.register(p, local) },
 		func() error { return n.leave(p, k) },
 		func() error { return n.watchDisk(p, parts) },
 		st.compact,
-		func() error { return repair.Unlock(p.ctx, data, co, sessions.New(local.api(), nil)) },
-		func() error { return repair.FinishTransactions(p.ctx, data, co) },
+		checked(func(ctx context.Context) error {
+			return repair.Unlock(ctx, data, co, sessions.OfCluster(local.api(), nil, service, source.View))
+		}),
+		checked(func(ctx context.Context) error { return repair.FinishTransactions(ctx, data, co) }),
+		func() error { return times.Run(p.ctx) },
 	)
 	w.lives.Go(func() {
 		committed := make(chan error, 1)
@@ -238,7 +252,9 @@ func (n *node) register(p *process, local *agent) error {
 		cl := local.client()
 		limited, cancel := context.WithTimeout(p.ctx, time.Second)
 		if err := cl.there(limited); err == nil && p.alive() {
-			cl.c.register(n.member())
+			m := n.member()
+			m.Cluster = n.cluster()
+			cl.c.register(m)
 		}
 		cancel()
 		if sleep(p.ctx, time.Second+exponential(cl.rng, 100*time.Millisecond)) != nil {
@@ -247,26 +263,22 @@ func (n *node) register(p *process, local *agent) error {
 	}
 }
 
-// placementFile is where a node remembers the placement.
-type placementFile struct{ disk disk.Disk }
-
-// Load implements membership.Memory.
-func (f placementFile) Load() (*placement.Document, error) {
-	text, err := disk.ReadFile(f.disk, "placement.json", placement.MaxBytes)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+// cluster returns the cluster that the node registers with, "" while it is down.
+func (n *node) cluster() string {
+	if parts := n.look(); parts != nil {
+		return parts.source.RegisteredCluster()
 	}
-	if err != nil {
-		return nil, err
-	}
-	return placement.Parse(text)
+	return ""
 }
 
-// Save implements membership.Memory.
-func (f placementFile) Save(d *placement.Document) error {
-	text, err := d.Encode()
-	if err != nil {
-		return err
-	}
-	return disk.WriteFile(f.disk, "placement.json", text)
+// displaced reports whether the node runs, and stays out of the cluster that its Consul leads to.
+func (n *node) displaced() bool {
+	parts := n.look()
+	return parts != nil && parts.source.Displaced() != nil
+}
+
+// newClock returns the time of a process, as program.KeepTime makes it. self is empty for a gateway.
+func newClock(p *process, self string, source *membership.Source, carrier *peers) *clusterclock.Clock {
+	return clusterclock.New(clusterclock.Options{Name: p.m.name, Self: self, View: source.View, Peers: carrier,
+		MaxSkew: maxSkew, System: p.m.now, Random: p.m.w.random(fmt.Sprint("clock ", p.m.name, p.life)).Float64})
 }

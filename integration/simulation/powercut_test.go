@@ -13,15 +13,15 @@ import (
 //
 //	the empty node boots    it may found a new cluster, which gateways serve: clients stay away
 //	an old node registers   from now on, gateways refuse requests or serve the old cluster
-//	a majority is back      it restores its placement, unless the new cluster stores a key
-//	                        then the operator stops the new node, and deletes Consul's placement
+//	a majority is back      it restores its placement. If there is a new cluster, the operator first
+//	                        stops the new node, and deletes Consul's placement
 //	in the end              the operator empties the new node, which joins the old cluster
 
 const (
 	// newsTravel is how long programs may take to learn of a registration.
 	newsTravel = 1500 * time.Millisecond
-	// restoredWithin is how long a majority may take to restore its placement. The turn of the new
-	// cluster's controller may come first, and a turn lasts a minute.
+	// restoredWithin is how long a majority may take to restore its placement. The turn of a node that
+	// has just started may come first, and a turn lasts a minute.
 	restoredWithin = 150 * time.Second
 )
 
@@ -49,7 +49,7 @@ func (s *slipRun) powerCut(rng *rand.Rand) {
 		late, order = last, order[:len(order)-1]
 	}
 	b.boot(rng, order)
-	if b.newKey != "" {
+	if eventually(restoredWithin, func() bool { return b.restored() || b.founded() }) && !b.restored() {
 		b.abandonNewCluster()
 	}
 	if !eventually(restoredWithin, b.restored) {
@@ -141,11 +141,17 @@ func (b *blackout) admitClients() {
 	}
 }
 
-// abandonNewCluster does what an operator has to do if the new cluster stores a key. Until then, that
-// cluster keeps its placement and its key.
+// founded reports whether Consul has the placement of a new cluster.
+func (b *blackout) founded() bool {
+	d, _ := b.w.consul.stored()
+	return d != nil && b.empty != nil && d.Generation == 0 && d.Has(b.empty.name, b.empty.diskID())
+}
+
+// abandonNewCluster does what the status tells an operator. Until then, the new cluster keeps its
+// placement and its key.
 func (b *blackout) abandonNewCluster() {
 	w := b.w
-	if eventually(20*time.Second, b.restored) || !b.empty.holdsForeign(b.newKey) {
+	if eventually(20*time.Second, b.restored) || b.newKey != "" && !b.empty.holdsForeign(b.newKey) {
 		d, _ := w.consul.stored()
 		w.fail("clusters stay apart: the new cluster of %s stored %s, and has lost that key or its "+
 			"placement: Consul has %s", b.empty.name, b.newKey, describe(d))

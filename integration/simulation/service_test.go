@@ -13,6 +13,7 @@ import (
 	api "github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/membership"
+	"ringkv/hashring/registry"
 )
 
 // This file shows the registrations of nodes as Consul's HTTP API does.
@@ -27,10 +28,12 @@ const (
 func registration(e membership.Entry) *api.AgentService {
 	host, port, _ := strings.Cut(e.Addr, ":")
 	number, _ := strconv.Atoi(port) // node.member has made it
+	meta := map[string]string{"node_id": e.ID, "disk": e.Disk, "replicas": strconv.Itoa(e.Replicas),
+		registry.ClusterMeta: e.Cluster}
 	return &api.AgentService{
 		ID: service + "-" + e.ID, Service: service, Address: host, Port: number, CreateIndex: e.Created,
 		Weights: api.AgentWeights{Passing: e.Weight},
-		Meta:    map[string]string{"node_id": e.ID, "disk": e.Disk, "replicas": strconv.Itoa(e.Replicas)},
+		Meta:    meta,
 	}
 }
 

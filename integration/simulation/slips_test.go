@@ -40,14 +40,14 @@ var slips = []slip{
 	{"restart-lock", (*slipRun).restartAndLock, clocksAgree},
 }
 
-// A slipsFlag is "false", "true", or the name of a slip.
+// A slipsFlag is "some", "false", "true", or the name of a slip.
 type slipsFlag string
 
-var withSlips = slipsFlag("false")
+var withSlips = slipsFlag("some")
 
 func init() {
-	flag.Var(&withSlips, "slips", "play a slip in place of each seed's other faults; -slips=NAME chooses "+
-		"among "+strings.Join(slipNames(), ", "))
+	flag.Var(&withSlips, "slips", "play a slip in place of the other faults of each seed, not only of one in "+
+		"six; -slips=NAME chooses among "+strings.Join(slipNames(), ", "))
 }
 
 func slipNames() (names []string) {
@@ -65,7 +65,7 @@ func (f *slipsFlag) String() string { return string(*f) }
 
 // Set implements flag.Value.
 func (f *slipsFlag) Set(text string) error {
-	if known := append(slipNames(), "true", "false"); !slices.Contains(known, text) {
+	if known := append(slipNames(), "some", "true", "false"); !slices.Contains(known, text) {
 		return fmt.Errorf("want one of %s", strings.Join(known, ", "))
 	}
 	*f = slipsFlag(text)
@@ -74,7 +74,8 @@ func (f *slipsFlag) Set(text string) error {
 
 // chooseSlip returns the slip that the seed plays, nil for none.
 func (w *world) chooseSlip() *slip {
-	if withSlips == "true" {
+	if withSlips == "true" ||
+		withSlips == "some" && w.random("whether a slip").IntN(6) == 0 && !slices.Contains(onceFailed, w.seed) {
 		return &slips[w.random("which slip").IntN(len(slips))]
 	}
 	if i := slices.IndexFunc(slips, func(s slip) bool { return s.name == string(withSlips) }); i >= 0 {

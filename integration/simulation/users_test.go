@@ -143,7 +143,8 @@ func (w *world) target(rng *rand.Rand) *target {
 func (g *gateway) target() *target {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.running == nil || g.co == nil || g.shunned.Load() {
+	if g.running == nil || g.co == nil || g.shunned.Load() ||
+		g.source.Contested() != nil { // its routes refuse then, and users also call the coordinator directly
 		return nil
 	}
 	return &target{g.running, g.co, g.changes, g.past, g.api}
