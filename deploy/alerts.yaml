@@ -137,6 +137,24 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: '"the version too far ahead"'
 
+      - alert: RingkvClockOff
+        expr: ringkv_clock_offset_seconds != 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}'
+          page: deploy/docs/troubleshooting.md
+          line: '"the clock of'
+
+      - alert: RingkvForeignNode
+        expr: max(ringkv_ring_foreign_nodes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Nodes of another cluster that run under this service: {{ $value }}'
+          page: deploy/docs/troubleshooting.md
+          line: '"belongs to another cluster"'
+
       - alert: RingkvLimitReached
         expr: increase(ringkv_limit_reached_total[5m]) > 0
         for: 15m

@@ -16,6 +16,8 @@ tests:
       - {series: 'ringkv_store_damaged{instance="a"}', values: '2x120'}
       - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0x120'}
       - {series: 'ringkv_replica_too_far_ahead_total{instance="a"}', values: '0x120'}
+      - {series: 'ringkv_clock_offset_seconds{instance="a"}', values: '0x120'}
+      - {series: 'ringkv_ring_foreign_nodes{instance="a"}', values: '0x120'}
       - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0x30 5x90'} # one burst
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '4000-50x80 0x40'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '60x120'}
@@ -39,6 +41,8 @@ tests:
       - {series: 'ringkv_store_damaged{instance="a"}', values: '0x90 1x30'}
       - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0+1x120'}
       - {series: 'ringkv_replica_too_far_ahead_total{instance="a"}', values: '0+1x120'}
+      - {series: 'ringkv_clock_offset_seconds{instance="a"}', values: '-60x120'}
+      - {series: 'ringkv_ring_foreign_nodes{instance="a"}', values: '1x120'}
       - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0+1x120'}
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '7x120'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '10x120'}
@@ -56,10 +60,18 @@ tests:
               summary: '1% of KV requests fail with quorum_unavailable'
               page: deploy/docs/troubleshooting.md
               line: '`quorum_unavailable`'
+      - alertname: RingkvClockOff
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 'The clock of a is off by -1m 0s'
+              page: deploy/docs/troubleshooting.md
+              line: '"the clock of'
     promql_expr_test: # each of the alarms has fired
       - expr: 'count(count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h])))'
         eval_time: 2h
-        exp_samples: [{labels: '{}', value: 15}]
+        exp_samples: [{labels: '{}', value: 17}]
 
   - name: two of five nodes are evicted without traffic, and started later
     interval: 1m
