@@ -112,7 +112,7 @@ func TestLostDataIsSetAside(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join((placementFile{dir.Disk()}).Save(doc), dir.Close()); err != nil {
+		if err := errors.Join((datadir.Placement{Disk: dir.Disk()}).Save(doc), dir.Close()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := openStorage(cfg, "", log); err == nil ||

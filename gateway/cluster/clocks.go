@@ -22,10 +22,17 @@ func (f *Facts) addClocks(s *Status) {
 		if offset < 0 {
 			direction = "behind"
 		}
-		name := strconv.Quote(r.Program) // another program has sent it
+		others, do := "the others", "set it right, and run an NTP client on its machine. Until then it uses the nodes' time"
+		if r.Witness != "" {
+			others, do = "that of node "+escaped(r.Witness), "set the wrong one right, and run an NTP client on both machines"
+		}
 		s.Todo = append(s.Todo, Todo{
-			Trouble: fmt.Sprintf("the clock of %.200s is %s %s the others", name[1:len(name)-1], offset.Abs(), direction),
-			Do:      "set it right, and run an NTP client on its machine. Until then it uses the nodes' time",
-		})
+			fmt.Sprintf("the clock of %s is %s %s %s", escaped(r.Program), offset.Abs(), direction, others), do})
 	}
+}
+
+// escaped makes a name that another program has sent fit for a terminal.
+func escaped(name string) string {
+	quoted := strconv.Quote(name)
+	return fmt.Sprintf("%.200s", quoted[1:len(quoted)-1])
 }

@@ -14,6 +14,7 @@ package clusterclock
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -50,12 +51,13 @@ type Options struct {
 type Clock struct {
 	opt       Options
 	reference atomic.Pointer[reference] // nil until a node has told its time
+	confirmed atomic.Int64              // Offset at the end of the last comparison that had an answer
 	checked   chan struct{}             // closed once a comparison has had an answer
 	wake      chan struct{}             // asks Run for a comparison
 
 	mu       sync.Mutex         // guards the rest
 	compared chan struct{}      // closed at the end of the next comparison
-	reports  map[string]noticed // of other programs, by name
+	reports  map[string]noticed // of other programs, by signature
 }
 
 // New returns a Clock that goes by the system clock until Run has compared it.
@@ -73,7 +75,7 @@ func New(opt Options) *Clock {
 	promauto.With(opt.Metrics).NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_clock_offset_seconds",
 		Help: "How far the system clock is ahead of the nodes' median, or behind it if negative. 0 while " +
 			"it is within -max-clock-skew.",
-	}, func() float64 { return c.Offset().Seconds() })
+	}, func() float64 { return c.disagreement(c.opt.System()).Seconds() })
 	return c
 }
 
@@ -101,6 +103,16 @@ func (c *Clock) offsetAt(system time.Time) time.Duration {
 	return 0
 }
 
+// disagreement is offsetAt, but also counts a clock that is behind that of a single node.
+func (c *Clock) disagreement(system time.Time) time.Duration {
+	if r := c.reference.Load(); r != nil && r.witness != "" {
+		if offset := system.Sub(time.Unix(0, r.upper)) - time.Since(r.at); offset < -c.opt.MaxSkew {
+			return offset
+		}
+	}
+	return c.offsetAt(system)
+}
+
 // Latest is Now, or the nodes' time if that is later by however little. A ttl counts from there, so
 // that the nodes don't end it early.
 func (c *Clock) Latest() time.Time {
@@ -113,25 +125,38 @@ func (c *Clock) Latest() time.Time {
 	return now
 }
 
-// Await returns once Now can be relied on, or an attempt to compare the clock has failed. No quorum can
-// be reached then.
-func (c *Clock) Await(ctx context.Context) {
+// Await returns once Now can be relied on, or an attempt to compare the clock has failed: no quorum can be
+// reached then. It waits after the start, and after a jump, which may as well be that of a machine that was
+// suspended. The error says that the clock is ahead of the only node that answers, so either may be wrong.
+func (c *Clock) Await(ctx context.Context) error {
+	offset := c.Offset()
+	if !c.isChecked() || (offset-time.Duration(c.confirmed.Load())).Abs() > c.opt.MaxSkew {
+		c.mu.Lock()
+		compared := c.compared
+		c.mu.Unlock()
+		select {
+		case c.wake <- struct{}{}:
+		default: // Run is about to compare
+		}
+		select {
+		case <-compared:
+		case <-ctx.Done():
+		}
+		offset = c.Offset()
+	}
+	if r := c.reference.Load(); offset != 0 && r != nil && r.witness != "" {
+		return fmt.Errorf("the clock of %s is %v ahead of that of node %s, and no other node tells its time: "+
+			"set the wrong one right", c.opt.Name, offset.Round(time.Second), r.witness)
+	}
+	return nil
+}
+
+func (c *Clock) isChecked() bool {
 	select {
 	case <-c.checked:
-		return
+		return true
 	default:
-	}
-	c.mu.Lock()
-	compared := c.compared
-	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default: // Run is about to compare
-	}
-	select {
-	case <-c.checked:
-	case <-compared:
-	case <-ctx.Done():
+		return false
 	}
 }
 

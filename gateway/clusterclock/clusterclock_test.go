@@ -87,7 +87,9 @@ func TestOneWrongClockIsOutvotedAndNamed(t *testing.T) {
 			f := &fleet{delay: 10 * time.Millisecond}
 			f.run(t, map[string]time.Duration{id: skew}, func(t *testing.T) {
 				for _, c := range f.clocks {
-					c.Await(t.Context())
+					if err := c.Await(t.Context()); err != nil {
+						t.Error(err)
+					}
 				}
 				f.wantTimes(t, nil)
 				time.Sleep(2 * lookEvery) // fake time
@@ -108,7 +110,7 @@ func TestOneWrongClockIsOutvotedAndNamed(t *testing.T) {
 func TestAJumpIsCorrectedAtOnce(t *testing.T) {
 	f := new(fleet)
 	f.run(t, nil, func(t *testing.T) {
-		f.clocks["a"].Await(t.Context())
+		_ = f.clocks["a"].Await(t.Context())
 		f.skews["a"].Store(int64(day))
 		f.wantTimes(t, nil)
 	})
@@ -137,12 +139,34 @@ func TestAnAllowedSkewStaysButShortensNoTTL(t *testing.T) {
 	})
 }
 
+// To the program, a machine that was suspended looks as if all clocks had jumped.
+func TestARequestAfterAJumpWaitsForAComparison(t *testing.T) {
+	f := &fleet{delay: time.Millisecond}
+	f.run(t, nil, func(t *testing.T) {
+		time.Sleep(time.Minute + lookEvery/2) // fake time
+		for _, skew := range f.skews {
+			skew.Store(int64(time.Hour))
+		}
+		g := f.clocks["g"]
+		if err := g.Await(t.Context()); err != nil || time.Until(g.Now()) != time.Hour {
+			t.Errorf("the request goes by a time %v ahead, %v, want an hour", time.Until(g.Now()), err)
+		}
+	})
+}
+
+// Neither can tell which is wrong. So the later one expires no key, and dates no client's write.
 func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
 	f := new(fleet)
 	f.down.Store("c", true)
 	f.run(t, map[string]time.Duration{"a": day}, func(t *testing.T) {
 		time.Sleep(time.Minute) // fake time
 		f.wantTimes(t, nil)
+		if err := f.clocks["a"].Await(t.Context()); err == nil || f.clocks["b"].Await(t.Context()) != nil {
+			t.Errorf("a says %v, and only a should refuse requests", err)
+		}
+		if got := f.clocks["b"].Reports(); len(got) != 2 || got[0].Witness != "b" || got[1].Witness != "a" {
+			t.Errorf("b reports %v, want a and b, each by the other's word", got)
+		}
 	})
 }
 
@@ -152,7 +176,7 @@ func TestNothingIsDeletedByAClockThatNobodyHasConfirmed(t *testing.T) {
 	f.down.Store("c", true)
 	f.run(t, map[string]time.Duration{"a": day}, func(t *testing.T) {
 		c := f.clocks["a"]
-		c.Await(t.Context()) // returns, so that requests fail for lack of a quorum
+		_ = c.Await(t.Context()) // returns, so that requests fail for lack of a quorum
 		time.AfterFunc(time.Minute, func() { f.down.Delete("b") })
 		began := time.Now()
 		_ = c.WhenChecked(func(context.Context) error {

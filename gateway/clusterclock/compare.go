@@ -25,8 +25,9 @@ const (
 
 // A reference is what the nodes' clocks showed at one moment, in Unix nanoseconds.
 type reference struct {
-	at    time.Time // that moment, by the monotonic clock
-	nodes int       // how many nodes have told their time
+	at time.Time // that moment, by the monotonic clock
+	// witness is the id of the node that has told its time, if no other has.
+	witness string
 	// The lower median of their clocks and one more is that clock, kept between floor and ceiling.
 	floor, ceiling int64
 	upper          int64 // the floor of the upper median
@@ -38,7 +39,7 @@ func newReference(at time.Time, earliest, latest []int64) *reference {
 	slices.Sort(earliest)
 	slices.Sort(latest)
 	n := len(earliest)
-	r := &reference{at: at, nodes: n, floor: math.MinInt64, ceiling: latest[n/2], upper: earliest[(n-1)/2]}
+	r := &reference{at: at, floor: math.MinInt64, ceiling: latest[n/2], upper: earliest[(n-1)/2]}
 	if n > 1 {
 		r.floor = earliest[n/2-1]
 	}
@@ -48,23 +49,21 @@ func newReference(at time.Time, earliest, latest []int64) *reference {
 // Run compares the clock with those of nodes, until ctx is done. It returns nil.
 func (c *Clock) Run(ctx context.Context) error {
 	var due time.Time
-	checked, wasOff := false, false
+	wasOff := false
 	poll.Every(ctx, lookEvery, c.wake, func(ctx context.Context) {
-		if checked && c.Offset() == 0 && time.Now().Before(due) {
+		defer c.wakeWaiting()
+		if c.isChecked() && !wasOff && c.disagreement(c.opt.System()) == 0 && time.Now().Before(due) {
 			return
 		}
 		due = time.Now().Add(time.Duration((0.5 + c.opt.Random()) * float64(compareEvery)))
-		if c.compare(ctx) && !checked {
-			checked = true
-			close(c.checked)
+		if c.compare(ctx) {
+			if c.confirmed.Store(int64(c.Offset())); !c.isChecked() {
+				close(c.checked)
+			}
 		}
-		c.mu.Lock()
-		close(c.compared)
-		c.compared = make(chan struct{})
-		c.mu.Unlock()
-		offset := c.Offset()
+		offset := c.disagreement(c.opt.System())
 		if offset != 0 && !wasOff {
-			c.opt.Log.Warn("this machine's clock is off: using the time of the nodes until it is set right",
+			c.opt.Log.Warn("this machine's clock differs from those of the nodes: see ringkv status",
 				"ahead", offset.Round(time.Second))
 		} else if offset == 0 && wasOff {
 			c.opt.Log.Info("this machine's clock agrees with the nodes again")
@@ -72,6 +71,14 @@ func (c *Clock) Run(ctx context.Context) error {
 		wasOff = offset != 0
 	})
 	return nil
+}
+
+// wakeWaiting ends the waits of Await.
+func (c *Clock) wakeWaiting() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.compared)
+	c.compared = make(chan struct{})
 }
 
 // compare asks some nodes for their time. It reports whether any has answered, or there is none to ask.
@@ -93,7 +100,7 @@ func (c *Clock) compare(ctx context.Context) bool {
 	timeout := time.NewTimer(answerWait)
 	defer timeout.Stop()
 	var earliest, latest []int64
-	answered := false
+	answered, older, last := false, false, ""
 	for waiting := len(nodes); waiting > 0; waiting-- {
 		select {
 		case reply := <-replies:
@@ -104,10 +111,13 @@ func (c *Clock) compare(ctx context.Context) bool {
 				answered = true
 				timeout.Reset(stragglerWait + time.Since(began))
 			}
-			if reply.Response.Status == wire.OK { // nodes before 0.5 don't know the request
-				told := reply.Response.Version.Moment().UnixNano()
-				earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told)
+			if reply.Response.Status != wire.OK { // nodes before 0.5 don't know the request
+				older = true
+				continue
 			}
+			told := reply.Response.Version.Moment().UnixNano()
+			earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told)
+			last = reply.Node
 		case <-timeout.C:
 			waiting = 0
 		case <-ctx.Done():
@@ -116,10 +126,14 @@ func (c *Clock) compare(ctx context.Context) bool {
 	}
 	old := c.reference.Load()
 	switch n := len(earliest); {
-	case n > 1 || n == 1 && (old == nil || old.nodes == 1 || time.Since(old.at) > keepFor):
+	case n > 1:
 		c.reference.Store(newReference(began, earliest, latest))
-	case n == 0 && answered:
+	case older: // one wrong clock must not take this program along while the others can't object
 		c.reference.Store(nil)
+	case n == 1 && (old == nil || old.witness != "" || time.Since(old.at) > keepFor || c.Offset() != 0):
+		r := newReference(began, earliest, latest)
+		r.witness = last
+		c.reference.Store(r)
 	}
 	return answered
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"ringkv/gateway/record"
@@ -22,6 +23,8 @@ const (
 type Report struct {
 	Program string  `json:"program"`
 	Ahead   float64 `json:"ahead_seconds"` // negative if the clock is behind
+	// Witness is set if only this one node has told its time. Then its clock may be the wrong one.
+	Witness string `json:"witness,omitempty"`
 }
 
 type noticed struct {
@@ -32,10 +35,23 @@ type noticed struct {
 // request returns the question for a node's time.
 func (c *Clock) request() *wire.Request {
 	req, system := &wire.Request{Op: wire.OpTime}, c.opt.System()
-	if offset := c.offsetAt(system); offset != 0 {
-		req.Key, req.Ballot, req.Base = c.opt.Name, record.At(system), record.At(system.Add(-offset))
+	if offset := c.disagreement(system); offset != 0 {
+		req.Key, req.Ballot, req.Base = c.signature(), record.At(system), record.At(system.Add(-offset))
 	}
 	return req
+}
+
+// signature returns this program's name, and behind a line feed the witness, if there is one.
+func (c *Clock) signature() string {
+	if r := c.reference.Load(); r != nil && r.witness != "" {
+		return c.opt.Name + "\n" + r.witness
+	}
+	return c.opt.Name
+}
+
+func newReport(signature string, offset time.Duration) Report {
+	name, witness, _ := strings.Cut(signature, "\n")
+	return Report{name, offset.Round(time.Millisecond).Seconds(), witness}
 }
 
 // Handler returns a node's handler: it answers wire.OpTime, and passes all other requests to next.
@@ -71,14 +87,14 @@ func (c *Clock) forgetLocked() {
 // Reports returns this program if its clock is off, and those that have just said so, sorted by name.
 func (c *Clock) Reports() []Report {
 	reports := []Report{}
-	if offset := c.Offset(); offset != 0 {
-		reports = append(reports, Report{c.opt.Name, offset.Round(time.Millisecond).Seconds()})
+	if offset := c.disagreement(c.opt.System()); offset != 0 {
+		reports = append(reports, newReport(c.signature(), offset))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forgetLocked()
-	for name, n := range c.reports {
-		reports = append(reports, Report{name, n.offset.Seconds()})
+	for signature, n := range c.reports {
+		reports = append(reports, newReport(signature, n.offset))
 	}
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Program, b.Program) })
 	return reports

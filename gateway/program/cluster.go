@@ -25,14 +25,17 @@ type Gate struct {
 	Source *membership.Source
 }
 
-// Admit refuses requests while it is open which cluster they are meant for. Those of a program that has
-// just started wait until its clock has been compared.
+// Admit refuses requests while it is open which cluster they are meant for, or what time it is. Those
+// of a program that has just started wait until its clock has been compared.
 func (g Gate) Admit(ctx context.Context) error {
 	if conflict := g.Source.Contested(); conflict != nil {
 		return httpapi.NoRing.WithDetail(conflict.Error())
 	}
-	if g.Source.View() != nil {
-		g.Await(ctx)
+	if g.Source.View() == nil {
+		return nil // the request fails for that
+	}
+	if err := g.Await(ctx); err != nil {
+		return httpapi.NotReady.WithDetail(err.Error())
 	}
 	return nil
 }
@@ -48,9 +51,9 @@ func (p *Program) clusterID() string {
 // registerCluster keeps the cluster's ID in the program's registration up to date, until ctx is done.
 func (p *Program) registerCluster(ctx context.Context) error {
 	documents, conflicts := p.Source.Documents.Subscribe(), p.Source.Conflicts()
-	for last := ""; ; {
-		if id := p.Source.RegisteredCluster(); id != last {
-			last = id
+	for lastID, lastNodes := "", 0; ; {
+		if id, nodes := p.Source.RegisteredCluster(); id != lastID || nodes != lastNodes {
+			lastID, lastNodes = id, nodes
 			p.Registrar.Refresh()
 		}
 		select {

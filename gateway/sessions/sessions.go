@@ -48,8 +48,8 @@ var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add
 
 // ErrForeignConsul is wrapped by the error about a session that was looked up in a Consul which may not
 // be the cluster's own.
-var ErrForeignConsul = errors.New("this program's Consul agent lists too few of the cluster's nodes, and " +
-	"so may belong to another Consul: check CONSUL_HTTP_ADDR and the agent's servers, or start the nodes")
+var ErrForeignConsul = errors.New("this program's Consul agent may belong to another Consul, since it lists too " +
+	"few of the cluster's nodes or has another placement: check CONSUL_HTTP_ADDR, and see ringkv status")
 
 // A Consul looks up sessions with the program's own token. It is safe for concurrent use.
 type Consul struct {
@@ -59,6 +59,7 @@ type Consul struct {
 
 	view  func() *placement.View // nil if any Consul is believed
 	nodes membership.Query[membership.Registrations]
+	key   membership.Query[[]byte] // reads the placement
 }
 
 // New returns the sessions of the agent that client talks to. set may be nil.
@@ -73,6 +74,7 @@ func New(client *api.Client, set *limits.Set) *Consul {
 func OfCluster(client *api.Client, set *limits.Set, service string, view func() *placement.View) *Consul {
 	c := New(client, set)
 	c.view, c.nodes = view, membership.NewNodesQuery(client, service)
+	c.key = membership.NewKeyQuery(client, membership.Key(service))
 	return c
 }
 
@@ -103,7 +105,12 @@ func (c *Consul) checkOwn(ctx context.Context, fresh bool) error {
 	if !view.IsOwnConsul(listed) {
 		return ErrForeignConsul
 	}
-	return nil
+	// All nodes of a small cluster may have strayed into the Consul of another one.
+	value, _, err := c.key(ctx, membership.Question{})
+	if stored, bad := placement.Parse(value); bad == nil && !stored.SameCluster(view.Document()) {
+		return ErrForeignConsul
+	}
+	return err
 }
 
 // Look reports whether a session is alive, and if so returns the Lock that it puts on a key: Session

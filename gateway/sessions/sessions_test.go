@@ -2,6 +2,7 @@ package sessions
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"io"
 	"net/http"
@@ -76,10 +77,19 @@ func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for listed, want := range map[string]error{"a b": nil, "c": ErrForeignConsul, "x y z": ErrForeignConsul} {
+	other, err := placementtest.Chain(t, 3, "x y z").Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for listed, want := range map[string]error{"a b": nil, "c": ErrForeignConsul, "x y z": ErrForeignConsul,
+		"a b c x y z": ErrForeignConsul} {
 		for _, info := range []string{"[]", `[{"ID":"` + someID + `"}]`} {
 			agent := fakeAgent(func(r *http.Request) (int, string) {
-				if r.Method == http.MethodPut {
+				isKey := r.URL.Path == "/v1/kv/ringkv/prod/placement"
+				if isKey && strings.Contains(listed, "x") {
+					return 200, `[{"Value":"` + base64.StdEncoding.EncodeToString(other) + `"}]`
+				}
+				if isKey || r.Method == http.MethodPut {
 					return 404, ""
 				}
 				if r.URL.Path != "/v1/health/service/prod" {

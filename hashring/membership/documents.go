@@ -134,6 +134,7 @@ func (w *Documents) judge(value []byte, held *placement.Document) (*placement.Do
 		return nil, err
 	}
 	if held == nil || !d.SameCluster(held) {
+		w.rivals.Store(nil)
 		return d, nil
 	}
 	switch inherit(d, held); {

@@ -28,24 +28,25 @@ func (c *Conflict) Error() string { return c.Trouble + ": " + c.Do }
 // Cluster returns the ID of this program's cluster, or "" while that has none. known is false while the
 // program is in no cluster.
 func (s *Source) Cluster() (id string, known bool) {
+	// A node of a fixed list has to hear the others before it knows that it needs no ID yet.
 	if doc := s.Documents.Snapshot(); doc != nil {
-		return doc.Cluster, true
+		return doc.Cluster, doc.Cluster != "" || s.consul != nil || s.Members.Snapshot() != nil
 	}
 	return "", false
 }
 
-// RegisteredCluster returns the cluster that this program names in Consul. It is "" for a node that any
-// cluster may take in, and during an upgrade.
-func (s *Source) RegisteredCluster() string {
+// RegisteredCluster returns what this program says of its cluster in Consul: see placement.Member. The ID
+// is "" for a node that any cluster may take in, and during an upgrade.
+func (s *Source) RegisteredCluster() (id string, nodes int) {
 	switch doc := s.Documents.Snapshot(); {
 	case doc == nil && s.o.HasData:
-		return placement.UnknownCluster
+		return placement.UnknownCluster, 0
 	case doc == nil:
-		return ""
+		return "", 0
 	case s.Displaced() != nil:
-		return doc.ClusterID()
+		return doc.ClusterID(), len(doc.Nodes)
 	default:
-		return doc.Cluster
+		return doc.Cluster, 0
 	}
 }
 
@@ -55,7 +56,13 @@ func (s *Source) Displaced() *Conflict { return s.displaced.Load() }
 
 // Contested returns why this program must serve no keys: its cluster may not be the one that clients
 // mean. That is so if a node without data has founded it, and the old nodes have come back since.
-func (s *Source) Contested() *Conflict { return s.contested.Load() }
+func (s *Source) Contested() *Conflict {
+	contested := s.contested.Load()
+	if contested == nil {
+		return nil
+	}
+	return cmp.Or(s.Displaced(), contested) // if Consul has the rival's placement, other advice applies
+}
 
 // Conflicts returns a channel that holds a wake-up whenever Displaced or Contested has changed.
 func (s *Source) Conflicts() <-chan struct{} { return s.conflicts.Subscribe() }
@@ -69,19 +76,24 @@ func (s *Source) setConflict(to *atomic.Pointer[Conflict], c *Conflict) {
 	case c == nil:
 		s.log.Info("the conflict with another cluster is over")
 	default:
-		s.log.Error("conflict with another cluster", "trouble", c.Trouble, "do", c.Do)
+		s.log.Error("conflict with another cluster: see ringkv status", "trouble", c.Trouble)
 	}
 	s.conflicts.Publish(c)
 }
 
-// contest returns the conflict between a view's cluster and a rival of at least its size, nil for none.
+// contest returns the conflict between a cluster and a rival, nil if it has none. A rival has more nodes, or
+// as many and most of them run. Lesser ones are taken for strays, which must not stop a cluster.
 func (o *Options) contest(doc *placement.Document, members *placement.Snapshot) *Conflict {
-	if len(members.Foreign) < len(doc.Nodes) || !doc.Provisional(o.Service, time.Now()) {
-		return nil
+	running, size := map[string][]string{}, map[string]int{}
+	for _, m := range members.Foreign {
+		if m.Cluster != placement.UnknownCluster && !placement.OfOtherService(m.Cluster, o.Service) {
+			running[m.Cluster] = append(running[m.Cluster], m.ID)
+			size[m.Cluster] = max(size[m.Cluster], m.ClusterNodes, len(running[m.Cluster]))
+		}
 	}
-	clusters := members.Clusters()
-	for _, rival := range slices.Sorted(maps.Keys(clusters)) {
-		if ids := clusters[rival]; len(ids) >= len(doc.Nodes) && !placement.OfOtherService(rival, o.Service) {
+	for _, rival := range slices.Sorted(maps.Keys(running)) {
+		ids, own := running[rival], len(doc.Nodes)
+		if size[rival] > own || size[rival] == own && 2*len(ids) > own {
 			return &Conflict{
 				Trouble: fmt.Sprintf("two clusters use the service %s: %s (%s), and %s (%s)", o.Service,
 					doc.ClusterID(), few(idsOf(doc)), rival, few(ids)),
@@ -107,8 +119,8 @@ func (o *Options) displacedBy(stored, held *placement.Document) *Conflict {
 	c := &Conflict{
 		Trouble: fmt.Sprintf("this gateway belongs to the cluster %s, and Consul has the placement of %s",
 			held.ClusterID(), theirs),
-		Do: "to serve that one, restart this gateway. Otherwise stop its nodes. " +
-			WayBack(o.Service, held.ClusterID()),
+		Do: "stop the nodes of that cluster, unless it is to replace this one. " +
+			WayBack(o.Service, held.ClusterID()) + ". If it is, restart this gateway",
 	}
 	if o.Memory != nil {
 		c.Trouble = strings.Replace(c.Trouble, "this gateway", "this node", 1)
@@ -136,7 +148,11 @@ func (w *Documents) belongs(stored, held *placement.Document) bool {
 // judgeContest sets Contested for a new view. It notes the rivals if Consul lists them beside nodes of the
 // own cluster. Otherwise the agent may have moved to another Consul.
 func (s *Source) judgeContest(doc *placement.Document, members *placement.Snapshot) {
-	conflict := s.o.contest(doc, members)
+	var conflict *Conflict
+	// A contest doesn't end because nobody has attended to it.
+	if doc.Provisional(s.o.Service, time.Now()) || s.consul.rivals.Load() != nil {
+		conflict = s.o.contest(doc, members)
+	}
 	s.setConflict(&s.contested, conflict)
 	if conflict != nil && slices.ContainsFunc(members.Members,
 		func(m placement.Member) bool { return !m.Unlisted && doc.Has(m.ID, m.Disk) }) {

@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,24 +19,27 @@ type site struct {
 	*Source
 	t        *testing.T
 	key      *fakeKV
-	services *fakeKV // its value has words such as a=prod:1, for the node a of that cluster
+	services *fakeKV // its value has words such as a=prod:1, for the node a of that cluster, or a=prod:1/5 with its size
 }
 
 func atSite(t *testing.T, o Options, test func(s *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, key: newFakeKV(), services: newFakeKV()}
 		o.Service, o.Replicas, o.Log = "prod", 3, quiet().Log
-		registered := func(ctx context.Context, q Question) (r Registrations, index uint64, err error) {
+		listed := func(ctx context.Context, q Question) (r Registrations, index uint64, err error) {
 			words, index, err := s.services.ask(ctx, q)
 			for i, word := range strings.Fields(string(words)) {
 				id, cluster, _ := strings.Cut(word, "=")
+				cluster, of, _ := strings.Cut(cluster, "/")
+				nodes, _ := strconv.Atoi(of)
 				r.Entries = append(r.Entries, Entry{Created: uint64(i), Member: placement.Member{
-					Member: hashring.Member{ID: id, Weight: 1}, Addr: word, Disk: cluster, Cluster: cluster}})
+					Member: hashring.Member{ID: id, Weight: 1}, Addr: word, Disk: cluster, Cluster: cluster,
+					ClusterNodes: nodes}})
 			}
 			return r, index, err
 		}
 		var err error
-		if s.Source, err = FromQueries(registered, func(context.Context, placement.Member) error { return nil },
+		if s.Source, err = FromQueries(listed, func(context.Context, placement.Member) error { return nil },
 			s.key.ask, o); err != nil {
 			t.Fatal(err)
 		}
@@ -73,6 +77,11 @@ func (s *site) want(cluster string, displaced, contested bool) {
 		s.t.Errorf("the program is in %q, displaced by %v, contested by %v; want %q, %v, %v", id, s.Displaced(),
 			s.Contested(), cluster, displaced, contested)
 	}
+}
+
+func registered(s *site) string {
+	id, _ := s.RegisteredCluster()
+	return id
 }
 
 const prodNodes = "a=prod:1 b=prod:1 c=prod:1"
@@ -123,8 +132,37 @@ func TestAGatewayLeavesAClusterThatWasFoundedByMistake(t *testing.T) {
 
 func TestNoStrayNodesStopAnEstablishedCluster(t *testing.T) {
 	atSite(t, Options{}, func(s *site) {
-		s.has(founded(s.t, "prod:1", 24*time.Hour, "a"), "a=prod:1 x=prod:2 y=prod:2")
+		s.has(founded(s.t, "prod:1", 24*time.Hour, "a b c"), prodNodes+" x=prod:2 y=prod:2 z=prod:2")
 		s.want("prod:1", false, false)
+	})
+}
+
+func TestWhichClustersContestANewOne(t *testing.T) {
+	for strangers, contested := range map[string]bool{
+		"x=prod:2/5": true, "x=prod:2/3 y=prod:2/3": true,
+		"x=prod:2/3": false, "x=prod:2/1": false, "x=staging:2/5": false, "x=unknown y=unknown z=unknown": false,
+	} {
+		atSite(t, Options{}, func(s *site) {
+			s.has(founded(s.t, "prod:1", 0, "a b c"), prodNodes+" "+strangers)
+			if (s.Contested() != nil) != contested {
+				t.Errorf("beside %s, the cluster is contested by %v", strangers, s.Contested())
+			}
+		})
+	}
+}
+
+func TestAContestDoesNotLapse(t *testing.T) {
+	atSite(t, Options{}, func(s *site) {
+		mistake := founded(s.t, "prod:2", 0, "x y z")
+		s.has(mistake, prodNodes+" x=prod:2 y=prod:2 z=prod:2")
+		time.Sleep(24 * time.Hour) // fake time
+		s.has(mistake, "x=prod:2 y=prod:2 z=prod:2")
+		s.has(mistake, prodNodes+" x=prod:2 y=prod:2 z=prod:2")
+		s.want("prod:2", false, true)
+	})
+	atSite(t, Options{}, func(s *site) { // a gateway that starts a day later, or a founder with a wrong clock
+		s.has(founded(s.t, "prod:2", 24*time.Hour, "e"), prodNodes+" e=prod:2")
+		s.want("prod:2", false, true)
 	})
 }
 
@@ -143,8 +181,8 @@ func TestANodeKeepsTheIDThatAnEarlierReleaseDrops(t *testing.T) {
 func TestANodeWithDataAndNoPlacementFollowsOnlyOneThatKnowsIt(t *testing.T) {
 	atSite(t, Options{Memory: &memory{}, ID: "a", Disk: "prod:1", HasData: true}, func(s *site) {
 		s.has(founded(s.t, "prod:2", 0, "a x"), "")
-		if s.want("", true, false); s.RegisteredCluster() != placement.UnknownCluster {
-			t.Errorf("the node registers with %q, so that any cluster may take it in", s.RegisteredCluster())
+		if s.want("", true, false); registered(s) != placement.UnknownCluster {
+			t.Errorf("the node registers with %q, so that any cluster may take it in", registered(s))
 		}
 		s.has(founded(s.t, "prod:1", 0, "a b c"), prodNodes)
 		s.want("prod:1", false, false)

@@ -27,14 +27,15 @@ func FromList(list []string, o Options) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := recall(doc, o.Memory); err != nil {
+	unproven, err := recall(doc, o)
+	if err != nil {
 		return nil, err
 	}
 	documents := new(poll.Latest[placement.Document])
 	documents.Publish(doc)
 	nodes := listNodes(list, nil, o.Log)
 	s := newSource(&nodes.Latest, documents, o)
-	l := &fixedList{Source: s, nodes: nodes, told: map[string]told{}}
+	l := &fixedList{Source: s, nodes: nodes, unproven: unproven, told: map[string]told{}}
 	nodes.probe, nodes.lag, nodes.probed = newHTTPProbe(l.hear), o.Lag, l.identify
 	s.Outage = func() time.Time { return time.Time{} }
 	s.Problem = func() error { return nil }
@@ -49,24 +50,29 @@ func FromList(list []string, o Options) (*Source, error) {
 	return s, nil
 }
 
-// recall gives the placement of a list the cluster that a node remembers. memory may be nil.
-func recall(doc *placement.Document, memory Memory) error {
-	if memory == nil {
-		return nil
+// recall gives the placement of a list the cluster that a node remembers, and reports whether the node is
+// unproven: see fixedList.
+func recall(doc *placement.Document, o Options) (unproven bool, err error) {
+	if o.Memory == nil {
+		return false, nil
 	}
-	last, err := memory.Load()
+	last, err := o.Memory.Load()
 	switch {
 	case err != nil:
-		return fmt.Errorf("read this node's copy of the placement: %w; remove it from the data directory", err)
-	case last == nil:
+		return false, fmt.Errorf("read this node's copy of the placement: %w; remove it from the data "+
+			"directory", err)
+	case last == nil && o.HasData:
+		return true, nil
+	case last == nil: // whatever data the node gets from now on is that of this list
+		return false, o.Memory.Save(doc)
 	case !slices.Equal(last.Nodes, doc.Nodes):
-		return fmt.Errorf("the data directory belongs to the cluster %s of the nodes %s, and -nodes names "+
+		return false, fmt.Errorf("the data directory belongs to the cluster %s of the nodes %s, and -nodes names "+
 			"others: start with the same -nodes as before, or with an empty -data. To move keys to other "+
 			"nodes, use ringkv export and import", last.ClusterID(), few(idsOf(last)))
 	default:
 		doc.Cluster, doc.Wire = last.Cluster, last.Wire
 	}
-	return nil
+	return false, nil
 }
 
 // A fixedList finds the ID of a cluster without Consul. That is a hash of the disks of all nodes when they
@@ -74,6 +80,9 @@ func recall(doc *placement.Document, memory Memory) error {
 type fixedList struct {
 	*Source
 	nodes *Nodes
+	// unproven says that the local node has data, and no record of its cluster: release 0.4 keeps none. It
+	// takes only an ID that was computed from its own disk.
+	unproven bool
 
 	mu   sync.Mutex      // guards told
 	told map[string]told // by node id
@@ -102,7 +111,7 @@ func (l *fixedList) identify() {
 	clusters, disks, wire := map[string][]string{}, []placement.Node{}, 0
 	for _, n := range doc.Nodes {
 		t := l.told[n.ID]
-		if t.cluster != "" {
+		if t.cluster != "" && t.cluster != placement.UnknownCluster {
 			clusters[t.cluster] = append(clusters[t.cluster], n.ID)
 		}
 		if t.disk != "" { // releases before 0.5 name none
@@ -121,9 +130,14 @@ func (l *fixedList) identify() {
 			agreed = cluster
 		}
 	}
-	if doc.Cluster == "" && agreed != "" {
+	proven := !l.unproven || all && agreed == placement.NewClusterID(listService, disks)
+	switch nameless := doc.Cluster == "" || doc.Cluster == placement.UnknownCluster; {
+	case nameless && agreed != "" && proven:
 		doc.Cluster, doc.Wire = agreed, wire
 		l.adopt(&doc)
+	case doc.Cluster == "" && !proven && len(clusters) > 0:
+		doc.Cluster = placement.UnknownCluster
+		l.Documents.Publish(&doc)
 	}
 	var displaced, contested *Conflict
 	if doc.Cluster == "" && len(clusters) > 1 {
@@ -151,9 +165,9 @@ func (l *fixedList) adopt(doc *placement.Document) {
 	if l.o.Memory != nil {
 		if err := l.o.Memory.Save(doc); err != nil {
 			l.log.Error("can't save the cluster's ID on disk; trying again", "error", err)
-			doc.Cluster = ""
 			return
 		}
 	}
+	l.unproven = false
 	l.Documents.Publish(doc)
 }

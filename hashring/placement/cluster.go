@@ -82,32 +82,25 @@ func (d *Document) Excludes(m Member) bool {
 }
 
 // Provisional reports whether d may have taken the place of the real cluster's placement in Consul: its
-// cluster is new, or comes from another -service, or an earlier release wrote it.
+// cluster is new or has fewer nodes than copies, or comes from another -service, or an earlier release
+// wrote it.
 func (d *Document) Provisional(service string, now time.Time) bool {
-	return d.Cluster == "" || OfOtherService(d.Cluster, service) || now.Sub(d.Founded) < provisionalFor
-}
-
-// Clusters returns the ids of the foreign nodes, by their cluster.
-func (s *Snapshot) Clusters() map[string][]string {
-	clusters := map[string][]string{}
-	for _, m := range s.Foreign {
-		clusters[m.Cluster] = append(clusters[m.Cluster], m.ID)
-	}
-	return clusters
+	return d.Cluster == "" || OfOtherService(d.Cluster, service) || len(d.Nodes) < d.Replicas ||
+		now.Sub(d.Founded) < provisionalFor
 }
 
 // Foreign returns the running nodes that belong to other clusters. It is shared: read only.
 func (v *View) Foreign() []Member { return v.snap.Foreign }
 
 // IsOwnConsul reports whether a Consul that lists these running nodes is the cluster's own. It is if they
-// are a majority of the placement. While many nodes are down, two will do, if fewer others are seen to run
-// without being listed. So one machine whose agent belongs to another Consul never passes.
+// are a majority of the placement. While many nodes are down, two will do, if fewer others may be running
+// elsewhere: those that answer without being listed, and those that this program has never heard of.
 func (v *View) IsOwnConsul(listed []Member) bool {
 	doc, in, out := v.Document(), 0, 0
 	for _, n := range doc.Nodes {
 		if slices.ContainsFunc(listed, func(m Member) bool { return m.ID == n.ID && m.Disk == n.Disk }) {
 			in++
-		} else if m := v.snap.Member(n.ID); m != nil && m.Disk == n.Disk && !m.Silent {
+		} else if m := v.snap.Member(n.ID); v.peers[n.ID].Addr == "" || m != nil && m.Disk == n.Disk && !m.Silent {
 			out++
 		}
 	}

@@ -70,24 +70,27 @@ func TestTheIDOutlastsEncodingAndChanges(t *testing.T) {
 
 func TestWhichConsulIsTheOwn(t *testing.T) {
 	for _, tt := range []struct {
-		nodes, listed, answering string
-		own                      bool
+		nodes, listed, answering, silent string
+		own                              bool
 	}{
-		{"a b c", "a b", "a b c", true},
-		{"a b c", "c", "a b c", false},
-		{"a b c", "c", "c", false}, // it may be cut off from the others for a moment only
-		{"a b c", "x y z", "a b c", false},
-		{"a b c d e f", "a b c", "a b c", true},
-		{"a b c d e", "a b", "a b c d e", false},
-		{"a", "a", "a", true},
+		{"a b c", "a b", "a b c", "", true},
+		{"a b c", "c", "a b c", "", false},
+		{"a b c", "a", "a", "b c", false}, // it may be cut off from the others for a moment only
+		{"a b c", "x y z", "a b c", "", false},
+		{"a b c d e f", "a b c", "a b c", "d e f", true},
+		{"a b c d e", "a b", "a b c d e", "", false},
+		{"a b c d e", "a b", "a b", "", false}, // both have started with an agent of another Consul
+		{"a", "a", "a", "", true},
 	} {
 		members := func(ids string) (all []placement.Member) {
 			for _, id := range strings.Fields(ids) {
-				all = append(all, placement.Member{Member: hashring.Member{ID: id}, Disk: "disk"})
+				all = append(all, placement.Member{Member: hashring.Member{ID: id}, Disk: "disk", Addr: id,
+					Silent: strings.Contains(tt.silent, id)})
 			}
 			return all
 		}
-		view, err := placement.NewView(logged(t, "p", 0, tt.nodes), &placement.Snapshot{Members: members(tt.answering)})
+		view, err := placement.NewView(logged(t, "p", 0, tt.nodes), &placement.Snapshot{
+			Members: members(tt.answering + " " + tt.silent)})
 		if err != nil || view.IsOwnConsul(members(tt.listed)) != tt.own {
 			t.Errorf("%+v doesn't hold: %v", tt, err)
 		}

@@ -17,6 +17,8 @@ type Member struct {
 	Replicas int    // copies of each key it was started with, 0 where it is not known
 	Wire     int    // newest version of the wire protocol that it offers, 0 where it is not known
 	Cluster  string // ID of its cluster; empty for a new node, and for one of a release before 0.5
+	// ClusterNodes is the size of its placement, if Consul has that of another cluster; otherwise 0.
+	ClusterNodes int
 
 	// Unlisted says that the node isn't registered in the Consul that this program asks.
 	Unlisted bool

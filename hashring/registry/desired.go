@@ -19,8 +19,11 @@ const ttl = "15s" // the TTL check expires after three heartbeats
 // WireMeta is the key of the service metadata that holds Desired.Wire.
 const WireMeta = "wire"
 
-// ClusterMeta is the key of the service metadata that holds Options.Cluster.
-const ClusterMeta = "cluster"
+// The keys of the service metadata that hold what Options.Cluster returns.
+const (
+	ClusterMeta      = "cluster"
+	ClusterNodesMeta = "cluster_nodes"
+)
 
 // Desired is what should stand in Consul. It doesn't change while the program runs.
 type Desired struct {
@@ -39,10 +42,13 @@ type Desired struct {
 	port int
 }
 
-// inCluster returns d with the ID of a cluster in its metadata, unless that is empty.
-func (d Desired) inCluster(id string) Desired {
+// inCluster returns d with a cluster in its metadata, unless its ID is empty.
+func (d Desired) inCluster(id string, nodes int) Desired {
 	if id != "" {
 		meta := map[string]string{ClusterMeta: id}
+		if nodes > 0 {
+			meta[ClusterNodesMeta] = strconv.Itoa(nodes)
+		}
 		maps.Copy(meta, d.Meta)
 		d.Meta = meta
 	}

@@ -31,9 +31,9 @@ type Options struct {
 	Seen func() bool
 	// Token returns the token that the agent is sent now. Default: it never changes.
 	Token func() string
-	// Cluster returns the ID of the program's cluster, "" for none. Call Refresh when it changes.
-	// Default: none.
-	Cluster func() string
+	// Cluster returns the ID of the program's cluster, "" for none, and its number of nodes, 0 to name
+	// none. Call Refresh when they change. Default: neither.
+	Cluster func() (id string, nodes int)
 }
 
 // A Registrar keeps one program registered. Its methods are safe for concurrent use.
@@ -64,7 +64,7 @@ func New(agent Agent, d Desired, o Options) (*Registrar, error) {
 		o.Token = func() string { return "" }
 	}
 	if o.Cluster == nil {
-		o.Cluster = func() string { return "" }
+		o.Cluster = func() (string, int) { return "", 0 }
 	}
 	r := &Registrar{desired: d, agent: agent, opt: o, wake: make(chan struct{}, 1),
 		running: make(chan struct{}, 1)}

@@ -15,7 +15,7 @@ var slipBugs = []testedBug{
 		"case stored.SameCluster(held):", "case w.o.Memory != nil:"},
 		slipSeeds + "power-cut"},
 	{bug{"cluster founded by mistake is served", "hashring/membership/foreign.go",
-		"len(ids) >= len(doc.Nodes) &&", "len(ids) < 0 &&"},
+		"if size[rival] > own || size[rival] == own &&", "if size[rival] < 0 &&"},
 		slipSeeds + "power-cut"},
 	{bug{"node that was removed by force frees its slots", "node/repair/drop.go",
 		" || r.Lost(r.Self())", ""},

@@ -89,13 +89,15 @@ func (a *agent) api() *api.Client {
 	return own
 }
 
-// RoundTrip implements http.RoundTripper for the routes of sessions and of the nodes' service.
+// RoundTrip implements http.RoundTripper for the routes of sessions, the nodes' service and the placement.
 func (a *agent) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch path := r.URL.Path; {
 	case strings.HasPrefix(path, "/v1/session/"):
 		return a.client().serveSessions(r)
 	case path == healthPath, path == catalogPath:
 		return a.client().serveService(r)
+	case path == "/v1/kv/"+membership.Key(service):
+		return a.client().servePlacement(r)
 	}
 	a.by.m.w.fail("%s asks Consul for %s, which the simulation doesn't play", a.by.m.name, r.URL)
 	return nil, errAway

@@ -217,7 +217,7 @@ func (c *consul) register(m placement.Member) {
 		return
 	}
 	renamed := e.Member
-	renamed.Cluster = m.Cluster
+	renamed.Cluster, renamed.ClusterNodes = m.Cluster, m.ClusterNodes
 	m.Failing = m.Failing || !known || renamed != m // until its first check
 	c.changeLocked(func(next *catalog) {
 		next.services[m.ID] = membership.Entry{Member: m, Created: next.index}

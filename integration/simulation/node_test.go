@@ -253,7 +253,7 @@ func (n *node) register(p *process, local *agent) error {
 		limited, cancel := context.WithTimeout(p.ctx, time.Second)
 		if err := cl.there(limited); err == nil && p.alive() {
 			m := n.member()
-			m.Cluster = n.cluster()
+			m.Cluster, m.ClusterNodes = n.cluster()
 			cl.c.register(m)
 		}
 		cancel()
@@ -263,12 +263,12 @@ func (n *node) register(p *process, local *agent) error {
 	}
 }
 
-// cluster returns the cluster that the node registers with, "" while it is down.
-func (n *node) cluster() string {
+// cluster returns what the node registers of its cluster, nothing while it is down.
+func (n *node) cluster() (id string, nodes int) {
 	if parts := n.look(); parts != nil {
 		return parts.source.RegisteredCluster()
 	}
-	return ""
+	return "", 0
 }
 
 // displaced reports whether the node runs, and stays out of the cluster that its Consul leads to.

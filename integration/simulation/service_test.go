@@ -29,7 +29,7 @@ func registration(e membership.Entry) *api.AgentService {
 	host, port, _ := strings.Cut(e.Addr, ":")
 	number, _ := strconv.Atoi(port) // node.member has made it
 	meta := map[string]string{"node_id": e.ID, "disk": e.Disk, "replicas": strconv.Itoa(e.Replicas),
-		registry.ClusterMeta: e.Cluster}
+		registry.ClusterMeta: e.Cluster, registry.ClusterNodesMeta: strconv.Itoa(e.ClusterNodes)}
 	return &api.AgentService{
 		ID: service + "-" + e.ID, Service: service, Address: host, Port: number, CreateIndex: e.Created,
 		Weights: api.AgentWeights{Passing: e.Weight},
@@ -62,6 +62,21 @@ func (cl *client) serveService(r *http.Request) (*http.Response, error) {
 	}
 	answer := newAnswer(seen.servicesAt)
 	err = json.NewEncoder(answer).Encode(entries)
+	return answer.Result(), err
+}
+
+// servePlacement answers a read of the placement's key.
+func (cl *client) servePlacement(r *http.Request) (*http.Response, error) {
+	seen, err := cl.read(r, thePlacement, membership.Key(service), false)
+	if err != nil {
+		return nil, err
+	}
+	answer := newAnswer(seen.valueAt)
+	if seen.value == nil {
+		answer.WriteHeader(http.StatusNotFound)
+	} else {
+		err = json.NewEncoder(answer).Encode(api.KVPairs{{Value: seen.value}})
+	}
 	return answer.Result(), err
 }
 

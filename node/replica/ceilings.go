@@ -34,12 +34,19 @@ func (r *Replica) highestCeiling() record.Version {
 	return record.At(r.opt.Now().Add(min(r.opt.MaxSkew, record.MaxCeilingLead)))
 }
 
-// assumedCeiling returns the highest ceiling that this node may have taken before it started.
-func (r *Replica) assumedCeiling() record.Version {
+// AssumeCeilings raises the ceilings to the highest that this node may have taken before it started. New
+// does so. It is due again if the clock turns out to have been behind then.
+func (r *Replica) AssumeCeilings() {
+	now, highest := record.At(r.opt.Now()), r.highestCeiling()
 	if r.opt.AfterOlderRelease {
-		return record.At(r.opt.Now().Add(r.opt.MaxSkew))
+		highest = record.At(r.opt.Now().Add(r.opt.MaxSkew))
 	}
-	return r.highestCeiling()
+	for slot := range r.slots {
+		if r.State(slot) != nil {
+			r.RaiseCeiling(slot, highest)
+			r.history.Raise(slot, now)
+		}
+	}
 }
 
 // lowerCeilings takes back the ceilings that a wrong clock has left far in the future, until ctx is done.

@@ -168,9 +168,9 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		}
 		s.Promised, s.InSync = shared.Of(s.Promised), shared.Of(s.InSync)
 		r.slots[slot].Store(s)
-		r.RaiseCeiling(slot, record.Later(s.Ceiling, r.assumedCeiling()))
-		r.history.Raise(slot, record.At(opt.Now()))
+		r.RaiseCeiling(slot, s.Ceiling)
 	}
+	r.AssumeCeilings()
 	if opt.Clock != nil {
 		opt.Clock.Observe(st.MaxVersion())
 	}

@@ -43,7 +43,8 @@ type node struct {
 func (n *node) identity() string { return placement.Identity(n.id, n.disk) }
 
 // Open opens data directories, whose nodes must have stopped. It includes damaged files that a node
-// has quarantined in its directory, and excludes the data of nodes that were removed by force.
+// has quarantined in its directory, and excludes the data of nodes that were removed by force, unless
+// no others are named.
 func Open(dirs []string) (*Cluster, error) {
 	if err := checkOneCluster(dirs); err != nil {
 		return nil, err
@@ -65,6 +66,9 @@ func Open(dirs []string) (*Cluster, error) {
 		}
 	}
 	isLost := func(n *node) bool { return slices.Contains(last.Lost, n.identity()) }
+	if !slices.ContainsFunc(c.nodes, func(n *node) bool { return !isLost(n) }) {
+		return c, nil
+	}
 	var errs []error
 	for _, n := range c.nodes {
 		if isLost(n) {
