@@ -43,6 +43,10 @@ const (
 	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
 )
 
+// ClustersHeader is in the requests of programs that tell the placements of different clusters apart.
+// Releases before 0.5 don't: their controller restores whichever has the highest generation.
+const ClustersHeader = "Ringkv-Knows-Clusters"
+
 // A Client asks nodes over HTTP. It uses no proxy and follows no redirect. It keeps connections for
 // a while: the page asks every two seconds, and questions about the past come in crowds.
 type Client struct{ http *http.Client }
@@ -145,6 +149,7 @@ func (c *Client) get(
 	if err != nil {
 		return 0, nil, err
 	}
+	req.Header.Set(ClustersHeader, "yes")
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -22,6 +22,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
+	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/past"
 	"ringkv/gateway/usage"
 	"ringkv/hashring/membership"
@@ -57,6 +58,9 @@ type Node struct {
 	// Displaced says why the node stays out of the cluster that it was started in; empty if it doesn't.
 	// It may be nil.
 	Displaced func() string
+	// HasOlderPeer reports whether the node's Consul lists a node of a release before 0.5. If it is nil,
+	// there may always be one.
+	HasOlderPeer func() bool
 	// Cluster is that of the router.
 	Cluster httpapi.Cluster
 	// OutOfSync says why the node lacks some of its data; empty if it has all. Without it, the node
@@ -144,13 +148,19 @@ func (n *Node) move(w http.ResponseWriter, _ *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, progress)
 }
 
-func (n *Node) placement(w http.ResponseWriter, _ *http.Request) error {
+func (n *Node) placement(w http.ResponseWriter, r *http.Request) error {
 	if n.Displaced != nil && n.Displaced() != "" { // a controller of release 0.4 would restore it
 		return httpapi.NotReady.WithDetail(n.Displaced())
 	}
 	doc := n.Placement()
 	if doc == nil {
 		return httpapi.NotFound.WithDetail("this node has not seen a placement yet")
+	}
+	// A controller of release 0.4 goes on asking a node that once strayed into its cluster.
+	older := r.URL.Query().Has("disk") && r.Header.Get(nodeclient.ClustersHeader) == ""
+	if older && n.HasOlderPeer != nil && !n.HasOlderPeer() {
+		return httpapi.NotReady.WithDetail("the asker is of a release before 0.5, and this node's Consul " +
+			"lists no such node: compare -service and CONSUL_HTTP_ADDR")
 	}
 	text, err := doc.Encode()
 	if err != nil { // a 404 would claim that the node has seen no placement

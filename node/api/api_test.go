@@ -17,6 +17,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
@@ -214,6 +215,33 @@ func TestPlacementOfOneNode(t *testing.T) {
 	} {
 		if w := do(h, "GET", "/placement"+query); w.Code != code {
 			t.Errorf("GET /placement%s = %d %s, want %d", query, w.Code, w.Body, code)
+		}
+	}
+}
+
+// A controller of an earlier release gets the placement only if it may be of the node's own cluster.
+func TestPlacementForAnEarlierRelease(t *testing.T) {
+	known, err := placement.First([]placement.Node{{ID: "n1", Weight: 1}}, 1, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name, query, header string
+		olderPeer           bool
+		code                int
+	}{
+		{"an operator", "", "", false, 200},
+		{"this release", "?node=n1&disk=d1", "yes", false, 200},
+		{"an earlier release, during an upgrade", "?node=n1&disk=d1", "", true, 200},
+		{"an earlier release, of another cluster", "?node=n1&disk=d1", "", false, 503},
+	} {
+		n, w, r := testNode(), httptest.NewRecorder(), httptest.NewRequest("GET", "/placement"+c.query, nil)
+		n.Placement = func() *placement.Document { return known }
+		n.Is = func(string, string) bool { return true }
+		n.HasOlderPeer = func() bool { return c.olderPeer }
+		r.Header.Set(nodeclient.ClustersHeader, c.header)
+		if New(n).ServeHTTP(w, r); w.Code != c.code {
+			t.Errorf("%s gets %d %s, want %d", c.name, w.Code, w.Body, c.code)
 		}
 	}
 }
