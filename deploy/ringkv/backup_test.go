@@ -28,6 +28,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 )
 
 const (
@@ -85,23 +86,34 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 		at   = "/at/2000-01-01T12:00:01Z/export"
 		note = ` /kv/.ringkv/backup{"time":"2000-01-01T12:00:01Z","name":"` + noonBackup + `","keys":2}`
 		own  = `{"key":".ringkv/backup","value":"{}"}` + "\n"
+		cut  = `{"time":"2000-01-01T12:00:01Z"}`
 	)
 	both := line(1) + line(2)
+	future := record.At(time.Date(2000, 1, 2, 0, 0, 0, 0, time.UTC)).String()
+	ahead := `{"time":"2000-01-01T12:00:01Z","digest":"1","future":"` + future + `"}`
 	for name, tt := range map[string]struct {
 		replies     []reply
 		asked, says string
 		files       []string
 	}{
-		"a break": {[]reply{{200, breakOff(line(1))}, ok(line(2)), ok("{}")}, at + " " + at + "1" + note,
+		"a break": {[]reply{ok(cut), {200, breakOff(line(1))}, ok(line(2)), ok("{}")},
+			"/cut " + at + " " + at + "1" + note,
 			noonBackup + ": 2 keys of one moment. Read back: whole.\n<nil>", []string{noonBackup}},
-		"the history ends": {[]reply{{200, breakOff(line(1))}, refuse(410, "gone"), ok(line(2)), ok("{}")},
-			at + " " + at + "1 /export1" + note, "2 keys, not of one moment", []string{noonBackup}},
+		"the history ends": {
+			[]reply{ok(cut), {200, breakOff(line(1))}, refuse(410, "gone"), ok(line(2)), ok("{}")},
+			"/cut " + at + " " + at + "1 /export1" + note, "2 keys, not of one moment", []string{noonBackup}},
+		"no history": {[]reply{ok(`{"time":"2000-01-01T12:00:01Z","no_history":true}`), ok(both), ok("{}")},
+			"/cut /export" + note, "2 keys, not of one moment", []string{noonBackup}},
 		"an older gateway": {[]reply{refuse(404, "not_found"), ok(own + both), ok("{}")},
-			at + " /export" + note, "2 keys, not of one moment", []string{noonBackup}},
-		"no keys": {[]reply{ok("")}, at, "has no keys", []string{oldBackup}},
-		"a key is hidden": {[]reply{{200, breakOff(line(1))}, refuse(403, "forbidden")}, at + " " + at + "1",
-			"forbidden", []string{oldBackup}},
-		"the note is refused": {[]reply{ok(both), refuse(403, "forbidden")}, at + note,
+			"/cut /export" + note, "2 keys, not of one moment", []string{noonBackup}},
+		"keys in the future": {[]reply{ok(ahead), ok(both), ok(`{"digest":"1"}`), ok("{}")},
+			"/cut " + at + future + " /cut" + future + note, "2 keys of one moment", []string{noonBackup}},
+		"keys in the future change": {[]reply{ok(ahead), ok(both), ok(`{"digest":"2"}`), ok("{}")},
+			"/cut " + at + future + " /cut" + future + note, "2 keys, not of one moment", []string{noonBackup}},
+		"no keys": {[]reply{ok(cut), ok("")}, "/cut " + at, "has no keys", []string{oldBackup}},
+		"a key is hidden": {[]reply{ok(cut), {200, breakOff(line(1))}, refuse(403, "forbidden")},
+			"/cut " + at + " " + at + "1", "forbidden", []string{oldBackup}},
+		"the note is refused": {[]reply{ok(cut), ok(both), refuse(403, "forbidden")}, "/cut " + at + note,
 			"no older one was deleted", []string{oldBackup, noonBackup}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -112,10 +124,9 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 				func(r *http.Request, body string) (int, io.Reader) {
 					if r.Method == http.MethodHead {
 						return 200, http.NoBody
-					} else if time.Now().Second() == 0 {
-						t.Error("the backup hasn't waited for its moment")
 					}
-					asked = append(asked, r.URL.Path+r.URL.Query().Get("after")+body)
+					query := r.URL.Query()
+					asked = append(asked, r.URL.Path+query.Get("after")+query.Get("future")+body)
 					next := tt.replies[len(asked)-1]
 					return next.status, next.body
 				})
@@ -136,11 +147,13 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 	}
 }
 
-// oneKey is a gateway that has one key, and counts the notes that it gets.
+// oneKey is a gateway without /cut that has one key, and counts the notes that it gets.
 func oneKey(notes *int) script {
 	return func(r *http.Request, _ string) (int, io.Reader) {
 		if r.Method == http.MethodPut {
 			*notes++
+		} else if r.URL.Path == "/cut" {
+			return 404, strings.NewReader(`{"error":"not_found"}`)
 		}
 		return 200, strings.NewReader(line(1))
 	}
@@ -178,10 +191,29 @@ func TestBackupGoesByTheGatewaysClock(t *testing.T) {
 	}
 }
 
+// A cluster whose clocks are all a year ahead must not make every other backup look old.
+func TestPruningGoesByTheEarlierClock(t *testing.T) {
+	const yesterday = "ringkv-19991231T120000Z.jsonl.gz"
+	dir := t.TempDir()
+	hints(t)
+	writeFile(t, filepath.Join(dir, oldBackup), nil)
+	writeFile(t, filepath.Join(dir, yesterday), nil)
+	gateway := clockedGateway{oneKey(new(int)), 366 * 24 * time.Hour}
+	if _, _, err := playOver(t, gateway, backupCommand, "-keep-days", "7", dir); err != nil {
+		t.Fatal(err)
+	}
+	if got := filesIn(dir); !slices.Equal(got, []string{yesterday, "ringkv-20010101T120001Z.jsonl.gz"}) {
+		t.Errorf("the folder has %q", got)
+	}
+}
+
 func TestAKilledBackupLeavesNothing(t *testing.T) {
 	exporting := make(chan struct{})
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if w.Header().Set("Content-Type", "application/x-ndjson"); r.Method == http.MethodGet {
+		if r.URL.Path == "/cut" {
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprint(w, `{"time":"2000-01-01T12:00:01Z"}`)
+		} else if w.Header().Set("Content-Type", "application/x-ndjson"); r.Method == http.MethodGet {
 			for i := range 100_000 { // more than the connection buffers
 				fmt.Fprintf(w, "{\"key\":\"%0100d\",\"value\":\"\"}\n", i)
 			}
