@@ -170,6 +170,17 @@ func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
 	})
 }
 
+func TestACorrectionOutlastsTheLossOfNodes(t *testing.T) {
+	f := new(fleet)
+	f.run(t, map[string]time.Duration{"g": -day}, func(t *testing.T) {
+		_ = f.clocks["g"].Await(t.Context())
+		f.down.Store("b", true)
+		f.down.Store("c", true)
+		time.Sleep(2 * keepFor) // fake time
+		f.wantTimes(t, nil)
+	})
+}
+
 func TestNothingIsDeletedByAClockThatNobodyHasConfirmed(t *testing.T) {
 	f := new(fleet)
 	f.down.Store("b", true)

@@ -130,12 +130,22 @@ func (c *Clock) compare(ctx context.Context) bool {
 		c.reference.Store(newReference(began, earliest, latest))
 	case older: // one wrong clock must not take this program along while the others can't object
 		c.reference.Store(nil)
-	case n == 1 && (old == nil || old.witness != "" || time.Since(old.at) > keepFor || c.Offset() != 0):
+	case n == 1 && !c.outweighs(old, latest[0]):
 		r := newReference(began, earliest, latest)
 		r.witness = last
 		c.reference.Store(r)
 	}
 	return answered
+}
+
+// outweighs reports whether r counts for more than the time that a single node has just told: it is of
+// several nodes, and either that node or, for a while, the system clock agrees with it.
+func (c *Clock) outweighs(r *reference, told int64) bool {
+	if r == nil || r.witness != "" {
+		return false
+	}
+	age := time.Since(r.at)
+	return (time.Duration(told-r.upper)-age).Abs() <= c.opt.MaxSkew || age <= keepFor && c.Offset() == 0
 }
 
 // choose returns the nodes to ask, those that pass their checks first.

@@ -56,8 +56,12 @@ type Consul struct {
 	client  *api.Client
 	lookups chan struct{} // semaphore with one element per lookup in flight
 	busy    *limits.Limit
+	own     *cluster // nil if any Consul is believed
+}
 
-	view  func() *placement.View // nil if any Consul is believed
+// A cluster has what tells its own Consul from another.
+type cluster struct {
+	view  func() *placement.View
 	nodes membership.Query[membership.Registrations]
 	key   membership.Query[[]byte] // reads the placement
 }
@@ -73,15 +77,15 @@ func New(client *api.Client, set *limits.Set) *Consul {
 // believes only that cluster's own Consul.
 func OfCluster(client *api.Client, set *limits.Set, service string, view func() *placement.View) *Consul {
 	c := New(client, set)
-	c.view, c.nodes = view, membership.NewNodesQuery(client, service)
-	c.key = membership.NewKeyQuery(client, membership.Key(service))
+	c.own = &cluster{view, membership.NewNodesQuery(client, service),
+		membership.NewKeyQuery(client, membership.Key(service))}
 	return c
 }
 
-// checkOwn returns an error unless the agent belongs to the cluster's Consul. Without fresh, what the
+// checkConsul returns an error unless the agent belongs to the cluster's Consul. Without fresh, what the
 // program's watch of the nodes has seen last may be enough.
-func (c *Consul) checkOwn(ctx context.Context, fresh bool) error {
-	if c.view == nil {
+func (c *cluster) checkConsul(ctx context.Context, fresh bool) error {
+	if c == nil {
 		return nil
 	}
 	view := c.view()
@@ -150,13 +154,13 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	case err != nil:
 		return nil, err
 	case session != nil: // the nodes would free a lock whose session is in another Consul
-		return session, c.checkOwn(ctx, false)
+		return session, c.own.checkConsul(ctx, false)
 	case meta.ResultsFilteredByACLs:
 		return nil, ErrHidden
 	}
 	// This stands between the two questions about the session, so that it also holds if the agent is
 	// replaced meanwhile.
-	if err := c.checkOwn(ctx, true); err != nil {
+	if err := c.own.checkConsul(ctx, true); err != nil {
 		return nil, err
 	}
 	// Consul doesn't tell the anonymous token that it has filtered a result. A renewal checks for the

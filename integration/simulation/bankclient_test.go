@@ -180,7 +180,8 @@ func (b *bank) decode(v *view, answer *httptest.ResponseRecorder, into any) bool
 		return true
 	case answer.Code == http.StatusOK && json.Unmarshal(answer.Body.Bytes(), into) == nil:
 		return true
-	case answer.Code >= http.StatusInternalServerError, v.past && answer.Code == http.StatusGone:
+	case answer.Code >= http.StatusInternalServerError, v.past && answer.Code == http.StatusGone,
+		v.past && answer.Code == http.StatusBadRequest && b.w.mayBeTooEarly(v.at):
 		b.w.trace.note("-", "%s fails: %d %s", v.how, answer.Code, answer.Body)
 	default:
 		b.w.fail("%s is answered with %d %s", v.how, answer.Code, answer.Body)

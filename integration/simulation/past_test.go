@@ -168,3 +168,11 @@ func (w *world) noteSkew(m *machine, d time.Duration) {
 		w.past.nodeBehind = max(w.past.nodeBehind, -d)
 	}
 }
+
+// mayBeTooEarly reports whether a gateway may refuse a time as one that hasn't come yet: its clock is
+// behind, and too few nodes have answered to correct it.
+func (w *world) mayBeTooEarly(at record.Version) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return time.Until(at.Time())+w.past.behind+time.Second > past.Margin(maxSkew) // a comparison takes a second
+}
