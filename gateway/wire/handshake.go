@@ -91,8 +91,9 @@ func (o *PoolOptions) hello(l link, addr string) (*http.Request, error) {
 
 // terms are what one side of a connection has learned of the other in the handshake.
 type terms struct {
-	version  int // the newest version of the protocol that both speak
-	maxValue int // bytes of the largest value that the other side accepts
+	version  int    // the newest version of the protocol that both speak
+	maxValue int    // bytes of the largest value that the other side accepts
+	cluster  string // the ID of the node's cluster, if it has named one
 }
 
 // shake says hello on a fresh connection and reads the answer through in. It returns the node's
@@ -128,6 +129,7 @@ func (o *PoolOptions) shake(ctx context.Context, conn net.Conn, in io.Reader, l 
 	if err != nil || t.maxValue < 0 {
 		return t, nil, fmt.Errorf("%w: it names no %s", errRefused, headerMaxValue)
 	}
+	t.cluster = resp.Header.Get(headerID)
 	if !stop() {
 		return t, nil, ctx.Err()
 	}
@@ -209,7 +211,7 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 		return t, newRefusal(http.StatusBadRequest, "the header %s must name a number of bytes",
 			headerMaxValue)
 	}
-	return terms{min(newest, version), maxValue}, nil
+	return terms{version: min(newest, version), maxValue: maxValue}, nil
 }
 
 // refuse answers a handshake. It names the versions spoken here, by which the asker knows it for a
@@ -234,9 +236,15 @@ func (s *Server) refuse(w http.ResponseWriter, no *refusal) {
 
 // accept is the answer to a handshake that succeeds.
 func (o *ServerOptions) accept(version int) string {
+	cluster := ""
+	if o.ClusterID != nil {
+		if id, _ := o.ClusterID(); id != "" {
+			cluster = headerID + ": " + printable(id) + "\r\n"
+		}
+	}
 	return fmt.Sprintf("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n"+
-		"Upgrade: %s\r\n%s: %d\r\n%s: %d\r\n\r\n",
-		upgradeToken, headerVersions, version, headerMaxValue, o.MaxValue)
+		"Upgrade: %s\r\n%s: %d\r\n%s: %d\r\n%s\r\n",
+		upgradeToken, headerVersions, version, headerMaxValue, o.MaxValue, cluster)
 }
 
 // orNone makes what an asker said fit for the refusal's text.

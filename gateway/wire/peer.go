@@ -174,6 +174,9 @@ func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 	}
 	in := livingReader{conn, &n.heard}
 	t, r, err := n.pool.opts.shake(ctx, conn, in, n.link, n.addr)
+	if err == nil {
+		err = n.pool.admitCluster(t.cluster)
+	}
 	if err != nil {
 		conn.Close()
 		outcome := "failed"

@@ -87,6 +87,8 @@ type Pool struct {
 	wake    chan struct{}  // signals work to the timeout loop
 	lag     atomic.Int64   // nanoseconds that the timeout loop has lately waited for a CPU
 
+	cluster atomic.Pointer[string] // ID of the cluster that all connections lead to; nil until one is named
+
 	peers atomic.Pointer[map[link]*peer] // copy-on-write map of the connections
 	mu    sync.Mutex                     // guards changes of peers, and closing against new ones
 }
@@ -121,6 +123,7 @@ func (p *Pool) Send(node, addr string, req *Request, deadline time.Time, to chan
 }
 
 func (p *Pool) send(l link, addr string, req *Request, deadline time.Time, to chan<- Reply) {
+	p.followCluster()
 	n, err := p.peer(l, addr)
 	if err == nil {
 		err = n.send(req, deadline, to)
