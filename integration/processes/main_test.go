@@ -122,7 +122,34 @@ func build() error {
 			return fmt.Errorf("build %s: %w: %s", name, err, out)
 		}
 	}
+	if err := downloadReleased(); err != nil {
+		return err
+	}
 	return os.Setenv(programsEnv, dir)
+}
+
+// downloadReleased downloads the modules that buildReleased needs. The tests' own network reaches no proxy.
+func downloadReleased() error {
+	archives, err := filepath.Glob("testdata/*.tar.gz")
+	if err != nil {
+		return err
+	}
+	for _, archive := range archives {
+		source, err := os.MkdirTemp("", "ringkv-released")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(source)
+		for _, cmd := range []*exec.Cmd{
+			exec.Command("tar", "-xzf", archive, "-C", source),
+			exec.Command("go", "-C", source, "list", "-deps", "-tags", "nomsgpack", "./node", "./gateway"),
+		} {
+			if out, err := cmd.CombinedOutput(); err != nil {
+				return fmt.Errorf("download the modules of %s: %w: %s", archive, err, out)
+			}
+		}
+	}
+	return nil
 }
 
 // program returns the path of a program that was built for these tests.
