@@ -3,6 +3,7 @@ package stopped
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -246,6 +248,35 @@ func TestWhatWasRemovedByForceDoesNotCount(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.expect("a b c", "k=5", 0)
+
+	// Asked for by itself, such a node may have the last copy.
+	if err := os.Rename(file, filepath.Join(w.path("a"), "placement.json")); err != nil {
+		t.Fatal(err)
+	}
+	w.expect("a", "k=9", hashring.Slots)
+}
+
+func TestRefusesDirectoriesOfTwoClusters(t *testing.T) {
+	w := newWorld(t)
+	for id, doc := range map[string]*placement.Document{
+		"a": placementtest.Chain(t, 3, "a b c"),
+		"b": placementtest.Chain(t, 3, "a b c", "a b c d"),
+		"x": placementtest.Chain(t, 3, "x y z"),
+	} {
+		w.write(id, inSync("0 a b c"), value("k", 5))
+		dir, err := datadir.Open(w.path(id), id)
+		if err == nil {
+			err = errors.Join(datadir.Placement{Disk: dir.Disk()}.Save(doc), dir.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.expect("a b", "k=5", 0)
+	_, err := Open([]string{w.path("a"), w.path("x"), w.path("b")})
+	if !strings.Contains(fmt.Sprint(err), "name the directories of one cluster") {
+		t.Errorf("with a node of another cluster, the error is %v", err)
+	}
 }
 
 // A node has lost a part of its data, has set it aside, and has begun as a new node.

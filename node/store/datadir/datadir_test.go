@@ -286,13 +286,18 @@ func TestNoticesThatAnOlderProgramHasRun(t *testing.T) {
 	}
 	delete(members, "history")
 	delete(members, "history_crc")
+	delete(members, "short_ceilings")
 	text, err := json.Marshal(members)
 	if err != nil {
 		t.Fatal(err)
 	}
 	d.Put(identityFile, text)
-	if again := mustOpen(t, d, "n1").Identity(); !again.History.After(first.History) {
-		t.Errorf("old values are kept since %v, want a time after %v", again.History, first.History)
+	after := mustOpen(t, d, "n1")
+	if since := after.Identity().History; !since.After(first.History) {
+		t.Errorf("old values are kept since %v, want a time after %v", since, first.History)
+	}
+	if !after.AfterOlderRelease() || mustOpen(t, d, "n1").AfterOlderRelease() {
+		t.Error("AfterOlderRelease should be true at the first start after an older program, and only then")
 	}
 }
 
