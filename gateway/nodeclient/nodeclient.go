@@ -28,6 +28,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
 	"ringkv/gateway/usage"
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
@@ -49,11 +50,14 @@ const ClustersHeader = "Ringkv-Knows-Clusters"
 
 // A Client asks nodes over HTTP. It uses no proxy and follows no redirect. It keeps connections for
 // a while: the page asks every two seconds, and questions about the past come in crowds.
-type Client struct{ http *http.Client }
+type Client struct {
+	http    *http.Client
+	cluster func() string // may be nil
+}
 
 // New returns a Client that connects by dial. This may speak TLS, which HTTP needn't know.
 func New(dial func(ctx context.Context, addr string) (net.Conn, error)) *Client {
-	return &Client{&http.Client{
+	return &Client{http: &http.Client{
 		Transport: &http.Transport{
 			IdleConnTimeout: idleConnTimeout, MaxIdleConnsPerHost: maxIdleConns,
 			DisableCompression: true, MaxResponseHeaderBytes: maxHeaders,
@@ -64,6 +68,10 @@ func New(dial func(ctx context.Context, addr string) (net.Conn, error)) *Client 
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
+
+// OfCluster returns a Client that names the caller's cluster, so that a node of another one tells it
+// nothing about keys. cluster returns the ID, or "" while there is none.
+func (c *Client) OfCluster(cluster func() string) *Client { return &Client{c.http, cluster} }
 
 // Progress asks node m how far it has come with the placement.
 func (c *Client) Progress(
@@ -150,6 +158,9 @@ func (c *Client) get(
 		return 0, nil, err
 	}
 	req.Header.Set(ClustersHeader, "yes")
+	if c.cluster != nil {
+		req.Header.Set(membership.ClusterHeader, c.cluster())
+	}
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -5,6 +5,7 @@ import (
 
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/membership"
 )
 
@@ -38,6 +39,11 @@ func (g Gate) Admit(ctx context.Context) error {
 		return httpapi.NotReady.WithDetail(err.Error())
 	}
 	return nil
+}
+
+// NodeClient returns a new client for the HTTP routes of this cluster's nodes.
+func (p *Program) NodeClient() *nodeclient.Client {
+	return nodeclient.New(p.Dial).OfCluster(p.clusterID)
 }
 
 func (p *Program) clusterID() string {

@@ -92,9 +92,10 @@ func New(n Node) *httpapi.Router {
 	asked := r.With(n.isAsked)
 	asked.Get("/placement", n.placement)
 	asked.Get("/move", n.move)
-	asked.Get(pastPath, newHistoryHandler(&n, r).serve)
+	ofCluster := asked.With(n.isOfCluster)
+	ofCluster.Get(pastPath, newHistoryHandler(&n, r).serve)
 	if n.Usage != nil {
-		asked.Get(usage.Path, n.showUsage(r))
+		ofCluster.Get(usage.Path, n.showUsage(r))
 	}
 	operators := r.Operators()
 	operators.Handle(http.MethodGet, "/destroy", n.destroy)
@@ -136,6 +137,18 @@ func (n *Node) isAsked(_ http.ResponseWriter, r *http.Request) error {
 	if id := asked.Get("node"); id != "" && !n.Is(id, asked.Get("disk")) {
 		return httpapi.NotReady.WithDetail(
 			"this is another node, or the same one with another data directory")
+	}
+	return nil
+}
+
+// isOfCluster refuses an asker that names another cluster. A fixed list names no disks, so isAsked can't.
+func (n *Node) isOfCluster(_ http.ResponseWriter, r *http.Request) error {
+	asker := r.Header.Get(membership.ClusterHeader)
+	if asker == "" || n.Identity == nil {
+		return nil
+	}
+	if own, _ := n.Identity(); own != "" && own != asker {
+		return httpapi.NotReady.WithDetail("this node belongs to another cluster, " + own + ": see ringkv status")
 	}
 	return nil
 }
