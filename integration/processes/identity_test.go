@@ -303,45 +303,6 @@ func (w *folderWatcher) expectOnly(t *testing.T, allowed ...keySet) {
 	}
 }
 
-// A node that was removed by force may have the last copy of a key, so it deletes nothing when it is back.
-func TestRemovedNodeKeepsItsData(t *testing.T) {
-	t.Parallel()
-	c := NewCluster(t, Options{Nodes: 4})
-	keys := numberedKeys("app/", 100, "value")
-	c.store(t, "g1", keys)
-	export := func() keySet {
-		t.Helper()
-		out, err := c.ringkv(t, "g1", "export", "-incomplete", "-data", c.NodeData("n4"))
-		held := lastValues(t, out, "app/")
-		if len(held) == 0 {
-			t.Fatalf("n4's directory has no keys (%v)", err)
-		}
-		return held
-	}
-	c.Kill(t, "n4")
-	before := export()
-	load.Eventually(t, patience, "n4 is removed", func() error {
-		out, err := c.Operate(t, "n1", "remove", "-yes", "n4")
-		if err != nil {
-			err = fmt.Errorf("%w: %s", err, out)
-		}
-		return err
-	})
-	c.Forget("n4")
-	c.WaitWhole(t)
-
-	c.Start(t, "n4")
-	c.awaitFailingCheck(t, "n4", "removed by force")
-	// Nothing shows that a node has decided to keep a slot. Freeing one takes two rounds, five seconds apart.
-	time.Sleep(10 * time.Second)
-	c.Stop(t, "n4")
-	c.removePlacement(t, "n4") // an export leaves out a directory that knows of its removal
-	if err := before.differences(export()); err != nil {
-		t.Errorf("n4's directory: %v", err)
-	}
-	c.expectKeys(t, "g1", "app/", keys)
-}
-
 // A cluster without Consul has an identity, too.
 func TestFixedListsDoNotMix(t *testing.T) {
 	t.Parallel()

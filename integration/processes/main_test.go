@@ -6,6 +6,8 @@
 //
 //	survive_test.go   one node, a gateway, all nodes or Consul are killed, frozen or emptied
 //	ring_test.go      nodes join, leave, are replaced, and are lost for good
+//	identity_test.go  nodes stray into another cluster or Consul, and an empty one boots first
+//	clocks_test.go    the clock of a node or gateway is wrong, or was under release 0.4
 //	links_test.go     single links are cut, one way too
 //	disk_test.go      system calls of a disk fail or wait; a disk is full
 //	power_test.go     the power of a real ext4 is cut; a node dies at each step of a write
@@ -31,8 +33,7 @@
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
-// `go test` runs survive_test.go, clients_test.go, locks_test.go, counter_test.go, run_test.go and the
-// first tests of access_test.go and migration_test.go. With -long it runs all but tools_test.go and
+// `go test` runs the tests that the constant quick names. With -long it runs all but tools_test.go and
 // patroni_test.go, which are for `make tools`. `make soak` runs mix_test.go for an hour.
 //
 // Tests that mostly wait, and assert no latency or error rate, run in parallel after all others.
@@ -73,7 +74,8 @@ const (
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
 const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
-	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep"
+	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep|" +
+	"TestStrayNodeStaysOut|TestClusterFoundedByMistake|TestForeignConsulFreesNoLock|TestWrongClocks"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
