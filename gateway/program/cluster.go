@@ -20,6 +20,14 @@ func (p *Program) KeepTime(name string) {
 // Keys returns the Cluster of the program's router. Call it after KeepTime.
 func (p *Program) Keys() httpapi.Cluster { return Gate{p.Clock, p.Source} }
 
+// admitKeys is Admit of Keys. A program that hasn't called KeepTime admits everything.
+func (p *Program) admitKeys(ctx context.Context) error {
+	if p.Clock == nil {
+		return nil
+	}
+	return p.Keys().Admit(ctx)
+}
+
 // A Gate is the httpapi.Cluster of a node or gateway.
 type Gate struct {
 	*clusterclock.Clock

@@ -236,7 +236,7 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 		return nil, nil, err
 	}
 	changes := watch.New(watch.Options{Store: requests, View: p.Source.View, Peers: peers,
-		CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
+		Admit: p.admitKeys, CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
 	p.AtEnd(func(context.Context) { changes.Close() })
 	return requests, changes, nil
 }

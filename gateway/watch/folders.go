@@ -25,6 +25,17 @@ func (w *Watcher) List(ctx context.Context, prefix string, done func(Summary) bo
 func (w *Watcher) Folder(ctx context.Context, spec folders.Spec, done func(Summary) bool) (
 	*folders.Snapshot, error,
 ) {
+	s, err := w.awaitFolder(ctx, spec, done)
+	if refusal := w.opt.Admit(ctx); refusal != nil {
+		s.Release()
+		return nil, refusal
+	}
+	return s, err
+}
+
+func (w *Watcher) awaitFolder(ctx context.Context, spec folders.Spec, done func(Summary) bool) (
+	*folders.Snapshot, error,
+) {
 	f := w.cache.Open(spec)
 	defer f.Close()
 	called := f.Now()

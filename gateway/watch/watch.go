@@ -61,6 +61,9 @@ type Options struct {
 	Store Store
 	View  func() *placement.View // returns the current view; nil until one is known
 	Peers coordinator.Peers      // carries wire.OpWatch
+	// Admit is httpapi.Cluster.Admit. A wait may outlast the admission of its request, so it ends with
+	// another one. It may be nil.
+	Admit func(context.Context) error
 
 	// CacheBytes bounds the memory of cached folders; 32 MiB if 0. A folder that doesn't fit is
 	// listed in full after each change.
@@ -108,6 +111,9 @@ func New(opt Options) *Watcher {
 	if !feeds {
 		store = withoutFeeds{opt.Store}
 	}
+	if opt.Admit == nil {
+		opt.Admit = func(context.Context) error { return nil }
+	}
 	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{}, feeds: feeds,
 		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
 		reserve:     folders.New(store, reserveBytes, nil, nil),
@@ -131,8 +137,18 @@ func (w *Watcher) Close() {
 
 // Key waits until done accepts what key holds, and returns that. If the deadline of ctx passes, Key
 // returns what the key holds by then. If ctx is cancelled or the Watcher closes, Key may return
-// what the client knows already. Errors are those of the Store.
+// what the client knows already. Errors are those of the Store and of Admit.
 func (w *Watcher) Key(ctx context.Context, key string, done func(record.Record) bool) (
+	record.Record, error,
+) {
+	rec, err := w.awaitKey(ctx, key, done)
+	if refusal := w.opt.Admit(ctx); refusal != nil {
+		return record.Record{}, refusal
+	}
+	return rec, err
+}
+
+func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Record) bool) (
 	record.Record, error,
 ) {
 	called := time.Now()

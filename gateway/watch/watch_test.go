@@ -65,6 +65,34 @@ func other(than record.Version) func(record.Record) bool {
 	return func(r record.Record) bool { return r.Version != than }
 }
 
+// A gateway may learn only during a wait that it follows a cluster which was founded by mistake.
+func TestAWaitEndsWithAnAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, contested := newFixture(t), errors.New("contested")
+		var refusing atomic.Bool
+		f.w.opt.Admit = func(context.Context) error {
+			if refusing.Load() {
+				return contested
+			}
+			return nil
+		}
+		known, errs := f.put("k"), make(chan error)
+		go func() { _, err := f.w.Key(t.Context(), "k", other(known)); errs <- err }()
+		go func() {
+			_, err := f.w.List(t.Context(), "", func(s Summary) bool { return s.Keys > 1 })
+			errs <- err
+		}()
+		synctest.Wait()
+		refusing.Store(true)
+		f.Fill("k", "l")
+		for range 2 {
+			if err := <-errs; !errors.Is(err, contested) {
+				t.Errorf("the wait ends with %v, want the refusal", err)
+			}
+		}
+	})
+}
+
 func TestManyClientsShareARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

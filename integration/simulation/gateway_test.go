@@ -58,7 +58,8 @@ func (g *gateway) start() {
 		w.fail("%s can't coordinate: %v", g.name, err)
 		return
 	}
-	watching := watch.Options{Store: co, View: source.View, Peers: carrier}
+	gate := program.Gate{Clock: times, Source: source}
+	watching := watch.Options{Store: co, View: source.View, Peers: carrier, Admit: gate.Admit}
 	if g == w.gateways[0] {
 		watching.CacheBytes = w.plan.cacheBytes
 	}
@@ -67,7 +68,7 @@ func (g *gateway) start() {
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
 	keys := consulkv.Options{Store: co, Watcher: changes,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source.View)}
-	api := consulAPI(co, keys, then, program.Gate{Clock: times, Source: source})
+	api := consulAPI(co, keys, then, gate)
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()
