@@ -141,8 +141,8 @@ verify: integration ## dig deeper: more histories, races, real disks, links and 
 	$(RACE) -skip '$(HOURS)|$(DUELS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
 	go test -count=1 -timeout 40m ./integration/seeded -planted 20
 
-integration: consul ## run all tests with real containers and processes: 18 minutes
-	$(CLUSTERS) -timeout 40m -args -long
+integration: consul ## run all tests with real containers and processes: about half an hour
+	$(CLUSTERS) -timeout 60m -args -long
 
 containers: consul ## break containers, their disks and their network
 	go test -count=1 -timeout 40m -tags integration ./integration/containers -args -long

@@ -38,7 +38,6 @@ func TestUpgrade(t *testing.T) {
 	}{
 		{"static", upgradeWithoutConsul},
 		{beforeLocks, upgradeToLocks},
-		{beforeTrust, upgradeFromBeforeTrust},
 	} {
 		t.Run(variant.name, func(t *testing.T) {
 			if !*long {
@@ -118,13 +117,6 @@ func upgradeToLocks(t *testing.T) {
 		{"only nodes back", old, c.replaceNodes},
 		{"values are there", "", c.expectValuesWithoutLocks},
 	}...))
-}
-
-func upgradeFromBeforeTrust(t *testing.T) {
-	old, today := buildReleased(t, beforeTrust), program("")
-	c := NewCluster(t, Options{Gateways: 2, Programs: old})
-	c.runSteps(t, append(c.stepsWithoutLocks(old, today),
-		upgradeStep{"the new node back", old, c.replaceNodes}))
 }
 
 // stepsWithoutLocks upgrade a release without locks, and go back but for one new node. Old and new

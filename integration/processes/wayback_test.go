@@ -114,6 +114,8 @@ func (c *Cluster) refuseOldGateway(t *testing.T, old string) {
 func (c *Cluster) refuseOldNode(t *testing.T, old string) {
 	c.Stop(t, "n1")
 	before := filesIn(t, c.NodeData("n1"))
+	// Each start writes node.json again, and an older program leaves out this member.
+	before["node.json"] = strings.Replace(before["node.json"], ",\n  \"short_ceilings\": true", "", 1)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	command := c.programs["n1"]
