@@ -54,6 +54,7 @@ type Clock struct {
 	confirmed atomic.Int64              // Offset at the end of the last comparison that had an answer
 	checked   chan struct{}             // closed once a comparison has had an answer
 	wake      chan struct{}             // asks Run for a comparison
+	ended     chan struct{}             // closed when Run returns
 
 	mu       sync.Mutex         // guards the rest
 	compared chan struct{}      // closed at the end of the next comparison
@@ -71,7 +72,7 @@ func New(opt Options) *Clock {
 		opt.Random = rand.Float64
 	}
 	c := &Clock{opt: opt, checked: make(chan struct{}), wake: make(chan struct{}, 1),
-		compared: make(chan struct{}), reports: map[string]noticed{}}
+		ended: make(chan struct{}), compared: make(chan struct{}), reports: map[string]noticed{}}
 	promauto.With(opt.Metrics).NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_clock_offset_seconds",
 		Help: "How far the system clock is ahead of the nodes' median, or behind it if negative. 0 while " +
 			"it is within -max-clock-skew.",
@@ -140,6 +141,7 @@ func (c *Clock) Await(ctx context.Context) error {
 		}
 		select {
 		case <-compared:
+		case <-c.ended:
 		case <-ctx.Done():
 		}
 		offset = c.Offset()

@@ -199,6 +199,21 @@ func TestNothingIsDeletedByAClockThatNobodyHasConfirmed(t *testing.T) {
 	})
 }
 
+// Requests that are under way at a shutdown must not wait for a comparison that never comes.
+func TestNobodyWaitsForAClockThatHasStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Options{View: func() *placement.View { return nil }})
+		running, stop := context.WithCancel(t.Context())
+		stop()
+		_ = c.Run(running)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _ = c.Await(ctx); ctx.Err() != nil {
+			t.Error("the request waits until its deadline")
+		}
+	})
+}
+
 func TestAmongOlderNodesTheSystemClockCounts(t *testing.T) {
 	f, skews := &fleet{old: true}, map[string]time.Duration{"a": time.Minute}
 	f.run(t, skews, func(t *testing.T) {

@@ -48,6 +48,7 @@ func newReference(at time.Time, earliest, latest []int64) *reference {
 
 // Run compares the clock with those of nodes, until ctx is done. It returns nil.
 func (c *Clock) Run(ctx context.Context) error {
+	defer close(c.ended)
 	var due time.Time
 	wasOff := false
 	poll.Every(ctx, lookEvery, c.wake, func(ctx context.Context) {

@@ -33,7 +33,7 @@ var (
 // onceFailed are the seeds that have found a bug, in ringkv or in the simulation. A change to either
 // changes what a seed does, so each bug needs a test of its own as well.
 var onceFailed = []uint64{
-	39, 61, 86, 136, 545, 683, 921, 1019, 1091, 1146, 1297, 1366, 1422, 1429, 1516, 1934, 3039, 3216, 4694,
+	39, 61, 86, 103, 136, 545, 683, 921, 1019, 1091, 1146, 1297, 1366, 1422, 1429, 1516, 1934, 3039, 3216, 4694,
 	5022, 7102, 11548, 20039,
 }
 
