@@ -52,7 +52,7 @@ const ClustersHeader = "Ringkv-Knows-Clusters"
 // a while: the page asks every two seconds, and questions about the past come in crowds.
 type Client struct {
 	http    *http.Client
-	cluster func() string // may be nil
+	cluster *func() string // may be nil; a pointer, so that Clients stay comparable
 }
 
 // New returns a Client that connects by dial. This may speak TLS, which HTTP needn't know.
@@ -71,7 +71,7 @@ func New(dial func(ctx context.Context, addr string) (net.Conn, error)) *Client 
 
 // OfCluster returns a Client that names the caller's cluster, so that a node of another one tells it
 // nothing about keys. cluster returns the ID, or "" while there is none.
-func (c *Client) OfCluster(cluster func() string) *Client { return &Client{c.http, cluster} }
+func (c *Client) OfCluster(cluster func() string) *Client { return &Client{c.http, &cluster} }
 
 // Progress asks node m how far it has come with the placement.
 func (c *Client) Progress(
@@ -159,7 +159,7 @@ func (c *Client) get(
 	}
 	req.Header.Set(ClustersHeader, "yes")
 	if c.cluster != nil {
-		req.Header.Set(membership.ClusterHeader, c.cluster())
+		req.Header.Set(membership.ClusterHeader, (*c.cluster)())
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
