@@ -55,6 +55,8 @@ type view struct {
 	values  map[string]value
 	indexes map[string]uint64
 	index   string // of the list
+
+	ahead time.Duration // how far at lay in the future when the read began
 }
 
 func (v *view) String() string {
@@ -142,7 +144,7 @@ func (b *bank) recurse(t *target, folder, prefix string) *view {
 }
 
 func (b *bank) readAt(t *target, folder string, at time.Time) *view {
-	v := &view{folder: folder, past: true, at: record.At(at)}
+	v := &view{folder: folder, past: true, at: record.At(at), ahead: time.Until(at)}
 	return b.list(context.Background(), t, v,
 		"/at/"+at.UTC().Format(time.RFC3339Nano)+"/v1/kv/"+folder+"?recurse")
 }
@@ -181,7 +183,7 @@ func (b *bank) decode(v *view, answer *httptest.ResponseRecorder, into any) bool
 	case answer.Code == http.StatusOK && json.Unmarshal(answer.Body.Bytes(), into) == nil:
 		return true
 	case answer.Code >= http.StatusInternalServerError, v.past && answer.Code == http.StatusGone,
-		v.past && answer.Code == http.StatusBadRequest && b.w.mayBeTooEarly(v.at):
+		v.past && answer.Code == http.StatusBadRequest && b.w.mayBeTooEarly(v.ahead):
 		b.w.trace.note("-", "%s fails: %d %s", v.how, answer.Code, answer.Body)
 	default:
 		b.w.fail("%s is answered with %d %s", v.how, answer.Code, answer.Body)

@@ -169,10 +169,10 @@ func (w *world) noteSkew(m *machine, d time.Duration) {
 	}
 }
 
-// mayBeTooEarly reports whether a gateway may refuse a time as one that hasn't come yet: its clock is
-// behind, and too few nodes have answered to correct it.
-func (w *world) mayBeTooEarly(at record.Version) bool {
+// mayBeTooEarly reports whether a gateway may refuse a time that was so far ahead when it was asked for: its
+// clock is behind, and too few nodes have answered to correct it.
+func (w *world) mayBeTooEarly(ahead time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return time.Until(at.Time())+w.past.behind+time.Second > past.Margin(maxSkew) // a comparison takes a second
+	return ahead+w.past.behind > past.Margin(maxSkew)
 }
