@@ -58,7 +58,7 @@ type Clock struct {
 
 	mu       sync.Mutex         // guards the rest
 	compared chan struct{}      // closed at the end of the next comparison
-	reports  map[string]noticed // of other programs, by signature
+	reports  map[string]noticed // wrong clocks that other programs have reported, by Clock.signature
 }
 
 // New returns a Clock that goes by the system clock until Run has compared it.

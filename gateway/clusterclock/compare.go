@@ -25,7 +25,7 @@ const (
 
 // A reference is what the nodes' clocks showed at one moment, in Unix nanoseconds.
 type reference struct {
-	at time.Time // that moment, by the monotonic clock
+	at time.Time // when the nodes were asked, by the monotonic clock
 	// witness is the id of the node that has told its time, if no other has.
 	witness string
 	// The lower median of their clocks and one more is that clock, kept between floor and ceiling.

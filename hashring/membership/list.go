@@ -85,7 +85,7 @@ type fixedList struct {
 	unproven bool
 
 	mu   sync.Mutex      // guards told
-	told map[string]told // by node id
+	told map[string]told // what each node last said of itself, by node id
 }
 
 // hear notes what a node says of itself, and fails its probe if it is of another cluster.

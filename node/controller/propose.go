@@ -53,7 +53,7 @@ type state struct {
 	remembered map[string]*placement.Document // nil if the node remembers none
 	progress   map[string]placement.Progress  // nil if nobody was asked
 	foreign    map[string]string              // the cluster of a node that remembers another one's placement
-	loads      map[string]Load                // of nodes that name no cluster, and never were in the placement
+	loads      map[string]Load                // what a node stores, if it names no cluster and was never placed
 
 	stalled bool // nodes make no progress with what is stored
 }

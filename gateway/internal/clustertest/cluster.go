@@ -35,12 +35,12 @@ import (
 type Cluster struct {
 	t       testing.TB
 	view    atomic.Pointer[placement.View]
-	nodes   map[string]*node // by id
+	nodes   map[string]*node // the replicas, by node id
 	writers atomic.Uint64    // counts the coordinators
 
 	founding sync.Mutex                  // held by found; guards founded
 	founded  int                         // number of slots in use
-	inUse    [hashring.Slots]atomic.Bool // by slot
+	inUse    [hashring.Slots]atomic.Bool // whether each slot is in use
 
 	mu      sync.Mutex // guards the rest
 	watches map[*watch]bool
