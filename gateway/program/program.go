@@ -42,7 +42,6 @@ import (
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
-	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
 )
 
@@ -200,10 +199,9 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
-		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service,
-			func() *placement.View { return p.Source.View() })
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
+		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service, p.Source)
 	}
 	p.Access = access.New(accessOpt)
 	p.Go(p.Access.Run)

@@ -59,9 +59,15 @@ type Consul struct {
 	own     *cluster // nil if any Consul is believed
 }
 
+// Membership is what a program knows of its cluster, as membership.Source does.
+type Membership interface {
+	View() *placement.View
+	Displaced() *membership.Conflict
+}
+
 // A cluster has what tells its own Consul from another.
 type cluster struct {
-	view  func() *placement.View
+	Membership
 	nodes membership.Query[membership.Registrations]
 	key   membership.Query[[]byte] // reads the placement
 }
@@ -73,27 +79,27 @@ func New(client *api.Client, set *limits.Set) *Consul {
 			"check Consul's latency, or add a gateway")}
 }
 
-// OfCluster is New for a program of the cluster that view describes, whose nodes register as service. It
-// believes only that cluster's own Consul.
-func OfCluster(client *api.Client, set *limits.Set, service string, view func() *placement.View) *Consul {
+// OfCluster is New for a program of a cluster whose nodes register as service. It believes only
+// that cluster's own Consul.
+func OfCluster(client *api.Client, set *limits.Set, service string, of Membership) *Consul {
 	c := New(client, set)
-	c.own = &cluster{view, membership.NewNodesQuery(client, service),
+	c.own = &cluster{of, membership.NewNodesQuery(client, service),
 		membership.NewKeyQuery(client, membership.Key(service))}
 	return c
 }
 
 // checkConsul returns an error unless the agent belongs to the cluster's Consul. Without fresh, what the
-// program's watch of the nodes has seen last may be enough.
+// program's watches of the nodes and the placement have seen last may be enough.
 func (c *cluster) checkConsul(ctx context.Context, fresh bool) error {
 	if c == nil {
 		return nil
 	}
-	view := c.view()
+	view := c.View()
 	if view == nil {
 		return ErrForeignConsul
 	}
 	unlisted := func(m placement.Member) bool { return m.Unlisted }
-	if !fresh && view.IsOwnConsul(slices.DeleteFunc(slices.Clone(view.Members()), unlisted)) {
+	if !fresh && c.Displaced() == nil && view.IsOwnConsul(slices.DeleteFunc(slices.Clone(view.Members()), unlisted)) {
 		return nil
 	}
 	registered, _, err := c.nodes(ctx, membership.Question{})

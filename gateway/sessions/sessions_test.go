@@ -17,6 +17,8 @@ import (
 
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/hashring/membership"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
@@ -72,11 +74,33 @@ func TestOnlyTwoAnswersTogetherEndASession(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
-	view, err := placement.NewView(placementtest.Chain(t, 3, "a b c"), new(placement.Snapshot))
-	if err != nil {
-		t.Fatal(err)
+// watched is what a program's watches have seen in a Consul that lists these nodes. With x it is that of
+// another cluster.
+type watched struct {
+	t      *testing.T
+	listed string
+}
+
+func (w watched) View() *placement.View {
+	seen := new(placement.Snapshot)
+	for _, id := range strings.Fields(w.listed) {
+		seen.Members = append(seen.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
 	}
+	view, err := placement.NewView(placementtest.Chain(w.t, 3, "a b c"), seen)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return view
+}
+
+func (w watched) Displaced() *membership.Conflict {
+	if strings.Contains(w.listed, "x") {
+		return new(membership.Conflict)
+	}
+	return nil
+}
+
+func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
 	other, err := placementtest.Chain(t, 3, "x y z").Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +125,7 @@ func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
 				}
 				return 200, "[" + strings.Join(entries, ",") + "]"
 			})
-			c := OfCluster(agent.sessions(t).client, nil, "prod", func() *placement.View { return view })
+			c := OfCluster(agent.sessions(t).client, nil, "prod", watched{t, listed})
 			if _, alive, err := c.Look(t.Context(), someID); !errors.Is(err, want) || alive != (want == nil && info != "[]") {
 				t.Errorf("with %s in a Consul that lists %s: %v, %v, want %v", info, listed, alive, err, want)
 			}

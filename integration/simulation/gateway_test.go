@@ -67,7 +67,7 @@ func (g *gateway) start() {
 	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
 	keys := consulkv.Options{Store: co, Watcher: changes,
-		Sessions: sessions.OfCluster(local.api(), nil, service, source.View)}
+		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
 	api := consulAPI(co, keys, then, gate)
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
