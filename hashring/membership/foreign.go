@@ -81,11 +81,12 @@ func (s *Source) setConflict(to *atomic.Pointer[Conflict], c *Conflict) {
 	s.conflicts.Publish(c)
 }
 
-// contest returns the conflict between a cluster and a rival, nil if it has none. A rival has more nodes, or
-// as many and most of them run. Lesser ones are taken for strays, which must not stop a cluster.
-func (o *Options) contest(doc *placement.Document, members *placement.Snapshot) *Conflict {
+// contest returns a cluster's rival among the foreign nodes and the conflict with it, nil if it has none. A
+// rival has more nodes, or as many and most of them run. Lesser ones are taken for strays, which must not
+// stop a cluster.
+func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (rival string, _ *Conflict) {
 	running, size := map[string][]string{}, map[string]int{}
-	for _, m := range members.Foreign {
+	for _, m := range foreign {
 		if m.Cluster != placement.UnknownCluster && !placement.OfOtherService(m.Cluster, o.Service) {
 			running[m.Cluster] = append(running[m.Cluster], m.ID)
 			size[m.Cluster] = max(size[m.Cluster], m.ClusterNodes, len(running[m.Cluster]))
@@ -94,14 +95,14 @@ func (o *Options) contest(doc *placement.Document, members *placement.Snapshot) 
 	for _, rival := range slices.Sorted(maps.Keys(running)) {
 		ids, own := running[rival], len(doc.Nodes)
 		if size[rival] > own || size[rival] == own && 2*len(ids) > own {
-			return &Conflict{
+			return rival, &Conflict{
 				Trouble: fmt.Sprintf("two clusters use the service %s: %s (%s), and %s (%s)", o.Service,
 					doc.ClusterID(), few(idsOf(doc)), rival, few(ids)),
 				Do: "stop the nodes of the one that you don't want. " + WayBack(o.Service, rival),
 			}
 		}
 	}
-	return nil
+	return "", nil
 }
 
 // WayBack says how to make a cluster the one that Consul leads to.
@@ -148,16 +149,29 @@ func (w *Documents) belongs(stored, held *placement.Document) bool {
 // judgeContest sets Contested for a new view. It notes the rivals if Consul lists them beside nodes of the
 // own cluster. Otherwise the agent may have moved to another Consul.
 func (s *Source) judgeContest(doc *placement.Document, members *placement.Snapshot) {
-	var conflict *Conflict
-	// A contest doesn't end because nobody has attended to it.
-	if doc.Provisional(s.o.Service, time.Now()) || s.consul.rivals.Load() != nil {
-		conflict = s.o.contest(doc, members)
+	if s.contested.Load() != nil {
+		s.lastContested = time.Now()
 	}
+	var candidates []placement.Member
+	if doc.Provisional(s.o.Service, time.Now()) {
+		candidates = members.Foreign
+	} else if rivals := s.consul.rivals.Load(); rivals != nil && time.Since(s.lastContested) < rivalsMayPause {
+		// A contest doesn't end because nobody has attended to it, but no other cluster begins one.
+		candidates = ofCluster(members.Foreign, (*rivals)[0].Cluster)
+	}
+	rival, conflict := s.o.contest(doc, candidates)
 	s.setConflict(&s.contested, conflict)
 	if conflict != nil && slices.ContainsFunc(members.Members,
 		func(m placement.Member) bool { return !m.Unlisted && doc.Has(m.ID, m.Disk) }) {
-		s.consul.rivals.Store(&members.Foreign)
+		s.consul.rivals.Store(new(ofCluster(members.Foreign, rival)))
 	}
+}
+
+// rivalsMayPause is how long a rival's nodes may be stopped before its contest counts as settled.
+const rivalsMayPause = time.Hour
+
+func ofCluster(nodes []placement.Member, id string) []placement.Member {
+	return slices.DeleteFunc(slices.Clone(nodes), func(m placement.Member) bool { return m.Cluster != id })
 }
 
 // inherit gives d what an earlier release has dropped from held, a placement of the same cluster.

@@ -166,6 +166,19 @@ func TestAContestDoesNotLapse(t *testing.T) {
 	})
 }
 
+func TestAContestThatIsOverLetsNoStrayStopTheCluster(t *testing.T) {
+	atSite(t, Options{}, func(s *site) {
+		own := founded(s.t, "prod:1", 0, "a b c")
+		s.has(own, prodNodes+" x=prod:2/5 s=prod:3/1")
+		time.Sleep(24 * time.Hour) // fake time
+		s.has(own, prodNodes+" s=prod:3/9")
+		s.want("prod:1", false, false)
+		time.Sleep(rivalsMayPause)
+		s.has(own, prodNodes+" x=prod:2/5")
+		s.want("prod:1", false, false)
+	})
+}
+
 func TestANodeKeepsTheIDThatAnEarlierReleaseDrops(t *testing.T) {
 	m := new(memory)
 	atSite(t, Options{Memory: m}, func(s *site) {

@@ -57,6 +57,7 @@ type Source struct {
 
 	displaced, contested atomic.Pointer[Conflict]
 	conflicts            poll.Latest[Conflict] // published whenever one of these changes
+	lastContested        time.Time             // when contested was last seen set; only follow uses it
 
 	o     Options
 	views poll.Latest[placement.View]
