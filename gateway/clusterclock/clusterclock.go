@@ -52,6 +52,7 @@ type Clock struct {
 	opt       Options
 	reference atomic.Pointer[reference] // nil until a node has told its time
 	confirmed atomic.Int64              // Offset at the end of the last comparison that had an answer
+	behind    atomic.Pointer[func()]    // see WhenBehind
 	checked   chan struct{}             // closed once a comparison has had an answer
 	wake      chan struct{}             // asks Run for a comparison
 	ended     chan struct{}             // closed when Run returns
@@ -126,31 +127,55 @@ func (c *Clock) Latest() time.Time {
 	return now
 }
 
-// Await returns once Now can be relied on, or an attempt to compare the clock has failed: no quorum can be
-// reached then. It waits after the start, and after a jump, which may as well be that of a machine that was
-// suspended. The error says that the clock is ahead of the only node that answers, so either may be wrong.
+// Await returns once Now can be relied on. It waits after the start, and after a jump, which may as well be
+// that of a machine that was suspended. The error says that too few nodes answer to tell which time is right.
+// There is none if no node has answered since the start: requests then fail for lack of a quorum.
 func (c *Clock) Await(ctx context.Context) error {
+	if !c.isChecked() || c.hasJumped() {
+		c.awaitComparison(ctx)
+	}
+	if c.hasJumped() { // that comparison may have begun before the jump
+		c.awaitComparison(ctx)
+	}
 	offset := c.Offset()
-	if !c.isChecked() || (offset-time.Duration(c.confirmed.Load())).Abs() > c.opt.MaxSkew {
-		c.mu.Lock()
-		compared := c.compared
-		c.mu.Unlock()
-		select {
-		case c.wake <- struct{}{}:
-		default: // Run is about to compare
-		}
-		select {
-		case <-compared:
-		case <-c.ended:
-		case <-ctx.Done():
-		}
-		offset = c.Offset()
+	if offset != 0 && c.hasJumped() {
+		return fmt.Errorf("the clock of %s has jumped by %v, or its machine was suspended, and no node has told "+
+			"its time since: see ringkv status", c.opt.Name, offset.Round(time.Second))
 	}
 	if r := c.reference.Load(); offset != 0 && r != nil && r.witness != "" {
 		return fmt.Errorf("the clock of %s is %v ahead of that of node %s, and no other node tells its time: "+
 			"set the wrong one right", c.opt.Name, offset.Round(time.Second), r.witness)
 	}
 	return nil
+}
+
+// hasJumped reports whether the system clock has been set since the last comparison that had an answer.
+func (c *Clock) hasJumped() bool {
+	return (c.Offset() - time.Duration(c.confirmed.Load())).Abs() > c.opt.MaxSkew
+}
+
+func (c *Clock) awaitComparison(ctx context.Context) {
+	c.mu.Lock()
+	compared := c.compared
+	c.mu.Unlock()
+	select {
+	case c.wake <- struct{}{}:
+	default: // Run is about to compare
+	}
+	select {
+	case <-compared:
+	case <-c.ended:
+	case <-ctx.Done():
+	}
+}
+
+// WhenBehind has f called whenever a comparison finds the system clock newly behind the cluster's time. That
+// need not be the first one, since the word of a single node corrects no such clock. f must not block.
+func (c *Clock) WhenBehind(f func()) {
+	c.behind.Store(&f)
+	if c.Offset() < 0 {
+		f()
+	}
 }
 
 func (c *Clock) isChecked() bool {

@@ -154,6 +154,43 @@ func TestARequestAfterAJumpWaitsForAComparison(t *testing.T) {
 	})
 }
 
+func TestAJumpThatNoNodeConfirmsAdmitsNoRequest(t *testing.T) {
+	f := new(fleet)
+	f.run(t, nil, func(t *testing.T) {
+		time.Sleep(time.Minute + lookEvery/2) // fake time
+		for id, skew := range f.skews {
+			skew.Store(int64(time.Hour))
+			f.down.Store(id, true)
+		}
+		g := f.clocks["g"]
+		if err := g.Await(t.Context()); err == nil {
+			t.Errorf("a request is admitted at a time %v behind the nodes", time.Hour-time.Until(g.Now()))
+		}
+		f.down.Clear()
+		if err := g.Await(t.Context()); err != nil || time.Until(g.Now()) != time.Hour {
+			t.Errorf("the request goes by a time %v ahead, %v, want an hour", time.Until(g.Now()), err)
+		}
+	})
+}
+
+func TestALateCorrectionOfASlowClockIsAnnouncedOnce(t *testing.T) {
+	f := new(fleet)
+	f.down.Store("c", true)
+	f.run(t, map[string]time.Duration{"a": -time.Hour}, func(t *testing.T) {
+		a, calls := f.clocks["a"], make(chan time.Duration, 100)
+		a.WhenBehind(func() { calls <- time.Until(a.Now()) })
+		time.Sleep(time.Minute) // fake time
+		if len(calls) > 0 {
+			t.Fatal("the word of one node has corrected the clock")
+		}
+		f.down.Clear()
+		time.Sleep(time.Hour)
+		if len(calls) != 1 || (<-calls).Abs() > time.Millisecond {
+			t.Error("want one call, at which Now is the cluster's time")
+		}
+	})
+}
+
 // Neither can tell which is wrong. So the later one expires no key, and dates no client's write.
 func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
 	f := new(fleet)

@@ -58,9 +58,7 @@ func (c *Clock) Run(ctx context.Context) error {
 		}
 		due = time.Now().Add(time.Duration((0.5 + c.opt.Random()) * float64(compareEvery)))
 		if c.compare(ctx) {
-			if c.confirmed.Store(int64(c.Offset())); !c.isChecked() {
-				close(c.checked)
-			}
+			c.confirm()
 		}
 		offset := c.disagreement(c.opt.System())
 		if offset != 0 && !wasOff {
@@ -72,6 +70,17 @@ func (c *Clock) Run(ctx context.Context) error {
 		wasOff = offset != 0
 	})
 	return nil
+}
+
+// confirm takes note of a comparison that had an answer.
+func (c *Clock) confirm() {
+	offset := c.Offset()
+	if behind := c.behind.Load(); behind != nil && offset < 0 && c.hasJumped() {
+		(*behind)()
+	}
+	if c.confirmed.Store(int64(offset)); !c.isChecked() {
+		close(c.checked)
+	}
 }
 
 // wakeWaiting ends the waits of Await.

@@ -138,6 +138,7 @@ func (n *node) run(p *process) error {
 	if err != nil {
 		return err
 	}
+	times.WhenBehind(data.AssumeCeilings)
 	moves := handoff.New(data)
 	carrier.here = data
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
