@@ -13,10 +13,11 @@ package backup
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/admission"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
 )
@@ -47,13 +48,14 @@ type server struct {
 	inConsul func(key string) bool
 	usage    *usage.Nodes // if nil, /du reads all values
 
-	exporting, importing *admission.Queue
+	exporting, importing *limits.Queue
 }
 
 // Limits on concurrent requests. They are low, since a few such requests saturate the nodes.
 const (
 	maxExports = 16
 	maxImports = 16
+	maxWait    = 5 * time.Second // for a permit, and of an export for memory
 )
 
 // Mount adds the routes to r. The routes of /kv/ must be mounted first: all share their limits.
@@ -70,8 +72,8 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 	}
 	s := mountExport(r, store)
 	s.keys, s.inConsul, s.usage = store, inConsul, sums
-	s.importing = admission.New(maxImports, "imports", r.Limits.Declare("imports", maxImports,
-		"import requests at a time", "run fewer imports at once"))
+	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
+		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
@@ -81,8 +83,9 @@ func MountExport(r *httpapi.Router, source Reader) { mountExport(r, source) }
 
 func mountExport(r *httpapi.Router, source Reader) *server {
 	s := &server{router: r, source: source, values: r.Values(),
-		exporting: admission.New(maxExports, "exports", r.Limits.Declare("exports", maxExports,
-			"exports at a time", "spread them over time, or over more gateways"))}
+		exporting: r.Limits.Declare("exports", maxExports, "exports at a time",
+			"spread them over time, or over more gateways").
+			Queue(maxExports, maxWait, "too many exports are under way here: try again in a moment")}
 	r.Handle(http.MethodGet, "/export", s.export)
 	return s
 }

@@ -13,7 +13,6 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -32,10 +31,10 @@ const (
 // key. An error in the middle aborts the connection, so that no client takes a partial export for a
 // complete one.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
-	if err := s.exporting.Enter(r.Context(), 1); err != nil {
+	if err := s.exporting.Acquire(r.Context(), 1); err != nil {
 		return err
 	}
-	defer s.exporting.Leave(1)
+	defer s.exporting.Release(1)
 	out := bufio.NewWriterSize(w, 64<<10)
 	if err := s.eachRecord(w, r, func(rec record.Record) error {
 		_, err := out.Write(keyfile.AppendLine(out.AvailableBuffer(), rec))
@@ -123,7 +122,7 @@ func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
 			continue
 		}
 		// Wait for memory: aborting now would waste everything that was sent.
-		for tries := admission.MaxWait / memoryPollInterval; err != nil; tries-- {
+		for tries := maxWait / memoryPollInterval; err != nil; tries-- {
 			if poll.Pause(ctx, memoryPollInterval); tries == 0 || ctx.Err() != nil {
 				return err
 			}

@@ -54,10 +54,10 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
-	if err := s.importing.Enter(r.Context(), 1); err != nil {
+	if err := s.importing.Acquire(r.Context(), 1); err != nil {
 		return err
 	}
-	defer s.importing.Leave(1)
+	defer s.importing.Release(1)
 	text, room := body, s.values.MaxInflight-int64(len(body))
 	if !keyfile.IsPlain(body) {
 		if text, err = s.unpack(body, min(limit, room)); err != nil {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/internal/allocs"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
@@ -52,7 +51,7 @@ func TestExportsAndImportsTakeTurns(t *testing.T) {
 				if begun.Add(1); active.Add(1) == most+1 {
 					t.Errorf("%s: more than %d at a time", line, most)
 				}
-				time.Sleep(admission.MaxWait * 2 / 5) // fake time
+				time.Sleep(maxWait * 2 / 5) // fake time
 				active.Add(-1)
 				return nil
 			})
@@ -83,7 +82,7 @@ func TestAnExportWaitsForMemory(t *testing.T) {
 		if err := values.Take(int(values.MaxInflight)); err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(admission.MaxWait*3/2, func() { values.Give(int(values.MaxInflight)) })
+		time.AfterFunc(maxWait*3/2, func() { values.Give(int(values.MaxInflight)) })
 		for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 			if code, text := serve(h, "GET /export", ""); code != want {
 				t.Errorf("GET /export = %d %s, want %d", code, text, want)

@@ -33,10 +33,10 @@ const (
 // sizes serves /du: a line for each folder below a prefix. The keys directly in the prefix come
 // last, under the name of the prefix.
 func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
-	if err := s.exporting.Enter(r.Context(), 1); err != nil { // it may cost as much as an export
+	if err := s.exporting.Acquire(r.Context(), 1); err != nil { // it may cost as much as an export
 		return err
 	}
-	defer s.exporting.Leave(1)
+	defer s.exporting.Release(1)
 	prefix := r.URL.Query().Get("prefix")
 	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix},
 		lastKeepAlive: time.Now()}

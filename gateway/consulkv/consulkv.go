@@ -25,7 +25,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/admission"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -101,7 +101,7 @@ type server struct {
 	spare    atomic.Int64        // bytes that streamed lists hold beyond their first page
 	deleting *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
 
-	snapshots *admission.Queue // admits transactions that read several keys
+	snapshots *limits.Queue // admits transactions that read several keys
 }
 
 const kvPath = "/v1/kv/"

@@ -11,7 +11,6 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/admission"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -26,9 +25,9 @@ const (
 	maxTwoPasses = 5 * time.Minute
 )
 
-func newSnapshotQueue(set *limits.Set) *admission.Queue {
-	return admission.New(maxSnapshotReads, "transactions", set.Declare("txn_reads", maxSnapshotReads,
-		"keys that transactions read at a time", "add a gateway"))
+func newSnapshotQueue(set *limits.Set) *limits.Queue {
+	return set.Declare("txn_reads", maxSnapshotReads, "keys that transactions read at a time", "add a gateway").
+		Queue(maxSnapshotReads, 5*time.Second, "too many transactions are under way here: try again in a moment")
 }
 
 // A readSet is what a transaction reads besides the keys that it writes.
@@ -63,10 +62,10 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 ) {
 	reads := min(len(set.keys)+snapshotReads*len(set.trees), snapshotReads)
 	if reads > 1 && !opt.UnderIntent { // those that are admitted may all be waiting for that intent
-		if err := s.snapshots.Enter(ctx, reads); err != nil {
+		if err := s.snapshots.Acquire(ctx, reads); err != nil {
 			return snapshot{}, err
 		}
-		defer s.snapshots.Leave(reads)
+		defer s.snapshots.Release(reads)
 	}
 	var before map[string]record.Version
 	var digest uint64

@@ -41,18 +41,15 @@ const (
 
 // A Proxy forwards the requests that it gets to the Consul agent. Mount chooses which those are.
 type Proxy struct {
-	agent    string        // the agent's address, for error messages
-	inflight chan struct{} // semaphore with one element per request in flight
-	limit    *limits.Limit // reports when inflight is full
-	maxBody  int64
-	reverse  httputil.ReverseProxy
+	agent   string // the agent's address, for error messages
+	maxBody int64
+	reverse httputil.ReverseProxy
 
 	url             *url.URL
 	short, blocking *http.Transport // for Send
 	sending         chan struct{}   // semaphore of the requests on short
 
-	queries, calls        chan struct{} // like inflight: see maxRemoteQueries and maxSessionCalls
-	queryLimit, callLimit *limits.Limit
+	local, queries, calls *limits.Queue // see maxRequests, maxRemoteQueries and maxSessionCalls
 }
 
 // New returns a proxy to an agent. Bodies of requests may have up to maxBody bytes.
@@ -70,9 +67,8 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	if strings.HasPrefix(config.Address, "/") { // a unix socket, for which any host name will do
 		agent.Host = "localhost"
 	}
-	p := &Proxy{agent: address, inflight: make(chan struct{}, maxRequests), maxBody: maxBody,
-		queries: make(chan struct{}, maxRemoteQueries), calls: make(chan struct{}, maxSessionCalls)}
-	p.url = agent
+	p := &Proxy{agent: address, url: agent, maxBody: maxBody}
+	p.DeclareLimits(nil)
 	p.short, p.blocking = sendTransports(transport)
 	p.sending = make(chan struct{}, maxSending)
 	p.reverse = httputil.ReverseProxy{
@@ -87,13 +83,14 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 
 // DeclareLimits adds the proxy's limits to set. Call it before the proxy serves.
 func (p *Proxy) DeclareLimits(set *limits.Set) {
-	p.limit = set.Declare("consul_requests", maxRequests, "requests passed on to Consul",
-		"have clients ask a Consul agent for everything but keys")
-	p.queryLimit = set.Declare("session_queries", maxRemoteQueries,
+	const refusal = "too many requests to Consul are under way here: try again, or ask a Consul agent"
+	p.local = set.Declare("consul_requests", maxRequests, "requests passed on to Consul",
+		"have clients ask a Consul agent for everything but keys").Queue(maxRequests, 0, refusal)
+	p.queries = set.Declare("session_queries", maxRemoteQueries,
 		"lists of sessions and blocking queries on them from remote clients",
-		"have clients ask a Consul agent for them, or add a gateway")
-	p.callLimit = set.Declare("session_calls", maxSessionCalls,
-		"other requests about sessions from remote clients", "check Consul's latency, or add a gateway")
+		"have clients ask a Consul agent for them, or add a gateway").Queue(maxRemoteQueries, 0, refusal)
+	p.calls = set.Declare("session_calls", maxSessionCalls, "other requests about sessions from remote clients",
+		"check Consul's latency, or add a gateway").Queue(maxSessionCalls, callWait, refusal)
 }
 
 // rewrite directs a request to the agent. An agent that gets no ACL token uses its own default
@@ -131,13 +128,12 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
 		return
 	}
-	places := p.takePlace(r)
-	if places == nil {
-		refuse(w, r, http.StatusInternalServerError,
-			"too many requests to Consul are under way here: try again, or ask a Consul agent")
+	queue, err := p.admit(r)
+	if err != nil {
+		refuse(w, r, http.StatusInternalServerError, err.Error())
 		return
 	}
-	defer func() { <-places }()
+	defer queue.Release(1)
 	if r.Body != nil {
 		r.Body = http.MaxBytesReader(w, r.Body, p.maxBody)
 	}
@@ -153,31 +149,18 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// takePlace returns the semaphore of which it has taken a place for r, nil if there was none.
-func (p *Proxy) takePlace(r *http.Request) chan struct{} {
-	places, limit := p.inflight, p.limit
-	remote, short := isAdmittedRemote(r), isForLocks(r) && isShortCall(r)
-	if remote && short {
-		places, limit = p.calls, p.callLimit
+// admit takes a permit for r, and returns the queue that it is of.
+func (p *Proxy) admit(r *http.Request) (*limits.Queue, error) {
+	queue, remote := p.local, isAdmittedRemote(r)
+	if !remote && queue.TryAcquire(1) {
+		return queue, nil
+	}
+	if isForLocks(r) && isShortCall(r) { // also of a local client, whose permits blocking queries may hold
+		queue = p.calls
 	} else if remote {
-		places, limit = p.queries, p.queryLimit
+		queue = p.queries
 	}
-	select {
-	case places <- struct{}{}:
-		return places
-	default:
-	}
-	if short { // also of a local client, whose places may all be held by blocking queries
-		ctx, cancel := context.WithTimeout(r.Context(), callWait)
-		defer cancel()
-		select {
-		case p.calls <- struct{}{}:
-			return p.calls
-		case <-ctx.Done():
-		}
-	}
-	limit.Reached()
-	return nil
+	return queue, queue.Acquire(r.Context(), 1)
 }
 
 // handleError responds when Consul didn't. It uses status 500, the only one on which Consul's

@@ -147,9 +147,9 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	p := &Proxy{inflight: make(chan struct{}, 1)}
+	p := new(Proxy)
 	p.DeclareLimits(limitstest.Expect(t, "consul_requests"))
-	p.inflight <- struct{}{}
+	p.local.TryAcquire(maxRequests)
 	if w := send(mounted(p), "GET /v1/x", ""); w.Code != 500 ||
 		!strings.Contains(w.Body.String(), "too many") {
 		t.Errorf("one more than may be under way = %d %s, want 500", w.Code, w.Body)

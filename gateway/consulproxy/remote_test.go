@@ -123,9 +123,9 @@ func TestBlockingQueriesCrowdOutNobodyElse(t *testing.T) {
 // While all places for session calls are taken, another call waits for callWait, and is then refused.
 func TestSessionCallsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Proxy{calls: make(chan struct{}, 1)}
+		p := new(Proxy)
 		p.DeclareLimits(limitstest.Expect(t, "session_calls"))
-		p.calls <- struct{}{}
+		p.calls.TryAcquire(maxSessionCalls)
 		began := time.Now()
 		w := sendRemote(mounted(p), "PUT /v1/session/renew/a", "")
 		if waited := time.Since(began); w.Code != 500 || waited != callWait {

@@ -2,10 +2,8 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"ringkv/gateway/internal/fifo"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -16,39 +14,74 @@ import (
 // sent, and their timeout begins once they are admitted. One that waits too long fails with
 // ErrOverloaded, which is the backpressure that clients see.
 //
-// An operation holds its place only while the nodes work for it. It leaves early if it waits for
+// An operation holds its permit only while the nodes work for it. It leaves early if it waits for
 // something else, so that one hot key or one unavailable slot doesn't hold up the other keys.
 
 const (
-	// Reads have places of their own, since writes wait for disks. Each number allows 50,000 requests
+	// Reads have permits of their own, since writes wait for disks. Each number allows 50,000 requests
 	// a second at a latency of 10 or 20 ms.
 	maxReads  = 512
 	maxWrites = 1024
 )
 
-// An admission bounds the operations of one kind that are under way.
-type admission struct {
-	places *fifo.Semaphore
-	limit  *limits.Limit
-	what   string
+// queues are the admission control of a Coordinator. They are separate so that no kind of work can take the
+// permits of the work that it waits for.
+type queues struct {
+	reads, writes *limits.Queue
+	transacting   *limits.Queue // a permit for each key, which is kept while the transaction waits
+	lists         *limits.Queue
+	intentLists   *limits.Queue // lists under an intent, for which all other lists may be waiting
+	scans         *limits.Queue // lists that fill a cache; they need a permit of lists as well
+	disputed      *limits.Queue // the single-key reads of all lists and cached folders
 }
 
-func newAdmissions(set *limits.Set, maxWait time.Duration) (reads, writes *admission) {
-	const do = "send less at a time, or add gateways and nodes"
-	return &admission{fifo.NewSemaphore(maxReads, maxWait),
-			set.Declare("reads", maxReads, "reads under way", do), "reads"},
-		&admission{fifo.NewSemaphore(maxWrites, maxWait),
-			set.Declare("writes", maxWrites, "writes under way", do), "writes"}
+func newQueues(set *limits.Set, maxWait time.Duration) queues {
+	const (
+		do        = "send less at a time, or add gateways and nodes"
+		underWay  = " are under way at this gateway: send less at a time"
+		manyLists = "too many lists are under way: try again in a moment"
+	)
+	reads := set.Declare("reads", maxReads, "reads under way", do)
+	writes := set.Declare("writes", maxWrites, "writes under way", do)
+	lists := set.Declare("lists", maxLists, "lists being read at a time",
+		"list less often or watch instead, or add a gateway")
+	return queues{
+		reads:       reads.Queue(maxReads, maxWait, "too many reads"+underWay),
+		writes:      writes.Queue(maxWrites, maxWait, "too many writes"+underWay),
+		transacting: writes.Queue(maxWrites, maxWait, "too many transactions"+underWay),
+		lists:       lists.Queue(maxLists, maxWait, manyLists),
+		intentLists: lists.Queue(maxLists, maxWait, manyLists),
+		scans:       lists.Queue(maxScans, listQueueTimeout, manyLists),
+		disputed:    lists.Queue(maxLists*listReads, maxWait, manyLists),
+	}
 }
 
-// admit waits for a place, and then begins an operation on key. The caller must call leave.
-func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*operation, error) {
-	if err := c.takePlaces(ctx, a, 1); err != nil {
+// overloaded returns a queue's refusal as an error of this package, and nil for nil.
+func overloaded(refusal error) error {
+	if refusal == nil {
+		return nil
+	}
+	return &Error{Err: ErrOverloaded, NoEffect: true, Detail: refusal.Error()}
+}
+
+// admitList waits for a permit for a list. One that has begun waits longer.
+func admitList(ctx context.Context, q *limits.Queue, begun bool) error {
+	if !begun {
+		return overloaded(q.Acquire(ctx, 1))
+	}
+	ctx, cancel := context.WithTimeout(ctx, listQueueTimeout)
+	defer cancel()
+	return overloaded(q.Continue(ctx, 1))
+}
+
+// admit waits for a permit, and then begins an operation on key. The caller must call leave.
+func (c *Coordinator) admit(ctx context.Context, a *limits.Queue, key string) (*operation, error) {
+	if err := c.acquire(ctx, a, 1); err != nil {
 		return nil, err
 	}
 	o, err := c.begin(ctx, key)
 	if err != nil {
-		a.places.Release(1)
+		a.Release(1)
 		return nil, err
 	}
 	if o.admitted = a; a == c.writes {
@@ -57,23 +90,15 @@ func (c *Coordinator) admit(ctx context.Context, a *admission, key string) (*ope
 	return o, nil
 }
 
-// takePlaces waits for so many places in a.
-func (c *Coordinator) takePlaces(ctx context.Context, a *admission, n int64) error {
-	if a.places.TryAcquire(n) {
+// acquire waits for n permits, and notes when it has had to.
+func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) error {
+	if q.TryAcquire(n) {
 		return nil
 	}
-	began := time.Now()
-	c.queuedAt.Store(&began)
-	err := a.places.Acquire(ctx, n)
 	c.queuedAt.Store(new(time.Now()))
-	if errors.Is(err, context.DeadlineExceeded) || time.Since(began) > c.opt.Timeout/4 {
-		a.limit.Reached() // only a long wait counts: a short one is normal in a burst
-	}
-	if err != nil {
-		return &Error{Err: ErrOverloaded, NoEffect: true,
-			Detail: "too many " + a.what + " are under way at this gateway: send less at a time"}
-	}
-	return nil
+	err := q.Acquire(ctx, n)
+	c.queuedAt.Store(new(time.Now()))
+	return overloaded(err)
 }
 
 // renewUnderOverload gives the write of an operation a full timeout, once, if operations have
@@ -86,10 +111,10 @@ func (o *operation) renewUnderOverload() {
 	}
 }
 
-// leave gives up the operation's place, if it still has one.
+// leave gives up the operation's permit, if it still has one.
 func (o *operation) leave() {
 	if o.admitted != nil {
-		o.admitted.places.Release(1)
+		o.admitted.Release(1)
 		o.admitted = nil
 	}
 }

@@ -29,9 +29,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
-	"ringkv/gateway/internal/fifo"
 	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
@@ -76,22 +73,16 @@ type Coordinator struct {
 	refused    hedge.Recent // nodes that couldn't store something: their disk is full, say
 	catchingUp hedge.Recent // nodes that recently had yet to copy keys that they were asked for
 
-	lists    *semaphore.Weighted // bounds the lists in flight
-	scans    *semaphore.Weighted // bounds the lists in flight that fill a cache
-	settling *semaphore.Weighted // bounds the single-key reads of all lists and cached folders
-	listed   atomic.Uint32       // counts lists, to rotate the nodes that are asked
-	lanes    hotkeys.Lanes       // per-key queues for the keys with a ballot in flight
-	hot      hotkeys.Losses      // the keys that are read before a ballot
-	rounds   sync.Pool           // finished *round values, for reuse
+	queues
+	listed atomic.Uint32  // counts lists, to rotate the nodes that are asked
+	lanes  hotkeys.Lanes  // per-key queues for the keys with a ballot in flight
+	hot    hotkeys.Losses // the keys that are read before a ballot
+	rounds sync.Pool      // finished *round values, for reuse
 
 	transactions hotkeys.Transactions
-	transacting  *admission          // places of the keys of transactions, which keep them while they wait
-	intentLists  *semaphore.Weighted // is to lists under an intent what lists is to the others
 
-	manyLists     *limits.Limit
-	turnWait      *limits.Limit // reports timeouts while waiting for a key's turn
-	reads, writes *admission
-	queuedAt      atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
+	turnWait *limits.Limit             // reports timeouts while waiting for a key's turn
+	queuedAt atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
@@ -114,14 +105,8 @@ func New(
 	if err := CheckQuorums(opt.Replicas, opt.WriteQuorum); err != nil {
 		return nil, err
 	}
-	reads, writes := newAdmissions(opt.Limits, opt.Timeout)
-	return &Coordinator{reads: reads, writes: writes, view: view, peers: peers, clock: clock, opt: opt,
-		turnWait: declareTurnWait(opt),
-		lists:    semaphore.NewWeighted(maxLists), scans: semaphore.NewWeighted(maxScans),
-		settling: semaphore.NewWeighted(maxLists * listReads), intentLists: semaphore.NewWeighted(maxLists),
-		transacting: &admission{fifo.NewSemaphore(maxWrites, opt.Timeout), writes.limit, "transactions"},
-		manyLists: opt.Limits.Declare("lists", maxLists, "lists being read at a time",
-			"list less often or watch instead, or add a gateway")}, nil
+	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
+		queues: newQueues(opt.Limits, opt.Timeout), turnWait: declareTurnWait(opt)}, nil
 }
 
 // CheckQuorums says what is wrong with N and W, in terms of the flags that set them. W may be 0 for

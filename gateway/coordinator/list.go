@@ -11,7 +11,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/internal/coverage"
 	"ringkv/gateway/internal/hedge"
@@ -81,15 +80,11 @@ const (
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
-	queueTimeout := c.opt.Timeout
-	if after != "" {
-		queueTimeout = listQueueTimeout
-	}
 	turns := c.lists
 	if opt.UnderIntent { // the other lists may all be waiting for that intent
 		turns = c.intentLists
 	}
-	if err := c.admitList(ctx, turns, queueTimeout); err != nil {
+	if err := admitList(ctx, turns, after != ""); err != nil {
 		return Page{}, err
 	}
 	defer turns.Release(1)
@@ -111,24 +106,6 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 			return page, nil
 		}
 	}
-}
-
-// admitList waits for a turn to read for a list, which the caller releases.
-func (c *Coordinator) admitList(ctx context.Context, turns *semaphore.Weighted,
-	queueTimeout time.Duration) error {
-	if turns.TryAcquire(1) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, queueTimeout)
-	defer cancel()
-	if turns.Acquire(ctx, 1) != nil {
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			c.manyLists.Reached()
-		}
-		return &Error{Err: ErrOverloaded, NoEffect: true,
-			Detail: "too many lists are under way: try again in a moment"}
-	}
-	return nil
 }
 
 // A listing reads the keys with a prefix, one round after the other.
@@ -432,10 +409,10 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 			continue // it counts as deleted
 		}
 		reads.Go(func() error {
-			if err := c.admitList(ctx, c.settling, c.opt.Timeout); err != nil {
+			if err := admitList(ctx, c.disputed, false); err != nil {
 				return err
 			}
-			defer c.settling.Release(1)
+			defer c.disputed.Release(1)
 			rec, err := c.get(ctx, keys[i].Key, opt, keys[i].Stored)
 			if keys[i] = merge.EntryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec

@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/internal/hotkeys"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
@@ -19,8 +20,8 @@ type operation struct {
 	key      string
 	began    time.Time
 	deadline time.Time
-	renewed  bool       // the deadline was extended: see renewUnderOverload
-	admitted *admission // admission queue in which the operation holds a place; nil if none
+	renewed  bool          // the deadline was extended: see renewUnderOverload
+	admitted *limits.Queue // admission queue in which the operation holds a place; nil if none
 
 	author record.Author // the client whose tag is in the versions of the operation; nil for none
 

@@ -103,7 +103,7 @@ type transactionRun struct {
 	c       *Coordinator
 	ctx     context.Context
 	members []*member
-	places  int64        // taken in Coordinator.transacting
+	places  int          // taken in Coordinator.transacting
 	held    atomic.Int64 // bytes of old values, which Memory is charged with
 	blamed  *member      // the one that ended the last try
 }
@@ -137,8 +137,8 @@ func (r *transactionRun) begin() error {
 		}
 		o.lane = m.joined
 	}
-	places := int64(min(len(r.Keys), keysAtOnce))
-	if err := r.c.takePlaces(r.ctx, r.c.transacting, places); err != nil {
+	places := min(len(r.Keys), keysAtOnce)
+	if err := r.c.acquire(r.ctx, r.c.transacting, places); err != nil {
 		return err
 	}
 	r.places = places
@@ -154,7 +154,7 @@ func (r *transactionRun) end() {
 		m.endTurn()
 		r.c.lanes.Leave(m.key, m.joined)
 	}
-	r.c.transacting.places.Release(r.places)
+	r.c.transacting.Release(r.places)
 	if len(r.members) > 0 {
 		r.members[0].awaitLead()
 	}

@@ -93,9 +93,8 @@ type Options struct {
 type server struct {
 	Options
 	router *httpapi.Router
-	keys   chan struct{} // semaphore of the queries for one key
-	pages  chan struct{} // semaphore of the queries for a prefix
-	queue  *limits.Limit // reports that queueTimeout was reached
+	keys   *limits.Queue // admits the queries for one key
+	pages  *limits.Queue // admits the queries for a prefix
 }
 
 // These bound the concurrent queries for one key, and for a prefix. The nodes' answers to one query
@@ -116,34 +115,27 @@ func Mount(r *httpapi.Router, o Options) {
 	if o.InConsul == nil {
 		o.InConsul = func(string) bool { return false }
 	}
-	s := &server{o, r, make(chan struct{}, keysAtOnce), make(chan struct{}, pagesAtOnce),
-		r.Limits.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
-			"spread /at/ and /log/ over more gateways")}
+	const refusal = "too many history queries are waiting on this gateway: try again in a moment"
+	limit := r.Limits.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
+		"spread /at/ and /log/ over more gateways")
+	s := &server{o, r, limit.Queue(keysAtOnce, queueTimeout, refusal), limit.Queue(pagesAtOnce, queueTimeout, refusal)}
 	s.mountAt()
 	s.mountLog()
 	s.mountUndo()
 	r.Get("/cut", s.serveCut)
 }
 
-// admit waits until q may be sent to the Source, first come first served. The caller calls release.
+// admit waits until q may be sent to the Source, and returns what ends its turn.
 func (s *server) admit(ctx context.Context, q *past.Query) (release func(), err error) {
-	turns := s.keys
+	queue := s.keys
 	if q.Key == "" {
-		turns = s.pages
+		queue = s.pages
 	}
-	var timeout <-chan time.Time
-	if q.After == (past.Place{}) {
-		timeout = time.After(queueTimeout)
+	acquire := queue.Acquire
+	if q.After != (past.Place{}) {
+		acquire = queue.Continue
 	}
-	select {
-	case turns <- struct{}{}:
-		return func() { <-turns }, nil
-	case <-timeout:
-		s.queue.Reached()
-	case <-ctx.Done():
-	}
-	return nil, httpapi.Overloaded.WithDetail(
-		"too many history queries are waiting on this gateway: try again in a moment")
+	return func() { queue.Release(1) }, acquire(ctx, 1)
 }
 
 // query sends q to the Source once it is admitted.

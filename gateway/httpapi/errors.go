@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/limits"
 )
 
 // An Outcome is the class of a response: its status, and its name in error bodies and metrics. A
@@ -105,6 +106,9 @@ func ProblemOf(err error) *Problem {
 	}
 	if e, ok := errors.AsType[*access.Error](err); ok {
 		p.Detail, p.Consul, p.Unknown = e.Detail, e.Consul, false
+	}
+	if e, ok := errors.AsType[*limits.Exceeded](err); ok {
+		return Overloaded.WithDetail(e.Detail)
 	}
 	for known, outcome := range map[error]*Outcome{
 		coordinator.ErrNoRing:             NoRing,

@@ -54,8 +54,7 @@ var ErrForeignConsul = errors.New("this program's Consul agent may belong to ano
 // A Consul looks up sessions with the program's own token. It is safe for concurrent use.
 type Consul struct {
 	client  *api.Client
-	lookups chan struct{} // semaphore with one element per lookup in flight
-	busy    *limits.Limit
+	lookups *limits.Queue
 	own     *cluster // nil if any Consul is believed
 }
 
@@ -74,9 +73,10 @@ type cluster struct {
 
 // New returns the sessions of the agent that client talks to. set may be nil.
 func New(client *api.Client, set *limits.Set) *Consul {
-	return &Consul{client: client, lookups: make(chan struct{}, maxLookups),
-		busy: set.Declare("session_lookups", maxLookups, "lookups of sessions in Consul",
-			"check Consul's latency, or add a gateway")}
+	limit := set.Declare("session_lookups", maxLookups, "lookups of sessions in Consul",
+		"check Consul's latency, or add a gateway")
+	return &Consul{client: client, lookups: limit.Queue(maxLookups, lookupTimeout,
+		fmt.Sprintf("%d earlier lookups are still unanswered", maxLookups))}
 }
 
 // OfCluster is New for a program of a cluster whose nodes register as service. It believes only
@@ -145,15 +145,10 @@ func (c *Consul) Look(ctx context.Context, id string) (lock record.Lock, alive b
 func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	select {
-	case c.lookups <- struct{}{}:
-		defer func() { <-c.lookups }()
-	case <-ctx.Done():
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			c.busy.Reached()
-		}
-		return nil, fmt.Errorf("%d earlier lookups are still unanswered: %w", maxLookups, ctx.Err())
+	if err := c.lookups.Acquire(ctx, 1); err != nil {
+		return nil, err
 	}
+	defer c.lookups.Release(1)
 	query := &api.QueryOptions{RequireConsistent: true}
 	session, meta, err := c.client.Session().Info(id, query.WithContext(ctx))
 	switch {

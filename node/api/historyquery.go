@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
@@ -30,14 +28,14 @@ const (
 type historyHandler struct {
 	*Node
 	router *httpapi.Router
-	turns  *semaphore.Weighted // enforces maxHistoryReads
-	limit  *limits.Limit       // reports that historyQueueTimeout was reached
+	queue  *limits.Queue
 }
 
 func newHistoryHandler(n *Node, r *httpapi.Router) *historyHandler {
-	return &historyHandler{n, r, semaphore.NewWeighted(maxHistoryReads),
-		r.Limits.Declare("history_reads", maxHistoryReads, "history reads at a time",
-			"send fewer requests to /at/ and /log/")}
+	limit := r.Limits.Declare("history_reads", maxHistoryReads, "history reads at a time",
+		"send fewer requests to /at/ and /log/")
+	return &historyHandler{n, r, limit.Queue(maxHistoryReads, historyQueueTimeout,
+		"too many history queries are running on this node: try again in a moment")}
 }
 
 func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
@@ -59,16 +57,10 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(r.Context(), historyQueueTimeout)
-	defer cancel()
-	if a.turns.Acquire(waiting, 1) != nil {
-		if r.Context().Err() == nil { // a gateway hangs up once other nodes have answered
-			a.limit.Reached()
-		}
-		return httpapi.Overloaded.WithDetail(
-			"too many history queries are running on this node: try again in a moment")
+	if err := a.queue.Acquire(r.Context(), 1); err != nil {
+		return err
 	}
-	defer a.turns.Release(1) // held until the answer has been written
+	defer a.queue.Release(1) // held until the answer has been written
 	answer, err := a.read(r, q)
 	if err == nil && !client.Free() {
 		// A decision has the values of other keys, which this client may have no right to.

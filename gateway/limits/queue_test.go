@@ -1,8 +1,9 @@
-package fifo
+package limits
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -19,10 +20,10 @@ type outcome struct {
 
 func TestWaitersAreServedInOrderOrRefusedOnTime(t *testing.T) {
 	const ms = time.Millisecond
-	timedOut, canceled := context.DeadlineExceeded, context.Canceled
+	timedOut, canceled := error(&Exceeded{Detail: "full"}), error(&Exceeded{Detail: "full"})
 	type arrival struct {
 		at, cancelAt time.Duration
-		places       int64
+		places       int
 		want         outcome
 	}
 	// All three places are taken at first. One is released at 50 ms, and one at 130 ms.
@@ -48,7 +49,7 @@ func TestWaitersAreServedInOrderOrRefusedOnTime(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, began := NewSemaphore(3, 100*ms), time.Now()
+			s, began := (*Limit)(nil).Queue(3, 100*ms, "full"), time.Now()
 			if !s.TryAcquire(3) || s.TryAcquire(1) {
 				t.Fatal("TryAcquire doesn't give exactly three places")
 			}
@@ -63,11 +64,8 @@ func TestWaitersAreServedInOrderOrRefusedOnTime(t *testing.T) {
 						time.AfterFunc(a.cancelAt, cancel)
 					}
 					time.Sleep(a.at)
-					var err error
-					if !s.TryAcquire(a.places) {
-						err = s.Acquire(ctx, a.places)
-					}
-					if at := time.Since(began); !errors.Is(err, a.want.err) || at != a.want.at {
+					err := s.Acquire(ctx, a.places)
+					if at := time.Since(began); fmt.Sprint(err) != fmt.Sprint(a.want.err) || at != a.want.at {
 						t.Errorf("%s: waiter %d: %v at %v, want %+v", name, i, err, at, a.want)
 					}
 				})
@@ -77,30 +75,85 @@ func TestWaitersAreServedInOrderOrRefusedOnTime(t *testing.T) {
 	}
 }
 
+func TestWhatCountsAsReached(t *testing.T) {
+	const s, never = time.Second, time.Hour
+	for name, tt := range map[string]struct {
+		maxWait, released, hangsUp time.Duration
+		begun, refused, reached    bool
+	}{
+		"a short wait":                {8 * s, 2 * s, never, false, false, false},
+		"a long wait":                 {8 * s, 3 * s, never, false, false, true},
+		"a refusal":                   {8 * s, 9 * s, never, false, true, true},
+		"a refusal without a wait":    {0, s, never, false, true, true},
+		"a client that hangs up soon": {8 * s, 9 * s, s, false, true, false},
+		"work that has begun":         {8 * s, 60 * s, never, true, false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			set := New(nil)
+			q := set.Declare("things", 1, "things", "do less").Queue(1, tt.maxWait, "full")
+			q.TryAcquire(1)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(tt.hangsUp, cancel)
+			time.AfterFunc(tt.released, func() { q.Release(1) })
+			acquire := q.Acquire
+			if tt.begun {
+				acquire = q.Continue
+			}
+			err := acquire(ctx, 1)
+			e, refused := errors.AsType[*Exceeded](err)
+			if refused != tt.refused || refused && e.Limit != "things" || len(set.Recent()) > 0 != tt.reached {
+				t.Errorf("%s: %#v, and reached are %v", name, err, set.Recent())
+			}
+		})
+	}
+}
+
+func TestAWaiterBehindWorkThatHasBegunIsRefusedOnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, began := (*Limit)(nil).Queue(0, time.Second, "full"), time.Now()
+		var first sync.WaitGroup
+		first.Go(func() {
+			if err := q.Continue(t.Context(), 1); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		if err := q.Acquire(t.Context(), 1); err == nil || time.Since(began) != time.Second {
+			t.Errorf("%v after %v, want a refusal after a second", err, time.Since(began))
+		}
+		q.Release(1)
+		first.Wait()
+	})
+}
+
 // Grants, timeouts and cancellations fall on the same instants.
 func TestNoPlaceIsLostOrGivenTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const places, ms = 5, time.Millisecond
-		s := NewSemaphore(places, 4*ms)
+		s := (*Limit)(nil).Queue(places, 4*ms, "full")
 		var held, granted, refused atomic.Int64
 		var clients sync.WaitGroup
 		for client := range uint64(20) {
 			clients.Go(func() {
 				rng := rand.New(rand.NewPCG(1, client))
 				for range 500 {
-					n := 1 + rng.Int64N(3)
+					n := 1 + rng.IntN(3)
 					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rng.IntN(8))*ms)
-					err := s.Acquire(ctx, n)
+					acquire := s.Acquire
+					if client%4 == 0 {
+						acquire = s.Continue
+					}
+					err := acquire(ctx, n)
 					if cancel(); err != nil {
 						refused.Add(1)
 						continue
 					}
 					granted.Add(1)
-					if now := held.Add(n); now > places {
+					if now := held.Add(int64(n)); now > places {
 						t.Errorf("%d places are held, of %d", now, places)
 					}
 					time.Sleep(time.Duration(rng.IntN(3)) * ms)
-					held.Add(-n)
+					held.Add(int64(-n))
 					s.Release(n)
 				}
 			})
