@@ -20,8 +20,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/internal/meter"
-	"ringkv/deploy/internal/relay"
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
 )
@@ -40,9 +38,9 @@ type deployment struct {
 	endpoint        // of the first gateway
 	dir      string // holds data and logs
 	consul   endpoint
-	agent    meter.Programs
-	nodes    meter.Programs
-	gateways meter.Programs
+	agent    meter
+	nodes    meter
+	gateways meter
 	addrs    []string // where the nodes listen, behind their relays
 	relays   []func() // stop them
 	stopped  bool
@@ -100,7 +98,7 @@ func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error)
 }
 
 // servers are the programs whose CPU time counts: nodes and gateways, or the reference's Consul.
-func (d *deployment) servers() meter.Programs {
+func (d *deployment) servers() meter {
 	if len(d.nodes) == 0 {
 		return d.agent
 	}
@@ -111,7 +109,7 @@ func (d *deployment) dataDir(node int) string {
 	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
 }
 
-func (d *deployment) start(into *meter.Programs, c process.Command) error {
+func (d *deployment) start(into *meter, c process.Command) error {
 	c.Env = append(c.Env, "GODEBUG="+awake)
 	p, err := process.Start(c)
 	if err == nil {
@@ -194,7 +192,7 @@ func (d *deployment) addNode() error {
 	}
 	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
 	if d.roundTrip > 0 {
-		near, stop, err := relay.Start(addr, d.roundTrip)
+		near, stop, err := startRelay(addr, d.roundTrip)
 		if err != nil {
 			return err
 		}
@@ -282,7 +280,7 @@ func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
 		if err = errors.Join(err, response.Body.Close()); err != nil {
 			return 0, err
 		}
-		bytes += meter.NumberAfter(string(text), "ringkv_wire_server_written_bytes_total")
+		bytes += numberAfter(string(text), "ringkv_wire_server_written_bytes_total")
 	}
 	return bytes, nil
 }

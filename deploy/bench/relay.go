@@ -1,5 +1,6 @@
-// Package relay adds the latency of a network to connections on loopback, for benchmarks.
-package relay
+//go:build linux
+
+package main
 
 import (
 	"context"
@@ -8,9 +9,9 @@ import (
 	"time"
 )
 
-// Start forwards connections to addr, and delays data by half a round trip each way. It
-// returns its own address. stop closes all connections.
-func Start(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
+// startRelay adds the latency of a network on loopback: it forwards connections to addr, and delays data by
+// half a round trip each way. It returns its own address. stop closes all connections.
+func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err

@@ -1,4 +1,6 @@
-package relay
+//go:build linux
+
+package main
 
 import (
 	"io"
@@ -14,7 +16,7 @@ func TestRelayDelaysAndKeepsAllBytes(t *testing.T) {
 		w.Write(make([]byte, bytes))
 	}))
 	defer far.Close()
-	addr, stop, err := Start(far.Listener.Addr().String(), roundTrip)
+	addr, stop, err := startRelay(far.Listener.Addr().String(), roundTrip)
 	if err != nil {
 		t.Fatal(err)
 	}

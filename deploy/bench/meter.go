@@ -1,7 +1,6 @@
 //go:build linux
 
-// Package meter measures the CPU time and the memory of child processes, for benchmarks.
-package meter
+package main
 
 import (
 	"context"
@@ -17,13 +16,13 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// Programs are processes whose use of CPU and memory is added up. One that has ended counts as 0:
+// A meter adds up the CPU time and the memory of some child processes. One that has ended counts as 0:
 // scenarios check that none has.
-type Programs []*process.Process
+type meter []*process.Process
 
 // CPU returns the CPU time so far. It is exact, while /proc counts in steps of 10 ms.
-func (ps Programs) CPU() (total time.Duration) {
-	for _, p := range ps {
+func (m meter) CPU() (total time.Duration) {
+	for _, p := range m {
 		var t unix.Timespec
 		if unix.ClockGettime(int32(^p.PID()<<3|2), &t) == nil { // as clock_getcpuclockid(3) makes it
 			total += time.Duration(t.Nano())
@@ -33,30 +32,30 @@ func (ps Programs) CPU() (total time.Duration) {
 }
 
 // Cores returns how many cores the programs keep busy during the next d.
-func (ps Programs) Cores(ctx context.Context, d time.Duration) float64 {
-	before, began := ps.CPU(), time.Now()
+func (m meter) Cores(ctx context.Context, d time.Duration) float64 {
+	before, began := m.CPU(), time.Now()
 	poll.Pause(ctx, d)
-	return float64(ps.CPU()-before) / float64(time.Since(began))
+	return float64(m.CPU()-before) / float64(time.Since(began))
 }
 
 // Settle waits until the programs are about idle, and gives up after 15 seconds.
-func (ps Programs) Settle(ctx context.Context) {
+func (m meter) Settle(ctx context.Context) {
 	for range 50 {
-		if ps.Cores(ctx, 300*time.Millisecond) < 0.04+0.02*float64(len(ps)) || ctx.Err() != nil {
+		if m.Cores(ctx, 300*time.Millisecond) < 0.04+0.02*float64(len(m)) || ctx.Err() != nil {
 			return
 		}
 	}
 }
 
 // Memory returns the resident bytes now.
-func (ps Programs) Memory() float64 { return ps.status("VmRSS:") }
+func (m meter) Memory() float64 { return m.status("VmRSS:") }
 
 // Peak returns the most resident bytes since the start or since ResetPeak.
-func (ps Programs) Peak() float64 { return ps.status("VmHWM:") }
+func (m meter) Peak() float64 { return m.status("VmHWM:") }
 
 // ResetPeak makes the present memory the peak.
-func (ps Programs) ResetPeak() error {
-	for _, p := range ps {
+func (m meter) ResetPeak() error {
+	for _, p := range m {
 		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.PID()), []byte("5"), 0); err != nil {
 			return fmt.Errorf("reset the peak memory of %s: %w", p.Name, err)
 		}
@@ -64,16 +63,16 @@ func (ps Programs) ResetPeak() error {
 	return nil
 }
 
-func (ps Programs) status(field string) (bytes float64) {
-	for _, p := range ps {
+func (m meter) status(field string) (bytes float64) {
+	for _, p := range m {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-		bytes += 1024 * NumberAfter(string(text), field)
+		bytes += 1024 * numberAfter(string(text), field)
 	}
 	return bytes
 }
 
-// NumberAfter returns the number on the line that begins with name; 0 if there is none.
-func NumberAfter(text, name string) float64 {
+// numberAfter returns the number on the line that begins with name; 0 if there is none.
+func numberAfter(text, name string) float64 {
 	for line := range strings.Lines(text) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == name {
 			n, _ := strconv.ParseFloat(fields[1], 64)
