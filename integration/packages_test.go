@@ -5,7 +5,6 @@ import (
 	"go/token"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 // A sourcePackage sums up the Go files of one directory, whatever their build tags.
 type sourcePackage struct {
 	lines       int      // not counting tests
+	documented  bool     // a file that is no test has a package comment
 	imports     []string // directories of the packages of this module that it imports
 	testImports []string // the same for its _test files
 }
@@ -31,7 +31,7 @@ func sourcePackages(t *testing.T) map[string]*sourcePackage {
 			continue
 		}
 		text := read(t, file)
-		parsed, err := parser.ParseFile(token.NewFileSet(), file, text, parser.ImportsOnly)
+		parsed, err := parser.ParseFile(token.NewFileSet(), file, text, parser.ImportsOnly|parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,6 +42,7 @@ func sourcePackages(t *testing.T) map[string]*sourcePackage {
 		if !strings.HasSuffix(file, "_test.go") {
 			imports = &all[dir].imports
 			all[dir].lines += strings.Count(text, "\n")
+			all[dir].documented = all[dir].documented || parsed.Doc.Text() != ""
 		}
 		for _, spec := range parsed.Imports {
 			if imported, ok := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "ringkv/"); ok {
@@ -96,20 +97,12 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-// The architecture page links to each package, except those that only serve tests: the ones under
-// integration, and those whose name ends in "test".
-func TestArchitectureNamesEveryPackage(t *testing.T) {
-	const page = root + "/deploy/docs/architecture.md"
-	isLinked := map[string]bool{}
-	for _, target := range linkTargets(read(t, page)) {
-		isLinked[filepath.Join(filepath.Dir(page), target)] = true
-	}
+// The architecture page names only the main packages, and leaves the others to their comments.
+func TestEveryPackageHasAComment(t *testing.T) {
 	all := sourcePackages(t)
 	for _, dir := range slices.Sorted(maps.Keys(all)) {
-		forTests := all[dir].lines == 0 || topFolder(dir) == "integration" ||
-			strings.HasSuffix(dir, "test")
-		if !forTests && !isLinked[filepath.Join(root, dir)] {
-			t.Errorf("%s lacks the link [%s](../../%[2]s)", page, dir)
+		if p := all[dir]; p.lines > 0 && !p.documented {
+			t.Errorf("%s has no package comment: say what it is for, and where to start reading", dir)
 		}
 	}
 }
