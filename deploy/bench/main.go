@@ -7,8 +7,8 @@
 // load. The load comes from wrk with the script kv.lua, from folders.go, and for etcd from the
 // program in etcd/. Start reading at bench.run.
 //
-// With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table.
-// Start reading at scale.run.
+// With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table,
+// which a whole run also writes into README.md. Start reading at scale.run.
 package main
 
 import (

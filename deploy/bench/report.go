@@ -16,7 +16,6 @@ import (
 const (
 	readme    = "deploy/bench/README.md"
 	chartFile = "deploy/bench/bench.svg"
-	end       = "<!-- end of what make bench writes -->\n"
 )
 
 // write replaces one of the parts that a README has from this program, or prints it.
@@ -25,17 +24,23 @@ func (b *bench) write(readme, part, text string) error {
 		fmt.Print(text)
 		return nil
 	}
+	return replacePart(readme, "make bench", part, text)
+}
+
+// replacePart puts text between the two comments that mark a command's part of a README.
+func replacePart(readme, command, part, text string) error {
 	page, err := os.ReadFile(readme)
 	if err != nil {
 		return err
 	}
-	beginning := fmt.Sprintf("<!-- make bench writes the %s -->\n", part)
+	beginning := fmt.Sprintf("<!-- %s writes the %s -->\n", command, part)
+	end := fmt.Sprintf("<!-- end of what %s writes -->\n", command)
 	before, rest, found := strings.Cut(string(page), beginning)
 	_, after, closed := strings.Cut(rest, end)
 	if !found || !closed {
 		return fmt.Errorf("%s has no lines %q and %q", readme, beginning, end)
 	}
-	fmt.Println("written:", readme)
+	fmt.Fprintln(os.Stderr, "written:", readme)
 	return os.WriteFile(readme, []byte(before+beginning+text+end+after), 0o644)
 }
 

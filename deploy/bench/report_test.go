@@ -3,6 +3,9 @@
 package main
 
 import (
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -52,5 +55,60 @@ func TestHeadlineHasOnlyItsRowsAndColumns(t *testing.T) {
 	want := "| ringkv | etcd |\n| --- | ---: | ---: |\n| PUT 100 B, 64 clients | 1,000 | failed |\n\n"
 	if !strings.Contains(text, want) {
 		t.Errorf("headlineTable():\n%s\nwant\n%s", text, want)
+	}
+}
+
+func TestOnlyAWholeRunWritesTheResultsOfScale(t *testing.T) {
+	before, err := os.ReadFile("README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	publish := func(option func(*scale)) string {
+		t.Helper()
+		page := filepath.Join(t.TempDir(), "README.md")
+		if err := os.WriteFile(page, before, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s := &scale{out: io.Discard, programs: defaultPrograms, large: defaultLarge, huge: defaultHuge}
+		option(s)
+		s.scenario = "fenced"
+		s.compare("writes", medianRate([]figures{{rate: 3000}, {rate: 900}, {rate: 2000}}),
+			"Consul", medianRate([]figures{{rate: 1000}}))
+		s.note("failed requests", "0")
+		s.scenario = "single"
+		s.note("GET", "1/s")
+		if err := s.publish(page); err != nil {
+			t.Fatal(err)
+		}
+		after, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(after)
+	}
+
+	head, _, _ := strings.Cut(string(before), "<!-- make scale writes")
+	_, tail, _ := strings.Cut(string(before), "<!-- end of what make scale writes")
+	want := "<!-- make scale writes the results -->\n\n" + scaleHeader +
+		"| `fenced` | writes | 2,000/s (900/s to 3,000/s) | Consul: 1,000/s | 2 |\n" +
+		"| `fenced` | failed requests | 0 |  |  |\n\n" +
+		machine() + "\n\n<!-- end of what make scale writes"
+	if got := publish(func(*scale) {}); got != head+want+tail {
+		t.Errorf("after a whole run, the page has\n%s\nwant only this replaced:\n%s",
+			strings.TrimSuffix(strings.TrimPrefix(got, head), tail), want)
+	}
+	for name, option := range map[string]func(*scale){
+		"-try":      func(s *scale) { s.try = true },
+		"-only":     func(s *scale) { s.only = "fenced" },
+		"-kinds":    func(s *scale) { s.kinds = "get" },
+		"-during":   func(s *scale) { s.during = "join" },
+		"-against":  func(s *scale) { s.against = "other" },
+		"-programs": func(s *scale) { s.programs = "other" },
+		"-large":    func(s *scale) { s.large = 1000 },
+		"-huge":     func(s *scale) { s.huge = 1000 },
+	} {
+		if publish(option) != string(before) {
+			t.Errorf("a run with %s has changed the page", name)
+		}
 	}
 }

@@ -44,6 +44,12 @@ var scenarios = []scenario{
 	{"single", (*scale).singleKeys, 3 * time.Minute},
 }
 
+// unpublished scenarios are for comparing two builds. `make bench` writes the figures of their
+// workloads, so the README's table leaves them out.
+var unpublished = []string{"lists", "single"}
+
+const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
+
 // A scale is one run of bench -scale.
 type scale struct {
 	// what the user may choose
@@ -54,6 +60,7 @@ type scale struct {
 	try               bool
 
 	out      io.Writer
+	rows     string        // of the README's table, so far
 	scenario string        // name of the running scenario
 	dir      string        // for its data and logs
 	running  []*deployment // that it has started
@@ -62,7 +69,7 @@ type scale struct {
 func (s *scale) addFlags() {
 	flag.StringVar(&s.only, "only", "", "with -scale: run only these `scenarios`, of "+
 		strings.Join(names(scenarios), ","))
-	flag.StringVar(&s.programs, "programs", "bin",
+	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
 		"with -scale: `directory` with another build, the reference of lists, fill and single")
@@ -70,8 +77,8 @@ func (s *scale) addFlags() {
 		strings.Join(names(requestKinds), ","))
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
-	flag.IntVar(&s.large, "large", 1_000_000, "with -scale: `keys` in separator and diff")
-	flag.IntVar(&s.huge, "huge", 5_000_000,
+	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
+	flag.IntVar(&s.huge, "huge", defaultHuge,
 		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")
 }
 
@@ -99,8 +106,8 @@ func choose[T fmt.Stringer](all []T, list string) (chosen []T, err error) {
 	return chosen, nil
 }
 
-// run prints the table row by row. A scenario that fails gets a row that says why, and the others
-// still run.
+// run prints the table row by row, and then publishes it. A scenario that fails gets a row that says
+// why, and the others still run.
 func (s *scale) run(ctx context.Context) error {
 	chosen, err := choose(scenarios, s.only)
 	if err != nil {
@@ -115,13 +122,12 @@ func (s *scale) run(ctx context.Context) error {
 	if min(s.large, s.huge) < 1000 {
 		return errors.New("-large and -huge must be 1000 or more")
 	}
-	s.print("| Scenario | Measurement | ringkv | Reference | Ratio | Target |\n" +
-		"| --- | --- | ---: | ---: | ---: | ---: |\n")
+	s.print(scaleHeader)
 	var problems []error
 	for _, sc := range chosen {
 		began := time.Now()
 		if err := s.runOne(ctx, sc); err != nil {
-			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0], "")
+			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0])
 			problems = append(problems, fmt.Errorf("%s: %w", sc.name, err))
 		}
 		fmt.Fprintf(os.Stderr, "%s took %v\n", sc.name, time.Since(began).Round(time.Second))
@@ -133,7 +139,22 @@ func (s *scale) run(ctx context.Context) error {
 	if s.try {
 		s.print("With -try, the sizes are too small for these figures to mean anything.\n")
 	}
-	return errors.Join(problems...)
+	if len(problems) > 0 || ctx.Err() != nil {
+		return errors.Join(problems...)
+	}
+	return s.publish(readme)
+}
+
+const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" +
+	"| --- | --- | ---: | ---: | ---: |\n"
+
+// publish writes the table into a page, unless an option has changed what was measured.
+func (s *scale) publish(page string) error {
+	if s.try || s.only+s.kinds+s.during+s.against != "" ||
+		s.programs != defaultPrograms || s.large != defaultLarge || s.huge != defaultHuge {
+		return nil
+	}
+	return replacePart(page, "make scale", "results", "\n"+scaleHeader+s.rows+"\n"+machine()+"\n\n")
 }
 
 func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
@@ -187,20 +208,44 @@ func size(bytes float64) quantity {
 
 func perSecond(rate float64) quantity { return quantity{rate, count(rate) + "/s"} }
 
+// withSpread shows a figure that sums up several rounds, with the lowest and the highest of them.
+func withSpread(figure float64, rounds []float64, show func(float64) quantity) quantity {
+	q := show(figure)
+	if len(rounds) > 1 {
+		q.text += fmt.Sprintf(" (%s to %s)", show(slices.Min(rounds)).text, show(slices.Max(rounds)).text)
+	}
+	return q
+}
+
+// medianOf shows the median of one figure, with its spread.
+func medianOf(rounds []figures, of func(figures) float64, show func(float64) quantity) quantity {
+	var values []float64
+	for _, f := range rounds {
+		values = append(values, of(f))
+	}
+	return withSpread(median(rounds, of), values, show)
+}
+
+func medianRate(rounds []figures) quantity { return medianOf(rounds, rate, perSecond) }
+
 // compare prints a row with a figure, its reference, and the ratio of the two.
-func (s *scale) compare(what string, own quantity, name string, reference quantity, target string) {
+func (s *scale) compare(what string, own quantity, name string, reference quantity) {
 	ratio := "–"
 	if reference.value > 0 {
 		ratio = short(own.value / reference.value)
 	}
-	s.row(what, own.text, name+": "+reference.text, ratio, target)
+	s.row(what, own.text, name+": "+reference.text, ratio)
 }
 
 // note prints a row without a reference.
-func (s *scale) note(what, figure, target string) { s.row(what, figure, "", "", target) }
+func (s *scale) note(what, figure string) { s.row(what, figure, "", "") }
 
-func (s *scale) row(cells ...string) {
-	s.print("| " + s.scenario + " | " + strings.Join(cells, " | ") + " |\n")
+func (s *scale) row(what, figure, reference, ratio string) {
+	line := fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.scenario, what, figure, reference, ratio)
+	s.print(line)
+	if !slices.Contains(unpublished, s.scenario) {
+		s.rows += line
+	}
 }
 
 func (s *scale) print(text string) { _, _ = io.WriteString(s.out, text) }

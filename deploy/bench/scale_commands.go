@@ -62,8 +62,7 @@ func (s *scale) du(ctx context.Context) error {
 		return cmp.Or(err, expect(a.lines, l.folders))
 	})
 	if err == nil {
-		s.compare(fmt.Sprintf("`ringkv du` of %s keys: CPU", number(l.total())), du, "export", export,
-			"≤ 0.25")
+		s.compare(fmt.Sprintf("`ringkv du` of %s keys: CPU", number(l.total())), du, "export", export)
 	}
 	return err
 }
@@ -104,6 +103,6 @@ func (s *scale) deleteFolder(ctx context.Context) error {
 		return errors.Join(errors.New("the store isn't empty after the DELETE"), err)
 	}
 	s.compare(fmt.Sprintf("`DELETE ?recurse` of %s keys at 4 ms a round trip: time", number(l.each)),
-		duration(deleted), "import", duration(imported), "≤ 1")
+		duration(deleted), "import", duration(imported))
 	return nil
 }

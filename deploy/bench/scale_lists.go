@@ -35,14 +35,13 @@ func (s *scale) lists(ctx context.Context) error {
 		unlisted[d] = l.unlisted()
 	}
 	for _, row := range []struct {
-		name, query       string
-		repeated          bool
-		ofConsul, ofOther string // targets
+		name, query string
+		repeated    bool
 	}{
-		{"first time: names", "keys", false, "", "≥ 1"},
-		{"first time: with values", "recurse", false, "", "≥ 1"},
-		{"repeated: names", "keys", true, "≥ 1", ""},
-		{"repeated: with values", "recurse", true, "≥ 1", ""},
+		{"first time: names", "keys", false},
+		{"first time: with values", "recurse", false},
+		{"repeated: names", "keys", true},
+		{"repeated: with values", "recurse", true},
 	} {
 		rounds, err := inTurns(all, sized(s, 5, 1), func(d *deployment) (figures, error) {
 			f, t := traffic{to: d.endpoint, clients: 1, warmUp: 100 * time.Millisecond,
@@ -57,10 +56,9 @@ func (s *scale) lists(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", row.name, err)
 		}
-		rateOf := func(i int) quantity { return perSecond(median(rounds[i], rate)) }
-		s.compare("list of 1,000 keys, "+row.name, rateOf(0), "Consul", rateOf(1), row.ofConsul)
+		s.compare("list of 1,000 keys, "+row.name, medianRate(rounds[0]), "Consul", medianRate(rounds[1]))
 		if s.against != "" {
-			s.compare("the same", rateOf(0), "other build", rateOf(2), row.ofOther)
+			s.compare("the same", medianRate(rounds[0]), "other build", medianRate(rounds[2]))
 		}
 	}
 	return nil
@@ -122,7 +120,7 @@ func (s *scale) atTenTimes(
 		}
 	}
 	s.compare(fmt.Sprintf("%s, %s keys: CPU", what, number(keys)), results[1],
-		number(keys/10)+" keys", results[0], "≤ 2")
+		number(keys/10)+" keys", results[0])
 	return nil
 }
 
@@ -151,7 +149,7 @@ func (s *scale) whole(ctx context.Context) error {
 	}
 	node := d.nodes.Memory() / 3
 	s.note(fmt.Sprintf("memory of a node with %s keys of %d bytes; for each key", number(l.total()),
-		len(l.key(0, 0))), size(node).text+"; "+size(node/float64(l.total())).text, "")
+		len(l.key(0, 0))), size(node).text+"; "+size(node/float64(l.total())).text)
 	c := d.client(ctx)
 	defer c.close()
 	for _, query := range []string{"keys", "recurse"} {
@@ -167,9 +165,9 @@ func (s *scale) whole(ctx context.Context) error {
 			times[i], peaks[i] = duration(time.Since(began)), size(d.gateways.Peak())
 		}
 		s.compare(fmt.Sprintf("`?%s` of %s keys, complete: time", query, number(l.total())),
-			times[1], "a tenth", times[0], "")
-		s.compare("peak memory of the gateway", peaks[1], "a tenth", peaks[0], "bounded")
+			times[1], "a tenth", times[0])
+		s.compare("peak memory of the gateway", peaks[1], "a tenth", peaks[0])
 	}
-	s.note("peak memory of a node", size(d.nodes.Peak()/3).text, "")
+	s.note("peak memory of a node", size(d.nodes.Peak()/3).text)
 	return nil
 }

@@ -61,11 +61,11 @@ func (s *scale) counter(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%d clients: %w", clients, err)
 		}
-		what, wins := fmt.Sprintf("%d clients: increments", clients), perSecond(median(rounds[0], rate))
-		s.compare(what, wins, "one Consul server", perSecond(median(rounds[1], rate)), "≥ 0.5")
-		s.compare(what, wins, "three", perSecond(median(rounds[2], rate)), "≥ 1")
+		what, wins := fmt.Sprintf("%d clients: increments", clients), medianRate(rounds[0])
+		s.compare(what, wins, "one Consul server", medianRate(rounds[1]))
+		s.compare(what, wins, "three Consul servers", medianRate(rounds[2]))
 	}
-	s.note("failed requests and unknown outcomes", "0", "0") // any would have ended the scenario
+	s.note("failed requests and unknown outcomes", "0") // any would have ended the scenario
 	return nil
 }
 
@@ -89,8 +89,8 @@ func (s *scale) counterApart(ctx context.Context) error {
 		}
 		rates = append(rates, perSecond(rate(f)))
 	}
-	s.compare(fmt.Sprintf("%d gateways: increments", len(gateways)), rates[1], "3 gateways", rates[0], "")
-	s.note("failed requests and unknown outcomes", "0", "0") // any would have ended the scenario
+	s.compare(fmt.Sprintf("%d gateways: increments", len(gateways)), rates[1], "3 gateways", rates[0])
+	s.note("failed requests and unknown outcomes", "0") // any would have ended the scenario
 	return nil
 }
 
@@ -119,7 +119,7 @@ func (s *scale) fenced(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.compareTransactions(ctx, all, "≥ 1.1", func(d *deployment) string {
+	return s.compareTransactions(ctx, all, func(d *deployment) string {
 		return fmt.Sprintf(`[{"KV":{"Verb":"check-session","Key":"vault/core/lock","Session":%q}},%s]`,
 			sessions[d], randomSet("vault/logical/"))
 	})
@@ -135,7 +135,7 @@ func (s *scale) transactions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.compareTransactions(ctx, []*deployment{own, three}, "≥ 0.7",
+	return s.compareTransactions(ctx, []*deployment{own, three},
 		func(*deployment) string { return "[" + randomSet("from/") + "," + randomSet("to/") + "]" })
 }
 
@@ -148,7 +148,7 @@ func randomSet(prefix string) string {
 }
 
 // compareTransactions prints the rate of 128 clients at ringkv and at three Consul servers.
-func (s *scale) compareTransactions(ctx context.Context, all []*deployment, target string,
+func (s *scale) compareTransactions(ctx context.Context, all []*deployment,
 	body func(*deployment) string) error {
 	rounds, err := inTurns(all, sized(s, 7, 1), func(d *deployment) (figures, error) {
 		f, t := traffic{to: d.endpoint, clients: 128, warmUp: 300 * time.Millisecond,
@@ -160,8 +160,8 @@ func (s *scale) compareTransactions(ctx context.Context, all []*deployment, targ
 		return f, t.err()
 	})
 	if err == nil {
-		s.compare("writes of 128 clients", perSecond(median(rounds[0], rate)), "three Consul servers",
-			perSecond(median(rounds[1], rate)), target)
+		s.compare("writes of 128 clients", medianRate(rounds[0]), "three Consul servers",
+			medianRate(rounds[1]))
 	}
 	return err
 }

@@ -89,12 +89,11 @@ func (s *scale) connections(ctx context.Context) error {
 		}
 	}
 	s.note("gateways at one node that read a key; that heard of its change", fmt.Sprintf(
-		"%s; %s within %s", number(int(reads.Load())), number(served), duration(last.Sub(began)).text),
-		number(wanted))
+		"%s; %s within %s", number(int(reads.Load())), number(served), duration(last.Sub(began)).text))
 	s.compare("the node's CPU a second", duration(time.Duration(busy*1e9)), "without them",
-		duration(time.Duration(idle*1e9)), "")
-	s.compare("its peak memory", size(memory), "without them", size(empty), "")
-	s.note("for each gateway, without TLS", size((memory-empty)/float64(max(1, served))).text, "")
+		duration(time.Duration(idle*1e9)))
+	s.compare("its peak memory", size(memory), "without them", size(empty))
+	s.note("for each gateway, without TLS", size((memory-empty)/float64(max(1, served))).text)
 	return nil
 }
 
@@ -133,11 +132,11 @@ func (s *scale) builds() []string {
 }
 
 // compareBuilds prints a row with a figure of each of the builds.
-func (s *scale) compareBuilds(what string, of []quantity, target string) {
+func (s *scale) compareBuilds(what string, of []quantity) {
 	if len(of) == 1 {
-		s.row(what, of[0].text, "needs -against", "", target)
+		s.note(what, of[0].text)
 	} else {
-		s.compare(what, of[0], "other build", of[1], target)
+		s.compare(what, of[0], "other build", of[1])
 	}
 }
 
@@ -166,10 +165,10 @@ func (s *scale) fillNode(ctx context.Context) error {
 		during, all = slices.Insert(during, 0, f.during), slices.Insert(all, 0, f.all)
 	}
 	s.compareBuilds(fmt.Sprintf("a fourth node copies its share of %s keys at 2 ms a round trip: time",
-		number(l.total())), data, "≤ 0.5")
-	s.compareBuilds("then the backfill of history: time", history, "")
-	s.compareBuilds("p99 of GETs and PUTs until each has copied its data", during, "")
-	s.compareBuilds("p99 over the same time from the join on, with the backfill", all, "≤ 1")
+		number(l.total())), data)
+	s.compareBuilds("then the backfill of history: time", history)
+	s.compareBuilds("p99 of GETs and PUTs until each has copied its data", during)
+	s.compareBuilds("p99 over the same time from the join on, with the backfill", all)
 	return nil
 }
 
@@ -248,14 +247,12 @@ func (s *scale) singleKeys(ctx context.Context) error {
 		}
 		var rates, cpu []quantity
 		for _, r := range rounds {
-			q := perSecond(median(r, rate))
-			slices.SortFunc(r, func(a, b figures) int { return int(a.rate - b.rate) })
-			q.text += fmt.Sprintf(" (%s to %s)", count(r[0].rate), count(r[len(r)-1].rate))
-			rates = append(rates, q)
-			cpu = append(cpu, duration(time.Duration(median(r, func(f figures) float64 { return f.load }))))
+			rates = append(rates, medianRate(r))
+			cpu = append(cpu, medianOf(r, func(f figures) float64 { return f.load },
+				func(ns float64) quantity { return duration(time.Duration(ns)) }))
 		}
-		s.compareBuilds(w.name, rates, "≥ 0.97")
-		s.compareBuilds("CPU for each", cpu, "")
+		s.compareBuilds(w.name, rates)
+		s.compareBuilds("CPU for each", cpu)
 	}
 	return nil
 }

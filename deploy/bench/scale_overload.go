@@ -164,7 +164,7 @@ func (o *overload) run(ctx context.Context) error {
 		pause(ctx, o.step/4)
 	}
 
-	own := perSecond(mean(overloads))
+	own := withSpread(mean(overloads), overloads, perSecond)
 	own.text += fmt.Sprintf(", p99 %s; %s; gateway %s", duration(outcomes.percentile(99)).text,
 		outcomes.problems(), size(memory).text)
 	if o.during == "" {
@@ -174,7 +174,7 @@ func (o *overload) run(ctx context.Context) error {
 		own.text += "; PUTs: " + o.writes.problems()
 	}
 	o.compare(fmt.Sprintf("%s%s, %s clients", o.kind.about, about, number(10*saturating)), own,
-		fmt.Sprintf("%d clients", best), perSecond(mean(peaks)), "≥ 0.8")
+		fmt.Sprintf("%d clients", best), withSpread(mean(peaks), peaks, perSecond))
 	return nil
 }
 

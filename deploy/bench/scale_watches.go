@@ -61,20 +61,20 @@ func (s *scale) fleet(ctx context.Context) error {
 	after := d.gateways.Cores(ctx, window)
 
 	s.note(fmt.Sprintf("%s clients on %s folders, a join and a restart in %s: watches and PUTs",
-		number(10*l.folders), number(l.folders), duration(took).text), w.problems(), "0")
+		number(10*l.folders), number(l.folders), duration(took).text), w.problems())
 	s.note("GETs meanwhile", fmt.Sprintf("%s answered, p99 %s; %s", number(reads.answers()),
-		duration(reads.percentile(99)).text, reads.problems()), "0")
+		duration(reads.percentile(99)).text, reads.problems()))
 	s.note(fmt.Sprintf("missed deliveries of %s changes", number(changes)),
-		fmt.Sprintf("%s of %s", number(missed), number(10*changes)), "0")
+		fmt.Sprintf("%s of %s", number(missed), number(10*changes)))
 	if unwritten > 0 {
-		s.note("changes whose PUT never succeeded, which may count as missed", number(unwritten), "0")
+		s.note("changes whose PUT never succeeded, which may count as missed", number(unwritten))
 	}
 	s.note("from a PUT until a client has it: p50, p99, most", duration(w.percentile(50)).text+", "+
-		duration(w.percentile(99)).text+", "+duration(w.percentile(100)).text, "")
+		duration(w.percentile(99)).text+", "+duration(w.percentile(100)).text)
 	second := func(cores float64) quantity { return duration(time.Duration(cores * 1e9)) }
-	s.compare("the gateway's CPU a second, 10 s later", second(after), "before", second(idle), "≤ 3")
+	s.compare("the gateway's CPU a second, 10 s later", second(after), "before", second(idle))
 	s.note("peak memory: the gateway; a node",
-		size(d.gateways.Peak()).text+"; "+size(d.nodes[1:2].Peak()).text, "")
+		size(d.gateways.Peak()).text+"; "+size(d.nodes[1:2].Peak()).text)
 	return err
 }
 
@@ -147,9 +147,9 @@ func (s *scale) change(ctx context.Context) error {
 		return err
 	}
 	s.compare(fmt.Sprintf("one change in a folder of %s keys, %d clients: CPU", number(l.each),
-		clients), duration(own.cpu), "Consul", duration(consul.cpu), "≤ 0.2")
-	s.row("the slowest delivery", own.delivery, "Consul: "+consul.delivery, "", "")
-	s.note("bytes from nodes", size(own.sent).text, "")
+		clients), duration(own.cpu), "Consul", duration(consul.cpu))
+	s.row("the slowest delivery", own.delivery, "Consul: "+consul.delivery, "")
+	s.note("bytes from nodes", size(own.sent).text)
 	return nil
 }
 
@@ -169,10 +169,10 @@ func (s *scale) changeApart(ctx context.Context) error {
 		return err
 	}
 	s.note(fmt.Sprintf("one change in a folder of %s keys, %d gateways: bytes from nodes for each",
-		number(l.each), clients), size(cost.sent/float64(clients)).text, "≤ 20 kB")
-	s.note("CPU of nodes and all gateways", duration(cost.cpu).text, "")
-	s.note("the slowest delivery", cost.delivery, "")
-	s.note("peak memory of a gateway", size(d.gateways.Peak()/float64(clients)).text, "")
+		number(l.each), clients), size(cost.sent/float64(clients)).text)
+	s.note("CPU of nodes and all gateways", duration(cost.cpu).text)
+	s.note("the slowest delivery", cost.delivery)
+	s.note("peak memory of a gateway", size(d.gateways.Peak()/float64(clients)).text)
 	return nil
 }
 
@@ -203,10 +203,10 @@ func (s *scale) waiting(ctx context.Context) error {
 			return err
 		}
 		s.compare(fmt.Sprintf("peak memory of a gateway with %s clients; keys watched: %s",
-			number(l.each), number(keys)), size(peak), "without clients", size(empty), "")
-		s.note("for each client", size((peak-empty)/float64(l.each)).text, "")
+			number(l.each), number(keys)), size(peak), "without clients", size(empty))
+		s.note("for each client", size((peak-empty)/float64(l.each)).text)
 		if keys > 1 {
-			s.note("a node's memory for each watched key", size(grown/float64(keys)).text, "")
+			s.note("a node's memory for each watched key", size(grown/float64(keys)).text)
 		}
 	}
 	return nil
