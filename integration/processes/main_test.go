@@ -74,7 +74,7 @@ const (
 
 // quick are the tests that run if none is named. The others take longer than ten minutes.
 const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
-	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep|" +
+	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep|TestTheReadmeIsRight|" +
 	"TestStrayNodeStaysOut|TestClusterFoundedByMistake|TestForeignConsulFreesNoLock|TestWrongClocks"
 
 func TestMain(m *testing.M) {
