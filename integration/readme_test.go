@@ -16,6 +16,9 @@ import (
 var (
 	named = regexp.MustCompile(`\bTest[A-Z]\w+`)
 
+	// A Go file in a code span, by its name or by the end of its path.
+	namedFile = regexp.MustCompile("`([\\w/]+\\.go)`")
+
 	fencedCode = regexp.MustCompile("(?ms)^ *```.*?^ *```")
 	// An inline link with an optional title, or the definition of a reference link.
 	linked         = regexp.MustCompile(`(?m)\]\(([^)\s]+)(?: "[^"]*")?\)|^\[[^\]^]+\]: +(\S+)`)
@@ -110,11 +113,17 @@ func checkLink(t *testing.T, from, target string) error {
 // TestDocumentsAreUpToDate looks for the files, anchors and tests that documents name.
 func TestDocumentsAreUpToDate(t *testing.T) {
 	documents, source := files(t)
+	goFiles := strings.Join(repositoryFiles(t, ".go"), "\n") + "\n"
 	for _, path := range documents {
 		text := read(t, path)
 		for _, target := range linkTargets(text) {
 			if err := checkLink(t, path, target); err != nil {
 				t.Errorf("%s links to %s: %v", path, target, err)
+			}
+		}
+		for _, file := range namedFile.FindAllStringSubmatch(text, -1) {
+			if !strings.Contains(goFiles, "/"+file[1]+"\n") {
+				t.Errorf("%s names %s, which doesn't exist", path, file[1])
 			}
 		}
 		for _, name := range named.FindAllString(text, -1) {
