@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -42,8 +43,9 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	}
 	// In base64, or with all bytes escaped, a value takes up to twice its size.
 	limit := min(2*s.values.MaxValue+64<<10, s.values.MaxInflight)
-	body, err := s.values.Read(w, r, limit)
-	defer s.values.Give(len(body))
+	mem := s.values.Open()
+	defer mem.Close()
+	body, err := s.values.ReadInto(mem, w, r, limit)
 	if p, ok := err.(*httpapi.Problem); ok && p.Outcome == httpapi.ValueTooLarge {
 		return tooLarge(limit)
 	}
@@ -58,20 +60,16 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer s.importing.Release(1)
-	text, room := body, s.values.MaxInflight-int64(len(body))
+	text := body
 	if !keyfile.IsPlain(body) {
-		if text, err = s.unpack(body, min(limit, room)); err != nil {
+		if text, err = unpack(mem, body, int64(mem.Cap(int(limit)))); err != nil {
 			b.fail(parsed{line: 1}, err)
 			return b.problem()
 		}
-		defer s.values.Give(len(text))
-		room -= int64(len(text))
 	}
-	decoded := min(len(text), int(room))
-	if err := s.values.Take(decoded); err != nil {
+	if err := mem.Grow(mem.Cap(len(text))); err != nil { // the decoded copy
 		return err
 	}
-	defer s.values.Give(decoded)
 	b.store(r.Context(), text)
 	if b.err != nil {
 		return b.problem()
@@ -90,9 +88,9 @@ func tooLarge(limit int64) error {
 		"at once, as `ringkv import` does. For one line, raise -max-value or -max-inflight", limit))
 }
 
-// unpack returns the text of a file, if it has at most limit bytes. The caller releases its memory
-// with values.Give. The text is measured first, so that a gzip bomb takes no memory.
-func (s *server) unpack(file []byte, limit int64) ([]byte, error) {
+// unpack returns the text of a file, if it has at most limit bytes, and charges mem with it. The text is
+// measured first, so that a gzip bomb takes no memory.
+func unpack(mem *limits.Account, file []byte, limit int64) ([]byte, error) {
 	copyText := func(to io.Writer) (size int64, err error) {
 		in, err := keyfile.Unpack(bytes.NewReader(file))
 		if err == nil {
@@ -107,7 +105,7 @@ func (s *server) unpack(file []byte, limit int64) ([]byte, error) {
 	} else if size > limit {
 		return nil, tooLarge(limit)
 	}
-	if err := s.values.Take(int(size)); err != nil {
+	if err := mem.Grow(int(size)); err != nil {
 		return nil, err
 	}
 	text := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))

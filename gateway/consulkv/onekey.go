@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -40,13 +41,11 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	if !rec.Exists() {
 		return notFound(w)
 	}
-	// Memory for the value, and for the JSON made of it. A value for which that is above the limit
-	// must still get through, alone.
-	size := min(2*len(rec.Value), int(s.values.MaxInflight))
-	if err := s.values.Take(size); err != nil {
+	mem := s.values.Open()
+	defer mem.Close()
+	if err := mem.Grow(mem.Cap(2 * len(rec.Value))); err != nil { // the value, and the JSON made of it
 		return err
 	}
-	defer s.values.Give(size)
 	if q.has("raw") {
 		w.Header()["Content-Type"] = textType
 		httpapi.Raw(w, rec.Value)
@@ -110,10 +109,11 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.May(r.Context(), access.Write, q.key); err != nil {
 		return err
 	}
-	if rec.Value, err = s.readBody(w, r, s.values.MaxValue); err != nil {
+	mem := s.values.Open()
+	defer mem.Close()
+	if rec.Value, err = s.readBody(mem, w, r, s.values.MaxValue); err != nil {
 		return err
 	}
-	defer s.values.Give(len(rec.Value))
 	if err := s.checkDatacenter(q); err != nil {
 		return err
 	}
@@ -162,13 +162,13 @@ func (s *server) checkPut(r *http.Request, q *query) (rec record.Record, err err
 	return rec, err
 }
 
-// readBody returns the body of a request, if it has at most `most` bytes. The caller gives back the
-// room that it takes. Terraform looks for "too large".
-func (s *server) readBody(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
+// readBody returns the body of a request, if it has at most `most` bytes, and charges mem with it.
+// Terraform looks for "too large".
+func (s *server) readBody(mem *limits.Account, w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
 	if r.ContentLength == 0 { // Consul takes a missing length for an empty body
 		return nil, nil
 	}
-	body, err := s.values.Read(w, r, most)
+	body, err := s.values.ReadInto(mem, w, r, most)
 	if p, ok := err.(*httpapi.Problem); ok && p.Outcome == httpapi.ValueTooLarge {
 		return nil, tooLarge("Request body too large, max size: %d bytes. See -max-value.",
 			s.values.MaxValue)

@@ -18,6 +18,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -30,10 +31,10 @@ type transaction struct {
 	ops             consul.TxnOps // every operation has KV set
 	results         []result
 	failed          []failedOp
-	invalid         bool         // an operation failed validation or authorization, so none ran
-	hidden          map[int]bool // operations that read what the client may not see
-	reportsFiltered bool         // the response says that ACLs filtered some results
-	room            int          // bytes of -max-inflight reserved for the values in results
+	invalid         bool            // an operation failed validation or authorization, so none ran
+	hidden          map[int]bool    // operations that read what the client may not see
+	reportsFiltered bool            // the response says that ACLs filtered some results
+	mem             *limits.Account // charged with the values that are read; nil for a lock request, which reads none
 
 	client     access.Client
 	written    map[string]record.Record // the new records, after apply

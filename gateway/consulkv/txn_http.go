@@ -21,21 +21,19 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	most := s.values.MaxValue*4/3 + 64<<10 // the largest value in base64, and the JSON around it
-	body, err := s.readBody(w, r, most)
+	mem := s.values.Open()
+	defer mem.Close()
+	body, err := s.readBody(mem, w, r, most)
 	if err != nil {
 		return err
 	}
-	defer s.values.Give(len(body))
 	decoded := len(body)
 	if !utf8.Valid(body) { // each bad byte becomes the three of U+FFFD
 		decoded *= 3
 	}
-	// The largest transaction must still fit when it is the only request.
-	decoded = min(decoded, int(s.values.MaxInflight)-len(body))
-	if err := s.values.Take(decoded); err != nil {
+	if err := mem.Grow(mem.Cap(decoded)); err != nil {
 		return err
 	}
-	defer s.values.Give(decoded)
 	ops, err := s.decodeTxn(body)
 	if err != nil {
 		return err
@@ -59,8 +57,8 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		r.TransferEncoding = nil
 		return s.toConsul(w, r)
 	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now}
-	defer func() { s.values.Give(t.room) }()
+	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.Open()}
+	defer t.mem.Close()
 	for _, op := range ops {
 		if len(op.KV.Key) > httpapi.MaxKey { // before the key goes to Consul or into an error
 			return checkLimits(op.KV.Key)

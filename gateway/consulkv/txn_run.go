@@ -120,10 +120,10 @@ func (s *server) readAndApply(ctx context.Context, t *transaction, reads readSet
 	if reads.empty() {
 		return t.apply(held), nil
 	}
-	s.values.Give(t.room) // that of an earlier try
-	now, err := s.snapshot(ctx, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
+	t.mem.Close() // gives back what an earlier try has read
+	now, err := s.snapshot(ctx, t.mem, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
 		Skip: func(key string) bool { _, own := held[key]; return own }})
-	if t.room = now.room; err != nil {
+	if err != nil {
 		return nil, err
 	}
 	if t.deletesAnyOf(now.held) {

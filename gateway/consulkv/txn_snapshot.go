@@ -50,14 +50,14 @@ func (r readSet) without(keys []string) readSet {
 // A snapshot is what some keys held at one moment, and the room that the values take.
 type snapshot struct {
 	held   map[string]record.Record
-	room   int
+	mem    *limits.Account
 	digest uint64 // sum of the hashes of all records in the trees, tombstones included
 }
 
 // snapshot reads keys until none has changed from one time to the next. Then all held these values
 // at the moment between. To read each key once isn't enough: of two writes, it may show the later one
 // alone. Deletions have versions, too, so a key that came and went is noticed.
-func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.ReadOptions) (
+func (s *server) snapshot(ctx context.Context, mem *limits.Account, set readSet, opt coordinator.ReadOptions) (
 	snapshot, error,
 ) {
 	reads := min(len(set.keys)+snapshotReads*len(set.trees), snapshotReads)
@@ -72,7 +72,7 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 	var lastBegan time.Time
 	for pass, began := 1, time.Now(); pass <= snapshotTries; pass++ {
 		passBegan := time.Now()
-		now := snapshot{held: make(map[string]record.Record, len(set.keys))}
+		now := snapshot{mem: mem, held: make(map[string]record.Record, len(set.keys))}
 		err := s.readKeys(ctx, &now, set.keys, opt)
 		for i := 0; i < len(set.trees) && err == nil; i++ {
 			err = s.readTree(ctx, &now, set.trees[i], opt)
@@ -82,7 +82,7 @@ func (s *server) snapshot(ctx context.Context, set readSet, opt coordinator.Read
 		if err != nil || reads == 1 || same && time.Since(lastBegan) < maxTwoPasses {
 			return now, err
 		}
-		s.values.Give(now.room) // only the values of the last pass are kept
+		mem.Close() // only the values of the last pass are kept
 		before, digest, lastBegan = versions, now.digest, passBegan
 		if len(set.trees) > 0 && folders.GivesUp(pass, began) {
 			break
@@ -118,10 +118,10 @@ func (s *server) readKeys(ctx context.Context, now *snapshot, keys []string, opt
 
 // addRecord adds a record to now, if there is room for it.
 func (s *server) addRecord(now *snapshot, key string, rec record.Record) error {
-	if err := s.values.Take(len(rec.Value)); err != nil {
+	if err := now.mem.Grow(len(rec.Value)); err != nil {
 		return err
 	}
-	now.held[key], now.room = rec, now.room+len(rec.Value)
+	now.held[key] = rec
 	return nil
 }
 

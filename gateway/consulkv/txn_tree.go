@@ -44,10 +44,9 @@ func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordi
 		now.digest += page.Digest
 		var unread []string
 		for _, k := range page.Keys {
-			if err := s.values.Take(treeKeyBytes + 2*len(k.Key)); err != nil {
+			if err := now.mem.Grow(treeKeyBytes + 2*len(k.Key)); err != nil {
 				return s.treeError(now, err)
 			}
-			now.room += treeKeyBytes + 2*len(k.Key)
 			switch _, has := now.held[k.Key]; {
 			case !t.values && has:
 			case !t.values:
@@ -71,7 +70,7 @@ func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordi
 
 // treeError tells a tree that will never fit from a gateway that is busy.
 func (s *server) treeError(now *snapshot, err error) error {
-	if int64(now.room) < s.values.MaxInflight/2 {
+	if int64(now.mem.Held()) < s.values.MaxInflight/2 {
 		return err
 	}
 	return tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+

@@ -82,22 +82,18 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 // forEachLogPage calls do with each page of a log. A page counts against -max-inflight until do
 // returns, which takes as long as a slow client does.
 func (s *server) forEachLogPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
-	values, f := s.router.Values(), changeFilter{changeLog: changeLog{Query: q}}
-	held := 0 // bytes that f keeps for the next page
-	defer func() { values.Give(held) }()
+	mem, f := s.router.Values().Open(), changeFilter{changeLog: changeLog{Query: q}}
+	defer mem.Close()
 	return s.forEachPage(ctx, q, func(lines []past.Line) error {
 		if q.Filter == past.Changed {
 			lines = f.filter(lines)
 		}
-		values.Give(held)
-		held = 0
-		// Encoding takes up to twice as much again. The largest value must still get through, alone.
-		room := min(3*sizeOf(lines)+sizeOf(f.held), int(values.MaxInflight))
-		if err := values.Take(room); err != nil {
+		mem.Close()
+		// Encoding takes up to twice as much again.
+		if err := mem.Grow(mem.Cap(3*sizeOf(lines) + sizeOf(f.held))); err != nil {
 			return err
 		}
-		held = min(sizeOf(f.held), room)
-		defer values.Give(room - held)
+		defer mem.Shrink(max(mem.Held()-sizeOf(f.held), 0)) // f keeps those lines for the next page
 		return do(lines)
 	})
 }

@@ -121,10 +121,11 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 		}
 		return httpapi.Deleted(w, key, deleted)
 	}
-	if err := s.router.Values().Take(len(old.Value)); err != nil {
+	mem := s.router.Values().Open()
+	defer mem.Close()
+	if err := mem.Grow(len(old.Value)); err != nil {
 		return err
 	}
-	defer s.router.Values().Give(len(old.Value))
 	v, err := s.Store.PutIf(r.Context(), old, holds)
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"ringkv/gateway/limits"
@@ -63,7 +63,7 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([
 		if left <= 0 {
 			left = piece
 			until := time.Since(began) + v.pieceTime
-			if v.used.Load() > v.MaxInflight/4*3 {
+			if v.Budget().Used() > v.MaxInflight/4*3 {
 				until = min(until, bodyGrace+transferTime(size))
 			}
 			// If the connection doesn't support this, the server's own timeouts apply.
@@ -101,51 +101,71 @@ func bodyPending(r *http.Request) bool {
 	return r.ContentLength != 0 && r.Body != http.NoBody
 }
 
-// Values is the in-flight memory budget (-max-inflight) that all routes of a router share. It
-// applies backpressure: a request that doesn't fit is refused at once as overloaded, and not
-// queued.
+// Values is the in-flight memory budget (-max-inflight) that all routes of a router share. A request that
+// doesn't fit is refused as overloaded.
 type Values struct {
 	Limits
 	pieceTime time.Duration
-	used      atomic.Int64  // bytes reserved
-	heads     atomic.Int64  // the part of used that is for large headers: see headerlimits.go
 	limit     *limits.Limit // reports when MaxInflight is reached
+	made      sync.Once     // makes budget
+	budget    *limits.Budget
+	heads     *limits.Budget // its share for large headers: see headerlimits.go
 }
 
-// Read returns the body of a request, if it has at most `most` bytes. It reserves len(body) bytes,
-// which the caller releases with Give.
-func (v *Values) Read(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
+// Budget returns the budget of MaxInflight bytes.
+func (v *Values) Budget() *limits.Budget {
+	v.made.Do(func() {
+		v.budget = v.limit.Budget(v.MaxInflight,
+			"the requests under way hold all the memory they may: try again in a moment")
+	})
+	return v.budget
+}
+
+// Open returns an account for one request, which the caller closes.
+func (v *Values) Open() *limits.Account { return v.Budget().Open() }
+
+// ReadInto returns the body of a request, if it has at most `most` bytes, and charges mem with it.
+func (v *Values) ReadInto(mem *limits.Account, w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
 	size, err := bodySize(r, most)
 	if err != nil {
 		return nil, err
 	}
-	if err := v.Take(int(size)); err != nil {
-		return nil, err
+	if err := mem.Grow(int(size)); err != nil {
+		return nil, ProblemOf(err)
 	}
 	body, err := v.readBody(w, r, size)
-	v.Give(int(size) - len(body)) // a chunked body may be shorter than its reservation
+	mem.Shrink(int(size) - len(body)) // a chunked body may be shorter than its reservation
 	return body, err
+}
+
+// Read is ReadInto without an account. The caller releases len(body) bytes with Give.
+func (v *Values) Read(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
+	return v.ReadInto(v.Open(), w, r, most)
 }
 
 // ReadDecoded is Read for a value that may have Content-Encoding: gzip.
 func (v *Values) ReadDecoded(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	return v.readDecoded(v.Open(), w, r)
+}
+
+func (v *Values) readDecoded(mem *limits.Account, w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	coding := strings.ToLower(strings.Join(r.Header["Content-Encoding"], ","))
 	zipped := coding == "gzip" || coding == "x-gzip"
 	if !zipped && coding != "" && coding != "identity" {
 		return nil, NotSupported.WithDetail("the only Content-Encoding that is known here is gzip: " +
 			"to store the bytes as they are, leave it out")
 	}
-	body, err := v.Read(w, r, v.MaxValue)
+	body, err := v.ReadInto(mem, w, r, v.MaxValue)
 	if !zipped || err != nil {
 		return body, err
 	}
-	defer v.Give(len(body))
-	return v.unzip(body)
+	defer mem.Shrink(len(body))
+	return v.unzip(mem, body)
 }
 
 // unzip decompresses a gzip file. It reserves the size in the trailer (RFC 1952, 2.3.1) and reads
 // no more than that, so a decompression bomb can't exceed the budget.
-func (v *Values) unzip(file []byte) ([]byte, error) {
+func (v *Values) unzip(mem *limits.Account, file []byte) ([]byte, error) {
 	bad := BadRequest.WithDetail("the body is not one valid gzip file, as Content-Encoding says")
 	in, err := gzip.NewReader(bytes.NewReader(file))
 	if err != nil {
@@ -155,13 +175,13 @@ func (v *Values) unzip(file []byte) ([]byte, error) {
 	if size > v.MaxValue {
 		return nil, tooLarge(v.MaxValue)
 	}
-	if err := v.Take(int(size)); err != nil {
-		return nil, err
+	if err := mem.Grow(int(size)); err != nil {
+		return nil, ProblemOf(err)
 	}
 	var value bytes.Buffer
 	value.Grow(int(size) + bytes.MinRead)
 	if n, err := value.ReadFrom(io.LimitReader(in, size+1)); err != nil || n != size {
-		v.Give(int(size))
+		mem.Shrink(int(size))
 		return nil, bad
 	}
 	return value.Bytes(), nil
@@ -169,14 +189,11 @@ func (v *Values) unzip(file []byte) ([]byte, error) {
 
 // Take reserves n bytes, or fails at once if the budget is exhausted. Give releases them.
 func (v *Values) Take(n int) error {
-	if v.used.Add(int64(n)) > v.MaxInflight {
-		v.Give(n)
-		v.limit.Reached()
-		return Overloaded.WithDetail(
-			"the requests under way hold all the memory they may: try again in a moment")
+	if err := v.Budget().Take(n); err != nil {
+		return ProblemOf(err)
 	}
 	return nil
 }
 
 // Give releases n bytes that Take or Read reserved.
-func (v *Values) Give(n int) { v.used.Add(-int64(n)) }
+func (v *Values) Give(n int) { v.Budget().Give(n) }

@@ -80,22 +80,15 @@ func (r *Router) admitHead(req *http.Request) (room int, err error) {
 	if c == nil || c.head.size <= smallHead || r.values == nil {
 		return 0, nil
 	}
-	// Blocking queries keep their heads for minutes, and must not leave other requests without room.
 	room = headCost * c.head.size
-	if r.values.heads.Add(int64(room)) > r.values.MaxInflight/2 {
-		r.values.limit.Reached()
-		err = Overloaded.WithDetail("requests with more than 4 KiB of path and headers hold all the " +
-			"memory they may: try again in a moment, or send less")
-	} else if err = r.values.Take(room); err == nil {
-		return room, nil
+	if err := r.values.heads.Take(room); err != nil {
+		return 0, err
 	}
-	r.values.heads.Add(-int64(room))
-	return 0, err
+	return room, nil
 }
 
 func (r *Router) releaseHead(room int) {
 	if room > 0 {
-		r.values.heads.Add(-int64(room))
-		r.values.Give(room)
+		r.values.heads.Give(room)
 	}
 }

@@ -100,7 +100,7 @@ func TestLargeHeadsCountAgainstMaxInflight(t *testing.T) {
 	waiting, other, answered := dial(t, addr), dial(t, addr), make(chan struct{})
 	go func() { defer close(answered); request(waiting, "/query", 10_000, http.StatusOK) }()
 	<-entered
-	if used := r.values.used.Load(); used < 20_000 {
+	if used := r.values.Budget().Used(); used < 20_000 {
 		t.Errorf("a head of 10,000 bytes counts as %d", used)
 	}
 	request(other, "/kv/k", 10_000, http.StatusServiceUnavailable)

@@ -43,6 +43,9 @@ func MountKV(r *Router, c Coordinator, limits Limits) {
 	r.values = &Values{Limits: limits, pieceTime: pieceTime}
 	r.values.limit = r.Limits.Declare("inflight_bytes", int(limits.MaxInflight),
 		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
+	// Blocking queries keep their heads for minutes, and must not leave other requests without room.
+	r.values.heads = r.values.Budget().Share(limits.MaxInflight/2, "requests with more than 4 KiB of path and "+
+		"headers hold all the memory they may: try again in a moment, or send less")
 	r.metrics.watchInflight(r.values)
 	MountReads(r, c, func(*http.Request) time.Time { return r.Now() })
 	k, keys := &kv{c, r.values, r}, r.Keys(kvPrefix)
@@ -93,10 +96,11 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if rec.Expires, err = k.router.ExpiryTime(r); err != nil {
 		return err
 	}
-	if rec.Value, err = k.values.ReadDecoded(w, r); err != nil {
+	mem := k.values.Open()
+	defer mem.Close()
+	if rec.Value, err = k.values.readDecoded(mem, w, r); err != nil {
 		return err
 	}
-	defer k.values.Give(len(rec.Value))
 	var version record.Version
 	if condition == nil {
 		version, err = k.coordinator.Put(r.Context(), rec)

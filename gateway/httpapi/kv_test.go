@@ -146,7 +146,7 @@ func TestZippedValues(t *testing.T) {
 			t.Errorf("%s: PUT = %d %s, stored %.20q, want %d %.20q",
 				name, w.Code, w.Body, stored.Value, tt.code, tt.want)
 		}
-		if used := h.Values().used.Load(); used != 0 {
+		if used := h.Values().Budget().Used(); used != 0 {
 			t.Errorf("%s: %d bytes of memory count as taken behind it", name, used)
 		}
 	}

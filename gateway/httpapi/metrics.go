@@ -91,7 +91,7 @@ func (m *metrics) watchInflight(v *Values) {
 	m.registry.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "ringkv_http_inflight_bytes", Help: "Size of the values of in-flight requests.",
-		}, func() float64 { return float64(v.used.Load()) }),
+		}, func() float64 { return float64(v.Budget().Used()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "ringkv_http_inflight_limit_bytes",
 			Help: "Limit on ringkv_http_inflight_bytes. Requests beyond it get 503 overloaded.",

@@ -36,11 +36,11 @@ func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
 const minRead = 4 << 10
 
 func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error {
-	taken := max(int(g.typical.Load()), minRead)
-	if err := g.values.Take(taken); err != nil {
+	mem := g.values.Open()
+	defer mem.Close()
+	if err := mem.Grow(max(int(g.typical.Load()), minRead)); err != nil {
 		return err
 	}
-	defer func() { g.values.Give(taken) }()
 	opt := coordinator.ReadOptions{Stale: hasParameter(r, "stale") && !hasParameter(r, "consistent")}
 	if opt.Stale {
 		w.Header()["Ringkv-Stale"] = staleAnswer
@@ -53,11 +53,10 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 		return NotFound.WithDetail("no value is stored under this key")
 	}
 	g.observeSize(int64(len(rec.Value)))
-	if more := len(rec.Value) - taken; more > 0 {
-		if err := g.values.Take(more); err != nil {
+	if more := len(rec.Value) - mem.Held(); more > 0 {
+		if err := mem.Grow(more); err != nil {
 			return err
 		}
-		taken += more
 	}
 	return g.respond(w, r, key, &rec)
 }

@@ -1,13 +1,19 @@
-// Package limits makes the capacity limits of a node or gateway visible. It enforces nothing: the
-// part that has a limit declares it once, and notes each time that it is reached.
+// Package limits enforces the capacity limits of a node or gateway, and makes them visible. To add one:
 //
-//	waiting := set.Declare("waiting_clients", 32768, "blocking queries", "add a gateway")
-//	...
-//	waiting.Reached()
+//  1. Declare it, with a literal name, on the program's Set. Handlers find that in httpapi.Router.Limits.
 //
-// The limit then shows in the metrics, and for ten minutes in /status, /cluster, the gateway's page
-// and `ringkv status`. Each name needs a row in deploy/docs/limits.md, which a test
-// checks by looking for calls of Declare with a literal name.
+//  2. Enforce it with a Queue for work (queue.go), or a Budget for memory (budget.go). Return their errors as
+//     they are: clients get them as `overloaded`. A limit that evicts or drops calls Reached itself.
+//
+//     imports := set.Declare("imports", 16, "imports at a time", "run fewer").Queue(16, 5*time.Second, refusal)
+//     if err := imports.Acquire(ctx, 1); err != nil { return err }
+//     defer imports.Release(1)
+//
+//  3. Add its row to deploy/docs/limits.md, which a test holds against the declarations. A test of the limit
+//     gets its Set from limitstest.Expect.
+//
+// The limit then shows in the metrics, and for ten minutes after it was reached in /status, /cluster, the
+// gateway's page and `ringkv status`.
 package limits
 
 import (

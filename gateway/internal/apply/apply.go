@@ -19,11 +19,13 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -107,8 +109,8 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	memory := &reservation{values: s.values}
-	defer memory.release()
+	memory := s.values.Open()
+	defer memory.Close()
 	changes, err := s.readChanges(w, r, memory)
 	if err != nil {
 		return err
@@ -120,7 +122,13 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	records, err := route.Records(changes, memory.takeValue)
+	var newBytes atomic.Int64
+	records, err := route.Records(changes, func(bytes int) error {
+		if newBytes.Add(int64(bytes)) > s.values.MaxValue {
+			return tooLarge(s.values.MaxValue, "more")
+		}
+		return memory.Grow(bytes)
+	})
 	if err != nil {
 		return err
 	}
@@ -163,19 +171,17 @@ func parseURL(r *http.Request, route Route) (folder string, dryRun bool, err err
 	return folder, query.Has("dry-run"), nil
 }
 
-func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *reservation) (
+func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *limits.Account) (
 	[]changeset.Change, error,
 ) {
 	const versions = changeset.MaxKeys * 256 // and the JSON around them
-	body, err := s.values.Read(w, r, min(s.values.MaxValue*4/3+versions, s.values.MaxInflight))
+	body, err := s.values.ReadInto(memory, w, r, min(s.values.MaxValue*4/3+versions, s.values.MaxInflight))
 	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.ValueTooLarge {
 		return nil, tooLarge(s.values.MaxValue, "more")
 	} else if err != nil {
 		return nil, err
 	}
-	memory.total.Add(int64(len(body)))
-	// The decoded copy. A request must not be refused for memory that only it holds.
-	if err := memory.take(min(len(body), (int(s.values.MaxInflight)-len(body))/2)); err != nil {
+	if err := memory.Grow(memory.Cap(2*len(body)) / 2); err != nil { // the decoded copy; old values need room, too
 		return nil, err
 	}
 	changes, err := changeset.Decode(body)

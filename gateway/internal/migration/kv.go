@@ -57,10 +57,11 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s span, re
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
 		values := m.Router.Values()
-		if body, err = values.Read(w, r, values.MaxValue); err != nil {
+		mem := values.Open()
+		defer mem.Close()
+		if body, err = values.ReadInto(mem, w, r, values.MaxValue); err != nil {
 			return err
 		}
-		defer values.Give(len(body))
 	}
 	query := r.URL.Query()
 	// Given an index of ringkv, Consul would wait for the full time, whatever changes.
