@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -20,7 +21,6 @@ import (
 )
 
 const (
-	pageSize  = 1000    // keys that are listed at a time
 	maxReads  = 32      // values that are read at a time, where they don't come with the list
 	readAhead = 8 << 20 // approximate limit on the bytes of those values
 
@@ -77,18 +77,19 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 // eachPage calls do with the keys of each page, if the client may read them all.
 func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
 	do func(context.Context, []coordinator.Listed) error) error {
-	for {
-		page, err := e.source.List(ctx, prefix, after, pageSize, opt)
+	scan := kv.Scanner{From: e.source, Prefix: prefix, After: after, Options: opt}
+	for page, err := range scan.Pages(ctx) {
 		if err == nil {
 			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
 		}
 		if err == nil {
 			err = do(ctx, page.Keys)
 		}
-		if after = page.Next; err != nil || after == "" {
+		if err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // errHidden names no key: Consul, too, keeps the names from those who can't read them.

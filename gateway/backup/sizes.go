@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
 )
@@ -27,7 +28,7 @@ const (
 	keepAliveInterval = 10 * time.Second
 	// fallbackKeys is how many keys are read with quorum reads where the nodes' sums can't be used,
 	// before the sums are tried again.
-	fallbackKeys = 16 * pageSize
+	fallbackKeys = 16 * kv.PageSize
 )
 
 // sizes serves /du: a line for each folder below a prefix. The keys directly in the prefix come

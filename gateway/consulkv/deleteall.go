@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -47,18 +48,18 @@ func (s *server) deleteAll(ctx context.Context, q *query) error {
 // eachPage calls do with each page of the keys that have a common prefix, if it passes check.
 func (s *server) eachPage(ctx context.Context, q *query, check access.KeyCheck,
 	do func([]coordinator.Listed) error) error {
-	for after := ""; ; {
-		page, err := s.Store.List(ctx, q.key, after, pageSize, consistent)
+	scan := kv.Scanner{From: s.Store, Prefix: q.key}
+	for page, err := range scan.Pages(ctx) {
+		keys := slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return record.Protected(k.Key) })
+		if err == nil {
+			err = check(ctx, coordinator.Keys(keys))
+		}
+		if err == nil {
+			err = do(keys)
+		}
 		if err != nil {
 			return err
 		}
-		page.Keys = slices.DeleteFunc(page.Keys,
-			func(k coordinator.Listed) bool { return record.Protected(k.Key) })
-		if err = check(ctx, coordinator.Keys(page.Keys)); err == nil {
-			err = do(page.Keys)
-		}
-		if after = page.Next; err != nil || after == "" {
-			return err
-		}
 	}
+	return nil
 }

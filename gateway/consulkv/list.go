@@ -9,11 +9,9 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/watch"
 )
-
-// pageSize is how many keys the store is asked for at a time.
-const pageSize = 1000
 
 // A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
 // documents the methods.
@@ -183,7 +181,7 @@ func (q *query) parsePage() (size int, before string, err error) {
 	case q.index != 0:
 		return 0, "", badRequest("index goes with a whole list: leave out per_page and next_token")
 	case !given:
-		n = pageSize
+		n = kv.PageSize
 	}
 	token, err := base64.RawURLEncoding.DecodeString(q.Get("next_token"))
 	if err != nil || len(token) > httpapi.MaxKey {

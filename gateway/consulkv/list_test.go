@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -105,7 +106,7 @@ func TestPages(t *testing.T) {
 // again.
 func TestLongList(t *testing.T) {
 	f := clustertest.NewStore(t)
-	want := numbered("dir/%05d", 3*pageSize+1)
+	want := numbered("dir/%05d", 3*kv.PageSize+1)
 	f.Fill(want...)
 	h := newRouter(t, f, Options{})
 	for _, path := range []string{"dir/?keys", "dir/?recurse"} {
@@ -182,7 +183,7 @@ func TestAListHasOnlyWhatItsIndexCounts(t *testing.T) {
 
 func TestDeleteAllWithPrefix(t *testing.T) {
 	f := clustertest.NewStore(t)
-	f.Fill(numbered("x/%05d", 2*pageSize+1)...)
+	f.Fill(numbered("x/%05d", 2*kv.PageSize+1)...)
 	f.Fill("x", "y")
 	h := newRouter(t, f, Options{})
 	if w := do(h, "DELETE", "x/?recurse", ""); w.Code != 200 || w.Body.String() != "true" {

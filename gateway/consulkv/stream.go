@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
@@ -41,6 +42,9 @@ type lister struct {
 	names   int    // number of names found so far
 	last    string // the last name found
 	more    bool   // there are names beyond most
+
+	sent    string // the last name that the second pass has sent
+	encoded []byte // its buffer for one key
 
 	buffer
 }
@@ -103,12 +107,9 @@ func (l *lister) stream(w http.ResponseWriter) error {
 
 // count is the first pass. It reads the keys behind after.
 func (l *lister) count(after string) error {
-	for {
-		limit := pageSize
-		if l.q.client.Free() { // with ACLs, most keys of a page may be filtered out
-			limit = min(limit, l.most-l.names)
-		}
-		page, err := l.page(after, limit, !l.q.has("keys") && l.wantsHead())
+	scan := &kv.Scanner{From: l, Prefix: l.q.key, After: after}
+	l.planPage(scan)
+	for page, err := range scan.Pages(l.ctx) {
 		if err != nil {
 			return err
 		}
@@ -132,25 +133,37 @@ func (l *lister) count(after string) error {
 				return err
 			}
 		}
-		if after = page.Next; after == "" || l.more {
-			return nil
+		if l.more {
+			break
 		}
 		if l.paged || l.firstOnly { // otherwise the index needs all keys
-			after = max(after, l.behind(l.last))
+			scan.Seek(l.behind(l.last))
 		}
+		after = scan.After
+		l.planPage(scan)
+	}
+	return nil
+}
+
+// planPage says what the next page of the first pass is to bring.
+func (l *lister) planPage(scan *kv.Scanner) {
+	scan.Options.Values = !l.q.has("keys") && l.wantsHead()
+	if l.q.client.Free() { // with ACLs, most keys of a page may be filtered out
+		scan.Limit = min(kv.PageSize, l.most-l.names)
 	}
 }
 
-// page reads the keys behind after.
-func (l *lister) page(after string, limit int, values bool) (coordinator.Page, error) {
+// List implements kv.Lister, from the snapshot if there is one.
+func (l *lister) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+	coordinator.Page, error,
+) {
 	if l.snapshot != nil && !l.snapshot.Oversized {
 		return l.snapshot.Page(after, limit), nil
 	}
-	opt := coordinator.ReadOptions{Values: values}
 	if l.firstOnly {
 		opt.Separator = l.separator
 	}
-	page, err := l.Store.List(l.ctx, l.q.key, after, limit, opt)
+	page, err := l.Store.List(ctx, prefix, after, limit, opt)
 	if l.firstOnly { // point-in-time reads ignore the separator
 		page.Keys = slices.CompactFunc(page.Keys,
 			func(a, b coordinator.Listed) bool { return l.name(a.Key) == l.name(b.Key) })
@@ -164,7 +177,7 @@ func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.
 	if l.q.client.Free() && l.separator == "" {
 		return keys, nil
 	}
-	atOnce := pageSize
+	atOnce := kv.PageSize
 	if l.separator != "" && !l.firstOnly {
 		atOnce = access.AtOnce
 	}
@@ -197,43 +210,56 @@ func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.
 
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
 func (l *lister) send(a *array) error {
-	var b []byte
+	if err := l.sendHead(a); err != nil || !l.hasTail {
+		return err
+	}
+	err := l.sendTail(a)
+	if errors.Is(err, errHiddenSubfolder) { // the keys or the ACLs changed since the first pass
+		l.firstOnly = false
+		return l.sendTail(a)
+	}
+	return err
+}
+
+// sendHead adds the keys in the buffer to a, and frees them.
+func (l *lister) sendHead(a *array) error {
+	defer l.freeHead()
+	if len(l.head) > 0 {
+		l.sent = l.name(l.head[len(l.head)-1].Key)
+	}
+	if !l.q.has("keys") {
+		return l.sendEntries(a)
+	}
+	for _, k := range l.head {
+		l.encoded = appendString(l.encoded[:0], l.name(k.Key))
+		if err := a.add(l.encoded); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *lister) sendEntries(a *array) error {
 	values := &reader{lister: l, most: maxReads, size: int(l.values.MaxValue),
 		show: func(rec record.Record) error {
-			b = appendEntry(b[:0], rec, rec.Known().Index())
-			return a.add(b)
+			l.encoded = appendEntry(l.encoded[:0], rec, rec.Known().Index())
+			return a.add(l.encoded)
 		}}
-	sent := "" // the last name
-	flush := func() (err error) {
-		if len(l.head) > 0 {
-			sent = l.name(l.head[len(l.head)-1].Key)
+	return values.showAll(l.head)
+}
+
+// sendTail reads the keys behind those that were sent, and adds those that the first pass has counted.
+func (l *lister) sendTail(a *array) error {
+	scan := kv.Scanner{From: l, Prefix: l.q.key, After: max(l.tailAfter, l.behind(l.sent)),
+		Options: coordinator.ReadOptions{Values: !l.q.has("keys")}}
+	for page, err := range scan.Pages(l.ctx) {
+		if err != nil {
+			return err
 		}
-		if !l.q.has("keys") {
-			return values.showAll(l.head)
-		}
-		for i := 0; i < len(l.head) && err == nil; i++ {
-			b = appendString(b[:0], l.name(l.head[i].Key))
-			err = a.add(b)
-		}
-		return err
-	}
-	if err := flush(); err != nil || !l.hasTail {
-		return err
-	}
-	for after := l.tailAfter; sent < l.last; {
-		l.freeHead()
-		page, err := l.page(max(after, l.behind(sent)), pageSize, !l.q.has("keys"))
-		var keys []coordinator.Listed
-		if err == nil && page.Ordered && l.mustBeOrdered() {
+		if page.Ordered && l.mustBeOrdered() {
 			return errOrdered
 		}
-		if err == nil {
-			keys, err = l.visible(page.Keys, sent)
-		}
-		if errors.Is(err, errHiddenSubfolder) { // the keys or the ACLs changed since the first pass
-			l.firstOnly = false
-			continue
-		}
+		keys, err := l.visible(page.Keys, l.sent)
 		if err != nil {
 			return err
 		}
@@ -241,12 +267,10 @@ func (l *lister) send(a *array) error {
 			name := l.name(k.Key)
 			return name > l.last || !l.counted(name)
 		}))
-		if err := flush(); err != nil {
+		if err := l.sendHead(a); err != nil || l.sent >= l.last || l.name(page.Next) > l.last {
 			return err
 		}
-		if after = page.Next; after == "" || l.name(after) > l.last {
-			break
-		}
+		scan.Seek(l.behind(l.sent))
 	}
 	return nil
 }

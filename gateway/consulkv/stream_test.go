@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/kv"
 )
 
 // withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
@@ -28,7 +29,7 @@ func numbered(format string, n int) (keys []string) {
 
 // However little memory there is beyond one page, a list is whole, and has the same index.
 func TestAListLongerThanMemoryIsWhole(t *testing.T) {
-	f, keys := clustertest.NewStore(t), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*pageSize+1)
+	f, keys := clustertest.NewStore(t), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*kv.PageSize+1)
 	f.Fill(keys...)
 	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
 		want := do(withMemory(t, f, 64<<20), "GET", path, "")
@@ -52,7 +53,7 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 
 // Keys come and go between the two passes.
 func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
-	f, keys := clustertest.NewStore(t), numbered("%05d", 5*pageSize)
+	f, keys := clustertest.NewStore(t), numbered("%05d", 5*kv.PageSize)
 	f.Fill(keys...)
 	lists := 0
 	f.Before(func(op clustertest.Op, _ string) error {
@@ -75,7 +76,7 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		for _, folder := range []string{"a", "b", "c"} {
-			f.Fill(numbered(folder+"/%04d", pageSize)...)
+			f.Fill(numbered(folder+"/%04d", kv.PageSize)...)
 		}
 		var mu sync.Mutex // guards open and most
 		open, most := 0, 0
@@ -109,7 +110,7 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
-		f.Fill(numbered("dir/%05d"+strings.Repeat("k", 51), 12*pageSize)...)
+		f.Fill(numbered("dir/%05d"+strings.Repeat("k", 51), 12*kv.PageSize)...)
 		f.Before(func(op clustertest.Op, _ string) error {
 			if op == clustertest.List {
 				time.Sleep(time.Second) // fake time

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -36,8 +37,8 @@ var errTreeGrew = errors.New("a tree has got a new key")
 // readTree adds the keys of a tree to now.
 func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordinator.ReadOptions) error {
 	opt.Values, opt.Digest = t.values, true
-	for after := ""; ; {
-		page, err := s.Store.List(ctx, t.prefix, after, pageSize, opt)
+	scan := kv.Scanner{From: s.Store, Prefix: t.prefix, Options: opt}
+	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return err
 		}
@@ -62,10 +63,8 @@ func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordi
 		if err := s.readKeys(ctx, now, unread, coordinator.ReadOptions{UnderIntent: opt.UnderIntent}); err != nil {
 			return s.treeError(now, err)
 		}
-		if after = page.Next; after == "" {
-			return nil
-		}
 	}
+	return nil
 }
 
 // treeError tells a tree that will never fit from a gateway that is busy.
@@ -101,8 +100,11 @@ func (t *transaction) deletesAnyOf(held map[string]record.Record) bool {
 func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string) ([]string, error) {
 	keys := slices.Clone(named)
 	for _, op := range t.ops {
-		for after := ""; op.KV.Verb == consul.KVDeleteTree; {
-			page, err := s.Store.List(ctx, op.KV.Key, after, pageSize, consistent)
+		if op.KV.Verb != consul.KVDeleteTree {
+			continue
+		}
+		scan := kv.Scanner{From: s.Store, Prefix: op.KV.Key}
+		for page, err := range scan.Pages(ctx) {
 			if err != nil {
 				return nil, err
 			}
@@ -111,9 +113,6 @@ func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string
 			if keys = slices.Compact(keys); len(keys) > coordinator.MaxTransactionKeys {
 				return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+
 					"keys. Use DELETE ?recurse, which isn't atomic", coordinator.MaxTransactionKeys)
-			}
-			if after = page.Next; after == "" {
-				break
 			}
 		}
 	}

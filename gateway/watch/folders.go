@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/folders"
-	"ringkv/gateway/record"
 )
 
 // List is Key for all keys that begin with prefix.
@@ -83,36 +81,4 @@ func (w *Watcher) Current(ctx context.Context, spec folders.Spec, vital bool) (*
 		return w.reserve.Current(ctx, spec)
 	}
 	return s, err
-}
-
-// withoutFeeds lets folders be cached from a Store that can only list them.
-type withoutFeeds struct{ Store }
-
-const pageSize = 1000 // keys that withoutFeeds lists at a time
-
-// Scan implements folders.Store.
-func (s withoutFeeds) Scan(ctx context.Context, prefix string, opt coordinator.FollowOptions,
-	page func([]coordinator.Entry, string) (bool, error)) (*coordinator.Cursor, error) {
-	for after := ""; ; {
-		listed, err := s.List(ctx, prefix, after, pageSize, opt.ReadOptions)
-		if err != nil {
-			return nil, err
-		}
-		keys := make([]coordinator.Entry, len(listed.Keys))
-		for i, k := range listed.Keys {
-			keys[i] = coordinator.Entry{Key: k.Key, Version: k.Version, Record: k.Record, Stored: k.Version,
-				Ordered: record.IsSemaphoreKey(k.Key) || k.Record != nil && k.Record.Ordered()}
-		}
-		after = listed.Next
-		if opt.Values, err = page(keys, after); err != nil || after == "" {
-			return nil, err
-		}
-	}
-}
-
-// Changes implements folders.Store.
-func (withoutFeeds) Changes(context.Context, string, *coordinator.Cursor, coordinator.FollowOptions) (
-	[]coordinator.Entry, *coordinator.Cursor, error,
-) {
-	return nil, nil, coordinator.ErrCursorLost
 }

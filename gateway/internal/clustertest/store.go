@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -123,13 +124,12 @@ func (s *Store) Held(key string) record.Record {
 // Keys returns the keys that a list of everything has.
 func (s *Store) Keys() (keys []string) {
 	s.Cluster.t.Helper()
-	for after := ""; ; {
-		page, err := s.Coordinator.List(context.Background(), "", after, 1000, coordinator.ReadOptions{})
+	scan := kv.Scanner{From: s.Coordinator}
+	for page, err := range scan.Pages(context.Background()) {
 		s.check(err)
-		if keys, after = append(keys, coordinator.Keys(page.Keys)...), page.Next; after == "" {
-			return keys
-		}
+		keys = append(keys, coordinator.Keys(page.Keys)...)
 	}
+	return keys
 }
 
 // check doesn't stop the test, since hooks may run on other goroutines.

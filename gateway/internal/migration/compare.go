@@ -17,13 +17,13 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
 // This file compares a folder in both stores, in constant memory.
 
 const (
-	pageSize = 1000
 	// readsAtOnce bounds the reads of values that are too large to come with a page.
 	readsAtOnce = 16
 	// A batch of writes ends at one of these limits. Its keys have to fit into MoverKey.
@@ -258,8 +258,8 @@ var errIndexTooHigh = refuse("Consul's index has passed 2^32, so its indexes can
 func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted func(key string) bool,
 	values bool) iter.Seq2[coordinator.Listed, error] {
 	return func(yield func(coordinator.Listed, error) bool) {
-		for after := ""; ; {
-			page, err := m.Store.List(ctx, folder, after, pageSize, coordinator.ReadOptions{Values: values})
+		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: coordinator.ReadOptions{Values: values}}
+		for page, err := range scan.Pages(ctx) {
 			if err != nil {
 				yield(coordinator.Listed{}, err)
 				return
@@ -280,11 +280,8 @@ func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted
 				}
 				clear(some) // frees the values
 			}
-			if after = page.Next; after == "" {
-				return
-			}
-			if !wanted(after) {
-				after = max(after, l.skip(after))
+			if page.Next != "" && !wanted(page.Next) {
+				scan.Seek(l.skip(page.Next))
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -116,7 +117,7 @@ func elementsOf(c *call) (names []string) {
 func TestLargeMergedList(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
-		const each = pageSize + 1
+		const each = kv.PageSize + 1
 		for i := range each {
 			w.inConsul("1", fmt.Sprint("app-", i))
 			w.inRingkv("1", fmt.Sprint("app/", i))

@@ -11,12 +11,13 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
 func TestMoveThereAndBack(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
-		const many = pageSize + 200
+		const many = kv.PageSize + 200
 		for i := range many {
 			w.inConsul("1", fmt.Sprint("app/many/", i))
 		}
@@ -58,7 +59,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 			g := w.gateway(flag)
 			g.ok("POST /folders?folder=app/db/&to=ringkv", `"keys": 1`)
 			inner := w.table().Folders["app/db/"]
-			for i := range pageSize + 1 { // the mover skips these unread
+			for i := range kv.PageSize + 1 { // the mover skips these unread
 				w.inRingkv("1", fmt.Sprint("app/db/", i))
 			}
 			g.ok("PUT /v1/kv/app/db/a new")
