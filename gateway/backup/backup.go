@@ -55,7 +55,7 @@ type server struct {
 const (
 	maxExports = 16
 	maxImports = 16
-	maxWait    = 5 * time.Second // for a permit, and of an export for memory
+	maxWait    = 5 * time.Second // for a permit
 )
 
 // Mount adds the routes to r. The routes of /kv/ must be mounted first: all share their limits.

@@ -6,26 +6,19 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/poll"
 )
 
-const (
-	maxReads  = 32      // values that are read at a time, where they don't come with the list
-	readAhead = 8 << 20 // approximate limit on the bytes of those values
-
-	memoryPollInterval = 20 * time.Millisecond // pause between attempts to reserve memory
-)
+// copies is how often a value is in memory: itself, and its line, which takes up to twice as much.
+const copies = 3
 
 // export serves a line for each key that has the requested prefix and sorts after the requested
 // key. An error in the middle aborts the connection, so that no client takes a partial export for a
@@ -55,7 +48,9 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 	if err := httpapi.RequireHTTP11(r); err != nil {
 		return err
 	}
-	e := &exporter{server: s, add: add, reads: 1}
+	e := &exporter{server: s, add: add, mem: s.values.Open()}
+	e.fetcher = kv.NewFetcher(s.source, coordinator.ReadOptions{}, e.mem)
+	e.fetcher.Copies = copies
 	if e.client, err = s.router.Client(r); err != nil {
 		return err
 	}
@@ -102,72 +97,30 @@ type exporter struct {
 	client    access.Client
 	checkKeys access.KeyCheck
 	add       func(record.Record) error
-	reads     int // values to read at a time, so that they take readAhead or less
+	mem       *limits.Account
+	fetcher   *kv.Fetcher
 }
 
-// page writes the keys of one page.
+// page passes on the keys of one page. It waits for memory, since aborting would waste all that was sent.
 func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
-	for len(keys) > 0 {
-		records, err := e.read(ctx, keys)
+	all, largest := 0, 0
+	for i, k := range keys {
+		if k.Record == nil || k.Record.Type == "" { // its type is unknown
+			keys[i].Record = nil
+			continue
+		}
+		all, largest = all+len(k.Record.Value), max(largest, len(k.Record.Value))
+	}
+	defer e.mem.Close()
+	if err := e.mem.Wait(ctx, e.mem.Cap(all+(copies-1)*largest)); err != nil {
+		return err
+	}
+	for found, err := range e.fetcher.Records(ctx, keys) {
 		if err != nil {
 			return err
 		}
-		all, largest := 0, 0
-		for _, rec := range records {
-			all, largest = all+len(rec.Value), max(largest, len(rec.Value))
-		}
-		// A line takes up to twice its value. The largest values must still get through, alone.
-		memory := min(all+2*largest, int(e.values.MaxInflight))
-		if err = e.values.Take(memory); err != nil && e.reads > 1 {
-			e.reads = 1
-			continue
-		}
-		// Wait for memory: aborting now would waste everything that was sent.
-		for tries := maxWait / memoryPollInterval; err != nil; tries-- {
-			if poll.Pause(ctx, memoryPollInterval); tries == 0 || ctx.Err() != nil {
-				return err
-			}
-			err = e.values.Take(memory)
-		}
-		err = e.addAll(records)
-		e.values.Give(memory)
-		if err != nil {
-			return err
-		}
-		keys = keys[len(records):]
-		e.reads = min(1+readAhead/max(largest, 1), maxReads)
-	}
-	return nil
-}
-
-// read returns what the first of the keys hold. It reads the values that didn't come with the list.
-func (e *exporter) read(ctx context.Context, keys []coordinator.Listed) ([]record.Record, error) {
-	records, n := make([]record.Record, len(keys)), 0
-	group, ctx := errgroup.WithContext(ctx)
-	for missing := 0; n < len(keys); n++ {
-		if listed := keys[n].Record; listed != nil && listed.Type != "" { // else its type is unknown
-			records[n] = *listed
-			records[n].Type = strings.TrimPrefix(listed.Type, wire.NoType)
-			continue
-		}
-		if missing++; missing > e.reads {
-			break
-		}
-		rec, key := &records[n], keys[n].Key
-		group.Go(func() (err error) {
-			*rec, err = e.source.Get(ctx, key, coordinator.ReadOptions{})
-			return err
-		})
-	}
-	return records[:n], group.Wait()
-}
-
-// addAll passes on each record that has a value.
-func (e *exporter) addAll(records []record.Record) error {
-	for _, rec := range records {
-		if !rec.Exists() { // the key was deleted since it was listed
-			continue
-		}
+		rec := *found
+		rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
 		if err := e.add(rec); err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/allocs"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -82,7 +83,7 @@ func TestAnExportWaitsForMemory(t *testing.T) {
 		if err := values.Take(int(values.MaxInflight)); err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(maxWait*3/2, func() { values.Give(int(values.MaxInflight)) })
+		time.AfterFunc(limits.MaxMemoryWait*3/2, func() { values.Give(int(values.MaxInflight)) })
 		for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 			if code, text := serve(h, "GET /export", ""); code != want {
 				t.Errorf("GET /export = %d %s, want %d", code, text, want)

@@ -94,7 +94,7 @@ func BenchmarkList(b *testing.B) {
 		b.Run(fmt.Sprint("size=", size), func(b *testing.B) {
 			c := newCluster(5000, size, time.Millisecond/2)
 			r := newRouter(b, clustertest.NewStore(b), Options{})
-			s := &server{Options: Options{Store: c}, values: r.Values()}
+			s := newServer(r, Options{Store: c})
 			r.Get("/list", func(w http.ResponseWriter, req *http.Request) error {
 				return s.list(w, req, &query{Values: req.URL.Query(), header: req.Header})
 			})

@@ -5,35 +5,37 @@ import (
 	"slices"
 
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/limits"
 )
 
-const (
-	headBytes   = 4 << 20 // bytes that the first pass keeps, to avoid reading them twice
-	listedBytes = 40      // size of a coordinator.Listed
-	recordBytes = 144     // size of a record.Record
-)
+const maxHeadBytes = 4 << 20 // bytes that the first pass keeps, to avoid reading them twice
 
 // A buffer holds what a streamed list keeps between its two passes, within -max-inflight. A list
 // needs only one page. All else is optional, and all lists together take half of the memory for it.
-// Heads only save time, so they stop at a quarter.
+// Heads only save time, so they stop at a quarter. Large values come on top: see kv.Fetcher.
 //
 // Of the tail it keeps a fingerprint of each name, so that the second pass leaves out keys that are
 // new since the first. The index doesn't count such a key. If the key were in the answer and were
 // deleted soon, the list would be back at its index, and the client would miss the deletion.
 type buffer struct {
-	of *server
+	mem                  *limits.Account // all that the list holds
+	headQuota, tailQuota *limits.Account // the optional parts of that
 
-	head       []coordinator.Listed // the keys to send next
-	nameBytes  int                  // bytes reserved for the names in head
-	valueBytes int                  // bytes reserved for the values in head
-	headSpare  int                  // the optional part of both: see takeSpare
+	head      []coordinator.Listed // the keys to send next
+	headBytes int
 
 	hasTail   bool
 	tailAfter string // the tail begins behind this key
 	tail      []fingerprints
-	tailBytes int
 	tailFull  bool // there was no room for the fingerprints of later names
+}
+
+// newListQuotas returns the quotas of all lists: for what is optional, and for heads within that. To be out of
+// them is no limit that the status reports.
+func newListQuotas(maxInflight int64) (spare, heads *limits.Budget) {
+	spare = (*limits.Limit)(nil).Budget(maxInflight/2, "")
+	return spare, spare.Share(maxInflight/4, "")
 }
 
 // fingerprints stand for the names of one page.
@@ -47,28 +49,23 @@ var fingerprintSeed = maphash.MakeSeed()
 func fingerprint(name string) uint32 { return uint32(maphash.String(fingerprintSeed, name)) }
 
 // wantsHead reports whether the next page is likely to be kept.
-func (b *buffer) wantsHead() bool { return !b.hasTail && b.nameBytes+b.valueBytes < headBytes }
+func (b *buffer) wantsHead() bool { return !b.hasTail && b.headBytes < maxHeadBytes }
 
 // keep takes in the keys of a page that begins behind after.
 func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key string) string) error {
 	if len(b.head) == 0 {
-		if !b.hold(keys) {
-			return status500(httpapi.Overloaded,
-				"the requests under way hold all the memory they may: try again in a moment")
-		}
-		return nil
+		return b.hold(keys)
 	}
-	if names, values := sizeOf(keys); b.wantsHead() && b.takeSpare(names+values, 4) {
-		b.head, b.headSpare = append(b.head, keys...), b.headSpare+names+values
-		b.nameBytes, b.valueBytes = b.nameBytes+names, b.valueBytes+values
+	if names, records := kv.SizeOf(keys); b.wantsHead() && b.takeSpare(b.headQuota, names+records) {
+		b.head, b.headBytes = append(b.head, keys...), b.headBytes+names+records
 		return nil
 	}
 	if !b.hasTail {
 		b.hasTail, b.tailAfter = true, after
 	}
 	page := fingerprints{last: name(keys[len(keys)-1].Key)}
-	size := listedBytes + len(page.last) + 4*len(keys)
-	if b.tailFull = b.tailFull || !b.takeSpare(size, 2); b.tailFull {
+	size := 40 + len(page.last) + 4*len(keys) // with the struct
+	if b.tailFull = b.tailFull || !b.takeSpare(b.tailQuota, size); b.tailFull {
 		return nil
 	}
 	page.sorted = make([]uint32, len(keys))
@@ -76,7 +73,7 @@ func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key str
 		page.sorted[i] = fingerprint(name(k.Key))
 	}
 	slices.Sort(page.sorted)
-	b.tail, b.tailBytes = append(b.tail, page), b.tailBytes+size
+	b.tail = append(b.tail, page)
 	return nil
 }
 
@@ -93,61 +90,45 @@ func (b *buffer) counted(name string) bool {
 	return found
 }
 
-// hold makes keys the head, without their values if there is no room for those. It reports whether
-// there was room for their names.
-func (b *buffer) hold(keys []coordinator.Listed) bool {
-	names, values := sizeOf(keys)
-	b.head = keys
-	fits := b.of.values.Take(names) == nil
-	if fits {
-		b.nameBytes = names
+// hold makes keys the head, without their values if there is no room for those: they are then read one by
+// one. The error says that there is no room for their names either.
+func (b *buffer) hold(keys []coordinator.Listed) error {
+	names, records := kv.SizeOf(keys)
+	err := b.mem.Grow(names)
+	if b.head = keys; err == nil {
+		b.headBytes = names
 	}
-	if fits && b.of.values.Take(values) == nil {
-		b.valueBytes = values
-	} else {
-		b.dropValues()
+	if err == nil && b.mem.Grow(records) == nil {
+		b.headBytes += records
+		return nil
 	}
-	return fits
+	for i := range keys {
+		keys[i].Record = nil
+	}
+	return err
 }
 
-func sizeOf(keys []coordinator.Listed) (names, values int) {
-	for _, k := range keys {
-		if names += listedBytes + len(k.Key); k.Record != nil {
-			values += recordBytes + len(k.Record.Value)
-		}
+// takeSpare takes n bytes, if a quota allows it.
+func (b *buffer) takeSpare(quota *limits.Account, n int) bool {
+	if quota.Grow(n) != nil {
+		return false
 	}
-	return names, values
-}
-
-// takeSpare takes n bytes, unless all lists would then hold more than 1/share of -max-inflight beyond
-// their first pages.
-func (b *buffer) takeSpare(n int, share int64) bool {
-	if b.of.spare.Add(int64(n)) > b.of.values.MaxInflight/share || b.of.values.Take(n) != nil {
-		b.of.spare.Add(-int64(n))
+	if b.mem.Grow(n) != nil {
+		quota.Shrink(n)
 		return false
 	}
 	return true
 }
 
-// dropValues frees the values of the head. They are then read one by one.
-func (b *buffer) dropValues() {
-	for i := range b.head {
-		b.head[i].Record = nil
-	}
-	b.of.values.Give(b.valueBytes)
-	b.valueBytes = 0
-}
-
 func (b *buffer) freeHead() {
-	b.of.values.Give(b.nameBytes + b.valueBytes)
-	b.of.spare.Add(-int64(b.headSpare))
-	b.head, b.nameBytes, b.valueBytes, b.headSpare = nil, 0, 0, 0
+	b.mem.Shrink(b.headBytes)
+	b.headQuota.Close()
+	b.head, b.headBytes = nil, 0
 }
 
 // free gives back all memory. It may be called twice.
 func (b *buffer) free() {
 	b.freeHead()
-	b.of.values.Give(b.tailBytes)
-	b.of.spare.Add(-int64(b.tailBytes))
-	b.tail, b.tailBytes = nil, 0
+	b.mem.Close()
+	b.tailQuota.Close()
 }

@@ -18,7 +18,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/semaphore"
@@ -98,8 +97,8 @@ type server struct {
 	values  *httpapi.Values
 	methods []string // the HTTP methods that /v1/kv/ allows
 
-	spare    atomic.Int64        // bytes that streamed lists hold beyond their first page
-	deleting *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
+	spare, heads *limits.Budget      // quotas for what streamed lists hold beyond their first page: see buffer
+	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
 
 	snapshots *limits.Queue // admits transactions that read several keys
 }
@@ -108,11 +107,7 @@ const kvPath = "/v1/kv/"
 
 // Mount adds the routes to r. The routes of /kv/ must be there already: both share their limits.
 func Mount(r *httpapi.Router, o Options) {
-	if o.InConsul == nil {
-		o.InConsul = func(string) bool { return false }
-	}
-	s := &server{Options: o, router: r, values: r.Values(),
-		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
+	s := newServer(r, o)
 	r.Any(strings.TrimSuffix(kvPath, "/"), s.kv)
 	r.Any(kvPath, s.kv)
 	if o.ReadOnly != "" {
@@ -121,6 +116,16 @@ func Mount(r *httpapi.Router, o Options) {
 	}
 	s.snapshots = newSnapshotQueue(r.Limits)
 	r.Any("/v1/txn", s.txn)
+}
+
+func newServer(r *httpapi.Router, o Options) *server {
+	if o.InConsul == nil {
+		o.InConsul = func(string) bool { return false }
+	}
+	s := &server{Options: o, router: r, values: r.Values(),
+		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
+	s.spare, s.heads = newListQuotas(s.values.MaxInflight)
+	return s
 }
 
 // kv serves /v1/kv/.

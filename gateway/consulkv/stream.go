@@ -45,9 +45,12 @@ type lister struct {
 
 	sent    string // the last name that the second pass has sent
 	encoded []byte // its buffer for one key
+	fetcher *kv.Fetcher
 
 	buffer
 }
+
+const maxReads = 64 // values that a list reads at a time
 
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
@@ -62,7 +65,7 @@ func (l *lister) mustBeOrdered() bool { return l.unorderedOnly && l.summary.Keys
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
 	return &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
 		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, snapshot: from,
-		buffer: buffer{of: s}}
+		buffer: buffer{mem: s.values.Open(), headQuota: s.heads.Open(), tailQuota: s.spare.Open()}}
 }
 
 // stream answers with the list.
@@ -210,6 +213,8 @@ func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.
 
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
 func (l *lister) send(a *array) error {
+	l.fetcher = kv.NewFetcher(l, consistent, l.mem)
+	l.fetcher.Most = maxReads
 	if err := l.sendHead(a); err != nil || !l.hasTail {
 		return err
 	}
@@ -240,12 +245,25 @@ func (l *lister) sendHead(a *array) error {
 }
 
 func (l *lister) sendEntries(a *array) error {
-	values := &reader{lister: l, most: maxReads, size: int(l.values.MaxValue),
-		show: func(rec record.Record) error {
-			l.encoded = appendEntry(l.encoded[:0], rec, rec.Known().Index())
-			return a.add(l.encoded)
-		}}
-	return values.showAll(l.head)
+	for rec, err := range l.fetcher.Records(l.ctx, l.head) {
+		if err != nil {
+			return err
+		}
+		l.encoded = appendEntry(l.encoded[:0], *rec, rec.Known().Index())
+		if err := a.add(l.encoded); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Get implements kv.Getter, for the values that didn't come with their page.
+func (l *lister) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
+	rec, err := l.Store.Get(ctx, key, opt)
+	if err == nil && rec.Ordered() && l.mustBeOrdered() { // it has been locked since the first pass
+		return rec, errOrdered
+	}
+	return rec, err
 }
 
 // sendTail reads the keys behind those that were sent, and adds those that the first pass has counted.
@@ -263,10 +281,10 @@ func (l *lister) sendTail(a *array) error {
 		if err != nil {
 			return err
 		}
-		l.hold(slices.DeleteFunc(keys, func(k coordinator.Listed) bool {
+		_ = l.hold(slices.DeleteFunc(keys, func(k coordinator.Listed) bool {
 			name := l.name(k.Key)
 			return name > l.last || !l.counted(name)
-		}))
+		})) // the names of one page are no reason to break off a response
 		if err := l.sendHead(a); err != nil || l.sent >= l.last || l.name(page.Next) > l.last {
 			return err
 		}

@@ -4,17 +4,13 @@ import (
 	"context"
 	"errors"
 
-	"golang.org/x/sync/errgroup"
-
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
 
-const (
-	maxReads    = 32      // values that an update reads at a time
-	maxAllReads = 512     // values that all updates together read at a time
-	readAhead   = 8 << 20 // bytes that the reads of one update may take, judging by the ones before
-)
+const maxAllReads = 512 // values that all updates together read at a time
 
 var errNoRoom = errors.New("the folder doesn't fit into the cache")
 
@@ -25,6 +21,7 @@ type update struct {
 	opt    coordinator.FollowOptions
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
+	values *kv.Fetcher
 
 	tombstones map[tombstone]bool // the ordered ones that passes have found
 	unlocked   bool               // this pass has found a new one
@@ -40,7 +37,17 @@ func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
 	u.opt.From, u.opt.Separator = from, f.spec.Separator
 	u.opt.Cached = func(key string) coordinator.Entry { return u.next.lookUp(key) }
 	u.opt.Deleted = u.noteDeleted
+	u.values = kv.NewFetcher(u, coordinator.ReadOptions{From: from}, nil) // the cache is charged with them
 	return u
+}
+
+// Get implements kv.Getter.
+func (u *update) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
+	if err := u.cache.reading.Acquire(ctx, 1); err != nil {
+		return record.Record{}, err
+	}
+	defer u.cache.reading.Release(1)
+	return u.cache.store.Get(ctx, key, opt)
 }
 
 func (u *update) needsValues() bool { return u.spec.Format != nil && u.spec.Format.Values }
@@ -123,66 +130,55 @@ func (u *update) summarize(ctx context.Context) (err error) {
 // apply applies sorted changes to u.next. Values that didn't come along are read in batches, and each
 // batch enters the cache before the next one is read.
 func (u *update) apply(ctx context.Context, changes []coordinator.Entry) error {
-	for reads := 2; len(changes) > 0; { // the first values may be of any size
-		n, largest, err := u.readValues(ctx, changes, reads)
+	var missing []coordinator.Listed
+	for _, e := range changes {
+		if u.needsValues() && !e.Deleted() && e.Record == nil {
+			missing = append(missing, coordinator.Listed{Key: e.Key})
+		}
+	}
+	for batch, err := range u.values.Batches(ctx, missing) {
 		if err != nil {
 			return err
 		}
-		next := u.next.with(u.encode(changes[:n]))
-		if next == nil {
-			return errNoRoom
+		n := 0
+		for _, k := range batch {
+			for changes[n].Key != k.Key {
+				n++
+			}
+			changes[n] = entryOf(k.Key, k.Record)
+			u.noteDeleted(changes[n])
 		}
-		u.next.Release()
-		if u.next = next; next.bytes > u.cache.maxBytes/2 {
-			return errNoRoom
+		if err := u.store(changes[:n+1]); err != nil {
+			return err
 		}
-		clear(changes[:n]) // frees their values
-		changes, reads = changes[n:], min(maxReads, 1+readAhead/(largest+1))
+		changes = changes[n+1:]
 	}
-	return nil
+	return u.store(changes)
 }
 
-// readValues completes the first n changes by reading so many values at most. It also returns the
-// size of the largest one that it has read.
-func (u *update) readValues(ctx context.Context, changes []coordinator.Entry, most int) (
-	n, largest int, err error,
-) {
-	if !u.needsValues() {
-		return len(changes), 0, nil
+func entryOf(key string, rec *record.Record) coordinator.Entry {
+	e := coordinator.Entry{Key: key, Record: rec, Stored: rec.Version, Ordered: rec.Ordered()}
+	if rec.Exists() {
+		e.Version = rec.Known()
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	var read []*coordinator.Entry
-	for ; n < len(changes); n++ {
-		e := &changes[n]
-		if e.Deleted() || e.Record != nil {
-			continue
-		}
-		if len(read) == most {
-			break
-		}
-		read = append(read, e)
-		group.Go(func() error {
-			if err := u.cache.reading.Acquire(ctx, 1); err != nil {
-				return err
-			}
-			defer u.cache.reading.Release(1)
-			rec, err := u.cache.store.Get(ctx, e.Key, coordinator.ReadOptions{From: u.opt.From})
-			*e = coordinator.Entry{Key: e.Key, Record: &rec,
-				Stored: rec.Version, Ordered: rec.Ordered()}
-			if rec.Exists() {
-				e.Version = rec.Known()
-			}
-			return err
-		})
+	return e
+}
+
+// store puts changes that have their values into u.next, and frees them.
+func (u *update) store(changes []coordinator.Entry) error {
+	if len(changes) == 0 {
+		return nil
 	}
-	if err := group.Wait(); err != nil {
-		return 0, 0, err
+	next := u.next.with(u.encode(changes))
+	if next == nil {
+		return errNoRoom
 	}
-	for _, e := range read {
-		largest = max(largest, len(e.Record.Value))
-		u.noteDeleted(*e)
+	u.next.Release()
+	if u.next = next; next.bytes > u.cache.maxBytes/2 {
+		return errNoRoom
 	}
-	return n, largest, nil
+	clear(changes)
+	return nil
 }
 
 func (u *update) encode(changes []coordinator.Entry) []item {

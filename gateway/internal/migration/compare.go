@@ -12,7 +12,6 @@ import (
 	"unicode/utf8"
 
 	consul "github.com/hashicorp/consul/api"
-	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
@@ -24,8 +23,6 @@ import (
 // This file compares a folder in both stores, in constant memory.
 
 const (
-	// readsAtOnce bounds the reads of values that are too large to come with a page.
-	readsAtOnce = 16
 	// A batch of writes ends at one of these limits. Its keys have to fit into MoverKey.
 	batchKeys       = 1000
 	batchKeyBytes   = 48 << 10
@@ -231,19 +228,27 @@ func (v *mover) eachKey(ctx context.Context, folder string,
 	if err := advance(); err != nil {
 		return err
 	}
-	for k, err := range v.listed(ctx, v.layout, folder, v.moves, true) {
-		if err == nil {
-			err = upTo(k.Key)
-		}
-		if err == nil && (theirs == nil || theirs.Key != k.Key) {
-			err = do(nil, k.Record)
-		} else if err == nil {
-			if err = do(theirs, k.Record); err == nil {
-				err = advance()
-			}
-		}
+	mem := v.Router.Values().Open()
+	defer mem.Close()
+	values := kv.NewFetcher(v.Store, consistent, mem)
+	for keys, err := range v.listed(ctx, v.layout, folder, v.moves, coordinator.ReadOptions{Values: true}) {
 		if err != nil {
 			return err
+		}
+		for ours, err := range values.Records(ctx, keys) {
+			if err == nil {
+				err = upTo(ours.Key)
+			}
+			if err == nil && (theirs == nil || theirs.Key != ours.Key) {
+				err = do(nil, ours)
+			} else if err == nil {
+				if err = do(theirs, ours); err == nil {
+					err = advance()
+				}
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return upTo("")
@@ -252,52 +257,21 @@ func (v *mover) eachKey(ctx context.Context, folder string,
 var errIndexTooHigh = refuse("Consul's index has passed 2^32, so its indexes can't be told from ringkv's, " +
 	"and waiting clients could miss changes: stop the writers, and copy the keys with ringkv import")
 
-// listed yields ringkv's keys in a folder that are wanted and not pinned. wanted must say the same of
-// all keys with one entry in l, so that the others can be skipped unread. With values, each key has
-// its Record.
+// listed yields the pages of ringkv's keys in a folder that are wanted and not pinned. wanted must say the
+// same of all keys with one entry in l, so that the others can be skipped unread.
 func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted func(key string) bool,
-	values bool) iter.Seq2[coordinator.Listed, error] {
-	return func(yield func(coordinator.Listed, error) bool) {
-		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: coordinator.ReadOptions{Values: values}}
+	opt coordinator.ReadOptions) iter.Seq2[[]coordinator.Listed, error] {
+	return func(yield func([]coordinator.Listed, error) bool) {
+		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: opt}
 		for page, err := range scan.Pages(ctx) {
-			if err != nil {
-				yield(coordinator.Listed{}, err)
-				return
-			}
 			keys := slices.DeleteFunc(page.Keys,
 				func(k coordinator.Listed) bool { return !wanted(k.Key) || m.Pinned(k.Key) })
-			for some := range slices.Chunk(keys, readsAtOnce) {
-				if values {
-					if err := m.readValues(ctx, some); err != nil {
-						yield(coordinator.Listed{}, err)
-						return
-					}
-				}
-				for _, k := range some {
-					if (!values || k.Record.Exists()) && !yield(k, nil) {
-						return
-					}
-				}
-				clear(some) // frees the values
+			if !yield(keys, err) {
+				return
 			}
 			if page.Next != "" && !wanted(page.Next) {
 				scan.Seek(l.skip(page.Next))
 			}
 		}
 	}
-}
-
-// readValues sets the Record of the keys that lack one.
-func (m *Migration) readValues(ctx context.Context, keys []coordinator.Listed) error {
-	var reads errgroup.Group
-	for i, k := range keys {
-		if k.Record == nil {
-			reads.Go(func() error {
-				rec, err := m.Store.Get(ctx, k.Key, consistent)
-				keys[i].Record = &rec
-				return err
-			})
-		}
-	}
-	return reads.Wait()
 }

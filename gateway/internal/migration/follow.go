@@ -151,13 +151,16 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (record.Record, er
 		return slices.Contains(added, folder)
 	}
 	for _, folder := range added {
-		for k, err := range m.listed(ctx, planned, folder, hidden, false) {
+		for keys, err := range m.listed(ctx, planned, folder, hidden, consistent) {
 			if err != nil {
 				return record.Record{}, tableError(err)
 			}
+			if len(keys) == 0 {
+				continue
+			}
 			return record.Record{}, notReady("-from-consul %s would hide keys that ringkv has, such as "+
 				"%s: name only folders that are still in Consul, or first delete ringkv's copies",
-				quoted(Folders{folder}.String(), shortName), quoted(k.Key, longName))
+				quoted(Folders{folder}.String(), shortName), quoted(keys[0].Key, longName))
 		}
 	}
 	rec, err := m.update(ctx, func(t *table) bool {
