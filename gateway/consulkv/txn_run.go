@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -32,7 +33,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 		return err
 	}
 	several := len(written) > 1 || t.has(consul.KVDeleteTree)
-	intent := coordinator.Intent{Checks: len(written) > 0 && !reads.empty(), Locking: t.has(consul.KVLock)}
+	intent := coordinator.Intent{Checks: len(written) > 0 && reads.Reads() > 0, Locking: t.has(consul.KVLock)}
 	locks := intent.Locking || t.has(consul.KVUnlock) || t.has(consul.KVCheckSession)
 	if locks && s.Sessions == nil {
 		return notSupported("locks need Consul's sessions, and ringkv runs without Consul here " +
@@ -71,7 +72,7 @@ func (t *transaction) has(verb consul.KVOp) bool {
 
 // keys returns the single keys that the operations write, sorted and each once, and what else they have
 // to read.
-func (t *transaction) keys() (written []string, reads readSet, err error) {
+func (t *transaction) keys() (written []string, reads kv.ReadSet, err error) {
 	for _, op := range t.ops {
 		key := op.KV.Key
 		if err := checkLimits(key); err != nil {
@@ -79,20 +80,20 @@ func (t *transaction) keys() (written []string, reads readSet, err error) {
 		}
 		switch {
 		case isTree(op.KV):
-			reads.trees = append(reads.trees, tree{key, op.KV.Verb == consul.KVGetTree})
+			reads.Trees = append(reads.Trees, kv.Tree{Prefix: key, Values: op.KV.Verb == consul.KVGetTree})
 		case writes[op.KV.Verb] || record.IsDecisionKey(key):
 			if err := httpapi.CheckWritable(key); err != nil {
 				return nil, reads, err
 			}
 			written = append(written, key)
 		default:
-			reads.keys = append(reads.keys, key)
+			reads.Keys = append(reads.Keys, key)
 		}
 	}
 	slices.Sort(written)
-	slices.Sort(reads.keys)
-	written, reads.keys = slices.Compact(written), slices.Compact(reads.keys)
-	return written, reads.without(written), nil
+	slices.Sort(reads.Keys)
+	written, reads.Keys = slices.Compact(written), slices.Compact(reads.Keys)
+	return written, reads.Without(written), nil
 }
 
 // checkUpgraded refuses a request that needs locks or intents while some program lacks them, or may.
@@ -115,29 +116,28 @@ func (s *server) checkUpgraded(ctx context.Context) error {
 
 // readAndApply reads what the operations name besides the keys in held, and carries them out. If held has
 // keys, their intents stand meanwhile, and the transaction takes effect at the moment of that read.
-func (s *server) readAndApply(ctx context.Context, t *transaction, reads readSet,
+func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.ReadSet,
 	held map[string]record.Record) ([]record.Record, error) {
-	if reads.empty() {
+	if reads.Reads() == 0 {
 		return t.apply(held), nil
 	}
-	t.mem.Close() // gives back what an earlier try has read
 	now, err := s.snapshot(ctx, t.mem, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
 		Skip: func(key string) bool { _, own := held[key]; return own }})
 	if err != nil {
 		return nil, err
 	}
-	if t.deletesAnyOf(now.held) {
+	if t.deletesAnyOf(now) {
 		return nil, errTreeGrew
 	}
-	maps.Copy(now.held, held)
-	if err := t.authorizeGetTrees(ctx, now.held); err != nil {
+	maps.Copy(now, held)
+	if err := t.authorizeGetTrees(ctx, now); err != nil {
 		return nil, err
 	}
-	return t.apply(now.held), nil
+	return t.apply(now), nil
 }
 
 // writeOne carries out operations that write one key, which needs no decision.
-func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads readSet,
+func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads kv.ReadSet,
 	intent coordinator.Intent) (_ record.Version, err error) {
 	change := func(held record.Record) (*record.Record, error) {
 		next, err := s.readAndApply(ctx, t, reads, map[string]record.Record{key: held})
@@ -160,7 +160,7 @@ func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads
 
 // writeSeveral carries out operations that write several keys, or delete trees. It begins again if a
 // tree has got a key since it was listed.
-func (s *server) writeSeveral(ctx context.Context, t *transaction, named []string, reads readSet) (
+func (s *server) writeSeveral(ctx context.Context, t *transaction, named []string, reads kv.ReadSet) (
 	record.Version, error,
 ) {
 	for range treeTries {
@@ -172,7 +172,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		several := coordinator.Transaction{Keys: keys,
 			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: s.values,
 			Decide: func(held map[string]record.Record) ([]record.Record, error) {
-				return s.readAndApply(ctx, t, reads.without(keys), held)
+				return s.readAndApply(ctx, t, reads.Without(keys), held)
 			}}
 		if s.Migration != nil {
 			several = s.Migration.Fence(ctx, several)

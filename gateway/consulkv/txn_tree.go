@@ -18,63 +18,10 @@ import (
 // This file has get-tree and delete-tree. A tree is read like the checked keys: twice, until nothing has
 // changed. The keys of delete-tree are listed beforehand and get intents, so the read must find no others.
 
-// A tree is the prefix of a get-tree or a delete-tree.
-type tree struct {
-	prefix string
-	values bool
-}
-
-const (
-	// treeTries is how often a transaction begins again because a tree that it deletes has grown.
-	treeTries = 8
-	// treeKeyBytes is the memory that a key of a tree takes in a transaction and its response, besides its
-	// name and value.
-	treeKeyBytes = 600
-)
+// treeTries is how often a transaction begins again because a tree that it deletes has grown.
+const treeTries = 8
 
 var errTreeGrew = errors.New("a tree has got a new key")
-
-// readTree adds the keys of a tree to now.
-func (s *server) readTree(ctx context.Context, now *snapshot, t tree, opt coordinator.ReadOptions) error {
-	opt.Values, opt.Digest = t.values, true
-	scan := kv.Scanner{From: s.Store, Prefix: t.prefix, Options: opt}
-	for page, err := range scan.Pages(ctx) {
-		if err != nil {
-			return err
-		}
-		now.digest += page.Digest
-		var unread []string
-		for _, k := range page.Keys {
-			if err := now.mem.Grow(treeKeyBytes + 2*len(k.Key)); err != nil {
-				return s.treeError(now, err)
-			}
-			switch _, has := now.held[k.Key]; {
-			case !t.values && has:
-			case !t.values:
-				now.held[k.Key] = record.Record{Key: k.Key, Version: k.Version}
-			case k.Record == nil:
-				unread = append(unread, k.Key)
-			default:
-				if err := s.addRecord(now, k.Key, *k.Record); err != nil {
-					return s.treeError(now, err)
-				}
-			}
-		}
-		if err := s.readKeys(ctx, now, unread, coordinator.ReadOptions{UnderIntent: opt.UnderIntent}); err != nil {
-			return s.treeError(now, err)
-		}
-	}
-	return nil
-}
-
-// treeError tells a tree that will never fit from a gateway that is busy.
-func (s *server) treeError(now *snapshot, err error) error {
-	if int64(now.mem.Held()) < s.values.MaxInflight/2 {
-		return err
-	}
-	return tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
-		"name smaller ones, or list them with ?recurse", s.values.MaxInflight)
-}
 
 // deletes returns the first delete-tree that has key, or -1.
 func (t *transaction) deletes(key string) int {

@@ -33,13 +33,18 @@ var lockBugs = []testedBug{
 		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
 	{bug{"checked keys read before the intent", "gateway/consulkv/txn_run.go",
 		"if intent == (coordinator.Intent{}) {",
-		`if early, err := s.snapshot(ctx, checked, consistent); intent.Checks && err == nil {
-		_, after, err = s.Store.(intentStore).ChangeWithIntent(ctx, key, intent,
-			func(held record.Record) (*record.Record, error) {
-				early.held[key] = held
-				return t.apply(early.held), nil
-			})
-		return after, err
+		`if intent.Checks {
+		early, err := s.snapshot(ctx, t.mem, reads, consistent)
+		if err != nil {
+			return record.Version{}, err
+		}
+		change = func(held record.Record) (*record.Record, error) {
+			early[key] = held
+			if next := t.apply(early); len(next) > 0 {
+				return &next[0], nil
+			}
+			return nil, nil
+		}
 	}
 	if intent == (coordinator.Intent{}) {`},
 		lockSeeds},
@@ -89,7 +94,7 @@ var lockBugs = []testedBug{
 
 	// A list shows a semaphore's holder without its key.
 	{bug{"list with new locks not repeated", "gateway/internal/folders/order.go",
-		"u.next.ordered == before && !u.unlocked {", "before+1 != 0 {"},
+		"u.next.ordered == before && !u.unlocked, err", "before+1 != 0, err"},
 		"./gateway/internal/folders -run TestAListThatShows"},
 	{bug{"list with locks streamed", "gateway/consulkv/list.go",
 		`l.unorderedOnly = !q.has("keys")`, ""},

@@ -33,8 +33,8 @@ var transactionBugs = []testedBug{
 		bankSeeds},
 
 	// A folder shows keys of different moments.
-	{bug{"tree read only once", "gateway/consulkv/txn_snapshot.go",
-		"if err != nil || reads == 1 ||", "if err != nil || reads >= 1 ||"},
+	{bug{"tree read only once", "gateway/internal/kv/snapshot.go",
+		"err != nil || set.Reads() == 1 {", "err != nil || set.Reads() >= 1 {"},
 		bankSeeds},
 	{bug{"new key spared by delete-tree", "gateway/consulkv/txn_tree.go",
 		"if t.has(consul.KVDeleteTree) {\n", "if false {\n\t\t_ = consul.KVDeleteTree\n"},
