@@ -93,9 +93,11 @@ type Options struct {
 
 type server struct {
 	Options
-	router  *httpapi.Router
-	values  *httpapi.Values
-	methods []string // the HTTP methods that /v1/kv/ allows
+	transactor transactor
+	cache      folderCache // nil if the Watcher has none, as for point-in-time reads
+	router     *httpapi.Router
+	values     *httpapi.Values
+	methods    []string // the HTTP methods that /v1/kv/ allows
 
 	spare, heads *limits.Budget      // quotas for what streamed lists hold beyond their first page: see buffer
 	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
@@ -124,6 +126,7 @@ func newServer(r *httpapi.Router, o Options) *server {
 	}
 	s := &server{Options: o, router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
+	s.transactor, s.cache = adapt(o)
 	s.spare, s.heads = newListQuotas(s.values.MaxInflight)
 	return s
 }

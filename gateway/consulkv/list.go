@@ -13,15 +13,6 @@ import (
 	"ringkv/gateway/watch"
 )
 
-// A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
-// documents the methods.
-type folderCache interface {
-	Folder(ctx context.Context, spec folders.Spec,
-		done func(watch.Summary) bool) (*folders.Snapshot, error)
-	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
-	Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error)
-}
-
 // list answers with the names of all keys that have a common prefix, or with all of each. The answer
 // comes from the folder cache if it can (cached.go), and is otherwise streamed from the nodes
 // (stream.go). Both give the same index and the same bytes. Only the cache keeps ordered records in
@@ -37,61 +28,75 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.Valid(r.Context()); err != nil {
 		return err
 	}
-	separator := q.separator()
-	cache, ok := s.Watcher.(folderCache)
-	if q.has("per_page") || q.has("next_token") || !ok && q.index == 0 {
-		return s.newLister(r, q, separator != "", nil).stream(w)
+	if s.cache == nil || q.has("per_page") || q.has("next_token") {
+		return s.listUncached(w, r, q)
 	}
-	if !ok { // without a folder cache, the index covers all keys
-		var err error
-		q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
-		if err != nil {
-			return err
-		}
-		return s.newLister(r, q, false, nil).stream(w)
-	}
-	spec := folders.Spec{Prefix: q.key, Separator: separator, Format: entriesFormat}
+	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
 	if q.has("keys") {
 		spec.Format = namesFormat
 	}
-	if separator != "" && q.index != 0 && !q.client.Free() {
+	if spec.Separator != "" && q.index != 0 && !q.client.Free() {
 		// Which keys count for the index has to be known before the wait.
-		if all, err := s.needsAllKeys(r, q, cache, spec); err != nil {
+		if all, err := s.needsAllKeys(r, q, spec); err != nil {
 			return err
 		} else if all {
-			return s.listFromAllKeys(w, r, q, cache)
+			return s.listFromAllKeys(w, r, q)
 		}
 	}
-	snapshot, err := q.awaitFolder(r, cache, spec)
+	snapshot, err := s.awaitFolder(r, q, spec)
 	if err != nil {
 		return err
 	}
-	if snapshot == nil || snapshot.Oversized {
-		snapshot.Release()
-		l := s.newLister(r, q, separator != "", nil)
-		l.unorderedOnly = !q.has("keys")
-		if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
-			return err
-		}
-		if snapshot, err = cache.Current(r.Context(), spec, l.semaphore); err != nil {
-			return err
-		}
-		if snapshot == nil && l.semaphore {
-			return status500(httpapi.Overloaded, "this folder has a semaphore, whose list is made in the "+
-				"folder cache, and it doesn't fit: raise -folder-cache, or keep other keys elsewhere")
-		}
-		if snapshot == nil {
-			return s.newLister(r, q, false, nil).stream(w)
-		}
-	}
 	defer snapshot.Release()
+	if snapshot == nil || snapshot.Oversized {
+		return s.listInOrder(w, r, q, spec)
+	}
+	return s.listCached(w, r, q, snapshot)
+}
+
+// listUncached streams a page of a list, or a list of a Watcher without a cache. The index of that covers all
+// keys.
+func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) (err error) {
+	l := s.newLister(r, q, q.separator() != "" && q.index == 0, nil)
+	if !l.paged {
+		q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
+	}
+	if err != nil {
+		return err
+	}
+	return l.stream(w)
+}
+
+// listInOrder streams a list that isn't cached. If it meets ordered records, the cache makes it after all.
+func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, spec folders.Spec) error {
+	l := s.newLister(r, q, spec.Separator != "", nil)
+	l.unorderedOnly = !q.has("keys")
+	if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
+		return err
+	}
+	snapshot, err := s.cache.Current(r.Context(), spec, l.semaphore)
+	switch {
+	case err != nil:
+		return err
+	case snapshot != nil:
+		defer snapshot.Release()
+		return s.listCached(w, r, q, snapshot)
+	case l.semaphore:
+		return status500(httpapi.Overloaded, "this folder has a semaphore, whose list is made in the "+
+			"folder cache, and it doesn't fit: raise -folder-cache, or keep other keys elsewhere")
+	}
+	return s.newLister(r, q, false, nil).stream(w)
+}
+
+// listCached answers with the keys of a snapshot that the client may read.
+func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, snapshot *folders.Snapshot) error {
 	v, err := filter(r.Context(), q, snapshot)
 	if err != nil {
 		return err
 	}
 	if v.hidesSubfolder {
 		q.wait = 0 // the client has waited already, if it wanted to
-		return s.listFromAllKeys(w, r, q, cache)
+		return s.listFromAllKeys(w, r, q)
 	}
 	return v.send(w, q)
 }
@@ -101,22 +106,20 @@ func (q *query) listChanged(list watch.Summary) bool { return ListIndex(q.index,
 
 // awaitFolder returns the folder once it has changed, or at once if the client doesn't wait. It may
 // return nil then: see watch.Watcher.Cached.
-func (q *query) awaitFolder(r *http.Request, cache folderCache, spec folders.Spec) (
+func (s *server) awaitFolder(r *http.Request, q *query, spec folders.Spec) (
 	snapshot *folders.Snapshot, err error,
 ) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		snapshot, err = cache.Folder(ctx, spec, q.listChanged)
+		snapshot, err = s.cache.Folder(ctx, spec, q.listChanged)
 	}); waited {
 		return snapshot, err
 	}
-	return cache.Cached(r.Context(), spec)
+	return s.cache.Cached(r.Context(), spec)
 }
 
 // needsAllKeys reports whether the client may not read the first key of some subfolder.
-func (s *server) needsAllKeys(r *http.Request, q *query, cache folderCache, spec folders.Spec) (
-	bool, error,
-) {
-	snapshot, err := cache.Cached(r.Context(), spec)
+func (s *server) needsAllKeys(r *http.Request, q *query, spec folders.Spec) (bool, error) {
+	snapshot, err := s.cache.Cached(r.Context(), spec)
 	if err != nil {
 		return false, err
 	}
@@ -131,9 +134,8 @@ func (s *server) needsAllKeys(r *http.Request, q *query, cache folderCache, spec
 
 // listFromAllKeys answers a list with a separator from all keys with the prefix, once one of them has
 // changed.
-func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *query,
-	cache folderCache) error {
-	snapshot, err := q.awaitFolder(r, cache, folders.Spec{Prefix: q.key})
+func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *query) error {
+	snapshot, err := s.awaitFolder(r, q, folders.Spec{Prefix: q.key})
 	if err != nil {
 		return err
 	}

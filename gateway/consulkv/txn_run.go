@@ -13,19 +13,6 @@ import (
 	"ringkv/gateway/record"
 )
 
-// An intentStore is a Store that has intents. *coordinator.Coordinator is one, and documents the
-// method.
-type intentStore interface {
-	ChangeWithIntent(ctx context.Context, key string, intent coordinator.Intent,
-		f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error)
-}
-
-// A transactionStore is a Store that writes several keys in one step. *coordinator.Coordinator is one,
-// and documents the method.
-type transactionStore interface {
-	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
-}
-
 // run carries out the operations, and leaves their results or failures in t.
 func (s *server) run(ctx context.Context, t *transaction) error {
 	written, reads, err := t.keys()
@@ -39,9 +26,6 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 		return notSupported("locks need Consul's sessions, and ringkv runs without Consul here " +
 			"(-nodes): start nodes and gateways with Consul, as `make run` does. A key that only has to " +
 			"expire can be written with ?ttl=30s")
-	}
-	if _, ok := s.Store.(transactionStore); several && !ok {
-		return notSupported("this store changes one key at a time")
 	}
 	if locks || intent.Checks || several {
 		if err := s.checkUpgraded(ctx); err != nil {
@@ -98,9 +82,6 @@ func (t *transaction) keys() (written []string, reads kv.ReadSet, err error) {
 
 // checkUpgraded refuses a request that needs locks or intents while some program lacks them, or may.
 func (s *server) checkUpgraded(ctx context.Context) error {
-	if _, ok := s.Store.(intentStore); !ok {
-		return notSupported("this store has no locks, and no transactions on several keys that write")
-	}
 	if s.Outdated == nil {
 		return nil
 	}
@@ -153,7 +134,7 @@ func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads
 			return next
 		})
 	} else {
-		_, after, err = s.Store.(intentStore).ChangeWithIntent(ctx, key, intent, change)
+		_, after, err = s.transactor.ChangeWithIntent(ctx, key, intent, change)
 	}
 	return after.Version, err
 }
@@ -177,7 +158,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		if s.Migration != nil {
 			several = s.Migration.Fence(ctx, several)
 		}
-		if version, err := s.Store.(transactionStore).Transact(ctx, several); err != errTreeGrew {
+		if version, err := s.transactor.Transact(ctx, several); err != errTreeGrew {
 			return version, err
 		}
 	}

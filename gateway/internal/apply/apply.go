@@ -34,16 +34,14 @@ type Store interface {
 	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
 }
 
-// A partialStore is a Store that refuses some keys, as migration.Guarded does.
-type partialStore interface {
-	CheckOwned(ctx context.Context, keys []string) error
-}
-
 // Options are the dependencies of a Server.
 type Options struct {
 	Store    Store
 	InConsul func(key string) bool                 // selects the keys of -consul-keys
 	Outdated func(context.Context) (string, error) // see consulkv.Options; may be nil
+	// CheckOwned returns the error with which Store would refuse some keys, as migration.Guarded does. It may
+	// be nil.
+	CheckOwned func(ctx context.Context, keys []string) error
 }
 
 // A Server serves requests that change several keys. It is safe for concurrent use.
@@ -219,8 +217,8 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, folder str
 			return nil, About(c.Key, err)
 		}
 	}
-	if store, ok := s.Store.(partialStore); ok {
-		if err := store.CheckOwned(ctx, keys); err != nil {
+	if s.CheckOwned != nil {
+		if err := s.CheckOwned(ctx, keys); err != nil {
 			return nil, err
 		}
 	}

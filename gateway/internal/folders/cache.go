@@ -24,13 +24,14 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
 // A Store reads keys. *coordinator.Coordinator is one, and documents the methods.
 type Store interface {
-	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
+	kv.Getter
 	Scan(ctx context.Context, prefix string, opt coordinator.FollowOptions,
 		page func(keys []coordinator.Entry, upTo string) (bool, error)) (*coordinator.Cursor, error)
 	Changes(ctx context.Context, prefix string, since *coordinator.Cursor,

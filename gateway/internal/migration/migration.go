@@ -23,16 +23,15 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"ringkv/gateway/backup"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
 // A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
 type Store interface {
-	httpapi.Coordinator
-	backup.Store
+	kv.Store
 	Change(ctx context.Context, key string,
 		f func(held record.Record) *record.Record) (before, after record.Record, err error)
 }

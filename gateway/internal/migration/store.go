@@ -8,7 +8,6 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -21,7 +20,7 @@ func (m *Migration) owns(l *layout, in store, key string) bool {
 	return l.storeOf(key) == in || in == inRingkv && m.Pinned(key)
 }
 
-// Guarded is a Store for the routes that only ringkv has.
+// Guarded is a kv.Store for the routes that only ringkv has.
 type Guarded struct{ m *Migration }
 
 // Guarded returns the Store with all calls checked against the table.
@@ -54,7 +53,7 @@ func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func
 	})
 }
 
-// Get implements httpapi.Reader.
+// Get implements kv.Store.
 func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
 	rec record.Record, err error,
 ) {
@@ -68,7 +67,7 @@ func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOption
 	return rec, nil
 }
 
-// Put implements httpapi.Coordinator.
+// Put implements kv.Store.
 func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, err error) {
 	err = g.key(ctx, rec.Key, writing, func() (err error) {
 		v, err = g.m.Store.Put(ctx, rec)
@@ -77,7 +76,7 @@ func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, 
 	return v, err
 }
 
-// PutIf implements httpapi.Coordinator.
+// PutIf implements kv.Store.
 func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
 	v record.Version, err error,
 ) {
@@ -88,7 +87,7 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 	return v, err
 }
 
-// Delete implements httpapi.Coordinator.
+// Delete implements kv.Store.
 func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
 	err = g.key(ctx, key, writing, func() (err error) {
 		v, deleted, err = g.m.Store.Delete(ctx, key)
@@ -97,7 +96,7 @@ func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, dele
 	return v, deleted, err
 }
 
-// DeleteIf implements httpapi.Coordinator.
+// DeleteIf implements kv.Store.
 func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (
 	v record.Version, deleted bool, err error,
 ) {
@@ -108,14 +107,10 @@ func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Con
 	return v, deleted, err
 }
 
-// Transact implements apply.Store.
+// Transact implements kv.Store.
 func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v record.Version, err error) {
-	store, ok := g.m.Store.(apply.Store)
-	if !ok {
-		return v, httpapi.NotSupported.WithDetail("this store changes one key at a time")
-	}
 	err = g.keys(ctx, t.Keys, writing, func() (err error) {
-		v, err = store.Transact(ctx, g.m.Fence(ctx, t))
+		v, err = g.m.Store.Transact(ctx, g.m.Fence(ctx, t))
 		return err
 	})
 	return v, err
@@ -151,7 +146,7 @@ func (g Guarded) CheckOwned(ctx context.Context, keys []string) error {
 	return g.keys(ctx, keys, reading, func() error { return nil })
 }
 
-// List implements backup.Store. A page may be empty without being the last.
+// List implements kv.Store. A page may be empty without being the last.
 func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
 	page coordinator.Page, err error,
 ) {

@@ -127,7 +127,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
 		Migration: g.Migration})
 	backup.Mount(router, g.Guarded(), pinned)
-	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned})
+	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned, CheckOwned: g.Guarded().CheckOwned})
 	history.Mount(router, history.Options{Source: g.History(present{w.nodes}), Store: g.Guarded()})
 	Mount(router, g.Migration)
 	return g
