@@ -285,8 +285,11 @@ func (l *lister) sendTail(a *array) error {
 			name := l.name(k.Key)
 			return name > l.last || !l.counted(name)
 		})) // the names of one page are no reason to break off a response
-		if err := l.sendHead(a); err != nil || l.sent >= l.last || l.name(page.Next) > l.last {
+		if err := l.sendHead(a); err != nil {
 			return err
+		}
+		if page.Next == "" || l.sent >= l.last || l.name(page.Next) > l.last {
+			break
 		}
 		scan.Seek(l.behind(l.sent))
 	}

@@ -108,7 +108,7 @@ func TestTransactionsTakeTurnsToRead(t *testing.T) {
 			if n := reading.Add(1); n == maxSnapshotReads+1 {
 				t.Errorf("%d keys are read at a time", n)
 			}
-			time.Sleep(time.Millisecond) // fake time
+			time.Sleep(time.Second) // fake time; two passes are a long wait for the others
 			reading.Add(-1)
 			return nil
 		})
