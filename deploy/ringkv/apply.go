@@ -11,7 +11,6 @@ import (
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -150,7 +149,7 @@ func (a *applyRun) row(ctx context.Context, s checkout.Step) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	do, why, text := "change", "written "+times.Short(s.Version.Time()), fmt.Sprint(file, ", is ", is, " now")
+	do, why, text := "change", "written "+shortTime(s.Version.Time()), fmt.Sprint(file, ", is ", is, " now")
 	if s.Delete {
 		do, why, text = "delete", "has no file", is.String()
 	} else if !s.Now.Exists() {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -63,7 +62,7 @@ func (e *tooOldError) Error() string {
 // next returns the first full second of the retained history, in a form that -since and -to take.
 func (e *tooOldError) next() string {
 	second := e.known.Add(time.Second - 1).Truncate(time.Second)
-	return strings.Replace(times.Short(second), " ", "T", 1)
+	return strings.Replace(shortTime(second), " ", "T", 1)
 }
 
 // events calls do with each event. Those of a key come together, the oldest first. That one may be

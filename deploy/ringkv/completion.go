@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/shell"
 	"ringkv/gateway/settings"
 )
 
@@ -59,15 +58,15 @@ var errShellCompletesFiles = &settings.Exit{Status: 3}
 
 // complete prints the candidates for the last word of a line, in the form that a script documents.
 func complete(ctx context.Context, name, text string, out io.Writer) error {
-	line := shell.Split(text)
-	if line.Redirected {
+	line := splitShellLine(text)
+	if line.redirected {
 		return errShellCompletesFiles
 	}
-	found, err := candidates(ctx, line.Words, line.Current)
+	found, err := candidates(ctx, line.words, line.current)
 	if err != nil {
 		return err
 	}
-	_, err = io.WriteString(out, line.Offer(found, name == "bash"))
+	_, err = io.WriteString(out, line.offer(found, name == "bash"))
 	return err
 }
 
@@ -108,7 +107,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		found, err = keyNames(ctx, *address, current)
 		return slices.DeleteFunc(found, func(key string) bool { return !strings.HasSuffix(key, "/") }), err
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
-		return shell.MarkedFiles(current), nil
+		return markedFiles(current), nil
 	case name == "FILE" || name == "PLACE" || name == "DIR":
 		return nil, errShellCompletesFiles
 	case name == "SHELL":

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -24,16 +23,16 @@ hour ago, or to the start of the retained history if that is later. Each line ha
 time of the last change, the key, and the old and the current value. Long values are
 shown from where they begin to differ.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		since := times.Flag(flags, "since", "compare with the state at")
+		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("comparing with %s", times.WithZone(*since))
+				hint("comparing with %s", timeWithZone(*since))
 				return diff(ctx, c, *since)
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
 			if old, ok := errors.AsType[*tooOldError](err); ok {
 				hint("the history of these keys begins at %s: comparing with that time",
-					times.Short(old.known))
+					shortTime(old.known))
 				err = diff(ctx, c, record.At(old.known))
 			}
 			return err
@@ -50,7 +49,7 @@ func diff(ctx context.Context, c call, since record.Version) error {
 		if err != nil || same {
 			return "", err
 		}
-		return fmt.Sprintf("%s\t%s\t%s\t%s\n", times.Exact(ch.Is.Version), printable(ch.Is.Key), was, is), nil
+		return fmt.Sprintf("%s\t%s\t%s\t%s\n", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is), nil
 	})
 	return c.explainEmptyHistory(ctx, since, printed, err)
 }

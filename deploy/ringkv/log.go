@@ -10,7 +10,6 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -27,12 +26,12 @@ that isn't known. Lines are grouped by key, oldest first: pipe them through sort
 for chronological order.
 The change is lock or unlock if a write gave the key a new holder, or freed it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		since := times.Flag(flags, "since", "show only changes after")
+		since := timeFlag(flags, "since", "show only changes after")
 		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
 			"its state at that time")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("changes since %s", times.WithZone(*since))
+				hint("changes since %s", timeWithZone(*since))
 			}
 			if *asJSON {
 				return logJSON(ctx, c, *since)
@@ -88,7 +87,7 @@ func logText(ctx context.Context, c call, since record.Version) error {
 			}
 		}
 		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\t%s\n",
-			times.Exact(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
+			exactTime(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
 	})
 	return c.explainEmptyHistory(ctx, since, printed, err)
 }

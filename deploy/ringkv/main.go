@@ -68,7 +68,7 @@ var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put",
 var version = "dev"
 
 func main() {
-	if zone, err := moment.LocalZone(); err == nil { // on an error, times.Flag refuses local times
+	if zone, err := moment.LocalZone(); err == nil { // on an error, timeFlag refuses local times
 		time.Local = zone
 	}
 	os.Exit(settings.Main("ringkv", version, os.Args[1:], os.Stdout, os.Stderr, start))

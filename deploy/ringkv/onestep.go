@@ -8,7 +8,6 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -44,5 +43,5 @@ func changedBySomebody(now record.Version) string {
 	if now.IsZero() {
 		return "somebody deleted it"
 	}
-	return "somebody changed it at " + times.Short(now.Time())
+	return "somebody changed it at " + shortTime(now.Time())
 }

@@ -22,7 +22,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/record"
 )
 
@@ -245,7 +244,7 @@ func TestMoments(t *testing.T) {
 		"yesterday":                         "want a time such as",
 		"":                                  "want a time such as",
 	} {
-		v, err := times.Parse(text, now, now.Location())
+		v, err := parseTime(text, now, now.Location())
 		got := v.Moment().Format(time.RFC3339Nano)
 		if err != nil {
 			got = err.Error()
@@ -255,9 +254,9 @@ func TestMoments(t *testing.T) {
 		}
 	}
 	inUTC(t)
-	again, err := times.Parse(times.Exact(ago(1)), now, nil)
+	again, err := parseTime(exactTime(ago(1)), now, nil)
 	if err != nil || ago(1).After(again) || !(record.Version{HLC: ago(1).HLC + 1}).After(again) {
-		t.Errorf("%s leads to %v (%v), want %v", times.Exact(ago(1)), again, err, ago(1))
+		t.Errorf("%s leads to %v (%v), want %v", exactTime(ago(1)), again, err, ago(1))
 	}
 }
 

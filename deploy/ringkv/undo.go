@@ -18,7 +18,6 @@ import (
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/times"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -38,7 +37,7 @@ Larger plans go key by key, and leave such keys alone. undo says beforehand whic
 will be. The exit status is 0 if all keys were restored, and 1 if not, or if no key is
 known at KEY. An undo is an ordinary write, so it can be undone too.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		to := times.Flag(flags, "to", "restore the state at")
+		to := timeFlag(flags, "to", "restore the state at")
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
 		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key, not in one step. Clients "+
@@ -94,7 +93,7 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey bool,
 	if c.arg() != "" {
 		what = printable(c.arg())
 	}
-	hint("undoing %s to %s, through the gateway %s", what, times.WithZone(to), c.gateway)
+	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
 	u, confirmed := &undoRun{call: c, to: to}, false
 	_, err := output.PrintRows(ctx, c.out, "", undoConcurrency, func(add func(step) error) error {
 		u.add = add
@@ -196,7 +195,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	if err != nil || same {
 		return "", err
 	}
-	at := times.Short(ch.Is.Version.Time())
+	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
 	skip := was.expired || record.Protected(ch.Is.Key)
 	switch {
@@ -207,7 +206,7 @@ func (u *undoRun) plan(ctx context.Context, ch change) (row string, err error) {
 	case is.tag == "":
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
-		do, why, text = "delete", "created "+times.Short(ch.First.Version.Time()), is.String()
+		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -16,7 +16,6 @@ import (
 	"github.com/docker/go-units"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/times"
 )
 
 const (
@@ -96,7 +95,7 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
 		"no ttl"}
 	if e.Expires != 0 {
-		v.metadata[2] = "until " + times.Short(time.Unix(e.Expires, 0))
+		v.metadata[2] = "until " + shortTime(time.Unix(e.Expires, 0))
 	}
 	return v, nil
 }

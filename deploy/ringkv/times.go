@@ -1,5 +1,4 @@
-// Package times parses the times that users give to ringkv, and formats those that it prints.
-package times
+package main
 
 import (
 	"errors"
@@ -12,13 +11,15 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Flag defines a flag for a point in time. The version is zero if the flag is not given.
-func Flag(flags *flag.FlagSet, name, about string) *record.Version {
+// This file parses the times that users give to ringkv, and formats those that it prints.
+
+// timeFlag defines a flag for a point in time. The version is zero if the flag is not given.
+func timeFlag(flags *flag.FlagSet, name, about string) *record.Version {
 	at := new(record.Version)
 	flags.Func(name, about+" this `time`: 14:05 (today), 1h or 2d (ago), 2026-12-24T14:05 with or "+
 		"without a zone, date(1) output, Unix seconds, or a version", func(text string) (err error) {
 		local, unknown := moment.LocalZone()
-		if *at, err = Parse(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
+		if *at, err = parseTime(text, time.Now(), local); errors.Is(err, moment.ErrNoZone) {
 			return fmt.Errorf("%w: correct it, or write the date and the zone, as in %s", unknown,
 				time.Now().Format(time.RFC3339))
 		}
@@ -27,9 +28,9 @@ func Flag(flags *flag.FlagSet, name, about string) *record.Version {
 	return at
 }
 
-// Parse parses a version, a duration before now, or a time in one of the forms of package
+// parseTime parses a version, a duration before now, or a time in one of the forms of package
 // moment. local is the user's time zone, nil if it isn't known.
-func Parse(text string, now time.Time, local *time.Location) (record.Version, error) {
+func parseTime(text string, now time.Time, local *time.Location) (record.Version, error) {
 	text = strings.TrimSpace(text)
 	if v, err := record.ParseVersion(text); err == nil {
 		return v, nil
@@ -49,20 +50,20 @@ func Parse(text string, now time.Time, local *time.Location) (record.Version, er
 	return record.At(t), err
 }
 
-// WithZone formats a time that the user has given, so that they can check how it was
+// timeWithZone formats a time that the user has given, so that they can check how it was
 // understood.
-func WithZone(v record.Version) string {
+func timeWithZone(v record.Version) string {
 	return v.Moment().Local().Format(moment.Layout)
 }
 
-// Exact formats the time of a version precisely enough that Parse leads back to that
+// exactTime formats the time of a version precisely enough that parseTime leads back to that
 // version. All timestamps have the same length.
-func Exact(v record.Version) string {
+func exactTime(v record.Version) string {
 	return v.Moment().Local().Format("2006-01-02T15:04:05.0000000Z07:00")
 }
 
-// Short formats a local time, with the date only if it isn't today.
-func Short(t time.Time) string {
+// shortTime formats a local time, with the date only if it isn't today.
+func shortTime(t time.Time) string {
 	if t = t.Local(); t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
 		return t.Format(time.TimeOnly)
 	}

@@ -1,6 +1,4 @@
-// Package shell is the part of completion that knows the syntax of bash and zsh: it splits a typed line,
-// and quotes the candidates.
-package shell
+package main
 
 import (
 	"os"
@@ -12,26 +10,29 @@ import (
 	"ringkv/deploy/internal/output"
 )
 
-// A Line is what a user has typed up to the cursor. Quotes are removed from its words, and
+// This file is the part of completion that knows the syntax of bash and zsh: it splits a typed line, and
+// quotes the candidates.
+
+// A shellLine is what a user has typed up to the cursor. Quotes are removed from its words, and
 // nothing is expanded.
-type Line struct {
-	Words      []string // before the current one, without redirections
-	Current    string
-	Redirected bool // the current word is the file of a redirection
+type shellLine struct {
+	words      []string // before the current one, without redirections
+	current    string
+	redirected bool // the current word is the file of a redirection
 	quote      byte // the quote that is open at the cursor, or 0
 	escaped    bool // the line ends in a backslash
 }
 
-// Split parses the text before the cursor.
-func Split(text string) (l Line) {
+// splitShellLine parses the text before the cursor.
+func splitShellLine(text string) (l shellLine) {
 	inWord := false
 	for _, c := range []byte(text) {
 		switch {
 		case l.escaped:
 			if l.quote == '"' && !strings.ContainsRune("$`\"\\", rune(c)) {
-				l.Current += `\`
+				l.current += `\`
 			}
-			l.Current, l.escaped = l.Current+string([]byte{c}), false
+			l.current, l.escaped = l.current+string([]byte{c}), false
 		case c == '\\' && l.quote != '\'':
 			l.escaped, inWord = true, true
 		case l.quote != 0 && c == l.quote:
@@ -39,24 +40,24 @@ func Split(text string) (l Line) {
 		case l.quote == 0 && (c == '\'' || c == '"'):
 			l.quote, inWord = c, true
 		case l.quote == 0 && strings.ContainsRune(" \t\n<>", rune(c)):
-			if inWord && !l.Redirected {
-				l.Words = append(l.Words, l.Current)
+			if inWord && !l.redirected {
+				l.words = append(l.words, l.current)
 			}
-			l.Redirected = c == '<' || c == '>' || l.Redirected && !inWord
-			l.Current, inWord = "", false
+			l.redirected = c == '<' || c == '>' || l.redirected && !inWord
+			l.current, inWord = "", false
 		default:
-			l.Current, inWord = l.Current+string([]byte{c}), true
+			l.current, inWord = l.current+string([]byte{c}), true
 		}
 	}
 	return l
 }
 
-// Offer returns those of found that continue the current word and are safe to insert, in the form that
+// offer returns those of found that continue the current word and are safe to insert, in the form that
 // the completion scripts read.
-func (l Line) Offer(found []string, bash bool) string {
+func (l shellLine) offer(found []string, bash bool) string {
 	var lines strings.Builder
 	for _, word := range found {
-		rest, ok := strings.CutPrefix(word, l.Current)
+		rest, ok := strings.CutPrefix(word, l.current)
 		// Within `...`, shells remove one level of backslashes, so no quoting of these two is safe.
 		if !ok || strings.ContainsAny(word, "`\\") || !utf8.ValidString(word) ||
 			strings.ContainsFunc(word, output.IsInvisible) {
@@ -75,7 +76,7 @@ func (l Line) Offer(found []string, bash bool) string {
 // quoteForBash returns what to type at the cursor so that the current word gains exactly rest. bash
 // inserts candidates as they are, and anybody who can write a key chooses their text. ok is false if
 // rest has a character that is special within the open quotes.
-func (l Line) quoteForBash(rest string) (typed string, ok bool) {
+func (l shellLine) quoteForBash(rest string) (typed string, ok bool) {
 	switch l.quote {
 	case '\'':
 		return rest, !strings.Contains(rest, "'")
@@ -95,9 +96,9 @@ func (l Line) quoteForBash(rest string) (typed string, ok bool) {
 	return typed, true
 }
 
-// MarkedFiles returns the entries of the directory in a word such as @dir/na. Shells don't look for
+// markedFiles returns the entries of the directory in a word such as @dir/na. Shells don't look for
 // a file name after an @, and don't expand a ~ there.
-func MarkedFiles(word string) (found []string) {
+func markedFiles(word string) (found []string) {
 	dir, base := filepath.Split(word[1:])
 	entries, _ := os.ReadDir(dir + ".") // what can't be read isn't offered
 	for _, entry := range entries {
