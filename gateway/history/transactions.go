@@ -22,7 +22,7 @@ import (
 //
 // No transaction up to a query's From can slip past the query, either. To commit, it needs a pending
 // line of each key on a quorum, and a node that has answered the query accepts no more of these: see
-// node/internal/historyceiling. So the query finds the line, or the transaction aborts.
+// node/replica/historyceiling.go. So the query finds the line, or the transaction aborts.
 
 // Transactions is a Source that resolves the pending lines of another one. Those that it returns are
 // pending on nothing, and each committed change has a line. It makes no request of its own for a page

@@ -26,8 +26,41 @@ import (
 // Ceilings cost no write to the disk. A node that starts assumes the highest one that it may have
 // taken, which needs a clock that doesn't go back across the restart. They move with their slot.
 
-// ceilings has the HLC of the highest ceiling of each slot.
-type ceilings [hashring.Slots]atomic.Uint64
+// ceilings has a version for each slot, which certain writes there have to be above. A Replica has one
+// instance for locks, as described above, and one for transactions: see historyceiling.go. The zero value
+// has no ceilings, and is safe for concurrent use.
+type ceilings struct {
+	slots [hashring.Slots]atomic.Uint64 // HLCs
+	all   atomic.Uint64                 // an HLC that holds for every slot
+}
+
+// of returns the ceiling of a slot, zero if it has none.
+func (c *ceilings) of(slot int) record.Version {
+	if hlc := max(c.slots[slot].Load(), c.all.Load()); hlc != 0 {
+		return record.Version{HLC: hlc, Writer: math.MaxUint64}
+	}
+	return record.Version{}
+}
+
+func (c *ceilings) raise(slot int, v record.Version) { storeMax(&c.slots[slot], v.HLC) }
+func (c *ceilings) raiseAll(v record.Version)        { storeMax(&c.all, v.HLC) }
+
+// lower sets the ceiling of a slot to `to`, if it is above limit.
+func (c *ceilings) lower(slot int, limit, to record.Version) {
+	for _, hlc := range []*atomic.Uint64{&c.slots[slot], &c.all} {
+		if was := hlc.Load(); was > limit.HLC {
+			hlc.CompareAndSwap(was, to.HLC)
+		}
+	}
+}
+
+func storeMax(highest *atomic.Uint64, n uint64) {
+	for {
+		if was := highest.Load(); was >= n || highest.CompareAndSwap(was, n) {
+			return
+		}
+	}
+}
 
 // highestCeiling returns the highest ceiling that a read may name now.
 func (r *Replica) highestCeiling() record.Version {
@@ -44,7 +77,7 @@ func (r *Replica) AssumeCeilings() {
 	for slot := range r.slots {
 		if r.State(slot) != nil {
 			r.RaiseCeiling(slot, highest)
-			r.history.Raise(slot, now)
+			r.historyCeilings.raise(slot, now)
 		}
 	}
 }
@@ -58,15 +91,13 @@ func (r *Replica) lowerCeilings(ctx context.Context) {
 	poll.Every(ctx, wait, nil, func(context.Context) {
 		limit, to := record.At(r.opt.Now().Add(wait)), r.highestCeiling()
 		for _, slot := range suspects {
-			if was := r.ceilings[slot].Load(); was > limit.HLC {
-				r.ceilings[slot].CompareAndSwap(was, to.HLC)
-			}
-			r.history.Lower(slot, limit, to)
+			r.lockCeilings.lower(slot, limit, to)
+			r.historyCeilings.lower(slot, limit, to)
 		}
 		r.allowed.Store(0)
 		suspects = suspects[:0]
-		for slot := range r.ceilings {
-			if r.ceilings[slot].Load() > limit.HLC || r.history.Of(slot).After(limit) {
+		for slot := range r.slots {
+			if r.ceiling(slot).After(limit) {
 				suspects = append(suspects, slot)
 			}
 		}
@@ -82,34 +113,25 @@ func (r *Replica) allowsCeiling(v record.Version) bool {
 }
 
 // RaiseCeiling keeps locks in a slot above v.
-func (r *Replica) RaiseCeiling(slot int, v record.Version) {
-	for c := &r.ceilings[slot]; ; {
-		if was := c.Load(); was >= v.HLC || c.CompareAndSwap(was, v.HLC) {
-			return
-		}
-	}
-}
+func (r *Replica) RaiseCeiling(slot int, v record.Version) { r.lockCeilings.raise(slot, v) }
 
 // InheritCeiling keeps locks and transactions in a slot above the ceiling of an earlier replica.
 func (r *Replica) InheritCeiling(slot int, v record.Version) {
 	r.RaiseCeiling(slot, v)
-	r.history.Raise(slot, v)
+	r.historyCeilings.raise(slot, v)
 }
 
-// ceiling returns the version that locks in a slot have to be above, zero if there is none.
+// ceiling returns the higher of a slot's two ceilings, zero if it has none.
 func (r *Replica) ceiling(slot int) record.Version {
-	if hlc := r.ceilings[slot].Load(); hlc != 0 {
-		return record.Version{HLC: hlc, Writer: math.MaxUint64}
-	}
-	return record.Version{}
+	return record.Later(r.lockCeilings.of(slot), r.historyCeilings.of(slot))
 }
 
 // belowCeiling reports whether a prepare may set a lock that a plain write would replace unseen.
 func (r *Replica) belowCeiling(req *wire.Request) bool {
-	return req.Locking && !req.Ballot.After(r.ceiling(slotOf(req)))
+	return req.Locking && !req.Ballot.After(r.lockCeilings.of(slotOf(req)))
 }
 
 func (r *Replica) ceilingRefusal(req *wire.Request) wire.Response {
-	return wire.Response{Status: wire.BelowCeiling, Version: r.ceiling(slotOf(req)),
+	return wire.Response{Status: wire.BelowCeiling, Version: r.lockCeilings.of(slotOf(req)),
 		Detail: "expects a newer write"}
 }

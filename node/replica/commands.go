@@ -92,7 +92,7 @@ func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.Replica
 	return r.within(ctx, slot, set, 0, func(b *batch, s *State) error {
 		next := s.caughtUp(watermark, missed)
 		next.Ceiling = record.Version{}
-		if ceiling := r.ceiling(slot); ceiling.After(r.highestCeiling()) {
+		if ceiling := r.lockCeilings.of(slot); ceiling.After(r.highestCeiling()) {
 			next.Ceiling = ceiling
 		}
 		b.setState(slot, next)

@@ -7,7 +7,6 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/poll"
 	"ringkv/node/internal/reservations"
 	"ringkv/node/store"
 )
@@ -56,25 +55,6 @@ func (r *Replica) enqueue(it *item) {
 
 func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response)) {
 	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), respond: respond})
-}
-
-// enqueueAfterPause hands a prepare to the committer, once no list needs its key at rest. Releases
-// don't wait: there are no more of them than acquisitions.
-func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Response)) {
-	var wait time.Duration
-	if req.Locking || req.Transaction || record.IsSemaphoreKey(req.Key) {
-		wait = r.pauses.Enter(req.Key)
-	}
-	if wait == 0 {
-		r.enqueueRequest(req, respond)
-	} else if !r.Go(func(ctx context.Context) {
-		defer r.pauses.Leave()
-		poll.Pause(ctx, wait)
-		r.enqueueRequest(req, respond)
-	}) {
-		r.pauses.Leave()
-		respond(stopping)
-	}
 }
 
 // Run is the committer. It returns when ctx is done and everything that was queued is answered.
@@ -217,7 +197,7 @@ func (r *Replica) judge(items ...*item) *batch {
 func (r *Replica) answer(it *item) {
 	req, ok := it.req, it.answer.Status == wire.OK
 	if req != nil && ok && req.Op == wire.OpAccept {
-		if refusal, refused := r.history.Refuses(req); refused {
+		if refusal, refused := r.historyRefusal(req); refused {
 			it.answer = refusal
 		}
 	}

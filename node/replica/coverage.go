@@ -20,7 +20,7 @@ import (
 // has been an in-sync replica, or how far back it has backfilled. Stats().PastSince is where
 // retention has cut off the store's files, backfilled ones included.
 func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) {
-	if err := r.history.Read(ctx, &q, r.opt.Now(), past.Margin(r.opt.MaxSkew)); err != nil {
+	if err := r.raiseHistoryCeiling(ctx, &q); err != nil {
 		return nil, err
 	}
 	before := r.standing()

@@ -77,7 +77,7 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 	case b.r.belowCeiling(req):
 		return b.r.ceilingRefusal(req)
 	}
-	if refusal, refused := b.r.history.Refuses(req); refused {
+	if refusal, refused := b.r.historyRefusal(req); refused {
 		return refusal
 	}
 	if req.Intent { // from now on, this replica counts for no read of what it holds

@@ -31,9 +31,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/internal/feeds"
-	"ringkv/node/internal/historyceiling"
 	"ringkv/node/internal/lockset"
-	"ringkv/node/internal/pauses"
 	"ringkv/node/internal/reservations"
 	"ringkv/node/internal/watches"
 	"ringkv/node/store"
@@ -96,15 +94,16 @@ type Replica struct {
 	queue   chan *item
 	full    *limits.Limit // reports that queue was full
 
+	lockCeilings    ceilings
+	historyCeilings ceilings
+	allowed         atomic.Uint64 // HLC of the last result of highestCeiling in a read
+
 	accepted accepted
 	recent   recent
 	marked   marked
 	reserved reservations.Table
 	lineage  *lineage.Log // only the committer may use it
-	ceilings ceilings
-	allowed  atomic.Uint64 // HLC of the last result of highestCeiling in a read
-	history  historyceiling.Set
-	pauses   pauses.Set
+	pauses   pauses
 	locked   *lockset.Set
 	upgraded atomic.Bool // see Upgraded
 	watches  watches.Set
@@ -240,7 +239,7 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	case wire.OpStatus:
 		respond(r.status())
 	case wire.OpList:
-		r.pauses.Begin(req.Key, req.List.Pause)
+		r.pauses.begin(req.Key, req.List.Pause)
 		r.startList(req, respond)
 	case wire.OpRead:
 		r.read(req, respond)

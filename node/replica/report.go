@@ -53,7 +53,7 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 	p := &wire.SlotReport{Node: r.self, InSync: s.InSync, Fence: s.Fence, Watermark: s.Watermark,
 		Promised: s.History}
 	if req.Op == wire.OpHandoff {
-		p.Ceiling = record.Later(r.ceiling(slot), r.history.Of(slot))
+		p.Ceiling = r.ceiling(slot)
 	}
 	var err error
 	switch {

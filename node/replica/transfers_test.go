@@ -1,4 +1,4 @@
-package historyceiling_test
+package replica_test
 
 import (
 	"bytes"
