@@ -5,6 +5,7 @@
 //   - expiry.go deletes keys whose TTL has expired;
 //   - unlock.go frees the locks of sessions that have ended;
 //   - transactions.go finishes or aborts the transactions that gateways have left;
+//   - sweeper.go decides for these two which replica acts when;
 //   - damage.go replaces corrupt records, which reads or the store's scrub have found;
 //   - backfill.go copies the history of slots that this node has taken over;
 //   - drop.go frees slots that have moved to other nodes.

@@ -3,7 +3,6 @@ package repair
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -12,22 +11,11 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/poll"
 	"ringkv/node/internal/lockset"
 	"ringkv/node/replica"
 )
 
-const (
-	finishEvery = time.Second
-	// finishAfter is how long a record is left to the gateway of its transaction.
-	finishAfter = 3 * time.Second
-	// finishLater is how long each replica leaves a record to the one before it, and the pause before a retry.
-	finishLater = 4 * time.Second
-	// finishRound is how long a round starts new work, so that the next one sees who has failed meanwhile.
-	finishRound = 2 * time.Second
-
-	finishesAbreast = 128 // records being dealt with at a time
-)
+const maxFinishConcurrency = 128 // records being dealt with at a time
 
 // FinishTransactions removes the pending records and decisions that gateways have left behind, through c,
 // until ctx is done. Run it once, beside Run. It sleeps while the replica stores neither.
@@ -36,85 +24,39 @@ const (
 //
 // A, B and C are the replicas in the order of Expire. Each looks after its own copy, which may be the only one.
 func FinishTransactions(ctx context.Context, r *replica.Replica, c *coordinator.Coordinator) error {
-	f := &finisher{r: r, c: c}
-	for {
-		select {
-		case <-r.Locked().FirstUnfinished():
-			f.whileUnfinished(ctx)
-		case <-ctx.Done():
-			return nil
-		}
-	}
+	f := &finisher{c: c, sweeper: sweeper[leftover]{r: r, problem: "some transactions can't be finished yet",
+		delay:   3 * time.Second, // a record is left to the gateway of its transaction for so long
+		stagger: 4 * time.Second, retry: 4 * time.Second,
+		order: func(a, b leftover) int {
+			return cmp.Or(a.transaction.Compare(b.transaction), cmp.Compare(a.key, b.key))
+		}}}
+	return onEach(ctx, r.Locked().FirstUnfinished(), func() {
+		f.sweep(ctx, r.Locked().UnfinishedLen, nil, f.round)
+	})
 }
 
 type finisher struct {
-	r *replica.Replica
+	sweeper[leftover]
 	c *coordinator.Coordinator
-
-	left   map[string]*leftover // what the last round found, by key
-	warned time.Time
 }
 
-// A leftover is an unfinished record that a round has found.
+// A leftover is a key that is unfinished in a transaction, whatever the version of its record.
 type leftover struct {
-	lockset.Unfinished
-	since time.Time // when a round first found its key in this transaction
-	tried time.Time // when the last round began that worked on it
-}
-
-// whileUnfinished runs rounds until one finds nothing.
-func (f *finisher) whileUnfinished(ctx context.Context) {
-	for ctx.Err() == nil {
-		began := time.Now()
-		err := f.round(ctx, began)
-		if err != nil && ctx.Err() == nil && (f.warned.IsZero() || time.Since(f.warned) >= warnEvery) {
-			f.warned = time.Now()
-			f.r.Options().Log.Warn("some transactions can't be finished yet", "error", err)
-		}
-		if poll.Pause(ctx, finishEvery-time.Since(began)); len(f.left) == 0 {
-			return
-		}
-	}
+	key         string
+	transaction record.Version
 }
 
 func (f *finisher) round(ctx context.Context, began time.Time) error {
+	stored, found := map[string]lockset.Unfinished{}, map[leftover][]string{}
+	for _, u := range f.r.Locked().Unfinished() {
+		stored[u.Key], found[leftover{u.Key, u.Transaction}] = u, []string{u.Key}
+	}
 	var g errgroup.Group
-	g.SetLimit(finishesAbreast)
-	for _, l := range f.due(began) {
-		if ctx.Err() != nil || time.Since(began) >= finishRound {
-			break
-		}
-		l.tried = began
-		g.Go(func() error { return f.finish(ctx, l.Unfinished) })
-	}
-	return g.Wait()
-}
-
-// due brings f.left up to date, and returns what it is this replica's turn to work on. What has failed
-// comes last, so that it can't starve the rest.
-func (f *finisher) due(now time.Time) (due []*leftover) {
-	stored, view, self := f.r.Locked().Unfinished(), f.r.View(), f.r.Options().ID
-	left := make(map[string]*leftover, len(stored))
-	for _, u := range stored {
-		l := f.left[u.Key]
-		if l == nil || l.Transaction != u.Transaction {
-			l = &leftover{since: now}
-		}
-		l.Unfinished, left[u.Key] = u, l
-		if view == nil || now.Sub(l.since) < finishAfter || now.Sub(l.tried) < finishLater {
-			continue
-		}
-		// A node that is no replica any more drops the record with its slot.
-		turn := turnOf(self, view.Replicas(hashring.SlotOf(u.Key)))
-		if turn >= 0 && now.Sub(l.since) >= finishAfter+time.Duration(turn)*finishLater {
-			due = append(due, l)
-		}
-	}
-	f.left = left
-	slices.SortFunc(due, func(a, b *leftover) int {
-		return cmp.Or(a.tried.Compare(b.tried), a.Transaction.Compare(b.Transaction), cmp.Compare(a.Key, b.Key))
+	g.SetLimit(maxFinishConcurrency)
+	f.startDue(ctx, began, found, func(l leftover, _ []string) {
+		g.Go(func() error { return f.finish(ctx, stored[l.key]) })
 	})
-	return due
+	return g.Wait()
 }
 
 // finish has a quorum replace an unfinished record, and then this replica.
