@@ -1,9 +1,9 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"ringkv/gateway/limits"
@@ -23,20 +23,17 @@ type peers struct {
 	watches *wire.Watches // the watches on the local replica
 	pool    *wire.Pool
 
-	reads   atomic.Int64  // number of local reads in flight
-	limit   *limits.Limit // reports when reads reaches maxOwnReads
+	reads   *limits.Queue // has a permit for each local read in flight
 	reading sync.WaitGroup
 	large   chan struct{} // serializes reads of large values, to bound their memory
 }
 
-func newPeers(self string, replica wire.Handler, watcher wire.Watcher, pool *wire.Pool) *peers {
-	return &peers{self: self, replica: replica, watches: wire.NewWatches(watcher), pool: pool,
-		large: make(chan struct{}, 1)}
-}
-
-func (p *peers) declareLimits(set *limits.Set) {
-	p.limit = set.Declare("local_reads", maxOwnReads, "reads of its own clients waiting for its disk",
+func newPeers(self string, replica wire.Handler, watcher wire.Watcher, pool *wire.Pool, set *limits.Set) *peers {
+	limit := set.Declare("local_reads", maxOwnReads, "reads of its own clients waiting for its disk",
 		"check its disk, and have clients ask a gateway")
+	return &peers{self: self, replica: replica, watches: wire.NewWatches(watcher), pool: pool,
+		reads: limit.Queue(maxOwnReads, 0, fmt.Sprint(maxOwnReads, " reads wait for its disk already")),
+		large: make(chan struct{}, 1)}
 }
 
 // Send implements coordinator.Peers.
@@ -57,17 +54,13 @@ func (p *peers) Send(
 		p.replica.Handle(req, respond)
 		return
 	}
-	if p.reads.Add(1) > maxOwnReads {
-		p.reads.Add(-1)
-		p.limit.Reached()
-		err := fmt.Errorf("%w: %w: %d reads wait for its disk already", wire.ErrNotSent,
-			wire.ErrBacklog, maxOwnReads)
-		to <- wire.Reply{Node: node, Err: err}
+	if err := p.reads.Acquire(context.Background(), 1); err != nil {
+		to <- wire.Reply{Node: node, Err: fmt.Errorf("%w: %w: %v", wire.ErrNotSent, wire.ErrBacklog, err)}
 		return
 	}
 	// The read is asynchronous, so that the coordinator can hedge if the disk is slow.
 	p.reading.Go(func() {
-		defer p.reads.Add(-1)
+		defer p.reads.Release(1)
 		brief := *req
 		brief.Brief = true
 		p.replica.Handle(&brief, func(resp wire.Response) {

@@ -24,8 +24,7 @@ func (s stuck) Handle(_ *wire.Request, respond func(wire.Response)) {
 func TestOwnDiskHoldsNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := make(stuck)
-		p := newPeers("a", disk, nil, nil)
-		p.declareLimits(limitstest.Expect(t, "local_reads"))
+		p := newPeers("a", disk, nil, nil, limitstest.Expect(t, "local_reads"))
 		replies := make(chan wire.Reply, maxOwnReads+1)
 		sent := make(chan struct{})
 		go func() {
@@ -61,8 +60,8 @@ func TestOwnDiskHoldsNobodyUp(t *testing.T) {
 			}
 		}
 		<-waited
-		if n := p.reads.Load(); n != 0 {
-			t.Errorf("%d reads are under way, want none", n)
+		if !p.reads.TryAcquire(maxOwnReads) {
+			t.Error("reads are under way, want none")
 		}
 	})
 }
@@ -84,7 +83,7 @@ func (m *manyLarge) Handle(req *wire.Request, respond func(wire.Response)) {
 func TestOneLargeValueIsReadAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := new(manyLarge)
-		p := newPeers("a", disk, nil, nil)
+		p := newPeers("a", disk, nil, nil, nil)
 		replies := make(chan wire.Reply, 10)
 		for range cap(replies) {
 			read := &wire.Request{Op: wire.OpRead, Key: "k"}

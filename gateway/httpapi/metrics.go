@@ -99,6 +99,7 @@ func (m *metrics) watchInflight(v *Values) {
 }
 
 // maxScrapes bounds concurrent scrapes: gathering metrics costs more than any other request.
+// It is no declared limit and nobody waits for it, so a channel does in place of a limits.Queue.
 const maxScrapes = 4
 
 // Metrics serves what reg holds, in Prometheus' format.

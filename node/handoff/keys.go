@@ -75,6 +75,7 @@ func (h *Handoff) Get(slot int, set *placement.ReplicaSet, key string, then func
 }
 
 // wait counts a request that waits for a key of a slot. It returns false if there are too many.
+// The bound for each slot would take a limits.Queue for each, so these are plain counters.
 func (h *Handoff) wait(slot int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -18,6 +18,7 @@ const (
 )
 
 // A listQueue bounds the pages of lists that wait. A fleet of gateways may ask at the same moment.
+// It is no limits.Queue, which bounds the wait and not the length, and can't refuse first pages sooner.
 type listQueue struct {
 	pages atomic.Int64  // pages that are waiting or being looked up
 	turns chan struct{} // has a token for each page that is being looked up
