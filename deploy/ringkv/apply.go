@@ -30,13 +30,13 @@ the gateway's -max-value together. Dot files and dot folders, such as .git, stay
 exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var a applyRun
-		yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
+		ask := yesFlag(flags)
 		flags.BoolVar(&a.deletes, "delete", false,
 			"also delete the keys that have no file, except those with the names of dot files")
 		flags.BoolVar(&a.dryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {
-			a.call, a.confirm = c, confirmation(*yes)
+			a.call = c
 			prefix := ""
 			if len(c.args) > 1 {
 				prefix = c.args[1]
@@ -44,60 +44,59 @@ exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
 			if a.folder, err = checkout.Folder(prefix); err != nil {
 				return &settings.UsageError{Problem: err.Error()}
 			}
-			return a.run(ctx)
+			return a.run(ctx, ask)
 		}
 	},
 }
 
-// An applyRun is one invocation of apply.
+// An applyRun is one invocation of apply. Its steps fit into memory, so the plan has only their indexes.
 type applyRun struct {
-	call
+	plan[int]
 	folder          string
 	deletes, dryRun bool
-	confirm         func(ctx context.Context, question string) error
 }
 
-func (a *applyRun) run(ctx context.Context) error {
+func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	verb := "applying %s to %s"
 	if a.dryRun {
 		verb = "comparing %s with %s"
 	}
 	hint(verb+", through the gateway %s", output.Printable(a.arg()), output.Printable(a.folder),
 		a.gateway)
-	step, err := a.plan(ctx)
-	keys := count(len(step.Changes), "key")
+	a.atomic, a.request.Path, a.replan = true, "/apply/"+a.folder, "apply again to see a new plan"
+	err := a.prepare(ctx)
 	switch {
 	case err != nil:
-	case len(step.Changes) == 0:
+	case a.todo == 0:
 		hint("%s is up to date", output.Printable(a.folder))
 		return nil
 	case a.dryRun:
-		hint("%s would change", keys)
+		hint("%s would change", count(a.todo, "key"))
 		return &settings.Exit{Status: 1}
 	default:
 		hint("this will be one step")
-		err = a.confirm(ctx, "Change "+keys+"? [y/N] ")
+		err = a.confirm(ctx, ask)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	return a.commit(ctx, step, "apply again to see a new plan")
+	return a.commit(ctx)
 }
 
-// plan prints the plan, and returns it as a request that the gateway would take.
-func (a *applyRun) plan(ctx context.Context) (step client.OneStep, err error) {
-	step.Path = "/apply/" + a.folder
+// prepare prints the plan, if the gateway would take it.
+func (a *applyRun) prepare(ctx context.Context) error {
 	files, err := checkout.Open(ctx, a.arg(), a.folder)
 	if err != nil {
-		return step, err
+		return err
 	}
 	defer files.Close()
-	maxBytes, err := a.gateway.DryRun(ctx, step)
+	trial := a.request
+	maxBytes, err := a.gateway.DryRun(ctx, trial)
 	if err == nil {
 		err = files.CheckSizes(maxBytes)
 	}
 	if err != nil {
-		return step, err
+		return err
 	}
 	keys := exporter{gateway: a.gateway, prefix: a.folder, bar: output.NewKeyCounter(io.Discard),
 		write: func(line []byte) error {
@@ -109,34 +108,34 @@ func (a *applyRun) plan(ctx context.Context) (step client.OneStep, err error) {
 		}}
 	err = keys.run(ctx, "/export")
 	if _ = keys.bar.Finish(); err != nil {
-		return step, err
+		return err
 	}
 	steps, err := files.Plan(maxBytes)
 	if err != nil {
-		return step, err
+		return err
 	}
 	for _, s := range steps {
-		step.Changes = append(step.Changes, s.Change)
+		trial.Changes = append(trial.Changes, s.Change)
 	}
-	_, err = a.gateway.DryRun(ctx, step)
+	_, err = a.gateway.DryRun(ctx, trial)
 	f, failed := errors.AsType[*client.Failure](err)
 	if err != nil && (!a.dryRun || !failed || f.Status != http.StatusForbidden) { // CI may only read
-		return step, err
+		return err
 	}
-	_, err = output.PrintRows(ctx, a.out, "", 1, func(add func(int) error) (err error) {
+	_, err = a.print(ctx, 1, func(add func(int) error) (err error) {
 		for i := 0; i < len(steps) && err == nil; i++ {
 			err = add(i)
 		}
 		return err
-	}, func(ctx context.Context, i int) (string, error) { return a.row(ctx, steps[i]) })
+	}, func(ctx context.Context, i int) (*step[int], error) { return a.describe(ctx, steps[i]) })
 	if files.Spared > 0 {
 		hint("keeping %s without a file: see -delete", count(files.Spared, "key"))
 	}
-	return step, err
+	return err
 }
 
-// row returns the line of the plan for one key, with the columns of undo's.
-func (a *applyRun) row(ctx context.Context, s checkout.Step) (string, error) {
+// describe returns the plan's step for a key that differs from its file.
+func (a *applyRun) describe(ctx context.Context, s checkout.Step) (*step[int], error) {
 	eventOf := func(r record.Record, exists bool) event {
 		if !exists {
 			return event{Key: s.Key}
@@ -147,7 +146,7 @@ func (a *applyRun) row(ctx context.Context, s checkout.Step) (string, error) {
 	file, is, _, err := compare(ctx, a.gateway, eventOf(record.Record{Value: s.Value}, !s.Delete),
 		eventOf(s.Now, s.Now.Exists()))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	do, why, text := "change", "written "+shortTime(s.Version.Time()), fmt.Sprint(file, ", is ", is, " now")
 	if s.Delete {
@@ -155,5 +154,5 @@ func (a *applyRun) row(ctx context.Context, s checkout.Step) (string, error) {
 	} else if !s.Now.Exists() {
 		do, why, text = "create", "has no key", file.String()
 	}
-	return fmt.Sprintf("%s\t%s\t%s\t%s\n", output.Printable(s.Key), do, why, text), nil
+	return &step[int]{Change: s.Change, action: do, reason: why, values: text}, nil
 }

@@ -42,7 +42,7 @@ The plan is printed first, and needs confirmation. If the move fails or is inter
 the folder stays where it was. With ACLs, this needs an operator's token.`,
 		prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
-			yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
+			ask := yesFlag(flags)
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
 			return func(ctx context.Context, c call) error {
@@ -56,7 +56,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
 				}
 				query := url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}
-				return moveFolder(ctx, c, query, *yes)
+				return moveFolder(ctx, c, query, ask)
 			}
 		}}
 }
@@ -77,7 +77,7 @@ func (l lostWrites) lines(consequence string) (text string) {
 	return text
 }
 
-func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
+func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) error {
 	var result struct {
 		Already               bool
 		Keys, Copies, Deletes int
@@ -102,10 +102,8 @@ func moveFolder(ctx context.Context, c call, query url.Values, yes bool) error {
 			result.Copies, result.Deletes, store); err != nil {
 			return err
 		}
-		if !yes {
-			if err := confirmOnTerminal(ctx, "Move it? [y/N] "); err != nil {
-				return fmt.Errorf("nothing was moved: %w", err)
-			}
+		if err := ask(ctx, "Move it? [y/N] "); err != nil {
+			return fmt.Errorf("nothing was moved: %w", err)
 		}
 		query.Del("plan")
 		err := post()

@@ -620,7 +620,7 @@ func TestUndoInTrouble(t *testing.T) {
 			t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
 		}
 		n := p.holding("old") - 500
-		if n < tt.changed || n >= tt.changed+undoConcurrency { // others were under way
+		if n < tt.changed || n >= tt.changed+keyByKeyConcurrency { // others were under way
 			t.Errorf("%s: %d keys were changed, want %d", tt.name, n, tt.changed)
 		}
 		says := fmt.Sprintf("%d of 500 keys", n)

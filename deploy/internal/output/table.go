@@ -7,17 +7,53 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// PrintRows prints a row for each item that fill adds, once fill has ended without an error. Making
-// a row may take requests, so up to concurrency rows are made at a time. Empty rows aren't counted.
-// A terminal gets a header and aligned columns, and other outputs get tab-separated columns.
+// A Spool collects items in a temporary file, since they may not fit in memory. The zero value is empty. It
+// is not safe for concurrent use.
+type Spool[T any] struct {
+	file  *os.File // nil until the first Add
+	out   bufio.Writer
+	added int
+}
+
+// Add appends the JSON encoding of an item.
+func (s *Spool[T]) Add(item T) (err error) {
+	if s.file == nil {
+		if s.file, err = TempFile(); err != nil {
+			return err
+		}
+		s.out.Reset(s.file)
+	}
+	s.added++
+	return json.NewEncoder(&s.out).Encode(item)
+}
+
+// Close removes the file.
+func (s *Spool[T]) Close() { _ = s.file.Close() } // nothing is read from it afterwards
+
+// PrintRows prints a row for each item that fill adds, once fill has ended without an error: see Spool.Print.
 func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurrency int,
 	fill func(add func(T) error) error, row func(context.Context, T) (string, error),
+) (printed int, err error) {
+	var items Spool[T]
+	defer items.Close()
+	if err := fill(items.Add); err != nil {
+		return 0, err
+	}
+	return items.Print(ctx, to, header, concurrency, row)
+}
+
+// Print prints a row for each item, after the last Add. Making a row may take requests, so up to concurrency
+// rows are made at a time. Empty rows aren't counted. A terminal gets a header and aligned columns, and other
+// outputs get tab-separated columns.
+func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concurrency int,
+	row func(context.Context, T) (string, error),
 ) (printed int, err error) {
 	var out interface {
 		io.Writer
@@ -27,19 +63,23 @@ func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurre
 		out = tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 		_, _ = io.WriteString(out, header) // Flush reports a failure
 	}
-	err = spool(fill, func(items []T) error {
-		lines := make([]string, len(items))
+	const batch = 100 // rows that are aligned and printed together
+	in, err := json.NewDecoder(io.NewSectionReader(s.file, 0, math.MaxInt64)), s.out.Flush()
+	for left := s.added; left > 0 && err == nil; left -= batch {
+		lines := make([]string, min(left, batch))
 		group, ctx := errgroup.WithContext(ctx)
 		group.SetLimit(concurrency)
-		for i, item := range items {
+		for i := range lines {
+			var item T
+			unreadable := in.Decode(&item)
 			group.Go(func() (err error) {
-				if err = context.Cause(ctx); err == nil {
+				if err = cmp.Or(unreadable, context.Cause(ctx)); err == nil {
 					lines[i], err = row(ctx, item)
 				}
 				return err
 			})
 		}
-		err := group.Wait() // the rows that succeeded are printed all the same
+		err = group.Wait() // the rows that succeeded are printed all the same
 		for _, line := range lines {
 			if line != "" {
 				printed++
@@ -47,43 +87,9 @@ func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurre
 			_, werr := io.WriteString(out, line)
 			err = cmp.Or(err, werr)
 		}
-		return cmp.Or(err, out.Flush())
-	})
+		err = cmp.Or(err, out.Flush())
+	}
 	return printed, err
-}
-
-// spool collects the items that fill adds in a temporary file, since they may not fit in memory. If
-// fill succeeds, spool passes them to do in batches.
-func spool[T any](fill func(add func(T) error) error, do func([]T) error) error {
-	file, err := TempFile()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = file.Close() }() // nothing is read from it afterwards
-	out, added := bufio.NewWriter(file), 0
-	lines := json.NewEncoder(out)
-	if err := fill(func(item T) error { added++; return lines.Encode(item) }); err != nil {
-		return err
-	}
-	if err := out.Flush(); err != nil {
-		return err
-	}
-	if _, err := file.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	for in := json.NewDecoder(file); added > 0; {
-		batch := make([]T, min(added, 100))
-		for i := range batch {
-			if err := in.Decode(&batch[i]); err != nil {
-				return err
-			}
-		}
-		if err := do(batch); err != nil {
-			return err
-		}
-		added -= len(batch)
-	}
-	return nil
 }
 
 // TempFile returns a file that is gone once it is closed.
