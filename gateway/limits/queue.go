@@ -74,6 +74,10 @@ func (q *Queue) Acquire(ctx context.Context, n int) error {
 	if q.TryAcquire(n) {
 		return nil
 	}
+	if q.maxWait == 0 {
+		q.limit.Reached()
+		return q.refusal
+	}
 	return q.wait(ctx, n, true)
 }
 
