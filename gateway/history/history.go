@@ -135,7 +135,10 @@ func (s *server) admit(ctx context.Context, q *past.Query) (release func(), err 
 	if q.After != (past.Place{}) {
 		acquire = queue.Continue
 	}
-	return func() { queue.Release(1) }, acquire(ctx, 1)
+	if err := acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	return func() { queue.Release(1) }, nil
 }
 
 // query sends q to the Source once it is admitted.

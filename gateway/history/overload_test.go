@@ -139,3 +139,19 @@ func TestALogOfChangedKeysIsNeverSilentForLong(t *testing.T) {
 		}
 	})
 }
+
+func TestARefusedListGivesBackNoPermit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := new(crowd)
+		r := serveFrom(t, c, nil)
+		for burst := range 2 {
+			var asking sync.WaitGroup
+			for range 40 {
+				asking.Go(func() { ask(r, "GET /at/1/v1/kv/a/?recurse") })
+			}
+			if asking.Wait(); c.most.Load() != pagesAtOnce {
+				t.Errorf("burst %d: %d queries at a time, want %d", burst, c.most.Load(), pagesAtOnce)
+			}
+		}
+	})
+}
