@@ -25,12 +25,16 @@ type fleet struct {
 	delay  time.Duration // of each answer
 	down   sync.Map      // ids of nodes that can't be reached
 	old    bool          // the nodes don't know wire.OpTime
+	silent string        // id of a node that never answers
 	asked  atomic.Int64
 }
 
 // Send implements Peers.
 func (f *fleet) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	f.asked.Add(1)
+	if node == f.silent {
+		return
+	}
 	if _, down := f.down.Load(node); down {
 		to <- wire.Reply{Node: node, Err: wire.ErrNotSent}
 	} else if f.old {
@@ -169,6 +173,27 @@ func TestAJumpThatNoNodeConfirmsAdmitsNoRequest(t *testing.T) {
 		f.down.Clear()
 		if err := g.Await(t.Context()); err != nil || time.Until(g.Now()) != time.Hour {
 			t.Errorf("the request goes by a time %v ahead, %v, want an hour", time.Until(g.Now()), err)
+		}
+	})
+}
+
+func TestAComparisonThatASuspendInterruptsConfirmsNothing(t *testing.T) {
+	f := &fleet{silent: "c"}
+	f.run(t, nil, func(t *testing.T) {
+		g := f.clocks["g"]
+		time.Sleep(time.Minute) // fake time
+		for before := g.reference.Load(); g.reference.Load() == before; {
+			time.Sleep(time.Millisecond)
+		}
+		f.skews["g"].Store(int64(time.Minute)) // so that it compares at once
+		g.wake <- struct{}{}
+		synctest.Wait() // a and b have answered, and it waits for c
+		for id, skew := range f.skews {
+			skew.Add(int64(time.Hour))
+			f.down.Store(id, true)
+		}
+		if err := g.Await(t.Context()); err == nil {
+			t.Errorf("a request is admitted at a time %v behind the nodes", time.Hour-time.Until(g.Now()))
 		}
 	})
 }

@@ -102,7 +102,7 @@ func (c *Clock) compare(ctx context.Context) bool {
 		c.reference.Store(nil)
 		return true
 	}
-	nodes, began := c.choose(view), time.Now()
+	nodes, began, system := c.choose(view), time.Now(), c.opt.System().Round(0)
 	req, replies := c.request(), make(chan wire.Reply, len(nodes))
 	for _, n := range nodes {
 		c.opt.Peers.Send(n.ID, n.Addr, req, began.Add(answerWait), replies)
@@ -133,6 +133,9 @@ func (c *Clock) compare(ctx context.Context) bool {
 		case <-ctx.Done():
 			return false
 		}
+	}
+	if (c.opt.System().Sub(system) - time.Since(began)).Abs() > c.opt.MaxSkew {
+		return false // if the machine was suspended meanwhile, the answers are from before that
 	}
 	old := c.reference.Load()
 	switch n := len(earliest); {
