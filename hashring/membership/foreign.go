@@ -81,10 +81,12 @@ func (s *Source) setConflict(to *atomic.Pointer[Conflict], c *Conflict) {
 	s.conflicts.Publish(c)
 }
 
-// contest returns a cluster's rival among the foreign nodes and the conflict with it, nil if it has none. A
-// rival has more nodes, or as many and most of them run. Lesser ones are taken for strays, which must not
-// stop a cluster.
-func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (rival string, _ *Conflict) {
+// contest returns the nodes of a cluster's rivals among the foreign ones, and the conflict with the first
+// rival, nil if it has none. A rival has more nodes, or as many and most of them run. Lesser ones are taken
+// for strays, which must not stop a cluster.
+func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (
+	rivals []placement.Member, first *Conflict,
+) {
 	running, size := map[string][]string{}, map[string]int{}
 	for _, m := range foreign {
 		if m.Cluster != placement.UnknownCluster && !placement.OfOtherService(m.Cluster, o.Service) {
@@ -95,14 +97,15 @@ func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (
 	for _, rival := range slices.Sorted(maps.Keys(running)) {
 		ids, own := running[rival], len(doc.Nodes)
 		if size[rival] > own || size[rival] == own && 2*len(ids) > own {
-			return rival, &Conflict{
+			rivals = append(rivals, ofClusters(foreign, []placement.Member{{Cluster: rival}})...)
+			first = cmp.Or(first, &Conflict{
 				Trouble: fmt.Sprintf("two clusters use the service %s: %s (%s), and %s (%s)", o.Service,
 					doc.ClusterID(), few(idsOf(doc)), rival, few(ids)),
 				Do: "stop the nodes of the one that you don't want. " + WayBack(o.Service, rival),
-			}
+			})
 		}
 	}
-	return "", nil
+	return rivals, first
 }
 
 // WayBack says how to make a cluster the one that Consul leads to.
@@ -157,21 +160,24 @@ func (s *Source) judgeContest(doc *placement.Document, members *placement.Snapsh
 		candidates = members.Foreign
 	} else if rivals := s.consul.rivals.Load(); rivals != nil && time.Since(s.lastContested) < rivalsMayPause {
 		// A contest doesn't end because nobody has attended to it, but no other cluster begins one.
-		candidates = ofCluster(members.Foreign, (*rivals)[0].Cluster)
+		candidates = ofClusters(members.Foreign, *rivals)
 	}
-	rival, conflict := s.o.contest(doc, candidates)
+	rivals, conflict := s.o.contest(doc, candidates)
 	s.setConflict(&s.contested, conflict)
 	if conflict != nil && slices.ContainsFunc(members.Members,
 		func(m placement.Member) bool { return !m.Unlisted && doc.Has(m.ID, m.Disk) }) {
-		s.consul.rivals.Store(new(ofCluster(members.Foreign, rival)))
+		s.consul.rivals.Store(&rivals)
 	}
 }
 
 // rivalsMayPause is how long a rival's nodes may be stopped before its contest counts as settled.
 const rivalsMayPause = time.Hour
 
-func ofCluster(nodes []placement.Member, id string) []placement.Member {
-	return slices.DeleteFunc(slices.Clone(nodes), func(m placement.Member) bool { return m.Cluster != id })
+// ofClusters returns the nodes that share their cluster with one of others.
+func ofClusters(nodes, others []placement.Member) []placement.Member {
+	return slices.DeleteFunc(slices.Clone(nodes), func(m placement.Member) bool {
+		return !slices.ContainsFunc(others, func(other placement.Member) bool { return other.Cluster == m.Cluster })
+	})
 }
 
 // inherit gives d what an earlier release has dropped from held, a placement of the same cluster.

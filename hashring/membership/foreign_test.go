@@ -166,6 +166,16 @@ func TestAContestDoesNotLapse(t *testing.T) {
 	})
 }
 
+func TestAStrayDoesNotTakeTheRivalsPlace(t *testing.T) {
+	atSite(t, Options{}, func(s *site) {
+		mistake, both := founded(s.t, "prod:2", 0, "x y z"), prodNodes+" x=prod:2 y=prod:2 z=prod:2"
+		s.has(mistake, both+" s=prod:0/9")
+		time.Sleep(24 * time.Hour) // fake time
+		s.has(mistake, both)
+		s.want("prod:2", false, true)
+	})
+}
+
 func TestAContestThatIsOverLetsNoStrayStopTheCluster(t *testing.T) {
 	atSite(t, Options{}, func(s *site) {
 		own := founded(s.t, "prod:1", 0, "a b c")
