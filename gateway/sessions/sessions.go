@@ -12,6 +12,7 @@
 package sessions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,7 +147,7 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if err := c.lookups.Acquire(ctx, 1); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", err, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
 	defer c.lookups.Release(1)
 	query := &api.QueryOptions{RequireConsistent: true}
