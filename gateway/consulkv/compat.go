@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -12,12 +13,24 @@ import (
 // Store and Watcher are released, and can't gain methods. This file has the methods that the handlers need
 // besides, and finds them once.
 
-// A transactor is a Store that has intents, and writes several keys atomically. *coordinator.Coordinator is
-// one, and documents the methods.
-type transactor interface {
+// extras has what a Store or Watcher may lack. Each field is nil then.
+type extras struct {
+	intents      intentStore
+	transactions apply.Store
+	cache        folderCache // point-in-time reads have none
+}
+
+func extrasOf(o Options) (e extras) {
+	e.intents, _ = o.Store.(intentStore)
+	e.transactions, _ = o.Store.(apply.Store)
+	e.cache, _ = o.Watcher.(folderCache)
+	return e
+}
+
+// An intentStore is a Store that has intents. *coordinator.Coordinator is one, and documents the method.
+type intentStore interface {
 	ChangeWithIntent(ctx context.Context, key string, intent coordinator.Intent,
 		f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error)
-	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
 }
 
 // A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
@@ -29,22 +42,13 @@ type folderCache interface {
 	Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error)
 }
 
-func adapt(o Options) (transactor, folderCache) {
-	cache, _ := o.Watcher.(folderCache)
-	if t, ok := o.Store.(transactor); ok {
-		return t, cache
+// checkStore refuses a transaction that needs more than one key's compare-and-set, if the Store lacks that.
+func (e *extras) checkStore(writesSeveral bool) error {
+	if writesSeveral && e.transactions == nil {
+		return notSupported("this store changes one key at a time")
 	}
-	return noTransactions{}, cache
-}
-
-// noTransactions is the transactor of a plain Store.
-type noTransactions struct{}
-
-func (noTransactions) ChangeWithIntent(context.Context, string, coordinator.Intent,
-	func(record.Record) (*record.Record, error)) (before, after record.Record, err error) {
-	return before, after, notSupported("this store has no locks, and no transactions on several keys that write")
-}
-
-func (noTransactions) Transact(context.Context, coordinator.Transaction) (record.Version, error) {
-	return record.Version{}, notSupported("this store changes one key at a time")
+	if e.intents == nil {
+		return notSupported("this store has no locks, and no transactions on several keys that write")
+	}
+	return nil
 }

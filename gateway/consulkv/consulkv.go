@@ -93,11 +93,10 @@ type Options struct {
 
 type server struct {
 	Options
-	transactor transactor
-	cache      folderCache // nil if the Watcher has none, as for point-in-time reads
-	router     *httpapi.Router
-	values     *httpapi.Values
-	methods    []string // the HTTP methods that /v1/kv/ allows
+	extras
+	router  *httpapi.Router
+	values  *httpapi.Values
+	methods []string // the HTTP methods that /v1/kv/ allows
 
 	spare, heads *limits.Budget      // quotas for what streamed lists hold beyond their first page: see buffer
 	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
@@ -124,9 +123,8 @@ func newServer(r *httpapi.Router, o Options) *server {
 	if o.InConsul == nil {
 		o.InConsul = func(string) bool { return false }
 	}
-	s := &server{Options: o, router: r, values: r.Values(),
+	s := &server{Options: o, extras: extrasOf(o), router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
-	s.transactor, s.cache = adapt(o)
 	s.spare, s.heads = newListQuotas(s.values.MaxInflight)
 	return s
 }

@@ -28,6 +28,9 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 			"expire can be written with ?ttl=30s")
 	}
 	if locks || intent.Checks || several {
+		if err := s.checkStore(several); err != nil {
+			return err
+		}
 		if err := s.checkUpgraded(ctx); err != nil {
 			return err
 		}
@@ -134,7 +137,7 @@ func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads
 			return next
 		})
 	} else {
-		_, after, err = s.transactor.ChangeWithIntent(ctx, key, intent, change)
+		_, after, err = s.intents.ChangeWithIntent(ctx, key, intent, change)
 	}
 	return after.Version, err
 }
@@ -158,7 +161,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		if s.Migration != nil {
 			several = s.Migration.Fence(ctx, several)
 		}
-		if version, err := s.transactor.Transact(ctx, several); err != errTreeGrew {
+		if version, err := s.transactions.Transact(ctx, several); err != errTreeGrew {
 			return version, err
 		}
 	}
