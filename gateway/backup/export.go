@@ -51,6 +51,7 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 	e := &exporter{server: s, add: add, mem: s.values.Open()}
 	e.fetcher = kv.NewFetcher(s.source, coordinator.ReadOptions{}, e.mem)
 	e.fetcher.Copies = copies
+	e.fetcher.Shed = e.mem.Close // maxExports bounds the pages that aren't charged then
 	if e.client, err = s.router.Client(r); err != nil {
 		return err
 	}

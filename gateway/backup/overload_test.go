@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/allocs"
@@ -106,4 +109,46 @@ func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
 	if n := len(f.Keys()); n > disconnectCheckInterval {
 		t.Errorf("%d keys were stored, want %d at most", n, disconnectCheckInterval)
 	}
+}
+
+// slowRouter has a sixteenth of a node's memory, and a store that takes 10 ms of fake time for each call.
+func slowRouter(f *clustertest.Store) *httpapi.Router {
+	f.Before(func(clustertest.Op, string) error { time.Sleep(10 * time.Millisecond); return nil })
+	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16})
+	Mount(r, f, nil)
+	return r
+}
+
+// Each needs all memory for the large value, and has the small one from its page.
+func TestExportsHoldNothingWhileTheyWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := slowRouter(newStore(t, record.Record{Key: "a", Value: []byte("small")},
+			record.Record{Key: "b", Value: make([]byte, 384<<10)}))
+		var clients sync.WaitGroup
+		for range 4 {
+			clients.Go(func() {
+				if code, text := serve(h, "GET /export", ""); code != http.StatusOK {
+					t.Errorf("GET /export = %d %s", code, text)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
+func TestAnExportSpeedsUpOnceThereIsMemoryAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newStore(t, numbered("k%04d", 640, record.Record{Value: []byte("value")})...)
+		f.OmitValues()
+		h, began := slowRouter(f), time.Now()
+		others := h.Values().Open()
+		if err := others.Grow(int(h.Values().MaxInflight)); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(50*time.Millisecond, others.Close)
+		if code, _ := serve(h, "GET /export", ""); code != http.StatusOK || time.Since(began) > time.Second {
+			t.Errorf("GET /export = %d after %v, where single reads would take 6.4 s", code, time.Since(began))
+		}
+	})
 }

@@ -22,8 +22,9 @@ type buffer struct {
 	mem                  *limits.Account // all that the list holds
 	headQuota, tailQuota *limits.Account // the optional parts of that
 
-	head      []coordinator.Listed // the keys to send next
-	headBytes int
+	head       []coordinator.Listed // the keys to send next
+	headBytes  int                  // charged for those
+	valueBytes int                  // the part of that for their values
 
 	hasTail   bool
 	tailAfter string // the tail begins behind this key
@@ -58,6 +59,7 @@ func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key str
 	}
 	if names, records := kv.SizeOf(keys); b.wantsHead() && b.takeSpare(b.headQuota, names+records) {
 		b.head, b.headBytes = append(b.head, keys...), b.headBytes+names+records
+		b.valueBytes += records
 		return nil
 	}
 	if !b.hasTail {
@@ -90,8 +92,8 @@ func (b *buffer) counted(name string) bool {
 	return found
 }
 
-// hold makes keys the head, without their values if there is no room for those: they are then read one by
-// one. The error says that there is no room for their names either.
+// hold makes keys the head, without their values if there is no room for those. The error says that there is
+// no room for their names either.
 func (b *buffer) hold(keys []coordinator.Listed) error {
 	names, records := kv.SizeOf(keys)
 	err := b.mem.Grow(names)
@@ -99,13 +101,20 @@ func (b *buffer) hold(keys []coordinator.Listed) error {
 		b.headBytes = names
 	}
 	if err == nil && b.mem.Grow(records) == nil {
-		b.headBytes += records
-		return nil
-	}
-	for i := range keys {
-		keys[i].Record = nil
+		b.headBytes, b.valueBytes = names+records, records
+	} else {
+		b.dropValues()
 	}
 	return err
+}
+
+// dropValues frees the values of the head. They are then read one by one.
+func (b *buffer) dropValues() {
+	for i := range b.head {
+		b.head[i].Record = nil
+	}
+	b.mem.Shrink(b.valueBytes)
+	b.headBytes, b.valueBytes = b.headBytes-b.valueBytes, 0
 }
 
 // takeSpare takes n bytes, if a quota allows it.
@@ -123,7 +132,7 @@ func (b *buffer) takeSpare(quota *limits.Account, n int) bool {
 func (b *buffer) freeHead() {
 	b.mem.Shrink(b.headBytes)
 	b.headQuota.Close()
-	b.head, b.headBytes = nil, 0
+	b.head, b.headBytes, b.valueBytes = nil, 0, 0
 }
 
 // free gives back all memory. It may be called twice.

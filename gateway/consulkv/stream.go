@@ -214,7 +214,7 @@ func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
 func (l *lister) send(a *array) error {
 	l.fetcher = kv.NewFetcher(l, consistent, l.mem)
-	l.fetcher.Most = maxReads
+	l.fetcher.Most, l.fetcher.Shed = maxReads, l.dropValues
 	if err := l.sendHead(a); err != nil || !l.hasTail {
 		return err
 	}

@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/record"
 )
 
 // withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
@@ -129,5 +131,30 @@ func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 		time.Sleep(12500 * time.Millisecond) // the first pass is over
 		f.Fill("dir/11500new")
 		clients.Wait()
+	})
+}
+
+// The small values of all lists leave no room for one large value.
+func TestListsHoldNoValuesWhileTheyWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Seed(record.Record{Key: "d/0", Value: make([]byte, 512<<10)})
+		for _, key := range numbered("d/1%03d", 100) {
+			f.Seed(record.Record{Key: key, Value: make([]byte, 1000)})
+		}
+		f.Before(func(clustertest.Op, string) error { time.Sleep(time.Millisecond); return nil }) // fake time
+		h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16}})
+		var clients sync.WaitGroup
+		for range 6 {
+			clients.Go(func() {
+				w := do(h, "GET", "d/?recurse&per_page=1000", "")
+				if w.Code != http.StatusOK || len(keysIn(t, w.Body.Bytes())) != 101 {
+					t.Errorf("a list = %d %.200s", w.Code, w.Body)
+				}
+			})
+		}
+		if clients.Wait(); h.Values().Budget().Used() != 0 {
+			t.Errorf("the lists have ended, and %d bytes are taken", h.Values().Budget().Used())
+		}
 	})
 }

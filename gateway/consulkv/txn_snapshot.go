@@ -31,11 +31,11 @@ func (s *server) snapshot(ctx context.Context, mem *limits.Account, set kv.ReadS
 		defer s.snapshots.Release(reads)
 	}
 	held, err := kv.Snapshot(ctx, s.Store, set, opt, mem)
-	switch _, full := errors.AsType[*limits.Exceeded](err); {
+	switch {
 	case errors.Is(err, kv.ErrUnstable):
 		return nil, status500(httpapi.Overloaded, "these keys change all the time, so nobody can "+
 			"say what they hold at one moment: try again, or read fewer")
-	case full && len(set.Trees) > 0 && int64(mem.Held()) >= s.values.MaxInflight/2: // not just a busy gateway
+	case errors.Is(err, kv.ErrTooLarge):
 		return nil, tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
 			"name smaller ones, or list them with ?recurse", s.values.MaxInflight)
 	}

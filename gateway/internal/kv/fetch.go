@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -29,8 +30,12 @@ type Fetcher struct {
 	Copies int // how many times the size of a value is charged, to count its encoding
 	Next   int // reads of the next batch
 	Most   int // reads of any batch
+	// Shed, if it is set, is called before a wait, to give back the other values that the account is charged
+	// with. Otherwise requests could each hold what the others wait for.
+	Shed func()
 
-	mem *limits.Account
+	mem     *limits.Account
+	reduced int // replaces Most since memory was short, and doubles with each batch that fits; 0 before
 }
 
 // NewFetcher returns a Fetcher that reads from r. mem is nil if the caller keeps the values, and so charges
@@ -101,17 +106,19 @@ func (f *Fetcher) fill(ctx context.Context, keys []coordinator.Listed) (n, charg
 		return 0, charged, err
 	}
 	if unfit := slices.IndexFunc(reads, func(r fetch) bool { return r.rec == nil }); unfit >= 0 {
-		if f.Most = max(len(reads)/2, 1); reads[unfit].index == 0 {
+		if f.reduced = max(len(reads)/2, 1); reads[unfit].index == 0 {
 			f.mem.Shrink(charged)
-			f.Next = f.Most
+			f.Next = f.reduced
 			return f.fillFirst(ctx, keys, reads[0].size)
 		}
 		n, reads = reads[unfit].index, reads[:unfit]
+	} else {
+		f.reduced = min(2*f.reduced, f.Most)
 	}
 	for _, r := range reads {
 		keys[r.index].Record = r.rec
 	}
-	f.Next = min(f.Most, 1+readAhead/(largest+1))
+	f.Next = min(cmp.Or(f.reduced, f.Most), 1+readAhead/(largest+1))
 	return n, charged, nil
 }
 
@@ -145,6 +152,9 @@ func (f *Fetcher) readAll(ctx context.Context, keys []coordinator.Listed, reads 
 // fillFirst waits for the memory of the first key's value, and only then reads it again. So requests that
 // wait hold no values.
 func (f *Fetcher) fillFirst(ctx context.Context, keys []coordinator.Listed, size int) (n, charged int, err error) {
+	if f.Shed != nil {
+		f.Shed()
+	}
 	cost := f.mem.Cap(f.Copies * size)
 	if err := f.mem.Wait(ctx, cost); err != nil {
 		return 0, 0, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -38,6 +39,9 @@ const (
 
 // ErrUnstable says that keys change faster than they can be read.
 var ErrUnstable = errors.New("no two passes have agreed")
+
+// ErrTooLarge says that the trees of a Snapshot are unlikely ever to fit into memory.
+var ErrTooLarge = errors.New("the trees are too large")
 
 // UntilStable repeats pass until it reports that nothing has changed since the one before, or returns
 // ErrUnstable. After a few, pass gets a pause for coordinator.ReadOptions, which holds writers off for long
@@ -83,7 +87,7 @@ func (s ReadSet) Without(keys []string) ReadSet {
 }
 
 // Snapshot returns what the keys of set held at one moment during the call. mem is emptied first, and is
-// charged with the result. If that doesn't fit, the error is *limits.Exceeded, at once.
+// charged with the result. If that doesn't fit, the error is *limits.Exceeded or ErrTooLarge, at once.
 func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOptions, mem *limits.Account) (
 	map[string]record.Record, error,
 ) {
@@ -124,6 +128,9 @@ func (p *pass) read(ctx context.Context, set ReadSet, opt coordinator.ReadOption
 	err := p.keep(ctx, keys, opt)
 	for i := 0; i < len(set.Trees) && err == nil; i++ {
 		err = p.readTree(ctx, set.Trees[i], opt)
+		if _, full := errors.AsType[*limits.Exceeded](err); full && p.mem.Cap(math.MaxInt) <= p.mem.Held() {
+			return ErrTooLarge // it holds half of the budget, so the gateway isn't just busy
+		}
 	}
 	return err
 }
