@@ -106,7 +106,7 @@ func (o *operation) trace(q request, chosen value) (_ lineage.Outcome, inTime bo
 func TestOutcomesAreKnown(t *testing.T) {
 	t.Parallel()
 	var traced [3]int
-	for seed := range max(*runs/20, 1000) {
+	for seed := range max(seeds.Runs/20, 1000) {
 		w := newWorld(seed, scene{races: true, calm: true})
 		w.run()
 		open := func(c *client) bool {

@@ -1,47 +1,19 @@
 package locks
 
 import (
-	"flag"
-	"runtime"
-	"runtime/debug"
-	"sync"
-	"sync/atomic"
 	"testing"
+
+	"ringkv/integration/model/runner"
 )
 
-var (
-	runs = flag.Int("runs", 8_000, "how `many` random histories to play")
-	from = flag.Int("from", 0, "the first `seed` of TestHistories")
-	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
-)
-
-func TestMain(m *testing.M) {
-	debug.SetGCPercent(800) // histories make much garbage, and keep nothing
-	m.Run()
-}
+var seeds = runner.New(8_000, len(scenes))
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {
-	if *only >= 0 {
-		if err := play(*only, "", t.Logf); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
 	t.Parallel()
-	var next atomic.Int64
-	next.Store(int64(*from))
-	var players sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		players.Go(func() {
-			for seed := int(next.Add(1) - 1); seed < *from+*runs && !t.Failed(); seed = int(next.Add(1) - 1) {
-				if err := play(seed, "", nil); err != nil {
-					t.Errorf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
-				}
-			}
-		})
-	}
-	players.Wait()
+	seeds.Histories(t, func() runner.Play {
+		return func(seed int, log runner.Log) error { return play(seed, "", log) }
+	})
 }
 
 // A rule of the protocol can be left out.
@@ -103,21 +75,9 @@ func TestRules(t *testing.T) {
 	} {
 		t.Run(string(row.rule), func(t *testing.T) {
 			t.Parallel()
-			for i := range *runs {
-				seed := row.seed + i*len(scenes)
-				if err := play(seed, row.rule, nil); err != nil {
-					if i > 0 {
-						t.Logf("put seed %d in the place of %d", seed, row.seed)
-					}
-					t.Log(err)
-					if err := play(seed, "", nil); err != nil {
-						t.Errorf("seed %d is wrong with the rule, too: %v", seed, err)
-					}
-					return
-				}
-			}
-			t.Errorf("%d histories without this rule are all right: is it needed? "+
-				"Search with more -runs, and -v", *runs)
+			seeds.Needed(t, row.seed,
+				func(seed int) error { return play(seed, row.rule, nil) },
+				func(seed int) error { return play(seed, "", nil) })
 		})
 	}
 }

@@ -1,45 +1,34 @@
 package moves
 
 import (
-	"flag"
-	"runtime/debug"
+	"fmt"
+	"sync/atomic"
 	"testing"
+
+	"ringkv/integration/model/runner"
 )
 
-var (
-	runs = flag.Int("runs", 10_000, "how `many` random histories to play")
-	from = flag.Int("from", 0, "the first `seed` of TestHistories")
-	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
-)
-
-func TestMain(m *testing.M) {
-	debug.SetGCPercent(800) // histories make much garbage, and keep nothing
-	m.Run()
-}
+var seeds = runner.New(10_000, len(scenes))
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {
-	if *only >= 0 {
-		if _, err := play(*only, options{log: t.Logf}); err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	var amongFaults atomic.Int64
+	counted := func(seed int, log runner.Log) error {
+		switches, err := play(seed, options{log: log})
+		if err == nil && switches == 0 {
+			return fmt.Errorf("seed %d: all faults are over, and a move doesn't succeed", seed)
 		}
+		amongFaults.Add(int64(switches - 1))
+		return err
+	}
+	if !seeds.Histories(t, func() runner.Play { return counted }) {
 		return
 	}
-	t.Parallel()
-	total := 0
-	for seed := *from; seed < *from+*runs; seed++ {
-		switches, err := play(seed, options{})
-		if err != nil {
-			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
-		}
-		if switches == 0 {
-			t.Fatalf("seed %d: all faults are over, and a move doesn't succeed", seed)
-		}
-		total += switches - 1
-	}
-	t.Logf("%d histories, %d switches among faults", *runs, total)
-	if total < *runs/2 {
-		t.Errorf("only %d switches in %d histories: the faults stop too many moves", total, *runs)
+	total := int(amongFaults.Load())
+	t.Logf("%d histories, %d switches among faults", seeds.Runs, total)
+	if total < seeds.Runs/2 {
+		t.Errorf("only %d switches in %d histories: the faults stop too many moves", total, seeds.Runs)
 	}
 }
 
@@ -111,21 +100,9 @@ func TestRules(t *testing.T) {
 	} {
 		t.Run(string(row.rule), func(t *testing.T) {
 			t.Parallel()
-			for i := range *runs {
-				seed := row.seed + i*len(scenes)
-				if _, err := play(seed, options{without: row.rule}); err != nil {
-					if i > 0 {
-						t.Logf("put seed %d in the place of %d", seed, row.seed)
-					}
-					t.Log(err)
-					if _, err := play(seed, options{}); err != nil {
-						t.Errorf("seed %d is wrong with the rule, too: %v", seed, err)
-					}
-					return
-				}
-			}
-			t.Errorf("%d histories without this rule are all linearizable: is it needed? "+
-				"Search with more -runs, and -v", *runs)
+			seeds.Needed(t, row.seed,
+				func(seed int) error { _, err := play(seed, options{without: row.rule}); return err },
+				func(seed int) error { _, err := play(seed, options{}); return err })
 		})
 	}
 }
@@ -135,7 +112,7 @@ func TestRules(t *testing.T) {
 // clocks agree.
 func TestStampedVersionsWithEqualClocks(t *testing.T) {
 	t.Parallel()
-	for seed := range min(*runs, 5_000) {
+	for seed := range min(seeds.Runs, 5_000) {
 		if _, err := play(seed, options{without: writeByBallot, equalClocks: true}); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

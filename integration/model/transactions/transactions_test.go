@@ -1,36 +1,30 @@
 package transactions
 
 import (
-	"flag"
 	"testing"
-	"time"
+
+	"ringkv/integration/model/runner"
 )
 
-var (
-	runs = flag.Int("runs", 100_000, "how `many` random histories to play")
-	from = flag.Int("from", 0, "the first `seed` of TestHistories")
-	only = flag.Int("seed", -1, "play only this `seed`, and print each step with -v")
-)
+var seeds = runner.New(100_000, len(scenes))
 
 // TestHistories plays the protocol as it is. With -v it prints how many histories reach each state.
 func TestHistories(t *testing.T) {
-	w := newWorld()
-	defer w.close()
-	if *only >= 0 {
-		if err := w.play(*only, allRules, t.Logf); err != nil {
-			t.Fatal(err)
-		}
+	var worlds []*world
+	if !seeds.Histories(t, func() runner.Play {
+		w := newWorld()
+		t.Cleanup(w.close)
+		worlds = append(worlds, w)
+		return func(seed int, log runner.Log) error { return w.play(seed, allRules, log) }
+	}) {
 		return
 	}
-	began := time.Now()
-	for seed := *from; seed < *from+*runs; seed++ {
-		if err := w.play(seed, allRules, nil); err != nil {
-			t.Fatalf("%v\nsee each step with -run Histories -seed %d -v", err, seed)
+	for s := range numStates {
+		n := 0
+		for _, w := range worlds {
+			n += w.reached[s]
 		}
-	}
-	t.Logf("%d histories, %v each", *runs, time.Since(began)/time.Duration(*runs))
-	for s, n := range w.reached {
-		if t.Logf("%9d  %s", n, stateNames[s]); n == 0 && *runs >= 50_000 {
+		if t.Logf("%9d  %s", n, stateNames[s]); n == 0 && seeds.Runs >= 50_000 {
 			t.Errorf("no history has reached this state: %s", stateNames[s])
 		}
 	}
@@ -114,21 +108,9 @@ func TestRules(t *testing.T) {
 		{listCached, 4349, "also if the cached folder lacks that key"},
 	} {
 		t.Run(row.text, func(t *testing.T) {
-			for i := range *runs {
-				seed := row.seed + i*len(scenes)
-				if err := w.play(seed, row.rule, nil); err != nil {
-					if i > 0 {
-						t.Logf("put seed %d in the place of %d", seed, row.seed)
-					}
-					t.Log(err)
-					if err := w.play(seed, allRules, nil); err != nil {
-						t.Errorf("seed %d is wrong with the rule, too: %v", seed, err)
-					}
-					return
-				}
-			}
-			t.Errorf("%d histories without this rule are all right: is it needed? "+
-				"Search with more -runs, and -v", *runs)
+			seeds.Needed(t, row.seed,
+				func(seed int) error { return w.play(seed, row.rule, nil) },
+				func(seed int) error { return w.play(seed, allRules, nil) })
 		})
 	}
 }
