@@ -23,12 +23,12 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 # The programs and tests find here what was built. A Consul that is installed comes first.
 export PATH := $(PATH):$(CURDIR)/bin
 
-.PHONY: help demo run build programs install deb release consul test verify integration soak seeded containers bench scale lint images up down clean \
-	etcd packages apidiff process unit modules vulnerabilities
+.PHONY: help demo run build programs consul test verify integration soak seeded containers bench scale lint up down \
+	clean etcd packages apidiff process unit modules vulnerabilities
 .NOTPARALLEL:
 
 help: ## list the targets
-	@sed -n 's/^\([a-z]*\):.*## /  make \1	/p' Makefile | expand -t 20
+	@sed -n 's/^\([a-z]*\):.*## /  make \1	/p' $(MAKEFILE_LIST) | expand -t 20
 
 # One go build compiles and links all four programs in parallel, and names them after their folders.
 # They stay in bin/demo/ because they lack SHIP's setting, so `make install` must not find them.
@@ -50,51 +50,7 @@ programs:
 	$(SHIP) -o $(INTO)/kvgateway ./gateway
 	$(BUILD) -o $(INTO)/ringkv ./deploy/ringkv
 
-# Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
-PREFIX ?= /usr/local
-DOCS = $(DESTDIR)$(PREFIX)/share/doc/ringkv
-BASH_COMPLETIONS := share/bash-completion/completions
-# Debian's zsh looks in site-functions only below /usr/local, so the package uses another directory.
-ZSH_COMPLETIONS := share/zsh/site-functions
-# The manual links to these. They are installed below pages/, in the layout of the repository.
-PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
-	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
-	deploy/bench/bench.svg gateway/page/page.png
-install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
-	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
-	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
-	install -d $(addprefix $(DESTDIR)$(PREFIX)/,$(BASH_COMPLETIONS) $(ZSH_COMPLETIONS))
-	install -m 644 deploy/ringkv/completion/ringkv.bash $(DESTDIR)$(PREFIX)/$(BASH_COMPLETIONS)/ringkv
-	install -m 644 deploy/ringkv/completion/_ringkv $(DESTDIR)$(PREFIX)/$(ZSH_COMPLETIONS)
-	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
-	@for page in $(PAGES); do install -m 644 $$page $(DOCS)/pages/$$page || exit; done
-	sed 's|](\([^#):][^):]*\))|](pages/deploy/\1)|g' deploy/README.md >$(DOCS)/README.md
-	chmod 644 $(DOCS)/README.md
-
-# A Debian version must begin with a digit, and grow from build to build. A VERSION that is a number of
-# its own, as from a tag, is used as it is. Any other gets NUMBER and the commit's time in front.
-# A tilde sorts before the end of a version: 1.0.0~~dev < 1.0.0~alpha < 1.0.0~rc1 < 1.0.0.
-TAGGED = $(shell echo '$(filter-out $(NUMBER)+%,$(VERSION))' | grep -E '^(v[0-9]|[0-9]+\.)' | sed 's/^v//')
-DATED = $(NUMBER)+$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null \
-	|| echo 0)+$(VERSION:$(NUMBER)+%=%)
-DEBIAN = $(shell echo '$(or $(TAGGED),$(DATED))' | sed -E 's/-dev/~~dev/; s/-(alpha|beta|rc)/~\1/; s/-/+/g')
-ARCH ?= $(shell go env GOARCH)
-FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tree PREFIX=
-
-deb: ## build a Debian package in bin/release/, for this machine or ARCH=arm64
-	@rm -rf bin/tree && mkdir -p bin/release
-	$(MAKE) install $(call FOR,linux,$(ARCH)) ZSH_COMPLETIONS=share/zsh/vendor-completions
-	cd deploy/package && CGO_ENABLED=0 go build -trimpath -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
-	ARCH=$(ARCH) VERSION=$(DEBIAN) bin/nfpm package -f deploy/package/nfpm.yaml -p deb -t bin/release/
-
-release: ## build all for Linux and macOS, amd64 and arm64, in bin/release/
-	rm -rf bin/release
-	set -e; for arch in amd64 arm64; do $(MAKE) deb ARCH=$$arch VERSION=$(VERSION); for os in linux darwin; do \
-		$(MAKE) install $(call FOR,$$os,$$arch); \
-		(cd bin/tree && tar --owner=0 --group=0 -czf ../release/ringkv_$(VERSION)_$${os}_$$arch.tar.gz \
-			bin/* share/doc/ringkv $(BASH_COMPLETIONS)/ringkv $(ZSH_COMPLETIONS)/_ringkv); \
-	done; done
-	cd bin/release && sha256sum * >SHA256SUMS
+include deploy/release.mk
 
 consul:
 	@deploy/consul/install.sh bin
@@ -217,38 +173,6 @@ lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files,
 	@# Exit status 3 means that something was found. Any other error is a database out of reach.
 	@report=$$(bin/lint/govulncheck ./... 2>&1); case $$? in 0) ;; 3) echo "$$report" >&2; exit 1;; \
 	*) echo "GOVULNCHECK DID NOT RUN: $$(echo "$$report" | tail -1)";; esac
-
-# Images are tagged with their version. With REGISTRY, bin/ also gets the manifests that name them.
-# Only images for this machine's CPU are also tagged dev, which is what `make up` runs.
-# If the image of Consul can't be pulled, one is made from the program in bin/.
-images: REGISTRY =
-images: TAG = $(subst /,-,$(subst +,-,$(VERSION)))
-images: IMAGE = $(REGISTRY:%=%/)ringkv/$(1):$(TAG)
-images: CROSS = $(filter-out $(shell go env GOHOSTARCH),$(ARCH))
-images: DOCKER_BUILD = docker build -q $(if $(CROSS),--platform linux/$(ARCH),-t ringkv/$(1):dev) \
-	-t $(call IMAGE,$(1)) --label org.opencontainers.image.version=$(VERSION) \
-	--target $(1) -f deploy/Dockerfile bin/image
-# The image of the client gets this machine's CA certificates, unless CA_BUNDLE names others.
-images: CA_BUNDLE = $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt \
-	/etc/ssl/ca-bundle.pem /etc/ssl/cert.pem))
-images: consul ## build the images ringkv/node, ringkv/gateway, ringkv/cli and ringkv/consul; takes REGISTRY and ARCH
-	@mkdir -p bin/image/empty
-	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvnode ./node
-	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvgateway ./gateway
-	GOOS=linux GOARCH=$(ARCH) $(BUILD) -o bin/image/ringkv ./deploy/ringkv
-	@test -n "$(CA_BUNDLE)" || { echo "there are no CA certificates here: name a file in CA_BUNDLE" >&2; exit 1; }
-	install -m 644 $(CA_BUNDLE) bin/image/ca-certificates.crt
-	$(call DOCKER_BUILD,node)
-	$(call DOCKER_BUILD,gateway)
-	$(call DOCKER_BUILD,cli)
-	@if docker image inspect $(CONSUL_IMAGE) >/dev/null 2>&1 || docker pull -q $(CONSUL_IMAGE) 2>/dev/null; then \
-		docker tag $(CONSUL_IMAGE) ringkv/consul:dev; \
-	else cp "$$(command -v consul)" bin/image/ && \
-		docker build -q -t ringkv/consul:dev --target consul -f deploy/Dockerfile bin/image; fi
-	@test -z "$(REGISTRY)" || { for file in kubernetes.yaml nomad.hcl nomad-backup.hcl; do \
-		sed 's|registry.example/ringkv/\([a-z]*\):VERSION|$(call IMAGE,\1)|' deploy/$$file >bin/$$file || exit; \
-		done; echo "bin/kubernetes.yaml and bin/nomad*.hcl name these images. Push them first:"; \
-		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway) $(call IMAGE,cli); }
 
 up: images build ## start three nodes, two gateways and Consul in containers
 	$(COMPOSE) up -d

@@ -51,11 +51,13 @@ func TestVersionsOfBuildsGrow(t *testing.T) {
 			"GIT_COMMITTER_DATE=" + date +
 			" git -c user.name=t -c user.email=t commit -qm t --allow-empty"
 	}
-	makefile := read(t, filepath.Join(root, "Makefile"))
-	if err := os.WriteFile(filepath.Join(dir, "Makefile"), []byte(makefile), 0o600); err != nil {
-		t.Fatal(err)
+	shell("git init -q; mkdir -p deploy " + filepath.Dir(versionFile))
+	for _, file := range []string{"Makefile", "deploy/release.mk"} {
+		text := read(t, filepath.Join(root, file))
+		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
-	shell("git init -q; mkdir -p " + filepath.Dir(versionFile))
 	before := "0~20261224000000+3b7a25c" // the form of packages without a version number
 	for _, step := range []struct{ do, args, want string }{
 		{commit("0.4.0-dev", "2027-01-01T12:00:00+0900"), "", "0.4.0-dev+COMMIT"},

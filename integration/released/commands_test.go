@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +20,13 @@ func (f facts) targets(t *testing.T) {
 	makefile, err := os.ReadFile(filepath.Join(*source, "Makefile"))
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`(?m)^include (\S+)$`).FindAllSubmatch(makefile, -1) {
+		included, err := os.ReadFile(filepath.Join(*source, string(m[1])))
+		if err != nil {
+			t.Fatal(err)
+		}
+		makefile = slices.Concat(makefile, included)
 	}
 	targets, variables := `(?m)^([a-z ]+):`, `\$\(([A-Z]+)\)`
 	if *write != "" {
