@@ -133,9 +133,13 @@ func TestListWakesForEachKeyWithThePrefix(t *testing.T) {
 		var seen Summary
 		for i := range 3 {
 			go func() { time.Sleep(time.Second); f.put("other"); f.put(fmt.Sprint("a/", i)) }()
+			changed := time.Now().Add(time.Second)
 			got, err := w.List(t.Context(), "a/", func(s Summary) bool { return s != seen })
 			if err != nil || got.Keys != i+1 {
 				t.Fatalf("List = %+v, %v, want %d keys", got, err, i+1)
+			}
+			if took := time.Since(changed); took > 100*time.Millisecond { // fake time
+				t.Errorf("the change woke the client after %v, want 100 ms", took)
 			}
 			seen = got
 		}

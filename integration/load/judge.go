@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
 
 // A Promise is how available the cluster has to be while something is broken.
@@ -19,6 +20,9 @@ import (
 // The zero Promise is the one of the README, for any one node in trouble: one request in a thousand
 // may fail, and no client waits longer than a second. Two things are added to that second: the
 // longest wait before anything was broken, and all times when this machine stood still.
+//
+// Only make timing asserts a Gap below 20 s. Other runs notice a request that waits for the node in
+// trouble as an error, since gateways give up after 2 s.
 type Promise struct {
 	Errors float64       // share of operations that may fail, from 0 to 1; 0.001 if zero
 	Gap    time.Duration // longest time that a client may go without an answer
@@ -34,6 +38,9 @@ type Promise struct {
 }
 
 const fewRaces = 2
+
+// hang is the gap that no load on the machine explains.
+const hang = 20 * time.Second
 
 // Judge stops the load, and holds all promises against what its clients saw. Then it reads each key
 // through each gateway, and asks each node for it. The cluster has to be whole again.
@@ -69,7 +76,7 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 	held := l.readAll(t)
 	ops = l.judged(p)
 	for check, err := range map[string]error{
-		"available": available.Check(p.Errors, p.Gap+calm.Gap),
+		"available": available.Check(p.Errors, tier.Limit(p.Gap, hang)+calm.Gap),
 		"register":  oracle.CheckRegister(ops),
 		"versions":  oracle.CheckVersions(ops),
 		"copies":    oracle.CheckCopies(ops, held, p.Copies),

@@ -14,6 +14,7 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
 
 // The zero load.Promise is the one that the README gives while one program is in trouble.
@@ -139,6 +140,7 @@ func TestSmallClustersLoseNothing(t *testing.T) {
 func (c *Cluster) expectGone(t *testing.T, l *load.Load, id string) {
 	t.Helper()
 	const promised, busy = 1600 * time.Millisecond, 500 * time.Millisecond
+	limit := tier.Limit(promised+busy, 10*time.Second) // which is below the TTL of a heartbeat
 	began := l.History.Now()
 	var others []string
 	for _, other := range c.Nodes() {
@@ -152,9 +154,9 @@ func (c *Cluster) expectGone(t *testing.T, l *load.Load, id string) {
 		})
 	}
 	took := time.Duration(l.History.Now() - began)
-	if stalled, _ := l.Stalled(began); took > promised+busy+stalled {
+	if stalled, _ := l.Stalled(began); took > limit+stalled {
 		t.Errorf("%s was used for %v, want %v at most; the machine stood still for %v",
-			id, took, promised+busy, stalled)
+			id, took, limit, stalled)
 	}
 }
 

@@ -15,12 +15,14 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // consul-template renders a file from 300 keys, of which one changes all the time. Each version of
 // the file has all keys, and it soon has the latest value.
 func TestTemplatesAreWholeAndNew(t *testing.T) {
-	const keys, soon = 300, 10 * time.Second
+	const keys = 300
+	soon := tier.Limit(10*time.Second, 25*time.Second)
 	c := NewCluster(t, Options{NodeArgs: []string{"-rebalance-after", rebalanceAfter.String()}})
 	gateway := c.Address(t, "g1")
 	put := func(key int, value string) error {

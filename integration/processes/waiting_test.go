@@ -17,9 +17,11 @@ import (
 	"time"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
-// A change wakes the clients that wait for it, whichever gateways they and the writer use.
+// A change wakes the clients that wait for it, whichever gateways they and the writer use. The
+// tests of package watch assert the delay in fake time.
 func TestChangesWakeWaitingClients(t *testing.T) {
 	const changes, promised = 100, 100 * time.Millisecond
 	c := NewCluster(t, Options{Gateways: 2})
@@ -40,6 +42,9 @@ func TestChangesWakeWaitingClients(t *testing.T) {
 				t.Fatal(r)
 			}
 			acknowledged := time.Now()
+			if err := wait.conn.SetReadDeadline(acknowledged.Add(changeTimeout)); err != nil {
+				t.Fatal(err)
+			}
 			answer := wait.receive(t)
 			if answer.value != value {
 				t.Fatalf("after a PUT of %s, the client gets %+v", value, answer)
@@ -51,7 +56,7 @@ func TestChangesWakeWaitingClients(t *testing.T) {
 		half, most := delays[changes/2], delays[changes*95/100-1]
 		t.Logf("%s: half of the changes come within %v, 95 %% within %v, all within %v",
 			path, half, most, delays[changes-1])
-		if most > promised {
+		if tier.Timing() && most > promised {
 			t.Errorf("%s: 95 %% of the changes come within %v, want %v", path, most, promised)
 		}
 	}
@@ -73,14 +78,17 @@ func TestWaitingClientsCostLittle(t *testing.T) {
 		}
 	}
 	const long = 10 * time.Second
-	var used float64
+	const cpuTime, sent = "process_cpu_seconds_total", "ringkv_wire_client_written_bytes_total"
 	load.Eventually(t, patience, "the gateway has little to do", func() error {
-		before := metric(t, c, "process_cpu_seconds_total")
+		cpuBefore, sentBefore := metric(t, c, cpuTime), metric(t, c, sent)
 		time.Sleep(long)
-		used = (metric(t, c, "process_cpu_seconds_total") - before) / long.Seconds()
-		t.Logf("%.1f %% of a core, %.0f MB, %.0f goroutines", 100*used,
+		used, bytes := (metric(t, c, cpuTime)-cpuBefore)/long.Seconds(), metric(t, c, sent)-sentBefore
+		t.Logf("%.0f bytes to nodes, %.1f %% of a core, %.0f MB, %.0f goroutines", bytes, 100*used,
 			metric(t, c, "process_resident_memory_bytes")/1e6, metric(t, c, "go_goroutines"))
-		if used > cpu {
+		if bytes > 10*clients { // which is less than one message for each
+			return fmt.Errorf("it sends %.0f bytes to nodes in %v, want %d at most", bytes, long, 10*clients)
+		}
+		if tier.Timing() && used > cpu {
 			return fmt.Errorf("it uses %.1f %% of a core, want %.0f %% at most", 100*used, 100*cpu)
 		}
 		return nil

@@ -1,0 +1,48 @@
+// Package tier lets a test say which runs it belongs to. Tests of every folder may import it, so it
+// imports nothing of ringkv.
+//
+//	tier.Long(t)          make test leaves the test to make test-long
+//	tier.SkipUnderRace(t) the test is too slow with the race detector
+//	tier.Limit(a, b)      make timing asserts the real time a; other runs allow b
+package tier
+
+import (
+	"flag"
+	"os"
+	"testing"
+	"time"
+)
+
+var long = flag.Bool("long", os.Getenv("TEST_LONG") != "", "also run the long tests, as TEST_LONG=1 does")
+
+// IncludesLong reports whether long tests run: with -long or TEST_LONG=1, or if -run chooses the tests.
+// Flags must have been parsed.
+func IncludesLong() bool { return *long || flag.Lookup("test.run").Value.String() != "" }
+
+// Long skips a test unless long tests run. Call it in the test function itself, where long.sh finds it.
+func Long(t *testing.T) {
+	t.Helper()
+	if !IncludesLong() {
+		t.Skip("a long test: name it with -run, or set TEST_LONG=1")
+	}
+}
+
+// SkipUnderRace skips a test if the race detector is on.
+func SkipUnderRace(t *testing.T) {
+	t.Helper()
+	if race {
+		t.Skip("too slow with the race detector")
+	}
+}
+
+// Timing reports whether real times are asserted, which takes an idle machine. TEST_TIMING=1 says so.
+func Timing() bool { return os.Getenv("TEST_TIMING") != "" }
+
+// Limit returns promised if real times are asserted. Otherwise it returns hang, which must be so
+// generous that only a hang exceeds it, even on a busy machine.
+func Limit(promised, hang time.Duration) time.Duration {
+	if Timing() {
+		return promised
+	}
+	return max(promised, hang)
+}
