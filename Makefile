@@ -25,7 +25,9 @@ export PATH := $(PATH):$(CURDIR)/bin
 
 .PHONY: help demo run build programs consul test verify integration soak seeded containers bench scale lint up down \
 	clean etcd packages apidiff process unit modules vulnerabilities
+ifndef TOGETHER
 .NOTPARALLEL:
+endif
 
 help: ## list the targets
 	@sed -n 's/^\([a-z]*\):.*## /  make \1	/p' $(MAKEFILE_LIST) | expand -t 20
@@ -55,60 +57,79 @@ include deploy/release.mk
 consul:
 	@deploy/consul/install.sh bin
 
-# The simulation runs a whole cluster in fake time. Each seed is another history. `make test` runs the
-# first SEEDS, without the rare ones that have all 4,096 slots; `make verify` runs the first 150
-# and those that once failed. Only `make verify` builds the runtime on which a seed repeats, which takes
-# two minutes of CPU. The others use Go's stock runtime, whose interleavings differ from run to run.
-SEEDS := 24
+# Tests, linters and the programs that tests build get the flags of what is shipped. So each package is
+# compiled once for all of them, and for all clones.
+export CGO_ENABLED := 0
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath -tags=nomsgpack
+TAGS := -tags integration,nomsgpack
+
 # `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
-TEST := go test -vet=off
-# These tests start real clusters, one after the other: they measure how long clients wait.
-CLUSTERS := $(TEST) -count=1 -p 1 -tags integration ./integration/containers ./integration/processes
-# These play hours of several nodes. With the race detector they would take a third of `make verify`.
-HOURS := TestNothingComesBack|TestCollectionDeletesNoKey|TestNothingIsCollected|TestCollectionIsCutOff|TestWhatIsSaidOfThePast|TestLyingReplica
-# These send so many requests for one key that they are slow with the race detector.
-DUELS := TestAFleetOfGatewaysOnOneKey|TestABusyGatewayStarvesNoFencedWrite
-# These unpack 240 MB of data directories, which is slow with the race detector.
-LARGE := Released/3b7a25c|TestHistoryAndTLSKeysOfReleased
-
-# With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
-# It finds races by the missing order between goroutines, so one thread will do. One go test runs all
-# packages, which keeps the other cores busy.
-RACE := $(TEST) -tags nomsgpack -timeout 40m -race -cpu 1
-
-# These take over a minute of CPU together. `make test` leaves them to `make packages`, which CI runs.
-EXHAUSTIVE := TestNeverServesDamage|TestLinearizableWhileTheRingChanges|TestLinearizableWhereWritesMeet
+GO_TEST ?= go test
+TEST := $(GO_TEST) -vet=off
+# Real clusters wait for much of the time, so three run at once. Some of these tests run make themselves.
+CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
+CLUSTER_DIRS := integration/containers integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node ./gateway/coordinator ./node/repair
-SKIP :=
+PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
+# Each seed of the simulation is another history of a whole cluster, in fake time.
+SEEDS := 24
 
-# All that `make test` runs after `packages` is also part of `make verify`. .ci/run relies on that.
-test: SKIP = -skip '$(EXHAUSTIVE)'
-test: packages ## prove what the README promises: 10 minutes on two cores
-	$(TEST) ./integration/simulation -skip 'TestRepeats|TestAGatewayDiesAtEachStep' -seeds $(SEEDS) -fewslots
-	$(CLUSTERS)
+.PHONY: test-long long-clusters long-fake-time race race-build timing
+test: consul ## prove what the README promises: 8 minutes on two cores
+	$(TEST) $(PACKAGES)
+	$(TEST) ./integration/simulation -seeds $(SEEDS) -fewslots
+	$(CLUSTERS) $(CLUSTER_DIRS:%=./%)
+
+test-long: consul ## run what make test leaves out: long tests, more seeds, planted bugs, the race detector
+	$(MAKE) --no-print-directory -j 2 TOGETHER=1 long-clusters long-fake-time
+	$(MAKE) --no-print-directory race
+
+verify: test test-long ## make test, then make test-long
+
+long-clusters:
+	long=$$(integration/tier/long.sh $(CLUSTER_DIRS)) && $(CLUSTERS) $$long
+
+# These need only CPU, and take what the real clusters leave of it. On the repeating runtime, a seed that
+# fails does so again. The commit decides which twentieth of the known bugs is planted.
+IDLE := nice -n 19
+long-fake-time:
+	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -run '^TestSimulation$$' -runtime repeating \
+		-seeds 150 -regressions -stuck 30m
+	long=$$(integration/tier/long.sh $(filter-out $(CLUSTER_DIRS),$(wildcard integration/*)) \
+		deploy gateway hashring node) && $(IDLE) $(TEST) -timeout 60m $$long
+	$(IDLE) $(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 \
+		-offset 0x$(or $(shell git rev-parse --short=7 HEAD 2>/dev/null),0)
+	$(IDLE) $(MAKE) --no-print-directory race-build
+
+# With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
+# It finds races by the missing order between goroutines, so one thread will do. It needs cgo, but the
+# programs that tests build don't.
+RACED := $$(go list ./... | grep -vE '^ringkv/integration(/|$$)')
+race:
+	CGO_ENABLED=1 $(TEST) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0 TEST_LONG=1' $(SLOWEST) $(RACED)
+
+race-build:
+	CGO_ENABLED=1 go list -race -test -deps -export $(RACED) >/dev/null
 
 packages: consul
-	$(TEST) $(SKIP) $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
+	TEST_LONG=1 $(TEST) $(PACKAGES)
 
-verify: integration ## dig deeper: more histories, races, real disks, links and containers
-	cd integration/simulation && $(TEST) -timeout 40m -runtime repeating -seeds 150 -regressions
-	$(TEST) ./integration/model/...
-	$(RACE) -skip '$(HOURS)|$(DUELS)|$(LARGE)' $$(go list ./... | grep -v 'integration/')
-	go test -count=1 -timeout 40m ./integration/seeded -planted 20
+integration: consul ## run all tests with real containers and processes: about 20 minutes
+	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS:%=./%)
 
-integration: consul ## run all tests with real containers and processes: about half an hour
-	$(CLUSTERS) -timeout 60m -args -long
+timing: consul ## run them one at a time and assert real times, too; needs an idle machine
+	TEST_LONG=1 TEST_TIMING=1 $(CLUSTERS) -parallel 1 $(CLUSTER_DIRS:%=./%)
 
 containers: consul ## break containers, their disks and their network
-	go test -count=1 -timeout 40m -tags integration ./integration/containers -args -long
+	TEST_LONG=1 $(CLUSTERS) ./integration/containers
 
 .PHONY: tools
 tools: consul ## run Patroni, Terraform and Vault's storage backend on ringkv
 	@command -v patroni >/dev/null && ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || \
 		{ echo "this needs Patroni: apt-get install patroni python3-consul postgresql" >&2; exit 1; }
 	integration/clients/build.sh bin/tools
-	go test -count=1 -timeout 20m -v -tags integration ./integration/processes -run '^TestTool' \
+	go test -count=1 -timeout 20m -v $(TAGS) ./integration/processes -run '^TestTool' \
 		-args -tools $(CURDIR)/bin/tools
 
 MINUTES ?= 60
@@ -120,7 +141,7 @@ soak: consul ## run new seeds of the simulation and the models, then break three
 	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/moves -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/transactions -from $(FROM) -runs 500000
-	go test -count=1 -timeout 0 -v -tags integration ./integration/processes \
+	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes \
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
 
 seeded: ## put each known bug into a copy of the source: a test must fail; 16 minutes
@@ -160,10 +181,11 @@ apidiff:
 # ST1005 wants errors to begin with a small letter. Consul has a capital one.
 lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, known vulnerabilities
 	@files=$$(gofmt -l .); test -z "$$files" || { echo "gofmt -w these:" $$files >&2; exit 1; }
-	go vet -tags integration ./...
+	$(TEST) -count=1 ./integration/seeded -quotations
+	go vet $(TAGS) ./...
 	cd deploy/lint && go build -o ../../bin/lint/ tool
-	bin/lint/staticcheck -checks inherit,-ST1005 -tags integration ./...
-	bin/lint/errcheck -tags integration -ignoretests -exclude deploy/lint/errcheck.txt ./...
+	bin/lint/staticcheck -checks inherit,-ST1005 $(TAGS) ./...
+	bin/lint/errcheck $(TAGS) -ignoretests -exclude deploy/lint/errcheck.txt ./...
 	cd deploy/bench/etcd && go vet . && ../../../bin/lint/staticcheck . && ../../../bin/lint/errcheck .
 	cd deploy/lint && go vet . && go test -count=1 .
 	@if command -v promtool >/dev/null; then promtool test rules deploy/alerts_test.yaml; \

@@ -11,11 +11,13 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 )
 
 // Each machine of a fleet has its own gateway, 10 to 15 ms from the nodes, and all write one key. Some
 // writes are refused, but none ends as unknown, and the fleet gets a good part of what one client gets done.
 func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
+	tier.SkipUnderRace(t)
 	const fleet, long = 100, 4 * time.Second // of fake time
 	for name, write := range map[string]use{
 		"a counter":                 increment,
@@ -60,6 +62,7 @@ func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 // One gateway sends fenced writes back to back, so that reads rarely find the key without an intent.
 // The fenced writes of another gateway get their turn about as often as its plain conditional ones would.
 func TestABusyGatewayStarvesNoFencedWrite(t *testing.T) {
+	tier.SkipUnderRace(t)
 	run := func(write use) (committed int) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			c.slowDisks()

@@ -11,12 +11,14 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
 
 // TestLinearizableWhereWritesMeet has all clients at one key without a pause. The clocks of their
 // coordinators differ by little more than a message takes. So some replicas accept a write, and
 // others reject it, all the time. Meanwhile replicas are slow by turns, and one restarts.
 func TestLinearizableWhereWritesMeet(t *testing.T) {
+	tier.Long(t)
 	first, last := uint64(1), uint64(*seeds)
 	if *seed != 0 {
 		first, last = *seed, *seed

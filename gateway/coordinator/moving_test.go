@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 	"ringkv/node/store/jsonstore"
 )
 
@@ -124,7 +125,10 @@ func (c *cluster) replaceDisk(id string) {
 // TestLinearizableWhileTheRingChanges is TestLinearizable with data on the move. Nodes join and
 // leave, and some die. Several generations overtake each other; gateways and nodes learn of them
 // late or never. In half of the runs a node comes back under its id with an empty disk.
-func TestLinearizableWhileTheRingChanges(t *testing.T) { wantLinearizable(t, *seeds/8, movingRun) }
+func TestLinearizableWhileTheRingChanges(t *testing.T) {
+	tier.Long(t)
+	wantLinearizable(t, *seeds/8, movingRun)
+}
 
 func movingRun(t *testing.T, seed uint64) []oracle.Op {
 	var history *oracle.History

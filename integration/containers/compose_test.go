@@ -15,12 +15,13 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // What `make up` starts serves. Each node has a Consul agent of its own there, and the restart of
 // one takes out one node at most.
 func TestMakeUp(t *testing.T) {
-	takesLong(t)
+	tier.Long(t)
 	c := composed(t)
 	l := load.Start(t, c, load.Steady, c.Gateways()...)
 	l.Fault("restart agent1")

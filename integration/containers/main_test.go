@@ -8,7 +8,6 @@ package containers
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -51,15 +50,6 @@ func TestMain(m *testing.M) {
 	if err := errors.Join(tests.Run(), sweep(session)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
-	}
-}
-
-var long = flag.Bool("long", false, "also run the tests that take long")
-
-func takesLong(t *testing.T) {
-	t.Helper()
-	if !*long {
-		t.Skip("it takes long: add -args -long")
 	}
 }
 

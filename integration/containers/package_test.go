@@ -18,11 +18,12 @@ import (
 	inside "github.com/testcontainers/testcontainers-go/exec"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // The Debian package from its installation to its end, on a machine that has nothing else.
 func TestPackage(t *testing.T) {
-	takesLong(t)
+	tier.Long(t)
 	run := debian(t)
 	// Like systemd, systemctl returns before the programs listen.
 	waitServing := func() {
@@ -104,7 +105,7 @@ func TestPackageVersionsGrow(t *testing.T) {
 }
 
 func TestInstall(t *testing.T) {
-	takesLong(t)
+	tier.Long(t)
 	dir := t.TempDir()
 	install := exec.Command("make", "install", "DESTDIR="+dir, "PREFIX=/opt/kv")
 	install.Dir = root

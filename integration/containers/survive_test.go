@@ -9,12 +9,14 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // The zero load.Promise is the one of README.md. Nothing is lost, one request in a thousand may
 // fail, and no client waits for longer than a second.
 
 func TestReadsAndWritesSurviveALostNode(t *testing.T) {
+	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Steady, "g1")
 	for _, way := range []struct {
@@ -36,6 +38,7 @@ func TestReadsAndWritesSurviveALostNode(t *testing.T) {
 }
 
 func TestNothingIsLostWhileANodeJoins(t *testing.T) {
+	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Changing, "g1")
 	l.Fault("start n4")
@@ -48,7 +51,8 @@ func TestNothingIsLostWhileANodeJoins(t *testing.T) {
 }
 
 func TestRequestsGoOnWithoutConsul(t *testing.T) {
-	takesLong(t)
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Steady, "g1")
 	l.Fault("pause Consul")
@@ -69,6 +73,7 @@ func TestRequestsGoOnWithoutConsul(t *testing.T) {
 // Another team's check says that a disk is nearly full. Consul then recommends none of the nodes on
 // that machine, here all of them.
 func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
+	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Steady, "g1")
 	config := consul.DefaultConfig()
@@ -90,7 +95,8 @@ func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 }
 
 func TestAnAnsweredWriteSurvivesTheEndOfAllNodes(t *testing.T) {
-	takesLong(t)
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t)
 	c.Put("k", "written")
 	for _, node := range c.Nodes() {

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // appRules are those of a program that uses ringkv.
@@ -183,6 +184,7 @@ func (c *Cluster) expectNamed(t *testing.T, reader string) {
 
 // All ways to ask for a key need the right to it, wherever the token stands.
 func TestTokensInDetail(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := newGuarded(t, "loopback", Options{})
 	c.Start(t, "g2", "RINGKV_TRUST=none")
@@ -456,6 +458,7 @@ func (c *Cluster) registerByNomad(t *testing.T) {
 
 // Where Consul has no ACLs, only the address of a client decides.
 func TestAccessWithoutACLs(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	const trust = "RINGKV_TRUST=loopback"
 	c := NewCluster(t, Options{Away: true, NodeEnv: []string{trust}, GatewayEnv: []string{trust}})

@@ -17,11 +17,13 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Prometheus, set up as the manual says, scrapes programs while they are killed. Alarms, the status
 // and clients tell the same.
 func TestAlarms(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	need(t, "prometheus", "prometheus")
 	c := NewCluster(t, Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "3s"}})

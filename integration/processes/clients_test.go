@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Programs that know Consul's KV get a gateway's address, and find no difference.
@@ -42,19 +43,21 @@ func TestClientsOfConsul(t *testing.T) {
 	t.Run("-consul-keys", func(t *testing.T) { lockInConsul(t, c) })
 }
 
-// runTestsOfAPI runs the unchanged tests that Consul's makers wrote for keys, and with -long also
-// those for locks and semaphores.
+// runTestsOfAPI runs the unchanged tests that Consul's makers wrote for keys.
 func runTestsOfAPI(t *testing.T, c *Cluster) {
-	path := program("consul-api.test")
 	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +
 		"Keys_DeleteRecurse|AcquireRelease)|KVClientTxn"
-	if *long { // all 27 of kv_test.go, lock_test.go and semaphore_test.go
-		runTheirTests(t, c, path, 25, "-test.run=^TestAPI_("+keys+"|Lock.*|Semaphore.*)$",
-			"-test.skip=OneShot")
-		// These two allow a request 250 ms, so the others must not compete for the CPU.
+	runTheirTests(t, c, program("consul-api.test"), 9, "-test.run=^TestAPI_("+keys+")$")
+	c.expectNoKeysInConsul(t)
+}
+
+// The unchanged tests that Consul's makers wrote for locks and semaphores pass, too.
+func TestLocksOfConsulsClient(t *testing.T) {
+	tier.Long(t)
+	c, path := NewCluster(t, Options{}), program("consul-api.test")
+	runTheirTests(t, c, path, 16, "-test.run=^TestAPI_(Lock|Semaphore)", "-test.skip=OneShot")
+	if tier.Timing() { // these two allow a request 250 ms
 		runTheirTests(t, c, path, 2, "-test.run=^TestAPI_(Lock|Semaphore)OneShot$")
-	} else {
-		runTheirTests(t, c, path, 9, "-test.run=^TestAPI_("+keys+")$")
 	}
 	c.expectNoKeysInConsul(t)
 }

@@ -25,6 +25,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 const day = 24 * time.Hour
@@ -250,6 +251,7 @@ func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want keyS
 // Under release 0.4, one node's clock dates transactions a day ahead, and with them all later writes of
 // their keys. After the upgrade, backups and the log have these keys.
 func TestKeysDatedAheadByARelease(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeClusterIDs)})
 	c.end = syscall.SIGKILL

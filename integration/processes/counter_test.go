@@ -19,6 +19,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // runCounters has clients of all gateways increment one key. Each write is told whether it took effect,
@@ -34,12 +35,18 @@ func runCounters(t *testing.T, c *Cluster) {
 			})
 		}
 	}
-	t.Run("while a node joins", func(t *testing.T) { countDuringJoin(t, c, increments) })
+	t.Run("while a node joins", func(t *testing.T) { countDuringJoin(t, c, increments, false) })
+}
+
+// Once a rebalance is over, each conditional write has a known outcome again.
+func TestCountersAfterAJoin(t *testing.T) {
+	tier.Long(t)
+	countDuringJoin(t, NewCluster(t, Options{Gateways: 3}), 25, true)
 }
 
 // countDuringJoin has the one exception: a write that loses a race while its key moves to another node may
 // end as unknown. The other keys have no such excuse, nor has any once the rebalance is over.
-func countDuringJoin(t *testing.T, c *Cluster, increments int) {
+func countDuringJoin(t *testing.T, c *Cluster, increments int, untilWhole bool) {
 	const joiner = "n4"
 	var members []hashring.Member
 	for _, id := range append(c.Nodes(), joiner) {
@@ -70,7 +77,7 @@ func countDuringJoin(t *testing.T, c *Cluster, increments int) {
 			t.Errorf("%s should move: %v, but its replicas are %v", k.key, k.moving.Load(), r)
 		}
 	}
-	if *long { // otherwise the test ends in the midst of the rebalance
+	if untilWhole { // otherwise the test ends in the midst of the rebalance
 		c.WaitWhole(t)
 		for _, k := range counters {
 			k.moving.Store(false)

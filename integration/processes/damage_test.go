@@ -15,11 +15,14 @@ import (
 
 	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Somebody, or a bad disk, changes the files of a dead node. Either the node refuses to start, and
 // an operator throws its data away, or it gets back from the others what it lost. It never lies.
 func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	rng := newRandom(t)
 	c := NewCluster(t, Options{
 		NodeProgram: "kvnode-faults", NodeEnv: []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"},
@@ -101,6 +104,7 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 // Two replicas of a key are damaged. The last copy may be stale, so the key waits for an operator,
 // also after one of the two has got a new disk. The status and the log say what is wrong.
 func TestTwoDamagedReplicasWaitForAnOperator(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{})
 	c.put(t, "damaged", "the first value")

@@ -22,6 +22,7 @@ import (
 	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
 
 // oneInTrouble is for faults that the README makes no promise about, at one node of three.
@@ -30,6 +31,7 @@ var oneInTrouble = load.Promise{Errors: 0.01, Gap: 15 * time.Second}
 // The disk of a node with the only copy fails, and the kernel says so. The node may refuse what it
 // likes, but never acknowledges what it hasn't got, nor denies what it has.
 func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
@@ -56,6 +58,7 @@ func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
 // After an fsync that failed nobody knows what is on the disk, and the next success tells nothing
 // either. So the node takes no write until it starts again.
 func TestAFailedFsyncIsFinal(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
@@ -88,6 +91,8 @@ func TestAFailedFsyncIsFinal(t *testing.T) {
 
 // One node of three has a disk that fails, or is slow. Nobody waits for it.
 func TestTheOthersServeWhileADiskIsBroken(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{})
 	for _, what := range []string{"fsync:error=EIO", "fsync:delay_enter=10000000"} {
 		t.Run(what, func(t *testing.T) {
@@ -109,6 +114,7 @@ func TestTheOthersServeWhileADiskIsBroken(t *testing.T) {
 // A full disk takes no writes and gives what it has. With space again, it goes on without a
 // restart.
 func TestAFullDiskRecoversWithoutARestart(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	s := newSolo(t, filepath.Join(dir, "data"))
@@ -132,6 +138,7 @@ func TestAFullDiskRecoversWithoutARestart(t *testing.T) {
 
 // Old values fill the disk, and make room for each write, also after a start on the full disk.
 func TestOldValuesGiveWayToWrites(t *testing.T) {
+	tier.Long(t)
 	disk := newDisk(t) // of 400 MB
 	disk.mount(t, 5)
 	s := newSolo(t, filepath.Join(disk.dir, "data"))
@@ -158,6 +165,8 @@ func TestOldValuesGiveWayToWrites(t *testing.T) {
 
 // One node of three runs full.
 func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	c := NewCluster(t, Options{Data: func(id string) string {
 		if id == "n2" {
@@ -177,6 +186,8 @@ func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
 
 // Two disks of three run full. The status says that keys can't be written exactly while they can't.
 func TestStatusKnowsFullDisks(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	c := NewCluster(t, Options{Data: func(id string) string {
 		if id == "n1" {
@@ -213,6 +224,8 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 
 // Clients hold all the descriptors that a node may have.
 func TestANodeOutOfDescriptorsRecovers(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{NodeFiles: 64})
 	l := load.Start(t, c, load.Steady, "g1")
 	l.Fault("take all descriptors of n2")

@@ -10,10 +10,13 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Nodes that may open 200 files have room for 59 or 60 gateways.
 func TestNodesThatAreFullOfGateways(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{NodeFiles: 200})
 	nodes := map[string]string{}
 	for _, id := range c.Nodes() {

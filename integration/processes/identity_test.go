@@ -27,6 +27,7 @@ import (
 	"ringkv/hashring/membership"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // nodeService is the default of -service.
@@ -86,6 +87,7 @@ func TestStrayNodeStaysOut(t *testing.T) {
 // A node that has strayed into a cluster of release 0.4 doesn't give it its placement, also once it is
 // back in its own. That release goes on asking a node for as long as its address answers.
 func TestStrayNodeLeavesAReleaseAlone(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	production := NewCluster(t, Options{Programs: buildReleased(t, beforeClusterIDs)})
 	staging := newStaging(t, production.Consul)
@@ -305,6 +307,7 @@ func (w *folderWatcher) expectOnly(t *testing.T, allowed ...keySet) {
 
 // A cluster without Consul has an identity, too.
 func TestFixedListsDoNotMix(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Nodes: none, Gateways: none, Consul: &consultest.Agent{}})
 	nodes := []string{"n1", "n2", "n3"}
@@ -490,6 +493,7 @@ func (a *movingAgent) moveTo(consul string) {
 
 // The first lock and the first transaction of a cluster need no more nodes than later ones do.
 func TestFirstLockWithANodeDown(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	for name, first := range map[string]func(session string) (path, body string){
 		"lock": func(session string) (string, string) { return "/v1/kv/first?acquire=" + session, "held" },

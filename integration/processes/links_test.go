@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Links are cut one by one, and one way too.
 func TestCutLinks(t *testing.T) {
+	tier.Long(t)
 	needLinks(t)
 	c := NewCluster(t, Options{Gateways: 2, Grouped: true})
 	for _, q := range []struct {

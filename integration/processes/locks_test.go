@@ -26,9 +26,7 @@ import (
 
 // Locks and conditional writes hold their promises when clients of three gateways contend.
 func TestLocksAndCounters(t *testing.T) {
-	if !*long { // its load must not disturb the long tests that run in parallel
-		t.Parallel()
-	}
+	t.Parallel()
 	var links []*delayingLink
 	c := NewCluster(t, Options{Gateways: 3, Advertise: func(addr string) string {
 		links = append(links, newDelayingLink(t, addr))

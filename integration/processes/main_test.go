@@ -33,10 +33,11 @@
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
-// `go test` runs the tests that the constant quick names. With -long it runs all but tools_test.go and
-// patroni_test.go, which are for `make tools`. `make soak` runs mix_test.go for an hour.
+// `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
+// tools_test.go and patroni_test.go are for `make tools`. `make soak` runs mix_test.go for an hour.
 //
-// Tests that mostly wait, and assert no latency or error rate, run in parallel after all others.
+// Tests run in parallel, after those that need the machine for themselves: they set firewall rules or
+// the environment, use ports that aren't reserved, or saturate the CPU or the disk.
 //
 // Some tests need root on Linux: they use a network and mounts of their own, which end with them. A
 // test that this machine doesn't allow is skipped, and says so in capitals. With CI=true it fails.
@@ -57,10 +58,11 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"ringkv/integration/tier"
 )
 
 var (
-	long    = flag.Bool("long", false, "run all tests, also those that take minutes")
 	rounds  = flag.Int("rounds", 1, "how many `rounds` of repeated faults there are")
 	minutes = flag.Int("minutes", 0, "`minutes` for which random faults go on")
 	seed    = flag.Uint64("seed", 0, "`seed` of what is random; 0 takes one from the clock")
@@ -72,16 +74,8 @@ const (
 	apartEnv    = "RINGKV_APART"    // set once it has a network and mounts of its own
 )
 
-// quick are the tests that run if none is named. The others take longer than ten minutes.
-const quick = "TestMakeRun|TestMakeDemo|TestReadsAndWritesSurvive$|TestClientsOfConsul|" +
-	"TestTokensOpenKeys|TestLocksAndCounters|TestMigration$|TestApplyAndUndoAreOneStep|TestTheReadmeIsRight|" +
-	"TestStrayNodeStaysOut|TestClusterFoundedByMistake|TestForeignConsulFreesNoLock|TestWrongClocks"
-
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if named := flag.Lookup("test.run").Value; named.String() == "" && !*long {
-		_ = named.Set(quick)
-	}
 	if os.Getenv(programsEnv) == "" {
 		if err := build(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -107,7 +101,7 @@ func build() error {
 	}
 	for name, build := range map[string]string{
 		"kvnode":        "build ./node",
-		"kvnode-faults": "build -tags faults ./node",
+		"kvnode-faults": "build -tags faults,nomsgpack ./node",
 		"kvgateway":     "build ./gateway",
 		"run":           "build ./deploy/run",
 		"ringkv":        "build ./deploy/ringkv",
@@ -116,6 +110,9 @@ func build() error {
 		"consul-stand-in": "-C integration/clients build ./consul",
 		"consul-template": "-C integration/clients build github.com/hashicorp/consul-template",
 	} {
+		if name == "consul-template" && !tier.IncludesLong() {
+			continue
+		}
 		args := strings.Fields(build)
 		last := len(args) - 1
 		cmd := exec.Command("go", slices.Insert(args, last, "-o", filepath.Join(dir, name))...)
@@ -124,8 +121,10 @@ func build() error {
 			return fmt.Errorf("build %s: %w: %s", name, err, out)
 		}
 	}
-	if err := downloadReleased(); err != nil {
-		return err
+	if tier.IncludesLong() {
+		if err := downloadReleased(); err != nil {
+			return err
+		}
 	}
 	return os.Setenv(programsEnv, dir)
 }

@@ -22,22 +22,16 @@ import (
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // What deploy/docs/migration.md says is true. Each part has folders of its own.
 func TestMigration(t *testing.T) {
-	if !*long { // its load must not disturb the long tests that run in parallel
-		t.Parallel()
-	}
+	t.Parallel()
 	m := newMigration(t, consultest.StartDurable(t))
-	if *long {
-		t.Run("any request", func(t *testing.T) {
-			kvtest.RunForwarded(t, consultest.StartDurable(t).Addr, m.Address(t, "g1"), harmless)
-		})
-	}
 	t.Run("waiting clients", m.followChanges)
 	t.Run("counters", m.countWhileMoving)
-	t.Run("killed movers", m.killMovers)
+	t.Run("killed movers", func(t *testing.T) { m.killMovers(t, "command closed", "gateway copy") })
 	t.Run("a late write", m.writeLate)
 	t.Run("locks", m.refuseHeldLocks)
 	t.Run("large values", m.releaseLargeValues)
@@ -46,6 +40,19 @@ func TestMigration(t *testing.T) {
 	t.Run("another flag", m.nameOtherGateways)
 	t.Run("without Consul", m.loseConsul)
 	t.Run("delete everything", m.deleteEverything)
+}
+
+// Every request is forwarded as it is, and movers are killed in the steps that TestMigration leaves out.
+func TestMigrationInDetail(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	m := newMigration(t, consultest.StartDurable(t))
+	t.Run("any request", func(t *testing.T) {
+		kvtest.RunForwarded(t, consultest.StartDurable(t).Addr, m.Address(t, "g1"), harmless)
+	})
+	t.Run("killed movers", func(t *testing.T) {
+		m.killMovers(t, "command copy", "command drain", "gateway drain", "gateway closed")
+	})
 }
 
 // harmless matches the requests of kvtest that a gateway doesn't answer exactly as its Consul would.
@@ -340,6 +347,7 @@ func (m migration) deleteEverything(t *testing.T) {
 
 // Tokens have the same rights in both stores, and only an operator who sees all keys can move them.
 func TestMigrationWithACLs(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	m := migration{Cluster: newGuarded(t, "none", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=*"}})}
 	for _, key := range []string{"app/secret", "doc/x"} {

@@ -11,11 +11,13 @@ import (
 
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
 
 // Three faults of any kind come at any time, one into the other. Then all is mended and judged.
 // With -minutes it goes on with the same cluster.
 func TestAnyThreeFaultsLoseNothing(t *testing.T) {
+	tier.Long(t)
 	needLinks(t)
 	rng := newRandom(t)
 	c := NewCluster(t, Options{Gateways: 2, Grouped: true})

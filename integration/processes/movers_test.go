@@ -25,6 +25,7 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // countWhileMoving moves a folder there and back while clients count in it. No request fails.
@@ -42,14 +43,10 @@ func (m migration) countWhileMoving(t *testing.T) {
 	}
 }
 
-// killMovers kills the command, or its gateway, in each step of a move. Another mover then finishes it.
-func (m migration) killMovers(t *testing.T) {
+// killMovers kills the command, or its gateway, in a step of a move. Another mover then finishes it.
+func (m migration) killMovers(t *testing.T, kills ...string) {
 	const folder = "killed/"
 	clients := m.startCounting(t, folder)
-	kills := []string{"command closed", "gateway copy"}
-	if *long {
-		kills = append(kills, "command copy", "command drain", "gateway drain", "gateway closed")
-	}
 	for _, kill := range kills {
 		victim, step, _ := strings.Cut(kill, " ")
 		for _, verb := range []string{"adopt", "release"} {
@@ -128,6 +125,7 @@ func namesKeys(body string) bool {
 
 // Counters stay exact if Consul's leader dies in the midst of a move, and if it changes between two.
 func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	leader, follower := startConsulServers(t)
 	m := newMigration(t, follower)

@@ -13,11 +13,13 @@ import (
 	"testing"
 
 	"ringkv/integration/browser"
+	"ringkv/integration/tier"
 )
 
 // An operator looks at the page of a gateway while a node dies, and edits a key that a colleague
 // edits, too. What users have stored is shown as text, whatever it is.
 func TestPage(t *testing.T) {
+	tier.Long(t)
 	need(t, "chromium", "chromium")
 	t.Setenv("RINGKV_LABEL", "Staging")
 	c := newGuarded(t, "loopback", Options{Nodes: 4})

@@ -19,11 +19,14 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // The past is what clients were told, though compaction has replaced most files since. After an
 // undo to some time, all keys are what they were then.
 func TestThePastIsWhatItWas(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, NodeProgram: "kvnode-faults",
 		NodeEnv: []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"}})
 	rng := newRandom(t)
@@ -201,6 +204,8 @@ func likeThePresent(t *testing.T, c *Cluster) {
 
 // Once all nodes have been replaced, one after the other, the past is still there.
 func TestThePastOutlivesNodes(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{})
 	c.put(t, "k", "old")
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })

@@ -32,6 +32,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // A pin is the hash of a key, as `curl --pinnedpubkey` takes it and Consul lists it.
@@ -109,6 +110,7 @@ func (c *Cluster) expectClosed(t *testing.T, id string) {
 
 // Programs that are on know each other by their keys, and nobody reads what they say.
 func TestOnlyPeersSpeakToNodes(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	const trust = "RINGKV_TRUST=loopback"
 	c := NewCluster(t, Options{Away: true, NodeEnv: []string{trust}, GatewayEnv: []string{trust}})
@@ -299,6 +301,7 @@ func (c *Cluster) expectImpostorFound(t *testing.T) {
 
 // Browsers and curl can use https, at first with the program's own key.
 func TestCertificates(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	need(t, "curl", "curl")
 	const trust = "RINGKV_TRUST=loopback"

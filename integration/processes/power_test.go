@@ -17,12 +17,14 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 	"ringkv/node/store/jsonstore"
 )
 
 // One node with the only copy writes to a real ext4, and the power is cut again and again.
 // What was acknowledged has come back from fsync, and must be there.
 func TestPowerCutsLoseNothing(t *testing.T) {
+	tier.Long(t)
 	rng := newRandom(t)
 	disk := newDisk(t)
 	s := newSolo(t, filepath.Join(disk.dir, "data"))
@@ -57,6 +59,7 @@ func TestPowerCutsLoseNothing(t *testing.T) {
 
 // One node with the only copy dies at each named step of its store.
 func TestKilledAtEachStepLosesNothing(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	rng := newRandom(t)
 	s := newSolo(t, t.TempDir())
@@ -101,6 +104,8 @@ func killAt(step string, n int) string { return fmt.Sprintf("RINGKV_FAULT_KILL=%
 
 // A node that is filled again after it has lost its disk is killed at any write meanwhile.
 func TestANodeKilledWhileItIsFilledLosesNothing(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	rng := newRandom(t)
 	c := NewCluster(t, Options{NodeProgram: "kvnode-faults"})
 	l := load.Start(t, c, load.Steady, "g1")

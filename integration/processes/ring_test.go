@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // rebalanceAfter is how long a node may be down here before others take its place.
@@ -20,6 +21,8 @@ const rebalanceAfter = 12 * time.Second
 // Nodes join, leave, are replaced, and are lost, while clients read, write, delete, and compare and
 // set. The judge looks for an order of all operations on a key that explains every answer.
 func TestReadsAndWritesSurviveWhileTheRingChanges(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, NodeArgs: []string{"-rebalance-after",
 		rebalanceAfter.String()}})
 	for _, q := range []struct {

@@ -24,6 +24,7 @@ var whateverFails = load.Promise{Errors: 1, Gap: time.Hour}
 // One cluster is asked one question after the other: something breaks under load, and is mended.
 // What the clients saw is judged each time.
 func TestReadsAndWritesSurvive(t *testing.T) {
+	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2})
 	all := []string{"n1", "n2", "n3"}
 	for _, q := range []struct {
@@ -116,6 +117,8 @@ func TestReadsAndWritesSurvive(t *testing.T) {
 
 // A key may have one or two replicas only. While one is down its keys fail, but nothing is lost.
 func TestSmallClustersLoseNothing(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	for n := 1; n <= 2; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			c := NewCluster(t, Options{Nodes: n, Replicas: n})

@@ -19,6 +19,7 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/hashring/poll"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 const (
@@ -29,6 +30,7 @@ const (
 // Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or frozen and a node
 // joins. Every way to read the accounts shows the same sum.
 func TestTransfersKeepTheSum(t *testing.T) {
+	tier.Long(t)
 	c := NewCluster(t, Options{Gateways: 3})
 	b := openBank(t, c)
 	b.await(t, "without faults")
@@ -40,16 +42,14 @@ func TestTransfersKeepTheSum(t *testing.T) {
 	c.Thaw(t, "g2")
 	c.Kill(t, "g3", "n2")
 	b.await(t, "with a gateway and a node killed")
-	if *long {
-		c.Start(t, "n2")
-		c.Start(t, "g3")
-		c.Start(t, "n4")
-		c.WaitRing(t, c.Nodes()...)
-		b.await(t, "while a node joins")
-		c.Freeze(t, "n1")
-		b.await(t, "with a frozen node")
-		c.Thaw(t, "n1")
-	}
+	c.Start(t, "n2")
+	c.Start(t, "g3")
+	c.Start(t, "n4")
+	c.WaitRing(t, c.Nodes()...)
+	b.await(t, "while a node joins")
+	c.Freeze(t, "n1")
+	b.await(t, "with a frozen node")
+	c.Thaw(t, "n1")
 	b.await(t, "afterwards")
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // Released versions, by commit. testdata has the files that their programs are built from. In that
@@ -29,20 +30,20 @@ const (
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
 // Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same
-// moment. Without -long, it runs only for the last release, with Consul.
+// moment.
 func TestUpgrade(t *testing.T) {
-	t.Run(lastRelease, upgradeWithLocksHeld)
+	tier.Long(t)
+	t.Parallel()
 	for _, variant := range []struct {
 		name string
 		run  func(*testing.T)
 	}{
+		{lastRelease, upgradeWithLocksHeld},
 		{"static", upgradeWithoutConsul},
 		{beforeLocks, upgradeToLocks},
 	} {
 		t.Run(variant.name, func(t *testing.T) {
-			if !*long {
-				t.Skip("add -args -long")
-			}
+			t.Parallel()
 			variant.run(t)
 		})
 	}
@@ -146,6 +147,8 @@ func (c *Cluster) stepsWithoutLocks(old, today string) []upgradeStep {
 // TestTurningOn replaces the programs of a released version by today's with -trust, one by one, and
 // goes back once nothing plain is taken any more. Nobody who uses the cluster notices.
 func TestTurningOn(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	old, today := buildReleased(t, beforeTrust), program("")
 	c := newGuarded(t, "loopback", Options{Gateways: 2, Programs: old})
 	c.changeRules(t, c.environment(t, "n1", "CONSUL_HTTP_TOKEN"), newRule, oldRule)

@@ -23,6 +23,8 @@ import (
 // A change wakes the clients that wait for it, whichever gateways they and the writer use. The
 // tests of package watch assert the delay in fake time.
 func TestChangesWakeWaitingClients(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	const changes, promised = 100, 100 * time.Millisecond
 	c := NewCluster(t, Options{Gateways: 2})
 	for _, path := range []string{"woken/key?", "woken/?recurse&"} {
@@ -64,6 +66,7 @@ func TestChangesWakeWaitingClients(t *testing.T) {
 
 // Clients that wait cost little while nothing changes.
 func TestWaitingClientsCostLittle(t *testing.T) {
+	tier.Long(t)
 	const clients, memory, cpu = 5000, 400 << 20, 0.05
 	c := NewCluster(t, Options{})
 	gateway := c.Address(t, "g1")
@@ -173,6 +176,8 @@ func (w *waiter) receive(t *testing.T) seen {
 // While a node joins and another one restarts, no request fails, each folder is listed in full only a
 // few times, and every client hears of the next change. That costs no further list.
 func TestWatchedFoldersOutlastAJoinAndARestart(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
 	const folders, fullReads = 300, `ringkv_folder_reads_total\{kind="full"\}`
 	c := NewCluster(t, Options{})
 	gateway := c.Address(t, "g1")

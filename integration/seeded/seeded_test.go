@@ -11,8 +11,12 @@ import (
 	"testing"
 )
 
-var planted = flag.Uint("planted", 0,
-	"put every `n`th bug into a copy of the source, and run the tests; 0 skips all")
+var (
+	planted = flag.Uint("planted", 0,
+		"put every `n`th bug into a copy of the source, and run the tests; 0 skips all")
+	offset     = flag.Uint("offset", 0, "any `number`, which decides with which bug -planted begins")
+	quotations = flag.Bool("quotations", false, "check that the source has the text that each bug replaces")
+)
 
 // seen counts the bugs so far.
 var seen uint
@@ -28,7 +32,7 @@ const tries = 3
 // skipUnlessPlanted keeps ordinary tests from failing because the source has changed where a bug is
 // to be planted.
 func skipUnlessPlanted(t *testing.T) {
-	if *planted == 0 {
+	if *planted == 0 && !*quotations {
 		t.Skip("make seeded plants the bugs")
 	}
 }
@@ -40,7 +44,7 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 	t.Helper()
 	root := moduleRoot(t)
 	seen++
-	if seen%*planted != 0 {
+	if *planted == 0 || (seen+*offset)%*planted != 0 {
 		b.changed(t, root)
 		return
 	}
@@ -64,7 +68,8 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 // serves the next. With cgo off and the same tag, it also shares the build cache with `make build`.
 func command(dir string, args ...string) *exec.Cmd {
 	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath -tags=nomsgpack", "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath -tags=nomsgpack", "CGO_ENABLED=0",
+		"TEST_LONG=1")
 	return cmd
 }
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // TestRepeats runs eight seeds twice on the repeating runtime, and wants the same traces. The second
@@ -16,6 +18,7 @@ import (
 // If it fails, look above the first difference for real time, crypto/rand, or a loop over a map whose
 // keys are pointers. After an upgrade of Go, look at runtimeEdits.
 func TestRepeats(t *testing.T) {
+	tier.Long(t)
 	if racing || *runtimeName == stock {
 		t.Skip("seeds repeat only on the repeating runtime, and without the race detector")
 	}

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"runtime/debug"
 	"sync"
@@ -12,13 +13,13 @@ import (
 
 // runTimeout is how long a run may take in real time, without its judgement. A run that takes longer
 // waits for something that fake time can't move.
-const runTimeout = 5 * time.Minute
+var runTimeout = flag.Duration("stuck", 5*time.Minute, "the real `time` after which a run counts as stuck")
 
 // simulate runs one seed, in a worker's process.
 func simulate(t *testing.T, seed uint64) (w *world) {
 	var o *outcome
-	stuck := time.AfterFunc(runTimeout, func() {
-		panic(fmt.Sprintf("seed %d still runs after %v", seed, runTimeout))
+	stuck := time.AfterFunc(*runTimeout, func() {
+		panic(fmt.Sprintf("seed %d still runs after %v", seed, *runTimeout))
 	})
 	synctest.Test(t, func(*testing.T) {
 		w = newWorld(seed)

@@ -71,7 +71,8 @@ func buildRepeating(ctx context.Context, dir string) (binary string, err error) 
 		return "", err
 	}
 	binary = filepath.Join(dir, "simulation.test")
-	_, err = runGo(ctx, "test", "-c", "-vet=off", "-overlay", overlay, "-o", binary, ".")
+	_, err = runGo(ctx, "test", "-c", "-vet=off", "-trimpath", "-tags=nomsgpack", "-overlay", overlay,
+		"-o", binary, ".")
 	return binary, err
 }
 
@@ -79,7 +80,8 @@ func buildRepeating(ctx context.Context, dir string) (binary string, err error) 
 func runGo(ctx context.Context, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Stderr = &stderr
+	// Build flags are part of what decides a trace, so they are the same with and without make.
+	cmd.Stderr, cmd.Env = &stderr, append(os.Environ(), "CGO_ENABLED=0")
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("go %s: %w: %.300q", args[0], err, stderr.String())
@@ -92,7 +94,7 @@ func (w worker) run(ctx context.Context, dir string, seed uint64) (r report, err
 	path := filepath.Join(dir, fmt.Sprint(seed, ".json"))
 	cmd := exec.CommandContext(ctx, w.binary, "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprint("-seed=", seed), "-report="+path, fmt.Sprint("-digest=", w.traces),
-		"-histories="+*histories, "-slips="+withSlips.String())
+		"-histories="+*histories, "-slips="+withSlips.String(), "-stuck="+runTimeout.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
 	if w.repeats {
 		cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=off",

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -76,6 +77,8 @@ func TestOldTombstonesAreCollected(t *testing.T) {
 
 // While a replica is down, no tombstone is collected.
 func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
+	tier.Long(t)
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -102,6 +105,8 @@ func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
 // comes back as a replica, with all that it held. The others know nothing of these keys, and their
 // watermark says that they were deleted.
 func TestNothingComesBackWithAFormerReplica(t *testing.T) {
+	tier.Long(t)
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
@@ -143,6 +148,7 @@ func TestNothingComesBackWithAFormerReplica(t *testing.T) {
 // only the one that collects learns of that. Then each of them is started again. No write from
 // before is accepted anywhere, and nothing comes back.
 func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -196,6 +202,7 @@ func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
 // being collected, c can't hear of it: it stays. A write below it on its way to one replica must
 // not be taken by that one once the others have given the tombstone up.
 func TestNothingIsCollectedUntilAllReplicasHoldIt(t *testing.T) {
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -249,6 +256,7 @@ func TestTombstonesUnderABallotAreCollected(t *testing.T) {
 // k is older than the watermark, and b alone has a write of it above the next fence. That is no
 // reason for a and c to take k for deleted.
 func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time

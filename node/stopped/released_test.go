@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -46,6 +47,9 @@ type expectation *struct {
 // unpack returns the data directories of a released version, and what they hold.
 func unpack(t *testing.T, version string) (dirs []string, expected map[string]expectation) {
 	t.Helper()
+	if version == "3b7a25c" { // its data directories take 240 MB
+		tier.SkipUnderRace(t)
+	}
 	packed, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
 	if err != nil {
 		t.Fatal(err)

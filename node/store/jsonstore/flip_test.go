@@ -13,6 +13,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -70,6 +71,7 @@ func names(t *testing.T, d *faulty.Disk) []string {
 // or return the stored value or ErrCorrupt for each key. It never returns another value, an older
 // one, or none. Only without hints, damage to the very last write may count as a torn write.
 func TestNeverServesDamage(t *testing.T) {
+	tier.Long(t)
 	for _, hints := range []bool{true, false} {
 		t.Run(fmt.Sprintf("hints=%v", hints), func(t *testing.T) {
 			d, r, _ := filled(t, hints)

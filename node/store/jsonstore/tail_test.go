@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -14,6 +15,7 @@ import (
 // TestCutsATornEnd damages the end of the log at every byte of the last two writes, as a crash
 // might have. Only the last write may go, and what is written next must be there afterwards.
 func TestCutsATornEnd(t *testing.T) {
+	tier.Long(t)
 	d := faulty.New()
 	r := newRunner(d, Options{Manual: true})
 	contents := []content{r.acked}
