@@ -1,0 +1,85 @@
+// Command timed runs go test with its arguments, and appends a line with the seconds, package and name
+// of each test to the file that TEST_TIMES names. Like go test without -v, it prints the result of each
+// package, and the output of the tests that didn't pass. CI reports the slowest tests from that file.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// An event is a line of go test -json.
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64
+}
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "go test:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	times, err := os.OpenFile(os.Getenv("TEST_TIMES"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return fmt.Errorf("open the file that TEST_TIMES names: %w", err)
+	}
+	test := exec.Command("go", append([]string{"test", "-json"}, args...)...)
+	test.Stderr = os.Stderr
+	events, err := test.StdoutPipe()
+	if err == nil {
+		err = test.Start()
+	}
+	if err == nil {
+		err = errors.Join(report(events, times, slices.Contains(args, "-race")), test.Wait())
+	}
+	return errors.Join(err, times.Close())
+}
+
+func report(events io.Reader, times io.Writer, race bool) (err error) {
+	note := ""
+	if race {
+		note = " -race"
+	}
+	held := map[string][]event{} // by package: the output of tests that haven't passed
+	for in := bufio.NewReader(events); ; {
+		line, readErr := in.ReadBytes('\n')
+		var e event
+		switch {
+		case json.Unmarshal(line, &e) != nil:
+			fmt.Print(string(line))
+		case e.Action == "build-output":
+			fmt.Print(e.Output)
+		case e.Action == "output":
+			if e.Output != "PASS\n" && !strings.HasPrefix(e.Output, "=== ") {
+				held[e.Package] = append(held[e.Package], e)
+			}
+		case e.Action != "pass" && e.Action != "skip" && e.Action != "fail":
+		case e.Test == "":
+			for _, out := range held[e.Package] {
+				fmt.Print(out.Output)
+			}
+			delete(held, e.Package)
+		default:
+			if e.Action != "fail" {
+				held[e.Package] = slices.DeleteFunc(held[e.Package], func(o event) bool { return o.Test == e.Test })
+			}
+			if !strings.Contains(e.Test, "/") {
+				_, writeErr := fmt.Fprintf(times, "%7.1f s  %s %s%s\n", e.Elapsed, e.Package, e.Test, note)
+				err = errors.Join(err, writeErr)
+			}
+		}
+		if readErr != nil {
+			return err
+		}
+	}
+}
