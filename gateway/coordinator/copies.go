@@ -3,19 +3,19 @@ package coordinator
 import (
 	"time"
 
-	"ringkv/gateway/internal/coverage"
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
 
 // Copies says how safe the keys are at this moment.
-type Copies coverage.Copies
+type Copies merge.Copies
 
 // Copies asks the nodes what they hold: all of the placement, also if they fail their checks, and
 // others that may still hold slots. It waits no longer than timeout for their answers.
 func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
 	deadline := time.Now().Add(timeout)
-	s := coverage.New(view, c.quorum, c.opt.Only)
+	s := merge.NewRound(view, c.quorum, c.opt.Only)
 	answered := s.AskHolders(func(id, addr string, req *wire.Request, to chan<- wire.Reply) {
 		c.peers.Send(id, addr, req, deadline, to)
 	})

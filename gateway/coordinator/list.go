@@ -12,7 +12,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/internal/coverage"
 	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/record"
@@ -285,7 +284,7 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 	defer wait.Stop()
 	var open []int
 	judged, widened := -1, false // judged is the number of answers from which open was computed
-	for !s.Quick() || all && l.pending > 0 {
+	for !s.HasQuorum() || all && l.pending > 0 {
 		if l.pending > 0 {
 			reply, got, err := wait.Next(l.ctx, l.replies)
 			if err != nil {
@@ -304,7 +303,7 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 				l.patient && l.awaitsLiving(s) && time.Since(wait.Began) < l.c.opt.Timeout/2 {
 				continue
 			}
-			if s.Quick() {
+			if s.HasQuorum() {
 				break
 			}
 		}
@@ -312,7 +311,7 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 			continue
 		}
 		if judged != len(s.Parts) {
-			open, judged, widened = s.Judge(), len(s.Parts), false
+			open, judged, widened = s.UncoveredSlots(), len(s.Parts), false
 		}
 		switch {
 		case len(open) == 0:
@@ -359,7 +358,7 @@ func (l *listing) learn(s *merge.Round, slots []int) (learned bool) {
 	isKnown := func(slot int) bool { return !s.IsBehind(slot) }
 	for _, slot := range slices.DeleteFunc(slices.Clone(slots), isKnown) {
 		reads.Go(func() error {
-			o, err := l.c.begin(l.ctx, coverage.SomeKey(slot))
+			o, err := l.c.begin(l.ctx, merge.SomeKey(slot))
 			if err != nil {
 				return err
 			}

@@ -1,7 +1,7 @@
-// Package merge merges the nodes' answers to a list, key by key, and keeps track of how far a cached
-// folder has followed their change feeds. It sends nothing: package coordinator does.
+// Package merge evaluates the nodes' answers to a list: which slots they cover, which keys a quorum has
+// settled, and how far a cached folder has followed their change feeds. Package coordinator sends the requests.
 //
-// Start reading at Round.Keys, then Trail.
+// Start reading at Survey.HasQuorum and Survey.UncoveredSlots, then Round.Keys, then Trail.
 package merge
 
 import (
@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/internal/coverage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -19,8 +18,7 @@ import (
 // A Round is one round of a list: what each node has reported for one range of keys. It works
 // out which keys a quorum has settled, and which have to be read one by one.
 type Round struct {
-	*coverage.Survey
-	quorum func(replicas int) int
+	Survey
 
 	Prefix, Separator string                 // set if nodes may skip subfolders
 	Cached            func(key string) Entry // see coordinator.FollowOptions; may be nil
@@ -30,9 +28,11 @@ type Round struct {
 	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
 
-// NewRound returns a Round without answers. The arguments are those of coverage.New.
+// NewRound returns a Round without answers. quorum says how many of some replicas must hold the same, and
+// only which slots are looked at.
 func NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
-	return &Round{Survey: coverage.New(view, quorum, only), quorum: quorum}
+	return &Round{Survey: Survey{View: view, Parts: map[string]*Answer{}, Later: map[int]*placement.ReplicaSet{},
+		quorum: quorum, only: only}}
 }
 
 // Limit returns how many keys to ask of a node with so many slots, if the round is to have about wanted
@@ -52,7 +52,7 @@ func (s *Round) Limit(wanted, slots int) int {
 // one of those that were asked hasn't answered, or slots are moving. Otherwise it returns 0, since only
 // empty and large values are missing then.
 func (s *Round) MissingValues(keys []Entry, asked int) (missing int) {
-	if s.Plain() && len(s.Parts) == asked {
+	if s.plain && len(s.Parts) == asked {
 		return 0
 	}
 	for _, e := range keys {
@@ -199,7 +199,7 @@ var noRecord record.Record
 // nothing, and isn't counted.
 func (s *Round) newest(parts []part, key string) (newest *record.Record, settled bool) {
 	var slot int
-	set, all := s.View.ReplicaSet(0), s.Plain() // all slots have the same number of replicas
+	set, all := s.View.ReplicaSet(0), s.plain // all slots have the same number of replicas
 	if !all {
 		slot = hashring.SlotOf(key)
 		set = s.Acting(slot)

@@ -73,7 +73,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 			}
 			s.Add(report)
 		}
-		open, got := s.Judge(), "settled"
+		open, got := s.UncoveredSlots(), "settled"
 		switch {
 		case len(open) > 0:
 			got = "open"
@@ -87,8 +87,6 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 		}
 	}
 }
-
-func majority(n int) int { return n/2 + 1 }
 
 // A list gave up on a slow node, looked which slots were moving, and then heard of the node.
 func TestLateAnswerSparesReads(t *testing.T) {
@@ -109,11 +107,11 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	s := NewRound(view, majority, func(int) bool { return true })
 	held := []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}
 	s.Add(&wire.SlotReport{Node: "a", Same: true, Records: held})
-	if open := s.Judge(); len(open) != hashring.Slots {
+	if open := s.UncoveredSlots(); len(open) != hashring.Slots {
 		t.Fatalf("one of three nodes is enough for %d slots", hashring.Slots-len(open))
 	}
 	s.Add(&wire.SlotReport{Node: "b", Same: true, Records: held})
-	if !s.Quick() {
+	if !s.HasQuorum() {
 		t.Fatal("two of three nodes aren't enough")
 	}
 	if keys, unsure := s.Keys(); len(keys) != 1 || len(unsure) != 0 {
@@ -168,7 +166,7 @@ func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
 			}
 			s.Add(report)
 		}
-		if open := s.Judge(); len(open) > 0 || s.Acting(slot) != nil {
+		if open := s.UncoveredSlots(); len(open) > 0 || s.Acting(slot) != nil {
 			t.Fatalf("%s: the slot isn't moving, or its keys aren't named", name)
 		}
 		if _, unsure := s.Keys(); (len(unsure) == 0) != c.settled {

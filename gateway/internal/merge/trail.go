@@ -130,7 +130,7 @@ func (t *Trail) Advance(s *Round, keys []Entry) {
 			delete(t.Feeds, identity)
 		}
 	}
-	if s.Quick() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
+	if s.HasQuorum() { // a quorum of every slot is in sync as placed, so earlier epochs are fenced off
 		t.Generation = s.View.Generation()
 	}
 }

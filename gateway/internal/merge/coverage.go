@@ -1,6 +1,15 @@
-// Package coverage works out, slot by slot, what the nodes' answers to a list are worth: whether they
-// name every key, and whose records count towards a quorum. It sends nothing, and leaves merging the
-// keys to package merge.
+package merge
+
+import (
+	"slices"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// This file works out, slot by slot, what the nodes' answers to a list are worth: whether they name every
+// key, and whose records count towards a quorum.
 //
 // Usually each slot is in sync on the replicas that the placement names. Then a key is settled if a
 // quorum of them holds the same version. While a slot moves, there are two more cases:
@@ -13,17 +22,6 @@
 // Once A has promised epoch 4, the answers first have to name all keys. A and B are a majority of
 // epoch 3, and A and D are one of epoch 4. So whatever was acknowledged is on one of these three. A
 // key is settled if quorums of both epochs hold the same version, and otherwise has to be read.
-//
-// Start reading at Survey.Quick, then Survey.Judge.
-package coverage
-
-import (
-	"slices"
-
-	"ringkv/gateway/wire"
-	"ringkv/hashring"
-	"ringkv/hashring/placement"
-)
 
 // A Survey is the answers of some nodes to one request.
 type Survey struct {
@@ -35,20 +33,15 @@ type Survey struct {
 	only   func(slot int) bool
 
 	answers []*Answer // the same answers, in order of arrival
-	plain   bool      // every answering node holds exactly what the placement says
+	// plain says that every node that has answered holds what the placement says, so that all records
+	// count, whatever the slot. It is valid after HasQuorum or UncoveredSlots.
+	plain bool
 
-	// These are indexed by slot. They are nil until Judge has run.
+	// These are indexed by slot. They are nil until UncoveredSlots has run.
 	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
 	moving []bool                  // slots that no single replica set speaks for
 
-	members map[*placement.ReplicaSet][]*Answer // during Judge: the answers of each set's nodes
-}
-
-// New returns a Survey without answers. quorum says how many of some replicas must hold the same, and
-// only which slots are looked at.
-func New(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Survey {
-	return &Survey{View: view, Parts: map[string]*Answer{}, Later: map[int]*placement.ReplicaSet{},
-		quorum: quorum, only: only}
+	members map[*placement.ReplicaSet][]*Answer // during UncoveredSlots: the answers of each set's nodes
 }
 
 // An Answer is what one node says.
@@ -70,10 +63,10 @@ func (s *Survey) IsCopying(report *wire.SlotReport) bool {
 	})
 }
 
-// Quick reports whether each slot must have a quorum, without a look at the slots. Say slots have
+// HasQuorum reports whether each slot must have a quorum, without a look at the slots. Say slots have
 // three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
-// placement says. What Judge found before the last answers came doesn't count any more.
-func (s *Survey) Quick() bool {
+// placement says. If so, it discards what UncoveredSlots found before the last answers came.
+func (s *Survey) HasQuorum() bool {
 	nodes, well := s.View.Document().Nodes, 0
 	for _, n := range nodes {
 		p := s.Parts[placement.Identity(n.ID, n.Disk)]
@@ -94,8 +87,8 @@ func (s *Survey) Spare() int {
 	return n - s.quorum(n)
 }
 
-// Judge returns the slots of which too little is known. It fills s.acting and s.moving.
-func (s *Survey) Judge() (open []int) {
+// UncoveredSlots returns the slots of which too little is known. It fills s.acting and s.moving.
+func (s *Survey) UncoveredSlots() (open []int) {
 	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
 	s.plain, s.members = false, map[*placement.ReplicaSet][]*Answer{}
 	for slot := range hashring.Slots {
@@ -287,10 +280,6 @@ func (s *Survey) Generation() uint64 {
 	}
 	return oldest
 }
-
-// Plain reports whether every node that has answered holds what the placement says. The records of
-// all of them count then, whatever the slot. It is valid after Quick or Judge.
-func (s *Survey) Plain() bool { return s.plain }
 
 // Acting returns the replica set whose nodes in sync speak for a slot, nil if the slot is moving.
 func (s *Survey) Acting(slot int) *placement.ReplicaSet {
