@@ -105,9 +105,9 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) error
 // lately waited for admission. The read or prepare before it has then stood in the nodes' queues,
 // too. With only the rest of the time, the write would be carried out and still end in doubt.
 func (o *operation) renewUnderOverload() {
-	if at := o.c.queuedAt.Load(); at != nil && !o.renewed && o.began.Sub(*at) < o.c.opt.Timeout {
+	if at := o.c.queuedAt.Load(); at != nil && !o.renewed && o.began.Sub(*at) < o.c.timing.timeout {
 		o.renewed = true
-		o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout)
+		o.extendDeadline(time.Now(), o.c.timing.timeout)
 	}
 }
 

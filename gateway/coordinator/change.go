@@ -111,8 +111,8 @@ func (o *operation) change(
 			}
 			// Operations that have waited in vain must not all prepare at their last moment.
 			left := time.Until(o.deadline)
-			yields := duel.Yields(o.above, rec.Version, left < o.c.opt.Timeout/4)
-			if left <= 0 || o.ctx.Err() != nil || yields && left < o.c.opt.Timeout/16 {
+			yields := duel.Yields(o.above, rec.Version, left < o.c.timing.nearDeadline)
+			if left <= 0 || o.ctx.Err() != nil || yields && left < o.c.timing.lastRead {
 				o.contended = true
 				return before, after, o.failed("the key didn't come to rest at a quorum in time")
 			}

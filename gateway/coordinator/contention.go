@@ -42,8 +42,8 @@ func (r *transactionRun) backOff(n int) bool {
 		m.openGate()
 		took = max(took, m.ballotTime)
 	}
-	wait := time.Duration(r.c.opt.Random() * float64(min(took<<min(n, 10), r.c.opt.Timeout/8)))
-	if time.Until(r.members[0].deadline) < wait+r.c.opt.HedgeAfter {
+	wait := time.Duration(r.c.opt.Random() * float64(min(took<<min(n, 10), r.c.timing.maxBackoff)))
+	if time.Until(r.members[0].deadline) < wait+r.c.timing.hedgeAfter {
 		return false
 	}
 	poll.Pause(r.ctx, wait)

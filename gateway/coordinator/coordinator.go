@@ -65,10 +65,11 @@ type Options struct {
 
 // A Coordinator is safe for concurrent use.
 type Coordinator struct {
-	view  func() *placement.View
-	peers Peers
-	clock *record.Clock
-	opt   Options
+	view   func() *placement.View
+	peers  Peers
+	clock  *record.Clock
+	opt    Options
+	timing timing
 
 	refused    hedge.Recent // nodes that couldn't store something: their disk is full, say
 	catchingUp hedge.Recent // nodes that recently had yet to copy keys that they were asked for
@@ -105,8 +106,11 @@ func New(
 	if err := CheckQuorums(opt.Replicas, opt.WriteQuorum); err != nil {
 		return nil, err
 	}
-	return &Coordinator{view: view, peers: peers, clock: clock, opt: opt,
-		queues: newQueues(opt.Limits, opt.Timeout), turnWait: declareTurnWait(opt)}, nil
+	c := &Coordinator{view: view, peers: peers, clock: clock, opt: opt, timing: newTiming(opt),
+		queues: newQueues(opt.Limits, opt.Timeout)}
+	c.turnWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
+		"milliseconds that a write waits for earlier ones of its key", "spread conditional writes over more keys")
+	return c, nil
 }
 
 // CheckQuorums says what is wrong with N and W, in terms of the flags that set them. W may be 0 for

@@ -39,7 +39,7 @@ func (o *operation) commit(id record.Version, changes []byte) error {
 		return a.failure(res)
 	}
 	failure := a.failure(unknown)
-	o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout/2)
+	o.extendDeadline(time.Now(), o.c.timing.finishWrite)
 	switch verdict, _, err := o.settleDecision(id); {
 	case err != nil:
 	case verdict == record.Aborted:
@@ -63,7 +63,7 @@ func (o *operation) sendTombstone(version, origin record.Version) {
 	replicas, _ := o.candidates()
 	replies := make(chan wire.Reply, len(replicas))
 	for _, replica := range replicas {
-		o.c.peers.Send(replica.ID, replica.Addr, req, time.Now().Add(o.c.opt.Timeout), replies)
+		o.c.peers.Send(replica.ID, replica.Addr, req, time.Now().Add(o.c.timing.timeout), replies)
 	}
 }
 

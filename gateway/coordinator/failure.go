@@ -21,7 +21,7 @@ func (o *operation) note(node, what string) { o.notes.Add(blame.Unable, node, wh
 // isUnheard reports whether a node is known to have sent nothing for much of the operation's time.
 func (o *operation) isUnheard(node string) bool {
 	hearer, ok := o.c.peers.(Hearer)
-	return ok && hearer.Unheard(node) >= min(o.c.opt.Timeout, o.deadline.Sub(o.began))/4
+	return ok && hearer.Unheard(node) >= min(o.c.timing.timeout, o.deadline.Sub(o.began))/4
 }
 
 // hangs reports whether a node is silent, and not just slow under load.

@@ -96,7 +96,7 @@ func (r *feedRead) collect() result {
 		}
 		judged = len(r.s.Parts)
 		sendTo(len(nodes))
-		stuck := len(r.s.Parts) > 0 && time.Since(wait.Began) > max(wait.Late, r.c.opt.Timeout/4)
+		stuck := len(r.s.Parts) > 0 && time.Since(wait.Began) > max(wait.Late, r.c.timing.feedWait)
 		if r.pending == 0 || stuck && r.scanMayHelp() {
 			return again
 		}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/blame"
-	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -22,12 +21,6 @@ import (
 //
 // The replicas' rules decide as before: the order here only saves work. Ballots of different
 // coordinators still meet: see operation.pause and hotkeys.Duel.
-
-func declareTurnWait(opt Options) *limits.Limit {
-	return opt.Limits.Declare("hot_key_wait", int(opt.Timeout.Milliseconds()/2),
-		"milliseconds that a write waits for earlier ones of its key",
-		"spread conditional writes over more keys")
-}
 
 // changeInTurn is change for an operation that may not have the key's turn yet. f is nil for a read.
 // The outcome of another operation's ballot will do only if that is floor or later.

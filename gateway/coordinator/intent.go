@@ -64,7 +64,7 @@ func (o *operation) nextBallot() (ballot, base record.Version) {
 	if o.barrier.IsZero() {
 		return o.c.clock.Stamp(o.above).By(o.author), o.above
 	}
-	ahead := min(3*time.Since(o.prepared), o.c.opt.Timeout/8)
+	ahead := min(3*time.Since(o.prepared), o.c.timing.maxBallotLead)
 	if wait := o.barrier.Moment().Sub(o.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead &&
 		!o.waitedOut {
 		o.waitedOut = true
@@ -81,7 +81,7 @@ func (o *operation) awaitLead() {
 	if o.led.IsZero() {
 		return
 	}
-	if wait := o.led.Moment().Sub(o.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead+o.c.opt.Timeout/8 {
+	if wait := o.led.Moment().Sub(o.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead+o.c.timing.maxBallotLead {
 		o.leave()
 		poll.Pause(o.ctx, wait)
 	}

@@ -215,9 +215,9 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 			}
 		}
 		if res == answered && l.opt.Values && !l.allValues && !l.overloaded &&
-			time.Until(l.deadline) > l.c.opt.Timeout/2 && s.MissingValues(keys, len(l.asked)) > listReads {
+			time.Until(l.deadline) > l.c.timing.listRefetch && s.MissingValues(keys, len(l.asked)) > listReads {
 			l.allValues = true // another round costs less than so many reads
-			l.extendDeadline(time.Since(l.began) + l.c.opt.Timeout)
+			l.extendDeadline(time.Now(), l.c.timing.timeout)
 			continue
 		}
 		if res == answered {
@@ -227,7 +227,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		// overloaded node again at once would only add to its load.
 		if res != again || l.overloaded || l.pause() != again {
 			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
-			l.timedOut = l.timedOut || len(l.notes) == 0 && time.Since(began) > l.c.opt.Timeout/8
+			l.timedOut = l.timedOut || len(l.notes) == 0 && time.Since(began) > l.c.timing.slowListRound
 			return nil, nil, l.failed("too few nodes say which keys they hold")
 		}
 	}
@@ -299,8 +299,8 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 				}
 				continue
 			}
-			if l.follow.Awaits(s, l.asked) && time.Since(wait.Began) < l.c.opt.Timeout/4 ||
-				l.patient && l.awaitsLiving(s) && time.Since(wait.Began) < l.c.opt.Timeout/2 {
+			if l.follow.Awaits(s, l.asked) && time.Since(wait.Began) < l.c.timing.feedWait ||
+				l.patient && l.awaitsLiving(s) && time.Since(wait.Began) < l.c.timing.stragglerWait {
 				continue
 			}
 			if s.HasQuorum() {
@@ -340,7 +340,7 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 func (l *listing) awaitPlacement(view *placement.View) bool {
 	if !l.awaited {
 		l.awaited = true
-		for until := time.Now().Add(l.c.opt.Timeout / 16); l.c.view().Generation() == view.Generation() &&
+		for until := time.Now().Add(l.c.timing.placementWait); l.c.view().Generation() == view.Generation() &&
 			l.ctx.Err() == nil && time.Now().Before(until) && until.Before(l.deadline); {
 			poll.Pause(l.ctx, 5*time.Millisecond)
 		}

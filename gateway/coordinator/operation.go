@@ -66,7 +66,7 @@ type operation struct {
 func (c *Coordinator) begin(ctx context.Context, key string) (*operation, error) {
 	now := time.Now()
 	o := &operation{c: c, ctx: ctx, key: key, began: now}
-	o.extendDeadline(c.opt.Timeout)
+	o.extendDeadline(now, c.timing.timeout)
 	if o.enter(nil); o.set == nil {
 		return nil, &Error{Err: ErrNoRing, NoEffect: true,
 			Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
@@ -74,9 +74,9 @@ func (c *Coordinator) begin(ctx context.Context, key string) (*operation, error)
 	return o, nil
 }
 
-// extendDeadline gives the operation at least so much time since it began, within its context's.
-func (o *operation) extendDeadline(timeout time.Duration) {
-	if d := o.began.Add(timeout); d.After(o.deadline) {
+// extendDeadline gives the operation at least so much time from a moment on, within its context's.
+func (o *operation) extendDeadline(from time.Time, timeout time.Duration) {
+	if d := from.Add(timeout); d.After(o.deadline) {
 		o.deadline = d
 	}
 	if d, ok := o.ctx.Deadline(); ok && d.Before(o.deadline) {
@@ -88,7 +88,7 @@ func (o *operation) extendDeadline(timeout time.Duration) {
 // Without it, a write that got its turn at the last moment would end as unknown.
 func (o *operation) allowToFinish() (restore func()) {
 	deadline := o.deadline
-	o.extendDeadline(time.Since(o.began) + o.c.opt.Timeout/2)
+	o.extendDeadline(time.Now(), o.c.timing.finishWrite)
 	return func() { o.deadline = deadline }
 }
 
@@ -140,10 +140,10 @@ func (o *operation) pause() result {
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
 	if o.ballotTime > 0 && o.lane != nil && !o.inDoubt {
-		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.opt.Timeout/8)
+		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.timing.maxBackoff)
 	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
-	if time.Until(o.deadline) < wait+o.c.opt.HedgeAfter {
+	if time.Until(o.deadline) < wait+o.c.timing.hedgeAfter {
 		return gaveUp
 	}
 	if poll.Pause(o.ctx, wait); o.ctx.Err() != nil {
@@ -157,7 +157,7 @@ func (o *operation) pause() result {
 // is no backoff: the ballot may as well have been given up long ago.
 func (o *operation) yield() {
 	o.openGate()
-	wait := min(max(o.ballotTime, 2*time.Millisecond), o.c.opt.HedgeAfter, time.Until(o.deadline)/4)
+	wait := min(max(o.ballotTime, 2*time.Millisecond), o.c.timing.hedgeAfter, time.Until(o.deadline)/4)
 	poll.Pause(o.ctx, wait/2+time.Duration(o.c.opt.Random()*float64(wait)))
 }
 

@@ -27,7 +27,7 @@ func (a *attempt) lookUp() result {
 	_, held, err := o.changeInTurn(nil, a.rec.Version)
 	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.openGate()
-		poll.Pause(o.ctx, o.c.opt.Timeout/16)
+		poll.Pause(o.ctx, o.c.timing.resolvePause)
 		o.allowToFinish()
 		_, held, err = o.changeInTurn(nil, a.rec.Version)
 	}

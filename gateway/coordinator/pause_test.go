@@ -17,7 +17,7 @@ func TestAPauseBeforeTheFirstBallotTakesTime(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := &operation{c: c, ctx: t.Context(), began: time.Now(), lane: new(hotkeys.Lane), contended: true}
-		o.extendDeadline(time.Second)
+		o.extendDeadline(o.began, time.Second)
 		if res := o.pause(); res != again || time.Since(o.began) == 0 {
 			t.Errorf("pause = %v after %v, want another try after a while", res, time.Since(o.began))
 		}

@@ -50,7 +50,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if v, err := o.write(rec, true); err != errAboveCeiling {
 			return v, err
 		}
-		ahead := min(2*time.Since(o.began)+time.Millisecond, c.opt.Timeout/2)
+		ahead := min(2*time.Since(o.began)+time.Millisecond, c.timing.maxCeiling)
 		o.ceiling = record.At(c.clock.Stamp(o.above).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.wrote(time.Now())

@@ -56,7 +56,7 @@ var errSlow = errors.New("replies are slow to come")
 // round begins a round, which must be ended. The caller sends the first requests.
 func (o *operation) round(req *wire.Request, rest, reserve []placement.Replica) *round {
 	now := time.Now()
-	wait := min(o.c.opt.HedgeAfter, o.deadline.Sub(now))
+	wait := min(o.c.timing.hedgeAfter, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
 	if r == nil || cap(r.replies) <= len(o.replicas) || !r.quiet() {
 		replies := make(chan wire.Reply, len(o.replicas)+1)
@@ -66,7 +66,7 @@ func (o *operation) round(req *wire.Request, rest, reserve []placement.Replica) 
 		r.timer.Reset(wait)
 	}
 	*r = round{o: o, req: req, rest: rest, reserve: reserve, began: now,
-		replies: r.replies, timer: r.timer, wait: o.c.opt.HedgeAfter}
+		replies: r.replies, timer: r.timer, wait: o.c.timing.hedgeAfter}
 	o.overloaded = false
 	return r
 }
@@ -152,7 +152,7 @@ func (r *round) next() (wire.Reply, result) {
 // hear notes the first reply. The others get as long again, within bounds, before a hedge.
 func (r *round) hear() {
 	took := time.Since(r.began)
-	more := min(took, r.o.c.opt.Timeout/8)
+	more := min(took, r.o.c.timing.maxHedgeGrace)
 	r.heard, r.grace = true, took+more
 	if r.stalled && r.timer.Stop() { // if Stop fails, errSlow is already on its way
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
@@ -229,7 +229,7 @@ func (r *round) take(reply *wire.Reply) result {
 // Passing it would date the write ahead.
 func (r *round) lingerFor(ceiling record.Version) {
 	if r.linger = 0; ceiling.Moment().Sub(r.o.c.clock.Now()) > record.MaxCeilingLead {
-		r.linger = min(r.o.c.opt.Timeout, time.Until(r.o.deadline)) / 4
+		r.linger = min(r.o.c.timing.timeout, time.Until(r.o.deadline)) / 4
 	}
 }
 
@@ -258,7 +258,7 @@ func (r *round) hedge() {
 		replicas = append(replicas, r.reserve...)
 		r.reserve = nil
 	}
-	if time.Until(r.o.deadline) > r.o.c.opt.HedgeAfter {
+	if time.Until(r.o.deadline) > r.o.c.timing.hedgeAfter {
 		replicas = append(replicas, r.failed...)
 		r.failed = nil
 	}

@@ -123,7 +123,7 @@ type member struct {
 // begin takes the turn of each key. The order of the keys rules out a deadlock.
 func (r *transactionRun) begin() error {
 	author := record.AuthorOf(r.ctx)
-	until := time.Now().Add(r.c.opt.Timeout / 2)
+	until := time.Now().Add(r.c.timing.latchWait)
 	for _, key := range r.Keys {
 		o, err := r.c.begin(r.ctx, key)
 		if err != nil {
@@ -143,7 +143,7 @@ func (r *transactionRun) begin() error {
 	}
 	r.places = places
 	for _, m := range r.members {
-		m.extendDeadline(time.Since(m.began) + r.c.opt.Timeout + time.Duration(len(r.Keys))*timePerKey)
+		m.extendDeadline(time.Now(), r.c.timing.timeout+time.Duration(len(r.Keys))*timePerKey)
 		m.ctx = context.WithoutCancel(r.ctx) // readers would wait for a try that is left half-way
 	}
 	return nil

@@ -63,7 +63,7 @@ func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version,
 		// Replicas that have rejected the write have said what they hold. A quorum of them is as
 		// good as having asked first.
 		switch {
-		case res != rejected || time.Until(o.deadline) < o.c.opt.HedgeAfter:
+		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
 		case askedFirst: // only a ballot can have rejected the write: let its owner finish
 			if o.pause() != again {
@@ -109,7 +109,7 @@ type attempt struct {
 
 func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
 	if size := len(rec.Value); size > record.LargeValue {
-		o.extendDeadline(o.c.opt.Timeout + time.Duration(size)*time.Second/writeRate)
+		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/writeRate)
 	}
 	if op != wire.OpWriteBack {
 		o.renewUnderOverload()
