@@ -29,7 +29,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -71,8 +70,8 @@ type Coordinator struct {
 	opt    Options
 	timing timing
 
-	refused    hedge.Recent // nodes that couldn't store something: their disk is full, say
-	catchingUp hedge.Recent // nodes that recently had yet to copy keys that they were asked for
+	refused    recentNodes // nodes that couldn't store something: their disk is full, say
+	catchingUp recentNodes // nodes that recently had yet to copy keys that they were asked for
 
 	queues
 	listed atomic.Uint32  // counts lists, to rotate the nodes that are asked

@@ -1,13 +1,11 @@
 package coordinator
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"ringkv/gateway/internal/blame"
-	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -20,9 +18,8 @@ type feedRead struct {
 	opt         FollowOptions
 
 	// These describe one attempt.
-	s       *merge.Round // collects the nodes' answers
-	pending int          // replies that are still to come
-	backlog bool         // a request got no answer in time, or found the queue to its node full
+	s   *merge.Round // collects the nodes' answers
+	fan fanOut
 }
 
 // read asks until the answers include a quorum of every replica set that matters.
@@ -31,7 +28,7 @@ type feedRead struct {
 // cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
-		r.s, r.pending, r.backlog = r.c.newListRound(), 0, false
+		r.s, r.fan = r.c.newListRound(), fanOut{o: r.operation, add: r.add}
 		r.s.Cached, r.s.Changes = r.opt.Cached, true
 		res := r.collect()
 		switch {
@@ -39,7 +36,7 @@ func (r *feedRead) read() error {
 			return r.awaitPlacement()
 		case res == again && r.scanMayHelp() && time.Now().Before(r.deadline):
 			return ErrCursorLost
-		case res == gaveUp || r.overloaded || r.backlog || r.pause() != again:
+		case res == gaveUp || r.overloaded || r.fan.backlog || r.pause() != again:
 			return r.failed("too few nodes say which keys have changed")
 		}
 	}
@@ -65,42 +62,30 @@ func (r *feedRead) collect() result {
 		}
 		return again
 	}
-	replies, asked := make(chan wire.Reply, len(nodes)), 0
+	r.fan.replies = make(chan wire.Reply, len(nodes))
+	asked, judged := 0, -1 // judged is the number of answers that were last found too few
 	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
-			r.pending++
-			r.c.peers.Send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList,
-				Key: r.key, Limit: wire.MaxList, Generation: r.s.View.Generation(),
-				HeadOnly: !r.opt.Values,
-				List: wire.ListOptions{Follow: true, Since: r.since.Feeds[usable[asked]].At,
-					Pause: r.opt.Pause},
-			}, r.deadline, replies)
+			r.fan.send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList, Key: r.key,
+				Limit: wire.MaxList, Generation: r.s.View.Generation(), HeadOnly: !r.opt.Values,
+				List: wire.ListOptions{Follow: true, Since: r.since.Feeds[usable[asked]].At, Pause: r.opt.Pause}})
 		}
 	}
 	sendTo(first)
-	wait := hedge.Start(5 * listSlow)
-	defer wait.Stop()
-	for judged := -1; ; { // judged is the number of answers that were last found too few
-		if r.pending > 0 {
-			reply, got, err := wait.Next(r.ctx, replies)
-			if err != nil {
-				return gaveUp
-			}
-			if got {
-				r.add(reply)
-				continue
-			}
+	return r.fan.gather(func(stalled bool, waited time.Duration) result {
+		if !stalled {
+			return waiting
 		}
 		if judged != len(r.s.Parts) && r.covers(func(id string) bool { return r.s.Parts[id] != nil }) {
 			return answered
 		}
 		judged = len(r.s.Parts)
 		sendTo(len(nodes))
-		stuck := len(r.s.Parts) > 0 && time.Since(wait.Began) > max(wait.Late, r.c.timing.feedWait)
-		if r.pending == 0 || stuck && r.scanMayHelp() {
+		if r.fan.pending == 0 || judged > 0 && waited > max(r.fan.late, r.c.timing.feedWait) && r.scanMayHelp() {
 			return again
 		}
-	}
+		return waiting
+	})
 }
 
 func (r *feedRead) covers(has func(identity string) bool) bool {
@@ -136,16 +121,8 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 	return nodes, first, identities
 }
 
-// add takes in a node's reply.
-func (r *feedRead) add(reply wire.Reply) {
-	r.pending--
-	p := reply.Response.Report
-	if reply.Err != nil || p == nil {
-		r.notes.AddReply(reply)
-		r.overloaded = r.overloaded || reply.Response.Status == wire.Overloaded
-		r.backlog = r.backlog || errors.Is(reply.Err, wire.ErrBacklog)
-		return
-	}
+// add takes in a node's answer.
+func (r *feedRead) add(_ string, p *wire.SlotReport) {
 	position := r.since.Feeds[p.Node]
 	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.At.Feed {
 		delete(r.next.Feeds, p.Node)

@@ -12,7 +12,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/internal/hedge"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -59,10 +58,9 @@ const (
 	// waste the pages that it has read.
 	listQueueTimeout = 30 * time.Second
 
-	listReads  = 32             // concurrent single-key reads of one list
-	listSlow   = 5 * hedge.Tick // wait before a list hedges to nodes that fail their checks
-	listValue  = 4 << 10        // largest value included if its key was read anyway
-	pageValues = 256 << 10      // a page ends once its values total this many bytes
+	listReads  = 32        // concurrent single-key reads of one list
+	listValue  = 4 << 10   // largest value included if its key was read anyway
+	pageValues = 256 << 10 // a page ends once its values total this many bytes
 )
 
 // List returns the keys that begin with prefix and come after `after`: limit of them, or all if
@@ -126,9 +124,7 @@ type listing struct {
 	wanted  int             // approximate number of keys to fetch
 	asked   map[string]bool // nodes that were sent the request, by id
 	halves  bool            // the first two nodes each send half of the values, unless allValues is set
-	patient bool            // slow nodes are worth waiting for
-	pending int
-	replies chan wire.Reply
+	fan     fanOut
 	awaited bool // the list has waited for a later placement, which it does once
 }
 
@@ -209,8 +205,8 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 			keys, unsure = s.Keys()
 		}
 		// One node is far behind, as a new one is. Another answer costs less than so many reads.
-		if l.patient = len(unsure) > listReads; l.patient && (l.askRemaining(s) || l.awaitsLiving(s)) {
-			if res = l.gather(s, true); res == answered {
+		if len(unsure) > listReads && (l.askRemaining(s) || l.awaitsLiving(s)) {
+			if res = l.gather(s, true, l.c.timing.stragglerWait); res == answered {
 				keys, unsure = s.Keys()
 			}
 		}
@@ -240,22 +236,27 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 // unless some node is unlikely to send its share, and that is too large to read key by key.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
-	l.asked, l.pending, l.patient = map[string]bool{}, 0, false
-	l.replies = make(chan wire.Reply, all+len(s.View.Members()))
+	l.asked = map[string]bool{}
+	l.fan = fanOut{o: l.operation, replies: make(chan wire.Reply, all+len(s.View.Members())),
+		add: func(node string, report *wire.SlotReport) {
+			if s.Add(report); s.IsCopying(report) {
+				l.c.catchingUp.add(node, catchUpTime)
+			}
+		}}
 	enough, turn := len(nodes), int(l.c.listed.Add(1))
 	alike := all == len(s.View.Replicas(0)) // every node holds every slot
 	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
 		enough -= s.Spare()
 	}
 	l.halves = alike && l.opt.Values && len(nodes) > 1
-	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.Has(n.ID) })
+	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.has(n.ID) })
 	l.allValues = l.allValues || l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
 		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }))
 	for i := range enough {
 		n := nodes[(turn+i)%len(nodes)]
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
-	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil)
+	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
 }
 
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
@@ -269,46 +270,33 @@ func (l *listing) askRemaining(s *merge.Round) bool {
 
 // awaitsLiving reports whether an answer is still to come from a node that answers other requests.
 func (l *listing) awaitsLiving(s *merge.Round) bool {
-	return l.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
+	return l.fan.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
 		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.hangs(n.ID)
 	})
 }
 
 // gather takes in answers until there is a quorum of every slot. If all are wanted, it waits for the
-// others, too, but not for long.
+// others, too, until they are late. Nodes that are alive get stragglerWait in any case.
 //
 // Many lists may wait here at once, so waiting must cost next to nothing. The slots are looked at
 // once for each answer at most, and only after all nodes have been asked.
-func (l *listing) gather(s *merge.Round, all bool) result {
-	wait := hedge.Start(5 * listSlow)
-	defer wait.Stop()
+func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) result {
 	var open []int
 	judged, widened := -1, false // judged is the number of answers from which open was computed
-	for !s.HasQuorum() || all && l.pending > 0 {
-		if l.pending > 0 {
-			reply, got, err := wait.Next(l.ctx, l.replies)
-			if err != nil {
-				return gaveUp
+	return l.fan.gather(func(stalled bool, waited time.Duration) result {
+		pending := l.fan.pending > 0
+		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.asked) ||
+			waited < stragglerWait && l.awaitsLiving(s)) {
+			if !all && s.HasQuorum() {
+				return answered
 			}
-			if got {
-				if l.pending--; reply.Err != nil || reply.Response.Report == nil {
-					l.notes.AddReply(reply)
-					l.overloaded = l.overloaded || reply.Response.Status == wire.Overloaded
-				} else if s.Add(reply.Response.Report); s.IsCopying(reply.Response.Report) {
-					l.c.catchingUp.Add(reply.Node, catchUpTime)
-				}
-				continue
-			}
-			if l.follow.Awaits(s, l.asked) && time.Since(wait.Began) < l.c.timing.feedWait ||
-				l.patient && l.awaitsLiving(s) && time.Since(wait.Began) < l.c.timing.stragglerWait {
-				continue
-			}
-			if s.HasQuorum() {
-				break
-			}
+			return waiting
+		}
+		if s.HasQuorum() {
+			return answered
 		}
 		if l.askRemaining(s) {
-			continue
+			return waiting
 		}
 		if judged != len(s.Parts) {
 			open, judged, widened = s.UncoveredSlots(), len(s.Parts), false
@@ -316,23 +304,23 @@ func (l *listing) gather(s *merge.Round, all bool) result {
 		switch {
 		case len(open) == 0:
 			return answered
-		case l.pending > 0 && (widened || time.Since(wait.Began) < listSlow):
-			continue
-		case l.pending == 0 && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
+		case pending && (widened || waited < listSlow):
+			return waiting
+		case !pending && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
 			return again
-		case l.pending == 0 && l.learn(s, open):
+		case !pending && l.learn(s, open):
 			judged = -1
-			continue
+			return waiting
 		}
 		// Earlier replicas may have left the placement, and others may serve though they don't pass.
 		for _, n := range s.Replicas(open) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
-		if widened = true; l.pending == 0 {
+		if widened = true; l.fan.pending == 0 {
 			return again
 		}
-	}
-	return answered
+		return waiting
+	})
 }
 
 // awaitPlacement reports whether a later placement than that of view arrives within a moment. It
@@ -386,15 +374,14 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	}
 	place := len(l.asked)
 	l.asked[id] = true
-	l.pending++
-	l.c.peers.Send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
+	l.fan.send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
 		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
 		HeadOnly: !l.opt.Values || l.halves && place > 1 && !l.allValues,
 		Even:     l.halves && place == 0 || l.opt.Values && l.allValues,
 		Odd:      l.halves && place == 1 || l.opt.Values && l.allValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
-	}, l.deadline, l.replies)
+	})
 }
 
 // settle reads the keys at the places in unsure, on which the nodes disagree. Their Stored is the

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"ringkv/gateway/internal/blame"
@@ -183,7 +184,7 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 			}
 		case o.c.peers.Silent(replica.ID):
 			silent = append(silent, replica)
-		case o.c.catchingUp.Has(replica.ID):
+		case o.c.catchingUp.has(replica.ID):
 			catchingUp = append(catchingUp, replica)
 		case replica.ID == o.c.opt.Self:
 			good = slices.Insert(good, 0, replica)
@@ -207,3 +208,15 @@ const (
 	// other replicas have most keys at hand. Then one request finds out whether it still has to.
 	catchUpTime = time.Second
 )
+
+// recentNodes remembers nodes for a while. It is safe for concurrent use.
+type recentNodes struct {
+	until sync.Map // expiry time.Time of each entry, by node id
+}
+
+func (r *recentNodes) add(node string, ttl time.Duration) { r.until.Store(node, time.Now().Add(ttl)) }
+
+func (r *recentNodes) has(node string) bool {
+	until, ok := r.until.Load(node)
+	return ok && time.Now().Before(until.(time.Time))
+}

@@ -16,6 +16,7 @@ type result int
 const (
 	gaveUp    result = iota // there is no time for another try, or it would do harm
 	again                   // nothing is decided: try again, perhaps in a newer epoch
+	waiting                 // more replies are needed: see fanOut.gather
 	answered                // a reply, or a quorum of replies, has arrived
 	committed               // W replicas have accepted the record
 	rejected                // a newer version or ballot is in the way
@@ -173,7 +174,7 @@ func (r *round) noteLate() {
 func (r *round) take(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
 	if resp.CaughtUp {
-		o.c.catchingUp.Add(reply.Node, catchUpTime)
+		o.c.catchingUp.add(reply.Node, catchUpTime)
 	}
 	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead { // see Coordinator.Replace
 		o.ceiling = record.Version{}

@@ -37,7 +37,7 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Versio
 // nothing, a write that conflicts with another could stay in doubt, unless it asks first.
 func (o *operation) healthy() bool {
 	for _, replica := range o.replicas {
-		if !replica.Passing || o.c.peers.Silent(replica.ID) || o.c.refused.Has(replica.ID) {
+		if !replica.Passing || o.c.peers.Silent(replica.ID) || o.c.refused.has(replica.ID) {
 			return false
 		}
 	}
@@ -240,7 +240,7 @@ func (a *attempt) count(reply wire.Reply) {
 	}
 	// Under overload, a two-phase write would add to the load.
 	if reply.Err == nil && resp.Status != wire.Overloaded {
-		a.o.c.refused.Add(reply.Node, refusedTime)
+		a.o.c.refused.add(reply.Node, refusedTime)
 	}
 }
 

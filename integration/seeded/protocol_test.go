@@ -160,7 +160,7 @@ var protocolBugs = []testedBug{
 		"if !replica.Passing && o.c.peers.Silent(replica.ID) ||"},
 		"./gateway/coordinator -run TestPutAsksFirst"},
 	{bug{"put that doesn't ask first while a replica takes nothing", "gateway/coordinator/write.go",
-		" || o.c.refused.Has(replica.ID)", ""},
+		" || o.c.refused.has(replica.ID)", ""},
 		"./gateway/coordinator -run TestPutAsksFirst"},
 	{bug{"second attempt below what beat the first", "gateway/coordinator/round.go",
 		"o.above = record.Later(o.above, resp.Version)", "_ = record.Later(o.above, resp.Version)"},
