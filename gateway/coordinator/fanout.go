@@ -63,7 +63,7 @@ func (f *fanOut) take(reply wire.Reply) {
 		f.add(reply.Node, reply.Response.Report)
 		return
 	}
-	f.o.notes.AddReply(reply)
+	f.o.errs.addReply(reply)
 	f.o.overloaded = f.o.overloaded || reply.Response.Status == wire.Overloaded
 	f.backlog = f.backlog || errors.Is(reply.Err, wire.ErrBacklog)
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -58,7 +57,7 @@ func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
 	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
 		for _, n := range r.s.View.Down() {
-			r.notes.Add(blame.Down, n.ID, "is not passing its check")
+			r.errs.add(nodeDown, n.ID, "is not passing its check")
 		}
 		return again
 	}

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"time"
 
-	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/record"
 )
 
@@ -90,7 +89,7 @@ func (o *operation) noTurn() *Error {
 	o.candidates() // called for the notes that it records
 	for _, replica := range o.replicas {
 		if o.isUnheard(replica.ID) {
-			o.notes.Add(blame.Down, replica.ID, "doesn't answer")
+			o.errs.add(nodeDown, replica.ID, "doesn't answer")
 		}
 	}
 	o.contended = true

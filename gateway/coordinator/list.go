@@ -223,7 +223,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		// overloaded node again at once would only add to its load.
 		if res != again || l.overloaded || l.pause() != again {
 			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
-			l.timedOut = l.timedOut || len(l.notes) == 0 && time.Since(began) > l.c.timing.slowListRound
+			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
 			return nil, nil, l.failed("too few nodes say which keys they hold")
 		}
 	}
@@ -361,7 +361,7 @@ func (l *listing) learn(s *merge.Round, slots []int) (learned bool) {
 		})
 	}
 	if err := reads.Wait(); err != nil {
-		l.note("placement", err.Error())
+		l.errs.add(nodeUnable, "placement", err.Error())
 		l.overloaded = l.overloaded || errors.Is(err, ErrOverloaded)
 	}
 	return learned

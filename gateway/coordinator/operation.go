@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -49,13 +48,13 @@ type operation struct {
 	pauses     int
 	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
 	waits      int
-	mayBeThere bool        // the client's write is, or may be, on some disk
-	inDoubt    bool        // the operation is finding out what became of its write: see lookUp
-	overloaded bool        // a replica reported overload in this round, or its queue was full
-	timedOut   bool        // a round has ended at the deadline
-	contended  bool        // concurrent writes of the key interfered
-	down       []string    // replicas that fail their checks and failed once here; not retried
-	notes      blame.Notes // the last failure of each replica
+	mayBeThere bool          // the client's write is, or may be, on some disk
+	inDoubt    bool          // the operation is finding out what became of its write: see lookUp
+	overloaded bool          // a replica reported overload in this round, or its queue was full
+	timedOut   bool          // a round has ended at the deadline
+	contended  bool          // concurrent writes of the key interfered
+	down       []string      // replicas that fail their checks and failed once here; not retried
+	errs       replicaErrors // the last failure of each replica
 
 	lane       *hotkeys.Lane // the key's lane while this operation has the turn: see hotkey.go
 	gated      *hotkeys.Lane // the key's lane while this operation holds its gate closed
@@ -171,12 +170,12 @@ func (o *operation) candidates() (passing, reserve []placement.Replica) {
 	for _, replica := range o.replicas {
 		switch {
 		case replica.Addr == "":
-			o.notes.Add(blame.Down, replica.ID, "is not registered in Consul")
-		case slices.Contains(o.down, replica.ID): // the reason is already in o.notes
+			o.errs.add(nodeDown, replica.ID, "is not registered in Consul")
+		case slices.Contains(o.down, replica.ID): // the reason is already in o.errs
 		case o.from != nil && !o.from(replica.ID):
-			o.notes.Add(blame.Down, replica.ID, "can't be watched now")
+			o.errs.add(nodeDown, replica.ID, "can't be watched now")
 		case !replica.Passing:
-			o.notes.Add(blame.Down, replica.ID, "is not passing its check")
+			o.errs.add(nodeDown, replica.ID, "is not passing its check")
 			if o.c.peers.Silent(replica.ID) {
 				reserve = append(reserve, replica)
 			} else {

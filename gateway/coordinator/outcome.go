@@ -85,7 +85,7 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 			}
 			if report := reply.Response.Report; report != nil && report.Lineage != nil {
 				if reports[reply.Node] = *report.Lineage; !report.Lineage.Complete {
-					o.note(reply.Node, "has restarted, has got new replicas for the key, or has "+
+					o.errs.add(nodeUnable, reply.Node, "has restarted, has got new replicas for the key, or has "+
 						"had too many writes since")
 				}
 				if outcome := lineage.Resolve(write, chosen,

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"ringkv/gateway/internal/blame"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -165,7 +164,7 @@ func (r *round) noteLate() {
 	r.o.timedOut = true
 	for i, replica := range r.o.replicas {
 		if r.waiting&(1<<i) != 0 {
-			r.o.notes.Add(blame.Late, replica.ID, "didn't answer in time")
+			r.o.errs.add(nodeLate, replica.ID, "didn't answer in time")
 		}
 	}
 }
@@ -185,7 +184,7 @@ func (r *round) take(reply *wire.Reply) result {
 	}
 	switch resp.Status {
 	case wire.OK:
-		o.notes.Excuse(reply.Node)
+		o.errs.clear(reply.Node)
 		return answered
 	case wire.OldEpoch:
 		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
@@ -215,7 +214,7 @@ func (r *round) take(reply *wire.Reply) result {
 			r.fail(reply)
 		}
 	}
-	o.notes.AddReply(*reply)
+	o.errs.addReply(*reply)
 	for _, list := range []*[]placement.Replica{&r.rest, &r.reserve} {
 		if len(*list) > 0 {
 			r.send((*list)[0], r.req)

@@ -158,7 +158,7 @@ func (a *attempt) send() result {
 	replicas, reserve = fill(a.needs()-len(a.accepted),
 		slices.DeleteFunc(replicas, done), slices.DeleteFunc(reserve, done))
 	if needs := a.needs(); needs > len(o.replicas) {
-		o.note("the cluster", fmt.Sprintf("has too few nodes for -write-quorum %d", needs))
+		o.errs.add(nodeUnable, "the cluster", fmt.Sprintf("has too few nodes for -write-quorum %d", needs))
 		return gaveUp
 	}
 	if len(a.accepted)+len(replicas) < a.needs() {
