@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -66,8 +65,11 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	defer c.opt.Metrics.wrote(time.Now())
 	o.intent = intent
 	defer o.awaitLead()
-	return o.changeInTurn(f, record.Version{})
+	return o.changeLatched(f, record.Version{})
 }
+
+// A changeFunc returns what is to replace a key's record, or nil for no change.
+type changeFunc func(held record.Record) *record.Record
 
 func preconditionFailed(present record.Record) error {
 	e := &Error{Err: ErrPreconditionFailed, NoEffect: true,
@@ -81,7 +83,7 @@ func preconditionFailed(present record.Record) error {
 
 // change replaces what the key holds by f of it, in one step: compare-and-set as in CASPaxos
 // (Rystsov, 2018). f returns nil for no change. Errors are *Error. The operation has the key's
-// turn: see changeInTurn.
+// latch: see changeLatched.
 //
 // First, a quorum promises a ballot, which is a version: it refuses everything below from now on.
 // What the quorum holds is what is there, since nothing else can be accepted any more. Then the
@@ -92,26 +94,26 @@ func preconditionFailed(present record.Record) error {
 //
 // If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
 // first tries a plain read, which will do if it finds floor or a later version, and f changes nothing
-// and checks no other keys. Otherwise hotkeys.Duel says when to prepare.
+// and checks no other keys. Otherwise a duel says when to prepare.
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
 	o.above = record.Later(o.above, floor)
 	defer func(author record.Author) { o.author = author }(o.author)
-	for duel := (hotkeys.Duel{}); ; {
+	for d := (duel{}); ; {
 		if o.contended {
-			o.c.hot.Lose(o.key)
+			o.c.hot.add(o.key)
 		}
-		if o.contended || o.c.hot.Has(o.key) {
+		if o.contended || o.c.hot.has(o.key) {
 			// A fenced write, or one in doubt, must get its turn even if intents follow each other without a gap.
 			rec, ok := o.peek(!o.checksOthers() && !o.inDoubt)
 			if ok && !o.checksOthers() && !floor.After(rec.Version) && f(rec) == nil {
-				o.c.hot.Lose(o.key)
+				o.c.hot.add(o.key)
 				return rec, rec, nil
 			}
 			// Operations that have waited in vain must not all prepare at their last moment.
 			left := time.Until(o.deadline)
-			yields := duel.Yields(o.above, rec.Version, left < o.c.timing.nearDeadline)
+			yields := d.yields(o.above, rec.Version, left < o.c.timing.nearDeadline)
 			if left <= 0 || o.ctx.Err() != nil || yields && left < o.c.timing.lastRead {
 				o.contended = true
 				return before, after, o.failed("the key didn't come to rest at a quorum in time")
@@ -153,7 +155,7 @@ func (o *operation) change(
 				after.Lock = before.LockAfterWrite(after.Deleted, o.c.clock.Now())
 			}
 		} else { // clients know a value by its first version, however often it is stored again
-			o.c.hot.Lose(o.key)
+			o.c.hot.add(o.key)
 			after = before
 			after.Origin, after.Deleted = before.Known(), !before.Exists()
 		}
@@ -165,7 +167,7 @@ func (o *operation) change(
 			return before, before, o.failed("reading the other keys of the transaction took too long")
 		}
 		if res == committed && next != nil {
-			o.c.hot.Win(o.key)
+			o.c.hot.won(o.key)
 		}
 		if res == committed {
 			o.above = record.Later(o.above, after.Version)
@@ -183,7 +185,7 @@ func (o *operation) peek(wait bool) (rec record.Record, ok bool) {
 	const tries = 3
 	o.awaited, o.waits = o.above, 1 // the operation has paused for that already
 	for try := 0; try < tries; {
-		o.closeGate()
+		o.acquireBarrier()
 		f, err := o.queryQuorum(allValues)
 		switch rec = f.record; {
 		case err != nil:
@@ -198,9 +200,6 @@ func (o *operation) peek(wait bool) (rec record.Record, ok bool) {
 	}
 	return rec, false
 }
-
-// nothing is the change of a ballot read: it returns what the key holds, for certain.
-func nothing(record.Record) *record.Record { return nil }
 
 // Delete removes key, and returns the tombstone's version once W replicas hold it durably. deleted
 // says whether there was a value. If there was none, Delete writes nothing. Errors as for Put.

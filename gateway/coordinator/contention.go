@@ -2,7 +2,10 @@ package coordinator
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
@@ -20,7 +23,7 @@ var errUnsettled = errors.New("a key is not at rest")
 // isHot reports whether some key has lately been contended.
 func (r *transactionRun) isHot() bool {
 	for _, m := range r.members {
-		if r.c.hot.Has(m.key) {
+		if r.c.hot.has(m.key) {
 			return true
 		}
 	}
@@ -30,7 +33,7 @@ func (r *transactionRun) isHot() bool {
 // lose notes that a try was in vain.
 func (r *transactionRun) lose() {
 	for _, m := range r.members {
-		r.c.hot.Lose(m.key)
+		r.c.hot.add(m.key)
 	}
 }
 
@@ -39,7 +42,7 @@ func (r *transactionRun) backOff(n int) bool {
 	r.lose()
 	took := time.Millisecond
 	for _, m := range r.members {
-		m.openGate()
+		m.releaseBarrier()
 		took = max(took, m.ballotTime)
 	}
 	wait := time.Duration(r.c.opt.Random() * float64(min(took<<min(n, 10), r.c.timing.maxBackoff)))
@@ -64,10 +67,10 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 		m.deadline, m.ballotTime, m.pauses = until, 0, 0
 		began := time.Now()
 		rec, ok := m.peek(true)
-		if m.openGate(); !ok {
+		if m.releaseBarrier(); !ok {
 			return rec, errUnsettled
 		}
-		m.joined.Publish(rec, began)
+		m.latch.publish(rec, began)
 		return rec, nil
 	}
 	if r.each(false, func(m *member) (err error) {
@@ -90,4 +93,62 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 		}
 		return nil
 	}) == nil, nil
+}
+
+// A duel is what one operation's reads of a contended key have shown of other coordinators' ballots.
+//
+// A ballot commits only if no later one is prepared while it runs. Backoff alone can't leave such gaps
+// between hundreds of coordinators, so nobody joins a duel: while ballots follow each other and the
+// key stays the same, all wait, and the last ballot wins.
+type duel struct {
+	ballot, version record.Version // of the read before; zero unless the operation has yielded after it
+}
+
+// yields takes the highest ballot and the newest version that a read has found. It reports whether to
+// wait and read again, rather than prepare.
+//
+// A ballot that is still there after a wait counts as abandoned. If the key has changed meanwhile, it is
+// this operation's turn, or a busy coordinator could starve it. A patient operation claims no turn,
+// and prepares only if the key is at rest or its ballot is abandoned.
+func (d *duel) yields(ballot, version record.Version, patient bool) bool {
+	before := *d
+	*d = duel{}
+	if !ballot.After(version) || ballot == before.ballot {
+		return false
+	}
+	if !before.ballot.IsZero() && version != before.version && !patient {
+		return false
+	}
+	*d = duel{ballot, version}
+	return true
+}
+
+// contendedKeys remembers for a second the keys on which a ballot was preempted or changed nothing. Each key
+// has one place, which another may take. It is safe for concurrent use.
+type contendedKeys [256]atomic.Pointer[contendedKey]
+
+type contendedKey struct {
+	key string
+	at  time.Time
+	won bool // a write has succeeded since
+}
+
+func (ks *contendedKeys) place(key string) *atomic.Pointer[contendedKey] {
+	return &ks[uint8(xxhash.Sum64String(key))]
+}
+
+func (ks *contendedKeys) has(key string) bool {
+	k := ks.place(key).Load()
+	return k != nil && k.key == key && time.Since(k.at) < time.Second
+}
+
+func (ks *contendedKeys) add(key string) { ks.place(key).Store(&contendedKey{key, time.Now(), false}) }
+
+// won forgets a key at its second successful write in a row, so that a steady winner is spared the read.
+func (ks *contendedKeys) won(key string) {
+	if k := ks.place(key).Load(); k != nil && k.key == key && k.won {
+		ks.place(key).Store(nil)
+	} else if k != nil && k.key == key {
+		ks.place(key).Store(&contendedKey{key, k.at, true})
+	}
 }

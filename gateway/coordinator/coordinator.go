@@ -29,7 +29,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -74,15 +73,15 @@ type Coordinator struct {
 	catchingUp recentNodes // nodes that recently had yet to copy keys that they were asked for
 
 	queues
-	listed atomic.Uint32  // counts lists, to rotate the nodes that are asked
-	lanes  hotkeys.Lanes  // per-key queues for the keys with a ballot in flight
-	hot    hotkeys.Losses // the keys that are read before a ballot
-	rounds sync.Pool      // finished *round values, for reuse
+	listed  atomic.Uint32 // counts lists, to rotate the nodes that are asked
+	latches latches
+	hot     contendedKeys // the keys that are read before a ballot
+	rounds  sync.Pool     // finished *round values, for reuse
 
-	transactions hotkeys.Transactions
+	transactions seenTransactions
 
-	turnWait *limits.Limit             // reports timeouts while waiting for a key's turn
-	queuedAt atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
+	latchWait *limits.Limit             // reports timeouts while waiting for a key's latch
+	queuedAt  atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
@@ -106,8 +105,8 @@ func New(
 		return nil, err
 	}
 	c := &Coordinator{view: view, peers: peers, clock: clock, opt: opt, timing: newTiming(opt),
-		queues: newQueues(opt.Limits, opt.Timeout)}
-	c.turnWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
+		latches: latches{byKey: map[string]*latch{}}, queues: newQueues(opt.Limits, opt.Timeout)}
+	c.latchWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
 		"milliseconds that a write waits for earlier ones of its key", "spread conditional writes over more keys")
 	return c, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -71,7 +72,7 @@ func (o *operation) sendTombstone(version, origin record.Version) {
 // value of the decision. o is an operation on that.
 func (o *operation) settleDecision(id record.Version) (record.Verdict, []byte, error) {
 	o.author = nil
-	_, after, err := o.changeInTurn(func(held record.Record) *record.Record {
+	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
 		if record.VerdictOf(id, held) != record.Undecided {
 			return nil
 		}
@@ -95,8 +96,8 @@ func (o *operation) readDecision(id record.Version) (record.Verdict, []byte, err
 func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	record.Verdict, map[string]record.Record, error,
 ) {
-	if changes := c.transactions.Changes(id); changes != nil {
-		return record.Committed, changes, nil
+	if last := c.transactions.committed.Load(); last != nil && last.id == id {
+		return record.Committed, last.changes, nil
 	}
 	o, err := c.begin(ctx, record.DecisionKey(id))
 	if err != nil {
@@ -118,7 +119,9 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 		return verdict, nil, err
 	}
 	changes, err := record.DecodeChanges(id, value)
-	c.transactions.Remember(id, changes)
+	if len(changes) > 2 {
+		c.transactions.committed.Store(&committedTxn{id, changes})
+	}
 	return verdict, changes, err
 }
 
@@ -146,7 +149,7 @@ func (o *operation) resolve(rec record.Record) (record.Record, error) {
 func (o *operation) awaitTransaction(f *found) bool {
 	id := f.record.Pending()
 	if id.IsZero() {
-		return f.transaction.After(f.record.Version) && !o.underIntent && o.waitsFor(f.transaction)
+		return f.transaction.After(f.record.Version) && !o.bypassLatch && o.waitsFor(f.transaction)
 	}
 	if id == o.awaitedTransaction { // its gateway has had the time to store the new value
 		return false
@@ -166,21 +169,21 @@ func (o *operation) hasOutwaited(f *found) bool {
 	} else if !ballot.After(f.record.Version) {
 		return false
 	}
-	return time.Since(o.c.transactions.Meet(ballot).At) >= patience
+	return time.Since(o.c.transactions.see(ballot).at) >= patience
 }
 
 // waitsFor pauses, unless this coordinator has waited long enough for the transaction with that ballot.
 func (o *operation) waitsFor(ballot record.Version) bool {
-	if o.met.Ballot != ballot {
-		o.met = o.c.transactions.Meet(ballot)
+	if o.met == nil || o.met.ballot != ballot {
+		o.met = o.c.transactions.see(ballot)
 	}
-	return time.Since(o.met.At) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
+	return time.Since(o.met.at) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
 }
 
 // Settle makes sure that a quorum holds a record of key at or above floor that isn't pending. With the
 // ID of a transaction as floor, no later read finds the key pending on that.
 func (c *Coordinator) Settle(ctx context.Context, key string, floor record.Version) error {
-	_, err := c.get(ctx, key, ReadOptions{}, floor)
+	_, err := c.get(ctx, key, getOptions{floor: floor})
 	return err
 }
 
@@ -214,4 +217,32 @@ func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 		return &record.Record{Deleted: true, Origin: id}
 	})
 	return err
+}
+
+// seenTransactions is what a coordinator remembers of the transactions that its requests have met, so that a
+// list of a thousand keys waits for one only once, and reads its decision only once.
+type seenTransactions struct {
+	first     [256]atomic.Pointer[firstSeen] // each has one place, which another may take
+	committed atomic.Pointer[committedTxn]   // the last one with more than two keys
+}
+
+// firstSeen is when the transaction with a ballot was first in the way.
+type firstSeen struct {
+	ballot record.Version
+	at     time.Time
+}
+
+type committedTxn struct {
+	id      record.Version
+	changes map[string]record.Record
+}
+
+func (t *seenTransactions) see(ballot record.Version) *firstSeen {
+	place := &t.first[(ballot.HLC^ballot.Writer)*0x9e3779b97f4a7c15>>56] // Fibonacci hashing
+	seen := place.Load()
+	if seen == nil || seen.ballot != ballot {
+		seen = &firstSeen{ballot, time.Now()}
+		place.Store(seen)
+	}
+	return seen
 }

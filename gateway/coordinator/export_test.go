@@ -1,4 +1,4 @@
 package coordinator
 
-// Lanes returns how many keys have a lane.
-func (c *Coordinator) Lanes() int { return c.lanes.Len() }
+// Latches returns how many keys have a latch.
+func (c *Coordinator) Latches() int { return int(c.latches.count.Load()) }

@@ -99,7 +99,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		return nil, nil, err
 	}
 	keys, unsure := r.s.Keys()
-	if err := c.settle(ctx, keys, unsure, opt.ReadOptions); err != nil {
+	if err := c.readDisputed(ctx, keys, unsure, opt.ReadOptions); err != nil {
 		return nil, nil, err
 	}
 	r.next.Advance(r.s, keys)

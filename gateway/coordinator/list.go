@@ -217,7 +217,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 			continue
 		}
 		if res == answered {
-			return s, keys, l.c.settle(l.ctx, keys, unsure, l.opt)
+			return s, keys, l.c.readDisputed(l.ctx, keys, unsure, l.opt)
 		}
 		// After again, some slots are moving to other nodes, which will know more soon. But asking an
 		// overloaded node again at once would only add to its load.
@@ -384,12 +384,11 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	})
 }
 
-// settle reads the keys at the places in unsure, on which the nodes disagree. Their Stored is the
-// floor of the read.
-func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
+// readDisputed reads the keys at the places in unsure, on which the nodes disagree.
+func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
-	opt.UnderIntent = opt.UnderIntent || opt.Pause > 0
+	bypassLatch := opt.UnderIntent || opt.Pause > 0 // the list's own pause may hold up the ballots that it meets
 	for _, i := range unsure {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
 			continue // it counts as deleted
@@ -399,7 +398,8 @@ func (c *Coordinator) settle(ctx context.Context, keys []Entry, unsure []int, op
 				return err
 			}
 			defer c.disputed.Release(1)
-			rec, err := c.get(ctx, keys[i].Key, opt, keys[i].Stored)
+			rec, err := c.get(ctx, keys[i].Key,
+				getOptions{stale: opt.Stale, from: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			if keys[i] = merge.EntryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
 				keys[i].Record = &rec
 			}

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
@@ -31,7 +30,7 @@ type operation struct {
 	from     func(node string) bool // selects the nodes that may be asked; nil for all
 
 	intent      *Intent        // the operation's ballots are intents; nil if they aren't
-	underIntent bool           // see ReadOptions.UnderIntent
+	bypassLatch bool           // the holder of the latch may be waiting for the caller
 	barrier     record.Version // a ceiling that kept the last intent from its quorum
 	waitedOut   bool           // the operation has waited for the time of a barrier
 	led         record.Version // the last ballot that was put ahead of the clock to pass a barrier
@@ -39,10 +38,10 @@ type operation struct {
 	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read
 
-	transaction        record.Version  // the ballot that a member of a transaction prepares; else zero
-	met                hotkeys.Meeting // the transaction for which the operation has paused last
-	awaitedTransaction record.Version  // the last one whose outcome it has awaited
-	forgotten          record.Version  // the last one whose decision it has found deleted
+	transaction        record.Version // the ballot that a member of a transaction prepares; else zero
+	met                *firstSeen     // the transaction for which the operation has paused last
+	awaitedTransaction record.Version // the last one whose outcome it has awaited
+	forgotten          record.Version // the last one whose decision it has found deleted
 
 	above      record.Version // highest version that replicas reported; a new one must exceed it
 	pauses     int
@@ -56,10 +55,10 @@ type operation struct {
 	down       []string      // replicas that fail their checks and failed once here; not retried
 	errs       replicaErrors // the last failure of each replica
 
-	lane       *hotkeys.Lane // the key's lane while this operation has the turn: see hotkey.go
-	gated      *hotkeys.Lane // the key's lane while this operation holds its gate closed
-	prepared   time.Time     // start of the operation's latest ballot
-	ballotTime time.Duration // how long the last rejected ballot had run; 0 if none was rejected
+	latch        *latch        // the key's latch, while this operation holds it
+	writeBarrier *latch        // the same, while it holds the write barrier
+	prepared     time.Time     // start of the operation's latest ballot
+	ballotTime   time.Duration // how long the last rejected ballot had run; 0 if none was rejected
 }
 
 // begin starts an operation on key.
@@ -85,7 +84,7 @@ func (o *operation) extendDeadline(from time.Time, timeout time.Duration) {
 }
 
 // allowToFinish gives a write that has been sent half a timeout from now, until restore is called.
-// Without it, a write that got its turn at the last moment would end as unknown.
+// Without it, a write that got the latch at the last moment would end as unknown.
 func (o *operation) allowToFinish() (restore func()) {
 	deadline := o.deadline
 	o.extendDeadline(time.Now(), o.c.timing.finishWrite)
@@ -136,10 +135,10 @@ func (o *operation) pause() result {
 		return again
 	}
 	o.leave()
-	o.openGate()
+	o.releaseBarrier()
 	o.pauses++
 	wait := time.Millisecond << min(o.pauses, 5)
-	if o.ballotTime > 0 && o.lane != nil && !o.inDoubt {
+	if o.ballotTime > 0 && o.latch != nil && !o.inDoubt {
 		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.timing.maxBackoff)
 	}
 	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
@@ -156,7 +155,7 @@ func (o *operation) pause() result {
 // yield waits about as long as a ballot takes, so that another coordinator's may end. Unlike pause, it
 // is no backoff: the ballot may as well have been given up long ago.
 func (o *operation) yield() {
-	o.openGate()
+	o.releaseBarrier()
 	wait := min(max(o.ballotTime, 2*time.Millisecond), o.c.timing.hedgeAfter, time.Until(o.deadline)/4)
 	poll.Pause(o.ctx, wait/2+time.Duration(o.c.opt.Random()*float64(wait)))
 }

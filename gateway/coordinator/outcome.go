@@ -24,12 +24,12 @@ func (a *attempt) lookUp() result {
 	defer o.allowToFinish()()
 	defer func(intent *Intent) { o.intent, o.inDoubt = intent, false }(o.intent)
 	o.intent, o.inDoubt = nil, true
-	_, held, err := o.changeInTurn(nil, a.rec.Version)
+	_, held, err := o.changeLatched(nil, a.rec.Version)
 	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
-		o.openGate()
+		o.releaseBarrier()
 		poll.Pause(o.ctx, o.c.timing.resolvePause)
 		o.allowToFinish()
-		_, held, err = o.changeInTurn(nil, a.rec.Version)
+		_, held, err = o.changeLatched(nil, a.rec.Version)
 	}
 	outcome := lineage.Unknown
 	switch {
@@ -76,7 +76,7 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 			r.send(replica, req)
 		}
 		if r.hasty = try == 0; !r.hasty {
-			o.endTurn() // the key must go on while this operation waits for a slow replica
+			o.releaseLatch() // the key must go on while this operation waits for a slow replica
 		}
 		for {
 			var reply wire.Reply

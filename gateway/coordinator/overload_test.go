@@ -448,7 +448,7 @@ func TestAPreemptedBallotWaitsForNoSilentReplica(t *testing.T) {
 	})
 }
 
-// A lane that outlives its operations has a turn or a gate that is never given back, and every later
+// A latch that outlives its operations has a turn or a gate that is never given back, and every later
 // write of the key would wait for it.
 func TestNoLaneOutlivesItsOperations(t *testing.T) {
 	for name, fault := range map[string]func(*testNode){
@@ -473,8 +473,8 @@ func TestNoLaneOutlivesItsOperations(t *testing.T) {
 				}
 				clients.Wait()
 				for i, co := range gateways {
-					if lanes := co.Lanes(); lanes != 0 {
-						t.Errorf("gateway %d has %d lanes after all operations have ended", i, lanes)
+					if latches := co.Latches(); latches != 0 {
+						t.Errorf("gateway %d has %d latches after all operations have ended", i, latches)
 					}
 				}
 			})

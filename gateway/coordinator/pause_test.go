@@ -5,7 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/hashring/placement"
 )
 
@@ -16,7 +15,7 @@ func TestAPauseBeforeTheFirstBallotTakesTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := &operation{c: c, ctx: t.Context(), began: time.Now(), lane: new(hotkeys.Lane), contended: true}
+		o := &operation{c: c, ctx: t.Context(), began: time.Now(), latch: new(latch), contended: true}
 		o.extendDeadline(o.began, time.Second)
 		if res := o.pause(); res != again || time.Since(o.began) == 0 {
 			t.Errorf("pause = %v after %v, want another try after a while", res, time.Since(o.began))

@@ -31,8 +31,7 @@ type ReadOptions struct {
 	Skip func(key string) bool
 	// Digest asks a list for Page.Digest.
 	Digest bool
-	// Pause has a list ask the nodes to keep the ordered records at rest: see wire.ListOptions. Its reads
-	// are then like those under an intent, since the ballots that they meet may be paused half-way.
+	// Pause has a list ask the nodes to keep the ordered records quiescent: see wire.ListOptions.
 	Pause time.Duration
 }
 
@@ -42,25 +41,28 @@ type ReadOptions struct {
 // The record is the newest that was acknowledged when Get was called, or one that was under way. A
 // write quorum holds it, so that no later Get returns anything older. Errors are *Error.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
-	return c.get(ctx, key, opt, record.Version{})
+	return c.get(ctx, key, getOptions{stale: opt.Stale, from: opt.From, bypassLatch: opt.UnderIntent})
 }
 
-// get is Get for a record that is stored under floor or a later version: see operation.read.
-func (c *Coordinator) get(ctx context.Context, key string, opt ReadOptions, floor record.Version) (
-	record.Record, error,
-) {
+type getOptions struct {
+	stale, bypassLatch bool
+	from               func(node string) bool
+	floor              record.Version // the record has to be stored under this version or a later one
+}
+
+func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (record.Record, error) {
 	o, err := c.admit(ctx, c.reads, key)
 	if err != nil {
 		return record.Record{}, err
 	}
 	defer o.leave()
-	o.from, o.underIntent = opt.From, opt.UnderIntent
-	if opt.Stale {
+	o.from, o.bypassLatch = opt.from, opt.bypassLatch
+	if opt.stale {
 		f, err := o.queryQuorum(anyValue)
 		return f.record, err
 	}
 	defer c.opt.Metrics.readTook(o.began)
-	return o.read(oneValue, floor)
+	return o.read(oneValue, opt.floor)
 }
 
 // ballotPauses is how often a read pauses for the writer of a ballot, about 14 ms in all, before it
@@ -85,7 +87,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 			return f.record, nil
 		case !complete: // the newest value wasn't sent: ask for all values
 			continue
-		case o.from == nil && !o.underIntent && o.c.lanes.Has(o.key): // it can share a ballot in flight
+		case o.from == nil && !o.bypassLatch && o.c.latches.has(o.key): // it can share a ballot in flight
 			o.contended = true
 		case f.pending || early || !f.record.Pending().IsZero():
 			if !o.hasOutwaited(&f) && (o.awaitBallot(ballotPauses) || o.awaitTransaction(&f)) {
@@ -110,7 +112,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		if !o.ceiling.IsZero() { // an earlier outcome could lack a lock that isn't above the ceiling
 			floor = o.above
 		}
-		_, rec, err := o.changeInTurn(nil, floor)
+		_, rec, err := o.changeLatched(nil, floor)
 		return rec, err
 	}
 }
@@ -197,7 +199,7 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 	if q == promise {
 		o.c.opt.Metrics.ballots.Inc()
 		first, rest = candidates, nil
-		o.closeGate()
+		o.acquireBarrier()
 		f.ballot, req.Base = o.nextBallot()
 		req.Op, req.Ballot, o.prepared = wire.OpPrepare, f.ballot, time.Now()
 		req.Intent, req.Locking = o.intent != nil, o.intent != nil && o.intent.Locking

@@ -54,7 +54,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		o.ceiling = record.At(c.clock.Stamp(o.above).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.wrote(time.Now())
-	_, after, err := o.changeInTurn(func(held record.Record) *record.Record {
+	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
 		if keep(held) {
 			return nil
 		}

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/internal/hotkeys"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -111,7 +110,6 @@ type transactionRun struct {
 // A member is one key of a transaction.
 type member struct {
 	*operation
-	joined *hotkeys.Lane
 
 	// These describe one try.
 	promised *placement.ReplicaSet // in which a quorum has promised the ballot; nil if none has
@@ -120,7 +118,7 @@ type member struct {
 	err      error
 }
 
-// begin takes the turn of each key. The order of the keys rules out a deadlock.
+// begin takes the latch of each key. The order of the keys rules out a deadlock.
 func (r *transactionRun) begin() error {
 	author := record.AuthorOf(r.ctx)
 	until := time.Now().Add(r.c.timing.latchWait)
@@ -130,12 +128,11 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 		o.author, o.intent = author, &Intent{Checks: true, Locking: r.Locking}
-		m := &member{operation: o, joined: r.c.lanes.Join(key)}
+		m := &member{operation: o}
 		r.members = append(r.members, m)
-		if o.acquire(m.joined.Turn, nil, until) != answered {
-			return o.noTurn()
+		if err := o.acquireLatch(nil, until); err != nil {
+			return err
 		}
-		o.lane = m.joined
 	}
 	places := min(len(r.Keys), keysAtOnce)
 	if err := r.c.acquire(r.ctx, r.c.transacting, places); err != nil {
@@ -151,8 +148,7 @@ func (r *transactionRun) begin() error {
 
 func (r *transactionRun) end() {
 	for _, m := range r.members {
-		m.endTurn()
-		r.c.lanes.Leave(m.key, m.joined)
+		m.releaseLatch()
 	}
 	r.c.transacting.Release(r.places)
 	if len(r.members) > 0 {
@@ -378,7 +374,7 @@ func (m *member) accept(rec record.Record, version record.Version) error {
 	switch res := a.run(); res {
 	case committed:
 		if rec.Pending().IsZero() {
-			m.joined.Publish(rec, m.prepared)
+			m.latch.publish(rec, m.prepared)
 		}
 		return nil
 	case rejected:

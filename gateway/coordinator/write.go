@@ -48,9 +48,9 @@ func (o *operation) healthy() bool {
 // since the operation began, a quorum has said which versions it holds.
 func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version, err error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
-	defer o.openGate()
+	defer o.releaseBarrier()
 	for {
-		o.closeGate()
+		o.acquireBarrier()
 		if rec.Version, err = o.nextVersion(); err != nil {
 			return record.Version{}, err
 		}
@@ -174,7 +174,7 @@ func (a *attempt) send() result {
 		r.send(replica, req)
 	}
 	if a.op == wire.OpWrite {
-		o.openGate()
+		o.releaseBarrier()
 	}
 	res := a.collect(r)
 	a.doubtful = a.doubtful || r.pending > 0

@@ -104,7 +104,7 @@ var lockBugs = []testedBug{
 	{bug{"lineage not asked for", "gateway/coordinator/outcome.go",
 		"try < traceTries && ", "try < 0 && "},
 		"./gateway/coordinator -run TestAContendedConditionalWrite"},
-	{bug{"gateways join a duel", "gateway/internal/hotkeys/duel.go",
+	{bug{"gateways join a duel", "gateway/coordinator/contention.go",
 		" && version != before.version && !patient {", " {"},
 		"./gateway/coordinator -run TestAFleetOfGatewaysOnOneKey"},
 	{bug{"write that its successors skip taken for committed", "gateway/lineage/lineage.go",
