@@ -63,7 +63,10 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	}
 	defer o.leave()
 	defer c.opt.Metrics.wrote(time.Now())
-	o.intent = intent
+	o.intent, o.role = intent, writer
+	if o.checksOthers() {
+		o.role = fencedWriter
+	}
 	defer o.awaitLead()
 	return o.changeLatched(f, record.Version{})
 }
@@ -94,32 +97,32 @@ func preconditionFailed(present record.Record) error {
 //
 // If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
 // first tries a plain read, which will do if it finds floor or a later version, and f changes nothing
-// and checks no other keys. Otherwise a duel says when to prepare.
+// and checks no other keys. Otherwise the contention policy says when to prepare.
 func (o *operation) change(
 	f func(held record.Record) *record.Record, floor record.Version,
 ) (before, after record.Record, err error) {
 	o.above = record.Later(o.above, floor)
 	defer func(author record.Author) { o.author = author }(o.author)
-	for d := (duel{}); ; {
+	for {
 		if o.contended {
 			o.c.hot.add(o.key)
 		}
 		if o.contended || o.c.hot.has(o.key) {
-			// A fenced write, or one in doubt, must get its turn even if intents follow each other without a gap.
-			rec, ok := o.peek(!o.checksOthers() && !o.inDoubt)
+			read, ok := o.readIfChosen()
+			rec := read.record
 			if ok && !o.checksOthers() && !floor.After(rec.Version) && f(rec) == nil {
 				o.c.hot.add(o.key)
 				return rec, rec, nil
 			}
-			// Operations that have waited in vain must not all prepare at their last moment.
-			left := time.Until(o.deadline)
-			yields := d.yields(o.above, rec.Version, left < o.c.timing.nearDeadline)
-			if left <= 0 || o.ctx.Err() != nil || yields && left < o.c.timing.lastRead {
+			seen := conflict{kind: beforePrepare, version: rec.Version}
+			if o.above.After(rec.Version) {
+				seen.ballot = o.above
+			}
+			switch o.contend(seen) {
+			case giveUp:
 				o.contended = true
 				return before, after, o.failed("the key didn't come to rest at a quorum in time")
-			}
-			if yields {
-				o.yield()
+			case retry:
 				continue
 			}
 		}
@@ -177,28 +180,6 @@ func (o *operation) change(
 			return before, after, a.failure(res)
 		}
 	}
-}
-
-// peek returns what the key holds if a write quorum agrees on that, within a few tries. Otherwise rec is
-// the newest record that it has found. If wait is set, it waits while others are busy with an intent.
-func (o *operation) peek(wait bool) (rec record.Record, ok bool) {
-	const tries = 3
-	o.awaited, o.waits = o.above, 1 // the operation has paused for that already
-	for try := 0; try < tries; {
-		o.acquireBarrier()
-		f, err := o.queryQuorum(allValues)
-		switch rec = f.record; {
-		case err != nil:
-			return rec, false
-		case len(f.accepted) >= o.w && f.record.Pending().IsZero():
-			return rec, true
-		case !f.pending && f.record.Pending().IsZero():
-			try++
-		case !wait || !o.awaitBallot(1) && !o.awaitTransaction(&f):
-			return rec, false
-		}
-	}
-	return rec, false
 }
 
 // Delete removes key, and returns the tombstone's version once W replicas hold it durably. deleted

@@ -1,126 +1,184 @@
 package coordinator
 
 import (
-	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
 
 	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
 )
 
-// This file keeps the transactions of different coordinators from aborting each other. A prepare voids
-// the intents before it, and a transaction needs its own for two fsyncs. So on keys that are contended, a
-// transaction reads first: that waits for those under way, and a condition that fails costs no ballot.
-
-// maxReadFirst is the most keys for which that is worth it.
-const maxReadFirst = 16
-
-var errUnsettled = errors.New("a key is not at rest")
-
-// isHot reports whether some key has lately been contended.
-func (r *transactionRun) isHot() bool {
-	for _, m := range r.members {
-		if r.c.hot.has(m.key) {
-			return true
-		}
-	}
-	return false
-}
-
-// lose notes that a try was in vain.
-func (r *transactionRun) lose() {
-	for _, m := range r.members {
-		r.c.hot.add(m.key)
-	}
-}
-
-// backOff waits after the nth try was preempted, and reports whether there is time for another.
-func (r *transactionRun) backOff(n int) bool {
-	r.lose()
-	took := time.Millisecond
-	for _, m := range r.members {
-		m.releaseBarrier()
-		took = max(took, m.ballotTime)
-	}
-	wait := time.Duration(r.c.opt.Random() * float64(min(took<<min(n, 10), r.c.timing.maxBackoff)))
-	if time.Until(r.members[0].deadline) < wait+r.c.timing.hedgeAfter {
-		return false
-	}
-	poll.Pause(r.ctx, wait)
-	return r.ctx.Err() == nil
-}
-
-// readFirst waits until the keys are at rest. It reports whether the transaction is done, because it
-// changes nothing of what they hold.
-func (r *transactionRun) readFirst() (done bool, err error) {
-	if len(r.members) > maxReadFirst || !r.isHot() {
-		return false, nil
-	}
-	defer r.free()
-	// Others must not keep it waiting for ever: after a while it preempts them.
-	until := time.Now().Add(time.Until(r.members[0].deadline) / 4)
-	read := func(m *member) (record.Record, error) {
-		defer func(deadline time.Time) { m.deadline, m.timedOut = deadline, false }(m.deadline)
-		m.deadline, m.ballotTime, m.pauses = until, 0, 0
-		began := time.Now()
-		rec, ok := m.peek(true)
-		if m.releaseBarrier(); !ok {
-			return rec, errUnsettled
-		}
-		m.latch.publish(rec, began)
-		return rec, nil
-	}
-	if r.each(false, func(m *member) (err error) {
-		if m.old, err = read(m); err != nil {
-			return err
-		}
-		m.old.Key = m.key
-		return r.hold(m.old)
-	}) != nil {
-		return false, nil
-	}
-	if changes, err := r.Decide(r.olds()); err != nil || len(changes) > 0 {
-		return err != nil, err
-	}
-	r.lose()
-	// The keys have held these records while Decide read others only if they still do.
-	return r.each(false, func(m *member) error {
-		if rec, err := read(m); err != nil || rec.Known() != m.old.Known() {
-			return errUnsettled
-		}
-		return nil
-	}) == nil, nil
-}
-
-// A duel is what one operation's reads of a contended key have shown of other coordinators' ballots.
+// This file is the contention policy: what an operation does when another coordinator's ballot is in its way.
+// It decides progress only. Whatever it says, the replicas' rules keep each key linearizable.
 //
-// A ballot commits only if no later one is prepared while it runs. Backoff alone can't leave such gaps
-// between hundreds of coordinators, so nobody joins a duel: while ballots follow each other and the
-// key stays the same, all wait, and the last ballot wins.
-type duel struct {
-	ballot, version record.Version // of the read before; zero unless the operation has yielded after it
+// A ballot commits only if no later one is prepared while it runs. Backoff alone can't leave such gaps between
+// hundreds of coordinators: they would preempt each other until all time out. So a writer
+//
+//  1. backs off for a few times as long as its ballot took, if that was preempted;
+//  2. reads the key before each further prepare. A condition that fails then costs no fsync and preempts nobody;
+//  3. yields while it sees ballots follow each other and the key stay the same, so that the last ballot wins;
+//  4. prepares if no ballot is open, if the same one is still open after a wait (its owner may be dead), or if
+//     the key has changed meanwhile (or a busy coordinator could starve it).
+
+const (
+	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large one needs that
+	// time, and if its gateway has died, it is how long its keys stall.
+	txnAbortAfter = 500 * time.Millisecond
+	// Nobody waits for a transaction that began longer ago than txnStaleAfter, by the two clocks.
+	txnStaleAfter = 2 * record.DefaultMaxSkew
+)
+
+// A role is what an operation is doing on its key.
+type role int
+
+const (
+	reader       role = iota
+	writer            // takes a ballot, be it for a read
+	fencedWriter      // a writer that reads other keys under its intent
+	inDoubt           // finds out what became of its write
+)
+
+var rules = [...]struct {
+	// intentWaits is how often a read waits for the same intent before its owner counts as dead. With 0 it
+	// waits for no transaction either, since it needs a ballot even if intents follow each other without a gap.
+	intentWaits int
+	// longBackoff has the holder of a latch leave gaps as long as a ballot takes.
+	longBackoff bool
+}{
+	reader:       {intentWaits: 3}, // about 14 ms; otherwise readers would abort every intent that they meet
+	writer:       {intentWaits: 1, longBackoff: true},
+	fencedWriter: {longBackoff: true},
+	inDoubt:      {}, // must have its answer before the deadline
 }
 
-// yields takes the highest ballot and the newest version that a read has found. It reports whether to
-// wait and read again, rather than prepare.
-//
-// A ballot that is still there after a wait counts as abandoned. If the key has changed meanwhile, it is
-// this operation's turn, or a busy coordinator could starve it. A patient operation claims no turn,
-// and prepares only if the key is at rest or its ballot is abandoned.
-func (d *duel) yields(ballot, version record.Version, patient bool) bool {
-	before := *d
-	*d = duel{}
-	if !ballot.After(version) || ballot == before.ballot {
-		return false
+type conflictKind int
+
+const (
+	missedQuorum  conflictKind = iota // a round was preempted, or too few replicas answered
+	metIntent                         // a read found an intent or a pending record, which it may not pass
+	undecided                         // a transaction has no decision yet
+	beforePrepare                     // a writer has read a contended key
+	transactionPreempted
+)
+
+// A conflict is what an operation has seen, and all else that the policy needs to know.
+type conflict struct {
+	kind    conflictKind
+	ballot  record.Version // the highest that replicas have named; beforePrepare: zero unless it is open
+	version record.Version // beforePrepare: of the record that was read
+	txn     txnConflict
+	took    time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
+	latched bool          // the operation holds the key's latch
+	left    time.Duration // until its deadline
+	jitter  float64       // in [0,1)
+}
+
+// A txnConflict is a transaction that is in the way. It is zero if there is none.
+type txnConflict struct {
+	pending     record.Version // its ID, if the key's record is pending on it
+	intent      bool           // it has come no further than an intent, and the operation may wait for that
+	waited, age time.Duration  // since this coordinator first met it; since it began
+}
+
+func (t txnConflict) expired() bool { return t.waited >= txnAbortAfter || t.age >= txnStaleAfter }
+
+// An action is what the policy tells an operation to do.
+type action int
+
+const (
+	retry        action = iota // wait, and then repeat the read or the round
+	takeBallot                 // prepare, which preempts the other ballot, or aborts its transaction
+	awaitOutcome               // of the transaction on which the record is pending; then read again
+	giveUp
+)
+
+// A contender is what the policy remembers of one operation.
+type contender struct {
+	role     role
+	backoffs int
+
+	intent      record.Version // the last ballot for which a read has waited
+	intentWaits int            // how often it has
+	awaited     record.Version // the last transaction whose outcome it has awaited
+
+	yieldedTo, yieldedAt record.Version // ballot and version of the last read, if the writer yielded after it
+}
+
+// next says what to do about a conflict, and for retry how long to wait. It reads no clock and sends nothing.
+func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
+	switch seen.kind {
+	case metIntent:
+		return c.awaitIntent(t, seen)
+	case beforePrepare:
+		return c.yield(t, seen)
+	case undecided:
+		if seen.txn.expired() {
+			return takeBallot, 0
+		}
+	case transactionPreempted:
+		c.backoffs++
+		wait := time.Duration(seen.jitter * float64(min(max(seen.took, time.Millisecond)<<min(c.backoffs, 10), t.maxBackoff)))
+		if seen.left < wait+t.hedgeAfter {
+			return giveUp, 0
+		}
+		return retry, wait
 	}
-	if !before.ballot.IsZero() && version != before.version && !patient {
-		return false
+	return c.backOff(t, seen)
+}
+
+// backOff waits longer each time. There is no next try without time for its replies: it would only bring
+// what is certain by now into doubt.
+func (c *contender) backOff(t *timing, seen conflict) (action, time.Duration) {
+	c.backoffs++
+	wait := time.Millisecond << min(c.backoffs, 5)
+	if rules[c.role].longBackoff && seen.latched && seen.took > 0 {
+		wait = min(seen.took<<min(2*c.backoffs, 10), t.maxBackoff)
 	}
-	*d = duel{ballot, version}
-	return true
+	if wait = seen.jittered(wait); seen.left < wait+t.hedgeAfter {
+		return giveUp, 0
+	}
+	return retry, wait
+}
+
+// awaitIntent waits as long as ballots keep coming. Somebody is at work then, and thousands of readers that
+// all took their own ballot would preempt each other for ever.
+func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration) {
+	if seen.ballot != c.intent {
+		c.intent, c.intentWaits = seen.ballot, 0
+	}
+	c.intentWaits++
+	switch most := rules[c.role].intentWaits; {
+	case most == 0, seen.txn.waited >= txnAbortAfter: // a short wait for each key would cost a list another second
+	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
+		return c.backOff(t, seen)
+	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:
+		c.awaited = seen.txn.pending
+		return awaitOutcome, 0
+	}
+	return takeBallot, 0
+}
+
+// yield is rules 3 and 4. Its wait is about as long as a ballot takes, and doesn't grow: the other ballot may
+// as well have been given up long ago.
+func (c *contender) yield(t *timing, seen conflict) (action, time.Duration) {
+	abandoned := seen.ballot == c.yieldedTo
+	overtaken := !c.yieldedTo.IsZero() && seen.version != c.yieldedAt && seen.left >= t.nearDeadline
+	c.yieldedTo = record.Version{}
+	switch {
+	case seen.left <= 0:
+		return giveUp, 0
+	case seen.ballot.IsZero(), abandoned, overtaken:
+		return takeBallot, 0
+	case seen.left < t.lastRead:
+		return giveUp, 0
+	}
+	c.yieldedTo, c.yieldedAt = seen.ballot, seen.version
+	return retry, seen.jittered(min(max(seen.took, 2*time.Millisecond), t.hedgeAfter, seen.left/4))
+}
+
+func (seen conflict) jittered(wait time.Duration) time.Duration {
+	return wait/2 + time.Duration(seen.jitter*float64(wait))
 }
 
 // contendedKeys remembers for a second the keys on which a ballot was preempted or changed nothing. Each key

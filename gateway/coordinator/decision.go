@@ -17,14 +17,6 @@ import (
 // like any other, and a Paxos register: only its transaction writes it without a prepare, under the
 // lowest ballot. Everybody else can only abort, by a higher one.
 
-const (
-	// patience is how long requests wait for a transaction before they abort it. A large one needs that
-	// time, and if its gateway has died, it is how long its keys stall.
-	patience = 500 * time.Millisecond
-	// Nobody waits for a transaction that began longer ago than staleAfter, by the two clocks.
-	staleAfter = 2 * record.DefaultMaxSkew
-)
-
 // commit writes the decision. After errPreempted the transaction has aborted.
 func (o *operation) commit(id record.Version, changes []byte) error {
 	defer o.allowToFinish()()
@@ -71,7 +63,7 @@ func (o *operation) sendTombstone(version, origin record.Version) {
 // settleDecision aborts the transaction unless it has committed, and returns the final verdict with the
 // value of the decision. o is an operation on that.
 func (o *operation) settleDecision(id record.Version) (record.Verdict, []byte, error) {
-	o.author = nil
+	o.author, o.role = nil, writer
 	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
 		if record.VerdictOf(id, held) != record.Undecided {
 			return nil
@@ -105,7 +97,7 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	}
 	verdict, value, err := o.readDecision(id)
 	for err == nil && verdict == record.Undecided {
-		if o.waitsFor(record.BallotOf(id)) {
+		if o.contend(conflict{kind: undecided, txn: o.meet(record.BallotOf(id))}) == retry {
 			verdict, value, err = o.readDecision(id)
 		} else {
 			verdict, value, err = o.settleDecision(id)
@@ -144,40 +136,25 @@ func (o *operation) resolve(rec record.Record) (record.Record, error) {
 	return rec.Resolved(changes), err
 }
 
-// awaitTransaction pauses for a transaction that a read has met, and reports whether the read should
-// be repeated. Reads under an intent don't wait for another's intent, which may be waiting for theirs.
-func (o *operation) awaitTransaction(f *found) bool {
-	id := f.record.Pending()
-	if id.IsZero() {
-		return f.transaction.After(f.record.Version) && !o.bypassLatch && o.waitsFor(f.transaction)
-	}
-	if id == o.awaitedTransaction { // its gateway has had the time to store the new value
-		return false
-	}
-	o.awaitedTransaction = id
-	o.leave()
-	_, _, err := o.c.Outcome(o.ctx, id)
-	return err == nil && o.pause() == again
-}
-
-// hasOutwaited reports whether a read has met a transaction that has used up this coordinator's patience.
-// Even a short pause for each of its keys would cost a list another second.
-func (o *operation) hasOutwaited(f *found) bool {
-	ballot := f.transaction
+// transactionIn describes the transaction that a read has found in its way, if any. A read that bypasses the
+// latch doesn't wait for a transaction's intent either, whose owner may be waiting for the caller's.
+func (o *operation) transactionIn(f *found) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
-		ballot = record.Later(ballot, record.BallotOf(id))
-	} else if !ballot.After(f.record.Version) {
-		return false
+		txn = o.meet(record.Later(f.transaction, record.BallotOf(id)))
+		txn.pending = id
+	} else if f.transaction.After(f.record.Version) {
+		txn = o.meet(f.transaction)
+		txn.intent = !o.bypassLatch
 	}
-	return time.Since(o.c.transactions.see(ballot).at) >= patience
+	return txn
 }
 
-// waitsFor pauses, unless this coordinator has waited long enough for the transaction with that ballot.
-func (o *operation) waitsFor(ballot record.Version) bool {
+// meet says how long the transaction with that ballot has been in the way.
+func (o *operation) meet(ballot record.Version) txnConflict {
 	if o.met == nil || o.met.ballot != ballot {
 		o.met = o.c.transactions.see(ballot)
 	}
-	return time.Since(o.met.at) < patience && time.Since(ballot.Time()) < staleAfter && o.pause() == again
+	return txnConflict{waited: time.Since(o.met.at), age: time.Since(ballot.Time())}
 }
 
 // Settle makes sure that a quorum holds a record of key at or above floor that isn't pending. With the

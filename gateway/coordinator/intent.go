@@ -46,12 +46,6 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 // then, since the key must be at rest meanwhile.
 func (o *operation) checksOthers() bool { return o.intent != nil && o.intent.Checks }
 
-// transactionPreempted reports whether a replica has refused the ballot of a transaction. All of its keys
-// then need a new one.
-func (o *operation) transactionPreempted() bool {
-	return !o.transaction.IsZero() && (o.contended || !o.barrier.IsZero())
-}
-
 // nextBallot returns the ballot for the next prepare, and the version that it follows.
 //
 // If a ceiling was in the way, the ballot leads it by more than a try takes, since in a busy slot it
@@ -85,16 +79,4 @@ func (o *operation) awaitLead() {
 		o.leave()
 		poll.Pause(o.ctx, wait)
 	}
-}
-
-// awaitBallot pauses for the writer of the highest ballot that replicas have named. It returns false
-// once that ballot has stayed the same for so many pauses: its writer may be gone, and it is time for
-// a ballot of this operation. While ballots keep coming, somebody is at work, and thousands of
-// readers that all took their own would preempt each other for ever.
-func (o *operation) awaitBallot(pauses int) bool {
-	if o.above != o.awaited {
-		o.awaited, o.waits = o.above, 0
-	}
-	o.waits++
-	return o.waits <= pauses && o.pause() == again
 }

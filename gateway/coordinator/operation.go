@@ -22,6 +22,7 @@ type operation struct {
 	renewed  bool          // the deadline was extended: see renewUnderOverload
 	admitted *limits.Queue // admission queue in which the operation holds a place; nil if none
 
+	contender
 	author record.Author // the client whose tag is in the versions of the operation; nil for none
 
 	set      *placement.ReplicaSet  // only replies of this set's epoch count towards a quorum
@@ -38,22 +39,17 @@ type operation struct {
 	limit       record.Version // the ceiling of the read that found no lock, which binds the write
 	reserved    record.Version // a version for the write that was made before the read
 
-	transaction        record.Version // the ballot that a member of a transaction prepares; else zero
-	met                *firstSeen     // the transaction for which the operation has paused last
-	awaitedTransaction record.Version // the last one whose outcome it has awaited
-	forgotten          record.Version // the last one whose decision it has found deleted
+	transaction record.Version // the ballot that a member of a transaction prepares; else zero
+	met         *firstSeen     // the transaction for which the operation has paused last
+	forgotten   record.Version // the last one whose decision it has found deleted
 
 	above      record.Version // highest version that replicas reported; a new one must exceed it
-	pauses     int
-	awaited    record.Version // the value of above for which the operation has paused: see awaitBallot
-	waits      int
-	mayBeThere bool          // the client's write is, or may be, on some disk
-	inDoubt    bool          // the operation is finding out what became of its write: see lookUp
-	overloaded bool          // a replica reported overload in this round, or its queue was full
-	timedOut   bool          // a round has ended at the deadline
-	contended  bool          // concurrent writes of the key interfered
-	down       []string      // replicas that fail their checks and failed once here; not retried
-	errs       replicaErrors // the last failure of each replica
+	mayBeThere bool           // the client's write is, or may be, on some disk
+	overloaded bool           // a replica reported overload in this round, or its queue was full
+	timedOut   bool           // a round has ended at the deadline
+	contended  bool           // concurrent writes of the key interfered
+	down       []string       // replicas that fail their checks and failed once here; not retried
+	errs       replicaErrors  // the last failure of each replica
 
 	latch        *latch        // the key's latch, while this operation holds it
 	writeBarrier *latch        // the same, while it holds the write barrier
@@ -116,48 +112,30 @@ func (o *operation) enter(told *placement.ReplicaSet) {
 	o.w = o.c.quorum(len(replicas))
 }
 
-// follow goes on in the epoch that a replica has promised.
-func (o *operation) follow(later *placement.ReplicaSet) result {
-	if later == nil || later.Epoch <= o.set.Epoch {
-		return o.pause()
+// contend asks the contention policy what to do, and waits as long as that says. It holds no permit and no
+// write barrier meanwhile.
+func (o *operation) contend(seen conflict) action {
+	seen.took, seen.latched = o.ballotTime, o.latch != nil
+	seen.left, seen.jitter = time.Until(o.deadline), o.c.opt.Random()
+	act, wait := o.next(&o.c.timing, seen)
+	if act == retry {
+		o.leave()
+		o.releaseBarrier()
+		poll.Pause(o.ctx, wait)
+		o.enter(nil)
 	}
-	o.enter(later)
-	return again
+	if o.ctx.Err() != nil {
+		return giveUp
+	}
+	return act
 }
 
-// pause waits a little before the next try, longer each time. There is no next try without time for
-// its replies: it would only bring what is certain by now into doubt.
-//
-// A ballot that another coordinator has preempted waits much longer, so that the contenders leave gaps
-// as long as a ballot takes. An operation in doubt doesn't: it must have its answer before the deadline.
+// pause backs off after a round has missed its quorum. It returns again or gaveUp.
 func (o *operation) pause() result {
-	if o.transactionPreempted() { // the transaction backs off once it has released its other keys
+	if o.contend(conflict{kind: missedQuorum}) == retry {
 		return again
 	}
-	o.leave()
-	o.releaseBarrier()
-	o.pauses++
-	wait := time.Millisecond << min(o.pauses, 5)
-	if o.ballotTime > 0 && o.latch != nil && !o.inDoubt {
-		wait = min(o.ballotTime<<min(2*o.pauses, 10), o.c.timing.maxBackoff)
-	}
-	wait = wait/2 + time.Duration(o.c.opt.Random()*float64(wait))
-	if time.Until(o.deadline) < wait+o.c.timing.hedgeAfter {
-		return gaveUp
-	}
-	if poll.Pause(o.ctx, wait); o.ctx.Err() != nil {
-		return gaveUp
-	}
-	o.enter(nil)
-	return again
-}
-
-// yield waits about as long as a ballot takes, so that another coordinator's may end. Unlike pause, it
-// is no backoff: the ballot may as well have been given up long ago.
-func (o *operation) yield() {
-	o.releaseBarrier()
-	wait := min(max(o.ballotTime, 2*time.Millisecond), o.c.timing.hedgeAfter, time.Until(o.deadline)/4)
-	poll.Pause(o.ctx, wait/2+time.Duration(o.c.opt.Random()*float64(wait)))
+	return gaveUp
 }
 
 // candidates returns the replicas that pass their checks. Those likely to answer soon come first.

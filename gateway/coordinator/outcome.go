@@ -22,8 +22,8 @@ const (
 func (a *attempt) lookUp() result {
 	o := a.o
 	defer o.allowToFinish()()
-	defer func(intent *Intent) { o.intent, o.inDoubt = intent, false }(o.intent)
-	o.intent, o.inDoubt = nil, true
+	defer func(intent *Intent, was role) { o.intent, o.role = intent, was }(o.intent, o.role)
+	o.intent, o.role = nil, inDoubt
 	_, held, err := o.changeLatched(nil, a.rec.Version)
 	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.releaseBarrier()

@@ -65,16 +65,13 @@ func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (reco
 	return o.read(oneValue, opt.floor)
 }
 
-// ballotPauses is how often a read pauses for the writer of a ballot, about 14 ms in all, before it
-// takes a ballot of its own. Without that, readers would abort every intent that they meet.
-const ballotPauses = 3
-
 // read returns the newest record of the key that a write quorum holds. If fewer replicas hold it,
 // read repair writes it back to the others first. If first is versions, the value may be left out.
 //
 // A read doesn't pass an intent, nor the ballot floor: it waits for their writer, or ends by a later
 // ballot. Read repair won't do, since the replica with the intent may hold an older record.
 func (o *operation) read(first question, floor record.Version) (record.Record, error) {
+	o.role = reader
 	rejections := 0
 	for q := first; ; q = allValues {
 		f, err := o.queryQuorum(q)
@@ -90,7 +87,7 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		case o.from == nil && !o.bypassLatch && o.c.latches.has(o.key): // it can share a ballot in flight
 			o.contended = true
 		case f.pending || early || !f.record.Pending().IsZero():
-			if !o.hasOutwaited(&f) && (o.awaitBallot(ballotPauses) || o.awaitTransaction(&f)) {
+			if o.awaitWriter(&f) {
 				continue
 			}
 		default: // read repair
@@ -112,9 +109,44 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		if !o.ceiling.IsZero() { // an earlier outcome could lack a lock that isn't above the ceiling
 			floor = o.above
 		}
+		o.role = writer
 		_, rec, err := o.changeLatched(nil, floor)
 		return rec, err
 	}
+}
+
+// readIfChosen returns what the key holds if a write quorum agrees on that, within a few tries and without a
+// ballot. Otherwise f is what it has found last.
+func (o *operation) readIfChosen() (f found, chosen bool) {
+	const tries = 3
+	o.contender.intent, o.intentWaits = o.above, 1 // the operation has waited for that ballot already
+	for try := 0; try < tries; {
+		o.acquireBarrier()
+		var err error
+		switch f, err = o.queryQuorum(allValues); {
+		case err != nil:
+			return f, false
+		case len(f.accepted) >= o.w && f.record.Pending().IsZero():
+			return f, true
+		case !f.pending && f.record.Pending().IsZero():
+			try++
+		case !o.awaitWriter(&f):
+			return f, false
+		}
+	}
+	return f, false
+}
+
+// awaitWriter waits for the owner of an intent or a pending record that a read has found. It reports whether to
+// read again, rather than take a ballot.
+func (o *operation) awaitWriter(f *found) bool {
+	act := o.contend(conflict{kind: metIntent, ballot: o.above, txn: o.transactionIn(f)})
+	if act != awaitOutcome {
+		return act == retry
+	}
+	o.leave()
+	_, _, err := o.c.Outcome(o.ctx, f.record.Pending())
+	return err == nil && o.pause() == again // its gateway needs a moment to store the new value
 }
 
 // A question is what a coordinator wants to know from a quorum.
@@ -180,7 +212,7 @@ func (o *operation) queryQuorum(q question) (found, error) {
 		case answered:
 			return f, nil
 		case again:
-			if q == promise && (o.contended || o.transactionPreempted()) {
+			if q == promise && (o.contended || !o.transaction.IsZero() && !o.barrier.IsZero()) {
 				return f, errPreempted
 			}
 			continue
@@ -225,7 +257,7 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 			break
 		}
 		if res == rejected { // a higher ballot may get through without the slow replicas
-			return f, o.pause()
+			return f, r.pause()
 		}
 		if res != answered {
 			return f, res
@@ -245,10 +277,10 @@ func (o *operation) queryOnce(q question, need int, candidates, reserve []placem
 				o.barrier = ceiling
 				r.lingerFor(ceiling)
 			}
+			r.hasty, r.preempted = true, true
 			if preempted++; preempted > len(o.replicas)-need {
 				return f, r.missed()
 			}
-			r.hasty = true
 		}
 	}
 	if q == promise { // the accept follows the same version as its prepare did

@@ -54,6 +54,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		o.ceiling = record.At(c.clock.Stamp(o.above).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.wrote(time.Now())
+	o.role = writer
 	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
 		if keep(held) {
 			return nil

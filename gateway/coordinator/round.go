@@ -39,6 +39,8 @@ type round struct {
 	hasty   bool                // a newer record exists, so slow replicas aren't awaited
 	linger  time.Duration       // how long they are awaited all the same
 
+	preempted bool // a replica has refused the round's prepare
+
 	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
 	// replica is asked again only after it has replied: there is always room.
 	replies chan wire.Reply
@@ -188,7 +190,7 @@ func (r *round) take(reply *wire.Reply) result {
 		return answered
 	case wire.OldEpoch:
 		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
-			return o.follow(resp.ReplicaSet)
+			return r.follow(resp.ReplicaSet)
 		}
 	case wire.BelowCeiling: // see operation.queryOnce
 	case wire.Rejected:
@@ -272,6 +274,23 @@ func (r *round) hedge() {
 func (r *round) missed() result {
 	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w {
 		return gaveUp
+	}
+	return r.pause()
+}
+
+// follow goes on in the epoch that a replica has promised.
+func (r *round) follow(later *placement.ReplicaSet) result {
+	if later == nil || later.Epoch <= r.o.set.Epoch {
+		return r.pause()
+	}
+	r.o.enter(later)
+	return again
+}
+
+// pause backs off before the next round. A preempted transaction does that once it has released its other keys.
+func (r *round) pause() result {
+	if r.req.Transaction && r.preempted {
+		return again
 	}
 	return r.o.pause()
 }

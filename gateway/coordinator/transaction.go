@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 )
 
 // This file writes several keys in one step. With the commit version 8, and the ballot 8⁻ just before:
@@ -79,14 +80,14 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		return record.Version{}, err
 	}
 	defer c.opt.Metrics.wrote(time.Now())
-	for tries := 1; ; tries++ {
+	for {
 		if done, err := r.readFirst(); done {
 			return record.Version{}, err
 		}
 		if id, err := r.try(); err != errPreempted {
 			return id, err
 		}
-		if !r.backOff(tries) {
+		if !r.backOff() {
 			return record.Version{}, r.exhausted()
 		}
 	}
@@ -99,12 +100,13 @@ func tooLarge(format string, args ...any) error {
 // A transactionRun is a Transaction from its first try to its last.
 type transactionRun struct {
 	Transaction
-	c       *Coordinator
-	ctx     context.Context
-	members []*member
-	places  int          // taken in Coordinator.transacting
-	held    atomic.Int64 // bytes of old values, which Memory is charged with
-	blamed  *member      // the one that ended the last try
+	c         *Coordinator
+	ctx       context.Context
+	contender contender
+	members   []*member
+	places    int          // taken in Coordinator.transacting
+	held      atomic.Int64 // bytes of old values, which Memory is charged with
+	blamed    *member      // the one that ended the last try
 }
 
 // A member is one key of a transaction.
@@ -128,6 +130,7 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 		o.author, o.intent = author, &Intent{Checks: true, Locking: r.Locking}
+		o.role = writer
 		m := &member{operation: o}
 		r.members = append(r.members, m)
 		if err := o.acquireLatch(nil, until); err != nil {
@@ -382,4 +385,82 @@ func (m *member) accept(rec record.Record, version record.Version) error {
 	default:
 		return a.failure(res)
 	}
+}
+
+// maxReadFirst is the most keys for which that is worth it.
+const maxReadFirst = 16
+
+var errUnsettled = errors.New("a key is not at rest")
+
+// isHot reports whether some key has lately been contended.
+func (r *transactionRun) isHot() bool {
+	for _, m := range r.members {
+		if r.c.hot.has(m.key) {
+			return true
+		}
+	}
+	return false
+}
+
+// lose notes that a try was in vain.
+func (r *transactionRun) lose() {
+	for _, m := range r.members {
+		r.c.hot.add(m.key)
+	}
+}
+
+// readFirst waits until the keys are at rest. It reports whether the transaction is done, because it
+// changes nothing of what they hold.
+func (r *transactionRun) readFirst() (done bool, err error) {
+	if len(r.members) > maxReadFirst || !r.isHot() {
+		return false, nil
+	}
+	defer r.free()
+	// Others must not keep it waiting for ever: after a while it preempts them.
+	until := time.Now().Add(time.Until(r.members[0].deadline) / 4)
+	read := func(m *member) (record.Record, error) {
+		defer func(deadline time.Time) { m.deadline, m.timedOut = deadline, false }(m.deadline)
+		m.deadline, m.ballotTime, m.backoffs = until, 0, 0
+		began := time.Now()
+		f, ok := m.readIfChosen()
+		rec := f.record
+		if m.releaseBarrier(); !ok {
+			return rec, errUnsettled
+		}
+		m.latch.publish(rec, began)
+		return rec, nil
+	}
+	if r.each(false, func(m *member) (err error) {
+		if m.old, err = read(m); err != nil {
+			return err
+		}
+		m.old.Key = m.key
+		return r.hold(m.old)
+	}) != nil {
+		return false, nil
+	}
+	if changes, err := r.Decide(r.olds()); err != nil || len(changes) > 0 {
+		return err != nil, err
+	}
+	r.lose()
+	// The keys have held these records while Decide read others only if they still do.
+	return r.each(false, func(m *member) error {
+		if rec, err := read(m); err != nil || rec.Known() != m.old.Known() {
+			return errUnsettled
+		}
+		return nil
+	}) == nil, nil
+}
+
+// backOff waits after a try was preempted, and reports whether there is time for another.
+func (r *transactionRun) backOff() bool {
+	r.lose()
+	seen := conflict{kind: transactionPreempted, left: time.Until(r.members[0].deadline), jitter: r.c.opt.Random()}
+	for _, m := range r.members {
+		m.releaseBarrier()
+		seen.took = max(seen.took, m.ballotTime)
+	}
+	act, wait := r.contender.next(&r.c.timing, seen)
+	poll.Pause(r.ctx, wait)
+	return act == retry && r.ctx.Err() == nil
 }

@@ -105,7 +105,7 @@ var lockBugs = []testedBug{
 		"try < traceTries && ", "try < 0 && "},
 		"./gateway/coordinator -run TestAContendedConditionalWrite"},
 	{bug{"gateways join a duel", "gateway/coordinator/contention.go",
-		" && version != before.version && !patient {", " {"},
+		" && seen.version != c.yieldedAt && seen.left >= t.nearDeadline", ""},
 		"./gateway/coordinator -run TestAFleetOfGatewaysOnOneKey"},
 	{bug{"write that its successors skip taken for committed", "gateway/lineage/lineage.go",
 		"case last == reaches:", "case last == reaches, last == skips:"},

@@ -44,8 +44,8 @@ var transactionBugs = []testedBug{
 		"./gateway/internal/folders -run TestAListIsRepeated"},
 
 	// Clients wait too long for a gateway that has died, or its records stay.
-	{bug{"list pauses for each key of a dead gateway", "gateway/coordinator/read.go",
-		"!o.hasOutwaited(&f) && ", ""},
+	{bug{"list pauses for each key of a dead gateway", "gateway/coordinator/contention.go",
+		"case most == 0, seen.txn.waited >= txnAbortAfter:", "case most == 0:"},
 		"./integration/simulation -run TestAGatewayDiesAtEachStep/most"},
 	{bug{"pending record left by the nodes", "node/repair/transactions.go",
 		"err = f.c.Settle(ctx, u.Key, record.Later(u.Transaction, u.Version))", "return nil"},
