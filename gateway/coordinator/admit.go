@@ -75,7 +75,7 @@ func admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 }
 
 // admit waits for a permit, and then begins an operation on key. The caller must call leave.
-func (c *Coordinator) admit(ctx context.Context, a *limits.Queue, key string) (*operation, error) {
+func (c *Coordinator) admit(ctx context.Context, a *limits.Queue, key string) (*register, error) {
 	if err := c.acquire(ctx, a, 1); err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) error
 // renewUnderOverload gives the write of an operation a full timeout, once, if operations have
 // lately waited for admission. The read or prepare before it has then stood in the nodes' queues,
 // too. With only the rest of the time, the write would be carried out and still end in doubt.
-func (o *operation) renewUnderOverload() {
+func (o *register) renewUnderOverload() {
 	if at := o.c.queuedAt.Load(); at != nil && !o.renewed && o.began.Sub(*at) < o.c.timing.timeout {
 		o.renewed = true
 		o.extendDeadline(time.Now(), o.c.timing.timeout)
@@ -112,7 +112,7 @@ func (o *operation) renewUnderOverload() {
 }
 
 // leave gives up the operation's permit, if it still has one.
-func (o *operation) leave() {
+func (o *register) leave() {
 	if o.admitted != nil {
 		o.admitted.Release(1)
 		o.admitted = nil
@@ -120,7 +120,7 @@ func (o *operation) leave() {
 }
 
 // leaveIfStuck leaves if too few of the key's replicas are likely to answer.
-func (o *operation) leaveIfStuck() {
+func (o *register) leaveIfStuck() {
 	responsive := 0
 	for _, replica := range o.replicas {
 		if replica.Passing && !o.c.peers.Silent(replica.ID) {

@@ -4,10 +4,17 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 )
+
+// This file is compare-and-set as in CASPaxos (Rystsov, 2018). contention.go says when to try again.
+//
+//	prepare   a majority promises to refuse all below a ballot, and says what it holds
+//	decide    f makes the new record from that: nothing else can be accepted below the ballot any more
+//	accept    a quorum stores the record under the ballot
+//
+// Without a change, what was found is accepted once more before a client learns of it. One replica alone may
+// have held it, and the next read would find something older.
 
 // A Condition says whether a write may happen, given what is there: the record may not exist. It
 // compares versions by Known, has no effects, and may be asked more than once.
@@ -63,12 +70,12 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	}
 	defer o.leave()
 	defer c.opt.Metrics.wrote(time.Now())
-	o.intent, o.role = intent, writer
-	if o.checksOthers() {
-		o.role = fencedWriter
+	p := o.propose(writer, intent)
+	if p.checksOthers() {
+		p.role = fencedWriter
 	}
-	defer o.awaitLead()
-	return o.changeLatched(f, record.Version{})
+	defer p.awaitLead()
+	return p.changeLatched(f, record.Version{})
 }
 
 // A changeFunc returns what is to replace a key's record, or nil for no change.
@@ -84,102 +91,83 @@ func preconditionFailed(present record.Record) error {
 	return e
 }
 
-// change replaces what the key holds by f of it, in one step: compare-and-set as in CASPaxos
-// (Rystsov, 2018). f returns nil for no change. Errors are *Error. The operation has the key's
-// latch: see changeLatched.
-//
-// First, a quorum promises a ballot, which is a version: it refuses everything below from now on.
-// What the quorum holds is what is there, since nothing else can be accepted any more. Then the
-// replicas accept f of that under the ballot.
-//
-// Without a change they accept what is there once more. Only then may a client learn of it: one
-// replica alone may have held it, and the next read would find something older.
-//
-// If other writes are in the way, a ballot would preempt theirs or leave them in doubt. So change
-// first tries a plain read, which will do if it finds floor or a later version, and f changes nothing
-// and checks no other keys. Otherwise the contention policy says when to prepare.
-func (o *operation) change(
-	f func(held record.Record) *record.Record, floor record.Version,
-) (before, after record.Record, err error) {
-	o.above = record.Later(o.above, floor)
-	defer func(author record.Author) { o.author = author }(o.author)
+// change replaces what the key holds by f of it, atomically. The result is floor or later. Errors are *Error.
+func (p *proposal) change(f changeFunc, floor record.Version) (before, after record.Record, err error) {
+	p.highestSeen = record.Later(p.highestSeen, floor)
 	for {
-		if o.contended {
-			o.c.hot.add(o.key)
+		if held, done, err := p.readFirst(f, floor); done {
+			return held, held, err
 		}
-		if o.contended || o.c.hot.has(o.key) {
-			read, ok := o.readIfChosen()
-			rec := read.record
-			if ok && !o.checksOthers() && !floor.After(rec.Version) && f(rec) == nil {
-				o.c.hot.add(o.key)
-				return rec, rec, nil
-			}
-			seen := conflict{kind: beforePrepare, version: rec.Version}
-			if o.above.After(rec.Version) {
-				seen.ballot = o.above
-			}
-			switch o.contend(seen) {
-			case giveUp:
-				o.contended = true
-				return before, after, o.failed("the key didn't come to rest at a quorum in time")
-			case retry:
-				continue
-			}
+		if before, err = p.prepare(); err == nil {
+			after, err = p.decideAndAccept(before, f)
 		}
-		found, err := o.queryQuorum(promise)
-		if err == errPreempted {
-			continue
-		}
-		if err != nil {
+		if err != errPreempted {
 			return before, after, err
-		}
-		if before, err = o.resolve(found.record); err == errPreempted && time.Now().Before(o.deadline) {
-			continue
-		} else if err == errPreempted {
-			return before, after, o.failed("a transaction on the key took too long")
-		} else if err != nil {
-			return before, after, err
-		}
-		next := f(before)
-		o.renewUnderOverload()
-		late := o.checksOthers() && next != nil && !time.Now().Before(o.deadline)
-		if late { // there is no time to find out what becomes of the write, but the intent has to end
-			next, o.timedOut = nil, true
-		}
-		if next != nil && found.ballot.HLC <= before.Version.HLC { // they would share a Consul index
-			continue
-		}
-		if next == nil && before.Version.IsZero() && o.author != nil && !late {
-			o.author = nil // the tombstone has no Origin, so history would take it for the client's delete
-			continue
-		}
-		if next != nil {
-			if after = *next; after.Lock == nil {
-				after.Lock = before.LockAfterWrite(after.Deleted, o.c.clock.Now())
-			}
-		} else { // clients know a value by its first version, however often it is stored again
-			o.c.hot.add(o.key)
-			after = before
-			after.Origin, after.Deleted = before.Known(), !before.Exists()
-		}
-		after.Key, after.Version, after.Derived = o.key, found.ballot, true
-		a := o.attempt(wire.OpAccept, after)
-		a.restoring, a.parent = next == nil, lineage.ParentOf(found.record)
-		res := a.run()
-		if late {
-			return before, before, o.failed("reading the other keys of the transaction took too long")
-		}
-		if res == committed && next != nil {
-			o.c.hot.won(o.key)
-		}
-		if res == committed {
-			o.above = record.Later(o.above, after.Version)
-			return before, after, nil
-		}
-		if res != rejected || o.pause() != again {
-			return before, after, a.failure(res)
 		}
 	}
+}
+
+// decideAndAccept ends a ballot whose prepare has found before.
+func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after record.Record, err error) {
+	next := f(before)
+	p.renewUnderOverload()
+	switch {
+	case next == nil && before.Version.IsZero() && p.tag != nil:
+		p.tag = nil // the tombstone has no Origin, so history would take it for the client's delete
+		return after, errPreempted
+	case next == nil:
+		p.c.hot.add(p.key)
+		after = unchanged(before)
+	case p.checksOthers() && !time.Now().Before(p.deadline): // no time to learn the outcome: only end the intent
+		p.c.hot.add(p.key)
+		p.timedOut = true
+		_ = p.accept(new(unchanged(before)), p.ballot, true)
+		return before, p.failed("reading the other keys of the transaction took too long")
+	case p.ballot.HLC <= before.Version.HLC: // they would share a Consul index
+		return after, errPreempted
+	default:
+		if after = *next; after.Lock == nil {
+			after.Lock = before.LockAfterWrite(after.Deleted, p.c.clock.Now())
+		}
+	}
+	if err = p.accept(&after, p.ballot, next == nil); err != nil {
+		return after, err
+	}
+	if p.highestSeen = record.Later(p.highestSeen, p.ballot); next != nil {
+		p.c.hot.won(p.key)
+	}
+	return after, nil
+}
+
+// readFirst reads a contended key until the contention policy says to prepare. It is done if the time is up, or
+// if the read will do: it finds floor or a later version, and f changes nothing and checks no other keys.
+func (p *proposal) readFirst(f changeFunc, floor record.Version) (held record.Record, done bool, err error) {
+	for p.contended || p.c.hot.has(p.key) {
+		if p.contended {
+			p.c.hot.add(p.key)
+		}
+		read, chosen := p.readIfChosen()
+		if chosen && !p.checksOthers() && !floor.After(read.record.Version) && f(read.record) == nil {
+			p.c.hot.add(p.key)
+			return read.record, true, nil
+		}
+		switch p.contend(conflict{kind: beforePrepare, ballot: p.openBallot(&read), version: read.record.Version}) {
+		case takeBallot:
+			return held, false, nil
+		case giveUp:
+			p.contended = true
+			return held, true, p.failed("the key didn't come to rest at a quorum in time")
+		}
+	}
+	return held, false, nil
+}
+
+// openBallot returns the highest ballot that is known above the record of a read, zero if there is none.
+func (o *register) openBallot(read *found) (ballot record.Version) {
+	if o.highestSeen.After(read.record.Version) {
+		return o.highestSeen
+	}
+	return ballot
 }
 
 // Delete removes key, and returns the tombstone's version once W replicas hold it durably. deleted
@@ -203,6 +191,6 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (
 	} else if !f.record.Exists() && f.isChosen(o.w) {
 		return f.record.Version, false, nil
 	}
-	v, err = o.write(record.Record{Key: key, Deleted: true}, true)
+	v, err = o.write(record.Record{Key: key, Deleted: true}, writeOptions{askedFirst: true})
 	return v, f.record.Exists() && err == nil, err
 }

@@ -98,7 +98,7 @@ type contender struct {
 	role     role
 	backoffs int
 
-	intent      record.Version // the last ballot for which a read has waited
+	waitedFor   record.Version // the last ballot for which a read has waited
 	intentWaits int            // how often it has
 	awaited     record.Version // the last transaction whose outcome it has awaited
 
@@ -144,8 +144,8 @@ func (c *contender) backOff(t *timing, seen conflict) (action, time.Duration) {
 // awaitIntent waits as long as ballots keep coming. Somebody is at work then, and thousands of readers that
 // all took their own ballot would preempt each other for ever.
 func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration) {
-	if seen.ballot != c.intent {
-		c.intent, c.intentWaits = seen.ballot, 0
+	if seen.ballot != c.waitedFor {
+		c.waitedFor, c.intentWaits = seen.ballot, 0
 	}
 	c.intentWaits++
 	switch most := rules[c.role].intentWaits; {

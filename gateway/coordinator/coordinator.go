@@ -17,7 +17,8 @@
 //
 // The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. All
 // operations are made of rounds, see round.go; lists are in list.go, and admission control is in
-// admit.go. node/README.md says why this is right.
+// admit.go. Ballots are in change.go, and waiting for others' in contention.go. node/README.md
+// says why this is right.
 package coordinator
 
 import (
@@ -48,7 +49,7 @@ type Peers interface {
 type Options struct {
 	Replicas    int           // N: copies of each key; default 3
 	WriteQuorum int           // W: replicas that must accept a write; default: a majority
-	Timeout     time.Duration // limit for one operation and its retries, but see lookUp; default 2 s
+	Timeout     time.Duration // limit for one operation and its retries, but see timing; default 2 s
 	// HedgeAfter is how long replies may take before more replicas are asked; 15 ms. Raising it
 	// saves requests while nodes are slow, and costs as much latency while one of them hangs.
 	HedgeAfter time.Duration

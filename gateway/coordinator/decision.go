@@ -13,12 +13,17 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// This file decides transactions, and deals with those that other requests meet. A decision is a key
-// like any other, and a Paxos register: only its transaction writes it without a prepare, under the
-// lowest ballot. Everybody else can only abort, by a higher one.
+// This file decides transactions, and deals with those that other requests meet. A decision is a hidden key, and
+// a Paxos register like any other, so a transaction has one verdict.
+//
+//   - Only its transaction writes it without a prepare, under the lowest ballot. Everybody else can only abort,
+//     by a higher ballot. An abort without one could be followed by the commit.
+//   - No read passes a pending record: it asks the decision. Otherwise it could return the old value of one key
+//     after another read has returned the new value of another.
+//   - The decision is deleted after the last pending record, or that record would count as aborted.
 
 // commit writes the decision. After errPreempted the transaction has aborted.
-func (o *operation) commit(id record.Version, changes []byte) error {
+func (o *register) commit(id record.Version, changes []byte) error {
 	defer o.allowToFinish()()
 	a := o.attempt(wire.OpAccept, record.Record{Key: o.key, Version: id, Derived: true, Value: changes,
 		Lock: new(record.Lock)})
@@ -44,13 +49,13 @@ func (o *operation) commit(id record.Version, changes []byte) error {
 }
 
 // giveUp aborts a transaction that will never write its decision, so that nobody waits for that.
-func (o *operation) giveUp(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
+func (o *register) giveUp(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
 
 // discard deletes a committed decision that no key needs any more.
-func (o *operation) discard(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
+func (o *register) discard(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
 
 // sendTombstone doesn't wait for the replicas: if it is lost, others do the same by a ballot.
-func (o *operation) sendTombstone(version, origin record.Version) {
+func (o *register) sendTombstone(version, origin record.Version) {
 	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: origin,
 		Record: record.Record{Key: o.key, Version: version, Origin: origin, Deleted: true, Derived: true}}
 	replicas, _ := o.candidates()
@@ -62,9 +67,10 @@ func (o *operation) sendTombstone(version, origin record.Version) {
 
 // settleDecision aborts the transaction unless it has committed, and returns the final verdict with the
 // value of the decision. o is an operation on that.
-func (o *operation) settleDecision(id record.Version) (record.Verdict, []byte, error) {
-	o.author, o.role = nil, writer
-	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
+func (o *register) settleDecision(id record.Version) (record.Verdict, []byte, error) {
+	p := o.propose(writer, nil)
+	p.tag = nil
+	_, after, err := p.changeLatched(func(held record.Record) *record.Record {
 		if record.VerdictOf(id, held) != record.Undecided {
 			return nil
 		}
@@ -75,7 +81,7 @@ func (o *operation) settleDecision(id record.Version) (record.Verdict, []byte, e
 }
 
 // readDecision returns the verdict that a quorum has, Undecided if there is none. It takes no ballot.
-func (o *operation) readDecision(id record.Version) (record.Verdict, []byte, error) {
+func (o *register) readDecision(id record.Version) (record.Verdict, []byte, error) {
 	f, err := o.queryQuorum(allValues)
 	if err != nil || !f.isChosen(o.w) {
 		return record.Undecided, nil, err
@@ -119,26 +125,26 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 
 // resolve returns what rec, which a ballot has found, stands for. It returns errPreempted if the key has
 // to be read again.
-func (o *operation) resolve(rec record.Record) (record.Record, error) {
+func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	id := rec.Pending()
 	if id.IsZero() {
 		return rec, nil
 	}
 	// The decision of a commit outlasts its pending records. So one that is still there has aborted.
-	if rec.Key = o.key; id == o.forgotten {
+	if rec.Key = p.key; id == p.forgotten {
 		return rec.Resolved(nil), nil
 	}
-	o.leave()
-	verdict, changes, err := o.c.Outcome(o.ctx, id)
+	p.leave()
+	verdict, changes, err := p.c.Outcome(p.ctx, id)
 	if err == nil && (verdict == record.Finished || verdict == record.Forgotten) {
-		o.forgotten, err = id, errPreempted
+		p.forgotten, err = id, errPreempted
 	}
 	return rec.Resolved(changes), err
 }
 
 // transactionIn describes the transaction that a read has found in its way, if any. A read that bypasses the
 // latch doesn't wait for a transaction's intent either, whose owner may be waiting for the caller's.
-func (o *operation) transactionIn(f *found) (txn txnConflict) {
+func (o *register) transactionIn(f *found) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
 		txn = o.meet(record.Later(f.transaction, record.BallotOf(id)))
 		txn.pending = id
@@ -150,7 +156,7 @@ func (o *operation) transactionIn(f *found) (txn txnConflict) {
 }
 
 // meet says how long the transaction with that ballot has been in the way.
-func (o *operation) meet(ballot record.Version) txnConflict {
+func (o *register) meet(ballot record.Version) txnConflict {
 	if o.met == nil || o.met.ballot != ballot {
 		o.met = o.c.transactions.see(ballot)
 	}

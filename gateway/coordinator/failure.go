@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 )
 
 // This file makes the error of an operation that has missed its quorum, and decides whether load is to blame
@@ -78,20 +79,20 @@ type Hearer interface {
 }
 
 // isUnheard reports whether a node is known to have sent nothing for much of the operation's time.
-func (o *operation) isUnheard(node string) bool {
+func (o *call) isUnheard(node string) bool {
 	hearer, ok := o.c.peers.(Hearer)
 	return ok && hearer.Unheard(node) >= min(o.c.timing.timeout, o.deadline.Sub(o.began))/4
 }
 
 // hangs reports whether a node is silent, and not just slow under load.
-func (o *operation) hangs(node string) bool {
+func (o *call) hangs(node string) bool {
 	_, known := o.c.peers.(Hearer)
 	return o.c.peers.Silent(node) && (!known || o.isUnheard(node))
 }
 
 // isAlive reports whether a node is known to pass its check and to answer other requests.
-func (o *operation) isAlive(node string) bool {
-	for _, replica := range o.replicas {
+func (o *call) isAlive(node string, replicas []placement.Replica) bool {
+	for _, replica := range replicas {
 		if replica.ID == node && !replica.Passing {
 			return false
 		}
@@ -101,17 +102,26 @@ func (o *operation) isAlive(node string) bool {
 }
 
 // failure says which quorum was missed, and what each replica had to say.
-func (o *operation) failure(got, need int, did string) *Error {
+func (o *register) failure(got, need int, did string) *Error {
 	return o.failed(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
 }
 
-// failed says what went wrong, and what each replica had to say. It is ErrOverloaded if the nodes
+func (o *register) failed(detail string) *Error {
+	e := o.explain(detail, o.replicas)
+	e.NoEffect = !o.maybeStored
+	return e
+}
+
+// listFailed takes one slot's replicas for those of all.
+func (o *call) listFailed(detail string) *Error { return o.explain(detail, o.c.view().Replicas(0)) }
+
+// explain says what went wrong, and what each replica had to say. It is ErrOverloaded if the nodes
 // that are down or unable don't explain the failure, and load does.
-func (o *operation) failed(detail string) *Error {
+func (o *call) explain(detail string, replicas []placement.Replica) *Error {
 	var told, slow []string
 	var count [nodeFull + 1]int
 	for _, e := range o.errs {
-		if e.why == nodeLate && o.isAlive(e.node) {
+		if e.why == nodeLate && o.isAlive(e.node, replicas) {
 			slow = append(slow, e.node+" is up but did not answer in time")
 			continue
 		}
@@ -123,7 +133,7 @@ func (o *operation) failed(detail string) *Error {
 	}
 	// The cause of an overload comes first, since clients see the beginning of a long text only.
 	err, down := ErrOverloaded, count[nodeDown]+count[nodeLate]
-	switch explained := down+count[nodeUnable] > len(o.replicas)-o.w; {
+	switch explained := down+count[nodeUnable] > len(replicas)-o.c.quorum(len(replicas)); {
 	case !explained && count[nodeFull] > 0:
 		detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
 	case o.overloaded, !explained && (len(slow) > 0 || o.timedOut):
@@ -135,5 +145,5 @@ func (o *operation) failed(detail string) *Error {
 	default:
 		err = ErrQuorumUnavailable
 	}
-	return &Error{Err: err, NoEffect: !o.mayBeThere, Detail: detail}
+	return &Error{Err: err, NoEffect: true, Detail: detail}
 }

@@ -17,7 +17,7 @@ const (
 // Nodes are late in comparison with the first answer. If that took long too, the gateway or the whole
 // cluster is busy, and asking more nodes would only add to the load.
 type fanOut struct {
-	o       *operation
+	o       *call
 	add     func(node string, report *wire.SlotReport) // takes in an answer
 	replies chan wire.Reply                            // has room for all
 	pending int                                        // replies that are still to come

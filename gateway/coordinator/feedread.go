@@ -12,7 +12,8 @@ import (
 
 // A feedRead asks the nodes for the changes behind a Cursor.
 type feedRead struct {
-	*operation
+	*call
+	prefix      string
 	since, next *merge.Trail
 	opt         FollowOptions
 
@@ -27,7 +28,7 @@ type feedRead struct {
 // cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
-		r.s, r.fan = r.c.newListRound(), fanOut{o: r.operation, add: r.add}
+		r.s, r.fan = r.c.newListRound(), fanOut{o: r.call, add: r.add}
 		r.s.Cached, r.s.Changes = r.opt.Cached, true
 		res := r.collect()
 		switch {
@@ -35,8 +36,8 @@ func (r *feedRead) read() error {
 			return r.awaitPlacement()
 		case res == again && r.scanMayHelp() && time.Now().Before(r.deadline):
 			return ErrCursorLost
-		case res == gaveUp || r.overloaded || r.fan.backlog || r.pause() != again:
-			return r.failed("too few nodes say which keys have changed")
+		case res == gaveUp || r.overloaded || r.fan.backlog || !r.pauseList():
+			return r.listFailed("too few nodes say which keys have changed")
 		}
 	}
 }
@@ -65,7 +66,7 @@ func (r *feedRead) collect() result {
 	asked, judged := 0, -1 // judged is the number of answers that were last found too few
 	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
-			r.fan.send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList, Key: r.key,
+			r.fan.send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList, Key: r.prefix,
 				Limit: wire.MaxList, Generation: r.s.View.Generation(), HeadOnly: !r.opt.Values,
 				List: wire.ListOptions{Follow: true, Since: r.since.Feeds[usable[asked]].At, Pause: r.opt.Pause}})
 		}
@@ -140,7 +141,7 @@ func (r *feedRead) awaitPlacement() error {
 		return nil
 	}
 	for r.c.view().Generation() < r.next.Epoch {
-		if time.Since(r.began) > 5*listSlow || r.pause() != again {
+		if time.Since(r.began) > 5*listSlow || !r.pauseList() {
 			return ErrCursorLost
 		}
 	}

@@ -86,14 +86,14 @@ func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error
 func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor, opt FollowOptions) (
 	[]Entry, *Cursor, error,
 ) {
-	o, err := c.begin(ctx, prefix)
+	o, err := c.beginList(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	if since == nil || since.trail.Epoch > c.view().Generation() {
 		return nil, nil, ErrCursorLost
 	}
-	r := &feedRead{operation: o, since: &since.trail, opt: opt,
+	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
 		next: &merge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
 	if err := r.read(); err != nil {
 		return nil, nil, err

@@ -82,49 +82,49 @@ func (ls *latches) unref(key string, l *latch) {
 
 // changeLatched is change under the key's latch, unless the result of another operation's ballot will do.
 // That has to be floor or later. f is nil for a read.
-func (o *operation) changeLatched(f changeFunc, floor record.Version) (before, after record.Record, err error) {
+func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	isRead := f == nil
 	if isRead {
 		f = func(record.Record) *record.Record { return nil }
 	}
-	if o.latch != nil || o.bypassLatch { // one that holds the latch is resolving its own accept
-		return o.change(f, floor)
+	if p.latch != nil || p.bypassLatch { // one that holds the latch is resolving its own accept
+		return p.change(f, floor)
 	}
-	o.releaseBarrier() // the holder of the latch needs it
-	l := o.c.latches.ref(o.key)
-	defer o.c.latches.unref(o.key, l)
-	defer o.releaseLatch()
-	until := time.Now().Add(time.Until(o.deadline) / 2) // see timing.latchWait
+	p.releaseBarrier() // the holder of the latch needs it
+	l := p.c.latches.ref(p.key)
+	defer p.c.latches.unref(p.key, l)
+	defer p.releaseLatch()
+	until := time.Now().Add(time.Until(p.deadline) / 2) // see timing.latchWait
 	for {
 		// The key held that record at some moment of that ballot, and so of this operation. But a
 		// watcher must hear it from the nodes that it watches.
 		last := l.last.Load()
-		if last.began.After(o.began) && !floor.After(last.record.Version) && o.from == nil &&
-			(isRead || o.latch != nil && !o.checksOthers()) && f(last.record) == nil {
-			o.above = record.Later(o.above, last.record.Version)
+		if last.began.After(p.began) && !floor.After(last.record.Version) && p.from == nil &&
+			(isRead || p.latch != nil && !p.checksOthers()) && f(last.record) == nil {
+			p.highestSeen = record.Later(p.highestSeen, last.record.Version)
 			return last.record, last.record, nil
 		}
-		if o.latch != nil {
+		if p.latch != nil {
 			break
 		}
 		var news <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
-		if isRead && o.from == nil {
+		if isRead && p.from == nil {
 			news = last.replaced
 		}
-		if err := o.acquireLatch(news, until); err != nil {
+		if err := p.acquireLatch(news, until); err != nil {
 			return before, after, err
 		}
 	}
-	o.enter(nil)
+	p.enter(nil)
 	began := time.Now()
-	if before, after, err = o.change(f, floor); err == nil {
+	if before, after, err = p.change(f, floor); err == nil {
 		l.publish(after, began)
 	}
 	return before, after, err
 }
 
 // acquireLatch waits for the key's latch. If news is closed first, it returns nil without the latch.
-func (o *operation) acquireLatch(news <-chan struct{}, until time.Time) error {
+func (o *register) acquireLatch(news <-chan struct{}, until time.Time) error {
 	l := o.c.latches.ref(o.key)
 	res := o.lock(l.ballots, news, until)
 	if res == answered {
@@ -151,7 +151,7 @@ func (o *operation) acquireLatch(news <-chan struct{}, until time.Time) error {
 }
 
 // releaseLatch releases the latch and the write barrier, as far as the operation holds them.
-func (o *operation) releaseLatch() {
+func (o *register) releaseLatch() {
 	if o.releaseBarrier(); o.latch != nil {
 		<-o.latch.ballots
 		o.c.latches.unref(o.key, o.latch)
@@ -161,7 +161,7 @@ func (o *operation) releaseLatch() {
 
 // acquireBarrier keeps others from sending a prepare or a write of the key. It must come before the version is
 // made, so that versions leave in their order. After a long wait, the operation goes on without the barrier.
-func (o *operation) acquireBarrier() {
+func (o *register) acquireBarrier() {
 	if o.writeBarrier != nil || o.bypassLatch || !o.c.latches.has(o.key) {
 		return
 	}
@@ -173,7 +173,7 @@ func (o *operation) acquireBarrier() {
 	}
 }
 
-func (o *operation) releaseBarrier() {
+func (o *register) releaseBarrier() {
 	if o.writeBarrier != nil {
 		<-o.writeBarrier.barrier
 		o.c.latches.unref(o.key, o.writeBarrier)
@@ -183,7 +183,7 @@ func (o *operation) releaseBarrier() {
 
 // lock takes one of a latch's locks, and then returns answered. It returns again if news is closed first,
 // and gaveUp if the time is up or the client has gone.
-func (o *operation) lock(fifo chan<- struct{}, news <-chan struct{}, until time.Time) result {
+func (o *register) lock(fifo chan<- struct{}, news <-chan struct{}, until time.Time) result {
 	select {
 	case fifo <- struct{}{}:
 		return answered

@@ -120,7 +120,7 @@ type listing struct {
 	digest     uint64 // see Page.Digest
 
 	// The rest describes the round that is being read.
-	*operation
+	*call
 	wanted  int             // approximate number of keys to fetch
 	asked   map[string]bool // nodes that were sent the request, by id
 	halves  bool            // the first two nodes each send half of the values, unless allValues is set
@@ -131,7 +131,7 @@ type listing struct {
 // next returns the keys of the next round that have a value, at most so many, and advances
 // l.after. Each round has the time of one operation.
 func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []Entry, err error) {
-	if l.operation, err = c.begin(ctx, l.prefix); err != nil {
+	if l.call, err = c.beginList(ctx); err != nil {
 		return nil, err
 	}
 	l.wanted = most
@@ -221,10 +221,10 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		}
 		// After again, some slots are moving to other nodes, which will know more soon. But asking an
 		// overloaded node again at once would only add to its load.
-		if res != again || l.overloaded || l.pause() != again {
+		if res != again || l.overloaded || !l.pauseList() {
 			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
 			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
-			return nil, nil, l.failed("too few nodes say which keys they hold")
+			return nil, nil, l.listFailed("too few nodes say which keys they hold")
 		}
 	}
 }
@@ -237,7 +237,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked = map[string]bool{}
-	l.fan = fanOut{o: l.operation, replies: make(chan wire.Reply, all+len(s.View.Members())),
+	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, all+len(s.View.Members())),
 		add: func(node string, report *wire.SlotReport) {
 			if s.Add(report); s.IsCopying(report) {
 				l.c.catchingUp.add(node, catchUpTime)

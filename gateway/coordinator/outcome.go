@@ -13,23 +13,24 @@ import (
 )
 
 const (
-	lookUpTries = 4 // how often a write in doubt gets half a timeout, if only load is in its way
-	traceTries  = 6 // how often replicas are asked for the lineage of a key; one that lags needs a few
+	resolveTries = 4 // how often a write in doubt gets half a timeout, if only load is in its way
+	traceTries   = 6 // how often replicas are asked for the lineage of a key; one that lags needs a few
 )
 
-// lookUp finds out what became of a record that some replicas may hold and others have rejected.
+// resolveOutcome finds out what became of a record that some replicas may hold and others have rejected.
 // First it has a quorum hold something at or above the record, after which the outcome is final.
-func (a *attempt) lookUp() result {
+func (a *attempt) resolveOutcome() result {
 	o := a.o
 	defer o.allowToFinish()()
-	defer func(intent *Intent, was role) { o.intent, o.role = intent, was }(o.intent, o.role)
-	o.intent, o.role = nil, inDoubt
-	_, held, err := o.changeLatched(nil, a.rec.Version)
-	for try := 1; try < lookUpTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
+	defer func(outer role) { o.role = outer }(o.role)
+	p := o.propose(inDoubt, nil)
+	p.tag = a.author
+	_, held, err := p.changeLatched(nil, a.rec.Version)
+	for try := 1; try < resolveTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.releaseBarrier()
 		poll.Pause(o.ctx, o.c.timing.resolvePause)
 		o.allowToFinish()
-		_, held, err = o.changeLatched(nil, a.rec.Version)
+		_, held, err = p.changeLatched(nil, a.rec.Version)
 	}
 	outcome := lineage.Unknown
 	switch {
@@ -53,7 +54,7 @@ func (a *attempt) lookUp() result {
 	}
 	switch {
 	case outcome == lineage.Rejected:
-		o.mayBeThere = o.mayBeThere && a.op != wire.OpAccept
+		o.maybeStored = o.maybeStored && a.op != wire.OpAccept
 		return rejected
 	case outcome == lineage.Committed && o.w >= a.needs():
 		return committed

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -70,7 +69,7 @@ func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (reco
 //
 // A read doesn't pass an intent, nor the ballot floor: it waits for their writer, or ends by a later
 // ballot. Read repair won't do, since the replica with the intent may hold an older record.
-func (o *operation) read(first question, floor record.Version) (record.Record, error) {
+func (o *register) read(first question, floor record.Version) (record.Record, error) {
 	o.role = reader
 	rejections := 0
 	for q := first; ; q = allValues {
@@ -107,19 +106,18 @@ func (o *operation) read(first question, floor record.Version) (record.Record, e
 		}
 		// This ends in spite of writes and half-done writes that keep a plain read from ending.
 		if !o.ceiling.IsZero() { // an earlier outcome could lack a lock that isn't above the ceiling
-			floor = o.above
+			floor = o.highestSeen
 		}
-		o.role = writer
-		_, rec, err := o.changeLatched(nil, floor)
+		_, rec, err := o.propose(writer, nil).changeLatched(nil, floor)
 		return rec, err
 	}
 }
 
 // readIfChosen returns what the key holds if a write quorum agrees on that, within a few tries and without a
 // ballot. Otherwise f is what it has found last.
-func (o *operation) readIfChosen() (f found, chosen bool) {
+func (o *register) readIfChosen() (f found, chosen bool) {
 	const tries = 3
-	o.contender.intent, o.intentWaits = o.above, 1 // the operation has waited for that ballot already
+	o.waitedFor, o.intentWaits = o.highestSeen, 1 // the operation has waited for that ballot already
 	for try := 0; try < tries; {
 		o.acquireBarrier()
 		var err error
@@ -139,8 +137,8 @@ func (o *operation) readIfChosen() (f found, chosen bool) {
 
 // awaitWriter waits for the owner of an intent or a pending record that a read has found. It reports whether to
 // read again, rather than take a ballot.
-func (o *operation) awaitWriter(f *found) bool {
-	act := o.contend(conflict{kind: metIntent, ballot: o.above, txn: o.transactionIn(f)})
+func (o *register) awaitWriter(f *found) bool {
+	act := o.contend(conflict{kind: metIntent, ballot: o.highestSeen, txn: o.transactionIn(f)})
 	if act != awaitOutcome {
 		return act == retry
 	}
@@ -157,17 +155,15 @@ const (
 	oneValue                  // each version, and the value of the first replica asked
 	allValues                 // each replica's version and value
 	anyValue                  // the record of any one replica, for a stale read
-	promise                   // each value, and a promise to reject versions below a ballot
 )
 
 // found is the newest record among the answers to a question.
 type found struct {
 	answers   int // number of replicas that answered
 	record    record.Record
-	value     bool           // record includes its value
-	accepted  []string       // replicas that have accepted exactly this version, in this epoch
-	collected bool           // all replicas know that the key is deleted
-	ballot    record.Version // the ballot that the replicas promised
+	value     bool     // record includes its value
+	accepted  []string // replicas that have accepted exactly this version, in this epoch
+	collected bool     // all replicas know that the key is deleted
 
 	// pending says that some replica holds its record below an intent, or has only copied it and has
 	// promised a ballot that may not have seen it.
@@ -188,108 +184,55 @@ func (f *found) isChosen(quorum int) bool {
 	return (len(f.accepted) >= quorum || f.collected && !f.pending) && f.record.Pending().IsZero()
 }
 
-// errPreempted says that a ballot wasn't promised, and that it is time for another try.
-var errPreempted = errors.New("the ballot was preempted")
-
-// queryQuorum asks replicas what they hold, until a quorum has answered in one epoch. Errors are
-// *Error, or errPreempted for a promise.
-func (o *operation) queryQuorum(q question) (found, error) {
+// queryQuorum asks replicas what they hold, until a quorum has answered in one epoch. Errors are *Error.
+func (o *register) queryQuorum(q question) (found, error) {
 	for {
 		need := o.w
-		switch q {
-		case anyValue:
+		if q == anyValue {
 			need = 1
-		case promise: // a majority intersects every other majority and every write quorum
-			need = majority(len(o.replicas))
 		}
-		passing, reserve := o.candidates()
-		candidates, reserve := fill(need, passing, reserve)
-		if len(candidates) < need {
-			return found{}, o.failure(len(candidates), need, "could be asked")
+		replicas, reserve, err := o.atLeast(need)
+		if err != nil {
+			return found{}, err
 		}
-		f, res := o.queryOnce(q, need, candidates, reserve)
-		switch res {
-		case answered:
+		if f, res := o.queryOnce(q, need, replicas, reserve); res == answered {
 			return f, nil
-		case again:
-			if q == promise && (o.contended || !o.transaction.IsZero() && !o.barrier.IsZero()) {
-				return f, errPreempted
-			}
-			continue
+		} else if res != again {
+			return f, o.failure(f.answers, need, "answered")
 		}
-		return f, o.failure(f.answers, need, "answered")
 	}
 }
 
-func (o *operation) queryOnce(q question, need int, candidates, reserve []placement.Replica) (
-	found, result,
-) {
-	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: q == versions,
-		Ballot: o.ceiling}
-	first, rest := candidates[:need], candidates[need:]
-	f := found{accepted: make([]string, 0, need)}
-	if q == promise {
-		o.c.opt.Metrics.ballots.Inc()
-		first, rest = candidates, nil
-		o.acquireBarrier()
-		f.ballot, req.Base = o.nextBallot()
-		req.Op, req.Ballot, o.prepared = wire.OpPrepare, f.ballot, time.Now()
-		req.Intent, req.Locking = o.intent != nil, o.intent != nil && o.intent.Locking
-		req.Transaction = !o.transaction.IsZero()
+// atLeast is candidates for a round that needs so many answers.
+func (o *register) atLeast(need int) (replicas, reserve []placement.Replica, err error) {
+	replicas, reserve = o.candidates()
+	if replicas, reserve = fill(need, replicas, reserve); len(replicas) < need {
+		err = o.failure(len(replicas), need, "could be asked")
 	}
-	r := o.round(req, rest, reserve)
+	return replicas, reserve, err
+}
+
+func (o *register) queryOnce(q question, need int, replicas, reserve []placement.Replica) (found, result) {
+	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: q == versions, Ballot: o.ceiling}
+	f := found{accepted: make([]string, 0, need)}
+	r := o.round(req, replicas[need:], reserve)
 	defer r.end()
-	r.send(first[0], req)
+	r.send(replicas[0], req)
 	others := req
 	if q == oneValue && need > 1 {
-		others = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true,
-			Ballot: o.ceiling}
+		others = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true, Ballot: o.ceiling}
 	}
-	for _, replica := range first[1:] {
+	for _, replica := range replicas[1:need] {
 		r.send(replica, others)
 	}
-	preempted := 0  // replicas that have promised a later ballot, hold something newer, or expect it
-	outbid := false // one of them has a later ballot or record
-	for f.answers < need || q == promise && f.inCollision(len(o.replicas)) && r.pending > 0 {
-		r.hasty = r.hasty || f.answers >= need
+	for f.answers < need {
 		reply, res := r.next()
-		if res == rejected && f.answers >= need {
-			break
-		}
-		if res == rejected { // a higher ballot may get through without the slow replicas
-			return f, r.pause()
-		}
 		if res != answered {
 			return f, res
 		}
-		switch reply.Response.Status {
-		case wire.OK: // the first replica asked, and any substitute, sends its value
-			f.add(reply.Node, &reply.Response, !others.HeadOnly ||
-				!req.HeadOnly && !isOne(first[1:], reply.Node))
-			resp := &reply.Response
-			o.above = record.Later(o.above, record.Later(resp.Record.Version, resp.Version))
-		case wire.Rejected, wire.BelowCeiling:
-			// The next ballot leads a ceiling only if nothing else was in the way. It leads the lowest,
-			// since the replica that has a higher one may not be needed.
-			if outbid = outbid || reply.Response.Status == wire.Rejected; outbid {
-				o.barrier, r.linger = record.Version{}, 0
-			} else if ceiling := reply.Response.Version; preempted == 0 || o.barrier.After(ceiling) {
-				o.barrier = ceiling
-				r.lingerFor(ceiling)
-			}
-			r.hasty, r.preempted = true, true
-			if preempted++; preempted > len(o.replicas)-need {
-				return f, r.missed()
-			}
-		}
-	}
-	if q == promise { // the accept follows the same version as its prepare did
-		o.barrier, o.above = record.Version{}, record.Later(o.above, req.Base)
-	}
-	if q == promise && f.inCollision(len(o.replicas)) {
-		if f.record.Origin = f.record.Version.Reindexed(); f.ballot.HLC <= f.record.Origin.HLC {
-			o.above, o.contended = record.Later(o.above, f.record.Origin), true
-			return f, again
+		if resp := &reply.Response; resp.Status == wire.OK { // the first replica, and any substitute, sends its value
+			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly && !isOne(replicas[1:need], reply.Node))
+			o.highestSeen = record.Later(o.highestSeen, record.Later(resp.Record.Version, resp.Version))
 		}
 	}
 	return f, answered
@@ -310,7 +253,7 @@ func (f *found) add(node string, resp *wire.Response, value bool) {
 		f.collided = f.collided || f.record.Collides(resp.Record.Version)
 		return
 	case c > 0:
-		*f = found{answers: f.answers, accepted: f.accepted[:0], ballot: f.ballot, pending: f.pending,
+		*f = found{answers: f.answers, accepted: f.accepted[:0], pending: f.pending,
 			transaction: f.transaction, collided: resp.Record.Collides(f.record.Version)}
 	}
 	if resp.Record.Collided() {

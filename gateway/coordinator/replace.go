@@ -36,8 +36,8 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	if rec.Deleted {
 		first = versions
 	}
-	o.reserved = c.clock.Stamp(record.Version{}).By(o.author)
-	o.ceiling = o.reserved
+	opt := writeOptions{askedFirst: true, first: c.clock.Stamp(record.Version{}).By(o.author)}
+	o.ceiling = opt.first
 	for range ceilingTries {
 		present, err := o.read(first, record.Version{})
 		if err != nil || keep(present) {
@@ -46,32 +46,20 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if o.ceiling.IsZero() || present.Lock != nil && present.Locked(c.clock.Now()) {
 			break
 		}
-		o.limit = o.ceiling
-		if v, err := o.write(rec, true); err != errAboveCeiling {
+		opt.maxVersion = o.ceiling
+		if v, err := o.write(rec, opt); err != errAboveCeiling {
 			return v, err
 		}
+		opt.first = record.Version{}
 		ahead := min(2*time.Since(o.began)+time.Millisecond, c.timing.maxCeiling)
-		o.ceiling = record.At(c.clock.Stamp(o.above).Moment().Add(ahead))
+		o.ceiling = record.At(c.clock.Stamp(o.highestSeen).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.wrote(time.Now())
-	o.role = writer
-	_, after, err := o.changeLatched(func(held record.Record) *record.Record {
+	_, after, err := o.propose(writer, nil).changeLatched(func(held record.Record) *record.Record {
 		if keep(held) {
 			return nil
 		}
 		return &rec
 	}, record.Version{})
 	return after.Known(), err
-}
-
-// nextVersion returns the version for the next try of a plain write, or errAboveCeiling.
-func (o *operation) nextVersion() (record.Version, error) {
-	v := o.reserved
-	if o.reserved = (record.Version{}); v.HLC <= o.above.HLC {
-		v = o.c.clock.Stamp(o.above).By(o.author)
-	}
-	if !o.limit.IsZero() && v.After(o.limit) {
-		return v, errAboveCeiling
-	}
-	return v, nil
 }

@@ -28,10 +28,10 @@ const maxWait = 100 * time.Millisecond
 // A round sends a request to replicas of one epoch, and collects their replies until a quorum is
 // reached. It hedges: if a replica fails or is slow, others are asked. One goroutine owns it.
 type round struct {
-	o       *operation
+	o       *register
 	req     *wire.Request       // the request to send to replicas that are asked later
 	rest    []placement.Replica // replicas not asked yet
-	reserve []placement.Replica // replicas to ask after rest: see operation.candidates
+	reserve []placement.Replica // replicas to ask after rest: see register.candidates
 	failed  []placement.Replica // replicas that failed; retried if the others are slow
 	full    int                 // number of replicas whose disk is full
 	pending int                 // replies that are still to come
@@ -56,7 +56,7 @@ type round struct {
 var errSlow = errors.New("replies are slow to come")
 
 // round begins a round, which must be ended. The caller sends the first requests.
-func (o *operation) round(req *wire.Request, rest, reserve []placement.Replica) *round {
+func (o *register) round(req *wire.Request, rest, reserve []placement.Replica) *round {
 	now := time.Now()
 	wait := min(o.c.timing.hedgeAfter, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
@@ -192,7 +192,7 @@ func (r *round) take(reply *wire.Reply) result {
 		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
 			return r.follow(resp.ReplicaSet)
 		}
-	case wire.BelowCeiling: // see operation.queryOnce
+	case wire.BelowCeiling: // see proposal.collectPromises
 	case wire.Rejected:
 		o.contended = true
 		if !o.prepared.IsZero() {
@@ -201,7 +201,7 @@ func (r *round) take(reply *wire.Reply) result {
 		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() { // a ceiling, which the next prepare meets
 			r.lingerFor(resp.Version)
 		} else {
-			o.above = record.Later(o.above, resp.Version)
+			o.highestSeen = record.Later(o.highestSeen, resp.Version)
 		}
 	case wire.Overloaded:
 		o.overloaded = true
@@ -210,7 +210,7 @@ func (r *round) take(reply *wire.Reply) result {
 	default:
 		backlog := errors.Is(reply.Err, wire.ErrBacklog)
 		o.timedOut = o.timedOut || backlog && !time.Now().Before(o.deadline)
-		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node) {
+		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node, o.replicas) {
 			o.overloaded = true // the queue to the node is full, and retries would keep it full
 		} else {
 			r.fail(reply)

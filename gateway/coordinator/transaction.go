@@ -12,13 +12,11 @@ import (
 
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
 
-// This file writes several keys in one step. With the commit version 8, and the ballot 8⁻ just before:
+// This file writes several keys atomically. With the commit version 8, and the ballot 8⁻ just before:
 //
 //	prepare 8⁻ on a and b, as intents
 //	Decide: read other keys, and compute the changes     the transaction takes effect here
@@ -26,8 +24,14 @@ import (
 //	accept at 8: the decision, with the new values       committed
 //	accept at 8: the new values. Then the decision is deleted
 //
+// It is atomic because one write, the decision, turns all pending records from their old values into the new.
+//
+//   - All intents stand before the first record is pending. Otherwise a plain write could replace that record,
+//     and its client could go on to read the old value of another key.
+//   - All records are pending before the decision. Otherwise another ballot could change a key unseen.
+//
 // Until the decision, anybody may abort the transaction, which then starts again. After it, anybody can
-// finish it: see decision.go.
+// finish it: decision.go has those rules.
 
 const (
 	// MaxTransactionKeys is how many keys one transaction may write.
@@ -36,7 +40,7 @@ const (
 	MaxReplacedBytes = 32 << 20
 
 	keysAtOnce = 128                  // keys of a transaction that have a request in flight
-	firstKeys  = 16                   // are prepared before the others, so that huge old values are refused early
+	firstKeys  = 16                   // see fetching
 	timePerKey = 2 * time.Millisecond // what a key adds to the timeout
 	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
 	decisionChoices = 16
@@ -45,7 +49,7 @@ const (
 // ErrTooLarge: a transaction exceeds a limit. Nothing was changed.
 var ErrTooLarge = errors.New("too_large")
 
-// A Transaction is a change of several keys in one step.
+// A Transaction is a change of several keys atomically.
 type Transaction struct {
 	// Keys are those that may be written: sorted, each once.
 	Keys []string
@@ -111,13 +115,9 @@ type transactionRun struct {
 
 // A member is one key of a transaction.
 type member struct {
-	*operation
-
-	// These describe one try.
-	promised *placement.ReplicaSet // in which a quorum has promised the ballot; nil if none has
-	parent   *lineage.Parent
-	old      record.Record // what the key holds, as a record that clients know by the same version
-	err      error
+	*proposal
+	old record.Record // what the key holds, as a record that clients know by the same version
+	err error         // of the last call of each
 }
 
 // begin takes the latch of each key. The order of the keys rules out a deadlock.
@@ -129,10 +129,9 @@ func (r *transactionRun) begin() error {
 		if err != nil {
 			return err
 		}
-		o.author, o.intent = author, &Intent{Checks: true, Locking: r.Locking}
-		o.role = writer
-		m := &member{operation: o}
-		r.members = append(r.members, m)
+		o.author = author
+		m := &member{proposal: o.propose(writer, &Intent{Checks: true, Locking: r.Locking})}
+		m.inTxn, r.members = true, append(r.members, m)
 		if err := o.acquireLatch(nil, until); err != nil {
 			return err
 		}
@@ -166,18 +165,26 @@ func (r *transactionRun) exhausted() error {
 	return m.failed("the transaction was aborted by other requests until its time was up")
 }
 
-// each calls do for all members, concurrently. It returns the first error other than errPreempted, or
-// else that one. After an error it skips the members that it hasn't begun, unless all is set.
-func (r *transactionRun) each(all bool, do func(*member) error) (err error) {
+type eachMode int
+
+const (
+	untilError eachMode = iota // members that haven't begun at an error are skipped
+	fetching                   // the same, and firstKeys go ahead, so that huge old values are refused early
+	everyMember
+)
+
+// each calls do for the members, concurrently. It returns the first error other than errPreempted, or
+// else that one.
+func (r *transactionRun) each(how eachMode, do func(*member) error) (err error) {
 	var failed atomic.Bool
 	var group errgroup.Group
 	group.SetLimit(keysAtOnce)
 	for i, m := range r.members {
-		if i == firstKeys && m.promised == nil { // this is the prepare
+		if i == firstKeys && how == fetching {
 			_ = group.Wait()
 		}
 		run := func() error {
-			if m.err = nil; all || !failed.Load() {
+			if m.err = nil; how == everyMember || !failed.Load() {
 				if m.err = do(m); m.err != nil {
 					failed.Store(true)
 				}
@@ -207,23 +214,21 @@ func (r *transactionRun) try() (record.Version, error) {
 	}
 	defer r.free()
 	ballot := record.BallotOf(id)
-	// All intents have to stand before the first record is pending. Otherwise a plain write could
-	// replace that, and its client could go on to read the old value of another key.
-	err = r.each(false, func(m *member) error { return r.prepare(m, id, decision.above) })
+	err = r.each(fetching, func(m *member) error { return r.prepare(m, id, decision.highestSeen) })
 	var changes map[string]record.Record
 	var value []byte
 	if err == nil {
 		changes, value, err = r.decide(id)
 	}
 	if err != nil {
-		_ = r.each(true, func(m *member) error { return m.accept(m.old, ballot) }) // only ends the intents
+		_ = r.each(everyMember, func(m *member) error { return m.store(m.old, ballot) }) // only ends the intents
 		return record.Version{}, err
 	}
-	err = r.each(false, func(m *member) error {
+	err = r.each(untilError, func(m *member) error {
 		if _, changed := changes[m.key]; changed {
-			return m.accept(m.old.WithPending(id), ballot)
+			return m.store(m.old.WithPending(id), ballot)
 		}
-		return m.accept(m.old, ballot)
+		return m.store(m.old, ballot)
 	})
 	if err == nil && len(changes) == 0 {
 		r.lose()
@@ -238,16 +243,16 @@ func (r *transactionRun) try() (record.Version, error) {
 		return record.Version{}, err
 	}
 	if err != nil {
-		_ = r.each(true, func(m *member) error { // spares readers a look at the decision
+		_ = r.each(everyMember, func(m *member) error { // spares readers a look at the decision
 			m.old.Origin = cmp.Or(m.old.Origin, ballot) // or history would show the client's delete
-			return m.accept(m.old.WithPending(record.Version{}), id)
+			return m.store(m.old.WithPending(record.Version{}), id)
 		})
 		return record.Version{}, err
 	}
 	// What fails from here on is left to the key's next reader or writer, and to the nodes.
-	if r.each(true, func(m *member) error {
+	if r.each(everyMember, func(m *member) error {
 		if next, changed := changes[m.key]; changed {
-			return m.accept(next, id)
+			return m.store(next, id)
 		}
 		return nil
 	}) == nil {
@@ -257,10 +262,11 @@ func (r *transactionRun) try() (record.Version, error) {
 }
 
 // chooseVersion returns the commit version of the next try, and the operation on its decision.
-func (r *transactionRun) chooseVersion() (id record.Version, decision *operation, err error) {
+func (r *transactionRun) chooseVersion() (id record.Version, decision *register, err error) {
 	lead := r.members[0]
 	for _, m := range r.members {
-		lead.above, lead.barrier = record.Later(lead.above, m.above), record.Later(lead.barrier, m.barrier)
+		lead.highestSeen = record.Later(lead.highestSeen, m.highestSeen)
+		lead.blockingCeiling = record.Later(lead.blockingCeiling, m.blockingCeiling)
 		m.promised, m.old = nil, record.Record{}
 	}
 	for choice := 1; ; choice++ {
@@ -274,34 +280,29 @@ func (r *transactionRun) chooseVersion() (id record.Version, decision *operation
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
 			return id, nil, err
 		}
-		decision.above, decision.author, decision.deadline = base, lead.author, lead.deadline
+		decision.highestSeen, decision.author, decision.deadline = base, lead.author, lead.deadline
 		if passing, _ := decision.candidates(); len(passing) >= decision.w || choice == decisionChoices {
 			return id, decision, nil
 		}
-		lead.above = base
+		lead.highestSeen = base
 	}
 }
 
 // prepare puts an intent on a key, and finds out what it holds.
 func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	m.enter(nil)
-	m.transaction, m.above = record.BallotOf(id), base
-	m.contended, m.barrier, m.ballotTime = false, record.Version{}, 0
-	defer func() { m.transaction = record.Version{} }()
-	found, err := m.queryQuorum(promise)
+	m.ballot, m.highestSeen = record.BallotOf(id), base
+	m.contended, m.blockingCeiling, m.ballotTime = false, record.Version{}, 0
+	held, err := m.prepare()
 	if err != nil {
 		return err
 	}
-	set := m.set
-	if m.old, err = m.resolve(found.record); err != nil {
+	if err := r.hold(held); err != nil { // the intent stays, since ending it takes the value
+		m.promised = nil
 		return err
 	}
-	if err := r.hold(m.old); err != nil { // the intent stays, since ending it takes the value
-		m.old = record.Record{}
-		return err
-	}
-	m.promised, m.parent = set, lineage.ParentOf(found.record)
-	m.old.Key, m.old.Origin, m.old.Deleted = m.key, m.old.Known(), !m.old.Exists()
+	m.old = unchanged(held)
+	m.old.Key = m.key
 	if id.HLC <= m.old.Version.HLC { // the old and the new value would share a Consul index
 		return errPreempted
 	}
@@ -363,28 +364,18 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 	return changes, value, nil
 }
 
-// accept stores rec under the transaction's ballot or its commit version. The ballot's promise holds
+// store accepts rec under the transaction's ballot or its commit version. The ballot's promise holds
 // for both, since no version lies between them. Its outcome needn't be known: without the decision, rec
 // stands for what the key held before, and with it, for what the decision has.
-func (m *member) accept(rec record.Record, version record.Version) error {
+func (m *member) store(rec record.Record, version record.Version) error {
 	if m.promised == nil {
 		return nil
 	}
-	rec.Version, rec.Derived = version, true
-	a := m.attempt(wire.OpAccept, rec)
-	a.set, a.parent, a.restoring = m.promised, m.parent, true
-	m.parent = lineage.ParentOf(rec)
-	switch res := a.run(); res {
-	case committed:
-		if rec.Pending().IsZero() {
-			m.latch.publish(rec, m.prepared)
-		}
-		return nil
-	case rejected:
-		return errPreempted
-	default:
-		return a.failure(res)
+	err := m.accept(&rec, version, true)
+	if m.parent = lineage.ParentOf(rec); err == nil && rec.Pending().IsZero() {
+		m.latch.publish(rec, m.prepared)
 	}
+	return err
 }
 
 // maxReadFirst is the most keys for which that is worth it.
@@ -430,7 +421,7 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 		m.latch.publish(rec, began)
 		return rec, nil
 	}
-	if r.each(false, func(m *member) (err error) {
+	if r.each(fetching, func(m *member) (err error) {
 		if m.old, err = read(m); err != nil {
 			return err
 		}
@@ -444,7 +435,7 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 	}
 	r.lose()
 	// The keys have held these records while Decide read others only if they still do.
-	return r.each(false, func(m *member) error {
+	return r.each(fetching, func(m *member) error {
 		if rec, err := read(m); err != nil || rec.Known() != m.old.Known() {
 			return errUnsettled
 		}

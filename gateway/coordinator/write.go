@@ -24,18 +24,18 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Versio
 	defer o.leave()
 	if rec.Lock = nil; o.healthy() {
 		c.opt.Metrics.fast.Inc()
-		return o.write(rec, false)
+		return o.write(rec, writeOptions{})
 	}
 	c.opt.Metrics.twoPhase.Inc()
 	if _, err := o.queryQuorum(versions); err != nil {
 		return record.Version{}, err
 	}
-	return o.write(rec, true)
+	return o.write(rec, writeOptions{askedFirst: true})
 }
 
 // healthy reports whether all replicas can be expected to say what became of a write. If one says
 // nothing, a write that conflicts with another could stay in doubt, unless it asks first.
-func (o *operation) healthy() bool {
+func (o *register) healthy() bool {
 	for _, replica := range o.replicas {
 		if !replica.Passing || o.c.peers.Silent(replica.ID) || o.c.refused.has(replica.ID) {
 			return false
@@ -44,18 +44,25 @@ func (o *operation) healthy() bool {
 	return true
 }
 
-// write stores rec under a new version, and under a higher one if that is rejected. askedFirst:
-// since the operation began, a quorum has said which versions it holds.
-func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version, err error) {
+type writeOptions struct {
+	askedFirst        bool           // since the operation began, a quorum has said which versions it holds
+	first, maxVersion record.Version // of a Replace: made before its read; that read's ceiling
+}
+
+// write stores rec under a new version, and under a higher one if that is rejected.
+func (o *register) write(rec record.Record, opt writeOptions) (record.Version, error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
 	defer o.releaseBarrier()
 	for {
 		o.acquireBarrier()
-		if rec.Version, err = o.nextVersion(); err != nil {
-			return record.Version{}, err
+		if rec.Version = opt.first; rec.Version.HLC <= o.highestSeen.HLC {
+			rec.Version = o.c.clock.Stamp(o.highestSeen).By(o.author)
+		}
+		if !opt.maxVersion.IsZero() && rec.Version.After(opt.maxVersion) {
+			return record.Version{}, errAboveCeiling
 		}
 		a := o.attempt(wire.OpWrite, rec)
-		a.askedFirst = askedFirst
+		a.askedFirst = opt.askedFirst
 		res := a.run()
 		if res == committed {
 			return a.rec.Version, nil
@@ -65,7 +72,7 @@ func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version,
 		switch {
 		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
-		case askedFirst: // only a ballot can have rejected the write: let its owner finish
+		case opt.askedFirst: // only a ballot can have rejected the write: let its owner finish
 			if o.pause() != again {
 				return record.Version{}, a.failure(res)
 			}
@@ -74,7 +81,7 @@ func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version,
 				return record.Version{}, err
 			}
 		}
-		askedFirst = true
+		opt.askedFirst, opt.first = true, record.Version{}
 		o.c.opt.Metrics.retried.Inc()
 	}
 }
@@ -87,9 +94,10 @@ func (o *operation) write(rec record.Record, askedFirst bool) (_ record.Version,
 //	 └───────┘  ├──► too few answer ──────────────────────────────► gaveUp
 //	            └──► something newer is there, and this record …
 //	                   has no copy, or no client can have seen it ► rejected
-//	                   may have been seen ──► lookUp ─────────────► committed, rejected or unknown
+//	                   may have been seen ──► resolveOutcome ─────► committed, rejected or unknown
 type attempt struct {
-	o          *operation
+	o          *register
+	author     record.Author
 	op         wire.Op
 	rec        record.Record
 	base       record.Version  // newest version known when rec.Version was chosen
@@ -107,33 +115,30 @@ type attempt struct {
 	earlier  bool // a stored or doubtful copy belongs to an earlier epoch
 }
 
-func (o *operation) attempt(op wire.Op, rec record.Record) *attempt {
+func (o *register) attempt(op wire.Op, rec record.Record) *attempt {
 	if size := len(rec.Value); size > record.LargeValue {
 		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/writeRate)
 	}
 	if op != wire.OpWriteBack {
 		o.renewUnderOverload()
 	}
-	return &attempt{o: o, op: op, rec: rec, base: o.above, set: o.set,
+	return &attempt{o: o, author: o.author, op: op, rec: rec, base: o.highestSeen, set: o.set,
 		restoring: op == wire.OpWriteBack}
 }
 
 // run sends the record until it is certain what became of it. If the result is rejected, the
 // record has no effect and never will. It may be tried under a higher version.
 func (a *attempt) run() result {
-	if a.o.author != nil && !a.restoring {
-		a.o.author.Writes(a.rec.Version)
-	}
-	if a.op == wire.OpAccept && (a.o.checksOthers() || !a.restoring) {
-		defer a.o.allowToFinish()()
+	if a.author != nil && !a.restoring {
+		a.author.Writes(a.rec.Version)
 	}
 	for {
 		switch res := a.send(); {
 		case res == again:
-		case res == rejected && record.IsDecisionKey(a.o.key): // lookUp could store it without its verdict
+		case res == rejected && record.IsDecisionKey(a.o.key): // resolveOutcome could store it without its verdict
 			return res
 		case res == rejected && !a.restoring && !a.noEffect() && !a.neverSeen():
-			return a.lookUp()
+			return a.resolveOutcome()
 		default:
 			return res
 		}
@@ -178,7 +183,7 @@ func (a *attempt) send() result {
 	}
 	res := a.collect(r)
 	a.doubtful = a.doubtful || r.pending > 0
-	o.mayBeThere = o.mayBeThere || !a.restoring && !a.noEffect()
+	o.maybeStored = o.maybeStored || !a.restoring && !a.noEffect()
 	r.end()
 	return res
 }

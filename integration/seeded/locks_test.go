@@ -60,7 +60,7 @@ var lockBugs = []testedBug{
 		"r.RaiseCeiling(slot, ceiling)", ""},
 		"./gateway/coordinator -run TestALateWriteDoesNot"},
 	{bug{"ceiling exceeded by its own write", "gateway/coordinator/replace.go",
-		"o.limit = o.ceiling", ""},
+		"opt.maxVersion = o.ceiling", ""},
 		"./gateway/coordinator -run TestARefusedCeiling"},
 	{bug{"ceiling not compared after the fsync", "node/replica/commit.go",
 		"wire.OpPrepare && r.belowCeiling(req):", "wire.OpPrepare && false:"},

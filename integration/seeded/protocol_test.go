@@ -104,7 +104,7 @@ var protocolBugs = []testedBug{
 		"next := f(before)",
 		`next := f(before)
 		if next == nil {
-			return before, before, nil
+			return before, nil
 		}`},
 		"./gateway/coordinator -run TestMismatch"},
 
@@ -163,7 +163,7 @@ var protocolBugs = []testedBug{
 		" || o.c.refused.has(replica.ID)", ""},
 		"./gateway/coordinator -run TestPutAsksFirst"},
 	{bug{"second attempt below what beat the first", "gateway/coordinator/round.go",
-		"o.above = record.Later(o.above, resp.Version)", "_ = record.Later(o.above, resp.Version)"},
+		"o.highestSeen = record.Later(o.highestSeen, resp.Version)", "_ = record.Later(o.highestSeen, resp.Version)"},
 		"./gateway/coordinator -run TestWhatBecomes|TestPutThatComesTooLate"},
 
 	// Versions begin again, or are used twice.
@@ -227,7 +227,7 @@ var protocolBugs = []testedBug{
 	{bug{"empty answer believed", "hashring/membership/nodes.go",
 		"k.Unlisted, k.Failing = true, true", "delete(n.known, k.ID)"},
 		"./hashring/membership -run TestHowNodesAre"},
-	{bug{"quorum of those that pass", "gateway/coordinator/operation.go",
+	{bug{"quorum of those that pass", "gateway/coordinator/register.go",
 		"o.set, o.replicas = set, replicas",
 		`var up []placement.Replica
 	for _, replica := range replicas {
