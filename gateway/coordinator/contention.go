@@ -20,6 +20,8 @@ import (
 //  3. yields while it sees ballots follow each other and the key stay the same, so that the last ballot wins;
 //  4. prepares if no ballot is open, if the same one is still open after a wait (its owner may be dead), or if
 //     the key has changed meanwhile (or a busy coordinator could starve it).
+//
+// A transaction does the same for all of its keys, but leaves another one txnAbortAfter before it counts as dead.
 
 const (
 	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large one needs that
@@ -36,12 +38,13 @@ const (
 	reader       role = iota
 	writer            // takes a ballot, be it for a read
 	fencedWriter      // a writer that reads other keys under its intent
+	transaction       // a writer of several keys
 	inDoubt           // finds out what became of its write
 )
 
 var rules = [...]struct {
-	// intentWaits is how often a read waits for the same intent before its owner counts as dead. With 0 it
-	// waits for no transaction either, since it needs a ballot even if intents follow each other without a gap.
+	// intentWaits is how often a read waits for the same intent before its owner counts as dead. With 0 the
+	// read never waits: the operation needs a ballot even if intents follow each other without a gap.
 	intentWaits int
 	// longBackoff has the holder of a latch leave gaps as long as a ballot takes.
 	longBackoff bool
@@ -49,6 +52,7 @@ var rules = [...]struct {
 	reader:       {intentWaits: 3}, // about 14 ms; otherwise readers would abort every intent that they meet
 	writer:       {intentWaits: 1, longBackoff: true},
 	fencedWriter: {longBackoff: true},
+	transaction:  {longBackoff: true},
 	inDoubt:      {}, // must have its answer before the deadline
 }
 
@@ -59,7 +63,6 @@ const (
 	metIntent                         // a read found an intent or a pending record, which it may not pass
 	undecided                         // a transaction has no decision yet
 	beforePrepare                     // a writer has read a contended key
-	transactionPreempted
 )
 
 // A conflict is what an operation has seen, and all else that the policy needs to know.
@@ -68,6 +71,7 @@ type conflict struct {
 	ballot  record.Version // the highest that replicas have named; beforePrepare: zero unless it is open
 	version record.Version // beforePrepare: of the record that was read
 	txn     txnConflict
+	txnLive bool          // beforePrepare: a transaction has met another one, which hasn't expired
 	took    time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
 	latched bool          // the operation holds the key's latch
 	left    time.Duration // until its deadline
@@ -116,13 +120,6 @@ func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
 		if seen.txn.expired() {
 			return takeBallot, 0
 		}
-	case transactionPreempted:
-		c.backoffs++
-		wait := time.Duration(seen.jitter * float64(min(max(seen.took, time.Millisecond)<<min(c.backoffs, 10), t.maxBackoff)))
-		if seen.left < wait+t.hedgeAfter {
-			return giveUp, 0
-		}
-		return retry, wait
 	}
 	return c.backOff(t, seen)
 }
@@ -162,13 +159,13 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 // yield is rules 3 and 4. Its wait is about as long as a ballot takes, and doesn't grow: the other ballot may
 // as well have been given up long ago.
 func (c *contender) yield(t *timing, seen conflict) (action, time.Duration) {
-	abandoned := seen.ballot == c.yieldedTo
+	abandoned := seen.ballot == c.yieldedTo && !seen.txnLive
 	overtaken := !c.yieldedTo.IsZero() && seen.version != c.yieldedAt && seen.left >= t.nearDeadline
 	c.yieldedTo = record.Version{}
 	switch {
 	case seen.left <= 0:
 		return giveUp, 0
-	case seen.ballot.IsZero(), abandoned, overtaken:
+	case seen.ballot.IsZero() && !seen.txnLive, abandoned, overtaken:
 		return takeBallot, 0
 	case seen.left < t.lastRead:
 		return giveUp, 0

@@ -18,7 +18,7 @@ import (
 // writes are refused, but none ends as unknown, and the fleet gets a good part of what one client gets done.
 func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 	tier.SkipUnderRace(t)
-	const fleet, long = 100, 4 * time.Second // of fake time
+	const fleet = 100
 	for name, write := range map[string]use{
 		"a counter":                 increment,
 		"a condition that is true":  overwrite,
@@ -26,37 +26,61 @@ func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 		"a lock and then a release": lockAndRelease,
 	} {
 		t.Run(name, func(t *testing.T) {
-			run := func(gateways int) int64 {
-				var committed atomic.Int64
-				inCluster(t, func(t *testing.T, c *cluster) {
-					c.slowDisks()
-					var clients sync.WaitGroup
-					end := time.Now().Add(long)
-					for gateway := range gateways {
-						co := c.distant(2+2*gateway, 5*time.Millisecond, 0)
-						clients.Go(func() {
-							for time.Now().Before(end) {
-								stored, err := write(t.Context(), co, gateway)
-								if err == nil {
-									committed.Add(int64(stored))
-								} else if e, ok := errors.AsType[*coordinator.Error](err); !ok ||
-									!e.NoEffect || e.Err != coordinator.ErrOverloaded {
-									t.Errorf("gateway %d: %v", gateway, err)
-								}
-							}
-						})
-					}
-					clients.Wait()
-				})
-				return committed.Load()
-			}
-			alone, together := run(1), run(fleet)
+			alone, together := runFleet(t, 1, write), runFleet(t, fleet, write)
 			t.Logf("%d gateways commit %d writes, and one alone %d", fleet, together, alone)
 			if together < alone/8 {
 				t.Error("too few writes have committed")
 			}
 		})
 	}
+}
+
+// Gateways that are 10 to 15 ms from the nodes run transactions on the same two keys. 128 of them commit at
+// least half as many as few do. Some transactions are refused, but none ends as unknown.
+func TestAFleetOfGatewaysOnTwoKeys(t *testing.T) {
+	tier.SkipUnderRace(t)
+	for _, conditional := range []bool{false, true} {
+		transfer := func(ctx context.Context, co *coordinator.Coordinator, _ int) (int, error) {
+			err := transferBetween(ctx, co, []string{"a", "b"}, conditional)
+			if err == errStale {
+				return 0, nil
+			}
+			return 1, err
+		}
+		few, many := runFleet(t, 4, transfer), runFleet(t, 128, transfer)
+		t.Logf("conditional=%v: 128 gateways commit %d transactions, and 4 commit %d", conditional, many, few)
+		if many < few/2 {
+			t.Error("too few transactions have committed")
+		}
+	}
+}
+
+// runFleet has distant gateways write in a loop, and returns how many writes commit. It fails the test at
+// any error other than a refusal for overload.
+func runFleet(t *testing.T, gateways int, write use) int64 {
+	const long = 4 * time.Second // of fake time
+	var committed atomic.Int64
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.slowDisks()
+		var clients sync.WaitGroup
+		end := time.Now().Add(long)
+		for gateway := range gateways {
+			co := c.distant(2+2*gateway, 5*time.Millisecond, 0)
+			clients.Go(func() {
+				for time.Now().Before(end) {
+					stored, err := write(t.Context(), co, gateway)
+					if err == nil {
+						committed.Add(int64(stored))
+					} else if e, ok := errors.AsType[*coordinator.Error](err); !ok ||
+						!e.NoEffect || e.Err != coordinator.ErrOverloaded {
+						t.Errorf("gateway %d: %v", gateway, err)
+					}
+				}
+			})
+		}
+		clients.Wait()
+	})
+	return committed.Load()
 }
 
 // One gateway sends fenced writes back to back, so that reads rarely find the key without an intent.

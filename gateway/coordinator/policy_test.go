@@ -23,6 +23,11 @@ func TestContentionPolicy(t *testing.T) {
 	read := func(ballot, version uint64, left time.Duration) conflict {
 		return conflict{kind: beforePrepare, ballot: v(ballot), version: v(version), took: 10 * ms, left: left}
 	}
+	inTxn := func(ballot, version uint64) conflict {
+		seen := read(ballot, version, 0)
+		seen.txnLive = true
+		return seen
+	}
 	var (
 		missed    = conflict{kind: missedQuorum}
 		preempted = conflict{kind: missedQuorum, took: 10 * ms, latched: true}
@@ -71,6 +76,12 @@ func TestContentionPolicy(t *testing.T) {
 			{read(7, 6, 0), takeBallot, 0}, {read(9, 8, 0), retry, 10 * ms}}},
 		{"near its deadline a writer preempts nobody", writer, []step{{read(6, 5, 499*ms), retry, 10 * ms},
 			{read(7, 6, 480*ms), retry, 10 * ms}, {read(8, 7, 124*ms), giveUp, 0}}},
+		{"a transaction yields to one that is alive", transaction, []step{{inTxn(6, 5), retry, 10 * ms},
+			{inTxn(6, 5), retry, 10 * ms}, {read(6, 5, 0), takeBallot, 0}}},
+		{"and to its pending records", transaction, []step{{inTxn(0, 5), retry, 10 * ms}}},
+		{"until another has committed", transaction, []step{{inTxn(6, 5), retry, 10 * ms},
+			{inTxn(8, 7), takeBallot, 0}}},
+		{"a preempted transaction leaves gaps", transaction, []step{{preempted, retry, 40 * ms}}},
 		{"the time is up", writer, []step{{read(0, 5, -ms), giveUp, 0}}},
 	} {
 		timing, c := newTiming(Options{Timeout: 2 * time.Second, HedgeAfter: 15 * ms}), contender{role: tt.role}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,6 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/hashring/poll"
 )
 
 // This file writes several keys atomically. With the commit version 8, and the ballot 8⁻ just before:
@@ -39,9 +39,10 @@ const (
 	// MaxReplacedBytes bounds the old values of those keys, which the coordinator holds in memory.
 	MaxReplacedBytes = 32 << 20
 
-	keysAtOnce = 128                  // keys of a transaction that have a request in flight
-	firstKeys  = 16                   // see fetching
-	timePerKey = 2 * time.Millisecond // what a key adds to the timeout
+	keysAtOnce   = 128                  // keys of a transaction that have a request in flight
+	maxReadFirst = 16                   // most keys for which it pays to read contended ones before a prepare
+	firstKeys    = 16                   // see fetching
+	timePerKey   = 2 * time.Millisecond // what a key adds to the timeout
 	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
 	decisionChoices = 16
 )
@@ -91,7 +92,7 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		if id, err := r.try(); err != errPreempted {
 			return id, err
 		}
-		if !r.backOff() {
+		if r.markContended(); r.contend(conflict{kind: missedQuorum}) != retry {
 			return record.Version{}, r.exhausted()
 		}
 	}
@@ -104,20 +105,21 @@ func tooLarge(format string, args ...any) error {
 // A transactionRun is a Transaction from its first try to its last.
 type transactionRun struct {
 	Transaction
-	c         *Coordinator
-	ctx       context.Context
-	contender contender
-	members   []*member
-	places    int          // taken in Coordinator.transacting
-	held      atomic.Int64 // bytes of old values, which Memory is charged with
-	blamed    *member      // the one that ended the last try
+	c       *Coordinator
+	ctx     context.Context
+	members []*member
+	places  int          // taken in Coordinator.transacting
+	held    atomic.Int64 // bytes of old values, which Memory is charged with
+	blamed  *member      // the one that ended the last try
 }
 
 // A member is one key of a transaction.
 type member struct {
 	*proposal
-	old record.Record // what the key holds, as a record that clients know by the same version
-	err error         // of the last call of each
+	open      record.Version // the open ballot that the last read has found
+	inLiveTxn bool           // that read has met another transaction, which hasn't expired
+	old       record.Record  // what the key holds, as a record that clients know by the same version
+	err       error          // of the last call of each
 }
 
 // begin takes the latch of each key. The order of the keys rules out a deadlock.
@@ -130,7 +132,7 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 		o.author = author
-		m := &member{proposal: o.propose(writer, &Intent{Checks: true, Locking: r.Locking})}
+		m := &member{proposal: o.propose(transaction, &Intent{Checks: true, Locking: r.Locking})}
 		m.inTxn, r.members = true, append(r.members, m)
 		if err := o.acquireLatch(nil, until); err != nil {
 			return err
@@ -231,7 +233,7 @@ func (r *transactionRun) try() (record.Version, error) {
 		return m.store(m.old, ballot)
 	})
 	if err == nil && len(changes) == 0 {
-		r.lose()
+		r.markContended()
 		return record.Version{}, nil
 	}
 	if err == nil {
@@ -378,80 +380,80 @@ func (m *member) store(rec record.Record, version record.Version) error {
 	return err
 }
 
-// maxReadFirst is the most keys for which that is worth it.
-const maxReadFirst = 16
-
-var errUnsettled = errors.New("a key is not at rest")
-
-// isHot reports whether some key has lately been contended.
-func (r *transactionRun) isHot() bool {
-	for _, m := range r.members {
-		if r.c.hot.has(m.key) {
-			return true
-		}
-	}
-	return false
-}
-
-// lose notes that a try was in vain.
-func (r *transactionRun) lose() {
+func (r *transactionRun) markContended() {
 	for _, m := range r.members {
 		r.c.hot.add(m.key)
 	}
 }
 
-// readFirst waits until the keys are at rest. It reports whether the transaction is done, because it
-// changes nothing of what they hold.
+// contend asks the contention policy on behalf of all keys. The first one keeps its state.
+func (r *transactionRun) contend(seen conflict) action {
+	lead := r.members[0]
+	for _, m := range r.members {
+		m.releaseBarrier()
+		lead.ballotTime = max(lead.ballotTime, m.ballotTime)
+	}
+	if r.ctx.Err() != nil {
+		return giveUp
+	}
+	return lead.contend(seen)
+}
+
+// readFirst is proposal.readFirst for all keys: it treats their highest open ballot as that of one key.
 func (r *transactionRun) readFirst() (done bool, err error) {
-	if len(r.members) > maxReadFirst || !r.isHot() {
-		return false, nil
+	isHot := func(m *member) bool { return r.c.hot.has(m.key) }
+	for len(r.members) <= maxReadFirst && slices.ContainsFunc(r.members, isHot) {
+		if done, err := r.decideByReads(); done {
+			return true, err
+		}
+		seen := conflict{kind: beforePrepare}
+		for _, m := range r.members {
+			seen.ballot = record.Later(seen.ballot, m.open)
+			seen.version = record.Later(seen.version, m.old.Known())
+			seen.txnLive = seen.txnLive || m.inLiveTxn
+		}
+		switch r.markContended(); r.contend(seen) {
+		case takeBallot:
+			return false, nil
+		case giveUp:
+			return true, r.exhausted()
+		}
 	}
+	return false, nil
+}
+
+// decideByReads reports whether the transaction is done because it changes nothing of what its keys hold.
+func (r *transactionRun) decideByReads() (done bool, err error) {
 	defer r.free()
-	// Others must not keep it waiting for ever: after a while it preempts them.
-	until := time.Now().Add(time.Until(r.members[0].deadline) / 4)
-	read := func(m *member) (record.Record, error) {
-		defer func(deadline time.Time) { m.deadline, m.timedOut = deadline, false }(m.deadline)
-		m.deadline, m.ballotTime, m.backoffs = until, 0, 0
-		began := time.Now()
-		f, ok := m.readIfChosen()
-		rec := f.record
-		if m.releaseBarrier(); !ok {
-			return rec, errUnsettled
-		}
-		m.latch.publish(rec, began)
-		return rec, nil
-	}
-	if r.each(fetching, func(m *member) (err error) {
-		if m.old, err = read(m); err != nil {
-			return err
-		}
-		m.old.Key = m.key
-		return r.hold(m.old)
+	if r.each(everyMember, func(m *member) error {
+		err := m.readOld()
+		return cmp.Or(r.hold(m.old), err)
 	}) != nil {
 		return false, nil
 	}
 	if changes, err := r.Decide(r.olds()); err != nil || len(changes) > 0 {
 		return err != nil, err
 	}
-	r.lose()
+	r.markContended()
 	// The keys have held these records while Decide read others only if they still do.
-	return r.each(fetching, func(m *member) error {
-		if rec, err := read(m); err != nil || rec.Known() != m.old.Known() {
-			return errUnsettled
+	return r.each(untilError, func(m *member) error {
+		if decidedOn := m.old.Known(); m.readOld() != nil || m.old.Known() != decidedOn {
+			return errPreempted
 		}
 		return nil
 	}) == nil, nil
 }
 
-// backOff waits after a try was preempted, and reports whether there is time for another.
-func (r *transactionRun) backOff() bool {
-	r.lose()
-	seen := conflict{kind: transactionPreempted, left: time.Until(r.members[0].deadline), jitter: r.c.opt.Random()}
-	for _, m := range r.members {
-		m.releaseBarrier()
-		seen.took = max(seen.took, m.ballotTime)
+// readOld reads the key without a ballot. It returns errPreempted unless a quorum agrees on the record.
+func (m *member) readOld() error {
+	began := time.Now()
+	read, chosen := m.readIfChosen()
+	m.releaseBarrier()
+	m.old, m.open, m.old.Key = read.record, m.openBallot(&read), m.key
+	txn := m.transactionIn(&read)
+	if m.inLiveTxn = (txn.intent || !txn.pending.IsZero()) && !txn.expired(); !chosen {
+		return errPreempted
 	}
-	act, wait := r.contender.next(&r.c.timing, seen)
-	poll.Pause(r.ctx, wait)
-	return act == retry && r.ctx.Err() == nil
+	m.latch.publish(read.record, began)
+	return nil
 }
