@@ -18,21 +18,16 @@ import (
 	"ringkv/hashring"
 )
 
-// A bottleneck passes on one request to each node every millisecond, in order.
-type bottleneck struct {
-	*cluster
-	mu   sync.Mutex // guards free
-	free map[string]time.Time
-}
-
-func (b *bottleneck) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	b.mu.Lock()
-	wait := max(time.Until(b.free[id]), 0) + time.Millisecond
-	b.free[id] = time.Now().Add(wait)
-	b.mu.Unlock()
-	b.messages.Go(func() {
-		time.Sleep(wait) // fake time
-		b.cluster.Send(id, addr, req, deadline, to)
+// behindBottleneck returns a coordinator that gets one request to each node every millisecond, in order.
+func (c *cluster) behindBottleneck(opt coordinator.Options) *coordinator.Coordinator {
+	var mu sync.Mutex // guards free
+	free := map[string]time.Time{}
+	return c.intercepted(1, opt, func(m message) {
+		mu.Lock()
+		defer mu.Unlock()
+		wait := max(time.Until(free[m.node]), 0) + time.Millisecond
+		free[m.node] = time.Now().Add(wait)
+		c.deliverAfter(wait, m)
 	})
 }
 
@@ -40,12 +35,7 @@ func (b *bottleneck) Send(id, addr string, req *wire.Request, deadline time.Time
 // none ends in doubt.
 func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		co, err := coordinator.New(c.view.Load, &bottleneck{cluster: c, free: map[string]time.Time{}},
-			record.NewClock(time.Now, 1, time.Second),
-			coordinator.Options{Limits: limitstest.Expect(t, "writes")})
-		if err != nil {
-			t.Fatal(err)
-		}
+		co := c.behindBottleneck(coordinator.Options{Limits: limitstest.Expect(t, "writes")})
 		var stored, refused atomic.Int64
 		var clients sync.WaitGroup
 		for i := range 4000 {
@@ -71,11 +61,7 @@ func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
 // than the timeout here. It isn't sent with so little time left that it ends in doubt.
 func TestOverloadLeavesNoSecondPhaseInDoubt(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		co, err := coordinator.New(c.view.Load, &bottleneck{cluster: c, free: map[string]time.Time{}},
-			record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		co := c.behindBottleneck(coordinator.Options{})
 		var stored, inDoubt atomic.Int64
 		var clients sync.WaitGroup
 		for i := range 4000 {

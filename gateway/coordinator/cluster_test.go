@@ -192,12 +192,77 @@ func (c *cluster) coordinator(
 ) *coordinator.Coordinator {
 	c.t.Helper()
 	now := func() time.Time { return time.Now().Add(skew) }
-	clock := record.NewClock(now, writer, 5*time.Second)
-	co, err := coordinator.New(c.view.Load, c, clock, opt)
+	return c.newCoordinator(c.view.Load, c, record.NewClock(now, writer, 5*time.Second), opt)
+}
+
+// newCoordinator is coordinator.New with jitter from the cluster's seed.
+func (c *cluster) newCoordinator(view func() *placement.View, peers coordinator.Peers, clock *record.Clock,
+	opt coordinator.Options) *coordinator.Coordinator {
+	c.t.Helper()
+	opt.Random = c.random
+	co, err := coordinator.New(view, peers, clock, opt)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	return co
+}
+
+func (c *cluster) random() float64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.rng.Float64()
+}
+
+// A message is a request on its way to a node.
+type message struct {
+	*wire.Request
+	node     string
+	deadline time.Time
+	replies  chan<- wire.Reply
+}
+
+// answer replies in the node's place.
+func (m message) answer(status wire.Status) {
+	m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: status}}
+}
+
+// An interceptor is a network on which a test sees each message first. It may count it, answer it, or have
+// the cluster deliver it.
+type interceptor struct {
+	*cluster
+	see func(message)
+}
+
+// Send implements coordinator.Peers.
+func (i interceptor) Send(id, _ string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	i.see(message{req, id, deadline, to})
+}
+
+// intercepted returns a coordinator whose messages go to see.
+func (c *cluster) intercepted(writer uint64, opt coordinator.Options, see func(message)) *coordinator.Coordinator {
+	c.t.Helper()
+	return c.newCoordinator(c.view.Load, interceptor{c, see}, record.NewClock(time.Now, writer, 5*time.Second), opt)
+}
+
+func (c *cluster) deliver(m message) { c.Send(m.node, "", m.Request, m.deadline, m.replies) }
+
+// deliverAfter holds a message for a while.
+func (c *cluster) deliverAfter(wait time.Duration, m message) {
+	c.messages.Go(func() {
+		time.Sleep(wait) // fake time
+		c.deliver(m)
+	})
+}
+
+// deliverVia passes the reply on once see has returned.
+func (c *cluster) deliverVia(m message, see func(wire.Reply)) {
+	via := make(chan wire.Reply, 1)
+	c.Send(m.node, "", m.Request, m.deadline, via)
+	c.messages.Go(func() {
+		reply := <-via
+		see(reply)
+		m.replies <- reply
+	})
 }
 
 // Silent implements coordinator.Peers.

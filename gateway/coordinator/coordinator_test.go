@@ -278,22 +278,6 @@ func TestSilentOwnersAreAskedLast(t *testing.T) {
 	})
 }
 
-// valueAsked notes which nodes are asked for a value.
-type valueAsked struct {
-	*cluster
-	of []string
-}
-
-// Send implements coordinator.Peers.
-func (v *valueAsked) Send(
-	id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply,
-) {
-	if req.Op == wire.OpRead && !req.HeadOnly {
-		v.of = append(v.of, id)
-	}
-	v.cluster.Send(id, addr, req, deadline, to)
-}
-
 // A node asks itself for the value, and others for what version they hold, whatever its place among
 // the replicas.
 func TestTheValueComesFromHere(t *testing.T) {
@@ -301,15 +285,16 @@ func TestTheValueComesFromHere(t *testing.T) {
 		mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "v")
 		c.messages.Wait()
 		for _, here := range []string{"a", "b", "c"} {
-			peers := &valueAsked{cluster: c}
-			co, err := coordinator.New(c.view.Load, peers,
-				record.NewClock(time.Now, 2, 5*time.Second), coordinator.Options{Self: here})
-			if err != nil {
-				t.Fatal(err)
-			}
+			var asked []string
+			co := c.intercepted(2, coordinator.Options{Self: here}, func(m message) {
+				if m.Op == wire.OpRead && !m.HeadOnly {
+					asked = append(asked, m.node)
+				}
+				c.deliver(m)
+			})
 			wantValue(t, co, "k", "v")
-			if !slices.Equal(peers.of, []string{here}) {
-				t.Errorf("%s asks %v for the value, want itself alone", here, peers.of)
+			if !slices.Equal(asked, []string{here}) {
+				t.Errorf("%s asks %v for the value, want itself alone", here, asked)
 			}
 		}
 	})

@@ -206,12 +206,8 @@ func TestChangesWithAnOldPlacement(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		m := newMirror(t, c, 3)
 		writer, old := m.co, c.view.Load()
-		var err error
-		m.co, err = coordinator.New(func() *placement.View { return old }, c,
+		m.co = c.newCoordinator(func() *placement.View { return old }, c,
 			record.NewClock(time.Now, 2, time.Second), coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
 		for _, id := range []string{"d", "e", "f"} {
 			c.add(id)
 			c.start(id)

@@ -10,39 +10,25 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// interrupted lets something happen just before the first request of one kind is sent. Node a leaves it
+// interruptedAt lets something happen just before the first request of one kind is sent. Node a leaves it
 // in doubt whether it has stored that request, so the coordinator has to look up its outcome.
 // From then on, nodes refuse every ceiling.
-type interrupted struct {
-	*cluster
-	op        wire.Op
-	meanwhile func(req *wire.Request)
-	first     *wire.Request
-}
-
-func (i *interrupted) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	if req.Op == i.op && i.first == nil {
-		i.first = req
-		i.meanwhile(req)
-	}
-	switch {
-	case req == i.first && id == "a":
-		to <- wire.Reply{Node: id, Response: wire.Response{Status: wire.Failed}}
-	case i.first != nil && req.Op == wire.OpRead && !req.Ballot.IsZero():
-		to <- wire.Reply{Node: id, Response: wire.Response{Status: wire.TooFarAhead}}
-	default:
-		i.cluster.Send(id, addr, req, deadline, to)
-	}
-}
-
 func (c *cluster) interruptedAt(op wire.Op, meanwhile func(req *wire.Request)) *coordinator.Coordinator {
-	c.t.Helper()
-	co, err := coordinator.New(c.view.Load, &interrupted{cluster: c, op: op, meanwhile: meanwhile},
-		record.NewClock(time.Now, 1, 5*time.Second), coordinator.Options{})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return co
+	var first *wire.Request
+	return c.intercepted(1, coordinator.Options{}, func(m message) {
+		if m.Op == op && first == nil {
+			first = m.Request
+			meanwhile(first)
+		}
+		switch {
+		case m.Request == first && m.node == "a":
+			m.answer(wire.Failed)
+		case first != nil && m.Op == wire.OpRead && !m.Ballot.IsZero():
+			m.answer(wire.TooFarAhead)
+		default:
+			c.deliver(m)
+		}
+	})
 }
 
 // A lock overtakes a write, and nodes refuse the ceiling of the read by which the writer finds that out.

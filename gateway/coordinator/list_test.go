@@ -192,39 +192,18 @@ func TestListWhileSlotsMove(t *testing.T) {
 	})
 }
 
-// counted counts the nodes that are asked for a list and have yet to answer.
-type counted struct {
-	*cluster
-	open, most atomic.Int64
-}
-
-func (c *counted) Send(
-	id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply,
-) {
-	if req.Op != wire.OpList {
-		c.cluster.Send(id, addr, req, deadline, to)
-		return
-	}
-	if n := c.open.Add(1); n > c.most.Load() {
-		c.most.Store(n)
-	}
-	c.messages.Go(func() {
-		time.Sleep(time.Millisecond) // fake time
-		c.open.Add(-1)
-		c.cluster.Send(id, addr, req, deadline, to)
-	})
-}
-
 // When a slot moves, all who wait for a prefix read it again at the same moment. Each of those
 // lists takes half a megabyte as long as slots move.
 func TestListsTakeTurns(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		peers := &counted{cluster: c}
-		co, err := coordinator.New(c.view.Load, peers, record.NewClock(time.Now, 1, time.Second),
-			coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		var open, mostOpen atomic.Int64 // requests for lists that are under way
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			if n := open.Add(1); n > mostOpen.Load() {
+				mostOpen.Store(n)
+			}
+			time.AfterFunc(time.Millisecond, func() { open.Add(-1) })
+			c.deliverAfter(time.Millisecond, m)
+		})
 		var lists sync.WaitGroup
 		for range 500 {
 			lists.Go(func() {
@@ -234,7 +213,7 @@ func TestListsTakeTurns(t *testing.T) {
 			})
 		}
 		lists.Wait()
-		if most := peers.most.Load(); most > 200 {
+		if most := mostOpen.Load(); most > 200 {
 			t.Errorf("nodes were asked for %d lists at a time, want 200 at most", most)
 		}
 	})
@@ -251,11 +230,8 @@ func TestListWithAnOldPlacement(t *testing.T) {
 		c.passing(c.ids...)
 		old := c.view.Load()
 		clock := record.NewClock(time.Now, 2, 5*time.Second)
-		co, err := coordinator.New(func() *placement.View { return old }, c, clock,
+		co := c.newCoordinator(func() *placement.View { return old }, c, clock,
 			coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
 		c.moveTo("d", "e", "f")
 		c.wantInSync(time.Minute)
 		time.Sleep(time.Minute) // fake time, for all other slots
@@ -263,19 +239,6 @@ func TestListWithAnOldPlacement(t *testing.T) {
 			t.Errorf("List = %q, want k", got)
 		}
 	})
-}
-
-// readCounter counts the reads of single keys that a coordinator sends.
-type readCounter struct {
-	*cluster
-	reads atomic.Int64
-}
-
-func (r *readCounter) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	if req.Op == wire.OpRead {
-		r.reads.Add(1)
-	}
-	r.cluster.Send(id, addr, req, deadline, to)
 }
 
 // A busy gateway hears of a placement a moment after the nodes. Its lists wait for that, rather than
@@ -290,18 +253,21 @@ func TestAListWaitsForAPlacementThatIsOnItsWay(t *testing.T) {
 		c.moveTo("a", "b", "d")
 		c.wantInSync(time.Minute)
 		time.Sleep(time.Minute) // fake time, for all other slots
-		arrives, peers := time.Now().Add(60*time.Millisecond), &readCounter{cluster: c}
-		co, err := coordinator.New(func() *placement.View {
+		var reads atomic.Int64
+		arrives, peers := time.Now().Add(60*time.Millisecond), interceptor{c, func(m message) {
+			if m.Op == wire.OpRead {
+				reads.Add(1)
+			}
+			c.deliver(m)
+		}}
+		co := c.newCoordinator(func() *placement.View {
 			if time.Now().Before(arrives) {
 				return old
 			}
 			return c.view.Load()
 		}, peers, record.NewClock(time.Now, 2, 5*time.Second), coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := listAll(t, co, "", 9); !slices.Equal(got, []string{"k"}) || peers.reads.Load() > 0 {
-			t.Errorf("List = %q after %d reads, want k and none", got, peers.reads.Load())
+		if got := listAll(t, co, "", 9); !slices.Equal(got, []string{"k"}) || reads.Load() > 0 {
+			t.Errorf("List = %q after %d reads, want k and none", got, reads.Load())
 		}
 	})
 }

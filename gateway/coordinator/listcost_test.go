@@ -24,28 +24,18 @@ type meter struct {
 	records  atomic.Int64
 }
 
-func (m *meter) Send(id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	if m.version3 {
-		old := *req
-		old.List, req = wire.ListOptions{}, &old
-	}
-	via := make(chan wire.Reply, 1)
-	m.cluster.Send(id, addr, req, deadline, via)
-	m.messages.Go(func() {
-		reply := <-via
-		if p := reply.Response.Report; p != nil {
-			m.records.Add(int64(len(p.Records)))
-		}
-		to <- reply
-	})
-}
-
 func (m *meter) coordinator(opt coordinator.Options) *coordinator.Coordinator {
-	co, err := coordinator.New(m.view.Load, m, record.NewClock(time.Now, 1, time.Second), opt)
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	return co
+	return m.intercepted(1, opt, func(msg message) {
+		if m.version3 {
+			msg.Request = new(*msg.Request)
+			msg.List = wire.ListOptions{}
+		}
+		m.deliverVia(msg, func(reply wire.Reply) {
+			if p := reply.Response.Report; p != nil {
+				m.records.Add(int64(len(p.Records)))
+			}
+		})
+	})
 }
 
 func listWith(t *testing.T, co *coordinator.Coordinator, limit int, opt coordinator.ReadOptions) (
@@ -227,11 +217,8 @@ func (heard) Unheard(string) time.Duration { return 0 }
 // waits for it: reading those keys would add to the load.
 func TestAListWaitsForASlowNodeRatherThanReadManyKeys(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		co, err := coordinator.New(c.view.Load, heard{c}, record.NewClock(time.Now, 1, time.Second),
+		co := c.newCoordinator(c.view.Load, heard{c}, record.NewClock(time.Now, 1, time.Second),
 			coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
 		c.nodes["c"].refuseWrites(wire.Full)
 		for i := range 100 {
 			mustPut(t, co, fmt.Sprint(i), "v")

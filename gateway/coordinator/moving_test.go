@@ -162,11 +162,8 @@ func movingRun(t *testing.T, seed uint64) []oracle.Op {
 			clock := record.NewClock(now, uint64(i+1), 5*time.Second)
 			own := new(atomic.Pointer[placement.View])
 			c.watch(own, nil)
-			co, err := coordinator.New(own.Load, c, clock,
+			co := c.newCoordinator(own.Load, c, clock,
 				coordinator.Options{Timeout: 400 * time.Millisecond})
-			if err != nil {
-				t.Fatal(err)
-			}
 			cos = append(cos, co)
 		}
 		var clients sync.WaitGroup

@@ -54,7 +54,7 @@ func (o *ordered) Send(id, _ string, req *wire.Request, deadline time.Time, to c
 	o.messages.Add(1)
 	go func() {
 		defer close(handed)
-		if time.Sleep(o.way + rand.N(o.jitter+1)); before != nil { // fake time
+		if time.Sleep(o.way + time.Duration(o.random()*float64(o.jitter))); before != nil { // fake time
 			<-before
 		}
 		handler.Handle(req, func(resp wire.Response) {
@@ -93,13 +93,9 @@ func (c *cluster) distant(writer int, way, timeout time.Duration) *coordinator.C
 	if writer > 0 { // so that the requests of different gateways reach the nodes in different orders
 		peers.jitter = way
 	}
-	co, err := coordinator.New(c.view.Load, peers,
+	return c.newCoordinator(c.view.Load, peers,
 		record.NewClock(time.Now, uint64(writer+1), 5*time.Second),
 		coordinator.Options{Timeout: timeout})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return co
 }
 
 // A use is what a client does with the one key. It returns how many values it has stored.
@@ -358,29 +354,16 @@ func TestFailuresNameTheirCause(t *testing.T) {
 	}
 }
 
-// backedUp is Peers whose queues are full.
-type backedUp struct {
-	*ordered
-	sends int
-}
-
-// Send implements coordinator.Peers.
-func (b *backedUp) Send(id, _ string, _ *wire.Request, _ time.Time, to chan<- wire.Reply) {
-	b.sends++
-	to <- wire.Reply{Node: id, Err: fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrBacklog)}
-}
-
 func TestFullQueuesAreNotTriedAgain(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		peers := &backedUp{ordered: &ordered{cluster: c}}
-		co, err := coordinator.New(c.view.Load, peers, record.NewClock(time.Now, 1, time.Second),
-			coordinator.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = co.Put(t.Context(), valued("k", "v"))
-		if wantError(t, err, coordinator.ErrOverloaded, true); peers.sends != 3 {
-			t.Errorf("%d requests, want one for each replica", peers.sends)
+		sends := 0
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			sends++
+			m.replies <- wire.Reply{Node: m.node, Err: fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrBacklog)}
+		})
+		_, err := co.Put(t.Context(), valued("k", "v"))
+		if wantError(t, err, coordinator.ErrOverloaded, true); sends != 3 {
+			t.Errorf("%d requests, want one for each replica", sends)
 		}
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
 
@@ -32,30 +31,6 @@ func TestLateRepliesAreNobodysElse(t *testing.T) {
 	})
 }
 
-// delayed brings the replies to reads after a time of its own.
-type delayed struct {
-	*cluster
-	after time.Duration
-	reads int
-}
-
-// Send implements coordinator.Peers.
-func (d *delayed) Send(
-	id, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply,
-) {
-	if req.Op == wire.OpRead {
-		d.reads++
-	}
-	at := time.Now().Add(d.after)
-	inner := make(chan wire.Reply, 1)
-	d.cluster.Send(id, addr, req, deadline, inner)
-	d.messages.Go(func() {
-		reply := <-inner
-		time.Sleep(time.Until(at)) // fake time
-		to <- reply
-	})
-}
-
 // Where replies come in the very moment from which on they count as slow, the next operation must
 // not take its own for slow.
 func TestSlownessIsNobodysElse(t *testing.T) {
@@ -63,21 +38,23 @@ func TestSlownessIsNobodysElse(t *testing.T) {
 		const hedgeAfter = 15 * time.Millisecond
 		mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "v")
 		c.messages.Wait()
-		d := &delayed{cluster: c}
-		co, err := coordinator.New(c.view.Load, d, record.NewClock(time.Now, 2, 5*time.Second),
-			coordinator.Options{HedgeAfter: hedgeAfter})
-		if err != nil {
-			t.Fatal(err)
-		}
+		after, reads := time.Duration(0), 0 // replies come so long after their requests
+		co := c.intercepted(2, coordinator.Options{HedgeAfter: hedgeAfter}, func(m message) {
+			if m.Op == wire.OpRead {
+				reads++
+			}
+			at := time.Now().Add(after)
+			c.deliverVia(m, func(wire.Reply) { time.Sleep(time.Until(at)) }) // fake time
+		})
 		for range 200 {
-			d.after = hedgeAfter
+			after = hedgeAfter
 			wantValue(t, co, "k", "v")
 			c.messages.Wait()
-			d.after, d.reads = 0, 0
+			after, reads = 0, 0
 			start := time.Now()
 			wantValue(t, co, "k", "v")
-			if took := time.Since(start); d.reads > 2 && took < hedgeAfter {
-				t.Fatalf("a read asked %d replicas and took %v", d.reads, took)
+			if took := time.Since(start); reads > 2 && took < hedgeAfter {
+				t.Fatalf("a read asked %d replicas and took %v", reads, took)
 			}
 			c.messages.Wait()
 		}

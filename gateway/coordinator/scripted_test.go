@@ -148,13 +148,10 @@ func TestWhatBecomesOfARejectedWrite(t *testing.T) {
 					s.holds(set, record.Record{Key: "k", Value: []byte("newer"), Version: newer})
 				}
 				clock := record.NewClock(time.Now, 1, 5*time.Second)
-				co, err := coordinator.New(s.view.Load, s, clock,
+				co := s.newCoordinator(s.view.Load, s, clock,
 					coordinator.Options{Replicas: len(ids), WriteQuorum: row.writeQuorum,
 						Timeout: 500 * time.Millisecond})
-				if err != nil {
-					t.Fatal(err)
-				}
-				_, err = co.Put(t.Context(), valued("k", "v"))
+				_, err := co.Put(t.Context(), valued("k", "v"))
 				if row.want == nil && err != nil || row.want != nil && err == nil {
 					t.Errorf("Put = %v, want %v", err, row.want)
 				} else if row.want != nil {
@@ -180,13 +177,10 @@ func TestLargeValuesHaveMoreTime(t *testing.T) {
 			s := &scripted{cluster: newCluster(t, 1, 3, "a", "b", "c"),
 				answers: map[string][]wire.Response{"a": {{}}, "b": {{}}, "c": {{}}},
 				sent:    map[string]*wire.Request{}}
-			co, err := coordinator.New(s.view.Load, s, record.NewClock(time.Now, 1, 5*time.Second),
+			co := s.newCoordinator(s.view.Load, s, record.NewClock(time.Now, 1, 5*time.Second),
 				coordinator.Options{Timeout: time.Second})
-			if err != nil {
-				t.Fatal(err)
-			}
 			began := time.Now()
-			_, err = co.Put(t.Context(), valued("k", strings.Repeat("v", size)))
+			_, err := co.Put(t.Context(), valued("k", strings.Repeat("v", size)))
 			wantError(t, err, coordinator.ErrOutcomeUnknown, false)
 			if took := time.Since(began); took.Round(100*time.Millisecond) != want {
 				t.Errorf("a PUT of %d bytes gave up after %v, want %v", size, took, want)

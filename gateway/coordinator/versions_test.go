@@ -34,10 +34,7 @@ func TestGatewaysWithTheSameTimeGiveAKeyTwoIndexes(t *testing.T) {
 		stopped, indexes := time.Now(), map[uint64]bool{}
 		for writer := range uint64(5) {
 			clock := record.NewClock(func() time.Time { return stopped }, writer+1, 5*time.Second)
-			co, err := coordinator.New(c.view.Load, c, clock, coordinator.Options{})
-			if err != nil {
-				t.Fatal(err)
-			}
+			co := c.newCoordinator(c.view.Load, c, clock, coordinator.Options{})
 			v := mustPut(t, co, "k", fmt.Sprint(writer))
 			if rec := mustGet(t, co, "k"); indexes[v.Index()] || rec.Known() != v {
 				t.Fatalf("write %d has %v and is read as %v, after the indexes %v", writer, v, rec.Known(), indexes)
