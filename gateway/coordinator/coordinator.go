@@ -87,9 +87,7 @@ type Coordinator struct {
 
 // New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
 // makes the versions.
-func New(
-	view func() *placement.View, peers Peers, clock *record.Clock, opt Options,
-) (*Coordinator, error) {
+func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Options) (*Coordinator, error) {
 	opt.Replicas = cmp.Or(opt.Replicas, 3)
 	opt.Timeout = cmp.Or(opt.Timeout, 2*time.Second)
 	opt.HedgeAfter = cmp.Or(opt.HedgeAfter, 15*time.Millisecond)

@@ -56,7 +56,7 @@ func (r *feedRead) scanMayHelp() bool {
 // collect is one attempt. It returns again if the nodes that can be reached are too few.
 func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
-	if !r.covers(func(identity string) bool { return slices.Contains(usable, identity) }) {
+	if !r.s.Covers(r.since.Generation, func(identity string) bool { return slices.Contains(usable, identity) }) {
 		for _, n := range r.s.View.Down() {
 			r.errs.add(nodeDown, n.ID, "is not passing its check")
 		}
@@ -76,7 +76,7 @@ func (r *feedRead) collect() result {
 		if !stalled {
 			return waiting
 		}
-		if judged != len(r.s.Parts) && r.covers(func(id string) bool { return r.s.Parts[id] != nil }) {
+		if judged != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {
 			return answered
 		}
 		judged = len(r.s.Parts)
@@ -86,10 +86,6 @@ func (r *feedRead) collect() result {
 		}
 		return waiting
 	})
-}
-
-func (r *feedRead) covers(has func(identity string) bool) bool {
-	return r.s.Covers(r.since.Generation, has)
 }
 
 // candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
@@ -149,7 +145,7 @@ func (r *feedRead) awaitPlacement() error {
 	for _, p := range r.s.Parts {
 		p.Same = false // Same referred to the previous placement
 	}
-	if !r.covers(func(identity string) bool { return r.s.Parts[identity] != nil }) {
+	if !r.s.Covers(r.since.Generation, r.s.Answered) {
 		return ErrCursorLost
 	}
 	return nil

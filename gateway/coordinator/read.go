@@ -231,15 +231,12 @@ func (o *register) queryOnce(q question, need int, replicas, reserve []placement
 			return f, res
 		}
 		if resp := &reply.Response; resp.Status == wire.OK { // the first replica, and any substitute, sends its value
-			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly && !isOne(replicas[1:need], reply.Node))
+			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly &&
+				!slices.ContainsFunc(replicas[1:need], func(r placement.Replica) bool { return r.ID == reply.Node }))
 			o.highestSeen = record.Later(o.highestSeen, record.Later(resp.Record.Version, resp.Version))
 		}
 	}
 	return f, answered
-}
-
-func isOne(replicas []placement.Replica, id string) bool {
-	return slices.ContainsFunc(replicas, func(r placement.Replica) bool { return r.ID == id })
 }
 
 // add counts in what a replica holds. value says whether the value came along.

@@ -314,7 +314,7 @@ var protocolBugs = []testedBug{
 	{bug{"unknown epoch ignored", "gateway/coordinator/feedread.go",
 		"if r.next.Epoch <= r.s.View.Generation() {", "if true {"},
 		"./gateway/coordinator -run TestChangesWithAnOldPlacement"},
-	{bug{"one change feed is enough", "gateway/internal/merge/covers.go",
+	{bug{"one change feed is enough", "gateway/internal/merge/coverage.go",
 		"return spare >= 0", "return spare >= -1"},
 		"./gateway/coordinator -run TestChangesOutlive"},
 	{bug{"cached folder served without a read", "gateway/watch/folders.go",

@@ -90,12 +90,12 @@ func (s *Survey) Copies(writeQuorum int) Copies {
 		set := s.View.ReplicaSet(slot)
 		whole, base := 0, uint64(0)
 		for _, a := range s.Parts {
-			if h, ok := a.Hold(slot, set); ok && h.Whole {
+			if h, ok := a.hold(slot, set, false); ok && h.Whole {
 				whole, base = whole+1, max(base, h.Since)
 			}
 		}
 		out.Slots[slot] = min(whole, len(set.Nodes))
-		up, need := s.Answering(set), max(s.quorum(len(set.Nodes)), writeQuorum)
+		up, need := count(set, s.Answered), max(s.quorum(len(set.Nodes)), writeQuorum)
 		blocked, missing := s.HandoffBlocked(slot, base, whole > 0)
 		for _, identity := range missing {
 			awaited[identity] = true
@@ -124,16 +124,6 @@ func (s *Survey) Copies(writeQuorum int) Copies {
 	return out
 }
 
-// Answering returns how many members of a replica set have answered.
-func (s *Survey) Answering(set *placement.ReplicaSet) (n int) {
-	for _, identity := range set.Nodes {
-		if s.Parts[identity] != nil {
-			n++
-		}
-	}
-	return n
-}
-
 // HandoffBlocked reports whether replicas that aren't in sync are unable to fetch the slot's keys,
 // and which earlier replicas they wait for. If they are able to, they serve requests meanwhile.
 //
@@ -141,9 +131,7 @@ func (s *Survey) Answering(set *placement.ReplicaSet) (n int) {
 // node was in sync, if any was. Each earlier replica set from there on needs a majority, or all of
 // its members that weren't given up. A slot that nobody holds begins empty once somebody was given
 // up and all others answer.
-func (s *Survey) HandoffBlocked(slot int, base uint64, held bool) (
-	blocked bool, missing []string,
-) {
+func (s *Survey) HandoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
 	history, givenUp := s.View.History(slot), false
 	for i, set := range history {
 		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {
@@ -157,11 +145,9 @@ func (s *Survey) HandoffBlocked(slot int, base uint64, held bool) (
 				silent = append(silent, identity)
 			}
 		}
-		if !held || s.Answering(set) < majority(len(set.Nodes)) {
+		if !held || count(set, s.Answered) < majority(len(set.Nodes)) {
 			missing = append(missing, silent...)
 		}
 	}
 	return len(missing) > 0 || !held && !givenUp, missing
 }
-
-func majority(n int) int { return n/2 + 1 }

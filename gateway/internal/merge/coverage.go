@@ -2,6 +2,8 @@ package merge
 
 import (
 	"slices"
+	"strconv"
+	"sync"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -128,7 +130,7 @@ func (s *Survey) sets(slot int) []*placement.ReplicaSet {
 func (s *Survey) IsBehind(slot int) bool {
 	set := s.View.ReplicaSet(slot)
 	for _, a := range s.answers {
-		if h, ok := a.Hold(slot, set); ok && h.Promised > set.Epoch {
+		if h, ok := a.hold(slot, set, false); ok && h.Promised > set.Epoch {
 			return s.Later[slot] == nil
 		}
 	}
@@ -168,21 +170,14 @@ func (s *Survey) InSync(identity string, slot int, set *placement.ReplicaSet) bo
 
 // Hold returns what a node has reported of a slot. ok is false if it hasn't answered, or isn't one
 // of the slot's replicas and holds nothing of it.
-func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (
-	h wire.SlotHold, ok bool,
-) {
+func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
 	if a := s.Parts[identity]; a != nil {
-		return a.Hold(slot, set)
+		return a.hold(slot, set, false)
 	}
 	return h, false
 }
 
-// Hold is Survey.Hold for this node.
-func (a *Answer) Hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
-	return a.hold(slot, set, false)
-}
-
-// hold is Hold. member says that the node is known to be one of the set, which saves comparing names.
+// hold is Survey.Hold for this node. member says that it is known to be one of the set, which saves comparing names.
 func (a *Answer) hold(slot int, set *placement.ReplicaSet, member bool) (h wire.SlotHold, ok bool) {
 	if a.places == nil && len(a.Holds) > 0 {
 		a.places = make([]uint16, hashring.Slots)
@@ -231,7 +226,7 @@ func (s *Survey) named(slot int, set *placement.ReplicaSet) bool {
 // ever was, or if one has promised a later epoch than that of set.
 func (s *Survey) Base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
 	for _, a := range s.answers {
-		h, holds := a.Hold(slot, set)
+		h, holds := a.hold(slot, set, false)
 		if holds && h.Promised > set.Epoch { // the node knows a later placement
 			return 0, false
 		}
@@ -297,15 +292,87 @@ func (s *Survey) Acting(slot int) *placement.ReplicaSet {
 func (s *Survey) Spans(slot int, has func(identity string) bool) bool {
 	base, ok := s.Base(slot, s.View.ReplicaSet(slot))
 	for _, set := range slices.Backward(s.View.History(slot)) {
-		there := 0
-		for _, identity := range set.Nodes {
-			if has(identity) {
-				there++
-			}
-		}
-		if ok = ok && there >= s.quorum(len(set.Nodes)); !ok || set.Epoch <= base {
+		if ok = ok && count(set, has) >= s.quorum(len(set.Nodes)); !ok || set.Epoch <= base {
 			return ok
 		}
 	}
 	return false // the placement's log doesn't reach back to the base epoch
 }
+
+// Answered reports whether a node has answered.
+func (s *Survey) Answered(identity string) bool { return s.Parts[identity] != nil }
+
+// count returns for how many nodes of a replica set has is true.
+func count(set *placement.ReplicaSet, has func(identity string) bool) (n int) {
+	for _, identity := range set.Nodes {
+		if has(identity) {
+			n++
+		}
+	}
+	return n
+}
+
+func majority(n int) int { return n/2 + 1 }
+
+// Covers reports whether some nodes include a quorum of every replica set that was in force in the
+// view's placement, or in an earlier one back to that generation.
+func (s *Survey) Covers(generation uint64, has func(identity string) bool) bool {
+	if enough, known := s.CoversByCount(generation, has); enough || !known {
+		return enough
+	}
+	for slot := range hashring.Slots { // the missing nodes may share no slot, as in one zone
+		if !s.only(slot) {
+			continue
+		}
+		for _, set := range slices.Backward(s.View.History(slot)) {
+			if count(set, has) < s.quorum(len(set.Nodes)) {
+				return false
+			}
+			if set.Epoch <= generation {
+				break
+			}
+		}
+	}
+	return true
+}
+
+// CoversByCount is Covers without a look at the slots: each placement lacks no more nodes than any
+// replica set can spare. known is false if the view doesn't have all of these placements.
+func (s *Survey) CoversByCount(generation uint64, has func(identity string) bool) (enough, known bool) {
+	doc := s.View.Document()
+	if doc.Generation < generation || doc.Generation-generation > uint64(len(doc.Log)) {
+		return false, false
+	}
+	spares := func(nodes []placement.Node, replicas int) bool {
+		n := min(replicas, len(nodes))
+		spare := n - s.quorum(n)
+		for _, node := range nodes {
+			if !has(placement.Identity(node.ID, node.Disk)) {
+				spare--
+			}
+		}
+		return spare >= 0
+	}
+	enough = spares(doc.Nodes, doc.Replicas)
+	for i, earlier := range doc.Log[:doc.Generation-generation] { // the latest comes first
+		if earlier.Generation != doc.Generation-1-uint64(i) { // the log has a gap
+			return false, false
+		}
+		enough = enough && spares(earlier.Nodes, earlier.Replicas)
+	}
+	return enough, true
+}
+
+// SomeKey returns a key of the slot.
+func SomeKey(slot int) string { return someKeys()[slot] }
+
+var someKeys = sync.OnceValue(func() *[hashring.Slots]string {
+	keys := new([hashring.Slots]string)
+	for i, left := 0, hashring.Slots; left > 0; i++ {
+		key := strconv.Itoa(i)
+		if slot := hashring.SlotOf(key); keys[slot] == "" {
+			keys[slot], left = key, left-1
+		}
+	}
+	return keys
+})

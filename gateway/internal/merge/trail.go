@@ -91,8 +91,7 @@ func (f *Follower) Scanned(s *Round, keys []Entry) {
 			}
 		}
 		// A node that hasn't answered may not have the watch yet.
-		f.Trail.Recheck = !s.Covers(f.Trail.Generation,
-			func(identity string) bool { return s.Parts[identity] != nil })
+		f.Trail.Recheck = !s.Covers(f.Trail.Generation, s.Answered)
 	}
 	for identity, position := range f.Trail.Feeds {
 		p := s.Parts[identity]
