@@ -148,7 +148,7 @@ func TestListsHoldNoValuesWhileTheyWait(t *testing.T) {
 		for range 6 {
 			clients.Go(func() {
 				w := do(h, "GET", "d/?recurse&per_page=1000", "")
-				if w.Code != http.StatusOK || len(keysIn(t, w.Body.Bytes())) != 101 {
+				if w.Code != http.StatusOK || strings.Count(w.Body.String(), `"Key"`) != 101 {
 					t.Errorf("a list = %d %.200s", w.Code, w.Body)
 				}
 			})
