@@ -55,6 +55,26 @@ func serveOn(t testing.TB, srv *http.Server, wrap func(net.Listener) net.Listene
 	return l.Addr().String()
 }
 
+// lateCloser accepts connections that stay open until the test ends. So a client sees the end of one only if the
+// server half-closes it.
+type lateCloser struct {
+	net.Listener
+	t *testing.T
+}
+
+func (l lateCloser) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.t.Cleanup(func() { _ = c.Close() })
+	return unclosed{c.(*net.TCPConn)}, nil
+}
+
+type unclosed struct{ *net.TCPConn }
+
+func (unclosed) Close() error { return nil }
+
 // servePipes serves in-memory connections until the test ends, so that synctest can fake their
 // time. It returns the function that opens one.
 func servePipes(t testing.TB, srv *http.Server, maxConns int) (connect func() net.Conn) {
@@ -455,13 +475,11 @@ func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 
 // Whoever doesn't send the body, and reads until the connection ends, isn't left waiting.
 func TestRefusalsEndTheConnection(t *testing.T) {
-	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, nil)
+	srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
+	addr := serveOn(t, srv, func(l net.Listener) net.Listener { return NewListener(lateCloser{l, t}, 8) })
 	for _, head := range []string{"PUT /kv/.. HTTP/1.1\r\nExpect: 100-continue\r\n",
 		"PUT /kv/a?cas=1 HTTP/1.1\r\n", "POST /kv/a HTTP/1.1\r\n", "DELETE /kv/a HTTP/1.1\r\n"} {
 		c := dial(t, addr)
-		if err := c.SetDeadline(time.Now().Add(drainTime * 3 / 4)); err != nil {
-			t.Fatal(err)
-		}
 		if _, err := io.WriteString(c, head+"Host: x\r\nContent-Length: 5\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -90,19 +91,19 @@ func TestWhoAnswersAtTheAddressOfConsul(t *testing.T) {
 
 // A program starts without Consul, and refuses what isn't Consul once it answers.
 func TestWhoAnswersLater(t *testing.T) {
-	var up bool
-	started := time.Now()
+	var up atomic.Bool
+	var requests atomic.Int32
 	c, err := connect(t, func(w http.ResponseWriter, _ *http.Request) {
-		if !up {
+		if requests.Add(1); !up.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
 		_, _ = io.WriteString(w, `{"uptime_seconds":0.7}`)
 	}, false)
-	if took := time.Since(started); err != nil || took > 5*time.Second {
-		t.Fatalf("without Consul: %v after %v, want a start within a second", err, took)
+	if n := requests.Load(); err != nil || n > 22 { // two every 100 ms
+		t.Fatalf("without Consul: %v after %d requests, want a start after those of one second", err, n)
 	}
-	up = true
+	up.Store(true)
 	ctx, stop := context.WithTimeout(t.Context(), 10*time.Second)
 	defer stop()
 	if err := c.Run(ctx); err == nil {
