@@ -12,8 +12,9 @@ import (
 const maxHeadBytes = 4 << 20 // bytes that the first pass keeps, to avoid reading them twice
 
 // A buffer holds what a streamed list keeps between its two passes, within -max-inflight. A list
-// needs only one page. All else is optional, and all lists together take half of the memory for it.
-// Heads only save time, so they stop at a quarter. Large values come on top: see kv.Fetcher.
+// needs only one page of 1,000 names. All else is optional, and all lists together take half of the memory for
+// it. Heads only save time, so they stop at a quarter, and at maxHeadBytes each. Large values come on top: a
+// kv.Fetcher reads them as they are sent, and waits up to limits.MaxMemoryWait for the memory of one.
 //
 // Of the tail it keeps a fingerprint of each name, so that the second pass leaves out keys that are
 // new since the first. The index doesn't count such a key. If the key were in the answer and were

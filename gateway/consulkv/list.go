@@ -15,8 +15,9 @@ import (
 
 // list answers with the names of all keys that have a common prefix, or with all of each. The answer
 // comes from the folder cache if it can (cached.go), and is otherwise streamed from the nodes
-// (stream.go). Both give the same index and the same bytes. Only the cache keeps ordered records in
-// their order, so a stream that meets one hands over to it, if the folder fits.
+// (stream.go). Both give the same index and the same bytes. Only the cache keeps ordered records, those of
+// locks and transactions, in their order, so a stream that meets one hands over to it, if the folder fits.
+// -folder-cache bounds the memory of the cache, and -max-inflight that of all streams: see buffer.go.
 //
 // With a separator, only the first key of each subfolder is read, and only that counts for the index.
 // But a subfolder shows if the client may read any of its keys. So if it may not read one of the

@@ -18,11 +18,14 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// A lister streams a list of any length from the store, in bounded memory.
+// A lister streams a list of any length from the store.
 //
 // The index stands in the header, before the first key, and is a hash of all keys. So a first pass
 // reads them all. It keeps the head of the list, which for most lists is everything. The tail is
 // read again while it is sent.
+//
+// Its memory doesn't depend on the length of the values or the list: it needs one page of names and one value,
+// and is refused as overloaded if -max-inflight has no room for those. buffer.go bounds what it keeps beyond that.
 type lister struct {
 	*server
 	ctx       context.Context

@@ -10,16 +10,18 @@ import (
 )
 
 // This file is the contention policy: what an operation does when another coordinator's ballot is in its way.
-// It decides progress only. Whatever it says, the replicas' rules keep each key linearizable.
+// It decides progress only. Whatever it says, the replicas' rules keep each key linearizable. The loops that
+// obey it are proposal.change in change.go, and Transact in transaction.go.
 //
 // A ballot commits only if no later one is prepared while it runs. Backoff alone can't leave such gaps between
 // hundreds of coordinators: they would preempt each other until all time out. So a writer
 //
-//  1. backs off for a few times as long as its ballot took, if that was preempted;
+//  1. waits a multiple of the time that its ballot took, if that was preempted;
 //  2. reads the key before each further prepare. A condition that fails then costs no fsync and preempts nobody;
 //  3. yields while it sees ballots follow each other and the key stay the same, so that the last ballot wins;
-//  4. prepares if no ballot is open, if the same one is still open after a wait (its owner may be dead), or if
-//     the key has changed meanwhile (or a busy coordinator could starve it).
+//  4. prepares if no ballot is open (promised, and not yet accepted), if the same one is still open after a wait
+//     (its owner may be dead), or if the key has changed meanwhile (or a busy coordinator could starve it) and
+//     the deadline isn't near.
 //
 // A transaction does the same for all of its keys, but leaves another one txnAbortAfter before it counts as dead.
 
@@ -146,7 +148,8 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	}
 	c.intentWaits++
 	switch most := rules[c.role].intentWaits; {
-	case most == 0, seen.txn.waited >= txnAbortAfter: // a short wait for each key would cost a list another second
+	case most == 0, seen.txn.waited >= txnAbortAfter:
+		// No more waits: a list may meet that transaction on each of a thousand keys.
 	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
 		return c.backOff(t, seen)
 	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:

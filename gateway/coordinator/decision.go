@@ -130,7 +130,7 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	if id.IsZero() {
 		return rec, nil
 	}
-	// The decision of a commit outlasts its pending records. So one that is still there has aborted.
+	// The decision of a commit outlasts its pending records. So a record that is still pending belongs to an abort.
 	if rec.Key = p.key; id == p.forgotten {
 		return rec.Resolved(nil), nil
 	}

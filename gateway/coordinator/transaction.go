@@ -19,7 +19,7 @@ import (
 // This file writes several keys atomically. With the commit version 8, and the ballot 8⁻ just before:
 //
 //	prepare 8⁻ on a and b, as intents
-//	Decide: read other keys, and compute the changes     the transaction takes effect here
+//	Decide: read other keys, and compute the changes     if it commits, it has taken effect here
 //	accept at 8⁻: the old values, pending on 8
 //	accept at 8: the decision, with the new values       committed
 //	accept at 8: the new values. Then the decision is deleted

@@ -5,7 +5,10 @@
 //  2. Enforce it with a Queue for work (queue.go), or a Budget for memory (budget.go). Return their errors as
 //     they are: clients get them as `overloaded`. A limit that evicts or drops calls Reached itself.
 //
-//     imports := set.Declare("imports", 16, "imports at a time", "run fewer").Queue(16, 5*time.Second, refusal)
+//     // Once, at the start:
+//     limit := set.Declare("imports", maxImports, "imports at a time", "run fewer")
+//     imports := limit.Queue(maxImports, 5*time.Second, "too many imports: try again in a moment")
+//     // For each request:
 //     if err := imports.Acquire(ctx, 1); err != nil { return err }
 //     defer imports.Release(1)
 //
