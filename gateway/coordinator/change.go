@@ -144,8 +144,8 @@ func (p *proposal) readFirst(f changeFunc, floor record.Version) (held record.Re
 		if p.contended {
 			p.c.hot.add(p.key)
 		}
-		read, chosen := p.readIfChosen()
-		if chosen && !p.checksOthers() && !floor.After(read.record.Version) && f(read.record) == nil {
+		read, err := p.readIfChosen()
+		if err == nil && !p.checksOthers() && !floor.After(read.record.Version) && f(read.record) == nil {
 			p.c.hot.add(p.key)
 			return read.record, true, nil
 		}

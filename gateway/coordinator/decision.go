@@ -89,6 +89,16 @@ func (o *register) readDecision(id record.Version) (record.Verdict, []byte, erro
 	return record.VerdictOf(id, f.record), f.record.Value, nil
 }
 
+// isDecided reports whether a quorum is known to have the verdict of a transaction.
+func (c *Coordinator) isDecided(ctx context.Context, id record.Version) bool {
+	o, err := c.begin(ctx, record.DecisionKey(id))
+	if err != nil {
+		return false
+	}
+	verdict, _, _ := o.readDecision(id) // it is Undecided after an error
+	return verdict != record.Undecided
+}
+
 // Outcome returns the verdict of a transaction, which is never Undecided: it waits a moment for one that
 // is under way, and then aborts it. If the verdict is Committed, it also returns the new records by key.
 func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (

@@ -94,7 +94,7 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 	l := p.c.latches.ref(p.key)
 	defer p.c.latches.unref(p.key, l)
 	defer p.releaseLatch()
-	until := time.Now().Add(time.Until(p.deadline) / 2) // see timing.latchWait
+	until := time.Now().Add(time.Until(p.deadline) / 2) // a ballot begun later could end as unknown
 	for {
 		// The key held that record at some moment of that ballot, and so of this operation. But a
 		// watcher must hear it from the nodes that it watches.

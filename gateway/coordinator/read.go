@@ -114,25 +114,22 @@ func (o *register) read(first question, floor record.Version) (record.Record, er
 }
 
 // readIfChosen returns what the key holds if a write quorum agrees on that, within a few tries and without a
-// ballot. Otherwise f is what it has found last.
-func (o *register) readIfChosen() (f found, chosen bool) {
+// ballot. Otherwise f is what it has found last, and the error is errPreempted, or *Error if too few answer.
+func (o *register) readIfChosen() (f found, err error) {
 	const tries = 3
 	o.waitedFor, o.intentWaits = o.highestSeen, 1 // the operation has waited for that ballot already
 	for try := 0; try < tries; {
 		o.acquireBarrier()
-		var err error
 		switch f, err = o.queryQuorum(allValues); {
-		case err != nil:
-			return f, false
-		case len(f.accepted) >= o.w && f.record.Pending().IsZero():
-			return f, true
+		case err != nil, len(f.accepted) >= o.w && f.record.Pending().IsZero():
+			return f, err
 		case !f.pending && f.record.Pending().IsZero():
 			try++
 		case !o.awaitWriter(&f):
-			return f, false
+			return f, errPreempted
 		}
 	}
-	return f, false
+	return f, errPreempted
 }
 
 // awaitWriter waits for the owner of an intent or a pending record that a read has found. It reports whether to

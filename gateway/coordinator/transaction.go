@@ -56,7 +56,8 @@ type Transaction struct {
 	Keys []string
 	// Decide returns the new records of some of the keys, given what all of them hold. As with Change,
 	// a record without a Lock keeps the key's. Decide may read other keys with ReadOptions.UnderIntent,
-	// and may be called more than once. If it fails, nothing is changed and its error is returned.
+	// and may be called more than once. If it fails, nothing is changed and its error is returned. The keys
+	// may never have held those records together, so a condition that fails returns no records, and no error.
 	Decide func(held map[string]record.Record) ([]record.Record, error)
 	// Locking is as in Intent.
 	Locking bool
@@ -393,10 +394,12 @@ func (r *transactionRun) contend(seen conflict) action {
 		m.releaseBarrier()
 		lead.ballotTime = max(lead.ballotTime, m.ballotTime)
 	}
-	if r.ctx.Err() != nil {
-		return giveUp
+	if r.ctx.Err() == nil {
+		if act := lead.contend(seen); r.ctx.Err() == nil { // the members' context outlives the client
+			return act
+		}
 	}
-	return lead.contend(seen)
+	return giveUp
 }
 
 // readFirst is proposal.readFirst for all keys: it treats their highest open ballot as that of one key.
@@ -412,10 +415,15 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 			seen.version = record.Later(seen.version, m.old.Known())
 			seen.txnLive = seen.txnLive || m.inLiveTxn
 		}
-		switch r.markContended(); r.contend(seen) {
+		switch r.contend(seen) {
+		case retry:
+			r.markContended()
 		case takeBallot:
 			return false, nil
 		case giveUp:
+			if r.blamed != nil && errors.Is(r.blamed.err, ErrQuorumUnavailable) {
+				return true, r.blamed.err
+			}
 			return true, r.exhausted()
 		}
 	}
@@ -444,16 +452,21 @@ func (r *transactionRun) decideByReads() (done bool, err error) {
 	}) == nil, nil
 }
 
-// readOld reads the key without a ballot. It returns errPreempted unless a quorum agrees on the record.
+// readOld reads the key without a ballot. Errors are those of readIfChosen.
 func (m *member) readOld() error {
-	began := time.Now()
-	read, chosen := m.readIfChosen()
+	began, openBefore := time.Now(), m.open
+	read, err := m.readIfChosen()
 	m.releaseBarrier()
 	m.old, m.open, m.old.Key = read.record, m.openBallot(&read), m.key
 	txn := m.transactionIn(&read)
-	if m.inLiveTxn = (txn.intent || !txn.pending.IsZero()) && !txn.expired(); !chosen {
-		return errPreempted
+	m.inLiveTxn = txn.intent && read.transaction != m.ballot && !txn.expired() // a refused prepare may leave its own
+	if !txn.pending.IsZero() {
+		// A record that stays pending may have lost its gateway after the decision.
+		m.open = record.Later(m.open, record.BallotOf(txn.pending))
+		m.inLiveTxn = !txn.expired() && (m.open != openBefore || !m.c.isDecided(m.ctx, txn.pending))
 	}
-	m.latch.publish(read.record, began)
-	return nil
+	if err == nil {
+		m.latch.publish(read.record, began)
+	}
+	return err
 }
