@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"ringkv/hashring/poll"
 )
 
 // diff asks what has changed in the whole store, where one key has.
@@ -21,7 +23,7 @@ func (s *scale) diff(ctx context.Context) error {
 		c, key := d.client(ctx), l.key(l.folders/2, l.each/2)
 		defer c.close()
 		since := time.Now().UTC().Format(time.RFC3339Nano)
-		pause(ctx, 10*time.Millisecond)
+		poll.Pause(ctx, 10*time.Millisecond)
 		if _, err := c.do("PUT", "/v1/kv/"+key, "changed"); err != nil {
 			return quantity{}, err
 		}

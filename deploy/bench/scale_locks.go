@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
+	"ringkv/hashring/poll"
 )
 
 // deployConsulServers starts three Consul servers as a reference. Their leader is asked.
@@ -156,7 +157,7 @@ func (s *scale) compareTransactions(ctx context.Context, all []*deployment,
 				_, err := c.do("PUT", "/v1/txn", body(d))
 				return err
 			}}.run(ctx, 1500*time.Millisecond)
-		pause(ctx, 300*time.Millisecond) // for the work that the load has left behind
+		poll.Pause(ctx, 300*time.Millisecond) // for the work that the load has left behind
 		return f, t.err()
 	})
 	if err == nil {

@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 )
 
 // connections has one node serve 5,000 gateways. So many processes don't fit on a machine, so each
@@ -209,7 +210,7 @@ func (s *scale) fillWith(ctx context.Context, build string, l layout, least time
 		return f, err
 	}
 	f.history = time.Since(began) - f.data
-	pause(ctx, least-time.Since(began))
+	poll.Pause(ctx, least-time.Since(began))
 	stop()
 	f.all = duration(requests.percentile(99))
 	f.all.text += "; " + requests.problems()
@@ -239,7 +240,7 @@ func (s *scale) singleKeys(ctx context.Context) error {
 			before := d.servers().CPU()
 			f, err := b.generate(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
 			f.load = float64(d.servers().CPU()-before) / (f.rate * b.each.Seconds())
-			pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
+			poll.Pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
 			return f, err
 		})
 		if err != nil {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"ringkv/hashring/poll"
 )
 
 // A target is the cluster that is overloaded, and its keys.
@@ -161,7 +163,7 @@ func (o *overload) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		pause(ctx, o.step/4)
+		poll.Pause(ctx, o.step/4)
 	}
 
 	own := withSpread(mean(overloads), overloads, perSecond)
@@ -206,7 +208,7 @@ func (o *overload) send(ctx context.Context, clients int, d time.Duration, event
 	// The event meets clients that are already running. If they began with it, the queue that they
 	// first fill would count as lost throughput.
 	defer load.start(ctx, into)()
-	pause(ctx, 2*o.step)
+	poll.Pause(ctx, 2*o.step)
 	var restart errgroup.Group
 	if event == "restart" {
 		restart.Go(func() error { return t.restartNode(ctx) })
@@ -214,7 +216,7 @@ func (o *overload) send(ctx context.Context, clients int, d time.Duration, event
 		return f, err
 	}
 	began, earlier := time.Now(), into.answers()
-	pause(ctx, d)
+	poll.Pause(ctx, d)
 	f.rate = float64(into.answers()-earlier) / time.Since(began).Seconds()
 	return f, restart.Wait()
 }

@@ -10,6 +10,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"ringkv/hashring/poll"
 )
 
 // fleet has 10,000 clients watch 1,000 folders at one gateway while a node joins and another one
@@ -51,12 +53,12 @@ func (s *scale) fleet(ctx context.Context) error {
 		if w.change(writer, targets[changes]) != nil {
 			unwritten++
 		}
-		pause(ctx, 50*time.Millisecond)
+		poll.Pause(ctx, 50*time.Millisecond)
 	}
 	err = <-eventsEnded
 	took := time.Since(began)
 	stopReads()
-	pause(ctx, sized(s, 10*time.Second, 2*time.Second))
+	poll.Pause(ctx, sized(s, 10*time.Second, 2*time.Second))
 	missed := w.await(ctx, 0)
 	after := d.gateways.Cores(ctx, window)
 

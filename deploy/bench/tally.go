@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"ringkv/hashring/poll"
 )
 
 // backoff is about how long a client pauses after a failure or a refusal. It ignores Retry-After,
@@ -50,7 +52,7 @@ func (t *tally) failed(ctx context.Context, err error) {
 		t.failures[f.cause]++
 	}
 	t.mu.Unlock()
-	pause(ctx, backoff/2+rand.N(backoff))
+	poll.Pause(ctx, backoff/2+rand.N(backoff))
 }
 
 // problems says how many requests have failed and why, and how many were refused.
@@ -134,7 +136,9 @@ func (tr traffic) start(ctx context.Context, t *tally) (stop func()) {
 				} else if now := time.Now(); now.After(counted) && ctx.Err() == nil {
 					t.answered(now.Sub(sent))
 				}
-				pause(ctx, tr.think)
+				if tr.think > 0 {
+					poll.Pause(ctx, tr.think)
+				}
 			}
 		})
 	}
@@ -151,20 +155,10 @@ func (tr traffic) run(ctx context.Context, d time.Duration) (figures, *tally) {
 func (tr traffic) runInto(ctx context.Context, d time.Duration, t *tally) figures {
 	began, earlier := time.Now(), t.answers()
 	stop := tr.start(ctx, t)
-	pause(ctx, time.Until(began.Add(tr.warmUp+d)))
+	poll.Pause(ctx, time.Until(began.Add(tr.warmUp+d)))
 	took := time.Since(began) - tr.warmUp
 	stop()
 	f := t.figures(took)
 	f.rate -= float64(earlier) / took.Seconds()
 	return f
-}
-
-// pause waits for some time, or until ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	if d > 0 {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-		}
-	}
 }
