@@ -109,15 +109,6 @@ func (d *deployment) dataDir(node int) string {
 	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
 }
 
-func (d *deployment) start(into *meter, c process.Command) error {
-	c.Env = append(c.Env, "GODEBUG="+awake)
-	p, err := process.Start(c)
-	if err == nil {
-		*into = append(*into, p)
-	}
-	return err
-}
-
 func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
 	ports, err := process.FreePorts(3)
 	if err != nil {
@@ -135,7 +126,7 @@ func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
 	if err != nil {
 		return err
 	}
-	if err := d.start(&d.agent, command); err != nil {
+	if err := d.agent.start(command); err != nil {
 		return err
 	}
 	c := d.consul.client(ctx)
@@ -199,7 +190,7 @@ func (d *deployment) addNode() error {
 		d.relays, c.Args = append(d.relays, stop), append(c.Args, "-advertise="+near)
 	}
 	d.addrs = append(d.addrs, addr)
-	return d.start(&d.nodes, c)
+	return d.nodes.start(c)
 }
 
 // restartNode stops the first node with SIGTERM and starts it again.
@@ -222,7 +213,7 @@ func (d *deployment) addGateway(ctx context.Context) (addr string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := d.start(&d.gateways, c); err != nil {
+	if err := d.gateways.start(c); err != nil {
 		return "", err
 	}
 	return addr, process.Await(ctx, c.Name+" is ready", func(ctx context.Context) error {

@@ -41,7 +41,7 @@ type bench struct {
 	failures []error // measurements that failed, which the tables mark
 
 	dir       string // holds data and logs
-	processes []*process.Process
+	processes meter  // they end with the run
 	systems   []system
 }
 
@@ -134,16 +134,6 @@ func tempDir() (string, error) {
 		return "", err
 	}
 	return os.MkdirTemp("data", "bench-")
-}
-
-// start starts a program that ends with the run.
-func (b *bench) start(c process.Command) error {
-	c.Env = append(c.Env, "GODEBUG="+awake)
-	p, err := process.Start(c)
-	if err == nil {
-		b.processes = append(b.processes, p)
-	}
-	return err
 }
 
 // A workload is one row of the tables.

@@ -20,6 +20,16 @@ import (
 // scenarios check that none has.
 type meter []*process.Process
 
+// start starts a program that is to be measured, and adds it to m.
+func (m *meter) start(c process.Command) error {
+	c.Env = append(c.Env, "GODEBUG="+awake)
+	p, err := process.Start(c)
+	if err == nil {
+		*m = append(*m, p)
+	}
+	return err
+}
+
 // CPU returns the CPU time so far. It is exact, while /proc counts in steps of 10 ms.
 func (m meter) CPU() (total time.Duration) {
 	for _, p := range m {

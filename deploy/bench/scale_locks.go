@@ -19,7 +19,7 @@ func (s *scale) deployConsulServers(ctx context.Context) (*deployment, error) {
 	if err != nil {
 		return nil, err
 	}
-	servers, err := startConsulServers(d.dir, func(c process.Command) error { return d.start(&d.agent, c) })
+	servers, err := startConsulServers(d.dir, &d.agent)
 	if err != nil {
 		return nil, err
 	}

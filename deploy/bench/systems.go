@@ -88,7 +88,7 @@ func (b *bench) startRingkv() (system, error) {
 		return system{}, err
 	}
 	node, gateway, consul := ports[0], ports[0]+100, ports[0]+500
-	err = b.start(process.Command{
+	err = b.processes.start(process.Command{
 		Name: "ringkv", Path: "bin/run", Log: filepath.Join(b.dir, "ringkv.log"),
 		Args: []string{"-data", filepath.Join(b.dir, "ringkv"), "-nodes", fmt.Sprint(b.nodes),
 			"-node-port", fmt.Sprint(node), "-gateway-port", fmt.Sprint(gateway),
@@ -129,7 +129,7 @@ func (b *bench) mainSystems() (columns []int) {
 
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
 func (b *bench) startConsul() (system, error) {
-	servers, err := startConsulServers(b.dir, b.start)
+	servers, err := startConsulServers(b.dir, &b.processes)
 	return system{name: "Consul KV",
 		url: func(ctx context.Context) (string, error) {
 			addr, err := leader(ctx, servers)
@@ -138,7 +138,7 @@ func (b *bench) startConsul() (system, error) {
 }
 
 // startConsulServers starts three servers with their data below dir.
-func startConsulServers(dir string, start func(process.Command) error) (servers []process.Consul, err error) {
+func startConsulServers(dir string, into *meter) (servers []process.Consul, err error) {
 	ports, err := process.FreePorts(9)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func startConsulServers(dir string, start func(process.Command) error) (servers 
 		}
 		command, err := c.Command()
 		if err == nil {
-			err = start(command)
+			err = into.start(command)
 		}
 		if err != nil {
 			return nil, err
@@ -194,7 +194,7 @@ func (b *bench) startEtcd() (system, error) {
 	cluster := fmt.Sprintf("etcd-0=%s,etcd-1=%s,etcd-2=%s", url(3), url(4), url(5))
 	for i := range 3 {
 		name := fmt.Sprintf("etcd-%d", i)
-		err := b.start(process.Command{
+		err := b.processes.start(process.Command{
 			Name: name, Path: "bin/etcd", Log: filepath.Join(b.dir, name+".log"),
 			Args: []string{
 				"--name=" + name, "--data-dir=" + filepath.Join(b.dir, name),
