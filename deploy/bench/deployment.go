@@ -28,6 +28,7 @@ import (
 type setup struct {
 	build     string           // directory with the programs; that of -programs if empty
 	keys      iter.Seq[string] // are stored before the nodes start
+	sorted    bool             // deploy also waits until the nodes answer lists
 	roundTrip time.Duration    // added to all requests to nodes
 	tokens    bool             // clients need a token of Consul
 }
@@ -80,6 +81,9 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 		return nil, err
 	}
 	d.servers().Settle(ctx)
+	if set.sorted {
+		return d, d.awaitIndex(ctx)
+	}
 	return d, nil
 }
 

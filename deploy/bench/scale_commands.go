@@ -41,11 +41,8 @@ func (s *scale) diff(ctx context.Context) error {
 // du compares adding up the sizes of all folders with exporting them.
 func (s *scale) du(ctx context.Context) error {
 	l := folders(10, sized(s, 20_000, 200))
-	d, err := s.deploy(ctx, setup{keys: l.keys})
+	d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
 	if err != nil {
-		return err
-	}
-	if err := d.awaitIndex(ctx); err != nil {
 		return err
 	}
 	export, err := d.cpuOf(ctx, 3, func() error {

@@ -107,11 +107,8 @@ func (s *scale) atTenTimes(
 	keys := sized(s, s.large, 10_000)
 	for i, total := range []int{keys / 10, keys} {
 		l := layout{root: "store" + padding, folders: 20, each: total / 20}
-		d, err := s.deploy(ctx, setup{keys: l.keys})
+		d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
 		if err != nil {
-			return err
-		}
-		if err := d.awaitIndex(ctx); err != nil {
 			return err
 		}
 		results[i], err = measure(d, l)
@@ -140,11 +137,8 @@ func (s *scale) separator(ctx context.Context) error {
 // same as for a tenth of them.
 func (s *scale) whole(ctx context.Context) error {
 	l := folders(10, sized(s, s.huge, 10_000)/10)
-	d, err := s.deploy(ctx, setup{keys: l.keys})
+	d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
 	if err != nil {
-		return err
-	}
-	if err := d.awaitIndex(ctx); err != nil {
 		return err
 	}
 	node := d.nodes.Memory() / 3
