@@ -8,14 +8,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -263,19 +262,13 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 // sent returns how many bytes the nodes have answered to gateways and to each other.
 func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
 	for _, addr := range d.addrs {
-		request, err := http.NewRequestWithContext(ctx, "GET", "http://"+addr+"/metrics", nil)
-		if err != nil {
+		c := endpoint{addr: addr}.client(ctx)
+		defer c.close()
+		var metrics strings.Builder
+		if _, err := c.exchange("GET", "/metrics", "", &metrics); err != nil {
 			return 0, err
 		}
-		response, err := http.DefaultClient.Do(request)
-		if err != nil {
-			return 0, err
-		}
-		text, err := io.ReadAll(response.Body)
-		if err = errors.Join(err, response.Body.Close()); err != nil {
-			return 0, err
-		}
-		bytes += numberAfter(string(text), "ringkv_wire_server_written_bytes_total")
+		bytes += numberAfter(metrics.String(), "ringkv_wire_server_written_bytes_total")
 	}
 	return bytes, nil
 }
