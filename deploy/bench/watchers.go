@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // A watched is a key or a folder, and the clients that wait for its changes.
@@ -38,28 +40,22 @@ func startWatchers(ctx context.Context, all ...*watched) (*watchers, error) {
 	w := &watchers{stop: func() { cancel(); clients.Wait() }, delivered: make(chan struct{}, 1)}
 	timeout, done := context.WithTimeout(ctx, time.Minute)
 	defer done()
-	starting, started := make(chan struct{}, 4), 0
-	admit := func() error {
-		select {
-		case starting <- struct{}{}:
-			return nil
-		case <-timeout.Done():
-			return fmt.Errorf("only about %d clients got their first answer: %s", started, w.problems())
-		}
+	const atOnce = 4
+	starting, started := semaphore.NewWeighted(atOnce), 0
+	tooSlow := func() error {
+		return fmt.Errorf("only about %d clients got their first answer: %s", started, w.problems())
 	}
 	for _, target := range all {
 		for _, e := range target.clients {
-			if err := admit(); err != nil {
-				return w, err
+			if starting.Acquire(timeout, 1) != nil {
+				return w, tooSlow()
 			}
 			started++
-			clients.Go(func() { w.follow(e.client(ctx), target, sync.OnceFunc(func() { <-starting })) })
+			clients.Go(func() { w.follow(e.client(ctx), target, sync.OnceFunc(func() { starting.Release(1) })) })
 		}
 	}
-	for range cap(starting) {
-		if err := admit(); err != nil {
-			return w, err
-		}
+	if starting.Acquire(timeout, atOnce) != nil {
+		return w, tooSlow()
 	}
 	return w, nil
 }
