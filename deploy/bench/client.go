@@ -52,13 +52,11 @@ func (c *client) close() {
 // breaks, so counting these characters counts the entries of a list.
 type answer struct {
 	head                   []byte // the first KiB
-	size                   int
 	objects, quotes, lines int
 }
 
 func (a *answer) Write(p []byte) (int, error) {
 	a.head = append(a.head, p[:min(len(p), 1024-len(a.head))]...)
-	a.size += len(p)
 	a.objects += bytes.Count(p, []byte{'{'})
 	a.quotes += bytes.Count(p, []byte{'"'})
 	a.lines += bytes.Count(p, []byte{'\n'})

@@ -21,7 +21,8 @@ import (
 )
 
 var (
-	value = strings.Repeat("v", 100)
+	value        = strings.Repeat("v", 100)
+	encodedValue = base64.StdEncoding.EncodeToString([]byte(value))
 	// padding makes keys about 80 bytes long. A prefix that ends anywhere within it selects the same
 	// keys, so one folder can be listed under 64 names that a gateway has not seen before.
 	padding = strings.Repeat("-padding", 8)
@@ -106,12 +107,11 @@ func preload(ctx context.Context, path string, keys iter.Seq[string], at time.Ti
 func fillConsul(ctx context.Context, consul endpoint, l layout) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(4)
-	encoded := base64.StdEncoding.EncodeToString([]byte(value))
 	for from := 0; from < l.total() && ctx.Err() == nil; from += 64 {
 		group.Go(func() error {
 			var sets []string
 			for n := from; n < min(from+64, l.total()); n++ {
-				sets = append(sets, fmt.Sprintf(`{"KV":{"Verb":"set","Key":%q,"Value":%q}}`, l.nth(n), encoded))
+				sets = append(sets, fmt.Sprintf(`{"KV":{"Verb":"set","Key":%q,"Value":%q}}`, l.nth(n), encodedValue))
 			}
 			c := consul.client(ctx)
 			defer c.close()

@@ -60,6 +60,7 @@ type scale struct {
 	try               bool
 
 	out      io.Writer
+	requests []requestKind // those that -kinds names
 	rows     string        // of the README's table, so far
 	scenario string        // name of the running scenario
 	dir      string        // for its data and logs
@@ -113,7 +114,7 @@ func (s *scale) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("-only: %w", err)
 	}
-	if _, err := choose(requestKinds, s.kinds); err != nil {
+	if s.requests, err = choose(requestKinds, s.kinds); err != nil {
 		return fmt.Errorf("-kinds: %w", err)
 	}
 	if !slices.Contains([]string{"", "join", "restart"}, s.during) {

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -139,8 +138,6 @@ func (s *scale) transactions(ctx context.Context) error {
 	return s.compareTransactions(ctx, []*deployment{own, three},
 		func(*deployment) string { return "[" + randomSet("from/") + "," + randomSet("to/") + "]" })
 }
-
-var encodedValue = base64.StdEncoding.EncodeToString([]byte(value))
 
 // randomSet returns an operation that writes one of 10,000 keys. The flags make it a change.
 func randomSet(prefix string) string {

@@ -58,9 +58,7 @@ func (s *scale) connections(ctx context.Context) error {
 			return nil
 		})
 	}
-	if err := connecting.Wait(); err != nil {
-		return err
-	}
+	_ = connecting.Wait() // always nil
 	busy := node.Cores(ctx, sized(s, 3*time.Second, time.Second))
 	memory := node.Peak()
 	for len(reports) > 0 { // these have ended before the change

@@ -95,12 +95,8 @@ func (s *scale) overload(ctx context.Context) error           { return s.overloa
 func (s *scale) overloadWithTokens(ctx context.Context) error { return s.overloadAll(ctx, true) }
 
 func (s *scale) overloadAll(ctx context.Context, tokens bool) error {
-	kinds, err := choose(requestKinds, s.kinds)
-	if err != nil {
-		return err
-	}
 	o := &overload{scale: s, tokens: tokens, step: sized(s, 800*time.Millisecond, 200*time.Millisecond)}
-	for _, o.kind = range kinds {
+	for _, o.kind = range s.requests {
 		if err := cmp.Or(o.run(ctx), ctx.Err()); err != nil {
 			return fmt.Errorf("%s: %w", o.kind.name, err)
 		}
