@@ -27,22 +27,17 @@ type Loss struct {
 func (c *Controller) Remove(
 	ctx context.Context, named []string, write bool,
 ) (loss *Loss, err error) {
-	if !write {
-		s, err := c.gather(ctx)
-		if err != nil {
-			return nil, err
-		}
-		loss, _, err = s.remove(named)
-		return loss, err
-	}
 	err = c.change(ctx, func(s *state) (next *placement.Document, err error) {
 		loss, next, err = s.remove(named)
+		if !write {
+			return nil, err
+		}
 		return next, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	loss.Written = true
+	loss.Written = write
 	return loss, nil
 }
 
