@@ -62,13 +62,8 @@ func (s *state) separate() {
 }
 
 // following returns how many nodes remember a placement of d's cluster.
-func (s *state) following(d *placement.Document) (n int) {
-	for _, r := range s.remembered {
-		if r != nil && r.SameCluster(d) {
-			n++
-		}
-	}
-	return n
+func (s *state) following(d *placement.Document) int {
+	return s.remembering(func(r *placement.Document) bool { return r.SameCluster(d) })
 }
 
 // rival returns why the placement d, which Consul has lost, mustn't be written again: another cluster has

@@ -61,7 +61,7 @@ func (s *state) newest() (d *placement.Document, disputed bool) {
 			d, disputed = r, false
 		case r.Generation == d.Generation && !r.Same(d):
 			disputed = true
-			if s.remembering(r) > s.remembering(d) {
+			if s.remembering(r.Same) > s.remembering(d.Same) {
 				d = r
 			}
 		}
@@ -69,10 +69,10 @@ func (s *state) newest() (d *placement.Document, disputed bool) {
 	return d, disputed
 }
 
-// remembering returns how many nodes remember d.
-func (s *state) remembering(d *placement.Document) (n int) {
+// remembering returns how many nodes remember a placement that matches.
+func (s *state) remembering(matches func(*placement.Document) bool) (n int) {
 	for _, r := range s.remembered {
-		if r != nil && r.Same(d) {
+		if r != nil && matches(r) {
 			n++
 		}
 	}
