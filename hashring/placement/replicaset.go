@@ -214,10 +214,8 @@ type Losses struct {
 func (d *Document) Losses(lost []string, inSync bool) (out Losses) {
 	t := newTables(d, nil)
 	gone := make(map[string]bool, len(lost)+len(d.Lost))
-	for _, names := range [][]string{lost, d.Lost} {
-		for _, name := range names {
-			gone[name] = true
-		}
+	for _, name := range slices.Concat(lost, d.Lost) {
+		gone[name] = true
 	}
 	for slot := range t.history {
 		sets := t.history[slot]

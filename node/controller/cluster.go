@@ -105,9 +105,7 @@ func (s *state) described(d *placement.Document) *placement.Document {
 	}
 	wires := make([]int, len(d.Nodes))
 	for i, n := range d.Nodes {
-		if wires[i] = d.Wire; s.wires[placement.Identity(n.ID, n.Disk)] != 0 {
-			wires[i] = s.wires[placement.Identity(n.ID, n.Disk)]
-		}
+		wires[i] = cmp.Or(s.wires[placement.Identity(n.ID, n.Disk)], d.Wire)
 	}
 	if next.Wire = slices.Min(wires); next.Cluster == d.Cluster && next.Wire == d.Wire {
 		return d

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -82,10 +83,7 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 		load := loads[n.ID]
 		taker := Taker{ID: n.ID, Free: load.Free,
 			Bytes: slots[placement.Identity(n.ID, n.Disk)] * loads[id].Bytes / int64(max(loads[id].Slots, 1))}
-		rate := load.Rate
-		if rate == 0 {
-			rate = usualRate
-		}
+		rate := cmp.Or(load.Rate, usualRate)
 		p.Bytes += taker.Bytes
 		p.Seconds = max(p.Seconds, taker.Bytes/rate+1)
 		if taker.Free != nil && *taker.Free < taker.Bytes {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -59,11 +60,7 @@ func (ps *pauses) begin(prefix string, length time.Duration) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	now, length := time.Now(), min(length, wire.MaxPause)
-	for prefix, p := range ps.byPrefix {
-		if !p.next.After(now) {
-			delete(ps.byPrefix, prefix)
-		}
-	}
+	maps.DeleteFunc(ps.byPrefix, func(_ string, p pause) bool { return !p.next.After(now) })
 	if _, has := ps.byPrefix[prefix]; has || len(ps.byPrefix) == maxPauses {
 		return
 	}

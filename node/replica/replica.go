@@ -15,6 +15,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -119,12 +120,8 @@ type Replica struct {
 
 // New returns a replica over st, with the promises that st remembers.
 func New(st store.Store, opt Options) (*Replica, error) {
-	if opt.MaxSkew == 0 {
-		opt.MaxSkew = record.DefaultMaxSkew
-	}
-	if opt.Queue == 0 {
-		opt.Queue = 4096
-	}
+	opt.MaxSkew = cmp.Or(opt.MaxSkew, record.DefaultMaxSkew)
+	opt.Queue = cmp.Or(opt.Queue, 4096)
 	if opt.Now == nil {
 		opt.Now = time.Now
 	}
