@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 
-	"ringkv/gateway/callers"
 	"ringkv/gateway/identity"
 	"ringkv/node/store/disk"
 )
@@ -48,8 +47,6 @@ func (n *node) identify() error {
 
 // callersFile is a callers.Memory in the data directory.
 type callersFile struct{ disk disk.Disk }
-
-var _ callers.Memory = callersFile{}
 
 // Load implements callers.Memory.
 func (f callersFile) Load() ([]byte, error) {

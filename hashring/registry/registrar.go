@@ -89,15 +89,13 @@ func (r *Registrar) Run(ctx context.Context) error {
 
 // Fail takes the program out of the ring within milliseconds, for a reason that Consul's UI will
 // show. The program's /health-check should fail too. It doesn't wait.
-func (r *Registrar) Fail(reason string) { r.failure.Store(&reason); r.beatNow() }
+func (r *Registrar) Fail(reason string) { r.failure.Store(&reason); r.Refresh() }
 
 // Recover takes Fail back.
-func (r *Registrar) Recover() { r.failure.Store(nil); r.beatNow() }
+func (r *Registrar) Recover() { r.failure.Store(nil); r.Refresh() }
 
 // Refresh brings the registration up to date within milliseconds. It doesn't wait.
-func (r *Registrar) Refresh() { r.beatNow() }
-
-func (r *Registrar) beatNow() {
+func (r *Registrar) Refresh() {
 	select {
 	case r.wake <- struct{}{}:
 	default: // a heartbeat is already requested

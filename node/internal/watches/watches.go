@@ -50,7 +50,11 @@ type watch struct {
 func (ws *Set) Add(req *wire.Request, tell func()) (forget func()) {
 	w := &watch{tell: tell, generation: req.Generation}
 	ws.add(req.Key, req.Prefix, w)
-	return func() { ws.forget(req.Key, req.Prefix, w) }
+	return func() {
+		ws.mu.Lock()
+		defer ws.mu.Unlock()
+		ws.remove(req.Key, req.Prefix, w)
+	}
 }
 
 func (ws *Set) add(name string, prefix bool, w *watch) {
@@ -80,12 +84,6 @@ func (ws *Set) add(name string, prefix bool, w *watch) {
 	w.id = ws.lastID
 	in[name][w.id] = w
 	ws.open.Add(1)
-}
-
-func (ws *Set) forget(name string, prefix bool, w *watch) {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	ws.remove(name, prefix, w)
 }
 
 func (ws *Set) remove(name string, prefix bool, w *watch) {
