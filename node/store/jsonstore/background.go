@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"ringkv/hashring/poll"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 
@@ -77,10 +78,6 @@ func (s *Store) compactWhenDue(ctx context.Context) {
 
 // sleep waits for some time, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
+	poll.Pause(ctx, d)
+	return ctx.Err()
 }
