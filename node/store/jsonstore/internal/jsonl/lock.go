@@ -30,9 +30,7 @@ func appendLock(b []byte, lock *record.Lock) []byte {
 	if lock.Until != 0 {
 		b = appendUint(append(b, `,"until_ms":`...), uint64(lock.Until))
 	}
-	if !lock.Pending.IsZero() {
-		b = append(lock.Pending.AppendText(append(b, `,"pending":"`...)), '"')
-	}
+	b = appendVersionField(b, `,"pending":"`, lock.Pending)
 	return append(b, '}')
 }
 
