@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"slices"
 	"sync"
 
 	"ringkv/node/store/disk"
@@ -192,9 +191,7 @@ func (d *Disk) List() ([]string, error) {
 	if err := d.op(Op{Kind: "list"}); err != nil {
 		return nil, err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.names)), nil
+	return d.Names(), nil
 }
 
 // SyncDir implements disk.Disk.
