@@ -24,7 +24,7 @@ type array struct {
 var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10) }}
 
 func newArray(w http.ResponseWriter, q *query) *array {
-	a := &array{w: w, pretty: q.has("pretty")}
+	a := &array{w: w, pretty: q.Has("pretty")}
 	a.out = buffers.Get().(*bufio.Writer)
 	a.out.Reset(a)
 	a.write("[")

@@ -61,7 +61,7 @@ func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
 	if v.size == 0 && q.emptyIsNotFound() {
 		return notFound(w)
 	}
-	if v.size == 0 || v.hidden || q.has("pretty") {
+	if v.size == 0 || v.hidden || q.Has("pretty") {
 		return v.sendEach(newArray(w, q))
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -157,7 +157,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if q.key, err = keyOf(r.URL.Path[len(kvPath):]); err != nil {
 		return err
 	}
-	if q.has("ttl") && r.Method != http.MethodPut {
+	if q.Has("ttl") && r.Method != http.MethodPut {
 		return badRequest("ttl goes with a PUT: it says when the new value expires")
 	}
 	if r.Method != http.MethodGet {
@@ -166,7 +166,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		}
 	}
 	if s.InConsul(q.key) {
-		if q.has("ttl") {
+		if q.Has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")
 		}
 		return s.toConsul(w, r)
@@ -184,7 +184,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		return s.put(w, r, q)
 	case r.Method == http.MethodDelete:
 		return s.delete(w, r, q)
-	case q.has("keys"), q.has("recurse"):
+	case q.Has("keys"), q.Has("recurse"):
 		return s.list(w, r, q)
 	}
 	return s.get(w, r, q)

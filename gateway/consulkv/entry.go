@@ -62,7 +62,7 @@ const indent = "    "
 
 // answerJSON answers with a body that is JSON, in many lines if the client asks for ?pretty.
 func answerJSON(w http.ResponseWriter, q *query, status int, body []byte) error {
-	if q.has("pretty") {
+	if q.Has("pretty") {
 		var lines bytes.Buffer
 		if err := json.Indent(&lines, body, "", indent); err != nil {
 			return err

@@ -29,11 +29,11 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.Valid(r.Context()); err != nil {
 		return err
 	}
-	if s.cache == nil || q.has("per_page") || q.has("next_token") {
+	if s.cache == nil || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
-	if q.has("keys") {
+	if q.Has("keys") {
 		spec.Format = namesFormat
 	}
 	if spec.Separator != "" && q.index != 0 && !q.client.Free() {
@@ -71,7 +71,7 @@ func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) 
 // listInOrder streams a list that isn't cached. If it meets ordered records, the cache makes it after all.
 func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, spec folders.Spec) error {
 	l := s.newLister(r, q, spec.Separator != "", nil)
-	l.unorderedOnly = !q.has("keys")
+	l.unorderedOnly = !q.Has("keys")
 	if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
 		return err
 	}
@@ -154,7 +154,7 @@ func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden boo
 
 // emptyIsNotFound reports whether a list without keys is answered with 404, and not with [].
 func (q *query) emptyIsNotFound() bool {
-	return !q.has("next_token") && !(q.has("keys") && q.key == "")
+	return !q.Has("next_token") && !(q.Has("keys") && q.key == "")
 }
 
 func (q *query) separator() string { return SeparatorOf(q.Values) }

@@ -21,7 +21,7 @@ import (
 func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, rec record.Record) error {
 	op := &consul.KVTxnOp{Verb: consul.KVUnlock, Session: q.Get("release"), Key: rec.Key,
 		Value: rec.Value, Flags: rec.Flags}
-	if q.has("acquire") {
+	if q.Has("acquire") {
 		op.Verb, op.Session = consul.KVLock, q.Get("acquire")
 	}
 	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires, now: s.router.Now}

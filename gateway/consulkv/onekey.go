@@ -46,7 +46,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := mem.Grow(mem.Cap(2 * len(rec.Value))); err != nil { // the value, and the JSON made of it
 		return err
 	}
-	if q.has("raw") {
+	if q.Has("raw") {
 		w.Header()["Content-Type"] = textType
 		httpapi.Raw(w, rec.Value)
 		return nil
@@ -118,7 +118,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	ctx := r.Context()
-	if q.has("acquire") || q.has("release") {
+	if q.Has("acquire") || q.Has("release") {
 		return s.lock(ctx, w, q, rec)
 	}
 	stored, inOneStep := true, conditional || rec.Expires != 0
@@ -206,7 +206,7 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 	if err := q.checkConflicts("recurse", "cas"); err != nil {
 		return err
 	}
-	if q.key == "" && !q.has("recurse") {
+	if q.key == "" && !q.Has("recurse") {
 		return errNoKey
 	}
 	cas, conditional, err := q.number("cas")
@@ -218,12 +218,12 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 	}
 	ctx := r.Context()
 	deleted := true
-	if !q.has("recurse") {
+	if !q.Has("recurse") {
 		err = q.client.May(ctx, access.Write, q.key)
 	}
 	switch {
 	case err != nil:
-	case q.has("recurse"):
+	case q.Has("recurse"):
 		err = s.deleteAll(ctx, q)
 	case conditional:
 		_, _, err = s.Store.DeleteIf(ctx, q.key, func(held record.Record) bool {

@@ -17,7 +17,8 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// A query is what a request asks for. Parameters that nobody knows are ignored, as in Consul.
+// A query is what a request asks for. Parameters that nobody knows are ignored, as in Consul. The
+// value of a switch does not matter, only that it is there: ?recurse=false recurses.
 type query struct {
 	url.Values
 	header http.Header
@@ -28,15 +29,9 @@ type query struct {
 	wait  time.Duration // how long a blocking query waits at most
 }
 
-// has reports whether the parameter is there. Its value doesn't matter: ?recurse=false recurses.
-func (q *query) has(name string) bool {
-	_, ok := q.Values[name]
-	return ok
-}
-
 // number returns the value of a parameter that has to be a number if it is there.
 func (q *query) number(name string) (n uint64, given bool, err error) {
-	if !q.has(name) {
+	if !q.Has(name) {
 		return 0, false, nil
 	}
 	n, err = strconv.ParseUint(q.Get(name), 10, 64)
@@ -60,7 +55,7 @@ func (q *query) parseRead() error {
 }
 
 func (q *query) checkConsistency() error {
-	stale := q.has("stale")
+	stale := q.Has("stale")
 	if given := q.Get("max_stale"); given != "" {
 		most, err := time.ParseDuration(given)
 		if err != nil {
@@ -69,11 +64,11 @@ func (q *query) checkConsistency() error {
 		stale = stale || most > 0
 	}
 	switch {
-	case !q.has("consistent"):
+	case !q.Has("consistent"):
 		return nil
 	case stale:
 		return badRequest("Cannot specify ?stale with ?consistent, conflicting semantics.")
-	case q.has("cached"):
+	case q.Has("cached"):
 		return badRequest("Cannot specify ?cached with ?consistent, conflicting semantics.")
 	}
 	return nil
@@ -124,7 +119,7 @@ func (q *query) parseWait() error {
 func (q *query) checkConflicts(names ...string) error {
 	given := 0
 	for _, name := range names {
-		if q.has(name) {
+		if q.Has(name) {
 			given++
 		}
 	}

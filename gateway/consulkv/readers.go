@@ -15,7 +15,7 @@ func (s *server) trackReader(w http.ResponseWriter, r *http.Request, q *query) f
 	if s.Readers == nil || q.index == 0 || r.Method != http.MethodGet || q.separator() != "" {
 		return func() {}
 	}
-	answered := s.Readers.Wait(r.RemoteAddr, q.key, q.has("keys") || q.has("recurse"), q.index)
+	answered := s.Readers.Wait(r.RemoteAddr, q.key, q.Has("keys") || q.Has("recurse"), q.index)
 	return func() {
 		index, _ := strconv.ParseUint(w.Header().Get("X-Consul-Index"), 10, 64) // 0 after an error
 		answered(index)

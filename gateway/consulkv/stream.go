@@ -67,7 +67,7 @@ func (l *lister) mustBeOrdered() bool { return l.unorderedOnly && l.summary.Keys
 // newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
 	return &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
-		paged: q.has("per_page") || q.has("next_token"), most: math.MaxInt, snapshot: from,
+		paged: q.Has("per_page") || q.Has("next_token"), most: math.MaxInt, snapshot: from,
 		buffer: buffer{mem: s.values.Open(), headQuota: s.heads.Open(), tailQuota: s.spare.Open()}}
 }
 
@@ -153,7 +153,7 @@ func (l *lister) count(after string) error {
 
 // planPage says what the next page of the first pass is to bring.
 func (l *lister) planPage(scan *kv.Scanner) {
-	scan.Options.Values = !l.q.has("keys") && l.wantsHead()
+	scan.Options.Values = !l.q.Has("keys") && l.wantsHead()
 	if l.q.client.Free() { // with ACLs, most keys of a page may be filtered out
 		scan.Limit = min(kv.PageSize, l.most-l.names)
 	}
@@ -235,7 +235,7 @@ func (l *lister) sendHead(a *array) error {
 	if len(l.head) > 0 {
 		l.sent = l.name(l.head[len(l.head)-1].Key)
 	}
-	if !l.q.has("keys") {
+	if !l.q.Has("keys") {
 		return l.sendEntries(a)
 	}
 	for _, k := range l.head {
@@ -272,7 +272,7 @@ func (l *lister) Get(ctx context.Context, key string, opt coordinator.ReadOption
 // sendTail reads the keys behind those that were sent, and adds those that the first pass has counted.
 func (l *lister) sendTail(a *array) error {
 	scan := kv.Scanner{From: l, Prefix: l.q.key, After: max(l.tailAfter, l.behind(l.sent)),
-		Options: coordinator.ReadOptions{Values: !l.q.has("keys")}}
+		Options: coordinator.ReadOptions{Values: !l.q.Has("keys")}}
 	for page, err := range scan.Pages(l.ctx) {
 		if err != nil {
 			return err

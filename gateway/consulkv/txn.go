@@ -297,7 +297,7 @@ func (t *transaction) addResult(op *consul.KVTxnOp, now record.Record) {
 // may all read the same large one.
 func (t *transaction) send(w http.ResponseWriter, q *query) error {
 	frame, member := t.answer(), `"Value":`
-	if q.has("pretty") {
+	if q.Has("pretty") {
 		var lines bytes.Buffer
 		if err := json.Indent(&lines, frame, "", indent); err != nil {
 			return err

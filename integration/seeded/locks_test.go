@@ -97,7 +97,7 @@ var lockBugs = []testedBug{
 		"u.next.ordered == before && !u.unlocked, err", "before+1 != 0, err"},
 		"./gateway/internal/folders -run TestAListThatShows"},
 	{bug{"list with locks streamed", "gateway/consulkv/list.go",
-		`l.unorderedOnly = !q.has("keys")`, ""},
+		`l.unorderedOnly = !q.Has("keys")`, ""},
 		"./gateway/consulkv -run TestTheListOfASemaphore"},
 
 	// A write that has lost a race gets the wrong outcome, or none.
