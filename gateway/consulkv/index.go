@@ -21,10 +21,8 @@ import (
 // in between come from Consul.
 const FirstIndex = 1 << 32
 
-const (
-	firstOfLists = FirstIndex
-	endOfLists   = 1 << 48
-)
+// The indexes of lists are those from FirstIndex up to endOfLists.
+const endOfLists = 1 << 48
 
 // ownIndex replaces an index of Consul, which a client has kept while it changed its address. An odd
 // one would pass for "the client knows that there is no value", and it would miss a deletion.
@@ -51,8 +49,8 @@ func ListIndex(client uint64, list watch.Summary) uint64 {
 		return client | 1
 	}
 	hash := uint64(list.Hash &^ 1)
-	if client < firstOfLists || client >= endOfLists {
-		return firstOfLists | hash
+	if client < FirstIndex || client >= endOfLists {
+		return FirstIndex | hash
 	}
 	const low = 1<<32 - 1
 	index := client&^low | hash
@@ -60,7 +58,7 @@ func ListIndex(client uint64, list watch.Summary) uint64 {
 		index += 1 << 32
 	}
 	if index >= endOfLists {
-		return firstOfLists | hash
+		return FirstIndex | hash
 	}
 	return index
 }
