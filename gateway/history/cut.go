@@ -129,14 +129,6 @@ func ReadCut(ctx context.Context, source Source, q past.Query, future record.Ver
 // maxFutureKeys is how many keys with a version in the future one page has. Each takes a query.
 const maxFutureKeys = 1000
 
-// admitted is the Source of the routes: its queries wait for admission.
-type admitted struct{ *server }
-
-// Changes implements Source.
-func (a admitted) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
-	return a.query(ctx, q)
-}
-
 // serveCut serves GET /cut. With ?future=VERSION, it only computes the digest once more.
 func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 	client, err := s.router.Client(r)
@@ -151,9 +143,9 @@ func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if cut.Future.IsZero() {
-		cut, err = FindCut(r.Context(), admitted{s}, s.router.Now(), s.MaxSkew)
+		cut, err = FindCut(r.Context(), s, s.router.Now(), s.MaxSkew)
 	} else {
-		cut.Digest, err = FutureDigest(r.Context(), admitted{s}, cut.Future)
+		cut.Digest, err = FutureDigest(r.Context(), s, cut.Future)
 	}
 	if _, cut.NoHistory = errors.AsType[*past.TooOld](err); err != nil && !cut.NoHistory {
 		return clientError(err)

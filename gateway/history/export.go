@@ -39,7 +39,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 		return page, httpapi.BadRequest.WithDetail("the client has closed the connection: keep it open " +
 			"until the answer has come")
 	}
-	lines, next, err := ReadCut(ctx, admitted(r), past.Query{Prefix: prefix, After: afterKey(after), From: at,
+	lines, next, err := ReadCut(ctx, r.server, past.Query{Prefix: prefix, After: afterKey(after), From: at,
 		To: at, Most: exportPage, Values: opt.Values}, ctx.Value(timeKey{}).(parsedTime).future)
 	if err != nil {
 		return page, clientError(err)

@@ -141,8 +141,8 @@ func (s *server) admit(ctx context.Context, q *past.Query) (release func(), err 
 	return func() { queue.Release(1) }, nil
 }
 
-// query sends q to the Source once it is admitted.
-func (s *server) query(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+// Changes implements Source for the routes: it sends q to Options.Source once it is admitted.
+func (s *server) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	release, err := s.admit(ctx, &q)
 	if err != nil {
 		return nil, nil, err
@@ -196,7 +196,7 @@ func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 // forEachPage calls do with each page of the result of q.
 func (s *server) forEachPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
 	for {
-		lines, next, err := s.query(ctx, q)
+		lines, next, err := s.Changes(ctx, q)
 		if err != nil {
 			return clientError(err)
 		}

@@ -141,7 +141,7 @@ func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error)
 		return s.parsePointInTime(asked.Get("since"))
 	}
 	// From and To are zero, which no node covers, so the error reports the coverage.
-	_, _, err := s.query(r.Context(), q)
+	_, _, err := s.Changes(r.Context(), q)
 	if old, ok := errors.AsType[*past.TooOld](err); ok && !old.Since.IsZero() {
 		return record.At(old.Since), nil
 	}
