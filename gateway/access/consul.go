@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -112,10 +113,7 @@ func (a agent) Expiry(ctx context.Context, token string) (time.Time, error) {
 // parseTxnErrors derives an Answer from the errors of a transaction. An error about a key's
 // existence or index means that the ACL check passed.
 func parseTxnErrors(all api.TxnErrors, questions []Question) (a Answer) {
-	a.Allowed = make([]bool, len(questions))
-	for i := range a.Allowed {
-		a.Allowed[i] = true
-	}
+	a.Allowed = slices.Repeat([]bool{true}, len(questions))
 	for _, e := range all {
 		if e.OpIndex < 0 || e.OpIndex >= len(questions) {
 			return Answer{Allowed: make([]bool, len(questions)), Strange: e.What}

@@ -2,6 +2,7 @@ package callers
 
 import (
 	"context"
+	"maps"
 	"time"
 )
 
@@ -34,11 +35,7 @@ func (c *Callers) knowsByLookup(ctx context.Context, key string) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for other, at := range c.found {
-		if time.Since(at) >= pollInterval {
-			delete(c.found, other)
-		}
-	}
+	maps.DeleteFunc(c.found, func(_ string, at time.Time) bool { return time.Since(at) >= pollInterval })
 	c.found[key] = time.Now()
 	return true
 }

@@ -2,6 +2,7 @@ package consulproxy
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -11,14 +12,12 @@ type Keys []string
 
 // Has reports whether key stays in Consul.
 func (k Keys) Has(key string) bool {
-	for _, entry := range k {
-		suffix, isSuffix := strings.CutPrefix(entry, "*")
-		if isSuffix && strings.HasSuffix(key, suffix) ||
-			!isSuffix && strings.HasPrefix(key, entry) {
-			return true
+	return slices.ContainsFunc(k, func(entry string) bool {
+		if suffix, isSuffix := strings.CutPrefix(entry, "*"); isSuffix {
+			return strings.HasSuffix(key, suffix)
 		}
-	}
-	return false
+		return strings.HasPrefix(key, entry)
+	})
 }
 
 // Check returns an error for the first invalid entry.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -160,11 +161,9 @@ var errHidden = httpapi.Forbidden.WithDetail(
 func keysOf(lines []past.Line) []string {
 	var keys []string
 	for _, l := range lines {
-		if len(keys) == 0 || keys[len(keys)-1] != l.Key {
-			keys = append(keys, l.Key)
-		}
+		keys = append(keys, l.Key)
 	}
-	return keys
+	return slices.Compact(keys)
 }
 
 // A changeLog turns lines, which arrive in order, into log entries: put, delete and expire. A put

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -74,10 +75,5 @@ func (t *Trust) Has(from string) bool {
 		}
 	}
 	ip = ip.Unmap().WithZone("")
-	for _, network := range t.nets {
-		if network.Contains(ip) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.nets, func(network netip.Prefix) bool { return network.Contains(ip) })
 }
