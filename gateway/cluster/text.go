@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -24,12 +25,8 @@ func (s *Status) Text() string {
 				free = bytes(*n.Free)
 			}
 		}
-		zone := n.Zone
-		if zone == "" {
-			zone = "-"
-		}
 		fmt.Fprintf(rows, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n",
-			n.ID, n.State, zone, n.Weight, keys, size, free, version)
+			n.ID, n.State, cmp.Or(n.Zone, "-"), n.Weight, keys, size, free, version)
 	}
 	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	_, _ = io.WriteString(table, rows.String()) // a Builder takes everything

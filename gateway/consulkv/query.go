@@ -1,6 +1,7 @@
 package consulkv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -159,10 +160,7 @@ func (q *query) checkEnterprise() error {
 
 // checkDatacenter refuses requests for another datacenter than this one.
 func (s *server) checkDatacenter(q *query) error {
-	asked := q.Get("datacenter")
-	if asked == "" {
-		asked = q.Get("dc")
-	}
+	asked := cmp.Or(q.Get("datacenter"), q.Get("dc"))
 	if asked == "" {
 		return nil
 	}

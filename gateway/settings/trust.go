@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -21,12 +22,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"),
 	netip.MustParsePrefix("::1/128")}
 
 // String implements flag.Value.
-func (t *Trust) String() string {
-	if t.text == "" {
-		return "any"
-	}
-	return t.text
-}
+func (t *Trust) String() string { return cmp.Or(t.text, "any") }
 
 // Set implements flag.Value.
 func (t *Trust) Set(text string) error {

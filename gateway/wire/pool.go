@@ -57,9 +57,7 @@ func (o PoolOptions) withDefaults() PoolOptions {
 	if o.yield == nil {
 		o.yield = runtime.Gosched
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 
