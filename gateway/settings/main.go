@@ -52,23 +52,18 @@ func Main(name, version string, args []string, out, errs io.Writer,
 	defer stop()
 	defer context.AfterFunc(ctx, func() { signal.Reset(os.Interrupt) })()
 	err = run(ctx)
-	exit, chosen := errors.AsType[*Exit](err)
-	if chosen {
-		err = exit.Err
+	status := 0
+	if exit, chosen := errors.AsType[*Exit](err); chosen {
+		status, err = exit.Status, exit.Err
+	} else if _, isUsage := errors.AsType[*UsageError](err); isUsage {
+		status = 2
+	} else if err != nil {
+		status = 1
 	}
 	if err != nil {
 		printError(errs, name, err)
 	}
-	switch {
-	case chosen:
-		return exit.Status
-	case err == nil:
-		return 0
-	}
-	if usage := (*UsageError)(nil); errors.As(err, &usage) {
-		return 2
-	}
-	return 1
+	return status
 }
 
 func printError(errs io.Writer, name string, err error) {
