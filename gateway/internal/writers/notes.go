@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
 )
 
 const (
@@ -115,22 +116,14 @@ func (n *Notes) add(number uint64, c client) {
 
 // Run stores notes until ctx is done, and then once more those that wait. It never fails.
 func (n *Notes) Run(ctx context.Context) error {
-	retry := time.NewTicker(retryEvery)
-	defer retry.Stop()
-	for ctx.Err() == nil {
-		select {
-		case <-n.added:
-		case <-retry.C:
-		case <-ctx.Done():
-			continue
-		}
+	poll.Every(ctx, retryEvery, n.added, func(ctx context.Context) {
 		if err := n.storeAll(ctx); err != nil && ctx.Err() == nil {
 			n.warned.Do(func() {
 				n.Log.Warn("can't store who is writing, so history lacks names until a retry succeeds",
 					"error", err)
 			})
 		}
-	}
+	})
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 	if err := n.storeAll(ctx); err != nil {
