@@ -106,17 +106,15 @@ var ErrOutdated = errors.New("upgrade it")
 func (c *Client) decode(ctx context.Context, m placement.Member, path string, query url.Values,
 	limit int64, v any) error {
 	status, body, err := c.get(ctx, m, path, query, limit)
-	if err == nil && status == http.StatusNotFound {
-		err = fmt.Errorf("node %s doesn't know %s: %w", m.ID, path, ErrOutdated)
-	}
-	if err == nil && status == http.StatusServiceUnavailable && problemOf(body) == "overloaded" {
-		err = fmt.Errorf("node %s refuses %s: %w", m.ID, path, coordinator.ErrOverloaded)
-	}
-	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
-	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case status == http.StatusNotFound:
+		return fmt.Errorf("node %s doesn't know %s: %w", m.ID, path, ErrOutdated)
+	case status == http.StatusServiceUnavailable && problemOf(body) == "overloaded":
+		return fmt.Errorf("node %s refuses %s: %w", m.ID, path, coordinator.ErrOverloaded)
+	case status != http.StatusOK:
+		return fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
 	}
 	return json.Unmarshal(body, v)
 }
