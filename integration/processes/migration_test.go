@@ -42,7 +42,8 @@ func TestMigration(t *testing.T) {
 	t.Run("delete everything", m.deleteEverything)
 }
 
-// Every request is forwarded as it is, and movers are killed in the steps that TestMigration leaves out.
+// Every request is forwarded as it is, consul-template follows a move, and movers are killed in the steps that
+// TestMigration leaves out.
 func TestMigrationInDetail(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -50,6 +51,7 @@ func TestMigrationInDetail(t *testing.T) {
 	t.Run("any request", func(t *testing.T) {
 		kvtest.RunForwarded(t, consultest.StartDurable(t).Addr, m.Address(t, "g1"), harmless)
 	})
+	t.Run("consul-template", m.renderWhileMoving)
 	t.Run("killed movers", func(t *testing.T) {
 		m.killMovers(t, "command copy", "command drain", "gateway drain", "gateway closed")
 	})
@@ -128,13 +130,12 @@ func expectKey(t *testing.T, kv *api.KV, key, want string) {
 	}
 }
 
-// followChanges has consul-template and plain blocking queries wait while their folder moves. Without
-// its slash, the folder's name is a prefix that spans both stores.
+// followChanges has blocking queries wait while their folder moves. Without its slash, the folder's name
+// is a prefix that spans both stores.
 func (m migration) followChanges(t *testing.T) {
 	kv, gateway := m.keysAt(t, "g1"), m.Address(t, "g2")
 	putKey(t, m.Consul.Client.KV(), "app/a", "first")
 	putKey(t, m.Consul.Client.KV(), "app/b", "same")
-	versions := renderAll(t, gateway, `{{key "app/a"}} {{range ls "app"}}{{.Key}}={{.Value}} {{end}}`)
 	for _, verb := range []string{"adopt", "release", "adopt"} {
 		paths := []string{"app/a?", "app/?recurse&", "app?recurse&"}
 		waiters, before := map[string]*waiter{}, map[string]seen{}
@@ -156,6 +157,18 @@ func (m migration) followChanges(t *testing.T) {
 				t.Errorf("after %s, clients of %s hear of %q and %q", verb, path, s.value, late.value)
 			}
 		}
+	}
+}
+
+// renderWhileMoving is followChanges for consul-template, which only long tests build.
+func (m migration) renderWhileMoving(t *testing.T) {
+	putKey(t, m.Consul.Client.KV(), "rendered/a", "first")
+	putKey(t, m.Consul.Client.KV(), "rendered/b", "same")
+	versions := renderAll(t, m.Address(t, "g2"),
+		`{{key "rendered/a"}} {{range ls "rendered"}}{{.Key}}={{.Value}} {{end}}`)
+	for _, verb := range []string{"adopt", "release", "adopt"} {
+		m.move(t, verb, "rendered/", "g1")
+		putKey(t, m.keysAt(t, "g1"), "rendered/a", verb)
 		load.Eventually(t, patience, "the file follows", func() error {
 			if file := latest(versions()); file != verb+" a="+verb+" b=same " {
 				return fmt.Errorf("after %s, it is %q", verb, file)
