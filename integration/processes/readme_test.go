@@ -13,14 +13,11 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/tier"
 )
 
 // The README's quick start works against the demo when it is pasted as a whole, and prints what the
 // README says. So does its command for Consul's CLI.
 func TestTheReadmeIsRight(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
 	need(t, "curl", "curl")
 	_, section, _ := strings.Cut(string(read(t, "../../README.md")), "\n## Quick start\n")
 	section, _, _ = strings.Cut(section, "\n## ")
