@@ -27,12 +27,16 @@ The file config/db/host is the key app/db/host. The plan is printed first, and n
 confirmation. All its keys change in one step, or none does if someone else has changed
 one of them since the plan. One step changes up to 1024 keys, whose new values have to fit
 the gateway's -max-value together. Dot files and dot folders, such as .git, stay out. The
-exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.`,
+exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
+
+Keys that a session holds stay as they are, and the plan names them. Those without a
+file don't count for the exit status.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var a applyRun
 		ask := yesFlag(flags)
 		flags.BoolVar(&a.deletes, "delete", false,
 			"also delete the keys that have no file, except those with the names of dot files")
+		includeLockedFlag(flags, &a.includeLocked, deletionEndsLock)
 		flags.BoolVar(&a.dryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {
@@ -67,6 +71,8 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	err := a.prepare(ctx)
 	switch {
 	case err != nil:
+	case a.todo == 0 && a.skipped > 0:
+		return &settings.Exit{Status: 1}
 	case a.todo == 0:
 		hint("%s is up to date", output.Printable(a.folder))
 		return nil
@@ -99,12 +105,13 @@ func (a *applyRun) prepare(ctx context.Context) error {
 		return err
 	}
 	keys := exporter{gateway: a.gateway, prefix: a.folder, bar: output.NewKeyCounter(io.Discard),
-		write: func(line []byte) error {
+		write: func(line []byte, holder keyfile.Holder) error {
 			now, err := keyfile.ParseLine(line)
 			if err != nil {
 				return err
 			}
-			return files.Compare(now, a.deletes)
+			now.Lock = holder.Lock()
+			return files.Compare(now, checkout.Scope{Delete: a.deletes, Locked: a.includeLocked})
 		}}
 	err = keys.run(ctx, "/export")
 	if _ = keys.bar.Finish(); err != nil {
@@ -122,6 +129,7 @@ func (a *applyRun) prepare(ctx context.Context) error {
 	if err != nil && (!a.dryRun || !failed || f.Status != http.StatusForbidden) { // CI may only read
 		return err
 	}
+	steps = append(steps, files.Locked...)
 	_, err = a.print(ctx, 1, func(add func(int) error) (err error) {
 		for i := 0; i < len(steps) && err == nil; i++ {
 			err = add(i)
@@ -136,6 +144,10 @@ func (a *applyRun) prepare(ctx context.Context) error {
 
 // describe returns the plan's step for a key that differs from its file.
 func (a *applyRun) describe(ctx context.Context, s checkout.Step) (*step[int], error) {
+	if s.Locked != "" {
+		return &step[int]{Change: s.Change, spared: true, skip: !s.Delete, action: "leave alone", reason: s.Locked,
+			values: "-"}, nil
+	}
 	eventOf := func(r record.Record, exists bool) event {
 		if !exists {
 			return event{Key: s.Key}

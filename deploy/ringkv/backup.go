@@ -17,6 +17,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
+	"ringkv/gateway/keyfile"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -36,7 +37,7 @@ error, it deletes no older backup. It needs room for the file in TMPDIR.
 
 S3 takes AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The
 token needs key:read on all keys, and key:write on .ringkv/backup. Keys that are stored
-in Consul, locks and history are not included.`,
+in Consul, locks, keys that end with their session, and history are not included.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var b backupRun
 		var publicKeys []string // parsed later, since the flag package would print a mistaken private key
@@ -97,7 +98,8 @@ type backupRun struct {
 		Name string    `json:"name"`
 		Keys int       `json:"keys"`
 	}
-	notOneMoment string // why the keys are not of one moment; empty if they are
+	ephemeral    someKeys // were left out, since they end with their sessions
+	notOneMoment string   // why the keys are not of one moment; empty if they are
 }
 
 func (b *backupRun) run(ctx context.Context) error {
@@ -108,6 +110,9 @@ func (b *backupRun) run(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("the backup has failed: %w", err)
+	}
+	if b.ephemeral.n > 0 {
+		hint("left out what has to end with its session: %s", b.ephemeral)
 	}
 	moment := " of one moment"
 	if b.notOneMoment != "" {
@@ -168,7 +173,15 @@ func (b *backupRun) cut(ctx context.Context, query url.Values) (cut past.Cut, er
 // export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
 // ones. Either way they have all writes that were acknowledged before.
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
-	e := exporter{gateway: b.gateway, write: draft.Add, bar: output.NewKeyCounter(nil)}
+	b.ephemeral = someKeys{}
+	e := exporter{gateway: b.gateway, bar: output.NewKeyCounter(nil),
+		write: func(line []byte, holder keyfile.Holder) error {
+			if holder.EndsWithSession { // restored without it, the key would stay for ever
+				b.ephemeral.addLine(line)
+				return nil
+			}
+			return draft.Add(line)
+		}}
 	defer func() { _ = e.bar.Finish() }()
 	if transport, ok := b.gateway.HTTP.Transport.(*http.Transport); ok {
 		transport.ResponseHeaderTimeout = authorizeTimeout

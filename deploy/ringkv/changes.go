@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
 
@@ -20,6 +21,7 @@ type event struct {
 	Version record.Version
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
 	By      author         // zero if the gateway doesn't know
+	keyfile.Holder
 
 	// The gateway sends these only with small values.
 	Value       *string
@@ -34,6 +36,11 @@ type event struct {
 
 // put reports whether the event stored a value, as a change of the key's lock does, too.
 func (e event) put() bool { return e.Change == "put" || e.Change == "lock" || e.Change == "unlock" }
+
+// lockState returns what changeset.Spared needs to know of the key after the event.
+func (e event) lockState() record.Record {
+	return record.Record{Key: e.Key, Version: e.Version, Deleted: !e.put(), Lock: e.Lock()}
+}
 
 // log requests the events of a key, or of all keys in a folder. If since is zero, it requests the
 // whole retained history.

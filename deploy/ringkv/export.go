@@ -61,7 +61,7 @@ type exporter struct {
 	gateway *client.Client
 	prefix  string
 	future  string // see past.Cut; empty for none
-	write   func(line []byte) error
+	write   func(line []byte, holder keyfile.Holder) error
 	bar     *progressbar.ProgressBar
 	keys    int
 	last    []byte // the last line written, after which a retry resumes
@@ -69,8 +69,12 @@ type exporter struct {
 
 func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
+	var ephemeral someKeys
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
-		write: func(line []byte) error {
+		write: func(line []byte, holder keyfile.Holder) error {
+			if holder.EndsWithSession {
+				ephemeral.addLine(line)
+			}
 			_, err := out.Write(output.EscapeJSON(line, c.out))
 			return err
 		}}
@@ -78,7 +82,10 @@ func export(ctx context.Context, c call) error {
 	if err = c.explainEmptyList(e.keys, err); err != nil && e.keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.keys, err)
 	}
-	_ = e.bar.Finish()
+	if _ = e.bar.Finish(); ephemeral.n > 0 {
+		hint("an import would make permanent what has to end with its session: %s. ringkv backup leaves "+
+			"such keys out", ephemeral)
+	}
 	return errors.Join(err, flush(out, err))
 }
 
@@ -101,7 +108,7 @@ func (e *exporter) run(ctx context.Context, path string) error {
 
 // copy requests the lines after the last one written, and writes them.
 func (e *exporter) copy(ctx context.Context, path string) error {
-	query := url.Values{"prefix": {e.prefix}}
+	query := url.Values{"prefix": {e.prefix}, "locks": {""}}
 	if e.future != "" {
 		query.Set("future", e.future)
 	}
@@ -118,10 +125,14 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 	}
 	defer resp.Body.Close()
 	return client.EachLine(resp.Body, func(line []byte) error {
+		line, holder, err := keyfile.CutHolder(line)
+		if err != nil {
+			return err
+		}
 		if e.last = line; e.keys%1000 == 0 {
 			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
 		}
 		e.keys++
-		return e.write(line)
+		return e.write(line, holder)
 	})
 }

@@ -42,11 +42,21 @@ since jq '.[] | {key, value}' makes such lines of Consul's array.
 Existing keys are skipped unless -replace is given, so an interrupted import can
 be repeated.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		replace := flags.Bool("replace", false, "overwrite the values of existing keys")
+		replace := replaceFlags(flags)
 		asText := flags.Bool("text", false,
 			"store the values of lines as text, even if they all look like base64")
 		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace, *asText) }
 	},
+}
+
+// A replaceMode says which existing keys an import overwrites.
+type replaceMode struct{ existing, locked bool }
+
+func replaceFlags(flags *flag.FlagSet) *replaceMode {
+	var mode replaceMode
+	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except those of locks")
+	includeLockedFlag(flags, &mode.locked, holderStays)
+	return &mode
 }
 
 const (
@@ -64,7 +74,7 @@ var errLikelyBase64 = errors.New("all values look like base64, as in the entries
 	"file unchanged, or pipe the lines through jq '{key, value_base64: .value}'. To store them as " +
 	"they are, add -text")
 
-func runImport(ctx context.Context, c call, replace, asText bool) error {
+func runImport(ctx context.Context, c call, replace replaceMode, asText bool) error {
 	hint("importing through the gateway %s", c.gateway)
 	in, err := input.Open(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
@@ -133,15 +143,16 @@ type importer struct {
 
 	mu     sync.Mutex    // guards what follows
 	counts client.Answer // the counts of all batches
+	locked someKeys      // were kept in spite of -replace
 	line   int           // the earliest line that failed, with err
 	err    error
 }
 
-func newImporter(gateway *client.Client, replace bool, again string) *importer {
+func newImporter(gateway *client.Client, replace replaceMode, again string) *importer {
 	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again,
 		selects: func(string) bool { return true }}
-	if replace {
-		i.query = url.Values{"replace": {""}}
+	if replace.existing {
+		i.query = url.Values{"replace": {""}, "include-locked": {fmt.Sprint(replace.locked)}}
 	}
 	return i
 }
@@ -157,8 +168,14 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		if i.superseded > 0 {
 			but = ", unless they come again later"
 		}
+		if refused && f.Key != "" {
+			i.err = fmt.Errorf("%s: %w", printable(f.Key), i.err)
+		}
 		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
 			i.line, i.err, but, i.again)
+	}
+	if i.locked.n > 0 {
+		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)
 	}
 	if i.superseded > 0 {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)
@@ -220,8 +237,10 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 
 // post sends a batch, and retries the rest of it after a transient failure.
 func (i *importer) post(ctx context.Context, b batch) {
+	var last client.Answer // a retry sends the keys behind a failed line again, and counts them then
 	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
 		counts, err := i.try(ctx, b.text)
+		last = counts
 		i.tally(counts, 0, nil)
 		for range counts.Line - 1 {
 			b.text, b.lines = b.text[bytes.IndexByte(b.text, '\n')+1:], b.lines[1:]
@@ -229,7 +248,7 @@ func (i *importer) post(ctx context.Context, b batch) {
 		return counts.Line > 1, err
 	})
 	if err != nil {
-		i.tally(client.Answer{}, b.lines[0], err)
+		i.tally(client.Answer{Stored: last.StoredLater}, b.lines[0], err)
 	}
 }
 
@@ -255,6 +274,7 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Stored += counts.Stored
 	i.counts.Kept += counts.Kept
 	i.counts.Expired += counts.Expired
+	i.locked.add(counts.Locked, counts.LockedKey)
 	if err != nil && (i.err == nil || line < i.line) {
 		i.line, i.err = line, err
 	}

@@ -374,7 +374,7 @@ func undoAll(t *testing.T, p *fakeHistory, folder string, answer func() error) (
 	out, _, err = playOver(t, p, command{run: func(ctx context.Context, c call) error {
 		ctx, p.stop = context.WithCancel(ctx)
 		defer p.stop()
-		return undo(ctx, c, ago(60), false, func(context.Context, string) error { return answer() })
+		return undo(ctx, c, ago(60), false, false, func(context.Context, string) error { return answer() })
 	}}, folder)
 	return out, err
 }

@@ -32,11 +32,13 @@ type plan[K any] struct {
 	request client.OneStep // print adds as many changes as it can take
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
 	writeKey       func(context.Context, *step[K]) (whyNot string, err error)
+	includeLocked  bool   // see changeset.Spared
 	replan, resume string // advice after a failure of request, and of writeKey
 
 	mu                  sync.Mutex             // guards what follows, and request, while rows are made
 	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before print
 	todo, done, skipped int                    // keys that are to be changed, were changed, and are left alone
+	spared              int                    // keys that are left alone because of locks, whether they count as skipped or not
 	replaced            int64                  // bytes of the values that the steps replace
 }
 
@@ -47,6 +49,7 @@ type step[K any] struct {
 	Tag      string // the ETag of the key's present value; empty if it has none
 	replaces int64  // the size of that value
 	skip     bool   // the change is needed, but not possible
+	spared   bool   // the key is left to its session; without skip, that is no failure
 
 	action, reason, values string // the columns of its row
 }
@@ -55,6 +58,11 @@ type step[K any] struct {
 // concurrency at a time. stepFor returns nil if the key needs no change.
 func (p *plan[K]) print(ctx context.Context, concurrency int, list func(add func(K) error) error,
 	stepFor func(context.Context, K) (*step[K], error)) (rows int, err error) {
+	defer func() {
+		if p.spared > 0 {
+			hint("leaving %s alone because of locks: see -include-locked", count(p.spared, "key"))
+		}
+	}()
 	return output.PrintRows(ctx, p.out, "", concurrency, list, func(ctx context.Context, k K) (string, error) {
 		s, err := stepFor(ctx, k)
 		if s == nil || err != nil {
@@ -67,8 +75,13 @@ func (p *plan[K]) print(ctx context.Context, concurrency int, list func(add func
 func (p *plan[K]) add(s *step[K]) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if s.spared {
+		p.spared++
+	}
 	if s.skip {
 		p.skipped++
+	}
+	if s.spared || s.skip {
 		return nil
 	}
 	p.replaced += s.replaces

@@ -37,7 +37,7 @@ repeated. No key is deleted.`,
 				r.only = name
 				return nil
 			})
-		flags.BoolVar(&r.replace, "replace", false, "overwrite the values of existing keys")
+		r.replace = replaceFlags(flags)
 		flags.BoolVar(&r.check, "check", false, "verify the backup, and store nothing. It needs no cluster")
 		identity := flags.String("identity", "", "`file` with the private key of an encrypted backup")
 		useRole := s3RoleFlag(flags)
@@ -67,9 +67,10 @@ repeated. No key is deleted.`,
 // A restoreRun is one invocation of ringkv restore.
 type restoreRun struct {
 	call
-	from           backups.Source
-	only           string
-	replace, check bool
+	from    backups.Source
+	only    string
+	replace *replaceMode
+	check   bool
 
 	selected int  // keys of the backup that -only selects
 	isFolder bool // -only lacks the slash of a folder in the backup
@@ -136,7 +137,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	i := newImporter(r.gateway, r.replace, "restore "+r.from.Name+" again")
+	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
 	i.selects = r.selects
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()

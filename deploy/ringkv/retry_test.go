@@ -97,8 +97,8 @@ func TestExportGoesOnBehindTheLastWholeLine(t *testing.T) {
 	if want := line(1) + line(2) + line(3); err != nil || out != want {
 		t.Errorf("export prints %q (%v), want %q", out, err, want)
 	}
-	const first, next = "secret http://gw:8001/export?prefix=p%26\n",
-		"secret http://gw:8001/export?after=2&prefix=p%26\n"
+	const first, next = "secret http://gw:8001/export?locks=&prefix=p%26\n",
+		"secret http://gw:8001/export?after=2&locks=&prefix=p%26\n"
 	if asked != first+next+next+next {
 		t.Errorf("export asks for\n%s", asked)
 	}
@@ -267,7 +267,7 @@ func TestAnImportEndsWhileItWaitsForLines(t *testing.T) {
 	defer giveUp.Stop()
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
-	if err := runImport(ctx, call{out: io.Discard}, false, false); err == nil {
+	if err := runImport(ctx, call{out: io.Discard}, replaceMode{}, false); err == nil {
 		t.Error("an import goes on until its lines end")
 	}
 }
@@ -283,7 +283,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, false, false)
+	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, replaceMode{}, false)
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
 	}

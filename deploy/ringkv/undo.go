@@ -28,11 +28,17 @@ before it. The plan is printed first, and needs confirmation. Up to 1024 keys ar
 restored in one step, or none is if someone else changes one of them in the meantime.
 Larger plans go key by key, and leave such keys alone. undo says beforehand which it
 will be. The exit status is 0 if all keys were restored, and 1 if not, or if no key is
-known at KEY. An undo is an ordinary write, so it can be undone too.`,
+known at KEY. An undo is an ordinary write, so it can be undone too.
+
+Keys that a session holds stay as they are, and those that had to end with their session
+stay away. The plan names them. In a folder, they don't count for the exit status.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
+		var includeLocked bool
+		includeLockedFlag(flags, &includeLocked, deletionEndsLock+". Keys that had to end with their "+
+			"session come back without it")
 		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key, not in one step. Clients "+
 			"see each state in between, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
@@ -45,7 +51,7 @@ known at KEY. An undo is an ordinary write, so it can be undone too.`,
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			return undo(ctx, c, *to, *keyByKey, ask)
+			return undo(ctx, c, *to, *keyByKey, includeLocked, ask)
 		}
 	},
 }
@@ -56,13 +62,13 @@ type undoRun struct {
 	to record.Version
 }
 
-func undo(ctx context.Context, c call, to record.Version, keyByKey bool, ask askFunc) error {
+func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocked bool, ask askFunc) error {
 	what := "all keys"
 	if c.arg() != "" {
 		what = printable(c.arg())
 	}
 	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
-	u := &undoRun{to: to, plan: plan[change]{call: c, resume: "Undo again to go on",
+	u := &undoRun{to: to, plan: plan[change]{call: c, includeLocked: includeLocked, resume: "Undo again to go on",
 		replan:  "undo again to see a new plan, with -key-by-key if keys keep changing",
 		request: client.OneStep{Path: "/undo/" + c.arg(), Query: url.Values{"to": {to.String()}}}}}
 	u.writeKey = u.restoreKey
@@ -143,7 +149,15 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	}
 	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
+	spared := ""
+	if !u.includeLocked {
+		spared = changeset.Spared(ch.Is.lockState(), ch.Was.lockState())
+	}
 	switch {
+	case spared != "":
+		// A leader that has changed is no reason for the undo of its folder to fail.
+		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, spared: true, skip: u.folderAdvice() != "",
+			action: "leave alone", reason: spared, values: text}, nil
 	case record.Protected(ch.Is.Key):
 		do, why, text = "leave alone", "only gateways write it", was.String()
 	case was.expired:

@@ -44,6 +44,7 @@ type server struct {
 	router   *httpapi.Router
 	source   Reader // serves exports and /du
 	keys     Store  // serves imports
+	replace  replaceFunc
 	values   *httpapi.Values
 	inConsul func(key string) bool
 	usage    *usage.Nodes // if nil, /du reads all values
@@ -71,7 +72,7 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 		inConsul = func(string) bool { return false }
 	}
 	s := mountExport(r, store)
-	s.keys, s.inConsul, s.usage = store, inConsul, sums
+	s.keys, s.replace, s.inConsul, s.usage = store, replacerOf(store), inConsul, sums
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)

@@ -29,8 +29,12 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer s.exporting.Release(1)
 	out := bufio.NewWriterSize(w, 64<<10)
+	appendLine := keyfile.AppendLine
+	if r.URL.Query().Has("locks") {
+		appendLine = keyfile.AppendLineWithHolder
+	}
 	if err := s.eachRecord(w, r, func(rec record.Record) error {
-		_, err := out.Write(keyfile.AppendLine(out.AvailableBuffer(), rec))
+		_, err := out.Write(appendLine(out.AvailableBuffer(), rec))
 		return err
 	}); err != nil {
 		return err

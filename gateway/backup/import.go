@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
@@ -32,12 +34,16 @@ const (
 )
 
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
-// has the parameter replace, so it is safe to repeat.
+// has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
 // The first line with an error ends the import. All lines before that one are done, unless the
 // error puts their encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	replace, err := isSet(r.URL.Query(), "replace")
+	if err != nil {
+		return err
+	}
+	includeLocked, err := isSet(r.URL.Query(), "include-locked")
 	if err != nil {
 		return err
 	}
@@ -52,7 +58,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	b := batch{server: s, replace: replace}
+	b := batch{server: s, overwrite: replace, includeLocked: includeLocked}
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
@@ -128,15 +134,16 @@ func isSet(query url.Values, name string) (bool, error) {
 // A batch is the lines of one request, and what became of them.
 type batch struct {
 	*server
-	client      access.Client
-	replace     bool
-	results     []lineResult // the result for each key in the file, by index
-	warning     string       // a JSON member for a successful response, or empty
-	metExisting atomic.Bool  // some key had a value already
+	client                   access.Client
+	overwrite, includeLocked bool
+	results                  []lineResult // the result for each key in the file, by index
+	warning                  string       // a JSON member for a successful response, or empty
+	metExisting              atomic.Bool  // some key had a value already
 
-	mu    sync.Mutex // guards what follows
-	first parsed     // the earliest line that failed; valid if err is set
-	err   error
+	mu        sync.Mutex // guards what follows
+	first     parsed     // the earliest line that failed; valid if err is set
+	err       error
+	lockedKey string // the least key whose result is locked
 }
 
 // A lineResult is the outcome of one line.
@@ -146,20 +153,31 @@ const (
 	notDone lineResult = iota // the line wasn't written
 	stored                    // the key has the line's value
 	kept                      // the key had a value already
+	locked                    // the same, and it would have been replaced but for changeset.Spared
 	expired                   // the value's TTL has run out
 )
 
-// counts returns the JSON members that count the results. After an error, only earlier lines count.
+// counts returns the JSON members that count the results. After an error, they count the earlier lines, so that a
+// client can go on from there. Later lines that were under way are counted apart.
 func (b *batch) counts() string {
-	if b.err != nil {
-		b.results = b.results[:b.first.index]
-	}
 	var n [expired + 1]int
-	for _, e := range b.results {
-		n[e]++
+	storedLater := 0
+	for i, result := range b.results {
+		if b.err == nil || i < b.first.index {
+			n[result]++
+		} else if result == stored {
+			storedLater++
+		}
 	}
-	return httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]) +
+	members := httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]+n[locked]) +
 		httpapi.JSONMember("expired", n[expired])
+	if n[locked] > 0 {
+		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.lockedKey)
+	}
+	if storedLater > 0 {
+		members += httpapi.JSONMember("stored_later", storedLater)
+	}
+	return members
 }
 
 // problem returns the answer to a batch that has failed.
@@ -241,15 +259,16 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			return
 		}
 		if l.superseded { // it counts as if it had been written, so that the counts add up to the lines
-			if b.results[l.index] = kept; b.replace {
+			if b.results[l.index] = kept; b.overwrite {
 				b.results[l.index] = stored
 			}
 			continue
 		}
 		writes.Go(func() error {
-			var err error
-			if b.results[l.index], err = b.write(ctx, l.Record); err != nil {
+			if result, err := b.write(ctx, l.Record); err != nil {
 				b.fail(l, err)
+			} else {
+				b.results[l.index] = result
 			}
 			return nil
 		})
@@ -305,9 +324,8 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
 		return expired, nil
 	}
-	if b.replace {
-		_, err := b.keys.Put(ctx, rec)
-		return stored, err
+	if b.overwrite {
+		return b.writeOver(ctx, rec)
 	}
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
 		if held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{}); held.Exists() {
@@ -320,6 +338,23 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 		return kept, nil
 	}
 	return stored, err
+}
+
+// writeOver stores a record in place of the key's value. A lock stays with its holder in any case.
+func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, error) {
+	spared := false
+	_, err := b.replace(ctx, rec, func(present record.Record) bool {
+		present.Key = rec.Key
+		spared = !b.includeLocked && changeset.Spared(present, rec) != ""
+		return spared
+	})
+	if !spared {
+		return stored, err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.lockedKey = min(cmp.Or(b.lockedKey, rec.Key), rec.Key)
+	return locked, err
 }
 
 func absent(present record.Record) bool { return !present.Exists() }

@@ -81,7 +81,7 @@ func TestTheLastValueOfAKeyWins(t *testing.T) {
 	}
 }
 
-// An import leaves a locked key alone. With ?replace, it overwrites the key, which ends the lock.
+// An import leaves a locked key alone. If it is told to overwrite the value, the holder stays.
 func TestImportOverALockedKey(t *testing.T) {
 	lock := record.Lock{Session: "some-session", Index: 1}
 	for _, tt := range []struct {
@@ -89,7 +89,8 @@ func TestImportOverALockedKey(t *testing.T) {
 		lock                 *record.Lock
 	}{
 		{"", `"stored":0,"kept":1`, "old", &lock},
-		{"?replace", `"stored":1,"kept":0`, "new", nil},
+		{"?replace", `"stored":0,"kept":1`, "old", &lock},
+		{"?replace&include-locked", `"stored":1,"kept":0`, "new", &record.Lock{Session: lock.Session}},
 	} {
 		held := lock
 		f := newStore(t, record.Record{Key: "leader", Value: []byte("old"), Lock: &held})

@@ -253,6 +253,9 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	if holder := recordOf(l).Holder(); holder != "" {
 		b = httpapi.AppendString(append(b, `,"session":`...), holder)
 	}
+	if recordOf(l).EndsWithSession() {
+		b = append(b, `,"ends_with_session":true`...)
+	}
 	if by := c.names.JSON(v.Writer); by != "" && c.hasAuthor(l, what) {
 		b = append(append(b, `,"by":`...), by...)
 	}

@@ -41,6 +41,9 @@ func (r Record) Holder() string {
 	return r.Lock.Session
 }
 
+// EndsWithSession reports whether the key is deleted when the session that holds it ends.
+func (r Record) EndsWithSession() bool { return r.Holder() != "" && r.Lock.Delete }
+
 // LockIndex returns how often the key was acquired since its last plain write.
 func (r Record) LockIndex() uint64 {
 	if r.Lock == nil {

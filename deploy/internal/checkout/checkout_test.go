@@ -51,7 +51,7 @@ func plan(t *testing.T, dir string, keys map[string]string, deletes bool) string
 		if name == "ttl" {
 			now.Expires = 1
 		}
-		err = errors.Join(err, c.Compare(now, deletes))
+		err = errors.Join(err, c.Compare(now, Scope{Delete: deletes}))
 	}
 	if err != nil {
 		return err.Error()

@@ -13,14 +13,17 @@ import (
 // A Step is a key that is to be changed.
 type Step struct {
 	changeset.Change
-	Now  record.Record // what the key holds; zero if it has no value
-	file file
+	Now    record.Record // what the key holds; zero if it has no value
+	Locked string        // why the step must not be taken: see changeset.Spared
+	file   file
 }
 
 // A difference is what Compare has found so far.
 type difference struct {
 	// Spared counts the keys without a file that would be deleted if Compare were told to.
 	Spared int
+	// Locked has the steps that are left out because of locks, without the keys' values.
+	Locked []Step
 
 	steps    []Step // up to the limits of one step
 	count    int    // number of steps in the whole plan
@@ -43,10 +46,13 @@ func (c *Checkout) CheckSizes(maxBytes int64) error {
 	return nil
 }
 
+// A Scope says which keys may change, besides those that have a file and no lock.
+type Scope struct{ Delete, Locked bool }
+
 // Compare notes how a key of the folder differs from its file. Call it once for each key. A key with a TTL
-// always differs, since files don't expire. If deletes is set, a key without a file is to be deleted,
+// always differs, since files don't expire. With in.Delete, a key without a file is to be deleted,
 // unless it has the name of a dot file, or ends in a slash and has a directory.
-func (c *Checkout) Compare(now record.Record, deletes bool) error {
+func (c *Checkout) Compare(now record.Record, in Scope) error {
 	f, hasFile := c.files[now.Key]
 	delete(c.files, now.Key)
 	name, inFolder := strings.CutPrefix(now.Key, c.folder)
@@ -58,11 +64,16 @@ func (c *Checkout) Compare(now record.Record, deletes bool) error {
 	case hasFile:
 	case !inFolder || isDotted(name) || c.dirs[now.Key]:
 		return nil
-	case !deletes:
+	case !in.Delete:
 		c.Spared++
 		return nil
 	}
-	c.note(Step{changeset.Change{Key: now.Key, Version: now.Known(), Delete: !hasFile}, now, f})
+	s := Step{Change: changeset.Change{Key: now.Key, Version: now.Known(), Delete: !hasFile}, Now: now, file: f}
+	if why := changeset.Spared(now, record.Record{}); why != "" && !in.Locked {
+		c.Locked = append(c.Locked, Step{Change: s.Change, Locked: why})
+	} else {
+		c.note(s)
+	}
 	return nil
 }
 

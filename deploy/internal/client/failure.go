@@ -36,8 +36,11 @@ type Answer struct {
 	Key     string               // the key that the error is about, if any
 	Changed []changeset.Conflict // the keys that made a OneStep fail
 
-	Stored, Kept, Expired int // the counts of an import
-	Line                  int // the line of an import that failed
+	Stored, Kept, Expired int    // the counts of an import
+	Line                  int    // the line of an import that failed
+	StoredLater           int    `json:"stored_later"` // keys behind that line that were stored all the same
+	Locked                int    // of the keys that were kept, those that changeset.Spared names
+	LockedKey             string `json:"locked_key"` // one of them
 }
 
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.

@@ -43,6 +43,7 @@ type Store interface {
 	Reader
 	Put(ctx context.Context, rec record.Record) (record.Version, error)
 	PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (record.Version, error)
+	Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (record.Version, error)
 	Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error)
 	DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (v record.Version, deleted bool, err error)
 	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)

@@ -76,6 +76,17 @@ func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, 
 	return v, err
 }
 
+// Replace implements kv.Store.
+func (g Guarded) Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (
+	v record.Version, err error,
+) {
+	err = g.key(ctx, rec.Key, writing, func() (err error) {
+		v, err = g.m.Store.Replace(ctx, rec, keep)
+		return err
+	})
+	return v, err
+}
+
 // PutIf implements kv.Store.
 func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
 	v record.Version, err error,

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+
+	"ringkv/gateway/keyfile"
+)
+
+// This file has what the commands on many keys share to deal with locks. changeset.Spared is the rule.
+
+// includeLockedFlag defines -include-locked. effect says what the command then does to such keys.
+func includeLockedFlag(flags *flag.FlagSet, to *bool, effect string) {
+	flags.BoolVar(to, "include-locked", false, "also change keys that a session holds, and the .lock keys "+
+		"of semaphores. "+effect)
+}
+
+const (
+	deletionEndsLock = "To delete one ends its lock, so that a second session can acquire it"
+	holderStays      = "With -replace, they get the new value and keep their holder"
+)
+
+// someKeys counts keys, and names the first.
+type someKeys struct {
+	n     int
+	first string
+}
+
+func (k *someKeys) add(n int, key string) { k.n, k.first = k.n+n, cmp.Or(k.first, key) }
+
+// addLine adds the key of a line of an export.
+func (k *someKeys) addLine(line []byte) {
+	rec, _ := keyfile.ParseLine(line) // without its name, the key still counts
+	k.add(1, rec.Key)
+}
+
+// String implements fmt.Stringer.
+func (k someKeys) String() string {
+	if k.n == 1 {
+		return printable(k.first)
+	}
+	return fmt.Sprintf("%d keys, such as %s", k.n, printable(k.first))
+}
