@@ -16,9 +16,11 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/backups"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
@@ -126,6 +128,11 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 
 // start parses the arguments of a command, and returns the function that runs it.
 func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
+	if (c.name == "backup" || c.name == "restore") && slices.ContainsFunc(args, backups.HasPrivateKey) {
+		// Most errors repeat their argument.
+		return nil, errors.New("an argument has a private key. -identity takes the name of its file, and " +
+			"-encrypt-to the public key, as age-keygen -y prints it")
+	}
 	flags, address, run := c.newFlags()
 	most := len(strings.Fields(c.args))
 	named, err := c.parse(flags, args)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 
 	"filippo.io/age"
@@ -44,9 +45,14 @@ func isPostQuantum(r age.Recipient) bool {
 	return is
 }
 
+// HasPrivateKey reports whether a private key stands anywhere in a text, such as the content of its file.
+func HasPrivateKey(text string) bool { return privateKey.MatchString(text) }
+
+var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1`)
+
 // ReadIdentities reads a file of private keys.
 func ReadIdentities(path string) (Identities, error) {
-	if strings.HasPrefix(path, "AGE-SECRET-KEY-") {
+	if HasPrivateKey(path) {
 		return nil, errors.New("name the file that has the private key, and not the key itself")
 	}
 	file, err := os.Open(path)
