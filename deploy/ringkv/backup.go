@@ -135,9 +135,13 @@ func (b *backupRun) run(ctx context.Context) error {
 			now.Sub(here).Round(time.Second))
 		now = here
 	}
-	deleted, err := backups.Prune(ctx, b.place, now, b.keepDays)
-	if deleted > 0 {
-		hint("deleted %s", count(deleted, "older backup"))
+	pruned, err := backups.Prune(ctx, b.place, b.note.Name, now, b.keepDays)
+	if pruned.Deleted > 0 {
+		hint("deleted %s", count(pruned.Deleted, "older backup"))
+	}
+	if pruned.Spared != "" {
+		hint("keeping %s, which is more than twice as large as this backup. If the cluster has lost keys, "+
+			"restore it. Otherwise delete it", pruned.Spared)
 	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)

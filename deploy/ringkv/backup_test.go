@@ -207,6 +207,41 @@ func TestPruningGoesByTheEarlierClock(t *testing.T) {
 	}
 }
 
+// A cluster was lost, and the new one has a single key when the timer fires.
+func TestTheLastGoodBackupStays(t *testing.T) {
+	const good, tomorrow = "ringkv-19990102T000000Z.jsonl.gz", "ringkv-20990101T000000Z.jsonl.gz"
+	dir, s := t.TempDir(), session{t, hints(t)}
+	for _, name := range []string{oldBackup, good} {
+		writeFile(t, filepath.Join(dir, name), make([]byte, 3000))
+	}
+	for range 2 {
+		if _, _, err := play(t, backupCommand, []string{"-keep-days", "7", dir}, oneKey(new(int))); err != nil {
+			t.Fatal(err)
+		}
+		if said := s.said(); !strings.Contains(said, "keeping "+good) {
+			t.Errorf("backup says %q", said)
+		}
+	}
+	got := filesIn(dir)
+	if len(got) != 3 || got[0] != good {
+		t.Fatalf("the folder has %q, want the last good backup and two new ones", got)
+	}
+	s.expect(0, got[2]+": 1 key. Checked: whole.\n", "less than half as large as "+good, "restore", "-check", dir)
+	writeFile(t, filepath.Join(dir, tomorrow), readFile(t, filepath.Join(dir, got[2])))
+	s.expect(0, tomorrow+": 1 key. Checked: whole.\n", got[2]+" may be newer", "restore", "-check", dir)
+}
+
+func TestNoErrorRepeatsAPrivateKey(t *testing.T) {
+	file := string(readFile(t, "testdata/backups/identity.txt"))
+	for _, args := range [][]string{{"-identity", file, "place"}, {"-identity=" + file, "place"}, {"-check", file},
+		append([]string{"place", "-identity"}, strings.Fields(file)...)} {
+		status, out, errs := ringkv(append([]string{"restore"}, args...)...)
+		if status != 2 || strings.Contains(out+errs, "AGE-SECRET") || !strings.Contains(errs, "name of its file") {
+			t.Errorf("restore %.12q ends with %d, and prints %q", args, status, out+errs)
+		}
+	}
+}
+
 func TestAKilledBackupLeavesNothing(t *testing.T) {
 	exporting := make(chan struct{})
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"strings"
+	"time"
 
 	"ringkv/deploy/internal/backups"
 	"ringkv/deploy/internal/place"
@@ -52,8 +53,11 @@ repeated. No key is deleted.`,
 				return &settings.UsageError{Problem: err.Error()}
 			}
 			if name == "" {
-				if name, err = backups.Newest(ctx, r.from.Place); err != nil {
+				doubt := ""
+				if name, doubt, err = backups.Newest(ctx, r.from.Place, time.Now()); err != nil {
 					return err
+				} else if doubt != "" {
+					hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
 				}
 			}
 			if r.call, r.from.Name = c, name; r.check {

@@ -57,9 +57,9 @@ func (m *memory) Get(_ context.Context, name string) (io.ReadCloser, int64, erro
 	return io.NopCloser(content), int64(len(file)), nil
 }
 
-func (m *memory) List(_ context.Context, found func(string)) error {
-	for name := range m.files {
-		found(name)
+func (m *memory) List(_ context.Context, found func(string, int64)) error {
+	for name, content := range m.files {
+		found(name, int64(len(content)))
 	}
 	return nil
 }
@@ -269,8 +269,8 @@ func TestPrune(t *testing.T) {
 		for i, at := range strings.Fields(tt.deleted) {
 			in.files[name(at)+[]string{".age", ""}[i%2]] = nil
 		}
-		n, err := Prune(t.Context(), in, noon.In(time.FixedZone("", 13*3600)), tt.days)
-		got := slices.Sorted(maps.Keys(in.files))
+		p, err := Prune(t.Context(), in, name("24T1200"), noon.In(time.FixedZone("", 13*3600)), tt.days)
+		n, got := p.Deleted, slices.Sorted(maps.Keys(in.files))
 		if slices.Sort(want); err != nil || n != len(strings.Fields(tt.deleted)) || !slices.Equal(got, want) {
 			t.Errorf("%d days: deleted %d (%v), and kept %q, want %q", tt.days, n, err, got, want)
 		}

@@ -33,18 +33,24 @@ func timeOf(name string) (t time.Time, ok bool) {
 	return t, err == nil && nameAt(t, false) == plain // Parse also takes fractions of a second
 }
 
-// list returns the names of the backups in a place, oldest first.
-func list(ctx context.Context, in place.Place) (names []string, err error) {
-	err = in.List(ctx, func(name string) {
+// A stored is a backup as a place lists it.
+type stored struct {
+	name string
+	size int64
+}
+
+// list returns the backups in a place, oldest first.
+func list(ctx context.Context, in place.Place) (all []stored, err error) {
+	err = in.List(ctx, func(name string, size int64) {
 		if _, ok := timeOf(name); ok {
-			names = append(names, name)
+			all = append(all, stored{name, size})
 		}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", in, err)
 	}
-	slices.Sort(names)
-	return names, nil
+	slices.SortFunc(all, func(a, b stored) int { return strings.Compare(a.name, b.name) })
+	return all, nil
 }
 
 // SplitName splits PLACE/NAME. A local file may have any name. If location is only a place, name is empty.
@@ -61,15 +67,17 @@ func SplitName(location string) (where, name string) {
 	return where, name
 }
 
-// Newest returns the name of the newest backup in a place, whether it is whole or not.
-func Newest(ctx context.Context, in place.Place) (string, error) {
-	names, err := list(ctx, in)
+// Newest returns the name of the newest backup in a place, whether it is whole or not. doubt says why another
+// one may be meant, and is empty if nothing suggests that.
+func Newest(ctx context.Context, in place.Place, now time.Time) (name, doubt string, err error) {
+	all, err := list(ctx, in)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("%w: name the place that ringkv backup was given", err)
+		return "", "", fmt.Errorf("%w: name the place that ringkv backup was given", err)
 	} else if err != nil {
-		return "", err
-	} else if len(names) == 0 {
-		return "", fmt.Errorf("there is no backup in %s: name the place that ringkv backup was given", in)
+		return "", "", err
+	} else if len(all) == 0 {
+		return "", "", fmt.Errorf("there is no backup in %s: name the place that ringkv backup was given", in)
 	}
-	return names[len(names)-1], nil
+	name = all[len(all)-1].name
+	return name, doubtOf(all, now), nil
 }

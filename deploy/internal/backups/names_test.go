@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"ringkv/deploy/internal/place"
 )
@@ -13,7 +14,7 @@ func TestAMissingPlaceSaysWhatToName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Newest(t.Context(), missing); err == nil || !strings.Contains(err.Error(), "name the place") {
+	if _, _, err := Newest(t.Context(), missing, time.Now()); err == nil || !strings.Contains(err.Error(), "name the place") {
 		t.Errorf("Newest = %v, want an error with the next step", err)
 	}
 }

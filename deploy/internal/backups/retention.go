@@ -8,30 +8,41 @@ import (
 	"ringkv/deploy/internal/place"
 )
 
-// Prune deletes the backups that are more than keepDays days older than now, and thins out those that
-// are older than a day to the first of each day, by UTC. It returns how many it has deleted.
-func Prune(ctx context.Context, in place.Place, now time.Time, keepDays int) (deleted int, err error) {
-	names, err := list(ctx, in)
-	if err != nil {
-		return 0, err
-	}
-	for _, name := range expired(names, now, keepDays) {
-		if err := in.Remove(ctx, name); err != nil {
-			return deleted, fmt.Errorf("delete %s in %s: %w", name, in, err)
-		}
-		deleted++
-	}
-	return deleted, nil
+// Pruned is what Prune has done.
+type Pruned struct {
+	Deleted int
+	Spared  string // a backup that is too old, but much larger than the new one; empty if there is none
 }
 
-// expired returns those of the sorted names that Prune deletes.
-func expired(names []string, now time.Time, keepDays int) (old []string) {
+// Prune deletes the backups that are more than keepDays days older than now, and thins out those that
+// are older than a day to the first of each day, by UTC. newest is the backup that was just made.
+func Prune(ctx context.Context, in place.Place, newest string, now time.Time, keepDays int) (p Pruned, err error) {
+	all, err := list(ctx, in)
+	if err != nil {
+		return p, err
+	}
+	lastGood := lastLarger(all, newest)
+	for _, name := range expired(all, now, keepDays) {
+		if name == lastGood {
+			p.Spared = name
+			continue
+		}
+		if err := in.Remove(ctx, name); err != nil {
+			return p, fmt.Errorf("delete %s in %s: %w", name, in, err)
+		}
+		p.Deleted++
+	}
+	return p, nil
+}
+
+// expired returns the names of the backups that are too old to keep.
+func expired(all []stored, now time.Time, keepDays int) (old []string) {
 	oldest, dayAgo := now.UTC().AddDate(0, 0, -keepDays), now.Add(-24*time.Hour)
 	keptDay := ""
-	for _, name := range names {
-		t, _ := timeOf(name)
+	for _, b := range all {
+		t, _ := timeOf(b.name)
 		if day := t.Format(time.DateOnly); t.Before(oldest) || t.Before(dayAgo) && day == keptDay {
-			old = append(old, name)
+			old = append(old, b.name)
 		} else {
 			keptDay = day
 		}

@@ -63,7 +63,7 @@ func renameToNew(from, to string) error {
 
 // removeAbandoned ignores errors: a part that stays costs only space, and the next Put tries again.
 func (f folder) removeAbandoned(ctx context.Context) {
-	_ = f.List(ctx, func(name string) {
+	_ = f.List(ctx, func(name string, _ int64) {
 		if !strings.HasPrefix(name, partPrefix) {
 			return
 		}
@@ -111,12 +111,17 @@ func (f folder) Get(_ context.Context, name string) (io.ReadCloser, int64, error
 	return file, info.Size(), nil
 }
 
-func (f folder) List(_ context.Context, found func(string)) error {
+func (f folder) List(_ context.Context, found func(string, int64)) error {
 	entries, err := os.ReadDir(string(f))
 	for _, entry := range entries {
-		if !entry.IsDir() {
-			found(entry.Name())
+		if entry.IsDir() {
+			continue
 		}
+		size := int64(0) // of a file that can't be examined: reading it tells why
+		if info, err := os.Stat(f.path(entry.Name())); err == nil {
+			size = info.Size()
+		}
+		found(entry.Name(), size)
 	}
 	return err
 }

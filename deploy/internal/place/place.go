@@ -19,8 +19,8 @@ type Place interface {
 	Put(ctx context.Context, name string, content *io.SectionReader) error
 	// Get opens a file, which the caller closes. If there is none, the error is fs.ErrNotExist.
 	Get(ctx context.Context, name string) (content io.ReadCloser, size int64, err error)
-	// List calls found with the name of each file, in any order. It leaves out subfolders.
-	List(ctx context.Context, found func(name string)) error
+	// List calls found with the name and size of each file, in any order. It leaves out subfolders.
+	List(ctx context.Context, found func(name string, size int64)) error
 	// Remove deletes a file. It is no error if there is none.
 	Remove(ctx context.Context, name string) error
 	// String returns the place as users write it.

@@ -96,7 +96,7 @@ func wantFile(t *testing.T, p Place, name, want string) {
 func wantNames(t *testing.T, p Place, want ...string) {
 	t.Helper()
 	var got []string
-	err := p.List(t.Context(), func(name string) { got = append(got, name) })
+	err := p.List(t.Context(), func(name string, _ int64) { got = append(got, name) })
 	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 		t.Errorf("%s has %q (%v), want %q", p, got, err, want)
 	}

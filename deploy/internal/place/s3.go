@@ -110,14 +110,14 @@ func (b bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, err
 	return content, info.Size, b.explain(err)
 }
 
-func (b bucket) List(ctx context.Context, found func(string)) error {
+func (b bucket) List(ctx context.Context, found func(string, int64)) error {
 	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
 		if object.Err != nil {
 			return b.explain(object.Err)
 		}
 		name, ok := strings.CutPrefix(object.Key, b.prefix)
 		if ok && name != "" && !strings.Contains(name, "/") {
-			found(name)
+			found(name, object.Size)
 		}
 	}
 	return ctx.Err() // the iterator may end early without an error
