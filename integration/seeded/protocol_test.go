@@ -71,7 +71,8 @@ var protocolBugs = []testedBug{
 		"./gateway/coordinator -run TestCopiesInTwoConfigs"},
 
 	// A losing write is acknowledged.
-	{bug{"older write acknowledged", "node/replica/decide.go", "return Reject", "return Accept"},
+	{bug{"older write acknowledged", "node/replica/decide.go",
+		"	}\n	return Reject", "	}\n	return Accept"},
 		"./node/replica -run TestWhatIsTaken"},
 	{bug{"write covered by one that a ballot may have hidden", "node/replica/decide.go",
 		"case allowed && w.AskedFirst", "case w.Version.After(key.Fence) && w.AskedFirst"},
@@ -137,8 +138,9 @@ var protocolBugs = []testedBug{
 		"t.accepted && t.epoch == epoch", "t.accepted"},
 		"./node/replica -run TestAcceptedInOneEpoch"},
 	{bug{"refused before what that rests on is durable", "node/replica/commit.go",
-		"err := b.apply()",
-		`for _, it := range items {
+		"b := r.judge(items...)\n	err := b.apply()",
+		`b := r.judge(items...)
+	for _, it := range items {
 		if it.answer.Status == wire.Rejected {
 			it.respond(it.answer)
 			it.respond = func(wire.Response) {}

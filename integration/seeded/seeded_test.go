@@ -123,8 +123,9 @@ func (b bug) changed(t *testing.T, dir string) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(source), b.right) {
-		t.Fatalf("%s has no %q: the source has changed, so must this bug", b.file, b.right)
+	// If a change adds a second place, the bug might be planted where it means something else.
+	if n := strings.Count(string(source), b.right); n != 1 {
+		t.Fatalf("%s has %q in %d places, want 1: the source has changed, so must this bug", b.file, b.right, n)
 	}
 	return []byte(strings.Replace(string(source), b.right, b.wrong, 1))
 }

@@ -122,7 +122,7 @@ var storeBugs = []bug{
 	{"newest old values removed first", "jsonstore/internal/retention/expire.go",
 		"f := a.files[0]", "f := a.files[n-1]"},
 	{"write refused while there are old values", "jsonstore/internal/retention/evict.go",
-		"!disk.IsFull(err) || ", "err != nil || "},
+		"if !disk.IsFull(err) || ", "if err != nil || "},
 	{"what an older program has left counts as the past", "jsonstore/history.go",
 		"seg.made.Before(s.options.HistoryBegan)", "false"},
 	{"values from before a drop count as the past", "jsonstore/write.go",
