@@ -37,7 +37,8 @@ value wins.
 
 "value" is text in lines, and base64 in Consul's array. "value_base64" is base64 in
 both. Lines whose values all look like padded base64 are refused without -text,
-since jq '.[] | {key, value}' makes such lines of Consul's array.
+since jq '.[] | {key, value}' makes such lines of Consul's array. If none of them
+decodes to text, as with random secrets, they are stored as they are, with a warning.
 
 Existing keys are skipped unless -replace is given, so an interrupted import can
 be repeated.`,

@@ -76,6 +76,10 @@ func TestImportOfFiles(t *testing.T) {
 			file: `{"key":"a/","value":""}{"key":"a/b","value":"Yg=="}{"key":"c","value":"YWJj"}`},
 		{name: "those without padding", arg: "keys", file: `{"key":"a","value":"YWJj"}`,
 			sent: "a=YWJj ", says: "could be base64"},
+		{name: "a random secret", arg: "keys", file: `{"key":"a","value":"/wCA/w=="}`, sent: "a=/wCA/w== ",
+			says: "could be base64"},
+		{name: "files joined by cat", arg: "-", file: "\ufeff" + line(1) + "\ufeff" + hello, sent: "1= a=hello "},
+		{name: "a backup in S3", arg: "s3://backups/prod", says: "ringkv restore", fails: true},
 		{name: "base64 as text", arg: "-text keys", file: `{"key":"a","value":"Yg=="}`, sent: "a=Yg== "},
 		{name: "base64 decoded", arg: "keys", file: `{"key":"a","value_base64":"Yg=="}`, sent: "a=b "},
 		{name: "base64 in Consul's array", arg: "keys", file: `[{"key":"a","value":"WWc9PQ=="}]`,
@@ -108,6 +112,33 @@ func TestImportOfFiles(t *testing.T) {
 		if says := fmt.Sprint(said(), err); sent != tt.sent || (err != nil) != tt.fails ||
 			!strings.Contains(says, tt.says) {
 			t.Errorf("%s: sends %q and says %s, want %q and %s", tt.name, sent, says, tt.sent, tt.says)
+		}
+	}
+}
+
+func TestPutInALoopThatReadsAFile(t *testing.T) {
+	path, before := filepath.Join(t.TempDir(), "pairs"), os.Stdin
+	defer func() { os.Stdin = before }()
+	hints(t)
+	writeFile(t, path, []byte("a\nb 2\n"))
+	for _, tt := range []struct {
+		read       int64
+		args, want string
+	}{{0, "a", "a\nb 2\n<nil>"}, {2, "a -", "b 2\n<nil>"}, {2, "a", "there is no VALUE, and standard input is a file"}} {
+		file, err := os.Open(path)
+		if err == nil {
+			defer file.Close()
+			_, err = file.Seek(tt.read, io.SeekStart)
+		}
+		if os.Stdin = file; err != nil {
+			t.Fatal(err)
+		}
+		value, err := readValue(t.Context(), strings.Fields(tt.args)[1:])
+		if got := fmt.Sprint(string(value), err); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("put %s after %d bytes: %q, want %q", tt.args, tt.read, got, tt.want)
+		}
+		if rest, _ := io.ReadAll(file); err != nil && string(rest) != "b 2\n" {
+			t.Errorf("after the refusal, the loop gets %q", rest)
 		}
 	}
 }

@@ -28,7 +28,7 @@ var putCommand = command{
   ringkv put app/jvm -- -Xmx1g
 
 As for consul kv put, @FILE is the content of FILE, and - is standard input. Without
-VALUE, standard input must be a pipe or a file, and not empty. The bytes are stored
+VALUE, standard input must be a pipe or an unread file, and not empty. The bytes are stored
 unchanged, including a final newline. Write -- before a value that begins with a dash,
 unless it is a negative number. Pipe in a value that begins with @ or is a single dash.
 
@@ -85,6 +85,10 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	case len(args) == 0 && output.IsTerminal(from):
 		return nil, &settings.UsageError{Problem: "name a VALUE or an @FILE, or pipe the value in. " +
 			"For an empty value, write ''"}
+	case len(args) == 0 && input.PartlyRead(from):
+		return nil, errors.New("there is no VALUE, and standard input is a file that is partly read, as in a " +
+			"while read loop whose line has no value. Nothing was stored. For an empty value, write '' or " +
+			"quote the variable. For the rest of the file, write -")
 	case len(args) == 0:
 	case args[0] == "-":
 		if output.IsTerminal(from) {

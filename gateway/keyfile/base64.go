@@ -106,6 +106,7 @@ type suspicion struct {
 	padded  bool // some value ends in base64's padding
 	seen    bool // some value counts
 	binary  bool // some value doesn't decode to readable text
+	text    bool // some value does
 }
 
 // add takes the record of a line whose "value" was read as text.
@@ -120,9 +121,11 @@ func (s *suspicion) add(rec record.Record) {
 	}
 	s.seen = true
 	s.padded = s.padded || bytes.HasSuffix(rec.Value, []byte("="))
-	s.binary = s.binary || !isReadable(decoded)
+	readable := isReadable(decoded)
+	s.binary, s.text = s.binary || !readable, s.text || readable
 }
 
-func (s suspicion) likely() bool { return !s.refuted && s.padded }
+// likely is false if all values decode to binary data, since that is how keys and other secrets are written.
+func (s suspicion) likely() bool { return !s.refuted && s.padded && s.text }
 
-func (s suspicion) possible() bool { return s.likely() || !s.refuted && s.seen && !s.binary }
+func (s suspicion) possible() bool { return !s.refuted && (s.padded || s.seen && !s.binary) }

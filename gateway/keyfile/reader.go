@@ -96,7 +96,10 @@ func (r *Reader) scan() []byte {
 
 func (r *Reader) parse(object []byte) (record.Record, error) {
 	form := &r.inLines
-	if r.array && object[0] == '[' {
+	if object[0] != '{' && (isUTF16(object) || bytes.HasPrefix(object, []byte(gzipMagic))) {
+		return record.Record{}, errors.New("another file begins here, in UTF-16 or compressed: import the " +
+			"files one by one")
+	} else if r.array && object[0] == '[' {
 		return record.Record{}, errors.New("this is an array within an array: flatten it (jq add)")
 	} else if r.array {
 		form = &r.inArrays
@@ -120,8 +123,19 @@ func (r *Reader) tentative() bool { return r.hadArray || r.inLines.unresolved() 
 // so does an object with a newline inside a string. An object that lacks its closing brace ends
 // where the next begins.
 func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err error) {
-	for r.at == 0 && advance < len(data) && r.isBetween(data[advance]) {
-		advance++
+	for r.at == 0 && advance < len(data) {
+		// Files that cat has joined may each begin with a byte order mark.
+		if rest := data[advance:]; r.isBetween(rest[0]) {
+			advance++
+		} else if rest[0] != utf8BOM[0] {
+			break
+		} else if len(rest) < len(utf8BOM) && !atEOF {
+			return advance, nil, nil
+		} else if bytes.HasPrefix(rest, []byte(utf8BOM)) {
+			advance += len(utf8BOM)
+		} else {
+			break
+		}
 	}
 	object := data[advance:]
 	for ; r.at < len(object); r.at++ {

@@ -19,7 +19,8 @@ type Survey struct {
 
 	// PossiblyBase64 says that the lines without a version, which are read as text, may be Consul's
 	// entries without their flags: all their values are valid base64, and either one is padded or all
-	// decode to readable text. LikelyBase64 says that one is padded, which ordinary text hardly is.
+	// decode to readable text. LikelyBase64 says that one is padded, which ordinary text hardly is, and that
+	// one decodes to readable text, which a random secret doesn't.
 	PossiblyBase64, LikelyBase64 bool
 
 	seeds [2]maphash.Seed

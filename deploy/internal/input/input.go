@@ -43,6 +43,9 @@ func Open(ctx context.Context, args []string) (*File, error) {
 		}
 		if err != nil && (strings.HasPrefix(args[0], "[") || strings.HasPrefix(args[0], "{")) {
 			err = errors.New("the argument is a file's name: send JSON to standard input")
+		} else if err != nil && strings.Contains(args[0], "://") { // a URL may have a password
+			err = errors.New("the argument is a file's name, and no URL. For a backup in S3, use ringkv " +
+				"restore. Pipe in anything else")
 		}
 		if err != nil {
 			return nil, err
@@ -53,6 +56,10 @@ func Open(ctx context.Context, args []string) (*File, error) {
 		start, _ := file.Seek(0, io.SeekCurrent) // a shell may have read a part of standard input
 		in.SectionReader = io.NewSectionReader(file, start, info.Size()-start)
 		return in, nil
+	} else if err == nil && info.IsDir() {
+		in.Close()
+		return nil, fmt.Errorf("%s is a directory. For a folder of backups, use ringkv restore, and for one "+
+			"file a key, ringkv apply", output.Printable(file.Name()))
 	}
 	if output.IsTerminal(file) {
 		fmt.Fprintln(os.Stderr,
@@ -63,6 +70,17 @@ func Open(ctx context.Context, args []string) (*File, error) {
 		return nil, err
 	}
 	return in, nil
+}
+
+// PartlyRead reports whether somebody has read the beginning of a file, as a shell's read does with standard
+// input. A pipe doesn't tell.
+func PartlyRead(file *os.File) bool {
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	offset, err := file.Seek(0, io.SeekCurrent)
+	return err == nil && offset > 0
 }
 
 // copyFrom buffers everything that comes from a pipe or a terminal.
