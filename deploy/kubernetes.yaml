@@ -207,7 +207,9 @@ spec:
             - name: cli
               image: registry.example/ringkv/cli:VERSION
               args: [backup, -keep-days, "30", "s3://BUCKET/FOLDER"]
-              env: [{name: RINGKV_GATEWAY, value: "ringkv:8001"}]
+              env:
+                - {name: RINGKV_GATEWAY, value: "ringkv:8001"}
+                - {name: RINGKV_TEMPORARY_DIRS, value: /tmp} # ends with the pod, so it is no place for backups
               envFrom: [{secretRef: {name: ringkv-backup, optional: true}}]
               resources: {requests: {cpu: 500m, memory: 128Mi}}
               securityContext:

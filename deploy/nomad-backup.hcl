@@ -5,7 +5,9 @@
 #   nomad job run bin/nomad-backup.hcl
 #   nomad job periodic force ringkv-backup        # try it once
 # Each item of that variable becomes an environment variable: add AWS_ENDPOINT_URL and
-# CONSUL_HTTP_TOKEN if you need them. See deploy/docs/backup.md.
+# CONSUL_HTTP_TOKEN if you need them. With -s3-role, the job runs without the variable.
+# The machines must resolve names in .consul, by forwarding DNS to Consul. Otherwise put an address
+# into RINGKV_GATEWAY. See deploy/docs/backup.md.
 
 job "ringkv-backup" {
   type = "batch"
@@ -32,12 +34,17 @@ job "ringkv-backup" {
         # Outside of the namespace "default", the service is ringkv-NAMESPACE-gateway.
         RINGKV_GATEWAY = "ringkv-gateway.service.consul:8001"
         TMPDIR         = "/alloc/tmp"
+
+        # These end with the job, so ringkv refuses a place in them.
+        RINGKV_TEMPORARY_DIRS = "/alloc:/local:/secrets:/tmp:/var/tmp"
       }
       template {
+        # Without the guard, nomadVar would wait for the variable for ever, and hold up all later runs.
         data        = <<-EOT
+          {{ if nomadVarExists "nomad/jobs/ringkv-backup" }}
           {{ with nomadVar "nomad/jobs/ringkv-backup" }}{{ range .Tuples }}
           {{ .K }}={{ .V | toJSON }}
-          {{ end }}{{ end }}
+          {{ end }}{{ end }}{{ end }}
         EOT
         destination = "secrets/backup.env"
         env         = true

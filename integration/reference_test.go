@@ -184,7 +184,13 @@ var variables = []struct{ name, readBy, help string }{
 	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
 	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
 		"`export -data`; `/tmp` if unset"},
+	{"RINGKV_TEMPORARY_DIRS", "ringkv", "colon-separated directories that vanish with the unit or job, so that " +
+		"`backup` and `restore` refuse a place in them"},
 	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},
+	{"AWS_ENDPOINT_URL_S3", "ringkv", "the same, and takes precedence"},
+	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, an endpoint is refused as a contradiction"},
+	{"AWS_CA_BUNDLE", "ringkv", "file of CA certificates that are trusted for S3, besides the system's"},
+	{"AWS_DEFAULT_REGION", "ringkv", "default of `AWS_REGION`, if an endpoint is set"},
 	{"AWS_REGION", "ringkv", "region of the S3 bucket. If unset, the service is asked for it"},
 	{"AWS_ACCESS_KEY_ID", "ringkv", "access key for S3, unless `-s3-role` is given"},
 	{"AWS_SECRET_ACCESS_KEY", "ringkv", "secret of that access key"},

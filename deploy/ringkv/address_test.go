@@ -26,7 +26,8 @@ func TestMain(m *testing.M) {
 	}
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "CONSUL_") || name == "RINGKV_GATEWAY" || name == "TZ" {
+		if strings.HasPrefix(name, "CONSUL_") || strings.HasPrefix(name, "AWS_") ||
+			name == "RINGKV_GATEWAY" || name == "TZ" {
 			_ = os.Unsetenv(name) // the name is valid
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
@@ -239,6 +240,41 @@ func TestNoErrorRepeatsAPrivateKey(t *testing.T) {
 		if status != 2 || strings.Contains(out+errs, "AGE-SECRET") || !strings.Contains(errs, "name of its file") {
 			t.Errorf("restore %.12q ends with %d, and prints %q", args, status, out+errs)
 		}
+	}
+}
+
+func TestRestoreOfARenamedCopyInS3(t *testing.T) {
+	s3 := s3mem.New()
+	if err := s3.CreateBucket("backups"); err != nil {
+		t.Fatal(err)
+	}
+	var mayNotList atomic.Bool
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if mayNotList.Load() && r.URL.Query().Has("prefix") {
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+		} else {
+			gofakes3.New(s3).Server().ServeHTTP(w, r)
+		}
+	}))
+	defer service.Close()
+	for name, value := range map[string]string{"ENDPOINT_URL": service.URL, "ENDPOINT_URL_S3": service.URL,
+		"REGION": "us-east-1", "ACCESS_KEY_ID": "made-up\n", "SECRET_ACCESS_KEY": "made-up", "SESSION_TOKEN": ""} {
+		t.Setenv("AWS_"+name, value)
+	}
+	const dir = "testdata/backups/encrypted/"
+	file := readFile(t, dir+filesIn(dir)[0])
+	put(t, service.URL+"/backups/prod/before-upgrade", "application/octet-stream", file)
+	other, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	newKey, s := filepath.Join(t.TempDir(), "new.txt"), session{t, hints(t)}
+	writeFile(t, newKey, []byte(other.String()))
+	for _, says := range []string{"list-object-versions", "s3:ListBucket"} {
+		s.expect(0, "before-upgrade: 7 keys. Checked: whole.\n", "", "restore", "-check", "-identity",
+			"testdata/backups/identity.txt", "-identity", newKey, "s3://backups/prod/before-upgrade")
+		s.expect(1, "", says, "restore", "-check", "s3://backups/prod")
+		mayNotList.Store(true)
 	}
 }
 

@@ -40,27 +40,29 @@ repeated. No key is deleted.`,
 			})
 		r.replace = replaceFlags(flags)
 		flags.BoolVar(&r.check, "check", false, "verify the backup, and store nothing. It needs no cluster")
-		identity := flags.String("identity", "", "`file` with the private key of an encrypted backup")
+		var identities []string
+		flags.Func("identity", "`file` with the private key of an encrypted backup. Repeat it to try several",
+			func(path string) error {
+				identities = append(identities, path)
+				return nil
+			})
 		useRole := s3RoleFlag(flags)
 		return func(ctx context.Context, c call) (err error) {
-			if *identity != "" {
-				if r.from.Identities, err = backups.ReadIdentities(*identity); err != nil {
-					return &settings.UsageError{Problem: "-identity: " + err.Error()}
-				}
+			if r.from.Identities, err = backups.ReadIdentities(identities...); err != nil {
+				return &settings.UsageError{Problem: "-identity: " + err.Error()}
 			}
 			where, name := backups.SplitName(c.arg())
 			if r.from.Place, err = place.Open(where, *useRole); err != nil {
 				return &settings.UsageError{Problem: err.Error()}
 			}
-			if name == "" {
-				doubt := ""
-				if name, doubt, err = backups.Newest(ctx, r.from.Place, time.Now()); err != nil {
+			if r.from.Name = name; name == "" {
+				if doubt, err := r.from.Choose(ctx, time.Now()); err != nil {
 					return err
 				} else if doubt != "" {
 					hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
 				}
 			}
-			if r.call, r.from.Name = c, name; r.check {
+			if r.call = c; r.check {
 				return r.verify(ctx)
 			}
 			return r.restore(ctx)

@@ -171,8 +171,11 @@ func TestNoFlippedBitAndNoCutGoesUnnoticed(t *testing.T) {
 }
 
 func TestFilesThatAreNoBackups(t *testing.T) {
-	for want, file := range map[string][]byte{"invalid header": []byte(twoKeys), "no keys": zip(""),
-		"line 3": zip(twoKeys + "{\n"), "out of order": zip(twoKeys + twoKeys), "empty": {}} {
+	for want, file := range map[string][]byte{"invalid header": []byte("some other file"), "no keys": zip(""),
+		"checksum by which a restore could verify it: store its keys with ringkv import": []byte(twoKeys),
+		"ringkv import": []byte("\ufeff\n[]"), "writes it: it is compressed with zstd": []byte("\x28\xb5\x2f\xfd"),
+		"name it in -identity": []byte("# a key\nAGE-SECRET-KEY-1"),
+		"line 3":               zip(twoKeys + "{\n"), "out of order": zip(twoKeys + twoKeys), "empty": {}} {
 		_, err := Check(t.Context(), sourceOf(file), nil)
 		wantError(t, "Check", err, want)
 	}
@@ -285,7 +288,7 @@ func TestSplitName(t *testing.T) {
 	name := nameAt(noon, true)
 	for location, want := range map[string][2]string{"dir": {"dir", ""}, name: {".", name},
 		filepath.Join("dir", "renamed"): {"dir/", "renamed"}, "s3://b/f": {"s3://b/f", ""},
-		"s3://b/" + name: {"s3://b/", name}} {
+		"s3://b/" + name: {"s3://b/", name}, "dir/missing.gz": {"dir/", "missing.gz"}} {
 		if where, name := SplitName(location); [2]string{where, name} != want {
 			t.Errorf("SplitName(%q) = %q, %q, want %q", location, where, name, want)
 		}

@@ -5,11 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"regexp"
 	"strings"
+	"unicode"
 
 	"filippo.io/age"
+	"filippo.io/age/armor"
+
+	"ringkv/deploy/internal/input"
+	"ringkv/gateway/keyfile"
 )
 
 // ageMagic is how an encrypted file begins.
@@ -21,16 +27,37 @@ type Recipients []age.Recipient
 // Identities are private keys.
 type Identities []age.Identity
 
-// ParseRecipients parses public keys that are separated by commas. Its errors never repeat the text,
-// which may be a private key by mistake.
+// words returns the words of a line of keys, without its comment and quotes.
+func words(line string) []string {
+	line, _, _ = strings.Cut(line, "#")
+	return strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '\'' })
+}
+
+// otherKind matches the keys that age's command takes, and this program doesn't. A plugin's public key has a
+// second 1, which is no digit of Bech32.
+var otherKind = regexp.MustCompile(`^(ssh-|sk-|ecdsa-|age1\w+1|AGE-PLUGIN-)|PRIVATE KEY-----`)
+
+const otherKindAdvice = "is a key of SSH or of a plugin of age, such as a YubiKey's, and this kind is not " +
+	"supported: use a key of age-keygen"
+
+// ParseRecipients parses public keys that are separated by commas, or that stand in lines as in a recipients file
+// of age. Its errors never repeat the text, which may be a private key by mistake.
 func ParseRecipients(list string) (all Recipients, err error) {
-	for i, text := range strings.Split(list, ",") {
-		one, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(text)))
-		if err != nil {
-			return nil, fmt.Errorf("key %d is no public key of age: want age1…, as age-keygen -y "+
-				"prints it", i+1)
+	for part := range strings.SplitSeq(list, ",") {
+		var keys []string
+		for line := range strings.Lines(input.Lines(part)) {
+			keys = append(keys, words(strings.TrimPrefix(line, "Public key:"))...) // as age-keygen announces it
 		}
-		all = append(all, one...)
+		if len(keys) == 0 { // a variable isn't set
+			keys = []string{""}
+		}
+		for _, key := range keys {
+			one, err := age.ParseRecipients(strings.NewReader(key))
+			if err != nil {
+				return nil, fmt.Errorf("key %d %s", len(all)+1, whyNoRecipient(key))
+			}
+			all = append(all, one...)
+		}
 	}
 	for _, r := range all {
 		if isPostQuantum(r) != isPostQuantum(all[0]) {
@@ -40,6 +67,18 @@ func ParseRecipients(list string) (all Recipients, err error) {
 	return all, nil
 }
 
+func whyNoRecipient(text string) string {
+	if otherKind.MatchString(text) && !strings.HasPrefix(text, "age1pq1") && !isMistyped(text) {
+		return otherKindAdvice
+	} else if _, err := os.Stat(text); err == nil {
+		return `is the name of a file. Pass its public keys: "$(cat FILE)", or "$(age-keygen -y FILE)"`
+	}
+	return "is no public key of age: want age1…, as age-keygen -y prints it"
+}
+
+// isMistyped reports whether a text has the length of a plain public key, so that a 1 in it is a misread l.
+func isMistyped(text string) bool { return strings.HasPrefix(text, "age1") && len(text) == 62 }
+
 func isPostQuantum(r age.Recipient) bool {
 	_, is := r.(*age.HybridRecipient)
 	return is
@@ -48,23 +87,63 @@ func isPostQuantum(r age.Recipient) bool {
 // HasPrivateKey reports whether a private key stands anywhere in a text, such as the content of its file.
 func HasPrivateKey(text string) bool { return privateKey.MatchString(text) }
 
-var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1`)
+var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1|AGE-PLUGIN-[A-Z0-9-]+-1|PRIVATE KEY-----`)
 
-// ReadIdentities reads a file of private keys.
-func ReadIdentities(path string) (Identities, error) {
-	if HasPrivateKey(path) {
-		return nil, errors.New("name the file that has the private key, and not the key itself")
+// ReadIdentities reads files of private keys. An empty path stands for no file. Its errors never repeat what
+// a file holds.
+func ReadIdentities(paths ...string) (all Identities, err error) {
+	for _, path := range paths {
+		if path == "" {
+			continue
+		} else if HasPrivateKey(path) {
+			return nil, errors.New("name the file that has the private key, and not the key itself")
+		} else if path == "-" {
+			path = "/dev/stdin"
+		}
+		text, err := input.ReadText(path)
+		if errors.Is(err, keyfile.ErrEncrypted) {
+			return nil, fmt.Errorf("%s is encrypted itself. If it is a key with a passphrase, write "+
+				"-identity <(age -d FILE)", path)
+		} else if _, named := errors.AsType[*fs.PathError](err); named {
+			return nil, err
+		}
+		var keys Identities
+		if err == nil {
+			keys, err = parseIdentities(text)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s is no file of private keys, as age-keygen writes it: %w", path, err)
+		}
+		all = append(all, keys...)
 	}
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
+	return all, nil
+}
+
+// parseIdentities returns the private keys in a text, whatever else it has.
+func parseIdentities(text string) (all Identities, _ error) {
+	const prefix = "AGE-SECRET-KEY-"
+	whyNone := errors.New("it has no line " + prefix + "1…")
+	for i, line := range strings.Split(text, "\n") {
+		// Two keys share a line if cat has joined files without a last newline.
+		for _, word := range words(strings.ReplaceAll(line, prefix, " "+prefix)) {
+			switch {
+			case strings.HasPrefix(strings.ToUpper(word), prefix):
+				one, err := age.ParseIdentities(strings.NewReader(strings.ToUpper(word)))
+				if err != nil {
+					return nil, fmt.Errorf("the key in line %d is cut off or mistyped", i+1)
+				}
+				all = append(all, one...)
+			case strings.HasPrefix(word, "age1"):
+				whyNone = errors.New("it has only a public key, and a restore needs the private one")
+			case otherKind.MatchString(line):
+				whyNone = errors.New("it " + otherKindAdvice)
+			}
+		}
 	}
-	defer func() { _ = file.Close() }() // it was only read
-	keys, err := age.ParseIdentities(file)
-	if err != nil {
-		return nil, fmt.Errorf("%s is no file of private keys, as age-keygen writes it: %w", path, err)
+	if len(all) == 0 {
+		return nil, whyNone
 	}
-	return keys, nil
+	return all, nil
 }
 
 // encrypt encrypts for the recipients and for one more key, which it returns. With that key, a backup
@@ -96,8 +175,11 @@ var (
 )
 
 // decrypt returns the content of a file, which need not be encrypted.
-func (keys Identities) decrypt(file io.Reader) (io.Reader, error) {
+func (keys Identities) decrypt(file io.Reader) (*bufio.Reader, error) {
 	in := bufio.NewReaderSize(file, bufferSize)
+	if start, _ := in.Peek(len(armor.Header)); string(start) == armor.Header {
+		in = bufio.NewReaderSize(armor.NewReader(in), bufferSize)
+	}
 	if start, _ := in.Peek(len(ageMagic)); string(start) != ageMagic { // the next read fails again
 		return in, nil
 	} else if len(keys) == 0 {
@@ -107,5 +189,5 @@ func (keys Identities) decrypt(file io.Reader) (io.Reader, error) {
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {
 		return nil, errWrongIdentity
 	}
-	return plain, err
+	return bufio.NewReader(plain), err
 }

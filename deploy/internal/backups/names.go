@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -53,18 +52,42 @@ func list(ctx context.Context, in place.Place) (all []stored, err error) {
 	return all, nil
 }
 
-// SplitName splits PLACE/NAME. A local file may have any name. If location is only a place, name is empty.
+// SplitName splits PLACE/NAME. A local file may have any name. If location may be only a place, name is empty:
+// see Source.Choose.
 func SplitName(location string) (where, name string) {
 	where, name = path.Split(location)
-	if _, ok := timeOf(name); !ok {
-		if info, err := os.Stat(location); err != nil || info.IsDir() {
-			return location, ""
-		}
+	if _, ok := timeOf(name); !ok && !place.IsLocalFile(location) {
+		return location, ""
 	}
 	if where == "" {
 		where = "."
 	}
 	return where, name
+}
+
+// Choose sets the name of a source that has none: that of the newest backup in its place. If no backup is found
+// there, and the place is the path of an object in S3, the source becomes that object. For doubt, see Newest.
+func (s *Source) Choose(ctx context.Context, now time.Time) (doubt string, err error) {
+	s.Name, doubt, err = Newest(ctx, s.Place, now)
+	if errors.Is(err, errNoBackup) || errors.Is(err, fs.ErrPermission) {
+		if in, name, ok := place.AsObject(ctx, s.Place); ok {
+			s.Place, s.Name, err = in, name, nil
+		}
+	}
+	return doubt, err
+}
+
+var errNoBackup = errors.New("there is no backup")
+
+// noBackupIn returns the error for a place that has no file with a backup's name.
+func noBackupIn(in place.Place) error {
+	deleted := ""
+	if place.InS3(in) {
+		deleted = ". In a bucket with versioning or Object Lock, deleted backups may remain as old versions: " +
+			"aws s3api list-object-versions shows them, and get-object --version-id fetches one"
+	}
+	return fmt.Errorf("%w in %s: name the place that ringkv backup was given, or a renamed file as PLACE/NAME%s",
+		errNoBackup, in, deleted)
 }
 
 // Newest returns the name of the newest backup in a place, whether it is whole or not. doubt says why another
@@ -76,7 +99,7 @@ func Newest(ctx context.Context, in place.Place, now time.Time) (name, doubt str
 	} else if err != nil {
 		return "", "", err
 	} else if len(all) == 0 {
-		return "", "", fmt.Errorf("there is no backup in %s: name the place that ringkv backup was given", in)
+		return "", "", noBackupIn(in)
 	}
 	name = all[len(all)-1].name
 	return name, doubtOf(all, now), nil

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"bytes"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -72,11 +73,16 @@ func check(ctx context.Context, from Source, seen func(string), keep io.Writer) 
 	file := &trackedReader{ctx: ctx, in: io.TeeReader(stored, io.MultiWriter(fileSum, keep)), bar: bar}
 	contents, err := parse(file, from.Identities, seen)
 	_ = bar.Finish()
-	switch {
+	switch otherFormat, isOtherFormat := errors.AsType[keyfile.FormatError](err); {
 	case file.err != nil:
 		return Contents{}, &readError{from, file.err}
 	case errors.Is(err, errNoIdentity) || errors.Is(err, errWrongIdentity):
 		return Contents{}, fmt.Errorf("%s %w", from.Name, err)
+	case errors.Is(err, errExport):
+		return Contents{}, fmt.Errorf("%s in %s %w", from.Name, from.Place, err)
+	case isOtherFormat:
+		return Contents{}, fmt.Errorf("%s in %s is no backup as ringkv backup writes it: %w", from.Name, from.Place,
+			otherFormat)
 	case err != nil:
 		return Contents{}, &damageError{from, err}
 	}
@@ -118,11 +124,38 @@ func unpack(file io.Reader, keys Identities) (io.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	if start, err := zipped.Peek(512); err != nil && err != io.EOF {
+		return nil, err
+	} else if err := checkFormat(start); err != nil {
+		return nil, err
+	}
 	text, err := gzip.NewReader(zipped)
 	if err == io.EOF {
 		err = errors.New("it is empty")
 	}
 	return text, err
+}
+
+var errExport = errors.New("is an export or an unpacked backup, so it has no checksum by which a restore " +
+	"could verify it: store its keys with ringkv import")
+
+// checkFormat returns an error if a file begins like one of another kind, so that it isn't called damaged.
+func checkFormat(start []byte) error {
+	if bytes.HasPrefix(start, []byte("\x1f\x8b")) { // gzip
+		return nil
+	}
+	text, err := keyfile.Unpack(bytes.NewReader(start))
+	if _, known := errors.AsType[keyfile.FormatError](err); known {
+		return err
+	} else if err == nil {
+		start, _ = io.ReadAll(text) // from memory
+	}
+	if start = bytes.TrimSpace(start); bytes.HasPrefix(start, []byte("{")) || bytes.HasPrefix(start, []byte("[")) {
+		return errExport
+	} else if HasPrivateKey(string(start)) {
+		return keyfile.FormatError("it has a private key: name it in -identity, and the backup as PLACE")
+	}
+	return nil
 }
 
 // A Copy is a backup that Fetch has checked. It is in a temporary file without a name, so it can't

@@ -57,7 +57,7 @@ func setAWS(t *testing.T, endpoint string) {
 // openFake opens a bucket that can connect only to the service of fakeS3.
 func openFake(t *testing.T, path string, useRole bool) Place {
 	t.Helper()
-	fake := strings.TrimPrefix(os.Getenv("AWS_ENDPOINT_URL"), "http://")
+	_, fake, _ := strings.Cut(os.Getenv("AWS_ENDPOINT_URL"), "://")
 	p, err := openBucket(path, useRole, func(ctx context.Context, network, to string) (net.Conn, error) {
 		if to != fake {
 			return nil, errors.New("not the fake service: " + to)
@@ -199,22 +199,82 @@ func TestAFolderLosesOnlyOldParts(t *testing.T) {
 }
 
 func TestS3WithoutConditionalWrites(t *testing.T) {
-	fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" {
-			t.Error("a PUT has no checksum")
+	for _, status := range []int{http.StatusNotImplemented, http.StatusBadRequest} {
+		fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+			if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" {
+				t.Error("a PUT has no checksum")
+			}
+			refused := r.Header.Get("If-None-Match") != ""
+			if refused {
+				http.Error(w, "<Error><Code>NotImplemented</Code></Error>", status)
+			}
+			return refused
+		})
+		p := openFake(t, "backups", false)
+		put(t, p, "a", "first")
+		if err := p.Put(t.Context(), "a", content("second")); !errors.Is(err, fs.ErrExist) {
+			t.Errorf("Put of a name that is taken: %v", err)
 		}
-		refused := r.Header.Get("If-None-Match") != ""
-		if refused {
-			http.Error(w, "<Error><Code>NotImplemented</Code></Error>", http.StatusNotImplemented)
-		}
-		return refused
-	})
-	p := openFake(t, "backups", false)
-	put(t, p, "a", "first")
-	if err := p.Put(t.Context(), "a", content("second")); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("Put of a name that is taken: %v", err)
+		wantFile(t, p, "a", "first")
 	}
-	wantFile(t, p, "a", "first")
+}
+
+func TestAMultipartUploadIsCompletedConditionally(t *testing.T) {
+	var conditions []string
+	fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		if r.Method != http.MethodPost || !r.URL.Query().Has("uploadId") {
+			return false
+		}
+		if conditions = append(conditions, r.Header.Get("If-None-Match")); len(conditions) == 1 {
+			http.Error(w, "<Error><Code>NotImplemented</Code></Error>", http.StatusBadRequest)
+		}
+		return len(conditions) == 1
+	})
+	put(t, openFake(t, "backups", false), "large", strings.Repeat("x", 17<<20))
+	if !slices.Equal(conditions, []string{"*", ""}) {
+		t.Errorf("the completions have If-None-Match %q, want it until the service refuses it", conditions)
+	}
+}
+
+func TestABrokenDownloadIsResumed(t *testing.T) {
+	const text = "0123456789"
+	for name, tt := range map[string]struct {
+		perResponse int
+		ranges      bool
+		replaced    bool
+		want        string
+	}{
+		"resumed":        {4, true, false, text + "<nil>"},
+		"without ranges": {4, false, false, "0123the download keeps breaking off"},
+		"no progress":    {0, true, false, "the download keeps breaking off"},
+		"replaced":       {4, true, true, "0123resume the download after 4 bytes: a was replaced"},
+	} {
+		fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+			from := 0
+			_, _ = fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-", &from)
+			w.Header().Set("ETag", fmt.Sprint(tt.replaced && from > 0))
+			w.Header().Set("Last-Modified", "Thu, 24 Dec 2026 12:00:00 GMT")
+			status := http.StatusOK
+			if !tt.ranges {
+				from = 0
+			} else if from > 0 {
+				status = http.StatusPartialContent
+				w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-9/10", from))
+			}
+			w.Header().Set("Content-Length", fmt.Sprint(len(text)-from))
+			w.WriteHeader(status)
+			fmt.Fprint(w, text[from:min(from+tt.perResponse, len(text))])
+			return true
+		})
+		file, _, err := openFake(t, "backups", false).Get(t.Context(), "a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(file)
+		if _ = file.Close(); !strings.HasPrefix(fmt.Sprint(string(got), err), tt.want) {
+			t.Errorf("%s: %q, %v, want %s", name, got, err, tt.want)
+		}
+	}
 }
 
 func TestS3Errors(t *testing.T) {

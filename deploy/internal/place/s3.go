@@ -1,22 +1,23 @@
 package place
 
 import (
-	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net"
 	"net/http"
-	"net/url"
-	"os"
+	"path"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"ringkv/deploy/internal/output"
 )
 
 // idleTimeout limits the time in which a connection to S3 neither sends nor receives.
@@ -27,25 +28,33 @@ type bucket struct {
 	client *minio.Client
 	name   string
 	prefix string // empty, or ending in a slash
+
+	endpointVariable string // for errors
 }
 
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // openBucket opens BUCKET/FOLDER. All connections come from dial, including those for the role.
-func openBucket(path string, useRole bool, dial dialFunc) (Place, error) {
-	name, prefix, _ := strings.Cut(strings.TrimRight(path, "/")+"/", "/")
-	if err := s3utils.CheckValidBucketName(name); err != nil {
+func openBucket(location string, useRole bool, dial dialFunc) (Place, error) {
+	name, prefix, err := splitBucket(location)
+	if err != nil {
+		return nil, err
+	} else if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("want s3://BUCKET/FOLDER: %w", err)
 	}
-	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" ||
-		strings.Trim(endpoint.Path, "/") != "" || endpoint.User != nil {
-		return nil, errors.New("AWS_ENDPOINT_URL: want https://HOST or http://HOST:PORT, without a path")
+	aws, err := readAWS()
+	if err != nil {
+		return nil, err
 	}
-	secure := endpoint.Scheme == "https"
+	secure := aws.endpoint.Scheme == "https"
 	transport, err := minio.DefaultTransport(secure)
 	if err != nil {
 		return nil, err
+	}
+	if secure && aws.caBundle != "" {
+		if err := trustBundle(transport.TLSClientConfig, aws.caBundle); err != nil {
+			output.Hint("ignoring AWS_CA_BUNDLE: %.200q", err) // the system's certificates may do
+		}
 	}
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
@@ -54,30 +63,29 @@ func openBucket(path string, useRole bool, dial dialFunc) (Place, error) {
 		}
 		return idleTimeoutConn{conn}, nil
 	}
-	keys, err := s3Credentials(useRole, transport)
+	keys, err := s3Credentials(aws, useRole, transport)
 	if err != nil {
 		return nil, err
 	}
-	client, err := minio.New(endpoint.Host, &minio.Options{Creds: keys, Secure: secure,
-		Region: os.Getenv("AWS_REGION"), Transport: transport})
+	client, err := minio.New(aws.endpoint.Host, &minio.Options{Creds: keys, Secure: secure, Region: aws.region,
+		Transport: conditionalCompletion{transport}})
 	if err != nil {
-		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
+		return nil, fmt.Errorf("%s: %w", aws.endpointVariable, err)
 	}
-	return bucket{client, name, prefix}, nil
+	return bucket{client, name, prefix, aws.endpointVariable}, nil
 }
 
 // s3Credentials has no chain of fallbacks, so that a missing variable never selects another identity.
-func s3Credentials(useRole bool, transport http.RoundTripper) (*credentials.Credentials, error) {
+func s3Credentials(aws awsSettings, useRole bool, transport http.RoundTripper) (*credentials.Credentials, error) {
 	if useRole {
 		client := &http.Client{Transport: transport, Timeout: 10 * time.Second}
 		return credentials.New(&credentials.IAM{Client: client}), nil
 	}
-	id, secret := os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY")
-	if id == "" || secret == "" {
+	if aws.id == "" || aws.secret == "" {
 		return nil, errors.New("S3 needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
-			"or add -s3-role to use this machine's role")
+			"or add -s3-role to use this machine's role. AWS's profiles and files aren't read")
 	}
-	return credentials.NewStaticV4(id, secret, os.Getenv("AWS_SESSION_TOKEN")), nil
+	return credentials.NewStaticV4(aws.id, aws.secret, aws.token), nil
 }
 
 func (b bucket) String() string { return "s3://" + strings.TrimSuffix(b.name+"/"+b.prefix, "/") }
@@ -93,27 +101,63 @@ func (b bucket) Put(ctx context.Context, name string, content *io.SectionReader)
 		if conditional {
 			options.SetMatchETagExcept("*")
 		}
-		_, err := b.client.PutObject(ctx, b.name, b.prefix+name,
+		_, err := b.client.PutObject(context.WithValue(ctx, isConditional{}, conditional), b.name, b.prefix+name,
 			io.NewSectionReader(content, 0, content.Size()), content.Size(), options)
 		return err
 	}
 	err := put(true)
-	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented {
+	if r := minio.ToErrorResponse(err); r.StatusCode == http.StatusNotImplemented || r.Code == "NotImplemented" {
 		err = put(false)
 	}
-	return b.explain(err)
+	return b.explain(err, mayPut)
+}
+
+// isConditional is the key of a context's value, which is true for an upload that must not replace an object.
+type isConditional struct{}
+
+// A conditionalCompletion adds If-None-Match to the request that completes a multipart upload. S3 evaluates the
+// condition there, and minio-go sends it only with the first request. It need not be signed.
+type conditionalCompletion struct{ http.RoundTripper }
+
+func (t conditionalCompletion) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Context().Value(isConditional{}) == true && r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
+		r = r.Clone(r.Context())
+		r.Header.Set("If-None-Match", "*")
+	}
+	return t.RoundTripper.RoundTrip(r)
 }
 
 func (b bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
-	content, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name,
+	body, object, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name,
 		minio.GetObjectOptions{})
-	return content, info.Size, b.explain(err)
+	if err != nil {
+		return nil, 0, b.explain(err, mayGet)
+	}
+	return &download{ReadCloser: body, ctx: ctx, from: b, object: object, name: name}, object.Size, nil
+}
+
+// InS3 reports whether a place is in a bucket.
+func InS3(p Place) bool {
+	_, is := p.(bucket)
+	return is
+}
+
+// AsObject returns the folder and the name of the S3 object that has the path of a place, if there is one.
+// Unlike a local path, one in S3 doesn't tell without a request whether it is a file.
+func AsObject(ctx context.Context, p Place) (in Place, name string, ok bool) {
+	b, ok := p.(bucket)
+	if !ok || b.prefix == "" {
+		return nil, "", false
+	}
+	b.prefix, name = path.Split(strings.TrimSuffix(b.prefix, "/"))
+	_, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
+	return b, name, err == nil
 }
 
 func (b bucket) List(ctx context.Context, found func(string, int64)) error {
 	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
 		if object.Err != nil {
-			return b.explain(object.Err)
+			return b.explain(object.Err, mayList)
 		}
 		name, ok := strings.CutPrefix(object.Key, b.prefix)
 		if ok && name != "" && !strings.Contains(name, "/") {
@@ -124,17 +168,37 @@ func (b bucket) List(ctx context.Context, found func(string, int64)) error {
 }
 
 func (b bucket) Remove(ctx context.Context, name string) error {
-	err := b.explain(b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
+	err := b.explain(b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}), mayRemove)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
+// What each kind of request needs.
+const (
+	mayPut    = "s3:PutObject, and no policy that demands x-amz-server-side-encryption"
+	mayGet    = "s3:GetObject"
+	mayList   = "s3:ListBucket, which a restore of PLACE/NAME doesn't"
+	mayRemove = "s3:DeleteObject"
+)
+
+// A forbiddenError is a response of 403.
+type forbiddenError struct{ error }
+
+func (forbiddenError) Is(target error) bool { return target == fs.ErrPermission }
+
 // explain translates an error response of S3. It quotes the service's text, which may be anything.
-func (b bucket) explain(err error) error {
-	response, advice := minio.ToErrorResponse(err), ""
-	switch {
+func (b bucket) explain(err error, needs string) error {
+	response := minio.ToErrorResponse(err)
+	with := func(advice string) error {
+		return fmt.Errorf("%s answers %d, %.300q%s", b.client.EndpointURL().Host, response.StatusCode,
+			response.Code+": "+response.Message, advice)
+	}
+	switch _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); {
+	case untrusted:
+		return fmt.Errorf("%w. Check %s, and name the certificate of a private CA in AWS_CA_BUNDLE", err,
+			b.endpointVariable)
 	case response.StatusCode == 0:
 		return err
 	case response.Code == minio.NoSuchKey:
@@ -142,12 +206,14 @@ func (b bucket) explain(err error) error {
 	case response.Code == minio.PreconditionFailed || response.Code == "ConditionalRequestConflict":
 		return fs.ErrExist
 	case response.Code == minio.NoSuchBucket:
-		advice = ". Create the bucket, or check its name and AWS_ENDPOINT_URL"
+		return with(". Create the bucket, or check its name and " + b.endpointVariable)
+	case response.Code == "AuthorizationHeaderMalformed" || response.StatusCode == http.StatusMovedPermanently:
+		return with(". Set AWS_REGION to the region of the bucket")
 	case response.StatusCode == http.StatusForbidden:
-		advice = ". Check the credentials, their permissions on the bucket, and AWS_REGION"
+		return forbiddenError{with(". Check the credentials, AWS_REGION and " + b.endpointVariable +
+			". The request needs " + needs)}
 	}
-	return fmt.Errorf("%s answers %d, %.300q%s", b.client.EndpointURL().Host, response.StatusCode,
-		response.Code+": "+response.Message, advice)
+	return with("")
 }
 
 // An idleTimeoutConn fails once it has been idle for idleTimeout. A write extends the time of a waiting
