@@ -11,6 +11,7 @@ import (
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -26,21 +27,29 @@ var applyCommand = command{
 The file config/db/host is the key app/db/host. The plan is printed first, and needs
 confirmation. All its keys change in one step, or none does if someone else has changed
 one of them since the plan. One step changes up to 1024 keys, whose new values have to fit
-the gateway's -max-value together. Dot files and dot folders, such as .git, stay out. The
-exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
+the gateway's -max-value together. Larger plans need -key-by-key. Dot files and dot folders,
+such as .git, stay out. The exit status is 0 if the keys are equal to the files afterwards,
+and otherwise 1.
+
+apply refuses to delete the keys of files that Git has left out, as in a submodule that
+isn't checked out, and to store a stand-in, such as a pointer of Git LFS.
 
 Keys that a session holds stay as they are, and the plan names them. Those without a
 file don't count for the exit status.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var a applyRun
 		ask := yesFlag(flags)
-		flags.BoolVar(&a.deletes, "delete", false,
+		flags.BoolVar(&a.scope.Delete, "delete", false,
 			"also delete the keys that have no file, except those with the names of dot files")
 		includeLockedFlag(flags, &a.includeLocked, deletionEndsLock)
+		flags.BoolVar(&a.scope.KeyByKey, "key-by-key", false, "change the keys one by one, however many they "+
+			"are. Clients see each state in between, and an error leaves a part of them changed")
+		flags.BoolVar(&a.scope.AsIs, "as-is", false, "take DIR as it is, even if Git has left out files or "+
+			"written stand-ins, or a file's name differs from a key's only in its Unicode form")
 		flags.BoolVar(&a.dryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {
-			a.call = c
+			a.call, a.scope.Locked = c, a.includeLocked
 			prefix := ""
 			if len(c.args) > 1 {
 				prefix = c.args[1]
@@ -56,8 +65,9 @@ file don't count for the exit status.`,
 // An applyRun is one invocation of apply. Its steps fit into memory, so the plan has only their indexes.
 type applyRun struct {
 	plan[int]
-	folder          string
-	deletes, dryRun bool
+	folder string
+	scope  checkout.Scope
+	dryRun bool
 }
 
 func (a *applyRun) run(ctx context.Context, ask askFunc) error {
@@ -67,7 +77,9 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	}
 	hint(verb+", through the gateway %s", output.Printable(a.arg()), output.Printable(a.folder),
 		a.gateway)
-	a.atomic, a.request.Path, a.replan = true, "/apply/"+a.folder, "apply again to see a new plan"
+	a.atomic, a.request.Path, a.replan = !a.scope.KeyByKey, "/apply/"+a.folder, "apply again to see a new plan"
+	a.writeKey, a.resume = a.applyKey, "Apply again to go on"
+	defer a.steps.Close()
 	err := a.prepare(ctx)
 	switch {
 	case err != nil:
@@ -79,6 +91,9 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	case a.dryRun:
 		hint("%s would change", count(a.todo, "key"))
 		return &settings.Exit{Status: 1}
+	case !a.atomic:
+		hint("this will go key by key, and clients may see each state in between")
+		err = a.confirm(ctx, ask)
 	default:
 		hint("this will be one step")
 		err = a.confirm(ctx, ask)
@@ -96,8 +111,7 @@ func (a *applyRun) prepare(ctx context.Context) error {
 		return err
 	}
 	defer files.Close()
-	trial := a.request
-	maxBytes, err := a.gateway.DryRun(ctx, trial)
+	maxBytes, err := a.gateway.DryRun(ctx, a.request)
 	if err == nil {
 		err = files.CheckSizes(maxBytes)
 	}
@@ -111,22 +125,17 @@ func (a *applyRun) prepare(ctx context.Context) error {
 				return err
 			}
 			now.Lock = holder.Lock()
-			return files.Compare(now, checkout.Scope{Delete: a.deletes, Locked: a.includeLocked})
+			return files.Compare(now, a.scope)
 		}}
 	err = keys.run(ctx, "/export")
 	if _ = keys.bar.Finish(); err != nil {
 		return err
 	}
-	steps, err := files.Plan(maxBytes)
+	steps, err := files.Plan(maxBytes, a.scope)
+	if err == nil {
+		err = a.try(ctx, steps, maxBytes)
+	}
 	if err != nil {
-		return err
-	}
-	for _, s := range steps {
-		trial.Changes = append(trial.Changes, s.Change)
-	}
-	_, err = a.gateway.DryRun(ctx, trial)
-	f, failed := errors.AsType[*client.Failure](err)
-	if err != nil && (!a.dryRun || !failed || f.Status != http.StatusForbidden) { // CI may only read
 		return err
 	}
 	steps = append(steps, files.Locked...)
@@ -136,10 +145,46 @@ func (a *applyRun) prepare(ctx context.Context) error {
 		}
 		return err
 	}, func(ctx context.Context, i int) (*step[int], error) { return a.describe(ctx, steps[i]) })
+	for _, remark := range files.Remarks {
+		hint("%s", remark)
+	}
 	if files.Spared > 0 {
 		hint("keeping %s without a file: see -delete", count(files.Spared, "key"))
 	}
 	return err
+}
+
+// try returns the error with which the gateway would refuse any of the steps.
+func (a *applyRun) try(ctx context.Context, steps []checkout.Step, maxBytes int64) error {
+	const overhead = 64 // more than a gateway counts for a key, besides its name and value
+	trial, size := a.request, int64(0)
+	for i, s := range steps {
+		trial.Changes = append(trial.Changes, s.Change)
+		size += int64(len(s.Key) + len(s.Value) + overhead)
+		if i+1 < len(steps) && (a.atomic || len(trial.Changes) < changeset.MaxKeys &&
+			size+int64(len(steps[i+1].Key)+len(steps[i+1].Value)+overhead) <= maxBytes) {
+			continue
+		}
+		_, err := a.gateway.DryRun(ctx, trial)
+		switch f, failed := errors.AsType[*client.Failure](err); {
+		case failed && f.Status == http.StatusForbidden && a.dryRun: // CI may only read
+		case failed && f.Status == http.StatusRequestEntityTooLarge && a.atomic && len(steps) > 1:
+			return fmt.Errorf("%w: %w", err, checkout.ErrTooLarge)
+		case err != nil:
+			return err
+		}
+		trial.Changes, size = nil, 0
+	}
+	return nil
+}
+
+// applyKey is the plan's writeKey.
+func (a *applyRun) applyKey(ctx context.Context, s *step[int]) (whyNot string, err error) {
+	conflicts, err := a.gateway.Commit(ctx, client.OneStep{Path: a.request.Path, Changes: []changeset.Change{s.Change}})
+	if len(conflicts) > 0 {
+		return changedBySomebody(conflicts[0].Version), nil
+	}
+	return "", err
 }
 
 // describe returns the plan's step for a key that differs from its file.

@@ -83,6 +83,8 @@ func TestApply(t *testing.T) {
 		{flags: "-dry-run", dryRun: "501", err: "it is 501"},
 		{flags: "-yes", commits: []string{deleted}, err: "apply again",
 			want: plan + "app/a stays: somebody deleted it\n0 of 2 keys changed\n"},
+		{flags: "-yes", dryRun: "413", err: "add -key-by-key"},
+		{flags: "-yes -key-by-key", dryRun: `403 "key":"app/a"`, err: "nothing was changed: app/a: it is 403"},
 		{flags: "-yes", commits: []string{"413"}, want: plan, err: "nothing was changed"},
 		{flags: "-yes", commits: []string{"lost", "200"}, want: done},
 		{flags: "-yes", commits: []string{"lost", `412 "changed":[{"key":"app/a","same":true},` + created + "]"},

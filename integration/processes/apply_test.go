@@ -64,6 +64,21 @@ func TestApplyAndUndoAreOneStep(t *testing.T) {
 	}
 }
 
+func TestApplyKeyByKey(t *testing.T) {
+	t.Parallel()
+	run, dir := NewCluster(t, Options{Gateways: 1}).commandRunner(t), t.TempDir()
+	for i := range 1100 {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), make([]byte, i%3*1000), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(0, "", "put", "app/old", "x")
+	run(1, "add -key-by-key", "apply", "-yes", dir, "app/")
+	run(1, "1100 keys would change", "apply", "-key-by-key", "-dry-run", dir, "app/")
+	run(0, "1101 of 1101 keys changed", "apply", "-key-by-key", "-delete", "-yes", dir, "app/")
+	run(0, "up to date", "apply", "-delete", "-dry-run", dir, "app/")
+}
+
 // commandRunner returns a function that runs ringkv at g1, and wants its exit status and a text in its output.
 func (c *Cluster) commandRunner(t *testing.T) func(status int, says string, args ...string) {
 	return func(status int, says string, args ...string) {

@@ -1,11 +1,11 @@
 // Package checkout compares a directory of files, such as a Git checkout, with a folder of keys, for
 // ringkv apply. It sends no requests and prints nothing.
 //
-//	Open     lists the files, and reads none
+//	Open     lists the files, and what Git has left out or replaced
 //	Compare  takes each key, and reads its file only if the sizes are equal
 //	Plan     checks the limits of one step, and then reads the files that differ
 //
-// So memory grows with the number of files and the size of one step, not with the size of the checkout.
+// So memory grows with the number of files and the size of the plan, not with the size of the checkout.
 // Start reading at Open.
 package checkout
 
@@ -18,6 +18,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"unicode"
@@ -33,6 +34,11 @@ type Checkout struct {
 	folder string          // the key prefix that the files are published under
 	files  map[string]file // the files by their keys; Compare removes those whose key exists
 	dirs   map[string]bool // the folder and its subfolders that are directories
+
+	// leftOut has the keys and folders, without their slash, whose files Git has left out. standIns has the keys
+	// whose files, by Git's index, don't have their content. Both say why.
+	leftOut, standIns map[string]string
+	lookalikes        lookalikes
 	difference
 }
 
@@ -74,7 +80,8 @@ func isDotted(name string) bool { return strings.HasPrefix(name, ".") || strings
 // Open lists the files below dir, whose keys are in folder. It fails if there are none, or if one can't be a
 // key: to skip that would publish a part, or delete its key.
 func Open(ctx context.Context, dir, folder string) (_ *Checkout, err error) {
-	c := &Checkout{folder: folder, files: map[string]file{}, dirs: map[string]bool{folder: true}}
+	c := &Checkout{folder: folder, files: map[string]file{}, dirs: map[string]bool{folder: true},
+		leftOut: map[string]string{}, standIns: map[string]string{}, lookalikes: lookalikes{}}
 	if dir == "" {
 		return nil, errors.New("DIR is empty: is a variable of the shell not set?")
 	}
@@ -87,7 +94,8 @@ func Open(ctx context.Context, dir, folder string) (_ *Checkout, err error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("open the directory %q: %w", dir, cause(err))
 	}
-	if err = c.walk(ctx, "."); err == nil && len(c.files) == 0 {
+	c.inspectAbove()
+	if err = c.walk(ctx, ".", "."); err == nil && len(c.files) == 0 {
 		err = fmt.Errorf("%q has no files other than dot files: is it the right directory, and checked out?",
 			dir)
 	}
@@ -121,27 +129,46 @@ func cause(err error) error {
 	return err
 }
 
-func (c *Checkout) walk(ctx context.Context, dir string) error {
+// walk adds the files of the directory dir, which is published under the name as.
+func (c *Checkout) walk(ctx context.Context, dir, as string) error {
 	var entries []fs.DirEntry
 	f, err := c.root.Open(dir)
 	if err == nil {
 		defer func() { _ = f.Close() }() // nothing was written
 		entries, err = f.ReadDir(-1)
 	}
-	if err != nil {
+	if errors.Is(err, fs.ErrPermission) && path.Base(dir) == "lost+found" { // belongs to a volume's file system
+		return nil
+	} else if err != nil {
 		return fmt.Errorf("list the directory %q: %w", dir, cause(err))
 	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), ".git") }) {
+		c.inspect(filepath.Join(c.dir, dir))
+	}
+	volume := c.volumeData(dir)
 	for _, entry := range entries {
-		switch name := path.Join(dir, entry.Name()); {
+		name, at, kind := path.Join(as, entry.Name()), path.Join(dir, entry.Name()), entry.Type()
+		if volume != "" {
+			if target, _ := c.root.Readlink(at); target == "..data/"+entry.Name() {
+				if info, err := c.root.Lstat(path.Join(volume, entry.Name())); err == nil {
+					at, kind = path.Join(volume, entry.Name()), info.Mode().Type()
+				}
+			}
+		}
+		switch {
 		case ctx.Err() != nil:
 			err = context.Cause(ctx)
 		case isDotted(name):
-		case entry.IsDir():
+		case kind.IsDir():
 			c.dirs[c.folder+name+"/"] = true
-			err = c.walk(ctx, name)
+			err = c.walk(ctx, at, name)
 		default:
-			if err = c.add(name, entry); err != nil {
-				err = fmt.Errorf("the file %q can't be a key: %w. Replace, rename or remove it", name, err)
+			if err = c.add(c.folder+name, at, kind); err != nil {
+				advice := "Replace, rename or remove it"
+				if kind == fs.ModeSymlink {
+					advice += ". If you trust all links, apply a copy that cp -RL has made"
+				}
+				err = fmt.Errorf("the file %q can't be a key: %w. %s", name, err, advice)
 			}
 		}
 		if err != nil {
@@ -151,14 +178,29 @@ func (c *Checkout) walk(ctx context.Context, dir string) error {
 	return nil
 }
 
-// add notes a file. A symbolic link counts as its target if that is a file which is published anyway, so
-// that a link in a repository can't leak /etc/passwd or .git/config.
-func (c *Checkout) add(name string, entry fs.DirEntry) error {
-	key, kind := c.folder+name, "it is"
+// volumeData returns the directory with the files of a ConfigMap or Secret that Kubernetes has mounted at dir, or
+// "". The mount has links such as host -> ..data/host, and ..data -> ..2026_01_01_00_00_00.1. Kubernetes replaces
+// the latter to update all files at once, so it is read only once.
+func (c *Checkout) volumeData(dir string) string {
+	target, err := c.root.Readlink(path.Join(dir, "..data"))
+	if err != nil || target == ".." || !strings.HasPrefix(target, "..") || strings.Contains(target, "/") {
+		return ""
+	}
+	data := path.Join(dir, target)
+	if info, err := c.root.Lstat(data); err != nil || !info.IsDir() { // a link might lead into .git
+		return ""
+	}
+	return data
+}
+
+// add notes the file of a key. A symbolic link counts as its target if that is a file which is published anyway,
+// so that a link in a repository can't leak /etc/passwd or .git/config.
+func (c *Checkout) add(key, name string, mode fs.FileMode) error {
+	kind := "it is"
 	if problem := nameProblem(key); problem != "" {
 		return errors.New(problem)
 	}
-	if entry.Type()&fs.ModeSymlink != 0 {
+	if mode == fs.ModeSymlink {
 		kind = "it is a symbolic link to"
 		target, err := filepath.EvalSymlinks(filepath.Join(c.dir, name))
 		if err != nil {

@@ -3,6 +3,7 @@ package checkout
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,6 +40,10 @@ func directory(t *testing.T, files map[string]string) string {
 // plan returns the steps from keys below app/ to the files in dir, or the error. A step may have 100 bytes
 // for each of its 1,024 keys.
 func plan(t *testing.T, dir string, keys map[string]string, deletes bool) string {
+	return planIn(t, dir, keys, Scope{Delete: deletes})
+}
+
+func planIn(t *testing.T, dir string, keys map[string]string, in Scope) string {
 	const maxBytes = 102400
 	c, err := Open(t.Context(), dir, "app/")
 	if err != nil {
@@ -51,12 +56,12 @@ func plan(t *testing.T, dir string, keys map[string]string, deletes bool) string
 		if name == "ttl" {
 			now.Expires = 1
 		}
-		err = errors.Join(err, c.Compare(now, Scope{Delete: deletes}))
+		err = errors.Join(err, c.Compare(now, in))
 	}
 	if err != nil {
 		return err.Error()
 	}
-	steps, err := c.Plan(maxBytes)
+	steps, err := c.Plan(maxBytes, in)
 	if err != nil {
 		return err.Error()
 	}
@@ -67,7 +72,7 @@ func plan(t *testing.T, dir string, keys map[string]string, deletes bool) string
 		}
 		text += fmt.Sprintf("%s@%d=%q ", s.Key, s.Version.HLC, s.Value)
 	}
-	return text + fmt.Sprint("spared ", c.Spared)
+	return text + fmt.Sprint("spared ", c.Spared) + strings.Join(append([]string{""}, c.Remarks...), "; ")
 }
 
 func TestPlan(t *testing.T) {
@@ -123,9 +128,53 @@ func TestOnlyChangesCount(t *testing.T) {
 	if got := plan(t, dir, nil, false); !strings.Contains(got, "1100 keys differ, and one step may change 1024") {
 		t.Errorf("all are new: %.200s", got)
 	}
+	if got := planIn(t, dir, nil, Scope{KeyByKey: true}); strings.Count(got, "@0=") != 1100 {
+		t.Errorf("key by key: %.200s", got)
+	}
 	files["7"] = "old"
 	if got, want := plan(t, dir, files, true), `app/7@1="`+files["8"]+`" spared 0`; got != want {
 		t.Errorf("one differs: %.200s", got)
+	}
+}
+
+func TestAMountedConfigMap(t *testing.T) {
+	files := map[string]string{}
+	for _, at := range []string{"", "secret/"} {
+		maps.Copy(files, map[string]string{at + "..2026_01_01.1/host": "db1", at + "..2026_01_01.1/sub/port": "1",
+			at + "..data": "->..2026_01_01.1", at + "host": "->..data/host", at + "sub": "->..data/sub"})
+	}
+	const want = `app/host@0="db1" app/secret/host@0="db1" app/secret/sub/port@0="1" app/sub/port@0="1" spared 0`
+	if got := plan(t, directory(t, files), nil, true); got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+	for _, links := range []map[string]string{{"..data": "->.git"}, {"..data": "->..x", "..x": "->.git"},
+		{"..data": "->..x/../.git", "..x/a": ""}, {"..data": "->..x", "..x/config": "->../.git/config"}} {
+		links["config"], links[".git/config"] = "->..data/config", "token"
+		if got := plan(t, directory(t, links), nil, true); !strings.Contains(got, "dot files stay out") {
+			t.Errorf("%v: %s", links, got)
+		}
+	}
+}
+
+func TestUnicodeForms(t *testing.T) {
+	const nfc, nfd = "caf\u00e9", "cafe\u0301"
+	const forms = `"app/cafe\u0301" (NFD), which only looks like the key "app/caf\u00e9" (NFC)`
+	dir, created := directory(t, map[string]string{nfd: "2"}), "app/"+nfd+`@0="2" `
+	for _, tt := range []struct {
+		keys         map[string]string
+		in           Scope
+		begins, says string
+	}{
+		{map[string]string{nfc: "1"}, Scope{Delete: true}, "a file is named", forms},
+		{map[string]string{nfc: "1"}, Scope{}, created, forms},
+		{map[string]string{nfc: "1"}, Scope{Delete: true, AsIs: true}, created + "app/" + nfc + `@1=""`, ""},
+		{map[string]string{nfc: "1", nfd: "2"}, Scope{Delete: true}, "app/" + nfc + `@1=""`, ""},
+		{nil, Scope{Delete: true}, created, ""},
+	} {
+		got := planIn(t, dir, tt.keys, tt.in)
+		if !strings.HasPrefix(got, tt.begins) || strings.Contains(got, forms) != (tt.says != "") {
+			t.Errorf("%+q, %+v: %s", tt.keys, tt.in, got)
+		}
 	}
 }
 

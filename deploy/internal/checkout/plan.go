@@ -2,7 +2,9 @@ package checkout
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -24,8 +26,10 @@ type difference struct {
 	Spared int
 	// Locked has the steps that are left out because of locks, without the keys' values.
 	Locked []Step
+	// Remarks has the warnings about a plan that is possible, but may not be meant. Plan adds them.
+	Remarks []string
 
-	steps    []Step // up to the limits of one step
+	steps    []Step // up to the limits of one step, unless the scope has KeyByKey
 	count    int    // number of steps in the whole plan
 	newBytes int64  // total size of the keys and files that the steps write
 	oldBytes int64  // total size of the values that the steps replace
@@ -46,8 +50,16 @@ func (c *Checkout) CheckSizes(maxBytes int64) error {
 	return nil
 }
 
-// A Scope says which keys may change, besides those that have a file and no lock.
-type Scope struct{ Delete, Locked bool }
+// A Scope says what a plan may do, besides changing the keys that have a file and no lock in one step.
+type Scope struct {
+	Delete   bool // delete the keys without a file
+	Locked   bool // change the keys of locks
+	AsIs     bool // trust a directory that shows signs of not being what is meant
+	KeyByKey bool // exceed the limits of one step
+}
+
+// ErrTooLarge ends the error for a plan that doesn't fit into one step.
+var ErrTooLarge = errors.New("add -key-by-key if clients may see each state in between")
 
 // Compare notes how a key of the folder differs from its file. Call it once for each key. A key with a TTL
 // always differs, since files don't expire. With in.Delete, a key without a file is to be deleted,
@@ -56,6 +68,7 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 	f, hasFile := c.files[now.Key]
 	delete(c.files, now.Key)
 	name, inFolder := strings.CutPrefix(now.Key, c.folder)
+	c.lookalikes.add(now.Key, !hasFile && in.Delete)
 	switch {
 	case hasFile && f.size == int64(len(now.Value)) && now.Expires == 0:
 		if value, err := c.read(f); err != nil || bytes.Equal(value, now.Value) {
@@ -63,6 +76,11 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 		}
 	case hasFile:
 	case !inFolder || isDotted(name) || c.dirs[now.Key]:
+		return nil
+	case !in.AsIs && c.whyLeftOut(now.Key) != "":
+		if in.Delete {
+			return fmt.Errorf("the key %q would be deleted, but %s. %s", now.Key, c.whyLeftOut(now.Key), asIsAdvice)
+		}
 		return nil
 	case !in.Delete:
 		c.Spared++
@@ -72,39 +90,47 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 	if why := changeset.Spared(now, record.Record{}); why != "" && !in.Locked {
 		c.Locked = append(c.Locked, Step{Change: s.Change, Locked: why})
 	} else {
-		c.note(s)
+		c.note(s, in)
 	}
 	return nil
 }
 
-func (d *difference) note(s Step) {
+func (d *difference) note(s Step, in Scope) {
 	d.count++
 	d.newBytes += int64(len(s.Key)) + s.file.size
 	d.oldBytes += int64(len(s.Now.Value))
-	if d.count <= changeset.MaxKeys && d.oldBytes <= changeset.MaxReplacedBytes {
+	if in.KeyByKey || d.count <= changeset.MaxKeys && d.oldBytes <= changeset.MaxReplacedBytes {
 		d.steps = append(d.steps, s)
 	}
 }
 
 // Plan returns the steps that make the folder equal to the files, sorted by key, once Compare has had all
-// keys. If they are too large for one step, it fails without reading their files.
-func (c *Checkout) Plan(maxBytes int64) (_ []Step, err error) {
-	for key, f := range c.files {
-		c.note(Step{Change: changeset.Change{Key: key}, file: f})
+// keys. If they have to be one step and are too large for that, it fails without reading their files.
+func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
+	if remark := c.leftOutRemark(); remark != "" && !in.AsIs {
+		c.Remarks = append(c.Remarks, remark)
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.files)) {
+		if err := c.checkNewKey(key, in); err != nil {
+			return nil, err
+		}
+		c.note(Step{Change: changeset.Change{Key: key}, file: c.files[key]}, in)
 	}
 	clear(c.files)
-	const advice = "apply subdirectories one by one, or fewer changes at a time"
-	if err := CheckReplaced(c.count, c.oldBytes); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, advice)
+	if err = CheckReplaced(c.count, c.oldBytes); err == nil && c.newBytes > maxBytes {
+		err = fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the "+
+			"gateway's -max-value)", c.newBytes, maxBytes)
 	}
-	if c.newBytes > maxBytes {
-		return nil, fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the "+
-			"gateway's -max-value): %s", c.newBytes, maxBytes, advice)
+	if err != nil && !in.KeyByKey {
+		return nil, fmt.Errorf("%w: %w", err, ErrTooLarge)
 	}
 	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
 	for i := range c.steps {
 		if s := &c.steps[i]; !s.Delete {
-			if s.Value, err = c.read(s.file); err != nil {
+			if s.Value, err = c.read(s.file); err == nil && !in.AsIs {
+				err = c.checkContent(*s)
+			}
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -1,0 +1,132 @@
+package checkout
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file finds where a directory isn't what its repository holds: Git has left files out, or has put stand-ins
+// in place of their content. The keys of those files must be neither deleted nor overwritten.
+
+// asIsAdvice ends each refusal that Scope.AsIs overrides.
+const asIsAdvice = "To take the directory as it is, add -as-is"
+
+// standIns has the content that stands for a file which a filter of Git hasn't fetched or decrypted.
+var standIns = []struct {
+	begins *regexp.Regexp
+	is     string
+}{
+	{regexp.MustCompile(`^version https://(git-lfs|hawser)\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:`),
+		"a pointer of Git LFS: install that, and run git lfs pull"},
+	{regexp.MustCompile(`^/annex/objects/\w+-\S+\s*$`), "a pointer of git-annex: run git annex get"},
+	{regexp.MustCompile(`^#\$# git-fat `), "a pointer of git-fat: run git fat pull"},
+	{regexp.MustCompile(`^\x00GITCRYPT\x00`), "encrypted by git-crypt: run git-crypt unlock"},
+}
+
+// checkContent returns an error if a file's content is a stand-in.
+func (c *Checkout) checkContent(s Step) error {
+	is := c.standIns[c.folder+s.file.path]
+	for _, standIn := range standIns {
+		if standIn.begins.Match(s.Value[:min(len(s.Value), 1024)]) {
+			is = standIn.is
+		}
+	}
+	if is == "" {
+		return nil
+	}
+	return fmt.Errorf("the file %q is %s. %s", s.file.path, is, asIsAdvice)
+}
+
+// inspectAbove inspects the parents of the directory, up to the top of its work tree.
+func (c *Checkout) inspectAbove() {
+	for dir := c.dir; dir != filepath.Dir(dir); {
+		if _, err := os.Lstat(filepath.Join(dir, ".git")); err == nil {
+			return
+		}
+		dir = filepath.Dir(dir)
+		c.inspect(dir)
+	}
+}
+
+// submodulePath matches a path in .gitmodules, which may be quoted.
+var submodulePath = regexp.MustCompile(`(?im)^\s*path\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
+
+// inspect notes what Git has left out or replaced, if top is the top of a work tree. Without an index, as in an
+// archive of a repository, only the submodules are known.
+func (c *Checkout) inspect(top string) {
+	entries, ok := readIndex(top)
+	if !ok {
+		for _, m := range submodulePath.FindAllStringSubmatch(string(readRegular(top+"/.gitmodules")), -1) {
+			entries = append(entries, indexEntry{path: m[1] + m[2], kind: kindSubmodule})
+		}
+	}
+	for _, e := range entries {
+		if !e.sparse && !e.unmerged && e.kind != kindSubmodule && e.kind != kindLink {
+			continue
+		}
+		path := filepath.Join(top, e.path)
+		name, err := filepath.Rel(c.dir, path)
+		if name = filepath.ToSlash(name); err != nil || isDotted(name) { // as is one outside of the directory
+			continue
+		}
+		switch info, err := os.Lstat(path); {
+		case e.sparse && err != nil, e.sparse && strings.HasSuffix(e.path, "/"):
+			c.leftOut[c.folder+name] = fmt.Sprintf("this sparse checkout leaves out %q: run git sparse-checkout "+
+				"disable", name)
+		case e.kind == kindSubmodule && !isCheckedOut(path):
+			c.leftOut[c.folder+name] = fmt.Sprintf("the submodule %q isn't checked out: run git submodule update "+
+				"--init --recursive", name)
+		case e.unmerged:
+			c.standIns[c.folder+name] = "in a merge conflict: resolve that, and run git add"
+		case e.kind == kindLink && err == nil && info.Mode().IsRegular() && info.Size() == int64(e.size):
+			c.standIns[c.folder+name] = "a symbolic link that Git has written as text: check it out with " +
+				"core.symlinks=true"
+		}
+	}
+}
+
+// isCheckedOut reports whether the directory of a submodule has its files, of which there may be none.
+func isCheckedOut(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isDotted(e.Name()) }) {
+		return true
+	}
+	_, ok := readIndex(dir)
+	return ok
+}
+
+// whyLeftOut says why a key has no file although the repository may have one, or returns "". The key may also be
+// a folder with such a file.
+func (c *Checkout) whyLeftOut(key string) string {
+	if strings.HasSuffix(key, "/") {
+		for name, why := range c.leftOut {
+			if strings.HasPrefix(name, key) {
+				return why
+			}
+		}
+	}
+	for end := len(key); end > 0; end = strings.LastIndexByte(key[:end], '/') {
+		if why := c.leftOut[key[:end]]; why != "" {
+			return why
+		}
+	}
+	return ""
+}
+
+// leftOutRemark says what Git has left out, or returns "".
+func (c *Checkout) leftOutRemark() string {
+	if len(c.leftOut) == 0 {
+		return ""
+	}
+	more := ""
+	if len(c.leftOut) > 1 {
+		more = fmt.Sprintf(" (and %d more)", len(c.leftOut)-1)
+	}
+	return "publishing only a part of the repository, since " +
+		c.leftOut[slices.Min(slices.Collect(maps.Keys(c.leftOut)))] + more
+}
