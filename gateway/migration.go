@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -20,17 +21,35 @@ import (
 // fromConsulMeta is the member of a gateway's registration that has its -from-consul.
 const fromConsulMeta = "from_consul"
 
-// newMigration returns the migration from Consul's KV, or nil without -from-consul.
+// moverKeyTimeout outlasts an election in Consul.
+const moverKeyTimeout = 10 * time.Second
+
+// newMigration returns the migration from Consul's KV, or nil without Consul. Without -from-consul, it only
+// refuses the keys that Consul has.
 func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher, agent *consulproxy.Proxy) *migration.Migration {
-	if len(g.cfg.fromConsul) == 0 {
+	if agent == nil {
 		return nil
 	}
-	return migration.New(migration.Options{
-		Folders: g.cfg.fromConsul, Pinned: consulproxy.Keys(g.cfg.consulKeys).Has,
-		MoverKey: path.Join(path.Dir(membership.Key(g.Service)), "mover"),
-		Store:    requests, Watcher: changes, Consul: agent, Router: router, Log: g.Log,
-		OtherGateways: g.otherGateways, Outdated: g.Outdated()})
+	moverKey, pinned := path.Join(path.Dir(membership.Key(g.Service)), "mover"), consulproxy.Keys(g.cfg.consulKeys)
+	opt := migration.Options{Folders: g.cfg.fromConsul, Pinned: pinned.Has, MoverKey: moverKey,
+		Store: requests, Watcher: changes, Consul: agent, Router: router, Log: g.Log,
+		OtherGateways: g.otherGateways, Outdated: g.Outdated(),
+		ReadMoverKey: func(ctx context.Context) (*api.KVPair, error) {
+			ctx, cancel := context.WithTimeout(ctx, moverKeyTimeout)
+			defer cancel()
+			pair, _, err := g.Consul.Client.KV().Get(moverKey, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+			return pair, err
+		}}
+	if trusted := g.Trust.String(); trusted != "none" {
+		opt.Trusted = trusted
+	}
+	m := migration.New(opt)
+	router.InConsul = func(ctx context.Context, prefix string) (moving, _ []string, err error) {
+		moving, err = m.InConsul(ctx, prefix)
+		return moving, pinned.Below(prefix), err
+	}
+	return m
 }
 
 // otherGateways returns the registered gateways that may be running with another -from-consul.

@@ -21,7 +21,7 @@ type gateway struct {
 	id    string
 	moves *moves
 
-	migration *migration.Migration // nil without -from-consul
+	migration *migration.Migration // nil without Consul
 }
 
 // mount adds the routes for status, health checks and the ring.

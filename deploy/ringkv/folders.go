@@ -33,7 +33,14 @@ var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Co
   ringkv release -all
 
 It replaces the folder in Consul, including what was written there since ringkv adopt.
-A folder with a held lock, a ttl or a value above 512 KB doesn't move.`)
+A folder with a held lock, a ttl or a value that is too large for Consul doesn't move.`)
+
+var noCopyHelp = map[string]string{
+	"ringkv": "copy nothing, and declare that the keys which ringkv has now are the values, even if it has none or " +
+		"old ones. Consul's keys and locks there are ignored from then on",
+	"consul": "copy nothing, and declare that Consul's keys are the values, even if they are old. This changes only " +
+		"folders whose owner is unknown, after the loss of a cluster",
+}
 
 func moveCommand(name, to, about, more string) command {
 	return command{name: name, args: "[FOLDER]", about: about,
@@ -43,6 +50,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 		prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
 			ask := yesFlag(flags)
+			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
 			return func(ctx context.Context, c call) error {
@@ -56,6 +64,9 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
 				}
 				query := url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}
+				if *noCopy {
+					query.Set("no-copy", "")
+				}
 				return moveFolder(ctx, c, query, ask)
 			}
 		}}
@@ -82,7 +93,8 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Already               bool
 		Keys, Copies, Deletes int
 		lostWrites
-		Held float64 `json:"held_seconds"`
+		Held        float64 `json:"held_seconds"`
+		Unprotected string
 	}
 	c.gateway.WaitWithoutLimit() // a move takes as long as its folder is large
 	post := func() error {
@@ -97,10 +109,20 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		return err
 	}
 	if !result.Already {
-		if _, err := fmt.Fprintf(c.out, "%s%s: %d to copy, %d to delete in %s.\n",
-			result.lines(", and will be replaced"), count(result.Keys, "key"),
-			result.Copies, result.Deletes, store); err != nil {
+		plan := fmt.Sprintf("%s%s: %d to copy, %d to delete in %s.\n", result.lines(", and will be replaced"),
+			count(result.Keys, "key"), result.Copies, result.Deletes, store)
+		if query.Has("no-copy") {
+			plan = fmt.Sprintf("Nothing is copied. The keys that %s has now become the values, however old they are.\n", store)
+		} else if result.Keys+result.Deletes == 0 {
+			hint("neither store has a key in %s: is the name right?", folder)
+		}
+		if _, err := io.WriteString(c.out, plan); err != nil {
 			return err
+		}
+		if result.Unprotected != "" {
+			hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
+				"without a token. To prevent that, first start all gateways and nodes with -trust none",
+				printable(result.Unprotected))
 		}
 		if err := ask(ctx, "Move it? [y/N] "); err != nil {
 			return fmt.Errorf("nothing was moved: %w", err)
@@ -114,7 +136,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		}
 	}
 	text := fmt.Sprintf("%s is in %s. Requests waited %.1f s.\n", folder, store, result.Held)
-	if result.Already {
+	if result.Already && query.Has("no-copy") {
+		text = fmt.Sprintf("%s has no keys that -no-copy would give to %s.\n", folder, store)
+	} else if result.Already {
 		text = fmt.Sprintf("%s is in %s already.\n", folder, store)
 	}
 	_, err := io.WriteString(c.out, text)
@@ -129,8 +153,9 @@ var foldersCommand = command{
 	more: `
 A key belongs to the longest folder that contains it; * stands for all others. The exit
 status is 1 if something needs attention: a key of an adopted folder that was written in
-Consul, where gateways no longer look, or a gateway with another -from-consul. With ACLs,
-this needs an operator's token.`,
+Consul, where gateways no longer look, a gateway with another -from-consul, or a folder
+whose owner is unknown after the loss of a cluster. With ACLs, this needs an operator's
+token.`,
 }
 
 func listFolders(ctx context.Context, c call) error {
@@ -147,9 +172,10 @@ func listFolders(ctx context.Context, c call) error {
 	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/folders"}, &report); err != nil {
 		return err
 	}
-	rows := "FOLDER\tIN\tSINCE\n"
+	rows, lost := "FOLDER\tIN\tSINCE\n", false
 	for _, folder := range slices.Sorted(maps.Keys(report.Folders)) {
 		f := report.Folders[folder]
+		lost = lost || f.In == "unknown"
 		rows += printable(cmp.Or(folder, "*")) + "\t" + storeName(f.In) + "\t" +
 			f.Since.Local().Format(time.DateTime) + "\n"
 	}
@@ -166,6 +192,10 @@ func listFolders(ctx context.Context, c call) error {
 	switch err = cmp.Or(err, table.Flush()); {
 	case err != nil:
 		return err
+	case lost:
+		return errors.New("the cluster has lost its nodes, and requests for the unknown folders fail: run ringkv " +
+			"restore. If a folder stays unknown, no backup knows where it was. Then take Consul's keys, which may be " +
+			"old, with ringkv release -no-copy FOLDER, or ringkv's with ringkv adopt -no-copy FOLDER")
 	case report.ConsulError != "":
 		return fmt.Errorf("writes in Consul and other gateways weren't checked: %s", printable(report.ConsulError))
 	case len(report.OtherGateways) > 0:

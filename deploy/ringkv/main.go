@@ -158,5 +158,11 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	if !offline && !settings.Given(flags)["data"] { // export -data needs no gateway
 		gateway, err = client.Connect(*address)
 	}
-	return func(ctx context.Context) error { return run(ctx, call{gateway, named, out}) }, err
+	return func(ctx context.Context) error {
+		err := run(ctx, call{gateway, named, out})
+		if gateway != nil && gateway.LeftOut() != "" && !errors.Is(err, errAllInConsul) {
+			hint("this leaves out the keys that are in Consul: %s. Use consul kv for them", gateway.LeftOut())
+		}
+		return err
+	}, err
 }

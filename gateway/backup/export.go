@@ -63,6 +63,9 @@ func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
 	if e.checkKeys, err = e.client.AuthorizePrefix(ctx, access.Read, prefix, errHidden); err != nil {
 		return err
 	}
+	if _, err := s.router.NoteLeftOut(w, r, prefix); err != nil {
+		return err
+	}
 	if !e.client.Free() { // a backup that lacks keys would be worse than none
 		nothing := func(context.Context, []coordinator.Listed) error { return nil }
 		if err := e.eachPage(ctx, prefix, after, coordinator.ReadOptions{}, nothing); err != nil {

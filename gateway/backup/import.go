@@ -36,14 +36,19 @@ const (
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
-// The first line with an error ends the import. All lines before that one are done, unless the
-// error puts their encoding in doubt. If a key occurs twice, the last value wins.
+// With skip-consul, keys that are Consul's are counted, and no error. The first line with an error ends the import.
+// All lines before that one are done, unless the error puts their encoding in doubt. If a key occurs twice, the
+// last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	replace, err := isSet(r.URL.Query(), "replace")
 	if err != nil {
 		return err
 	}
 	includeLocked, err := isSet(r.URL.Query(), "include-locked")
+	if err != nil {
+		return err
+	}
+	skipConsul, err := isSet(r.URL.Query(), "skip-consul")
 	if err != nil {
 		return err
 	}
@@ -58,7 +63,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	b := batch{server: s, overwrite: replace, includeLocked: includeLocked}
+	b := batch{server: s, overwrite: replace, includeLocked: includeLocked, skipConsul: skipConsul}
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
@@ -136,6 +141,7 @@ type batch struct {
 	*server
 	client                   access.Client
 	overwrite, includeLocked bool
+	skipConsul               bool
 	results                  []lineResult // the result for each key in the file, by index
 	warning                  string       // a JSON member for a successful response, or empty
 	metExisting              atomic.Bool  // some key had a value already
@@ -144,17 +150,19 @@ type batch struct {
 	first     parsed     // the earliest line that failed; valid if err is set
 	err       error
 	lockedKey string // the least key whose result is locked
+	consulKey string // the same for inConsul
 }
 
 // A lineResult is the outcome of one line.
 type lineResult uint8
 
 const (
-	notDone lineResult = iota // the line wasn't written
-	stored                    // the key has the line's value
-	kept                      // the key had a value already
-	locked                    // the same, and it would have been replaced but for changeset.Spared
-	expired                   // the value's TTL has run out
+	notDone  lineResult = iota // the line wasn't written
+	stored                     // the key has the line's value
+	kept                       // the key had a value already
+	locked                     // the same, and it would have been replaced but for changeset.Spared
+	inConsul                   // the key isn't ringkv's
+	expired                    // the value's TTL has run out
 )
 
 // counts returns the JSON members that count the results. After an error, they count the earlier lines, so that a
@@ -173,6 +181,9 @@ func (b *batch) counts() string {
 		httpapi.JSONMember("expired", n[expired])
 	if n[locked] > 0 {
 		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.lockedKey)
+	}
+	if n[inConsul] > 0 {
+		members += httpapi.JSONMember("in_consul", n[inConsul]) + httpapi.JSONMember("in_consul_key", b.consulKey)
 	}
 	if storedLater > 0 {
 		members += httpapi.JSONMember("stored_later", storedLater)
@@ -265,10 +276,14 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			continue
 		}
 		writes.Go(func() error {
-			if result, err := b.write(ctx, l.Record); err != nil {
-				b.fail(l, err)
-			} else {
+			switch result, err := b.write(ctx, l.Record); {
+			case err == nil:
 				b.results[l.index] = result
+			case b.skipConsul && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported:
+				b.results[l.index] = inConsul
+				b.noteLeast(&b.consulKey, l.Key)
+			default:
+				b.fail(l, err)
 			}
 			return nil
 		})
@@ -301,9 +316,8 @@ func (b *batch) check(rec *record.Record) (err error) {
 	case !utf8.ValidString(rec.Key):
 		rec.Key = ""
 		return httpapi.BadKey.WithDetail("a key is valid UTF-8")
-	case b.inConsul(rec.Key):
-		return httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
-			"Import it with consul kv import, and leave it out here")
+	case !b.skipConsul && b.inConsul(rec.Key):
+		return errPinned
 	case int64(len(rec.Value)) > b.values.MaxValue:
 		return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf(
 			"the value has %d bytes, and this server takes %d: see -max-value",
@@ -319,8 +333,14 @@ func (b *batch) check(rec *record.Record) (err error) {
 	return err
 }
 
+var errPinned = httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
+	"Import it with consul kv import, and leave it out here")
+
 // write stores a record, unless it has expired or the key is to be kept.
 func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
+	if b.inConsul(rec.Key) {
+		return notDone, errPinned
+	}
 	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
 		return expired, nil
 	}
@@ -351,10 +371,14 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 	if !spared {
 		return stored, err
 	}
+	b.noteLeast(&b.lockedKey, rec.Key)
+	return locked, err
+}
+
+func (b *batch) noteLeast(least *string, key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lockedKey = min(cmp.Or(b.lockedKey, rec.Key), rec.Key)
-	return locked, err
+	*least = min(cmp.Or(*least, key), key)
 }
 
 func absent(present record.Record) bool { return !present.Exists() }

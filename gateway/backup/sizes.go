@@ -42,7 +42,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix},
 		lastKeepAlive: time.Now()}
 	var err error
-	if s.canUseSums(r) {
+	if s.canUseSums(w, r) {
 		err = s.sum(w, r, t)
 	} else {
 		err = s.eachRecord(w, r, t.addRecord)
@@ -54,9 +54,9 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 }
 
 // canUseSums reports whether the nodes' sums can answer a request. They can't for a client with a
-// token, which is authorized key by key. Invalid requests are left to eachRecord too, which reports
-// their errors.
-func (s *server) canUseSums(r *http.Request) bool {
+// token, which is authorized key by key, nor where they would count old copies of Consul's keys. Invalid
+// requests are left to eachRecord too, which reports their errors.
+func (s *server) canUseSums(w http.ResponseWriter, r *http.Request) bool {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if s.usage == nil || err != nil || !r.ProtoAtLeast(1, 1) {
 		return false
@@ -67,7 +67,11 @@ func (s *server) canUseSums(r *http.Request) bool {
 		}
 	}
 	client, err := s.router.Client(r)
-	return err == nil && client.Free()
+	if err != nil || !client.Free() {
+		return false
+	}
+	oldCopies, err := s.router.NoteLeftOut(w, r, q.Get("prefix"))
+	return err == nil && !oldCopies
 }
 
 // sum adds all keys to t, from the nodes' sums wherever those are valid.

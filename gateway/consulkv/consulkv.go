@@ -78,7 +78,7 @@ type Options struct {
 	Consul   http.Handler
 	InConsul func(key string) bool
 	Readers  *readers.Readers // records the clients of blocking queries; may be nil
-	// Migration is nil unless folders are moving in from Consul.
+	// Migration may be nil: then all other keys are ringkv's.
 	Migration Migration
 	// Sessions knows Consul's sessions. Without it, requests for locks are answered 501.
 	Sessions Sessions

@@ -20,6 +20,13 @@ func (k Keys) Has(key string) bool {
 	})
 }
 
+// Below returns the entries that select some of the keys with a prefix.
+func (k Keys) Below(prefix string) []string {
+	return slices.DeleteFunc(slices.Clone(k), func(entry string) bool {
+		return !strings.HasPrefix(entry, "*") && !strings.HasPrefix(entry, prefix) && !strings.HasPrefix(prefix, entry)
+	})
+}
+
 // Check returns an error for the first invalid entry.
 func (k Keys) Check() error {
 	for _, entry := range k {

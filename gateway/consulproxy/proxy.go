@@ -48,6 +48,9 @@ type Proxy struct {
 	url             *url.URL
 	short, blocking *http.Transport // for Send
 	sending         chan struct{}   // semaphore of the requests on short
+	waits           waits           // the requests on blocking
+	connections     *limits.Limit   // the agent's
+	noConnection    error           // its refusal of one more
 
 	local, queries, calls *limits.Queue // see maxRequests, maxRemoteQueries and maxSessionCalls
 }
@@ -69,6 +72,8 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	}
 	p := &Proxy{agent: address, url: agent, maxBody: maxBody}
 	p.DeclareLimits(nil)
+	p.noConnection = httpapi.Overloaded.WithDetail("the Consul agent at " + address + " refuses more connections " +
+		"from this machine: raise limits.http_max_conns_per_client of that agent")
 	p.short, p.blocking = sendTransports(transport)
 	p.sending = make(chan struct{}, maxSending)
 	p.reverse = httputil.ReverseProxy{
@@ -86,6 +91,9 @@ func (p *Proxy) DeclareLimits(set *limits.Set) {
 	const refusal = "too many requests to Consul are under way here: try again, or ask a Consul agent"
 	p.local = set.Declare("consul_requests", maxRequests, "requests passed on to Consul",
 		"have clients ask a Consul agent for everything but keys").Queue(maxRequests, 0, refusal)
+	p.connections = set.Declare("consul_connections", defaultConnections,
+		"connections to the Consul agent, or what that agent allows",
+		"raise limits.http_max_conns_per_client of that agent: until then, some clients that wait for changes poll")
 	p.queries = set.Declare("session_queries", maxRemoteQueries,
 		"lists of sessions and blocking queries on them from remote clients",
 		"have clients ask a Consul agent for them, or add a gateway").Queue(maxRemoteQueries, 0, refusal)

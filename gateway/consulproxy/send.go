@@ -1,14 +1,17 @@
 package consulproxy
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/hashring/poll"
 )
 
 // maxSending bounds the requests of Send that don't block and wait for Consul's response. Further ones
@@ -23,32 +26,49 @@ const sendTimeout = time.Minute
 const cancelled = "the request was cancelled, or this gateway is stopping: try again"
 
 // Send sends a request to the agent, for the keys of -from-consul. r has only a path and a query in its
-// URL. Unlike ServeHTTP, Send adds no token and refuses no client: the caller has done both. Blocking
-// queries have no limit but the agent's. Errors are *httpapi.Problem.
+// URL. Unlike ServeHTTP, Send adds no token and refuses no client: the caller has done both. A blocking
+// query may return early, if the agent has no connection for it. Errors are *httpapi.Problem.
 func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
+	if query := r.URL.Query(); query.Has("index") {
+		if ctx, end := p.waits.begin(r.Context()); ctx != nil {
+			resp, err := p.roundTrip(p.blocking, r.WithContext(ctx))
+			if end(); err == nil || r.Context().Err() != nil || ctx.Err() == nil && err != p.noConnection {
+				return resp, err
+			}
+		}
+		p.connections.Reached()
+		poll.Pause(r.Context(), pollInterval)
+		query.Del("index")
+		r = r.Clone(r.Context())
+		r.URL.RawQuery = query.Encode()
+	}
+	select {
+	case p.sending <- struct{}{}:
+		defer func() { <-p.sending }()
+	case <-r.Context().Done():
+		return nil, httpapi.NotReady.WithDetail(cancelled)
+	}
+	resp, err := p.roundTrip(p.short, r)
+	if err != p.noConnection {
+		return resp, err
+	}
+	poll.Pause(r.Context(), pollInterval/4) // for the agent to notice the connections that were closed
+	if r = r.Clone(r.Context()); r.GetBody != nil {
+		if r.Body, err = r.GetBody(); err != nil {
+			return nil, p.noConnection
+		}
+	}
+	return p.roundTrip(p.short, r)
+}
+
+func (p *Proxy) roundTrip(transport *http.Transport, r *http.Request) (*http.Response, error) {
 	out := httputil.ProxyRequest{In: r, Out: r.Clone(r.Context())}
 	out.SetURL(p.url)
-	transport := p.blocking
-	if !r.URL.Query().Has("index") {
-		select {
-		case p.sending <- struct{}{}:
-			defer func() { <-p.sending }()
-		case <-r.Context().Done():
-			return nil, httpapi.NotReady.WithDetail(cancelled)
-		}
-		transport = p.short
-	}
 	resp, err := transport.RoundTrip(out.Out)
 	problem := &httpapi.Problem{Outcome: httpapi.NotReady}
 	switch {
-	case err == nil && resp.StatusCode != http.StatusTooManyRequests:
-		return resp, nil
 	case err == nil:
-		defer resp.Body.Close()
-		problem.Outcome, problem.Detail = httpapi.Overloaded, fmt.Sprintf("the Consul agent at %s refuses "+
-			"more connections or requests from this gateway. Each key or folder that clients wait for takes one: raise "+
-			"limits.http_max_conns_per_client of that agent", p.agent)
-		return nil, problem
+		return p.checkLimits(resp)
 	case r.Context().Err() != nil:
 		problem.Detail = cancelled
 	default:
@@ -58,6 +78,29 @@ func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 	failed, isNetwork := errors.AsType[*net.OpError](err)
 	problem.Unknown = r.Method != http.MethodGet && (!isNetwork || failed.Op != "dial")
 	return nil, problem
+}
+
+// checkLimits returns the response, or an error if the agent has refused the request because of one of its limits.
+// Such a request has had no effect.
+func (p *Proxy) checkLimits(resp *http.Response) (*http.Response, error) {
+	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // a part of it will do
+	switch {
+	case bytes.Contains(text, []byte("rate limit exceeded")):
+		return nil, httpapi.Overloaded.WithDetail("Consul refuses more requests a second: raise " +
+			"limits.request_limits of its servers, or limits.rpc_rate of the agent at " + p.agent)
+	case resp.StatusCode == http.StatusTooManyRequests:
+		p.connections.Reached()
+		p.waits.shrink()
+		p.blocking.CloseIdleConnections()
+		return nil, p.noConnection
+	}
+	passed := *resp
+	passed.Body = io.NopCloser(bytes.NewReader(text))
+	return &passed, nil
 }
 
 // sendTransports returns the transports of Send. They keep idle connections, since a gateway that

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,4 +69,59 @@ func TestSendSaysWhetherAWriteMayHaveHappened(t *testing.T) {
 	check(http.MethodGet, "/cut", "doesn't answer", false)
 	agent.Close()
 	check(http.MethodPut, "/down", "doesn't answer", false)
+}
+
+func TestSendNamesConsulsRateLimit(t *testing.T) {
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
+		send := sender(t, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "rate limit exceeded, try again later", status)
+		})))
+		_, err := send(http.MethodPut, "/v1/txn")
+		if err == nil || !strings.Contains(err.Error(), "request_limits") ||
+			httpapi.ProblemOf(err).Outcome != httpapi.Overloaded {
+			t.Errorf("after %d: %#v, want overloaded because of request_limits", status, err)
+		}
+	}
+}
+
+func TestBlockingQueriesLeaveConnectionsForShortRequests(t *testing.T) {
+	const limit = spareConnections + 2
+	var full atomic.Bool
+	arrived, closed, done := make(chan struct{}), make(chan struct{}, limit), make(chan struct{})
+	send := sender(t, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if full.Swap(false) {
+			w.WriteHeader(http.StatusTooManyRequests)
+		} else if r.URL.Query().Has("index") {
+			arrived <- struct{}{}
+			select {
+			case <-r.Context().Done():
+				closed <- struct{}{}
+			case <-done:
+			}
+		}
+	})))
+	wantOK := func(path string) {
+		resp, err := send(http.MethodGet, path)
+		if err != nil {
+			t.Errorf("GET %s: %v", path, err)
+			return
+		}
+		defer resp.Body.Close()
+	}
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	defer close(done)
+	for range limit {
+		queries.Go(func() { wantOK("/v1/kv/a?index=1") })
+		<-arrived
+	}
+	full.Store(true)
+	wantOK("/v1/kv/b")
+	for range spareConnections {
+		<-closed
+	}
+	wantOK("/v1/kv/b?index=1") // it polls
+	if len(closed) > 0 {
+		t.Errorf("%d more queries have lost their connection than were needed", len(closed))
+	}
 }

@@ -44,6 +44,8 @@ type Client struct {
 	HTTP     http.Client
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
+
+	leftOut atomic.Pointer[string] // see LeftOut
 }
 
 // A Request is an HTTP request to a gateway, without the address and credentials.
@@ -97,6 +99,7 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 		return nil, c.noResponse(ctx, err)
 	}
 	c.reached.Store(true)
+	c.noteLeftOut(resp)
 	// A proxy may answer with a page of its own, such as a login form. Only a value may be text.
 	isValue := strings.HasSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw") ||
 		resp.Header.Get("X-Consul-Index") != ""

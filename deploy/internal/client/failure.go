@@ -40,7 +40,9 @@ type Answer struct {
 	Line                  int    // the line of an import that failed
 	StoredLater           int    `json:"stored_later"` // keys behind that line that were stored all the same
 	Locked                int    // of the keys that were kept, those that changeset.Spared names
-	LockedKey             string `json:"locked_key"` // one of them
+	LockedKey             string `json:"locked_key"`    // one of them
+	InConsul              int    `json:"in_consul"`     // keys that were skipped, since they aren't ringkv's
+	InConsulKey           string `json:"in_consul_key"` // one of them
 }
 
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.

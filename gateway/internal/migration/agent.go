@@ -9,14 +9,17 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/hashring/poll"
 )
 
 // An agent sends requests to Consul on behalf of one client, with that client's token. Consul's own
@@ -24,7 +27,12 @@ import (
 type agent struct {
 	consul Consul
 	header http.Header
+	// retries is how often a request is repeated that Consul has refused because of one of its limits.
+	retries int
 }
+
+// moverRetries lets a mover outlast about a minute of refusals. Its requests in flight compete for Consul's rate.
+const moverRetries = 60
 
 // passedOn are the headers of a client that Consul gets, besides its token.
 var passedOn = []string{"Content-Type", "Cache-Control", "X-Consul-Namespace", "X-Consul-Partition"}
@@ -38,7 +46,7 @@ func (m *Migration) agentFor(r *http.Request) agent {
 	}
 	// Without a token, the agent would use its default token, which may allow more.
 	header.Set(tokenHeader, cmp.Or(httpapi.TokenOf(r), anonymous))
-	return agent{m.Consul, header}
+	return agent{consul: m.Consul, header: header}
 }
 
 const (
@@ -58,12 +66,19 @@ func (a agent) send(ctx context.Context, method string, to url.URL, query url.Va
 	sent.Del("token")
 	sent.Set("via", "ringkv")
 	target := url.URL{Path: to.Path, RawPath: to.RawPath, RawQuery: sent.Encode()}
-	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
-	if err != nil {
-		return nil, err
+	backoff := poll.Backoff{First: 100 * time.Millisecond, Last: 2 * time.Second, Random: rand.Float64}
+	for left := a.retries; ; left-- {
+		req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
+		if err != nil {
+			return nil, err
+		}
+		req.Header = a.header
+		resp, err := a.consul.Send(req)
+		if err == nil || left == 0 || httpapi.ProblemOf(err).Outcome != httpapi.Overloaded {
+			return resp, err
+		}
+		poll.Pause(ctx, backoff.Next())
 	}
-	req.Header = a.header
-	return a.consul.Send(req)
 }
 
 // refusalOf turns an error response of Consul into an error with the same status and text.

@@ -151,11 +151,13 @@ func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *con
 	case rec.Expires != 0:
 		return refuseKey("the key %s has a ttl, and keys in Consul don't expire: write it without one, "+
 			"or delete it", rec.Key)
-	case len(rec.Value) > maxConsulValue:
-		return refuseKey("the value of %s has %d bytes, and Consul takes 512 KB: make it smaller, or "+
-			"delete it", rec.Key, len(rec.Value))
 	}
-	return nil
+	fits, err := v.fitsConsul(ctx, len(rec.Value))
+	if err == nil && !fits {
+		return refuseKey("the value of %s has %d bytes, which is more than Consul takes: make it smaller, or raise "+
+			"limits.kv_max_value_size, which is 512 KB by default", rec.Key, len(rec.Value))
+	}
+	return err
 }
 
 // heldLock returns the refusal for a lock that a session holds. The session tells who that is.

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -29,6 +30,7 @@ type fakeConsul struct {
 	changed chan struct{}     // closed by the next write
 
 	acls, filters bool         // it has ACLs; they hide keys from the token
+	maxValue      int          // kv_max_value_size; 0 for the default
 	sessionName   string       // of all sessions
 	busy          atomic.Int64 // responses that are neither closed nor read to their end
 }
@@ -99,6 +101,8 @@ func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 	case !isKV:
 		w.WriteHeader(http.StatusUnauthorized)
+	case len(body) > cmp.Or(c.maxValue, maxConsulValue):
+		w.WriteHeader(http.StatusRequestEntityTooLarge)
 	case r.Method != http.MethodGet:
 		op := &consul.KVTxnOp{Verb: consul.KVSet, Key: key, Value: body}
 		op.Flags, _ = strconv.ParseUint(query.Get("flags"), 10, 64)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -37,6 +38,8 @@ const (
 type moverNote struct {
 	ID    string   `json:"id"`
 	Doubt []string `json:"doubt,omitempty"` // keys whose writes to ringkv may still be on their way
+	// Folders are the entries of the table, for the case that it is lost. Release 0.4 leaves them out.
+	Folders owners `json:"folders,omitempty"`
 }
 
 // takeFence makes sure that no write of an earlier mover takes effect from now on.
@@ -87,13 +90,27 @@ func (v *mover) settle(ctx context.Context, keys []string) error {
 
 // note replaces the value of MoverKey, unless another mover has written it.
 func (v *mover) note(ctx context.Context, doubt []string) error {
-	value, err := json.Marshal(moverNote{v.ID, doubt})
+	v.noted.ID, v.noted.Doubt = v.ID, doubt
+	value, err := json.Marshal(v.noted)
 	if err != nil {
 		return err
 	}
 	v.fence, err = v.agent.txn(ctx,
 		&consul.KVTxnOp{Verb: consul.KVCAS, Key: v.MoverKey, Index: v.fence, Value: value})
+	v.hasNote = err == nil
 	return v.moverKeyError(txnError(err))
+}
+
+// noteEnd has MoverKey say where the move has left its folder. Without that, an operator has to say it if the
+// table is lost.
+func (v *mover) noteEnd(ctx context.Context, t *table) {
+	if !v.hasNote {
+		return
+	}
+	v.noted.Folders = t.Folders
+	if err := v.note(ctx, v.noted.Doubt); err != nil && !errors.Is(err, errTakenOver) {
+		v.Log.Warn("can't note the end of a move in Consul", "folder", v.Folder, "error", err)
+	}
 }
 
 func (v *mover) moverKeyError(err error) error {
@@ -118,10 +135,11 @@ func txnError(err error) error {
 	return refuse("Consul refuses a write: %s", refused.What)
 }
 
-// requireToken refuses an anonymous move if Consul has ACLs. Consul doesn't tell an anonymous client
-// that a list lacks keys.
-func (v *mover) requireToken(ctx context.Context) error {
-	if v.agent.header.Get(tokenHeader) != anonymous {
+// checkACLs refuses an anonymous adoption if Consul has ACLs: it doesn't tell such a client that a list lacks keys.
+// With ACLs, it also notes who will no longer need a token.
+func (v *mover) checkACLs(ctx context.Context) error {
+	isAnonymous := v.agent.header.Get(tokenHeader) == anonymous
+	if !isAnonymous && v.Trusted == "" {
 		return nil
 	}
 	resp, err := v.agent.send(ctx, http.MethodGet, url.URL{Path: "/v1/acl/token/self"}, nil, nil)
@@ -134,9 +152,34 @@ func (v *mover) requireToken(ctx context.Context) error {
 		return nil
 	case resp.StatusCode >= http.StatusInternalServerError:
 		return refusalOf(resp)
+	case !isAnonymous:
+		v.unprotected = v.Trusted
+		return nil
 	}
 	return httpapi.Forbidden.WithDetail("Consul has ACLs, and wouldn't say which keys it hides from a " +
 		"client without a token: set CONSUL_HTTP_TOKEN to an operator's token")
+}
+
+// fitsConsul reports whether Consul takes a value of that size. Its limit is a setting that it shows only to its own
+// operators, so this sends it such a value, on a condition that can't hold.
+func (v *mover) fitsConsul(ctx context.Context, size int) (bool, error) {
+	if size <= max(maxConsulValue, v.largestValue) {
+		return true, nil
+	}
+	never := url.Values{"cas": {strconv.FormatUint(math.MaxUint64, 10)}}
+	resp, err := v.agent.send(ctx, http.MethodPut, keyURL(v.MoverKey), never, make([]byte, size))
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		v.largestValue = size
+		return true, nil
+	case http.StatusRequestEntityTooLarge:
+		return false, nil
+	}
+	return false, v.moverKeyError(refusalOf(resp))
 }
 
 // write stores a batch of changes in the new store.

@@ -11,7 +11,10 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/record"
 )
 
 // deleteInBoth serves DELETE ?recurse for a prefix that has keys in both stores.
@@ -32,10 +35,7 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, l *layo
 		return err
 	}
 	list.close()
-	client, err := m.Router.Client(r)
-	if err == nil {
-		_, err = client.AuthorizePrefix(r.Context(), access.Write, prefix, nil)
-	}
+	err = m.authorizeDelete(r, prefix)
 	if err == nil {
 		err = deleteInConsul(r.Context(), m.agentFor(r), l, prefix)
 	}
@@ -50,17 +50,34 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, l *layo
 	return err
 }
 
+// authorizeDelete returns the error with which ringkv would refuse its part of a recursive delete. Consul's part can't
+// be taken back by then.
+func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
+	client, err := m.Router.Client(r)
+	if err != nil || client.Free() {
+		return err
+	}
+	check, err := client.AuthorizePrefix(r.Context(), access.Write, prefix, nil)
+	if err != nil {
+		return err
+	}
+	scan := kv.Scanner{From: m.Store, Prefix: prefix}
+	for page, err := range scan.Pages(r.Context()) {
+		if err == nil {
+			err = check(r.Context(), slices.DeleteFunc(coordinator.Keys(page.Keys), record.Protected))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // deleteInConsul deletes Consul's keys with a prefix. It spares the placement, and all that lies
 // outside -from-consul: clients of gateways see neither.
 func deleteInConsul(ctx context.Context, a agent, l *layout, prefix string) error {
-	var names []string
-	for _, name := range append([]string{prefix}, l.below(prefix)...) {
-		if l.storeOf(name) == inConsul {
-			names = append(names, name)
-		}
-	}
 	var ops []*consul.KVTxnOp
-	for _, name := range outermost(names) {
+	for _, name := range l.inConsul(prefix) {
 		if !strings.HasPrefix(placementFolder, name) {
 			ops = append(ops, &consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: name})
 			continue

@@ -3,7 +3,6 @@ package migration
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"time"
 
 	"ringkv/gateway/httpapi"
@@ -17,17 +16,24 @@ import (
 // latter matters only if the watch of the table is late.
 const retryInterval = 500 * time.Millisecond
 
+// maxFirstRead is how long the first reads of the table may fail in all, before a program stops reading it for
+// requests outside its -from-consul. The table's replicas must not decide the availability of every cluster.
+const maxFirstRead = time.Second
+
 // Run follows the table until ctx is done, so that waiting requests learn of each step of a move.
 func (m *Migration) Run(ctx context.Context) error {
 	logged := ""
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
+		if err == nil && l.move == nil {
+			err = m.enforce(ctx, l)
+		}
 		if err == nil {
 			logged = ""
 			_, err = m.Watcher.Key(ctx, record.FoldersKey,
 				func(rec record.Record) bool { return versionOf(rec) != l.version })
-		} else if p := httpapi.ProblemOf(err); p.Outcome == httpapi.NotReady && p.Detail != logged {
-			logged = p.Detail
+		} else if httpapi.ProblemOf(err).Outcome == httpapi.NotReady && len(m.Folders) > 0 && err.Error() != logged {
+			logged = err.Error()
 			m.Log.Warn("requests for the folders of -from-consul fail", "error", err)
 		}
 		if err != nil {
@@ -35,6 +41,16 @@ func (m *Migration) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// idle reports whether this program has no -from-consul, and the table has nothing for it to refuse. Then requests
+// don't read the table: Run keeps it up to date. Every request calls idle before covers.
+func (m *Migration) idle(ctx context.Context) bool {
+	l := m.last.Load()
+	if l == nil && time.Duration(m.failedFor.Load()) < maxFirstRead {
+		l, _ = m.read(ctx) // after an error, only the folders of -from-consul fail
+	}
+	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0)
 }
 
 // versionOf returns the version of the table in rec, zero if there is none.
@@ -57,7 +73,10 @@ func (m *Migration) read(ctx context.Context) (*layout, error) {
 	}
 	if m.reads.Load() == before {
 		m.reads.Add(1)
-		m.readErr = m.refresh(context.WithoutCancel(ctx)) // the Store has a timeout
+		began := time.Now()
+		if m.readErr = m.refresh(context.WithoutCancel(ctx)); m.readErr != nil { // the Store has a timeout
+			m.failedFor.Add(int64(time.Since(began)))
+		}
 	}
 	if m.readErr != nil {
 		return nil, m.readErr
@@ -105,19 +124,13 @@ func (l *layout) overdue(now time.Time) bool {
 // publish makes the table in rec the current layout, and wakes those who wait for one.
 func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 	old := m.last.Load()
-	if old != nil && old.version == versionOf(rec) {
+	if old != nil && old.version == versionOf(rec) && !old.lost {
 		return nil
 	}
-	t, err := decodeTable(rec)
-	if err == nil && len(t.lacks(m.Folders)) > 0 {
-		if rec, err = m.addFolders(ctx, t); err == nil {
-			t, err = decodeTable(rec)
-		}
-	}
-	if err != nil {
+	l, rec, err := m.layoutOf(ctx, rec)
+	if err != nil || old != nil && old.version == versionOf(rec) {
 		return err
 	}
-	l := newLayout(t, m.Folders)
 	if l.version = versionOf(rec); l.move != nil && l.move.Step != copying {
 		l.heldSince = time.Now()
 		if old != nil && !old.heldSince.IsZero() && old.move.ID == l.move.ID {
@@ -134,47 +147,27 @@ func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 	return nil
 }
 
-// lacks returns the folders of flag for which the table has no entry.
-func (t *table) lacks(flag Folders) []string {
-	return slices.DeleteFunc(slices.Clone(flag), func(folder string) bool {
-		_, _, found := t.Folders.of(folder)
-		return found
-	})
-}
-
-// addFolders enters the folders of -from-consul that t lacks as Consul's, unless that would hide keys
-// that ringkv has.
-func (m *Migration) addFolders(ctx context.Context, t *table) (record.Record, error) {
-	planned, added := newLayout(t, m.Folders), t.lacks(m.Folders)
-	hidden := func(key string) bool {
-		folder, _, _ := planned.owners.of(key)
-		return slices.Contains(added, folder)
+// layoutOf returns the layout of the table in rec, and the table's record. It first changes the table if that lacks
+// folders of -from-consul, or if a restore has brought owners back.
+func (m *Migration) layoutOf(ctx context.Context, rec record.Record) (*layout, record.Record, error) {
+	t, err := decodeTable(rec)
+	if err != nil && len(m.Folders) == 0 { // a client of an early release may have stored that key
+		t, err = new(table), nil
 	}
-	for _, folder := range added {
-		for keys, err := range m.listed(ctx, planned, folder, hidden, consistent) {
-			if err != nil {
-				return record.Record{}, tableError(err)
-			}
-			if len(keys) == 0 {
-				continue
-			}
-			return record.Record{}, notReady("-from-consul %s would hide keys that ringkv has, such as "+
-				"%s: name only folders that are still in Consul, or first delete ringkv's copies",
-				quoted(Folders{folder}.String(), shortName), quoted(keys[0].Key, longName))
+	if err == nil && len(t.lacks(m.Folders)) > 0 {
+		if rec, err = m.addFolders(ctx, t); err == nil {
+			t, err = decodeTable(rec)
 		}
 	}
-	rec, err := m.update(ctx, func(t *table) bool {
-		missing := t.lacks(m.Folders)
-		for _, folder := range missing {
-			t.Folders[folder] = owner{In: inConsul, Since: m.Router.Now().UTC()}
-			t.Move = nil // it has planned without this folder
+	if err == nil && newLayout(t, m.Folders).lost {
+		if rec, err = m.takeRestored(ctx, rec); err == nil {
+			t, err = decodeTable(rec)
 		}
-		return len(missing) > 0
-	})
+	}
 	if err != nil {
-		return rec, tableError(err)
+		return nil, rec, err
 	}
-	return rec, nil
+	return newLayout(t, m.Folders), rec, nil
 }
 
 // update changes the table in one step if edit returns true, and returns its record afterwards. edit

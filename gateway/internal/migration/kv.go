@@ -18,6 +18,9 @@ import (
 
 // ServeKV implements consulkv.Migration.
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
+	if m.idle(r.Context()) {
+		return local(w, r)
+	}
 	query, s, k := r.URL.Query(), span{name: key}, writing
 	switch r.Method {
 	case http.MethodGet:
@@ -34,6 +37,8 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		switch {
 		case !a.consul:
 			return local(w, r)
+		case a.refused:
+			return a.refusal()
 		case a.ringkv && k == writing:
 			return m.deleteInBoth(w, r, a.layout, key, local)
 		case a.ringkv || s.prefix && k != writing && query.Has("next_token"): // Consul has no pages
@@ -105,6 +110,9 @@ func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.
 // ServeTxn implements consulkv.Migration.
 func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
 	local httpapi.Handler) (err error) {
+	if m.idle(r.Context()) {
+		return local(w, r)
+	}
 	var spans []span
 	k, localOnly := reading, false
 	for _, op := range ops {
@@ -125,6 +133,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		switch {
 		case !a.consul:
 			return local(w, r)
+		case a.refused:
+			return a.refusal()
 		case a.ringkv:
 			return httpapi.NotSupported.WithDetail("some keys of this transaction are in Consul, and " +
 				"some in ringkv: send two, or move the folders into one store. See ringkv folders")

@@ -1,5 +1,6 @@
 // Package migration moves folders from Consul's KV into ringkv, and back, while clients use them. It
-// is active only on gateways with -from-consul. It is not a mirror: each key has one owner at a time.
+// is not a mirror: each key has one owner at a time. Gateways with -from-consul serve both stores. All other
+// programs refuse Consul's keys.
 //
 //	request ──► who owns app/? ──► Consul, or the nodes ──► still the same owner? ──► response
 //
@@ -22,6 +23,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/cespare/xxhash/v2"
+	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -46,12 +48,17 @@ type Consul interface {
 	Send(r *http.Request) (*http.Response, error)
 }
 
-// Options are the settings and dependencies of a Migration.
+// Options are the settings and dependencies of a Migration. One that only obeys the table, as in a node, needs
+// Store, Watcher, Router and Log.
 type Options struct {
 	Folders Folders               // -from-consul
 	Pinned  func(key string) bool // selects the keys of -consul-keys, which never move
 	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.
 	MoverKey string
+	// ReadMoverKey reads it with the gateway's own token. It returns nil if there is no such key.
+	ReadMoverKey func(context.Context) (*consul.KVPair, error)
+	// Trusted names the clients that need no token here, such as "loopback". It is empty if all need one.
+	Trusted string
 
 	Store   Store
 	Watcher Watcher
@@ -75,6 +82,8 @@ type Migration struct {
 	reads   atomic.Uint64          // number of table reads that have begun
 	reading chan struct{}          // held during a table read; guards readErr and the writes of last
 	readErr error                  // result of the latest read
+	// failedFor is the total time of the reads that have failed, as a time.Duration.
+	failedFor atomic.Int64
 
 	mu      sync.Mutex
 	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends
@@ -84,6 +93,9 @@ type Migration struct {
 
 // New returns a Migration.
 func New(o Options) *Migration {
+	if o.Pinned == nil {
+		o.Pinned = func(string) bool { return false }
+	}
 	return &Migration{Options: o, reading: make(chan struct{}, 1), blocked: map[*attempt]struct{}{}}
 }
 
@@ -168,7 +180,9 @@ func (s span) overlaps(folder string) bool {
 
 // covers reports whether some key of s could be Consul's. Other requests don't depend on the table.
 func (m *Migration) covers(s span) bool {
-	return slices.ContainsFunc(m.Folders, s.overlaps) && !inAny(fixed, s.name) && !m.Pinned(s.name)
+	l := m.last.Load()
+	return (slices.ContainsFunc(m.Folders, s.overlaps) || l != nil && slices.ContainsFunc(l.refused, s.overlaps)) &&
+		!inAny(fixed, s.name) && !m.Pinned(s.name)
 }
 
 // An error's detail is cut at 400 bytes. Names get this much of it, so that the next step always fits.

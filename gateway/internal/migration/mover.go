@@ -37,10 +37,17 @@ type mover struct {
 	*Migration
 	agent agent
 	move
+	noCopy bool // the operator says who owns the folder, and no key is copied
 
 	layout *layout // as of the claim. No owner changes while the move is this mover's
+	latest *table  // as of the last step
 	fence  uint64  // the index of MoverKey after this mover's last write of it
 
+	noted   moverNote // what that write had
+	hasNote bool      // it has succeeded
+
+	unprotected    string // see result
+	largestValue   int    // that Consul is known to take
 	keepsLockIndex bool
 	consulIndex    uint64    // the highest index of the lists of the last pass
 	newest         time.Time // time of the folder's newest version in ringkv
@@ -55,6 +62,8 @@ type result struct {
 	Deletes int  `json:"deletes"` // keys that only the new store has
 	lostWrites
 	Held float64 `json:"held_seconds"` // how long requests may have waited
+	// Unprotected is the gateway's -trust, if those clients need a token for the folder before its adoption only.
+	Unprotected string `json:"unprotected,omitempty"`
 }
 
 func refuse(format string, args ...any) error {
@@ -83,6 +92,13 @@ func (v *mover) check(ctx context.Context) error {
 		return refuse("%d folders have moved one by one, which is the limit: move the rest with -all",
 			maxFolders)
 	}
+	if v.noCopy {
+		return nil
+	}
+	if v.layout.locate([]span{{v.Folder, true}}).lost {
+		return refuse("the owner of some of these keys is unknown, since the cluster has lost its nodes: run " +
+			"ringkv restore first. ringkv folders says what to do without a backup")
+	}
 	others, err := v.OtherGateways(ctx)
 	if err != nil {
 		return notReady("%v", err)
@@ -95,15 +111,24 @@ func (v *mover) check(ctx context.Context) error {
 	return nil
 }
 
+// isDone reports whether nothing is left to move, by v.layout.
+func (v *mover) isDone() bool {
+	if v.noCopy {
+		t := *v.layout.table
+		return !v.declare(&t)
+	}
+	return len(v.parts()) == 0
+}
+
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
-	if v.layout, err = v.read(ctx); err != nil || len(v.parts()) == 0 {
+	if v.layout, err = v.read(ctx); err != nil || v.isDone() {
 		return false, err
 	}
 	if v.To == inRingkv {
 		why, err := v.Outdated(ctx)
 		v.keepsLockIndex = why == "" && err == nil
-		if err := v.requireToken(ctx); err != nil {
+		if err := v.checkACLs(ctx); err != nil {
 			return false, err
 		}
 	}
@@ -111,11 +136,15 @@ func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 }
 
 // plan returns what run would do, and changes nothing.
-func (v *mover) plan(ctx context.Context) (result, error) {
+func (v *mover) plan(ctx context.Context) (res result, err error) {
 	if todo, err := v.prepare(ctx); !todo || err != nil {
 		return result{Already: true}, err
 	}
-	return v.pass(ctx, nil)
+	if !v.noCopy {
+		res, err = v.pass(ctx, nil)
+	}
+	res.Unprotected = v.unprotected
+	return res, err
 }
 
 // run moves the folder. After an error it is where it was, unless the error says otherwise.
@@ -125,20 +154,24 @@ func (v *mover) run(ctx context.Context) (result, error) {
 	}
 	v.ID, v.Step = rand.Text(), copying
 	res, switching, err := v.steps(ctx)
-	if err == nil {
-		v.Log.Info("moved a folder", "folder", v.Folder, "to", v.To, "keys", res.Keys, "held", res.Held)
-		return res, nil
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 	defer cancel()
+	if err == nil {
+		v.Log.Info("moved a folder", "folder", v.Folder, "to", v.To, "keys", res.Keys, "held", res.Held)
+		v.noteEnd(ctx, v.latest)
+		return res, nil
+	}
 	// Cancelling also decides a switch whose outcome was unknown.
 	t, cancelErr := v.edit(ctx, cancelMove(v.ID))
+	if cancelErr == nil {
+		v.noteEnd(ctx, t)
+	}
 	p := httpapi.ProblemOf(err)
 	if switching && cancelErr != nil {
 		return res, &httpapi.Problem{Outcome: httpapi.OutcomeUnknown, Unknown: true,
 			Detail: "the switch may have happened: see ringkv folders. " + p.Detail}
 	} else if switching {
-		if v.layout = newLayout(t, v.Folders); len(v.parts()) == 0 {
+		if v.layout = newLayout(t, v.Folders); v.isDone() {
 			return res, nil
 		}
 	}
@@ -157,9 +190,15 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	if err != nil {
 		return res, false, err
 	}
-	v.layout = newLayout(t, v.Folders)
+	v.layout, v.noted.Folders = newLayout(t, v.Folders), v.whileMoving(t)
 	if err := v.takeFence(ctx); err != nil {
 		return res, false, err
+	}
+	if v.noCopy {
+		return res, true, v.advance(ctx, func(t *table) {
+			v.declare(t)
+			t.Move = nil
+		})
 	}
 	for copies := 1; ; copies++ {
 		copied, err := v.pass(ctx, v.write)
@@ -235,9 +274,9 @@ func (v *mover) switchOwner(ctx context.Context) error {
 }
 
 // advance changes the table, provided that the move is still this mover's.
-func (v *mover) advance(ctx context.Context, change func(*table)) error {
+func (v *mover) advance(ctx context.Context, change func(*table)) (err error) {
 	own := false
-	_, err := v.edit(ctx, func(t *table) bool {
+	v.latest, err = v.edit(ctx, func(t *table) bool {
 		if own = t.Move.is(v.ID); own {
 			change(t)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
@@ -193,5 +194,29 @@ func TestLockThatIsAcquiredDuringTheCopyStopsTheMove(t *testing.T) {
 		drain.resume()
 		move.want(http.StatusConflict, "app/lock")
 		a.want("GET /kv/app/a", http.StatusNotImplemented)
+	})
+}
+
+func TestConsulsOwnLimitDecidesWhatCanGoBack(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.maxValue = maxValue
+		g, large := w.gateway("app/"), strings.Repeat("x", maxConsulValue+1)
+		g.ok(adoptApp)
+		g.ok("PUT /v1/kv/app/a " + large)
+		g.ok(releaseApp)
+		g.wantValue("app/a", large)
+	})
+}
+
+func TestMoverOutlastsConsulsRateLimit(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.gateway("app/")
+		g.ok(adoptApp)
+		g.ok("PUT /v1/kv/app/a new")
+		for skip := range 5 {
+			g.trap("PUT /v1/txn", 1+skip).result <- httpapi.Overloaded.WithDetail("rate limit")
+		}
+		g.ok(releaseApp)
+		g.wantValue("app/a", "new")
 	})
 }

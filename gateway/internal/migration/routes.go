@@ -3,6 +3,7 @@ package migration
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -23,22 +24,27 @@ const (
 	maxHold     = 5 * time.Minute
 )
 
-// Mount adds the routes for operators. m is nil on a gateway without -from-consul.
+// Mount adds the routes for operators. m is nil on a gateway without Consul.
 //
 //	GET  /folders                                  which store owns what, and what needs attention
 //	POST /folders?folder=app/&to=ringkv&hold=5s    moves a folder; with &plan, says what that would do
 func Mount(r *httpapi.Router, m *Migration) {
-	show := func(http.ResponseWriter, *http.Request) error {
-		return refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
-			"with it, such as -from-consul '*'")
+	for method, serve := range map[string]httpapi.Handler{http.MethodGet: m.showFolders, http.MethodPost: m.moveFolder} {
+		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
+			if m == nil || m.idle(r.Context()) {
+				return errNoFlag
+			}
+			err := serve(w, r)
+			if hidden, ok := errors.AsType[*hiddenKey](err); ok {
+				return notReady("%v", hidden)
+			}
+			return err
+		})
 	}
-	move := show
-	if m != nil {
-		show, move = m.showFolders, m.moveFolder
-	}
-	r.Operators().Handle(http.MethodGet, foldersPath, show)
-	r.Operators().Handle(http.MethodPost, foldersPath, move)
 }
+
+var errNoFlag = refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
+	"with it, such as -from-consul '*'")
 
 func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
@@ -46,15 +52,19 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	if m.Pinned(requested.Folder) {
+	switch noCopy := query.Has("no-copy"); {
+	case m.Pinned(requested.Folder):
 		return refuse("-consul-keys keeps %s in Consul, so it never moves",
 			quoted(requested.Folder, longName))
-	} else if !m.covers(span{requested.Folder, true}) {
-		return refuse("%s is outside -from-consul '%.100s', so it is ringkv's and can't move: add it "+
+	case !noCopy && len(m.Folders) == 0:
+		return errNoFlag
+	case !noCopy && !slices.ContainsFunc(m.Folders, span{requested.Folder, true}.overlaps):
+		return refuse("%s is outside -from-consul '%.100s', so it can't move: add it "+
 			"to that flag on all gateways, if it is in Consul",
 			quoted(requested.Folder, 2*shortName), m.Folders)
 	}
-	v := &mover{Migration: m, agent: m.agentFor(r), move: requested}
+	v := &mover{Migration: m, agent: m.agentFor(r), move: requested, noCopy: query.Has("no-copy")}
+	v.agent.retries = moverRetries
 	run := v.run
 	if query.Has("plan") {
 		run = v.plan
@@ -121,7 +131,7 @@ func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	}
 	rep := report{Folders: maps.Clone(l.owners), Move: l.move}
 	maps.DeleteFunc(rep.Folders, func(folder string, _ owner) bool {
-		return !inAny(m.Folders, folder) || inAny(fixed, folder)
+		return !inAny(m.Folders, folder) && !inAny(l.table.Enforced, folder) || inAny(fixed, folder)
 	})
 	if rep.OtherGateways, err = m.OtherGateways(r.Context()); err == nil {
 		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),

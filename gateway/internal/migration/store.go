@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,6 +37,9 @@ func (g Guarded) key(ctx context.Context, key string, k kind, operation func() e
 
 // keys runs an operation on keys that ringkv owns, all under one guard.
 func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func() error) error {
+	if g.m.idle(ctx) {
+		return operation()
+	}
 	var spans []span
 	for _, key := range keys {
 		if s := (span{name: key}); g.m.covers(s) {
@@ -47,7 +51,7 @@ func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func
 	}
 	return g.m.guard(ctx, spans, k, func(a *attempt) error {
 		if a.consul {
-			return errInConsul
+			return cmp.Or(a.refusal(), error(errInConsul))
 		}
 		return operation()
 	})
@@ -162,16 +166,33 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	page coordinator.Page, err error,
 ) {
 	s := span{prefix, true}
-	if !g.m.covers(s) {
+	if g.m.idle(ctx) || !g.m.covers(s) {
 		return g.m.Store.List(ctx, prefix, after, limit, opt)
 	}
 	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
+		if a.lost {
+			return errLost
+		}
 		page, err = g.m.Store.List(ctx, prefix, after, limit, opt)
 		page.Keys = slices.DeleteFunc(page.Keys,
 			func(k coordinator.Listed) bool { return !g.m.owns(a.layout, inRingkv, k.Key) })
 		return err
 	})
 	return page, err
+}
+
+// InConsul returns the folders that Consul has among the keys with a prefix, which List and History leave out.
+func (m *Migration) InConsul(ctx context.Context, prefix string) (folders []string, err error) {
+	if m.idle(ctx) || !m.covers(span{prefix, true}) {
+		return nil, nil
+	}
+	l, err := m.read(ctx)
+	if err != nil {
+		return nil, err
+	} else if l.locate([]span{{prefix, true}}).lost {
+		return nil, errLost
+	}
+	return l.inConsul(prefix), nil
 }
 
 // History returns source with all queries checked against the table. The history of an adopted folder
@@ -190,12 +211,12 @@ func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 	if q.Key == "" {
 		s = span{q.Prefix, true}
 	}
-	if !g.m.covers(s) {
+	if g.m.idle(ctx) || !g.m.covers(s) {
 		return g.source.Changes(ctx, q)
 	}
 	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
-		if !a.ringkv {
-			return errInConsul
+		if a.lost || !a.ringkv {
+			return cmp.Or(a.refusal(), error(errInConsul))
 		}
 		lines, next, err = g.source.Changes(ctx, q)
 		old, tooOld := errors.AsType[*past.TooOld](err)

@@ -23,7 +23,10 @@ import (
 type table struct {
 	Format  int    `json:"format"`
 	Folders owners `json:"folders"`
-	Move    *move  `json:"move,omitempty"`
+	// Enforced are the folders whose entries bind all programs, and not only gateways with -from-consul. Release 0.4
+	// ignores and drops this member.
+	Enforced Folders `json:"enforced,omitempty"`
+	Move     *move   `json:"move,omitempty"`
 }
 
 const (
@@ -38,6 +41,7 @@ type store string
 const (
 	inConsul store = "consul"
 	inRingkv store = "ringkv"
+	unknown  store = "unknown" // the table was lost: see recovery.go
 )
 
 func (s store) valid() bool { return s == inConsul || s == inRingkv }
@@ -50,6 +54,8 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
+	// Was says of an unknown folder what the mover key had: ringkv, unknown during a move, or nothing.
+	Was store `json:"was,omitempty"`
 }
 
 // owners has entries by folder. A key belongs to the longest folder that contains it.
@@ -64,6 +70,13 @@ func (o owners) of(key string) (folder string, entry owner, found bool) {
 		}
 		key = folder[:len(folder)-1]
 	}
+}
+
+func (o owners) lastTurn() (last int) {
+	for _, entry := range o {
+		last = max(last, entry.Turn)
+	}
+	return last
 }
 
 // A move is under way, or was abandoned by a mover that died.
@@ -116,7 +129,7 @@ func (t *table) check() error {
 		return errors.New("format or folders is missing")
 	}
 	for folder, entry := range t.Folders {
-		if folder != "" && !strings.HasSuffix(folder, "/") || !entry.In.valid() {
+		if folder != "" && !strings.HasSuffix(folder, "/") || !entry.In.valid() && entry.In != unknown {
 			return fmt.Errorf("the entry of %q is invalid", folder)
 		}
 	}
@@ -131,11 +144,14 @@ func notReady(format string, args ...any) error {
 	return httpapi.NotReady.WithDetail(fmt.Sprintf(format, args...))
 }
 
-// A layout is the table as it applies to one gateway: all keys outside its -from-consul are ringkv's.
-// It is never changed once it is published.
+// A layout is the table as it applies to one program. All keys outside its -from-consul and the enforced folders are
+// ringkv's. It is never changed once it is published.
 type layout struct {
+	table    *table   // must not be changed
 	owners   owners   // has an entry for "", so every key has one
 	names    []string // the folders of owners, sorted
+	refused  []string // those of them that this program can't serve: of unknown owner, or Consul's without the flag
+	lost     bool     // some owner is unknown
 	lastTurn int      // the highest turn in the table
 	move     *move
 
@@ -145,8 +161,10 @@ type layout struct {
 }
 
 func newLayout(t *table, flag Folders) *layout {
-	l := &layout{owners: owners{"": {In: inRingkv}}, move: t.Move, replaced: make(chan struct{})}
-	for _, folder := range flag {
+	l := &layout{table: t, owners: owners{"": {In: inRingkv}}, lastTurn: t.Folders.lastTurn(), move: t.Move,
+		replaced: make(chan struct{})}
+	obeyed := slices.Concat(flag, t.Enforced)
+	for _, folder := range obeyed {
 		_, entry, found := t.Folders.of(folder)
 		if !found {
 			entry.In = inConsul
@@ -154,7 +172,7 @@ func newLayout(t *table, flag Folders) *layout {
 		l.owners[folder] = entry
 	}
 	for folder, entry := range t.Folders {
-		if l.lastTurn = max(l.lastTurn, entry.Turn); inAny(flag, folder) && !inAny(fixed, folder) {
+		if inAny(obeyed, folder) && !inAny(fixed, folder) {
 			l.owners[folder] = entry
 		}
 	}
@@ -162,6 +180,11 @@ func newLayout(t *table, flag Folders) *layout {
 		l.owners[folder] = owner{In: inRingkv}
 	}
 	l.names = slices.Sorted(maps.Keys(l.owners))
+	for _, folder := range l.names {
+		if in := l.owners[folder].In; in == unknown || in == inConsul && !inAny(flag, folder) {
+			l.refused, l.lost = append(l.refused, folder), l.lost || in == unknown
+		}
+	}
 	return l
 }
 
@@ -176,6 +199,12 @@ func (l *layout) below(prefix string) []string {
 	first, _ := slices.BinarySearch(l.names, prefix)
 	end, _ := slices.BinarySearch(l.names, wire.Behind(prefix))
 	return l.names[first:end]
+}
+
+// inConsul returns the outermost names that begin with prefix and whose keys, as a rule, are Consul's.
+func (l *layout) inConsul(prefix string) []string {
+	return outermost(slices.DeleteFunc(append([]string{prefix}, l.below(prefix)...),
+		func(name string) bool { return l.storeOf(name) != inConsul }))
 }
 
 // skip returns where a list goes on if it doesn't want the keys that have the same entry as key.
@@ -195,23 +224,44 @@ type location struct {
 	turn           int       // grows with every switch of one of the keys
 	adopted        time.Time // the latest time at which some of ringkv's keys came from Consul
 	moving         bool      // the layout's move may concern some of the keys
+	lost           bool      // the owner of some keys is unknown. They count as Consul's
+	refused        bool      // that, or some are Consul's and this program lacks the flag for them
+}
+
+var (
+	errLost = httpapi.NotSupported.WithDetail("the cluster has lost its nodes, and Consul may have only old copies " +
+		"of these keys: run ringkv restore. ringkv folders says what to do without a backup")
+	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
+		"names them. To end the migration, run ringkv adopt there. ringkv folders shows what is left")
+)
+
+// refusal returns the error for a request that needs all of the keys, nil if this program can reach them.
+func (at location) refusal() error {
+	switch {
+	case at.lost:
+		return errLost
+	case at.refused:
+		return errWithoutFlag
+	}
+	return nil
 }
 
 func (l *layout) locate(spans []span) (at location) {
-	add := func(entry owner) {
+	add := func(folder string, entry owner) {
 		at.turn = max(at.turn, entry.Turn)
-		if entry.In == inConsul {
-			at.consul = true
+		if entry.In != inRingkv {
+			_, refused := slices.BinarySearch(l.refused, folder)
+			at.consul, at.lost, at.refused = true, at.lost || entry.In == unknown, at.refused || refused
 		} else if at.ringkv = true; entry.Since.After(at.adopted) {
 			at.adopted = entry.Since
 		}
 	}
 	for _, s := range spans {
-		_, entry, _ := l.owners.of(s.name)
-		add(entry)
+		folder, entry, _ := l.owners.of(s.name)
+		add(folder, entry)
 		if s.prefix {
 			for _, folder := range l.below(s.name) {
-				add(l.owners[folder])
+				add(folder, l.owners[folder])
 			}
 		}
 		at.moving = at.moving || l.move != nil && s.overlaps(l.move.Folder)

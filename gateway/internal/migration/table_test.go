@@ -47,7 +47,10 @@ func TestFlagHidesNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "web/a", "ringkv/own", "locks/a")
 		g := w.gateway("*")
-		g.want("GET /v1/kv/web/a", http.StatusInternalServerError, "not_ready", `"web/a"`)
+		if text := g.want("GET /v1/kv/x", http.StatusInternalServerError, "not_ready").Body.String(); strings.Contains(text, "web") {
+			t.Errorf("any client learns the name of a key: %s", text)
+		}
+		g.want("GET /folders", http.StatusServiceUnavailable, "would hide", "web/a")
 		g.want("PUT /kv/app/a 1", http.StatusServiceUnavailable, "would hide")
 		g.wantValue("ringkv/own", "1")
 

@@ -107,7 +107,7 @@ func (w *world) gateway(flag string) *gateway {
 
 // lazyGateway returns a gateway that reads the table only for requests.
 func (w *world) lazyGateway(flag string) *gateway {
-	folders, err := ParseFolders(strings.Split(flag, ","))
+	folders, err := ParseFolders(strings.FieldsFunc(flag, func(r rune) bool { return r == ',' }))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -121,8 +121,20 @@ func (w *world) lazyGateway(flag string) *gateway {
 	pinned := func(key string) bool { return strings.HasPrefix(key, "locks/") }
 	g.Migration = New(Options{Folders: folders, Pinned: pinned, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Router: router, Log: log,
+		ReadMoverKey: func(context.Context) (*consul.KVPair, error) {
+			w.consul.mu.Lock()
+			defer w.consul.mu.Unlock()
+			if pair, found := w.consul.pairs[moverKey]; found {
+				return &pair, nil
+			}
+			return nil, nil
+		},
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
 		Outdated:      func(context.Context) (string, error) { return "", nil }})
+	router.InConsul = func(ctx context.Context, prefix string) (moving, _ []string, err error) {
+		moving, err = g.InConsul(ctx, prefix)
+		return moving, nil, err
+	}
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
 		Migration: g.Migration})

@@ -1,0 +1,129 @@
+package migration
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+// This file enters the folders of -from-consul into the table. From then on they are a fact of the cluster,
+// which programs without that flag obey too. No entry may hide a key that ringkv has.
+
+// lacks returns the folders of flag for which the table has no entry.
+func (t *table) lacks(flag Folders) []string {
+	return slices.DeleteFunc(slices.Clone(flag), func(folder string) bool {
+		_, _, found := t.Folders.of(folder)
+		return found
+	})
+}
+
+// addFolders enters the folders of -from-consul that t lacks. They are Consul's, unless an earlier table was lost.
+func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record, err error) {
+	planned := &table{Folders: maps.Clone(t.Folders)}
+	var inherited owners
+	if len(t.Folders) == 0 {
+		if inherited, err = m.inherit(ctx); err != nil {
+			return rec, err
+		}
+		maps.Copy(planned.Folders, inherited)
+	}
+	l, added := newLayout(planned, m.Folders), t.lacks(m.Folders)
+	isNew := func(key string) bool { // a folder that was released has old copies in ringkv
+		_, _, known := t.Folders.of(key)
+		_, entry, _ := l.owners.of(key)
+		return !known && entry.In == inConsul && entry.Turn == 0
+	}
+	for _, folder := range added {
+		if key, err := m.firstKey(ctx, l, folder, isNew, func(string, record.Version) bool { return true }); err != nil {
+			return rec, err
+		} else if key != "" {
+			return rec, &hiddenKey{folder, key}
+		}
+	}
+	rec, err = m.update(ctx, func(t *table) bool {
+		if len(t.lacks(m.Folders)) == 0 {
+			return false
+		}
+		if len(t.Folders) == 0 {
+			maps.Copy(t.Folders, inherited)
+		}
+		for _, folder := range t.lacks(m.Folders) {
+			t.Folders[folder] = owner{In: inConsul, Since: m.Router.Now().UTC()}
+		}
+		t.Enforced = outermost(append(t.Enforced, added...))
+		t.Move = nil // it has planned without these folders
+		return true
+	})
+	if err != nil {
+		return rec, tableError(err)
+	}
+	return rec, nil
+}
+
+// firstKey returns the first of ringkv's keys in a folder that is wanted and matches, "" if there is none.
+func (m *Migration) firstKey(ctx context.Context, l *layout, folder string, wanted func(key string) bool,
+	matches func(key string, v record.Version) bool) (string, error) {
+	for keys, err := range m.listed(ctx, l, folder, wanted, consistent) {
+		if err != nil {
+			return "", tableError(err)
+		}
+		for _, k := range keys {
+			if matches(k.Key, k.Version) {
+				return k.Key, nil
+			}
+		}
+	}
+	return "", nil
+}
+
+// A hiddenKey is the refusal of -from-consul. Its text, for the log and for operators, names the key. The problem
+// that clients get doesn't, since they may have no right to see it.
+type hiddenKey struct{ folder, key string }
+
+func (h *hiddenKey) Error() string { return h.text(", such as " + quoted(h.key, longName)) }
+
+func (h *hiddenKey) Unwrap() error {
+	return httpapi.NotReady.WithDetail(h.text(" (ringkv folders names one)"))
+}
+
+func (h *hiddenKey) text(example string) string {
+	return fmt.Sprintf("-from-consul %s would hide keys that ringkv has%s: name only folders that are still in "+
+		"Consul, or first delete ringkv's copies", quoted(Folders{h.folder}.String(), shortName), example)
+}
+
+// enforce has all programs obey the entries that release 0.4 has made for the folders of -from-consul. That release
+// let gateways drop the flag, and then store keys in Consul's folders. Where that may have happened, those gateways
+// must go on serving them.
+func (m *Migration) enforce(ctx context.Context, l *layout) error {
+	var safe []string
+	for _, folder := range m.Folders {
+		if inAny(l.table.Enforced, folder) {
+			continue
+		}
+		key, err := m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
+			func(key string, v record.Version) bool {
+				_, entry, _ := l.owners.of(key)
+				return v.Moment().After(entry.Since)
+			})
+		if err != nil {
+			return err
+		} else if key == "" {
+			safe = append(safe, folder)
+		} else {
+			m.Log.Warn("ringkv has keys in a folder that is Consul's, from an unfinished move or from programs without "+
+				"-from-consul. Those programs still serve them, and ringkv adopt replaces them", "key", key)
+		}
+	}
+	if len(safe) == 0 {
+		return nil
+	}
+	_, err := m.update(ctx, func(t *table) bool {
+		t.Enforced = outermost(append(t.Enforced, safe...))
+		return true
+	})
+	return err
+}

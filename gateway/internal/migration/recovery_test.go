@@ -1,0 +1,235 @@
+package migration
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/record"
+)
+
+// afterLoss returns the world with the same Consul, and new nodes.
+func (w *world) afterLoss() *world {
+	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul}
+	w.t.Cleanup(next.calls.Wait)
+	return next
+}
+
+// restoreOwners returns the request by which a restore would bring the present owners back.
+func (w *world) restoreOwners() string {
+	text, err := json.Marshal(table{Format: tableFormat, Folders: w.table().Folders})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return "PUT /kv/" + record.RestoredKey + " " + string(text)
+}
+
+// adoptAndChange leaves an old copy of app/a in Consul. web/a stays there.
+func adoptAndChange(w *world) *gateway {
+	w.inConsul("old", "app/a", "web/a")
+	g := w.gateway("*")
+	g.ok(adoptApp)
+	g.ok("PUT /v1/kv/app/a new")
+	return g
+}
+
+func wantUnknownOwner(g *gateway, folder string) {
+	g.t.Helper()
+	for _, line := range []string{"GET /v1/kv/" + folder + "a", "GET /v1/kv/?recurse", "PUT /v1/kv/" + folder + "a x",
+		"DELETE /v1/kv/?recurse", "GET /kv/" + folder + "a", "GET /export", "GET /du", "GET /log/" + folder,
+		`PUT /v1/txn [{"KV":{"Verb":"get","Key":"` + folder + `a"}}]`} {
+		g.want(line, http.StatusNotImplemented, "ringkv restore")
+	}
+	g.want("POST /folders?to=ringkv&folder="+folder, http.StatusConflict, "unknown")
+	g.want("POST /folders?to=consul&folder="+folder, http.StatusConflict, "unknown")
+}
+
+func TestOldCopiesAreNotServedAfterTheLossOfAllNodes(t *testing.T) {
+	for _, through := range []string{"*", ""} {
+		inWorld(t, func(w *world) {
+			adoptAndChange(w)
+			restore := w.restoreOwners()
+			w = w.afterLoss()
+			g := w.gateway("*")
+			wantUnknownOwner(g, "app/")
+			g.wantValue("web/a", "old")
+			g.ok("GET /folders", `"in": "unknown"`)
+
+			restorer := w.gateway(through)
+			restorer.ok(restore)
+			restorer.ok(`POST /import {"key":"app/a","value":"new"}`, `"stored":1`)
+			g.wantValue("app/a", "new")
+			g.wantValue("web/a", "old")
+			g.ok(adoptApp, `"already": true`)
+			g.ok("GET /folders", `"written_in_consul_count": 0`)
+
+			wantUnknownOwner(w.afterLoss().gateway("*"), "app/")
+		})
+	}
+}
+
+func TestAFolderThatMovedAfterTheBackup(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		restore := w.restoreOwners()
+		g.ok(releaseApp)
+		g.ok("PUT /v1/kv/app/a newest")
+		g.ok("POST /folders?to=ringkv&folder=web/")
+
+		g = w.afterLoss().gateway("*")
+		g.ok(restore)
+		g.wantValue("app/a", "newest")
+		wantUnknownOwner(g, "web/")
+		g.ok(`POST /import?skip-consul {"key":"app/a","value":"new"}`+"\n"+`{"key":"locks/a","value":"1"}`,
+			`"stored":0`, `"in_consul":2,"in_consul_key":"app/a"`)
+
+		g.ok("POST /folders?to=consul&folder=&no-copy&plan", `"already": false`)
+		wantUnknownOwner(g, "web/")
+		g.ok("POST /folders?to=consul&folder=&no-copy")
+		g.wantValue("web/a", "old")
+		w.afterLoss().gateway("*").wantValue("web/a", "old")
+	})
+}
+
+// Consul can't tell whether the switch has happened, so an older backup mustn't decide it.
+func TestTheLossOfAllNodesDuringAMove(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		restore := w.restoreOwners()
+		stop := g.beforeStep(switchStep)
+		move := g.startUntil(stop, releaseApp)
+
+		later := w.afterLoss().gateway("*")
+		later.ok(restore)
+		wantUnknownOwner(later, "app/")
+		later.wantValue("web/a", "old")
+
+		stop.result <- errors.New("the nodes are gone")
+		<-move.done
+		later = w.afterLoss().gateway("*") // the mover has noted that it failed
+		later.ok(restore)
+		later.ok("PUT /kv/app/a restored")
+	})
+}
+
+func TestTheLossOfAllNodesAfterMovesOfRelease04(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		restore := w.restoreOwners()
+		w.inConsul(`{"id":"X"}`, moverKey)
+		g := w.afterLoss().gateway("*")
+		wantUnknownOwner(g, "app/")
+		wantUnknownOwner(g, "web/")
+		g.ok(restore)
+		g.wantValue("app/a", "")
+		g.wantValue("web/a", "old")
+	})
+}
+
+func TestARestoreBeforeTheFlagInANewConsul(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		restore := w.restoreOwners()
+		delete(w.consul.pairs, moverKey)
+		w = w.afterLoss()
+		node := w.gateway("")
+		node.ok(restore)
+		node.ok("PUT /kv/app/a new")
+		g := w.gateway("*")
+		g.wantValue("app/a", "new")
+		g.wantValue("web/a", "old")
+	})
+}
+
+func TestProgramsWithoutTheFlagRefuseConsulsKeys(t *testing.T) {
+	for _, flag := range []string{"", "app/"} {
+		inWorld(t, func(w *world) {
+			early := w.gateway(flag)
+			g := adoptAndChange(w)
+			g.ok("POST /folders?to=ringkv&folder=back/")
+			g.ok("PUT /v1/kv/back/a copy")
+			g.ok("POST /folders?to=consul&folder=back/")
+			time.Sleep(time.Second)
+			for _, other := range []*gateway{early, w.lazyGateway(flag)} {
+				for _, line := range []string{"GET /v1/kv/back/a", "PUT /v1/kv/new/data x", "PUT /v1/kv/web/l?acquire=s",
+					"GET /v1/kv/?keys", "DELETE /v1/kv/?recurse", "PUT /kv/new/data x", "GET /kv/back/a",
+					`PUT /v1/txn [{"KV":{"Verb":"set","Key":"web/a"}}]`} {
+					other.want(line, http.StatusNotImplemented, "ask a gateway whose -from-consul")
+				}
+				other.wantValue("app/a", "new")
+				if export := other.ok("GET /export", "app/a"); strings.Contains(export.Body.String(), "back/") {
+					t.Errorf("the export has an old copy: %s", export.Body)
+				}
+			}
+
+			early.ok("POST /folders?to=consul&folder=&no-copy", `"already": true`)
+			early.ok("POST /folders?to=ringkv&folder=&no-copy")
+			early.ok("PUT /v1/kv/new/data x")
+			g.wantValue("new/data", "x")
+			g.wantValue("web/a", "")
+		})
+	}
+}
+
+func TestAClusterThatNeverMigratesReadsTheTableOnce(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("a client's value", record.FoldersKey)
+		g := w.lazyGateway("")
+		for range 3 {
+			g.ok("PUT /v1/kv/a 1")
+			g.ok("GET /kv/a")
+		}
+		if n := g.count("get " + record.FoldersKey); n != 1 {
+			t.Errorf("the table was read %d times, want 1", n)
+		}
+	})
+}
+
+func TestWithoutTheFlagRequestsOutliveTheTable(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.lazyGateway("")
+		stop := g.trap("get "+record.FoldersKey, 0)
+		first := g.startUntil(stop, "PUT /v1/kv/a 1")
+		time.Sleep(maxFirstRead)
+		stop.result <- errors.New("no quorum")
+		first.want(http.StatusOK)
+		g.wantValue("a", "1")
+		if n := g.count("get " + record.FoldersKey); n != 1 {
+			t.Errorf("the table was read %d times, want 1", n)
+		}
+	})
+}
+
+// Release 0.4 let a cluster drop the flag, and then store keys where its table says Consul.
+func TestATableOfRelease04BindsOnlyIfItHidesNothing(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv(`{"format":1,"folders":{"app/":{"in":"consul"},"web/":{"in":"consul"}}}`, record.FoldersKey)
+		plain := w.gateway("")
+		plain.ok("PUT /v1/kv/app/a live")
+		w.gateway("app/,web/")
+		time.Sleep(time.Second)
+		synctest.Wait()
+		plain.wantValue("app/a", "live")
+		plain.want("GET /v1/kv/web/a", http.StatusNotImplemented)
+	})
+}
+
+func TestResponsesNameWhatTheyLeaveOut(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "mix/r/a", "mix/c/a")
+		g := w.gateway("mix/r/,mix/c/,mix/d e/")
+		g.ok("POST /folders?to=ringkv&folder=mix/r/")
+		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/", "GET /du?prefix=mix/c": "mix/c/",
+			"GET /export?prefix=mix/c/x": "mix/c/x", "GET /export?prefix=mix/r/": "", "GET /du?prefix=app/": ""} {
+			if got := g.ok(line).Header().Get(httpapi.InConsulHeader); got != want {
+				t.Errorf("%s leaves out %q, want %q", line, got, want)
+			}
+		}
+	})
+}
