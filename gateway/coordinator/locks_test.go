@@ -74,8 +74,9 @@ func TestALateWriteDoesNotReplaceALock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
-				ahead, behind := c.coordinator(1, 2*time.Second, coordinator.Options{}),
-					c.coordinator(2, 0, coordinator.Options{})
+				// A gateway that is ahead of the nodes would write by a ballot, and need no ceiling.
+				ahead, behind := c.coordinator(1, 0, coordinator.Options{}),
+					c.coordinator(2, -2*time.Second, coordinator.Options{})
 				var once sync.Once
 				_, err := ahead.Replace(t.Context(), valued("k", "late"), func(record.Record) bool {
 					once.Do(func() { meanwhile(c); mustAcquire(t, behind, "k") })
