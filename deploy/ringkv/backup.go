@@ -1,8 +1,8 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -77,7 +77,8 @@ func s3RoleFlag(flags *flag.FlagSet) *bool {
 }
 
 const (
-	// backupAttempts limits how often a backup starts over because another one has taken its name.
+	// backupAttempts limits how often a backup starts over because another one has taken its name, or
+	// a folder has moved.
 	backupAttempts = 5
 	// authorizeTimeout limits the wait for the first key. Before a gateway sends any, it checks a token
 	// against all keys, which takes minutes for millions of them.
@@ -93,20 +94,23 @@ type backupRun struct {
 	recipients backups.Recipients
 	keepDays   int // 0 keeps all
 
-	note struct { // the value of record.BackupKey
-		Time time.Time `json:"time"`
-		Name string    `json:"name"`
-		Keys int       `json:"keys"`
-	}
+	cluster      string // its ID
+	note         backupNote
 	ephemeral    someKeys // were left out, since they end with their sessions
 	notOneMoment string   // why the keys are not of one moment; empty if they are
 }
 
 func (b *backupRun) run(ctx context.Context) error {
-	err := b.save(ctx)
-	for attempt := 1; attempt < backupAttempts && errors.Is(err, fs.ErrExist); attempt++ {
-		hint("%s has another backup of the same second: starting over", b.place)
+	err := b.findPredecessor(ctx)
+	for attempt := 1; err == nil; attempt++ {
 		err = b.save(ctx)
+		if attempt == backupAttempts || !errors.Is(err, fs.ErrExist) && !errors.Is(err, errFolderMoved) {
+			break
+		} else if errors.Is(err, fs.ErrExist) {
+			err = fmt.Errorf("%s has another backup of the same second", b.place)
+		}
+		hint("%v: starting over", err)
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("the backup has failed: %w", err)
@@ -122,7 +126,7 @@ func (b *backupRun) run(ctx context.Context) error {
 		count(b.note.Keys, "key"), moment); err != nil {
 		return err
 	}
-	if err := b.storeNote(ctx); err != nil {
+	if err := writeOwnKey(ctx, b.gateway, record.BackupKey, b.note); err != nil {
 		return fmt.Errorf("the backup is whole, but the cluster doesn't know of it, and no older one was "+
 			"deleted: put %s: %w", record.BackupKey, err)
 	}
@@ -135,7 +139,11 @@ func (b *backupRun) run(ctx context.Context) error {
 			now.Sub(here).Round(time.Second))
 		now = here
 	}
-	pruned, err := backups.Prune(ctx, b.place, b.note.Name, now, b.keepDays)
+	keep := ""
+	if now.Before(b.note.Since.AddDate(0, 0, b.keepDays)) {
+		keep = b.note.Predecessor
+	}
+	pruned, err := backups.Prune(ctx, b.place, b.note.Name, keep, now, b.keepDays)
 	if pruned.Deleted > 0 {
 		hint("deleted %s", count(pruned.Deleted, "older backup"))
 	}
@@ -143,11 +151,33 @@ func (b *backupRun) run(ctx context.Context) error {
 		hint("keeping %s, which is more than twice as large as this backup. If the cluster has lost keys, "+
 			"restore it. Otherwise delete it", pruned.Spared)
 	}
+	if pruned.Kept {
+		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", keep,
+			b.note.Since.AddDate(0, 0, b.keepDays).Format(time.DateOnly))
+	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)
 	}
 	return nil
 }
+
+// findPredecessor notes the last backup of an earlier cluster in the same place. A cluster that was lost and founded
+// again knows of no backup.
+func (b *backupRun) findPredecessor(ctx context.Context) (err error) {
+	if b.note, err = readOwnKey[backupNote](ctx, b.gateway, record.BackupKey); err != nil {
+		return b.readError(err)
+	}
+	if b.cluster = clusterID(ctx, b.gateway); b.note.Name == "" {
+		b.note.Predecessor = backups.LastOfAnother(ctx, b.place, b.cluster)
+	}
+	return nil
+}
+
+func (b *backupRun) readError(err error) error {
+	return fmt.Errorf("read the keys through the gateway %s: %w", b.gateway, err)
+}
+
+var errFolderMoved = errors.New("a folder has moved between Consul and ringkv meanwhile")
 
 // save exports all keys into a new file of the place, and fills in the note.
 func (b *backupRun) save(ctx context.Context) error {
@@ -156,11 +186,25 @@ func (b *backupRun) save(ctx context.Context) error {
 		return err
 	}
 	defer draft.Close()
-	if err := b.export(ctx, draft); err != nil {
-		return fmt.Errorf("read the keys through the gateway %s: %w", b.gateway, err)
+	b.gateway.ForgetLeftOut()
+	var before, after folderTable
+	if before, err = readOwnKey[folderTable](ctx, b.gateway, record.FoldersKey); err == nil {
+		err = b.export(ctx, draft)
 	}
-	b.note.Keys = draft.Keys()
-	b.note.Name, err = draft.Publish(ctx, b.place, b.note.Time)
+	if err == nil {
+		after, err = readOwnKey[folderTable](ctx, b.gateway, record.FoldersKey)
+	}
+	if err != nil {
+		return b.readError(err)
+	} else if !bytes.Equal(before.Folders, after.Folders) { // the export may have a part of that folder
+		return errFolderMoved
+	}
+	if b.note.Keys = draft.Keys(); b.note.Predecessor != "" && b.note.Since.IsZero() {
+		b.note.Since = b.note.Time
+	}
+	b.note.Name, err = draft.Publish(ctx, b.place, backups.Manifest{Cluster: b.cluster, Time: b.note.Time,
+		NotOneMoment: b.notOneMoment, InConsul: b.gateway.LeftOut(), Folders: after.Folders,
+		Predecessor: b.note.Predecessor})
 	return err
 }
 
@@ -238,18 +282,4 @@ func nextSecond(ctx context.Context, gateway *client.Client) (time.Time, error) 
 		now = time.Now()
 	}
 	return now.UTC().Truncate(time.Second).Add(time.Second), nil
-}
-
-// storeNote writes at /kv/, which -consul-keys never sends on to Consul.
-func (b *backupRun) storeNote(ctx context.Context) error {
-	text, err := json.Marshal(b.note)
-	if err != nil {
-		return err
-	}
-	return b.gateway.Retry(ctx, func() (bool, error) {
-		_, err := b.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPut,
-			Path:   "/kv/" + record.BackupKey,
-			Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
-		return false, err
-	})
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -125,6 +126,8 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 				func(r *http.Request, body string) (int, io.Reader) {
 					if r.Method == http.MethodHead {
 						return 200, http.NoBody
+					} else if r.Method == http.MethodGet && (strings.HasPrefix(r.URL.Path, "/kv/") || r.URL.Path == "/status") {
+						return 404, strings.NewReader(`{"error":"not_found"}`)
 					}
 					query := r.URL.Query()
 					asked = append(asked, r.URL.Path+query.Get("after")+query.Get("future")+body)
@@ -170,6 +173,58 @@ func TestTwoBackupsOfOneSecond(t *testing.T) {
 	}
 	if got := filesIn(dir); !slices.Equal(got, []string{noonBackup, "ringkv-20000101T120002Z.jsonl.gz"}) {
 		t.Errorf("the folder has %q", got)
+	}
+}
+
+// A cluster was lost, and the new one has as many keys as the old one had.
+func TestTheLastBackupOfAnEarlierClusterStays(t *testing.T) {
+	dir := t.TempDir()
+	hints(t)
+	const earlier = "ringkv-19990102T000000Z.jsonl.gz"
+	cluster := func(id string) script {
+		note := ""
+		return func(r *http.Request, body string) (int, io.Reader) {
+			switch {
+			case r.URL.Path == "/status":
+				return 200, strings.NewReader(`{"cluster":"` + id + `"}`)
+			case r.URL.Path == "/kv/"+record.BackupKey && (body != "" || note != ""):
+				note = cmp.Or(body, note)
+				return 200, strings.NewReader(note)
+			}
+			return oneKey(new(int))(r, body)
+		}
+	}
+	backUp := func(gateway script, ahead time.Duration, want ...string) {
+		t.Helper()
+		_, _, err := playOver(t, clockedGateway{gateway, ahead}, backupCommand, "-keep-days", "7", dir)
+		if got := filesIn(dir); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("the folder has %q (%v), want %q", got, err, want)
+		}
+	}
+	backUp(cluster(strings.Repeat("lost", 20)), 0, noonBackup)
+	writeFile(t, filepath.Join(dir, oldBackup), readFile(t, filepath.Join(dir, noonBackup)))
+	if err := os.Rename(filepath.Join(dir, noonBackup), filepath.Join(dir, earlier)); err != nil {
+		t.Fatal(err)
+	}
+	rebuilt := cluster("new")
+	backUp(rebuilt, 0, earlier, noonBackup)
+	backUp(rebuilt, time.Second, earlier, noonBackup, "ringkv-20000101T120002Z.jsonl.gz")
+}
+
+func TestABackupStartsOverIfAFolderMoves(t *testing.T) {
+	dir, reads, exports := t.TempDir(), 0, 0
+	hints(t)
+	_, _, err := play(t, backupCommand, []string{dir}, func(r *http.Request, body string) (int, io.Reader) {
+		if r.URL.Path == "/kv/"+record.FoldersKey {
+			reads++
+			return 200, strings.NewReader(fmt.Sprintf(`{"format":1,"folders":{"app/":{"turn":%d}}}`, min(reads, 2)))
+		} else if r.URL.Path == "/export" {
+			exports++
+		}
+		return oneKey(new(int))(r, body)
+	})
+	if err != nil || exports != 2 || len(filesIn(dir)) != 1 {
+		t.Errorf("backup has made %q of %d exports (%v), want one file of the second", filesIn(dir), exports, err)
 	}
 }
 

@@ -145,15 +145,17 @@ type importer struct {
 	mu     sync.Mutex    // guards what follows
 	counts client.Answer // the counts of all batches
 	locked someKeys      // were kept in spite of -replace
+	consul someKeys      // were skipped, since they aren't ringkv's
 	line   int           // the earliest line that failed, with err
 	err    error
 }
 
 func newImporter(gateway *client.Client, replace replaceMode, again string) *importer {
 	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again,
-		selects: func(string) bool { return true }}
+		selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
 	if replace.existing {
-		i.query = url.Values{"replace": {""}, "include-locked": {fmt.Sprint(replace.locked)}}
+		i.query.Set("replace", "")
+		i.query.Set("include-locked", fmt.Sprint(replace.locked))
 	}
 	return i
 }
@@ -174,6 +176,11 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		}
 		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
 			i.line, i.err, but, i.again)
+	}
+	if i.consul.n > 0 {
+		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's by "+
+			"-from-consul or -consul-keys, or their owner is unknown: see ringkv folders. Adopt their folder and %s, or "+
+			"use consul kv import", i.consul, i.again))
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)
@@ -276,6 +283,7 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Kept += counts.Kept
 	i.counts.Expired += counts.Expired
 	i.locked.add(counts.Locked, counts.LockedKey)
+	i.consul.add(counts.InConsul, counts.InConsulKey)
 	if err != nil && (i.err == nil || line < i.line) {
 		i.line, i.err = line, err
 	}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/backups"
+	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -27,7 +29,8 @@ copied to TMPDIR and verified before the first key is stored. If it is damaged, 
 is stored, and no older backup is taken instead.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
-repeated. No key is deleted.`,
+repeated. No key is deleted. Keys that are in Consul are skipped too, and then the exit
+status is 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
@@ -59,7 +62,9 @@ repeated. No key is deleted.`,
 				if doubt, err := r.from.Choose(ctx, time.Now()); err != nil {
 					return err
 				} else if doubt != "" {
-					hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
+					hintDoubt(doubt)
+				} else {
+					r.undoubted = true
 				}
 			}
 			if r.call = c; r.check {
@@ -77,6 +82,8 @@ type restoreRun struct {
 	only    string
 	replace *replaceMode
 	check   bool
+	// undoubted says that the backup was chosen as the newest, and that names and sizes speak for it.
+	undoubted bool
 
 	selected int  // keys of the backup that -only selects
 	isFolder bool // -only lacks the slash of a folder in the backup
@@ -110,6 +117,23 @@ func (r *restoreRun) checkSelection() error {
 	return nil
 }
 
+func hintDoubt(doubt string) { hint("%s. To take the other backup, name it as PLACE/NAME", doubt) }
+
+// remark says what the backup itself knows to be missing or doubtful.
+func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
+	if r.undoubted {
+		if doubt := backups.DoubtOfSuccessor(ctx, r.from, about); doubt != "" {
+			hintDoubt(doubt)
+		}
+	}
+	if about.InConsul != "" {
+		hint("%s lacks the keys that were in Consul: %s", r.from.Name, output.ForTerminal([]byte(about.InConsul)))
+	}
+	if about.NotOneMoment != "" {
+		hint("the keys of %s are not of one moment: %s", r.from.Name, output.ForTerminal([]byte(about.NotOneMoment)))
+	}
+}
+
 func (r *restoreRun) verify(ctx context.Context) error {
 	contents, err := backups.Check(ctx, r.from, r.tally)
 	if err == nil {
@@ -118,6 +142,7 @@ func (r *restoreRun) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.remark(ctx, contents.About)
 	keys := count(contents.Keys, "key")
 	if r.only != "" {
 		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
@@ -139,6 +164,13 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
+	r.remark(ctx, backup.About)
+	if folders := backup.About.Folders; folders != nil && r.only == "" {
+		// Only a cluster that has lost its table needs this, and then its keys are counted as skipped.
+		if err := restoreOwners(ctx, r.gateway, folders); err != nil {
+			hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
+		}
+	}
 	records, done, err := backup.Records(ctx)
 	if err != nil {
 		return err

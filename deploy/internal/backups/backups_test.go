@@ -87,7 +87,7 @@ func publish(t testing.TB, in *memory, to Recipients, lines string) (name string
 			t.Fatal(err)
 		}
 	}
-	return draft.Publish(t.Context(), in, noon)
+	return draft.Publish(t.Context(), in, Manifest{Time: noon})
 }
 
 // restore returns the lines that a restore would store. It calls checked between its two reads.
@@ -272,7 +272,7 @@ func TestPrune(t *testing.T) {
 		for i, at := range strings.Fields(tt.deleted) {
 			in.files[name(at)+[]string{".age", ""}[i%2]] = nil
 		}
-		p, err := Prune(t.Context(), in, name("24T1200"), noon.In(time.FixedZone("", 13*3600)), tt.days)
+		p, err := Prune(t.Context(), in, name("24T1200"), "", noon.In(time.FixedZone("", 13*3600)), tt.days)
 		n, got := p.Deleted, slices.Sorted(maps.Keys(in.files))
 		if slices.Sort(want); err != nil || n != len(strings.Fields(tt.deleted)) || !slices.Equal(got, want) {
 			t.Errorf("%d days: deleted %d (%v), and kept %q, want %q", tt.days, n, err, got, want)
@@ -320,7 +320,7 @@ func TestMemoryDoesNotGrowWithTheKeys(t *testing.T) {
 		}
 	}
 	check("writing")
-	name, err := draft.Publish(t.Context(), in, noon)
+	name, err := draft.Publish(t.Context(), in, Manifest{Time: noon})
 	if err != nil {
 		t.Fatal(err)
 	}

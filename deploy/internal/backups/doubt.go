@@ -1,9 +1,13 @@
 package backups
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"ringkv/deploy/internal/place"
 )
 
 // This file says when the last name in a place may not be the best backup. It goes by names and sizes, which are
@@ -40,4 +44,37 @@ func doubtOf(all []stored, now time.Time) string {
 		return fmt.Sprintf("%s is less than half as large as %s, so the cluster may have lost keys before it", last, larger)
 	}
 	return ""
+}
+
+// LastOfAnother returns the newest backup in a place, unless that is damaged or says that it is of this cluster. It is
+// for a cluster that knows of no backup. It returns "" if there is none, or if the place can't be listed.
+func LastOfAnother(ctx context.Context, in place.Place, cluster string) string {
+	all, err := list(ctx, in)
+	if err != nil || len(all) == 0 {
+		return ""
+	}
+	last := all[len(all)-1].name
+	found, err := Check(ctx, Source{Place: in, Name: last}, nil)
+	if _, damaged := errors.AsType[*damageError](err); damaged || cluster != "" && found.About.Cluster == cluster {
+		return ""
+	}
+	return last
+}
+
+// DoubtOfSuccessor says what speaks against a backup whose cluster has replaced another one in the same place, "" if
+// nothing does.
+func DoubtOfSuccessor(ctx context.Context, from Source, about Manifest) string {
+	if about.Predecessor == "" {
+		return ""
+	}
+	all, _ := list(ctx, from.Place) // without the list, there is no other backup to name
+	sizes := map[string]int64{}
+	for _, b := range all {
+		sizes[b.name] = b.size
+	}
+	if sizes[about.Predecessor] <= sizes[from.Name] {
+		return ""
+	}
+	return fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, the last backup of the cluster "+
+		"before it", from.Name, about.Predecessor)
 }

@@ -2,7 +2,6 @@ package backups
 
 import (
 	"bytes"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -27,6 +26,7 @@ type Source struct {
 // Contents describe a backup that is whole.
 type Contents struct {
 	Keys             int
+	About            Manifest // zero for a backup of release 0.4
 	textSum, fileSum [sha256.Size]byte
 }
 
@@ -104,7 +104,8 @@ func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err 
 			return c, errors.New("it has no keys")
 		case err == io.EOF:
 			c.textSum = sum(textSum)
-			return c, nil
+			c.About, err = text.manifest(c.Keys)
+			return c, err
 		case err != nil:
 			return c, fmt.Errorf("line %d: %w", lines.Line(), err)
 		case rec.Key <= previous: // so no key is there twice, and a restore may store them in any order
@@ -119,7 +120,7 @@ func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err 
 
 // unpack returns the lines of a file. It insists on gzip, whose checksum is all that protects a backup
 // that is not encrypted.
-func unpack(file io.Reader, keys Identities) (io.Reader, error) {
+func unpack(file io.Reader, keys Identities) (*members, error) {
 	zipped, err := keys.decrypt(file)
 	if err != nil {
 		return nil, err
@@ -129,7 +130,7 @@ func unpack(file io.Reader, keys Identities) (io.Reader, error) {
 	} else if err := checkFormat(start); err != nil {
 		return nil, err
 	}
-	text, err := gzip.NewReader(zipped)
+	text, err := newMembers(zipped)
 	if err == io.EOF {
 		err = errors.New("it is empty")
 	}

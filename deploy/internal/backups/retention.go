@@ -12,11 +12,13 @@ import (
 type Pruned struct {
 	Deleted int
 	Spared  string // a backup that is too old, but much larger than the new one; empty if there is none
+	Kept    bool   // the backup that was to be kept is too old, too
 }
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
-// are older than a day to the first of each day, by UTC. newest is the backup that was just made.
-func Prune(ctx context.Context, in place.Place, newest string, now time.Time, keepDays int) (p Pruned, err error) {
+// are older than a day to the first of each day, by UTC. newest is the backup that was just made, and keep
+// one that stays in any case, or "".
+func Prune(ctx context.Context, in place.Place, newest, keep string, now time.Time, keepDays int) (p Pruned, err error) {
 	all, err := list(ctx, in)
 	if err != nil {
 		return p, err
@@ -25,6 +27,9 @@ func Prune(ctx context.Context, in place.Place, newest string, now time.Time, ke
 	for _, name := range expired(all, now, keepDays) {
 		if name == lastGood {
 			p.Spared = name
+			continue
+		} else if name == keep {
+			p.Kept = true
 			continue
 		}
 		if err := in.Remove(ctx, name); err != nil {

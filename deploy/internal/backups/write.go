@@ -36,6 +36,7 @@ type Draft struct {
 	file             *os.File
 	lines            *bufio.Writer
 	finish           []func() error // flushes the layers, from the lines down to the file
+	about            Manifest
 	textSum, fileSum hash.Hash
 	ownKey           Identities // nil if the backup is not encrypted
 	keys             int
@@ -60,8 +61,10 @@ func NewDraft(to Recipients) (*Draft, error) {
 		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close, buffered.Flush}
 	}
 	zipped := gzip.NewWriter(out)
+	zipped.Comment = hasManifest
 	d.lines = bufio.NewWriterSize(io.MultiWriter(zipped, d.textSum), bufferSize)
-	d.finish = append([]func() error{d.lines.Flush, zipped.Close}, d.finish...)
+	d.finish = append([]func() error{d.lines.Flush, zipped.Close, func() error { return d.about.writeTo(out) }},
+		d.finish...)
 	return d, nil
 }
 
@@ -90,13 +93,14 @@ func (d *Draft) Keys() int { return d.keys }
 // Close removes the temporary file.
 func (d *Draft) Close() { _ = d.file.Close() } // nothing is read from it afterwards
 
-// Publish stores the backup under the name for a time, and proves that the place returns it unchanged.
+// Publish stores the backup under the name for the manifest's time, and proves that the place returns it unchanged.
 // If the place has a backup of that second, the error is fs.ErrExist.
-func (d *Draft) Publish(ctx context.Context, in place.Place, at time.Time) (name string, err error) {
+func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (name string, err error) {
 	if d.keys == 0 {
 		return "", errors.New("the cluster has no keys, and an empty backup must not become the newest: " +
 			"is this the right gateway?")
 	}
+	d.about, d.about.Keys = about, d.keys
 	for _, flush := range d.finish {
 		if err := flush(); err != nil {
 			return "", tempError(err)
@@ -106,7 +110,7 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, at time.Time) (name
 	if err != nil {
 		return "", tempError(err)
 	}
-	name = nameAt(at, d.ownKey != nil)
+	name = nameAt(about.Time, d.ownKey != nil)
 	bar := newBar("storing", size)
 	err = in.Put(ctx, name, io.NewSectionReader(trackedFile{ctx, d.file, bar}, 0, size))
 	_ = bar.Finish()

@@ -51,6 +51,12 @@ func StartDurable(t testing.TB) *Agent {
 	return start(t, "", process.Consul{})
 }
 
+// StartWith is StartDurable with more settings, in HCL.
+func StartWith(t testing.TB, hcl string) *Agent {
+	t.Helper()
+	return start(t, "", process.Consul{Args: []string{"-hcl=" + hcl}})
+}
+
 func start(t testing.TB, token string, server process.Consul) *Agent {
 	t.Helper()
 	if _, err := process.FindConsul(); err != nil {

@@ -1,0 +1,105 @@
+package backups
+
+import (
+	"bufio"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"time"
+)
+
+// A Manifest is what a backup knows about itself. Backups of release 0.4 have none.
+//
+// It follows the keys, in the Extra fields of empty gzip members. So zcat, ringkv import and earlier releases see only
+// the keys.
+type Manifest struct {
+	Cluster      string    `json:"cluster,omitempty"`
+	Time         time.Time `json:"time"`
+	NotOneMoment string    `json:"not_one_moment,omitempty"` // the reason
+	Keys         int       `json:"keys"`
+	InConsul     string    `json:"in_consul,omitempty"` // names the folders that it leaves out
+	// Folders is that member of the cluster's table of folders, if it has one.
+	Folders json.RawMessage `json:"folders,omitempty"`
+	// Predecessor is the last backup of the cluster that used the place before this one, if it is still there.
+	Predecessor string `json:"predecessor,omitempty"`
+}
+
+const (
+	// hasManifest is the comment of the first member, so that a file can't lose its last members unnoticed.
+	hasManifest = "ringkv backup with manifest"
+	// A subfield of Extra has two letters, a length of two bytes, and its data.
+	subfieldID, subfieldHeader, maxSubfield = "RK", 4, 60_000
+	maxManifest                             = 4 << 20
+)
+
+// writeTo appends the members. gzip has no checksum for headers, so the JSON is followed by its SHA-256.
+func (m Manifest) writeTo(out io.Writer) error {
+	text, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	sum := sha256.Sum256(text)
+	for part := range slices.Chunk(append(text, sum[:]...), maxSubfield) {
+		member := gzip.NewWriter(out)
+		member.Extra = append(append([]byte(subfieldID), byte(len(part)), byte(len(part)>>8)), part...)
+		if err := member.Close(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A members reads the text of all gzip members of a file, and collects the manifest on the way.
+type members struct {
+	file     *bufio.Reader
+	zipped   *gzip.Reader
+	promised bool
+	extra    []byte
+}
+
+func newMembers(file io.Reader) (m *members, err error) {
+	m = &members{file: bufio.NewReaderSize(file, bufferSize)}
+	if m.zipped, err = gzip.NewReader(m.file); err != nil {
+		return nil, err
+	}
+	m.zipped.Multistream(false)
+	m.promised = m.zipped.Comment == hasManifest
+	return m, nil
+}
+
+func (m *members) Read(p []byte) (int, error) {
+	for {
+		if n, err := m.zipped.Read(p); err != io.EOF {
+			return n, err
+		} else if n > 0 {
+			return n, nil
+		}
+		if err := m.zipped.Reset(m.file); err != nil { // io.EOF after the last member
+			return 0, err
+		}
+		m.zipped.Multistream(false)
+		if extra := m.zipped.Extra; len(extra) > subfieldHeader && string(extra[:2]) == subfieldID {
+			if m.extra = append(m.extra, extra[subfieldHeader:]...); len(m.extra) > maxManifest {
+				return 0, errBadManifest
+			}
+		}
+	}
+}
+
+var errBadManifest = errors.New("its description is missing or wrong")
+
+// manifest returns the manifest once all keys are read. It is zero if the backup has none.
+func (m *members) manifest(keys int) (found Manifest, err error) {
+	if !m.promised && m.extra == nil {
+		return found, nil
+	}
+	end := len(m.extra) - sha256.Size
+	if end < 0 || sha256.Sum256(m.extra[:end]) != [sha256.Size]byte(m.extra[end:]) ||
+		json.Unmarshal(m.extra[:end], &found) != nil || found.Keys != keys {
+		return Manifest{}, errBadManifest
+	}
+	return found, nil
+}

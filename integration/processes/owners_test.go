@@ -1,0 +1,121 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/load"
+	"ringkv/integration/tier"
+)
+
+// Every program obeys the owner of a folder, and a restore brings the owners back.
+func TestOwnersOfFolders(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	m, place := newMigration(t, consultest.StartDurable(t)), t.TempDir()
+	for _, key := range []string{"app/a", "back/a", "late/a", "web/a"} {
+		putKey(t, m.keysAt(t, "g1"), key, "old")
+	}
+	m.run(t, "adopt -yes -hold 2m wbe/", 0, "neither store has a key")
+	for _, folder := range []string{"app/", "back/"} {
+		m.move(t, "adopt", folder, "g1")
+		putKey(t, m.keysAt(t, "g1"), folder+"a", "saved")
+	}
+	const leftOut = "leaves out the keys that are in Consul"
+	m.run(t, "backup "+place, 0, "2 keys", leftOut)
+	m.run(t, "restore -check "+place, 0, "lacks the keys that were in Consul")
+	for _, command := range []string{"export", "du", "log"} {
+		m.run(t, command, 0, "app/", leftOut)
+	}
+	for _, command := range []string{"export", "du"} {
+		m.run(t, command+" web/", 1, "doesn't see the keys that are in Consul: web/")
+	}
+	m.move(t, "release", "back/", "g1")
+	putKey(t, m.keysAt(t, "g1"), "back/a", "newest")
+	m.move(t, "adopt", "late/", "g1")
+
+	m.Start(t, "g3", "RINGKV_FROM_CONSUL=")
+	load.Eventually(t, patience, "a gateway without the flag serves an adopted key", func() error {
+		_, _, err := m.keysAt(t, "g3").Get("app/a", nil)
+		return err
+	})
+	for _, name := range []string{"g3", "n1"} {
+		m.expect(t, m.Address(t, name), []question{{"", "GET /v1/kv/back/a", 501}, {"", "PUT /v1/kv/new/data", 501},
+			{"", "PUT /kv/new/data", 501}, {"", "GET /kv/app/a", 200}}...)
+	}
+
+	all := slices.Concat(m.Nodes(), m.Gateways())
+	m.Kill(t, all...)
+	for _, id := range m.Nodes() {
+		m.Wipe(t, id)
+	}
+	if _, err := m.Consul.Client.KV().Delete("ringkv/ringkv-node/placement", nil); err != nil {
+		t.Fatal(err)
+	}
+	m.Forget("g3")
+	for _, name := range slices.DeleteFunc(all, func(name string) bool { return name == "g3" }) {
+		m.Start(t, name)
+	}
+	m.WaitWhole(t)
+	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 501})
+	m.run(t, "backup "+place, 1, "ringkv restore")
+	m.run(t, "restore -gateway "+m.Address(t, "n1")+" "+place, 1, "1 keys stored", "ringkv doesn't own them: back/a")
+	m.run(t, "folders", 1, "unknown", "-no-copy")
+	m.run(t, "release -yes -no-copy late/", 0, "late/ is in Consul")
+	for key, want := range map[string]string{"app/a": "saved", "back/a": "newest", "late/a": "old", "web/a": "old"} {
+		expectKey(t, m.keysAt(t, "g2"), key, want)
+	}
+}
+
+// A move takes no rights away in silence, and a refused delete has changed neither store.
+func TestRightsDuringAMigration(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	m := migration{token: consultest.Root,
+		Cluster: newGuarded(t, "loopback", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=app/c/"}})}
+	putKey(t, m.Consul.Client.KV(), "app/c/k", "theirs")
+	m.run(t, "put app/secret/k ours", 0)
+	m.expect(t, m.Away(t, "g1"), question{tokenHeader(m.Consul.Grant(appRules)), "DELETE /v1/kv/app/?recurse", 403})
+	expectKey(t, m.Consul.Client.KV(), "app/c/k", "theirs")
+	m.run(t, "adopt -yes -hold 2m app/c/", 0, "-trust loopback can read and write them without a token")
+}
+
+func TestMigrationWithOtherLimitsOfConsul(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	m := migration{Cluster: NewCluster(t, Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=*", "RINGKV_MAX_VALUE=1MiB"},
+		Consul: consultest.StartWith(t, `limits { kv_max_value_size = 2097152, http_max_conns_per_client = 200,
+			request_limits { mode = "enforcing", write_rate = 5, read_rate = 100000 } }`)})}
+	kv, large := m.keysAt(t, "g1"), strings.Repeat("x", 700_000)
+	m.move(t, "adopt", "app/", "g1")
+	putKey(t, kv, "app/large", large)
+	m.store(t, "g1", numberedKeys("app/", 4000, "v")) // more transactions than Consul's burst of 50
+	m.move(t, "release", "app/", "g1")
+	expectKey(t, m.Consul.Client.KV(), "app/large", large)
+	expectKey(t, m.Consul.Client.KV(), "app/3999", "v")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	defer cancel()
+	for i := range 220 {
+		waiting.Go(func() {
+			options := &api.QueryOptions{WaitIndex: 1 << 30, WaitTime: time.Minute}
+			_, _, _ = kv.Get(fmt.Sprint("app/", i), options.WithContext(ctx)) // it ends with ctx
+		})
+	}
+	m.awaitStatusText(t, "g1", "http_max_conns_per_client")
+	for i := range 20 {
+		expectKey(t, kv, fmt.Sprint("app/", i), "v")
+	}
+}
