@@ -72,11 +72,22 @@ func (e *tooOldError) next() string {
 	return strings.Replace(shortTime(second), " ", "T", 1)
 }
 
+// A logMode says whether the end of a folder's log has to be one moment.
+type logMode bool
+
+const (
+	asItComes  logMode = false
+	asSnapshot logMode = true // the log has all of a transaction or none
+)
+
 // events calls do with each event. Those of a key come together, the oldest first. That one may be
 // from before since: then it says what the key was at since. Keys that haven't changed after
 // since are left out, except by gateways of earlier versions, which ignore ?changed.
-func (c call) events(ctx context.Context, since record.Version, do func(event) error) error {
+func (c call) events(ctx context.Context, since record.Version, mode logMode, do func(event) error) error {
 	query := url.Values{"values": {"1000"}}
+	if mode == asSnapshot && c.folderAdvice() == "" {
+		query.Set("snapshot", "")
+	}
 	if !since.IsZero() {
 		query.Set("changed", "")
 	}
@@ -85,6 +96,9 @@ func (c call) events(ctx context.Context, since record.Version, do func(event) e
 		return err
 	}
 	defer resp.Body.Close()
+	if query.Has("snapshot") && resp.Header.Get("Ringkv-At") == "" {
+		hint("the gateway is too old to read one moment: a transaction that commits just now may show in part")
+	}
 	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
@@ -117,7 +131,7 @@ type change struct {
 }
 
 // changes calls add with each key that has changed since then.
-func (c call) changes(ctx context.Context, since record.Version, add func(change) error) error {
+func (c call) changes(ctx context.Context, since record.Version, mode logMode, add func(change) error) error {
 	var ch change
 	end := func() error {
 		if ch.First.Key == "" {
@@ -125,7 +139,7 @@ func (c call) changes(ctx context.Context, since record.Version, add func(change
 		}
 		return add(ch)
 	}
-	if err := c.events(ctx, since, func(e event) (err error) {
+	if err := c.events(ctx, since, mode, func(e event) (err error) {
 		if e.Key != ch.Is.Key {
 			err, ch = end(), change{Was: event{Key: e.Key}}
 		}

@@ -43,7 +43,7 @@ shown from where they begin to differ.`,
 func diff(ctx context.Context, c call, since record.Version) error {
 	const head = "CHANGED\tKEY\tWAS\tIS\n"
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
-		return c.changes(ctx, since, add)
+		return c.changes(ctx, since, asSnapshot, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := compare(ctx, c.gateway, ch.Was, ch.Is)
 		if err != nil || same {

@@ -60,7 +60,7 @@ func logText(ctx context.Context, c call, since record.Version) error {
 	const head = "TIME\tCHANGE\tSIZE\tKEY\tBY\tVALUE\n"
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		var last event
-		return c.events(ctx, since, func(e event) error {
+		return c.events(ctx, since, asItComes, func(e event) error {
 			ch := change{Is: e}
 			if last.Key == e.Key {
 				ch.Was = last

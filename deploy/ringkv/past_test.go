@@ -101,6 +101,9 @@ func (p *fakeHistory) serve(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		w.Header().Set("Ringkv-Since", since.Moment().Format(time.RFC3339Nano))
+		if r.URL.Query().Has("snapshot") {
+			w.Header().Set("Ringkv-At", time.Now().Format(time.RFC3339Nano))
+		}
 		if r.URL.Query().Has("changed") { // it sends all keys all the same, as earlier versions do
 			_, _ = io.WriteString(w, "\n")
 		}

@@ -86,7 +86,7 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocke
 // prepare prints the plan, with what the user should know before confirming it.
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	printed, err := u.print(ctx, requestConcurrency,
-		func(add func(change) error) error { return u.changes(ctx, u.to, add) }, u.revert)
+		func(add func(change) error) error { return u.changes(ctx, u.to, asSnapshot, add) }, u.revert)
 	switch err = u.explainEmptyHistory(ctx, u.to, printed, err); {
 	case err != nil:
 		return err
@@ -135,7 +135,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 // `consul kv delete -recurse app` deletes both.
 func (u *undoRun) mentionFolder(ctx context.Context) {
 	folder, found := call{gateway: u.gateway, args: []string{u.arg() + "/"}}, errors.New("found")
-	if folder.changes(ctx, u.to, func(change) error { return found }) == found {
+	if folder.changes(ctx, u.to, asItComes, func(change) error { return found }) == found {
 		hint("this is only the key %s. Keys in %s have changed, too: undo that folder as well",
 			printable(u.arg()), printable(folder.arg()))
 	}

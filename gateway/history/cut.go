@@ -28,15 +28,7 @@ import (
 // FindCut returns a cut that has every write which was acknowledged before the call. The error is
 // past.TooOld if the nodes have no history of the present time.
 func FindCut(ctx context.Context, source Source, now time.Time, maxSkew time.Duration) (past.Cut, error) {
-	newest, future := record.At(now), record.Version{}
-	limit := record.At(now.Add(past.Margin(maxSkew)))
-	err := eachLineAfter(ctx, source, newest, func(l past.Line) {
-		if !l.Version.After(limit) {
-			newest = record.Later(newest, l.Version)
-		} else if future.IsZero() || future.After(l.Version) {
-			future = l.Version
-		}
-	})
+	newest, future, err := findVersions(ctx, source, "", now, maxSkew)
 	cut := past.Cut{Time: newest.Time().UTC().Truncate(time.Second).Add(time.Second)}
 	if err == nil && !future.IsZero() {
 		cut.Future = record.Later(record.Version{HLC: future.HLC - 1}, record.At(cut.Time))
@@ -45,22 +37,48 @@ func FindCut(ctx context.Context, source Source, now time.Time, maxSkew time.Dur
 	return cut, err
 }
 
+// findVersions returns the newest version below a prefix that is worth waiting for, or else the present. future
+// is the first version that lies further ahead, zero if there is none.
+func findVersions(ctx context.Context, source Source, prefix string, now time.Time, maxSkew time.Duration) (
+	newest, future record.Version, err error,
+) {
+	newest = record.At(now)
+	limit := record.At(now.Add(past.Margin(maxSkew)))
+	err = eachLineAfter(ctx, source, prefix, newest, func(l past.Line) {
+		if !l.Version.After(limit) {
+			newest = record.Later(newest, l.Version)
+		} else if future.IsZero() || future.After(l.Version) {
+			future = l.Version
+		}
+	})
+	return newest, future, err
+}
+
 // FutureDigest returns a digest of the changes that are dated after a version. If it is the same
 // before and after a backup, the keys that have such changes were at rest.
 func FutureDigest(ctx context.Context, source Source, future record.Version) (string, error) {
+	return digestAfter(ctx, source, "", future, func(past.Line) bool { return true })
+}
+
+// digestAfter is FutureDigest for some of the lines below a prefix.
+func digestAfter(ctx context.Context, source Source, prefix string, future record.Version,
+	counts func(past.Line) bool) (string, error) {
 	digest := fnv.New64a()
-	err := eachLineAfter(ctx, source, future, func(l past.Line) {
-		_, _ = digest.Write(l.Version.AppendText([]byte(strconv.Quote(l.Key)))) // never fails
+	err := eachLineAfter(ctx, source, prefix, future, func(l past.Line) {
+		if counts(l) {
+			_, _ = digest.Write(l.Version.AppendText([]byte(strconv.Quote(l.Key)))) // never fails
+		}
 	})
 	return strconv.FormatUint(digest.Sum64(), 16), err
 }
 
-func eachLineAfter(ctx context.Context, source Source, from record.Version, do func(past.Line)) error {
-	q := past.Query{From: from, To: past.Never, Filter: past.Changed, Most: pageSize}
+func eachLineAfter(ctx context.Context, source Source, prefix string, from record.Version,
+	do func(past.Line)) error {
+	q := past.Query{Prefix: prefix, From: from, To: past.Never, Filter: past.Changed, Most: pageSize}
 	for {
 		lines, next, err := source.Changes(ctx, q)
 		for _, l := range lines {
-			if l.Version.After(from) && !record.Hidden("", l.Key) {
+			if l.Version.After(from) && !record.Hidden(prefix, l.Key) {
 				do(l)
 			}
 		}

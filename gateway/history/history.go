@@ -3,7 +3,7 @@
 //	GET  /at/TIME/kv/KEY     /kv/KEY as of TIME; also /at/TIME/v1/kv/…   (at.go)
 //	GET  /at/TIME/export     /export as of TIME                          (export.go)
 //	GET  /cut                what a backup has to read                   (cut.go)
-//	GET  /log/KEY            the changes of a key, or of a folder        (log.go)
+//	GET  /log/KEY            the changes of a key, or of a folder        (log.go, snapshot.go)
 //	POST /undo/KEY?to=TIME   restores the value that the key had then    (undo.go)
 //	POST /undo/FOLDER/?to=…  the same for several keys, in one step      (undo.go)
 //

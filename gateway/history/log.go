@@ -70,23 +70,27 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		q.Filter = past.Changed
 	}
 	q.To = past.Never // a wrong clock may have dated a change far ahead
-	if q.Key != "" || client.Free() {
-		return s.send(ctx, w, q, func([]past.Line) error { return nil })
+	check := func([]past.Line) error { return nil }
+	if q.Key == "" && !client.Free() {
+		check = func(lines []past.Line) error { return checkKeys(ctx, keysOf(lines)) }
+		if err := s.forEachLogPage(ctx, q, logEnd{}, check); err != nil { // a log that lacks keys is worse than none
+			return err
+		}
 	}
-	check := func(lines []past.Line) error { return checkKeys(ctx, keysOf(lines)) }
-	if err := s.forEachLogPage(ctx, q, check); err != nil { // a log that lacks keys is worse than none
-		return err
+	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, q, end, check) }
+	if q.Key == "" && r.URL.Query().Has("snapshot") {
+		return s.sendSnapshot(ctx, w, q, send)
 	}
-	return s.send(ctx, w, q, check)
+	return send(q, logEnd{})
 }
 
 // forEachLogPage calls do with each page of a log. A page counts against -max-inflight until do
 // returns, which takes as long as a slow client does.
-func (s *server) forEachLogPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
+func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, do func([]past.Line) error) error {
 	mem, f := s.router.Values().Open(), changeFilter{changeLog: changeLog{Query: q}}
 	defer mem.Close()
 	return s.forEachPage(ctx, q, func(lines []past.Line) error {
-		if q.Filter == past.Changed {
+		if lines = slices.DeleteFunc(lines, end.omits); q.Filter == past.Changed {
 			lines = f.filter(lines)
 		}
 		mem.Close()
@@ -101,13 +105,13 @@ func (s *server) forEachLogPage(ctx context.Context, q past.Query, do func([]pas
 
 // send streams the log, and calls check on each page first. An error after the first bytes aborts
 // the connection, so that no client mistakes a part of the log for all of it.
-func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query,
+func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, end logEnd,
 	check func([]past.Line) error) error {
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")
 	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes)}, time.Now()
-	return s.forEachLogPage(ctx, q, func(lines []past.Line) error {
+	return s.forEachLogPage(ctx, q, end, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
 		}

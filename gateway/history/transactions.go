@@ -20,8 +20,8 @@ import (
 // The PUT came before the transaction could store b's new value, or its gateway had died. That value is
 // only in the decision, from which the missing line is made.
 //
-// No transaction up to a query's From can slip past the query, either. To commit, it needs a pending
-// line of each key on a quorum, and a node that has answered the query accepts no more of these: see
+// No transaction up to a query's From or Ceiling can slip past the query, either. To commit, it needs a
+// pending line of each key on a quorum, and a node that has answered the query accepts no more of these: see
 // node/replica/historyceiling.go. So the query finds the line, or the transaction aborts.
 
 // Transactions is a Source that resolves the pending lines of another one. Those that it returns are

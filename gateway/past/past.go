@@ -39,6 +39,10 @@ type Query struct {
 	Most      int    // approximate page size, in lines
 	Placement uint64 // generation of the caller's placement: see Answer.Same
 
+	// Ceiling, if it is after From, is the version up to which no transaction may commit that the answer
+	// lacks. Nodes of earlier releases ignore it.
+	Ceiling record.Version
+
 	// Filter lets a node leave out keys. Nodes of earlier releases ignore it, so the caller must
 	// accept additional keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter

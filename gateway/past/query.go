@@ -17,7 +17,7 @@ func (q Query) Parameters() url.Values {
 		"from": {q.From.String()}, "to": {q.To.String()},
 		"values": {strconv.FormatBool(q.Values)}, "largest": {strconv.Itoa(q.Largest)},
 		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
-		"placement": {strconv.FormatUint(q.Placement, 10)},
+		"placement": {strconv.FormatUint(q.Placement, 10)}, "ceiling": {q.Ceiling.String()},
 	}
 }
 
@@ -30,8 +30,11 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
 	q.Filter = Filter(given.Get("filter"))
+	if !given.Has("ceiling") { // earlier releases send none
+		given.Set("ceiling", record.Version{}.String())
+	}
 	for name, v := range map[string]*record.Version{
-		"from": &q.From, "to": &q.To, "after_version": &q.After.Version,
+		"from": &q.From, "to": &q.To, "after_version": &q.After.Version, "ceiling": &q.Ceiling,
 	} {
 		if *v, err = record.ParseVersion(given.Get(name)); err != nil {
 			return q, fmt.Errorf("%s is %w", name, err)

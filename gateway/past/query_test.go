@@ -10,7 +10,7 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, 511: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed}
+	Filter: Changed, Ceiling: record.Version{HLC: 4}}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
@@ -19,13 +19,18 @@ func TestParseQuery(t *testing.T) {
 	}
 	for name, value := range map[string]string{
 		"from": "", "to": "0000000000000000-0000000000000001", "after_version": "1", "values": "",
-		"largest": "", "most": "0", "placement": "-1", "slots": "AQ",
+		"largest": "", "most": "0", "placement": "-1", "slots": "AQ", "ceiling": "1",
 	} {
 		bad := whole.Parameters()
 		bad.Set(name, value)
 		if _, err := ParseQuery(bad.Encode()); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("with %s=%s: error %v, want one that names it", name, value, err)
 		}
+	}
+	earlier := whole.Parameters()
+	earlier.Del("ceiling")
+	if _, err := ParseQuery(earlier.Encode()); err != nil {
+		t.Errorf("the query of an earlier release: %v", err)
 	}
 	if _, err := ParseQuery(text + "&prefix=%zz"); err == nil {
 		t.Error("a prefix that can't be decoded stands for all keys")

@@ -23,12 +23,12 @@ import (
 //
 // A node that starts assumes its own time as the ceiling: see ceilings.go.
 
-// raiseHistoryCeiling raises the ceiling to the From of a query, which must not read the store before.
+// raiseHistoryCeiling raises the ceiling to the From or Ceiling of a query, which must not read the store before.
 //
 // A ceiling in the future would push the versions of transactions there. So it first waits for that time,
 // or takes the present if From is further ahead than clocks may differ.
 func (r *Replica) raiseHistoryCeiling(ctx context.Context, q *past.Query) error {
-	at, now := q.From, r.opt.Now()
+	at, now := record.Later(q.From, q.Ceiling), r.opt.Now()
 	if ahead := at.Moment().Sub(now); ahead > past.Margin(r.opt.MaxSkew) {
 		at = record.At(now)
 	} else if ahead > 0 {

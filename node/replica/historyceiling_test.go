@@ -59,6 +59,19 @@ func TestAHistoryQueryForOneKeyLeavesOtherSlotsAlone(t *testing.T) {
 	})
 }
 
+func TestALogRaisesTheCeilingToItsEndOnlyIfItSaysSo(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		for i, want := range []wire.Status{wire.OK, wire.BelowCeiling} {
+			q := past.Query{From: ver(1), To: ver(9), Ceiling: []record.Version{{}, ver(9)}[i], Most: 1}
+			if _, err := f.Past(t.Context(), q); err != nil {
+				t.Fatal(err)
+			}
+			f.want(f.joining([]string{"k", "other"}[i], ver(6)), want)
+		}
+	})
+}
+
 func TestAHistoryQueryWaitsForItsTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)
