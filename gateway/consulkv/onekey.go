@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"time"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
@@ -121,15 +122,10 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if q.Has("acquire") || q.Has("release") {
 		return s.lock(ctx, w, q, rec)
 	}
-	stored, inOneStep := true, conditional || rec.Expires != 0
-	if !inOneStep {
-		_, err = s.Store.Replace(ctx, rec, func(present record.Record) bool {
-			next := replacement(present, rec)
-			inOneStep = next != nil && !next.Origin.IsZero() // the write only removes the expiry time
-			return next == nil || inOneStep
-		})
-	}
-	if inOneStep && err == nil {
+	stored := true
+	if !conditional && rec.Expires == 0 {
+		_, err = s.Store.Replace(ctx, rec, func(present record.Record) bool { return replacement(present, rec) == nil })
+	} else {
 		_, _, err = s.Store.Change(ctx, rec.Key, func(held record.Record) *record.Record {
 			if stored = !conditional || matches(held, cas); !stored {
 				return nil
@@ -184,8 +180,8 @@ func matches(held record.Record, cas uint64) bool {
 	return cas != 0 && held.Known().Index() == cas
 }
 
-// replacement returns what to store in place of held, nil if rec has nothing new. If only the
-// expiry time is new, the value keeps its index. Without a Lock, rec keeps the holder and resets
+// replacement returns what to store in place of held, nil if rec has nothing new. If it only
+// renews the ttl, the value keeps its index. Without a Lock, rec keeps the holder and resets
 // the LockIndex.
 func replacement(held, rec record.Record) *record.Record {
 	sameLock := held.LockIndex() == rec.LockIndex() && (rec.Lock == nil || held.Holder() == rec.Holder())
@@ -193,9 +189,19 @@ func replacement(held, rec record.Record) *record.Record {
 		if held.Expires == 0 && rec.Expires == 0 {
 			return nil
 		}
-		rec.Origin = held.Known()
+		if renews(held, rec) {
+			rec.Origin = held.Known()
+		}
 	}
 	return &rec
+}
+
+// renews reports whether rec does no more to the metadata of held than to put off its expiry. Nothing else may
+// keep the index: history takes such a record for what the key has held all along, and conditions can't tell
+// the two apart. A renewal through a gateway whose clock is behind may end a little earlier.
+func renews(held, rec record.Record) bool {
+	const skew = int64(record.DefaultMaxSkew / time.Second)
+	return held.Expires != 0 && rec.Expires != 0 && rec.Expires >= held.Expires-skew && held.Type == rec.Type
 }
 
 // delete deletes one key, or all keys with a prefix.

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/record"
 )
 
 // An entryIn is what clients see of a key, with the members that Consul doesn't have.
@@ -53,8 +54,8 @@ func TestKeysThatExpire(t *testing.T) {
 			t.Errorf("a cas that fails moved the expiry time to %v", got.ExpireTime)
 		}
 		do(h, "PUT", "a", "1")
-		if got := get(t, h, "a"); !got.ExpireTime.IsZero() || got.ModifyIndex != first.ModifyIndex {
-			t.Errorf("written without ttl: %+v, want no expiry time and the same index", got)
+		if got := get(t, h, "a"); !got.ExpireTime.IsZero() || got.ModifyIndex <= first.ModifyIndex {
+			t.Errorf("written without ttl: %+v, want no expiry time and a new index", got)
 		}
 		for _, ttl := range []string{"9s", "x", "", "-1h", "30"} {
 			if w := do(h, "PUT", "b?ttl="+ttl, "1"); w.Code != http.StatusBadRequest {
@@ -62,6 +63,38 @@ func TestKeysThatExpire(t *testing.T) {
 			}
 		}
 	})
+}
+
+// History and undo go by the version, so any change of metadata needs a new one, except for a renewal.
+func TestAChangeOfMetadataIsAChange(t *testing.T) {
+	for _, tt := range []struct {
+		ttl           time.Duration
+		kind, request string
+		changes       bool
+	}{
+		{0, "", "a?ttl=1h", true},
+		{time.Hour, "", "a", true},
+		{time.Hour, "", "a?ttl=30s", true},
+		{time.Hour, "", "a?ttl=1h&flags=1", true},
+		{time.Hour, "text/html", "a?ttl=1h", true},
+		{time.Hour, "", "a?ttl=2h", false},
+		{time.Hour + 2*time.Second, "", "a?ttl=1h", false},
+		{0, "text/html", "a", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, rec := clustertest.NewStore(t), record.Record{Key: "a", Value: []byte("1"), Type: tt.kind}
+			if tt.ttl != 0 {
+				rec.Expires = time.Now().Add(tt.ttl).Unix()
+			}
+			f.Seed(rec)
+			before := f.Held("a")
+			w := do(newRouter(t, f, Options{}), "PUT", tt.request, "1")
+			after := f.Held("a")
+			if w.Code != 200 || (after.Known() != before.Known()) != tt.changes || !tt.changes && after.Type != tt.kind {
+				t.Errorf("%+v: %d, and %+v becomes %+v", tt, w.Code, before, after)
+			}
+		})
+	}
 }
 
 func TestBothAPIsShowTheSameKeys(t *testing.T) {

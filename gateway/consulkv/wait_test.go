@@ -185,13 +185,14 @@ func TestAChangeEndsAWait(t *testing.T) {
 func TestTheSameValueWakesNobody(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *pipeClient) {
 		c.do("PUT", "x/a", "1")
+		c.do("PUT", "x/lease?ttl=10m", "1")
 		index := c.do("GET", "x/?recurse", "").index
 		woken := make(chan answer)
 		go func() { woken <- c.do("GET", "x/?recurse&wait=1m&index="+index, "") }()
 		synctest.Wait()
 		c.do("PUT", "x/a", "1")
 		c.do("PUT", "x/a?cas=5", "2")
-		c.do("PUT", "x/a?ttl=1h", "1") // a new expiry time alone
+		c.do("PUT", "x/lease?ttl=1h", "1") // a renewal
 		c.do("PUT", "y", "1")
 		c.do("DELETE", "x/b", "")
 		if got := <-woken; got.took < time.Minute || got.index != index {
