@@ -50,7 +50,7 @@ func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 	if !since.IsZero() {
 		query.Set("since", since.String())
 	}
-	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/log/" + c.arg(), Query: query})
+	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/log/", Key: c.arg(), Query: query})
 	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
 		err = &tooOldError{f.Since}
 	}

@@ -20,6 +20,8 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 )
 
 // A session runs commands as a shell does, and checks how they end.
@@ -71,6 +73,27 @@ func TestGetPutLsRm(t *testing.T) {
 		s.expect(1, "", "1024 bytes", "put", strings.Repeat("k", 1025), "v")
 		s.expect(2, "", "KEY is empty", "rm", "")
 		s.expect(0, "", "there are no keys", "ls")
+	})
+
+	run("any key that can be stored can be read and deleted", func(s session) {
+		for _, key := range []string{"app/host\r", "a\tb", "o/./b", "../a", ".", "a//b", "a ", "cafe\u0301"} {
+			line := keyfile.AppendLine(nil, record.Record{Key: key, Value: []byte("v")})
+			pipeIn(s.T, string(line))
+			s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n",
+				fmt.Sprintf("the key %+q", key), "import")
+			s.expect(0, "v", "", "get", key)
+			s.expect(0, "", "deleted", "rm", key)
+			s.expect(1, "", "there is no key", "get", key)
+		}
+	})
+
+	run("a name that Consul's clients can't use", func(s session) {
+		s.expect(0, "", `can't name the key "app//host": it has two slashes`, "put", "app//host", "v")
+		s.expect(0, "", `can't name the key "app/host "`, "put", "app/host ", "v")
+		s.expect(0, "", `only looks like the key "caf\u00e9"`, "put", "cafe\u0301", "v")
+		if ringkv("put", "app/café", "v"); strings.Contains(s.said(), "the key") {
+			s.Error("an ordinary name gets a warning")
+		}
 	})
 
 	run("a leading slash", func(s session) {

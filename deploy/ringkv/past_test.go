@@ -351,6 +351,14 @@ func TestLogAndDiff(t *testing.T) {
 	}
 }
 
+// A gateway that ignores ?key= answers with the log of all keys.
+func TestAnOddNameAtAnOldGateway(t *testing.T) {
+	out, _, err := playOver(t, aDay(), undoCommand, "-yes", "-to", "1h", "app/./")
+	if out != "" || err == nil || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("undo prints %q, and ends with %v", out, err)
+	}
+}
+
 func TestAValueCannotBeRead(t *testing.T) {
 	for _, c := range []command{logCommand, diffCommand} {
 		p := aDay()

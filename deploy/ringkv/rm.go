@@ -33,7 +33,8 @@ func runRm(ctx context.Context, c call) error {
 		return c.explainNoKey(ctx)
 	}
 	if err == nil {
-		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyPath(c.arg())})
+		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyRoute(c.arg()),
+			Key: c.arg()})
 	}
 	if err != nil {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)

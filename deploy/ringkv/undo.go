@@ -12,6 +12,7 @@ import (
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/changeset"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -71,6 +72,9 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocke
 	u := &undoRun{to: to, plan: plan[change]{call: c, includeLocked: includeLocked, resume: "Undo again to go on",
 		replan:  "undo again to see a new plan, with -key-by-key if keys keep changing",
 		request: client.OneStep{Path: "/undo/" + c.arg(), Query: url.Values{"to": {to.String()}}}}}
+	if keyname.CheckPath(c.arg()) != nil { // the body names its keys in full anyway
+		u.request.Path = "/undo/"
+	}
 	u.writeKey = u.restoreKey
 	defer u.steps.Close()
 	err := u.prepare(ctx, keyByKey)
@@ -174,7 +178,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 
 // restoreKey is the plan's writeKey.
 func (u *undoRun) restoreKey(ctx context.Context, s *step[change]) (whyNot string, err error) {
-	r := client.Request{Method: http.MethodPost, Path: "/undo/" + s.Key,
+	r := client.Request{Method: http.MethodPost, Path: "/undo/", Key: s.Key,
 		Query: url.Values{"to": {u.to.String()}}, Header: http.Header{"If-Match": {s.Tag}}}
 	if s.Tag == "" {
 		r.Header = http.Header{"If-None-Match": {"*"}}

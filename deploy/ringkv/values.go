@@ -74,7 +74,7 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	case e.ValueBase64 != nil:
 		v.body = io.NopCloser(bytes.NewReader(e.ValueBase64))
 	default:
-		resp, err := c.Fetch(ctx, client.Request{Path: "/at/" + e.At.String() + "/kv/" + e.Key,
+		resp, err := c.Fetch(ctx, client.Request{Path: "/at/" + e.At.String() + "/kv/", Key: e.Key,
 			Query: url.Values{"raw": {""}}})
 		if err != nil {
 			return nil, err

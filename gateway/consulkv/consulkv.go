@@ -157,6 +157,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if q.key, err = keyOf(r.URL.Path[len(kvPath):]); err != nil {
 		return err
 	}
+	q.prefix = r.Method != http.MethodPut && q.Has("recurse") || r.Method == http.MethodGet && q.Has("keys")
 	if q.Has("ttl") && r.Method != http.MethodPut {
 		return badRequest("ttl goes with a PUT: it says when the new value expires")
 	}
@@ -178,13 +179,16 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if q.client, err = s.router.Client(r); err != nil {
 		return err
 	}
+	if err := s.checkName(r.Context(), q); err != nil {
+		return err
+	}
 	defer s.trackReader(w, r, q)()
 	switch {
 	case r.Method == http.MethodPut:
 		return s.put(w, r, q)
 	case r.Method == http.MethodDelete:
 		return s.delete(w, r, q)
-	case q.Has("keys"), q.Has("recurse"):
+	case q.prefix:
 		return s.list(w, r, q)
 	}
 	return s.get(w, r, q)

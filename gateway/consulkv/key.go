@@ -1,15 +1,19 @@
 package consulkv
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/keyname"
 )
+
+// This file applies the rules of package keyname as Consul does, and in its words.
 
 // cleanURL returns where a client should go if the path isn't clean as it was sent, else "". It
 // does the same as Go's http.ServeMux in Consul. So what is percent-encoded counts as text, and is
@@ -26,63 +30,70 @@ func cleanURL(u *url.URL) string {
 	return (&url.URL{Path: to, RawQuery: u.RawQuery}).String()
 }
 
-// keyOf returns the key that a path names. The path is decoded, and has no prefix any more.
+// keyOf returns the key that a path names. The path is decoded, and has no prefix any more. The key has yet
+// to pass checkName.
 func keyOf(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
 	key := httpapi.CleanPath(path)
-	if err := checkKey(key); err != nil {
-		return "", status500(httpapi.BadKey,
-			"invalid key name, "+err.Error())
+	if strings.HasPrefix(key+"/", "../") {
+		return "", invalidName(keyname.ValidateAsConsul(key))
 	}
 	return key, checkLimits(key)
 }
 
-var (
-	errTraversal = errors.New("path traversal is not allowed")
-	errSpaces    = errors.New("leading/trailing spaces are not allowed")
-)
+func invalidName(why error) error { return status500(httpapi.BadKey, "invalid key name, "+why.Error()) }
 
-// checkKey refuses what Consul refuses. It decodes the key once more, to find what somebody may
-// have hidden from a proxy.
-func checkKey(key string) error {
-	if strings.HasPrefix(key, " ") || strings.HasSuffix(key, " ") {
-		return errSpaces
-	}
-	if strings.Contains("/"+key+"/", "/../") {
-		return errTraversal
-	}
-	again, err := url.PathUnescape(key)
-	switch {
-	case err != nil || again == key:
+// checkName refuses the names that Consul's validation refuses, unless ringkv has such a key: a Consul without
+// that validation has served it until its adoption. A client that may not read the key learns nothing of it.
+func (s *server) checkName(ctx context.Context, q *query) error {
+	why := keyname.ValidateAsConsul(q.key)
+	if why == nil {
 		return nil
-	case strings.Contains(again, ".."):
-		return errTraversal
-	case strings.Contains(again, " "):
-		return errSpaces
 	}
-	return nil
+	exists := false
+	err := q.client.May(ctx, access.Read, q.key)
+	if err == nil {
+		exists, err = s.exists(ctx, q)
+	}
+	if exists || err != nil && !errors.Is(err, access.ErrDenied) {
+		return err
+	}
+	return invalidName(why)
+}
+
+// exists reports whether a request names a key that has a value, or the prefix of one.
+func (s *server) exists(ctx context.Context, q *query) (bool, error) {
+	if !q.prefix {
+		rec, err := s.Store.Get(ctx, q.key, consistent)
+		return rec.Exists(), err
+	}
+	scan := kv.Scanner{From: s.Store, Prefix: q.key, Limit: 1}
+	for page, err := range scan.Pages(ctx) {
+		if err != nil || len(page.Keys) > 0 {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // checkPrintable refuses a path with a character that Consul doesn't take. Most come unseen, with a
 // key that was copied from a web page.
 func checkPrintable(path string) error {
-	for _, r := range path {
-		if !unicode.IsPrint(r) {
-			return httpapi.BadKey.WithDetail(fmt.Sprintf("the key has the "+
-				"character %U, which can't be seen or looks like a space: type the key again", r))
-		}
+	if r, found := keyname.Unprintable(path); found {
+		return httpapi.BadKey.WithDetail(fmt.Sprintf("the key has the "+
+			"character %U, which can't be seen or looks like a space: type the key again", r))
 	}
 	return nil
 }
 
-// checkLimits refuses keys that Consul takes and ringkv doesn't.
+// checkLimits refuses keys and prefixes that Consul takes and ringkv doesn't.
 func checkLimits(key string) error {
-	switch {
-	case len(key) > httpapi.MaxKey:
+	switch keyname.Check(key) {
+	case keyname.ErrTooLong:
 		return badRequest("a key of ringkv has at most 1024 bytes")
-	case !utf8.ValidString(key):
+	case keyname.ErrNotUTF8:
 		return badRequest("a key of ringkv is valid UTF-8")
 	}
 	return nil

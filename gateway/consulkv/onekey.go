@@ -119,6 +119,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	ctx := r.Context()
+	httpapi.WarnOfName(w, q.key)
 	if q.Has("acquire") || q.Has("release") {
 		return s.lock(ctx, w, q, rec)
 	}

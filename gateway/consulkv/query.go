@@ -25,6 +25,7 @@ type query struct {
 	header http.Header
 	client access.Client // the sender, for authorization
 	key    string
+	prefix bool // key stands for all keys that begin with it
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most

@@ -89,6 +89,11 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		w.Header().Set("X-Consul-LastContact", "0")
 	}
 	if len(t.failed) == 0 {
+		for _, op := range ops {
+			if rec, written := t.written[op.KV.Key]; written && !rec.Deleted {
+				httpapi.WarnOfName(w, rec.Key)
+			}
+		}
 		return t.send(w, q)
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")

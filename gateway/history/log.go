@@ -29,7 +29,7 @@ const (
 func (s *server) mountLog() {
 	ofKeys := httpapi.Keyed(logPath, s.log)
 	s.router.Handle(http.MethodGet, logPath, func(w http.ResponseWriter, r *http.Request) error {
-		if r.URL.Path == logPath { // the root folder, which Keyed would refuse as empty
+		if r.URL.Path == logPath && !httpapi.HasKeyInQuery(r, logPath) { // the root folder, which Keyed would refuse as empty
 			return s.log(w, r, "")
 		}
 		return ofKeys(w, r)

@@ -23,7 +23,8 @@ func (s *server) mountUndo() {
 	s.router.Handle(http.MethodPost, undoPath, func(w http.ResponseWriter, r *http.Request) error {
 		// A key may end in a slash, too. Its undo has a condition in the header.
 		conditional := r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil
-		if s.Folders != nil && strings.HasSuffix(r.URL.Path, "/") && r.ContentLength != 0 && !conditional {
+		isFolder := strings.HasSuffix(r.URL.Path, "/") && !httpapi.HasKeyInQuery(r, undoPath)
+		if s.Folders != nil && isFolder && r.ContentLength != 0 && !conditional {
 			return s.undoFolder(w, r)
 		}
 		return undoKey(w, r)

@@ -2,59 +2,75 @@ package httpapi
 
 import (
 	"net/http"
+	"net/url"
 	"path"
 	"strings"
-	"unicode"
-	"unicode/utf8"
+
+	"ringkv/gateway/keyname"
 )
 
+// This file applies the rules of package keyname to requests.
+
 // MaxKey is the length of the longest key, in bytes.
-const MaxKey = 1024
+const MaxKey = keyname.MaxLen
 
 // PathKey returns the key that a request names: the rest of its path behind prefix, percent-decoded
-// once. The router has matched the prefix against the path as it was sent. A key that isn't valid
-// comes back as a problem.
+// once. If there is no rest, it is the parameter key, which may name any key. The router has matched the
+// prefix against the path as it was sent. A key that isn't valid comes back as a problem.
 func PathKey(r *http.Request, prefix string) (string, error) {
+	if HasKeyInQuery(r, prefix) {
+		key, _ := parameter(r, "key")
+		return validKey(key, keyname.Check)
+	}
 	// URL.Path is the path as it was sent, decoded once, and never cleaned. The prefix has no
 	// escapes, so it has the same length in both forms.
 	return checkKey(r.URL.Path[len(prefix):])
 }
 
-// CheckKey returns a problem unless /kv/ takes key.
+// HasKeyInQuery reports whether a request names its key with ?key=, and not behind prefix.
+func HasKeyInQuery(r *http.Request, prefix string) bool {
+	return len(r.URL.Path) == len(prefix) && hasParameter(r, "key")
+}
+
+// echoKey confirms to the client that its ?key= was understood.
+func echoKey(w http.ResponseWriter, key string) {
+	w.Header().Set(keyname.EchoHeader, url.QueryEscape(key))
+}
+
+// CheckKey returns a problem unless key may stand in the path of /kv/.
 func CheckKey(key string) error {
 	_, err := checkKey(key)
 	return err
 }
 
-// checkKey returns key if it is valid: 1 to MaxKey bytes of UTF-8 without control characters, in
-// which no segment between slashes is "." or "..".
-func checkKey(key string) (string, error) {
-	switch {
-	case key == "":
+// CheckStorable returns a problem unless key is a name that can be stored.
+func CheckStorable(key string) error {
+	_, err := validKey(key, keyname.Check)
+	return err
+}
+
+func checkKey(key string) (string, error) { return validKey(key, keyname.CheckPath) }
+
+// validKey returns key if a rule takes it, and otherwise a problem.
+func validKey(key string, rule func(string) error) (string, error) {
+	switch err := rule(key); err {
+	case nil:
+		return key, nil
+	case keyname.ErrEmpty:
 		return "", BadKey.WithDetail("the key is empty: name one behind /kv/. /v1/kv/?keys lists all")
-	case len(key) > MaxKey:
-		return "", KeyTooLong.WithDetail("a key has at most 1024 bytes")
-	case !plainText(key):
-		return "", BadKey.WithDetail("a key is UTF-8 without control characters")
-	case hasDotSegment(key):
-		return "", BadKey.WithDetail("a key has no path segment \".\" or \"..\"")
+	case keyname.ErrTooLong:
+		return "", KeyTooLong.WithDetail(err.Error())
+	default:
+		return "", BadKey.WithDetail(err.Error())
 	}
-	return key, nil
 }
 
-// plainText reports whether s is UTF-8 without control characters, those of C1 (U+0080 to U+009F)
-// included.
-func plainText(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
-}
-
-func hasDotSegment(key string) bool {
-	for segment := range strings.SplitSeq(key, "/") {
-		if segment == "." || segment == ".." {
-			return true
-		}
+// WarnOfName tells a client that stores a key if its name will cause trouble. A response has the first such
+// warning only.
+func WarnOfName(w http.ResponseWriter, key string) {
+	if warning := keyname.Warning(key); warning != "" && w.Header().Get(keyname.WarningHeader) == "" {
+		w.Header().Set(keyname.WarningHeader, warning)
 	}
-	return false
 }
 
 // CleanPath is path.Clean for clients of Consul, but a slash at the end stays: foo/ and foo are two

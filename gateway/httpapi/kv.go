@@ -60,6 +60,9 @@ func Keyed(
 ) Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		key, err := PathKey(r, prefix)
+		if HasKeyInQuery(r, prefix) {
+			echoKey(w, key)
+		}
 		writes := r.Method != http.MethodGet && r.Method != http.MethodHead
 		if err == nil && writes {
 			err = CheckWritable(key)
@@ -110,6 +113,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if err != nil {
 		return err
 	}
+	WarnOfName(w, key)
 	return Stored(w, key, version)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/gin-gonic/gin"
@@ -300,7 +301,7 @@ func ValueType(h http.Header) (string, error) {
 		return "", BadRequest.WithDetail("more than one Content-Type: send one, or none")
 	case len(given[0]) > maxType:
 		return "", BadRequest.WithDetail("a Content-Type has at most 256 bytes")
-	case !plainText(given[0]):
+	case !utf8.ValidString(given[0]) || strings.ContainsFunc(given[0], unicode.IsControl):
 		return "", BadRequest.WithDetail("a Content-Type is text without control characters")
 	}
 	essence, _, _ := strings.Cut(given[0], ";")

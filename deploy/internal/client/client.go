@@ -45,13 +45,15 @@ type Client struct {
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
 
-	leftOut atomic.Pointer[string] // see LeftOut
+	leftOut  atomic.Pointer[string] // see LeftOut
+	warnings warnings
 }
 
 // A Request is an HTTP request to a gateway, without the address and credentials.
 type Request struct {
 	Method string // empty for GET
 	Path   string // not encoded; a key in it may have any form, such as a//b
+	Key    string // follows Path, or goes into the query if no path can name it; may be empty
 	Query  url.Values
 	Header http.Header
 	Body   []byte
@@ -86,6 +88,13 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 
 // URLOf returns the URL to which a request is sent.
 func (c *Client) URLOf(r Request) url.URL {
+	if r.keyInQuery() {
+		query := url.Values{"key": {r.Key}}
+		maps.Copy(query, r.Query)
+		r.Query = query
+	} else {
+		r.Path += r.Key
+	}
 	to := c.url
 	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.Path, ""
 	to.RawQuery = r.Query.Encode()
@@ -100,6 +109,11 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	}
 	c.reached.Store(true)
 	c.noteLeftOut(resp)
+	c.warnings.print(resp)
+	if err := checkEcho(r, resp); err != nil {
+		_ = resp.Body.Close() // nothing is read from it
+		return nil, err
+	}
 	// A proxy may answer with a page of its own, such as a login form. Only a value may be text.
 	isValue := strings.HasSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw") ||
 		resp.Header.Get("X-Consul-Index") != ""

@@ -76,7 +76,7 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 			(isJSON && strings.HasPrefix(r.Path, "/kv/") || resp.Header.Get("X-Consul-Index") != "")
 		f.NoEffect = status >= 400 && status < 500
 		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
-			"this program?", c.url.Host+c.origin, resp.Status, output.Printable(r.Path))
+			"this program?", c.url.Host+c.origin, resp.Status, output.Printable(r.Path+r.Key))
 	}
 	return f
 }

@@ -7,11 +7,13 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"path"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
-	"unicode"
-	"unicode/utf8"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/keyname"
 )
 
 // Keys are named in Consul's API, /v1/kv/, so that a name means the same key as for `consul kv`,
@@ -21,24 +23,54 @@ import (
 // ConsulKV begins the paths of Consul's KV API.
 const ConsulKV = "/v1/kv/"
 
-// KeyPath returns the path of a key, not encoded.
-func KeyPath(key string) string {
+// KeyPath returns the path of a key, not encoded. Gateways refuse it if the key fails keyname.CheckPath, so it
+// suits a write that may create the key. Other requests take KeyRoute.
+func KeyPath(key string) string { return KeyRoute(key) + key }
+
+// KeyRoute returns the Request.Path that serves a Request.Key.
+func KeyRoute(key string) string {
 	if IsConsulName(key) {
-		return ConsulKV + key
+		return ConsulKV
 	}
-	return "/kv/" + key
+	return "/kv/"
 }
 
-// IsConsulName reports whether Consul's API takes a name as it is. It cleans some names, which
-// makes them other keys, and refuses others: gateway/consulkv/key.go has the rules.
-func IsConsulName(name string) bool {
-	if decoded, err := url.PathUnescape(name); err == nil && decoded != name &&
-		(strings.Contains(decoded, "..") || strings.Contains(decoded, " ")) {
-		return false
+// IsConsulName reports whether Consul's API takes a key or a prefix as it is.
+func IsConsulName(name string) bool { return keyname.CheckConsul(name) == nil }
+
+// keyInQuery reports whether only ?key= can name the key of a request.
+func (r Request) keyInQuery() bool {
+	return keyname.Check(r.Key) == nil && keyname.CheckPath(r.Key) != nil
+}
+
+// checkEcho returns an error if the gateway has ignored the ?key= of a request.
+func checkEcho(r Request, resp *http.Response) error {
+	understood := resp.Header.Get(keyname.EchoHeader) != ""
+	if !r.keyInQuery() || understood || resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusBadRequest {
+		return nil
 	}
-	return path.Clean(ConsulKV+name) == strings.TrimSuffix(ConsulKV+name, "/") &&
-		strings.Trim(name, " ") == name && utf8.ValidString(name) &&
-		!strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) })
+	return &Failure{NoEffect: true, Answer: Answer{Detail: fmt.Sprintf("the gateway is too old for names such as "+
+		"%s: upgrade it", output.Printable(r.Key))}}
+}
+
+// maxWarnings is how many warnings of the gateway a command prints. An import may get one for each batch.
+const maxWarnings = 5
+
+// warnings are those that a Client has printed.
+type warnings struct {
+	mu      sync.Mutex
+	printed []string
+}
+
+// print prints the warning of a response about the name of a key, unless it has done so before.
+func (w *warnings) print(resp *http.Response) {
+	warning := resp.Header.Get(keyname.WarningHeader)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if warning != "" && len(w.printed) < maxWarnings && !slices.Contains(w.printed, warning) {
+		w.printed = append(w.printed, warning)
+		output.Hint("%s", strings.TrimSpace(string(output.ForTerminal([]byte(warning)))))
+	}
 }
 
 // CheckIsGateway returns an error unless a gateway or a node answers, healthy or not. A Consul agent
@@ -64,7 +96,7 @@ func (c *Client) HealthHeader(ctx context.Context) (http.Header, error) {
 
 // OpenValue requests the value of a key. It returns ErrNoKey if there is none.
 func (c *Client) OpenValue(ctx context.Context, key string) (*http.Response, error) {
-	resp, err := c.Fetch(ctx, Request{Path: KeyPath(key), Query: url.Values{"raw": {""}}})
+	resp, err := c.Fetch(ctx, Request{Path: KeyRoute(key), Key: key, Query: url.Values{"raw": {""}}})
 	if f, ok := errors.AsType[*Failure](err); ok && f.Missing {
 		return nil, ErrNoKey
 	}

@@ -79,7 +79,7 @@ func recordsInRequest(changes []changeset.Change, _ func(int) error) ([]record.R
 			return nil, About(c.Key, httpapi.BadRequest.WithDetail(
 				`a key needs one of "value", "value_base64" and "delete":true`))
 		}
-		if err := httpapi.CheckKey(c.Key); err != nil && !c.Delete { // /v1/txn may have created it
+		if err := httpapi.CheckKey(c.Key); err != nil && !c.Delete && c.Version.IsZero() { // only for new keys
 			return nil, About(c.Key, err)
 		}
 		records[i] = record.Record{Key: c.Key, Value: c.Value, Deleted: c.Delete}
@@ -145,6 +145,11 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 		},
 	}); err != nil || conflict != nil {
 		return cmp.Or(err, conflict)
+	}
+	for i, rec := range records {
+		if !rec.Deleted && changes[i].Version.IsZero() {
+			httpapi.WarnOfName(w, rec.Key)
+		}
 	}
 	body, _ := json.Marshal(result) // never fails for this type
 	return httpapi.RawJSON(w, http.StatusOK, body)

@@ -1,0 +1,46 @@
+package keyname
+
+import (
+	"path"
+	"strings"
+	"testing"
+)
+
+func TestRules(t *testing.T) {
+	// The number of rules that take a name, and a part of its warning.
+	for name, want := range map[string]struct {
+		rules   int
+		warning string
+	}{
+		"app/host": {3, ""}, "a b/": {3, ""}, "100%": {3, ""}, "a/.b/...": {3, ""}, "café": {3, ""},
+		"cafe\u0301": {3, `"cafe\u0301" is not in Unicode's composed form`},
+		"app//host":  {2, "two slashes"}, "/app": {2, "begins with a slash"}, "host ": {2, "spaces"},
+		"My%20Report": {2, "spaces"}, "%2e%2e": {2, "traversal"}, "a\u00a0b": {2, "U+00A0"},
+		"o/./b": {1, `"."`}, "../a": {1, "traversal"}, "host\r": {1, `"host\r": it has the character U+000D`},
+		"\xff": {0, "UTF-8"}, strings.Repeat("k", MaxLen+1): {0, "1024"},
+	} {
+		for i, check := range []func(string) error{Check, CheckPath, CheckConsul} {
+			if err := check(name); (err == nil) != (i < want.rules) {
+				t.Errorf("rule %d of %.20q: %v", i+1, name, err)
+			}
+		}
+		if got := Warning(name); !strings.Contains(got, want.warning) || want.warning == "" && got != "" {
+			t.Errorf("Warning(%.20q) = %s, want %q", name, got, want.warning)
+		}
+	}
+}
+
+func FuzzRules(f *testing.F) {
+	for _, name := range []string{"a", "a/", "/", ".", "a/..", "a//", "\n", "é\u202e"} {
+		f.Add(name)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		clean := path.Clean("/kv/"+name) == strings.TrimSuffix("/kv/"+name, "/")
+		if name != "" && CheckConsul(name) == nil && (CheckPath(name) != nil || !clean) {
+			t.Errorf("Consul's rule takes %q", name)
+		}
+		if warning := Warning(name); strings.ContainsFunc(warning, func(r rune) bool { return r < ' ' || r > '~' }) {
+			t.Errorf("%q can't be a header", warning)
+		}
+	})
+}
