@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
 
@@ -21,6 +20,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -82,6 +82,9 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	b.store(r.Context(), text)
+	if key := b.oddKey.Load(); key != nil {
+		httpapi.WarnOfName(w, *key)
+	}
 	if b.err != nil {
 		return b.problem()
 	}
@@ -145,6 +148,8 @@ type batch struct {
 	results                  []lineResult // the result for each key in the file, by index
 	warning                  string       // a JSON member for a successful response, or empty
 	metExisting              atomic.Bool  // some key had a value already
+
+	oddKey atomic.Pointer[string] // a key that was stored, and deserves a keyname.Warning
 
 	mu        sync.Mutex // guards what follows
 	first     parsed     // the earliest line that failed; valid if err is set
@@ -278,7 +283,9 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 		writes.Go(func() error {
 			switch result, err := b.write(ctx, l.Record); {
 			case err == nil:
-				b.results[l.index] = result
+				if b.results[l.index] = result; result == stored && keyname.Warning(l.Key) != "" {
+					b.oddKey.CompareAndSwap(nil, new(l.Key))
+				}
 			case b.skipConsul && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported:
 				b.results[l.index] = inConsul
 				b.noteLeast(&b.consulKey, l.Key)
@@ -309,13 +316,11 @@ func (b *batch) failed(l parsed) bool {
 // check makes a record ready to be stored, or says why it can't be. It clears a key that isn't fit
 // to be named in the answer.
 func (b *batch) check(rec *record.Record) (err error) {
-	switch { // /v1/txn takes keys that /kv/ doesn't
-	case len(rec.Key) > httpapi.MaxKey:
+	if err := httpapi.CheckStorable(rec.Key); err != nil {
 		rec.Key = ""
-		return httpapi.KeyTooLong.WithDetail("a key has at most 1024 bytes")
-	case !utf8.ValidString(rec.Key):
-		rec.Key = ""
-		return httpapi.BadKey.WithDetail("a key is valid UTF-8")
+		return err
+	}
+	switch {
 	case !b.skipConsul && b.inConsul(rec.Key):
 		return errPinned
 	case int64(len(rec.Value)) > b.values.MaxValue:
