@@ -58,6 +58,9 @@ func filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visible
 // send answers with the keys. If the client may read all, the cached bytes go out as they are.
 func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
 	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden)
+	if v.snapshot.Unordered {
+		markUnordered(w)
+	}
 	if v.size == 0 && q.emptyIsNotFound() {
 		return notFound(w)
 	}

@@ -12,8 +12,10 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 )
@@ -104,6 +106,29 @@ func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
 					c.status, c.least)
 			}
 		})
+	}
+}
+
+// A transaction changes the first and the last key of a long list, after its first page.
+func TestALongListHasWholeTransactionsOrSaysSo(t *testing.T) {
+	f := clustertest.NewStore(t)
+	f.Fill(numbered("app/k%d", folders.MaxOrdered)...)
+	for cache, unordered := range map[int64]bool{32 << 20: false, 1: true} {
+		var pages atomic.Int64
+		f.Before(func(op clustertest.Op, _ string) (err error) {
+			if op == clustertest.List && pages.Add(1) == 2 {
+				_, err = f.Coordinator.Transact(t.Context(), coordinator.Transaction{Keys: []string{"app/a", "app/z"},
+					MaxBytes: 1 << 20, Decide: func(map[string]record.Record) ([]record.Record, error) {
+						return []record.Record{{Key: "app/a", Flags: uint64(cache)}, {Key: "app/z", Flags: uint64(cache)}}, nil
+					}})
+			}
+			return err
+		})
+		w := do(newRouterWith(t, f, Options{}, config{cacheBytes: cache}), "GET", "app/?recurse", "")
+		changed := strings.Count(w.Body.String(), fmt.Sprintf(`"Flags":%d,`, cache))
+		if says := w.Header().Get("Ringkv-Unordered") != ""; w.Code != 200 || says != unordered || !says && changed != 2 {
+			t.Errorf("with a cache of %d bytes: %d, %d of 2 keys changed, header %v", cache, w.Code, changed, says)
+		}
 	}
 }
 

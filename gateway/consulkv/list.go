@@ -69,20 +69,22 @@ func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) 
 }
 
 // listInOrder streams a list that isn't cached. If it meets ordered records, the cache makes it after all.
+// One that doesn't fit there is streamed with the header of markUnordered.
 func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, spec folders.Spec) error {
 	l := s.newLister(r, q, spec.Separator != "", nil)
 	l.unorderedOnly = !q.Has("keys")
 	if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
 		return err
 	}
-	snapshot, err := s.cache.Current(r.Context(), spec, l.semaphore)
+	semaphore := l.semaphore && l.summary.Keys <= folders.MaxOrdered
+	snapshot, err := s.cache.Current(r.Context(), spec, semaphore)
 	switch {
 	case err != nil:
 		return err
 	case snapshot != nil:
 		defer snapshot.Release()
 		return s.listCached(w, r, q, snapshot)
-	case l.semaphore:
+	case semaphore:
 		return status500(httpapi.Overloaded, "this folder has a semaphore, whose list is made in the "+
 			"folder cache, and it doesn't fit: raise -folder-cache, or keep other keys elsewhere")
 	}

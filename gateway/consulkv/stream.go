@@ -61,8 +61,8 @@ var errHiddenSubfolder = errors.New("the client may not read the first key of a 
 // errOrdered says that a list has ordered records, for which one pass isn't enough.
 var errOrdered = errors.New("a lock in this folder changed while it was listed: try again")
 
-// mustBeOrdered reports whether an ordered record ends the list with errOrdered.
-func (l *lister) mustBeOrdered() bool { return l.unorderedOnly && l.summary.Keys <= folders.MaxOrdered }
+// markUnordered says in a response that it may have a part of a transaction.
+func markUnordered(w http.ResponseWriter) { w.Header().Set("Ringkv-Unordered", "true") }
 
 // newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
@@ -91,8 +91,11 @@ func (l *lister) stream(w http.ResponseWriter) error {
 	} else if err != nil {
 		return err
 	}
-	if l.ordered && l.mustBeOrdered() {
+	if l.ordered && l.unorderedOnly {
 		return errOrdered
+	}
+	if l.ordered && !q.Has("keys") {
+		markUnordered(w)
 	}
 	if l.more {
 		w.Header().Set("X-Consul-NextToken", base64.RawURLEncoding.EncodeToString([]byte(l.last)))
@@ -263,7 +266,7 @@ func (l *lister) sendEntries(a *array) error {
 // Get implements kv.Getter, for the values that didn't come with their page.
 func (l *lister) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
 	rec, err := l.Store.Get(ctx, key, opt)
-	if err == nil && rec.Ordered() && l.mustBeOrdered() { // it has been locked since the first pass
+	if err == nil && rec.Ordered() && l.unorderedOnly { // it has been locked since the first pass
 		return rec, errOrdered
 	}
 	return rec, err
@@ -277,7 +280,7 @@ func (l *lister) sendTail(a *array) error {
 		if err != nil {
 			return err
 		}
-		if page.Ordered && l.mustBeOrdered() {
+		if page.Ordered && l.unorderedOnly {
 			return errOrdered
 		}
 		keys, err := l.visible(page.Keys, l.sent)

@@ -3,11 +3,14 @@ package consulkv
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
@@ -32,6 +35,56 @@ func TestATransactionReadsLargeValues(t *testing.T) {
 		if w.Code != http.StatusOK {
 			t.Fatalf("40 values of 16 KiB: %d %.200s", w.Code, w.Body)
 		}
+	}
+}
+
+// A writer changes keys before each read of the store. With two of them it counts up a, then b, and so on.
+func TestGetTreeOfABusyFolder(t *testing.T) {
+	for name, tt := range map[string]struct {
+		keys   []string
+		writes int // after which it stops
+		code   int
+	}{
+		"one key never rests":       {[]string{"t/a"}, math.MaxInt, 200},
+		"two keys rest for a while": {[]string{"t/a", "t/b"}, 40, 200},
+		"two keys never rest":       {[]string{"t/a", "t/b"}, math.MaxInt, 500},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, writes := clustertest.NewStore(t), 0
+			f.Fill(numbered("t/k%d", 20)...)
+			f.Before(func(op clustertest.Op, _ string) error {
+				if op == clustertest.List && writes < tt.writes {
+					writes++
+					time.Sleep(20 * time.Millisecond)
+					for _, key := range tt.keys {
+						f.Seed(record.Record{Key: key, Value: fmt.Append(nil, writes)})
+					}
+				}
+				return nil
+			})
+			w := sendOperation(newRouter(t, f, Options{}), "get-tree", "t/")
+			var answer struct {
+				Results []struct{ KV struct{ Value []byte } }
+			}
+			if w.Code != tt.code {
+				t.Fatalf("%s: %d %.200s, want %d", name, w.Code, w.Body, tt.code)
+			} else if w.Code != 200 {
+				return
+			}
+			if err := json.Unmarshal(w.Body.Bytes(), &answer); err != nil || len(answer.Results) != 20+len(tt.keys) {
+				t.Fatalf("%s: %d results (%v)", name, len(answer.Results), err)
+			}
+			// The last pass may have read a restless key after the others, which could have changed by then.
+			want := fmt.Sprint(writes)
+			if writes < tt.writes {
+				want = fmt.Sprint(writes - 1)
+			}
+			for i, key := range tt.keys {
+				if got := string(answer.Results[i].KV.Value); got != want {
+					t.Errorf("%s: %s is %s after %d writes", name, key, got, writes)
+				}
+			}
+		})
 	}
 }
 

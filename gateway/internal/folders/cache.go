@@ -23,20 +23,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/semaphore"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
 // A Store reads keys. *coordinator.Coordinator is one, and documents the methods.
-type Store interface {
-	kv.Getter
-	Scan(ctx context.Context, prefix string, opt coordinator.FollowOptions,
-		page func(keys []coordinator.Entry, upTo string) (bool, error)) (*coordinator.Cursor, error)
-	Changes(ctx context.Context, prefix string, since *coordinator.Cursor,
-		opt coordinator.FollowOptions) ([]coordinator.Entry, *coordinator.Cursor, error)
-}
+type Store = kv.Follower
 
 // A Spec names a list. Clients that ask for the same Spec share one Folder.
 type Spec struct {

@@ -10,7 +10,8 @@ import (
 	"ringkv/gateway/record"
 )
 
-// MaxOrdered is the number of keys up to which a list with values keeps ordered records in order.
+// MaxOrdered is the number of keys up to which a list with values fails if it can't keep ordered records in
+// order. A longer one is answered all the same, and says so: see Snapshot.Unordered.
 const MaxOrdered = 10_000
 
 // runInOrder is run, repeated until a pass finds the ordered records as the pass before left them.
@@ -23,14 +24,23 @@ func (u *update) runInOrder(ctx context.Context) error {
 		before := u.next.ordered
 		u.unlocked, u.opt.Pause = false, pause
 		err := u.run(ctx)
-		return !u.needsValues() || u.next.Keys > MaxOrdered || u.next.ordered == before && !u.unlocked, err
+		return !u.needsValues() || u.next.ordered == before && !u.unlocked, err
 	})
-	if errors.Is(err, kv.ErrUnstable) {
+	unstable := errors.Is(err, kv.ErrUnstable)
+	if unstable && u.next.Keys <= MaxOrdered {
 		return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
 			Detail: "locks or transactions change this folder faster than it can be listed: try " +
 				"again, or list a smaller folder"}
 	}
-	return err
+	if err != nil && !unstable {
+		return err
+	}
+	if u.next.Unordered != unstable { // clients may share u.next, so a copy gets the mark
+		marked := u.next.with(nil)
+		u.next.Release()
+		u.next, marked.Unordered = marked, unstable
+	}
+	return nil
 }
 
 // A tombstone is one deletion of a key.

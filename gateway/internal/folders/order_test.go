@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
@@ -60,6 +61,30 @@ func TestAListOfBusyLocksAsksForAPause(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestALongListOfBusyLocksIsMarked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		store.fill("app/", MaxOrdered)
+		c := New(store, 32<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "app/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+		store.during = func(coordinator.FollowOptions) {
+			time.Sleep(100 * time.Millisecond)
+			store.put("app/.lock", fmt.Sprint(store.calls))
+		}
+		store.during(coordinator.FollowOptions{})
+		for _, busy := range []bool{true, false, false} {
+			s, err := f.Read(t.Context(), f.Now())
+			if s.Release(); err != nil || s.Unordered != busy {
+				t.Fatalf("while locks are busy (%v), the list is %+v (%v)", busy, s, err)
+			}
+			store.during = nil
+		}
+	})
 }
 
 // A transaction deletes a key that the snapshot has and one that it lacks, and a pass sees only the latter.

@@ -36,6 +36,8 @@ type Snapshot struct {
 	Chunks []*Chunk
 	// Oversized says that the folder doesn't fit into the cache, so only its Summary is known.
 	Oversized bool
+	// Unordered says that locks or transactions didn't rest, so the snapshot may have a part of a transaction.
+	Unordered bool
 
 	cache   *Cache
 	bytes   int64  // total size of Chunks

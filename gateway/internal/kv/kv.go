@@ -3,7 +3,7 @@
 //
 //	Scanner    pages through the keys with a prefix                      scan.go
 //	Fetcher    reads the values that a page lacks, within a budget       fetch.go
-//	Snapshot   reads keys and trees as they were at one moment           snapshot.go
+//	Snapshot   reads keys and trees as they were at one moment           snapshot.go, follow.go
 //
 // What bounds a list's memory: a Scanner holds one page, of PageSize names and some hundred KiB of small
 // values. A Fetcher holds about readAhead bytes of larger ones, and charges them to the request's

@@ -27,6 +27,8 @@ const (
 	passesBeforePause = 3
 	minPasses         = 8
 	stableTimeout     = 2 * time.Second // no further pass begins after this, once there were minPasses
+	// passesBeforeFollowing spares the nodes a change feed for trees that are at rest: see follow.go.
+	passesBeforeFollowing = 2
 	// maxSnapshotPasses ends a Snapshot earlier, since writers may be waiting for its caller's intents.
 	maxSnapshotPasses = 30
 	// maxTwoPasses is well below the time for which nodes keep a tombstone. Once that is collected, a tree
@@ -92,11 +94,21 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 	map[string]record.Record, error,
 ) {
 	var now pass
+	follower, follows := r.(Follower)
+	// Under an intent, a feed would name the caller's own keys, and their reads would wait for the caller.
+	follows = follows && len(set.Trees) > 0 && !opt.UnderIntent
 	var versions map[string]record.Version
 	passes := 0
 	err := UntilStable(func(pause time.Duration) (bool, error) {
 		if passes++; passes > maxSnapshotPasses {
 			return false, ErrUnstable
+		}
+		if follows && passes == passesBeforeFollowing+1 {
+			var err error
+			now = pass{} // frees the values
+			if now.held, err = follow(ctx, follower, set, mem); !errors.Is(err, coordinator.ErrCursorLost) {
+				return true, err
+			}
 		}
 		mem.Close() // only the values of the last pass are kept
 		lastDigest, lastBegan, lastVersions := now.digest, now.began, versions
