@@ -172,6 +172,9 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		}
 		return s.toConsul(w, r)
 	}
+	if migration != nil || s.Migration == nil { // once, and also for a list of both stores
+		q.pauseForKeyIndex(r)
+	}
 	if migration != nil {
 		return migration.ServeKV(w, r, q.key,
 			func(w http.ResponseWriter, r *http.Request) error { return s.serveKV(w, r, nil) })

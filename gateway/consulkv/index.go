@@ -1,6 +1,10 @@
 package consulkv
 
 import (
+	"context"
+	"net/http"
+	"time"
+
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 )
@@ -31,6 +35,23 @@ func ownIndex(client uint64) uint64 {
 		return FirstIndex
 	}
 	return client
+}
+
+// foreignPause is how long a blocking query waits whose index says nothing of what the client has seen, and
+// which Consul would keep waiting. To wait for a change could miss one that came before, such as a deletion, and
+// to answer at once makes a busy loop of a client that sends the same index again.
+const foreignPause = time.Second
+
+// pauseForKeyIndex delays a list whose client sends the index of a key. Consul documents the index of a list as
+// its highest ModifyIndex, and some client libraries don't show the header.
+func (q *query) pauseForKeyIndex(r *http.Request) {
+	if r.Method != http.MethodGet || !q.prefix || q.index < endOfLists {
+		return
+	}
+	rest := q.wait - foreignPause
+	q.wait = min(q.wait, foreignPause)
+	q.waitFor(r, func(ctx context.Context) { <-ctx.Done() })
+	q.wait = max(rest, 0)
 }
 
 // keyIndex returns the index of what a key holds, for a client that has the index `client`. If that

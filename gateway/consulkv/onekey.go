@@ -64,10 +64,16 @@ func (s *server) read(r *http.Request, q *query) (rec record.Record, err error) 
 		rec, err = s.Watcher.Key(ctx, q.key, func(r record.Record) bool {
 			return keyIndex(q.index, r) != q.index
 		})
-	}); waited {
-		return rec, err
+	}); !waited {
+		return s.Store.Get(r.Context(), q.key, consistent)
 	}
-	return s.Store.Get(r.Context(), q.key, consistent)
+	if seen := keyIndex(q.index, rec); err == nil && seen < q.index { // the index is of another key
+		q.wait = min(q.wait, foreignPause)
+		q.waitFor(r, func(ctx context.Context) {
+			rec, err = s.Watcher.Key(ctx, q.key, func(r record.Record) bool { return keyIndex(q.index, r) != seen })
+		})
+	}
+	return rec, err
 }
 
 // waitFor calls wait, which waits for a change. It does nothing and returns false if the client

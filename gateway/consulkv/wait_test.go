@@ -140,6 +140,26 @@ func TestAClientWithAnIndexOfConsulHearsOfADeletion(t *testing.T) {
 	})
 }
 
+// Consul keeps these waiting. Here they could miss a change that way, so they poll, but not in a busy loop.
+func TestAnIndexOfAnotherKeyIsAnsweredAfterAPause(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
+		c.do("PUT", "x/a", "1")
+		time.Sleep(time.Second)
+		c.do("PUT", "x/b", "2")
+		highest := c.do("GET", "x/b", "").index
+		for _, path := range []string{"x/?recurse&", "x/?keys&", "x/?keys&separator=/&", "x/a?"} {
+			want := c.do("GET", path, "")
+			if got := c.do("GET", path+"wait=3s&index="+highest, ""); got.took != foreignPause ||
+				got.body != want.body || got.index != want.index {
+				t.Errorf("%s = %+v, want %+v after %v", path, got, want, foreignPause)
+			}
+			if got := c.do("GET", path+"wait=100ms&index="+highest, ""); got.took > 110*time.Millisecond {
+				t.Errorf("%s takes %v, which is longer than its wait", path, got.took)
+			}
+		}
+	})
+}
+
 // Each change wakes who waits for it, and gives another index.
 func TestAChangeEndsAWait(t *testing.T) {
 	steps := []struct{ wait, method, path, status string }{
