@@ -57,6 +57,9 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err == nil {
 		err = s.refuseConsulKey(name)
 	}
+	if err == nil && q.Key == "" {
+		_, err = s.router.NoteLeftOut(w, r, name)
+	}
 	if err == nil {
 		err = addValues(r, &q)
 	}
