@@ -21,6 +21,9 @@ import (
 //
 // Every read is a linearizable one of the present, so this needs neither history nor clocks that agree.
 
+// maxFollowingPasses bounds the requests that one Snapshot sends to nodes that answer quickly.
+const maxFollowingPasses = 500
+
 // A Follower is a Reader that knows what has changed. *coordinator.Coordinator documents the methods.
 type Follower interface {
 	Getter
@@ -40,7 +43,9 @@ func follow(ctx context.Context, from Follower, set ReadSet, mem *limits.Account
 	}
 	passes, restless := 0, "" // restless is the key that the pass before found changed, if it was the only one
 	err := UntilStable(func(pause time.Duration) (bool, error) {
-		passes++
+		if passes++; passes > maxFollowingPasses {
+			return false, ErrUnstable
+		}
 		before := f.held[restless]
 		f.changed, f.several = "", passes == 1
 		err := f.read(ctx, singles, set.Keys)
@@ -106,9 +111,17 @@ func (f *following) readTree(ctx context.Context, t *followedTree, pause time.Du
 // take notes those keys of a list that are new to s, and reads the values that didn't come along.
 func (f *following) take(ctx context.Context, s seen, keys []coordinator.Entry) (err error) {
 	var missing []string
-	for i := 0; i < len(keys) && err == nil; i++ {
-		switch e := keys[i]; {
-		case e.Stored == s[e.Key].Stored && e.Version == s[e.Key].Version:
+	for _, e := range keys {
+		old, known := s[e.Key]
+		if e.Stored == old.Stored && e.Version == old.Version {
+			continue
+		}
+		if !known {
+			if err := f.mem.Grow(treeKeyBytes + 2*len(e.Key)); err != nil {
+				return err
+			}
+		}
+		switch {
 		case e.Deleted():
 			err = f.note(s, e.Key, record.Record{Key: e.Key, Version: e.Stored, Deleted: true})
 		case e.Record != nil:
@@ -116,9 +129,9 @@ func (f *following) take(ctx context.Context, s seen, keys []coordinator.Entry) 
 		default:
 			missing = append(missing, e.Key)
 		}
-	}
-	if err != nil {
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	return f.read(ctx, s, missing)
 }
@@ -155,13 +168,9 @@ func (f *following) note(s seen, key string, rec record.Record) error {
 	return f.hold(key, rec)
 }
 
-// hold puts a record into the result, and charges it in place of the one before.
+// hold puts a record into the result, and charges its value in place of the one before.
 func (f *following) hold(key string, rec record.Record) error {
-	old, has := f.held[key]
-	size := len(rec.Value)
-	if f.mem.Shrink(len(old.Value)); !has {
-		size += treeKeyBytes + 2*len(key)
-	}
+	f.mem.Shrink(len(f.held[key].Value))
 	f.held[key] = rec
-	return f.mem.Grow(size)
+	return f.mem.Grow(len(rec.Value))
 }
