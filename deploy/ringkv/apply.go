@@ -68,6 +68,7 @@ type applyRun struct {
 	folder string
 	scope  checkout.Scope
 	dryRun bool
+	passes passes
 }
 
 func (a *applyRun) run(ctx context.Context, ask askFunc) error {
@@ -132,10 +133,17 @@ func (a *applyRun) prepare(ctx context.Context) error {
 		return err
 	}
 	steps, err := files.Plan(maxBytes, a.scope)
-	if err == nil {
-		err = a.try(ctx, steps, maxBytes)
-	}
 	if err != nil {
+		return err
+	}
+	if a.atomic {
+		if again, err := a.passes.repeat(steps); again {
+			return a.prepare(ctx)
+		} else if err != nil && !a.dryRun {
+			return err
+		}
+	}
+	if err := a.try(ctx, steps, maxBytes); err != nil {
 		return err
 	}
 	steps = append(steps, files.Locked...)
