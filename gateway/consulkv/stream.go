@@ -61,8 +61,10 @@ var errHiddenSubfolder = errors.New("the client may not read the first key of a 
 // errOrdered says that a list has ordered records, for which one pass isn't enough.
 var errOrdered = errors.New("a lock in this folder changed while it was listed: try again")
 
-// markUnordered says in a response that it may have a part of a transaction.
-func markUnordered(w http.ResponseWriter) { w.Header().Set("Ringkv-Unordered", "true") }
+// UnorderedHeader says that a list may have a part of a transaction.
+const UnorderedHeader = "Ringkv-Unordered"
+
+func markUnordered(w http.ResponseWriter) { w.Header().Set(UnorderedHeader, "true") }
 
 // newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {

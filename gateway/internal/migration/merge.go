@@ -65,6 +65,9 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 			if h.Set(indexHeader, strconv.FormatUint(index, 10)); ours.filtered() || theirs.filtered() {
 				h.Set(filteredHeader, "true")
 			}
+			if unordered := ours.header.Get(consulkv.UnorderedHeader); unordered != "" {
+				h.Set(consulkv.UnorderedHeader, unordered)
+			}
 			return l.send(w, string(after), &side{listing: ours, in: inRingkv},
 				&side{listing: theirs, in: inConsul})
 		}
