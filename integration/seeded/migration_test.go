@@ -31,7 +31,7 @@ var migrationBugs = []testedBug{
 		"Verb: consul.KVCheckIndex", "Verb: consul.KVGet"},
 		migrationTests + "TestRule7"},
 	{bug{"mover's large value without a fence", migration + "copy.go",
-		`"cas": {`, `"unused": {`},
+		`query := url.Values{"cas": {`, `query := url.Values{"unused": {`},
 		migrationTests + "TestRule7"},
 	{bug{"earlier mover's keys not settled", migration + "copy.go",
 		"v.settle(ctx, last.Doubt)", "v.settle(ctx, nil)"},
