@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulproxy"
@@ -20,6 +23,32 @@ import (
 
 // fromConsulMeta is the member of a gateway's registration that has its -from-consul.
 const fromConsulMeta = "from_consul"
+
+// ownersMeta is the member that has ownersHash. Release 0.4 lacks it.
+const ownersMeta = "owners"
+
+// ownersHash is equal for gateways that leave the same keys to Consul.
+func (g *gateway) ownersHash() string {
+	pinned := slices.Compact(slices.Sorted(slices.Values(g.cfg.consulKeys)))
+	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprintf("%q %q", []string(g.cfg.fromConsul), pinned)))
+}
+
+// dissenters returns the passing gateways that leave other keys to Consul than this one, as far as Consul says.
+func (g *gateway) dissenters(ctx context.Context) (names []string) {
+	if g.Consul == nil {
+		return nil
+	}
+	own := g.ownersHash()
+	options := &api.QueryOptions{AllowStale: true, Filter: fmt.Sprintf("Service.Meta.%s != %q", ownersMeta, own)}
+	// The status reports a Consul that doesn't answer by itself.
+	all, _, _ := g.Consul.Client.Health().Service(program.GatewayService(g.Service), "", true, options.WithContext(ctx))
+	for _, e := range all {
+		if e.Service != nil && cmp.Or(e.Service.Meta[ownersMeta], own) != own {
+			names = append(names, e.Service.ID)
+		}
+	}
+	return names
+}
 
 // moverKeyTimeout outlasts an election in Consul.
 const moverKeyTimeout = 10 * time.Second

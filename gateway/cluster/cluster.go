@@ -119,6 +119,8 @@ type Facts struct {
 	GatewayLimits []limits.Report
 	// Refusing has the ids of nodes that are up, and refuse this gateway because they are full.
 	Refusing []string
+	// Dissenters has the ids of gateways whose -consul-keys or -from-consul differs from this one's.
+	Dissenters []string
 
 	Service              string                // the nodes' service in Consul
 	Displaced, Contested *membership.Conflict  // see membership.Source
@@ -166,6 +168,7 @@ func Judge(f Facts) Status {
 	f.advise(&s)
 	f.addLimits(&s)
 	f.addClocks(&s)
+	f.addDissenters(&s)
 	f.addConflicts(&s)
 	return s
 }

@@ -69,3 +69,16 @@ func (f *Facts) adviseOnForeign(other string, ids []string) Todo {
 	}
 	return todo
 }
+
+// addDissenters adds a Todo for gateways that disagree with this one on the keys that Consul has.
+func (f *Facts) addDissenters(s *Status) {
+	if len(f.Dissenters) == 0 {
+		return
+	}
+	who := "gateway " + escaped(slices.Min(f.Dissenters)) + " has"
+	if more := len(f.Dissenters) - 1; more > 0 {
+		who = fmt.Sprintf("gateway %s and %d more have", escaped(slices.Min(f.Dissenters)), more)
+	}
+	s.Todo = append(s.Todo, Todo{who + " another -consul-keys or -from-consul than this one, so clients may look for " +
+		"a key or a lock in two places", "start all gateways with the same values"})
+}

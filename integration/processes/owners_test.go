@@ -49,6 +49,7 @@ func TestOwnersOfFolders(t *testing.T) {
 		_, _, err := m.keysAt(t, "g3").Get("app/a", nil)
 		return err
 	})
+	m.awaitStatusText(t, "g1", "-"+port(t, m.Address(t, "g3"))+" has another -consul-keys or -from-consul")
 	for _, name := range []string{"g3", "n1"} {
 		m.expect(t, m.Address(t, name), []question{{"", "GET /v1/kv/back/a", 501}, {"", "PUT /v1/kv/new/data", 501},
 			{"", "PUT /kv/new/data", 501}, {"", "GET /kv/app/a", 200}}...)
