@@ -526,6 +526,28 @@ func TestReadRepairsBeforeItAnswers(t *testing.T) {
 	})
 }
 
+// The other replicas promise a ballot before the read repair reaches them, and so refuse it.
+func TestARefusedReadRepairDoesNotCount(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		v := mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "old")
+		c.messages.Wait()
+		replicas := c.view.Load().Replicas(c.view.Load().Slot("k"))
+		c.store(t, wire.OpWrite, record.Version{HLC: v.HLC + 1<<20, Writer: v.Writer}, "new", replicas[0].ID)
+		interrupted := false
+		co := c.interruptedAt(wire.OpWriteBack, func(*wire.Request) {
+			interrupted = true
+			c.preempt(replicas[1].ID, time.Second)
+			c.preempt(replicas[2].ID, time.Second)
+		})
+		first, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
+		if err != nil || !interrupted {
+			t.Fatalf("the read ends with %v; it has tried to repair: %v", err, interrupted)
+		}
+		c.set(replicas[0].ID, func(n *testNode) { n.down = true })
+		wantValue(t, co, "k", string(first.Value))
+	})
+}
+
 // The newest value may stay behind when it was asked of a replica that has an older one.
 func TestNewestValueIsFetchedWhenOnlyItsVersionCame(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {

@@ -80,7 +80,7 @@ var protocolBugs = []testedBug{
 	{bug{"refused write-back counted as held", "gateway/coordinator/write.go",
 		"case resp.Status == wire.OK, a.op",
 		"case resp.Status == wire.OK, a.op == wire.OpWriteBack && resp.Status == wire.Rejected, a.op"},
-		"./integration/simulation -run ^TestSimulation$ -seeds 150"},
+		"./gateway/coordinator -run TestARefusedReadRepair"},
 	{bug{"ballots left behind by a handoff", "node/replica/pages.go",
 		"d.Newest = record.Newer(d.Newest, rec)",
 		`rec.Ballot = record.Version{}
