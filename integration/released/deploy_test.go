@@ -36,7 +36,8 @@ func (f facts) serves(t *testing.T, dir string) {
 			}
 			for _, name := range variable.FindAllString(string(text), -1) {
 				flag := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "RINGKV"), "_", "-"))
-				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] && name != "RINGKV_GATEWAY" { // ringkv's
+				ofTheClient := name == "RINGKV_GATEWAY" || name == "RINGKV_TEMPORARY_DIRS"
+				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] && !ofTheClient {
 					t.Errorf("%s has %s, and no program has %s", file, name, flag)
 				}
 			}
