@@ -4,7 +4,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -181,19 +180,6 @@ func TestTheLastBackupOfAnEarlierClusterStays(t *testing.T) {
 	dir := t.TempDir()
 	hints(t)
 	const earlier = "ringkv-19990102T000000Z.jsonl.gz"
-	cluster := func(id string) script {
-		note := ""
-		return func(r *http.Request, body string) (int, io.Reader) {
-			switch {
-			case r.URL.Path == "/status":
-				return 200, strings.NewReader(`{"cluster":"` + id + `"}`)
-			case r.URL.Path == "/kv/"+record.BackupKey && (body != "" || note != ""):
-				note = cmp.Or(body, note)
-				return 200, strings.NewReader(note)
-			}
-			return oneKey(new(int))(r, body)
-		}
-	}
 	backUp := func(gateway script, ahead time.Duration, want ...string) {
 		t.Helper()
 		_, _, err := playOver(t, clockedGateway{gateway, ahead}, backupCommand, "-keep-days", "7", dir)
@@ -201,12 +187,12 @@ func TestTheLastBackupOfAnEarlierClusterStays(t *testing.T) {
 			t.Fatalf("the folder has %q (%v), want %q", got, err, want)
 		}
 	}
-	backUp(cluster(strings.Repeat("lost", 20)), 0, noonBackup)
+	backUp(rebuiltCluster(strings.Repeat("lost", 20)), 0, noonBackup)
 	writeFile(t, filepath.Join(dir, oldBackup), readFile(t, filepath.Join(dir, noonBackup)))
 	if err := os.Rename(filepath.Join(dir, noonBackup), filepath.Join(dir, earlier)); err != nil {
 		t.Fatal(err)
 	}
-	rebuilt := cluster("new")
+	rebuilt := rebuiltCluster("new")
 	backUp(rebuilt, 0, earlier, noonBackup)
 	backUp(rebuilt, time.Second, earlier, noonBackup, "ringkv-20000101T120002Z.jsonl.gz")
 }
@@ -339,7 +325,7 @@ func TestAKilledBackupLeavesNothing(t *testing.T) {
 		if r.URL.Path == "/cut" {
 			w.Header().Set("Content-Type", "application/json")
 			fmt.Fprint(w, `{"time":"2000-01-01T12:00:01Z"}`)
-		} else if w.Header().Set("Content-Type", "application/x-ndjson"); r.Method == http.MethodGet {
+		} else if w.Header().Set("Content-Type", "application/x-ndjson"); strings.HasSuffix(r.URL.Path, "/export") {
 			for i := range 100_000 { // more than the connection buffers
 				fmt.Fprintf(w, "{\"key\":\"%0100d\",\"value\":\"\"}\n", i)
 			}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"ringkv/deploy/internal/client"
@@ -25,10 +27,16 @@ type backupNote struct {
 	Since       time.Time `json:"since,omitzero"`
 }
 
-// A folderTable is what a backup keeps of record.FoldersKey. Only gateways look into the folders.
+// A folderTable is what a backup keeps of record.FoldersKey. Package migration defines the folders.
 type folderTable struct {
 	Format  int             `json:"format"`
 	Folders json.RawMessage `json:"folders"`
+}
+
+func (t folderTable) hasUnknown() bool {
+	var folders map[string]struct{ In string }
+	_ = json.Unmarshal(t.Folders, &folders) // an invalid table has no such folder
+	return slices.Contains(slices.Collect(maps.Values(folders)), struct{ In string }{"unknown"})
 }
 
 // readOwnKey returns the value of one of ringkv's own keys. It is zero if the key has none, or one that isn't a T.

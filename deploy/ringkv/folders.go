@@ -39,7 +39,7 @@ var noCopyHelp = map[string]string{
 	"ringkv": "copy nothing, and declare that the keys which ringkv has now are the values, even if it has none or " +
 		"old ones. Consul's keys and locks there are ignored from then on",
 	"consul": "copy nothing, and declare that Consul's keys are the values, even if they are old. This changes only " +
-		"folders whose owner is unknown, after the loss of a cluster",
+		"folders whose owner is unknown after the loss of a cluster, or else a FOLDER in which ringkv has no keys",
 }
 
 func moveCommand(name, to, about, more string) command {
@@ -167,6 +167,7 @@ func listFolders(ctx context.Context, c call) error {
 		Move *struct{ Folder, To string }
 		lostWrites
 		OtherGateways []string `json:"other_gateways"`
+		Stray         string   `json:"written_in_ringkv"`
 		ConsulError   string   `json:"consul_error"`
 	}
 	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/folders"}, &report); err != nil {
@@ -186,6 +187,10 @@ func listFolders(ctx context.Context, c call) error {
 	rows += report.lines("")
 	for _, id := range report.OtherGateways {
 		rows += "gateway " + printable(id) + " has another -from-consul\n"
+	}
+	if report.Stray != "" {
+		hint("ringkv has keys in a folder that is Consul's, such as %s, and an adoption replaces them. They are copies "+
+			"of a move that has failed, or a program without -from-consul has stored them", printable(report.Stray))
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	_, err := io.WriteString(table, rows)

@@ -179,8 +179,8 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	}
 	if i.consul.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's by "+
-			"-from-consul or -consul-keys, or their owner is unknown: see ringkv folders. Adopt their folder and %s, or "+
-			"use consul kv import", i.consul, i.again))
+			"-from-consul or -consul-keys, or their owner is unknown: see ringkv folders. Adopt their folder and %s, with "+
+			"-replace if these values shall win over Consul's. Or use consul kv import", i.consul, i.again))
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)

@@ -59,12 +59,10 @@ status is 1.`,
 				return &settings.UsageError{Problem: err.Error()}
 			}
 			if r.from.Name = name; name == "" {
-				if doubt, err := r.from.Choose(ctx, time.Now()); err != nil {
+				if r.doubt, err = r.from.Choose(ctx, time.Now()); err != nil {
 					return err
-				} else if doubt != "" {
-					hintDoubt(doubt)
-				} else {
-					r.undoubted = true
+				} else if r.newest = true; r.doubt != "" {
+					hintDoubt(r.doubt)
 				}
 			}
 			if r.call = c; r.check {
@@ -82,8 +80,8 @@ type restoreRun struct {
 	only    string
 	replace *replaceMode
 	check   bool
-	// undoubted says that the backup was chosen as the newest, and that names and sizes speak for it.
-	undoubted bool
+	newest  bool   // the backup was chosen as the newest
+	doubt   string // what names and sizes say against that choice
 
 	selected int  // keys of the backup that -only selects
 	isFolder bool // -only lacks the slash of a folder in the backup
@@ -121,7 +119,7 @@ func hintDoubt(doubt string) { hint("%s. To take the other backup, name it as PL
 
 // remark says what the backup itself knows to be missing or doubtful.
 func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
-	if r.undoubted {
+	if r.newest && !strings.Contains(r.doubt, about.Predecessor) {
 		if doubt := backups.DoubtOfSuccessor(ctx, r.from, about); doubt != "" {
 			hintDoubt(doubt)
 		}
@@ -179,5 +177,24 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	i.selects = r.selects
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
+	if backup.About.Folders != nil {
+		r.checkOwners(ctx, backup.About)
+	}
 	return i.report(ctx, r.out)
+}
+
+// checkOwners says what is left to do after the restore of a backup that was made during a migration.
+func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
+	table, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
+	switch {
+	case err != nil: // the token may be for one folder
+	case table.Folders == nil && about.InConsul != "":
+		hint("this cluster has no -from-consul. If it replaces the one of the backup, start its gateways with that " +
+			"flag before clients write")
+	case !table.hasUnknown():
+	case r.only != "":
+		hint("only a restore without -only gives folders of unknown owner back to ringkv")
+	default:
+		hint("the owner of some folders is still unknown, so their requests and all backups fail: see ringkv folders")
+	}
 }

@@ -102,5 +102,5 @@ func Newest(ctx context.Context, in place.Place, now time.Time) (name, doubt str
 		return "", "", noBackupIn(in)
 	}
 	name = all[len(all)-1].name
-	return name, doubtOf(all, now), nil
+	return name, doubtOf(ctx, in, all, now), nil
 }

@@ -23,7 +23,7 @@ func Prune(ctx context.Context, in place.Place, newest, keep string, now time.Ti
 	if err != nil {
 		return p, err
 	}
-	lastGood := lastLarger(all, newest)
+	lastGood := lastLarger(ctx, in, all, newest)
 	for _, name := range expired(all, now, keepDays) {
 		if name == lastGood {
 			p.Spared = name

@@ -32,10 +32,10 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		maps.Copy(planned.Folders, inherited)
 	}
 	l, added := newLayout(planned, m.Folders), t.lacks(m.Folders)
-	isNew := func(key string) bool { // a folder that was released has old copies in ringkv
+	isNew := func(key string) bool {
 		_, _, known := t.Folders.of(key)
 		_, entry, _ := l.owners.of(key)
-		return !known && entry.In == inConsul && entry.Turn == 0
+		return !known && entry.In == inConsul
 	}
 	for _, folder := range added {
 		if key, err := m.firstKey(ctx, l, folder, isNew, func(string, record.Version) bool { return true }); err != nil {
@@ -44,6 +44,10 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 			return rec, &hiddenKey{folder, key}
 		}
 	}
+	// A folder with older entries inside is left to enforce, which checks those.
+	added = slices.DeleteFunc(added, func(folder string) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)), span{folder, true}.overlaps)
+	})
 	rec, err = m.update(ctx, func(t *table) bool {
 		if len(t.lacks(m.Folders)) == 0 {
 			return false
@@ -95,6 +99,16 @@ func (h *hiddenKey) text(example string) string {
 		"Consul, or first delete ringkv's copies", quoted(Folders{h.folder}.String(), shortName), example)
 }
 
+// strayKey returns a key that was written in ringkv although Consul has its folder, "" if there is none. It may be a
+// copy of a move that has failed.
+func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (string, error) {
+	return m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
+		func(key string, v record.Version) bool {
+			_, entry, _ := l.owners.of(key)
+			return entry.Turn == 0 || v.Moment().After(entry.Since)
+		})
+}
+
 // enforce has all programs obey the entries that release 0.4 has made for the folders of -from-consul. That release
 // let gateways drop the flag, and then store keys in Consul's folders. Where that may have happened, those gateways
 // must go on serving them.
@@ -104,11 +118,7 @@ func (m *Migration) enforce(ctx context.Context, l *layout) error {
 		if inAny(l.table.Enforced, folder) {
 			continue
 		}
-		key, err := m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
-			func(key string, v record.Version) bool {
-				_, entry, _ := l.owners.of(key)
-				return v.Moment().After(entry.Since)
-			})
+		key, err := m.strayKey(ctx, l, folder)
 		if err != nil {
 			return err
 		} else if key == "" {

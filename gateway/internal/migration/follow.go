@@ -16,16 +16,19 @@ import (
 // latter matters only if the watch of the table is late.
 const retryInterval = 500 * time.Millisecond
 
-// maxFirstRead is how long the first reads of the table may fail in all, before a program stops reading it for
-// requests outside its -from-consul. The table's replicas must not decide the availability of every cluster.
-const maxFirstRead = time.Second
+// Until a program has read the table for the first time, requests wait for that, and then go on without it. The
+// table's replicas must not decide the availability of every cluster.
+const (
+	maxFirstRead  = time.Second            // how long the first requests wait
+	firstInterval = 100 * time.Millisecond // how soon Run tries again; later requests wait for twice as long
+)
 
 // Run follows the table until ctx is done, so that waiting requests learn of each step of a move.
 func (m *Migration) Run(ctx context.Context) error {
 	logged := ""
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
-		if err == nil && l.move == nil {
+		if err == nil && l.heldSince.IsZero() {
 			err = m.enforce(ctx, l)
 		}
 		if err == nil {
@@ -36,7 +39,9 @@ func (m *Migration) Run(ctx context.Context) error {
 			logged = err.Error()
 			m.Log.Warn("requests for the folders of -from-consul fail", "error", err)
 		}
-		if err != nil {
+		if err != nil && m.last.Load() == nil && len(m.Folders) == 0 {
+			poll.Pause(ctx, firstInterval)
+		} else if err != nil {
 			poll.Pause(ctx, retryInterval)
 		}
 	}
@@ -47,10 +52,27 @@ func (m *Migration) Run(ctx context.Context) error {
 // don't read the table: Run keeps it up to date. Every request calls idle before covers.
 func (m *Migration) idle(ctx context.Context) bool {
 	l := m.last.Load()
-	if l == nil && time.Duration(m.failedFor.Load()) < maxFirstRead {
-		l, _ = m.read(ctx) // after an error, only the folders of -from-consul fail
+	if l == nil {
+		m.awaitFirstRead(ctx)
+		l = m.last.Load()
 	}
 	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0)
+}
+
+func (m *Migration) awaitFirstRead(ctx context.Context) {
+	m.firstRequest.CompareAndSwap(nil, new(time.Now()))
+	left := maxFirstRead - time.Since(*m.firstRequest.Load())
+	if len(m.Folders) > 0 { // it retries more slowly, since each try may list those folders
+		if left > 0 {
+			_, _ = m.read(ctx) // after an error, only those folders fail
+		}
+		return
+	}
+	select {
+	case <-m.known:
+	case <-ctx.Done():
+	case <-time.After(max(left, 2*firstInterval)):
+	}
 }
 
 // versionOf returns the version of the table in rec, zero if there is none.
@@ -73,10 +95,7 @@ func (m *Migration) read(ctx context.Context) (*layout, error) {
 	}
 	if m.reads.Load() == before {
 		m.reads.Add(1)
-		began := time.Now()
-		if m.readErr = m.refresh(context.WithoutCancel(ctx)); m.readErr != nil { // the Store has a timeout
-			m.failedFor.Add(int64(time.Since(began)))
-		}
+		m.readErr = m.refresh(context.WithoutCancel(ctx)) // the Store has a timeout
 	}
 	if m.readErr != nil {
 		return nil, m.readErr
@@ -138,7 +157,9 @@ func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 		}
 	}
 	m.last.Store(l)
-	if old != nil {
+	if old == nil {
+		close(m.known)
+	} else {
 		close(old.replaced)
 		if old.lastTurn != l.lastTurn {
 			m.wake(l)

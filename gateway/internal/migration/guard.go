@@ -47,7 +47,7 @@ type attempt struct {
 // not pass anything on to the client unless attempt.stands says so.
 func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*attempt) error) error {
 	l := m.last.Load() // a read may start from any earlier layout, since it can be repeated
-	if l == nil || k == writing || l.holds(spans, k) {
+	if l == nil || k == writing || l.lost || l.holds(spans, k) { // a restore keeps the turn
 		var err error
 		if l, err = m.await(ctx, spans, k); err != nil {
 			return err

@@ -20,6 +20,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
 	"github.com/cespare/xxhash/v2"
@@ -82,8 +83,9 @@ type Migration struct {
 	reads   atomic.Uint64          // number of table reads that have begun
 	reading chan struct{}          // held during a table read; guards readErr and the writes of last
 	readErr error                  // result of the latest read
-	// failedFor is the total time of the reads that have failed, as a time.Duration.
-	failedFor atomic.Int64
+
+	known        chan struct{}             // closed once last is set
+	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
 
 	mu      sync.Mutex
 	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends
@@ -96,7 +98,8 @@ func New(o Options) *Migration {
 	if o.Pinned == nil {
 		o.Pinned = func(string) bool { return false }
 	}
-	return &Migration{Options: o, reading: make(chan struct{}, 1), blocked: map[*attempt]struct{}{}}
+	return &Migration{Options: o, reading: make(chan struct{}, 1), known: make(chan struct{}),
+		blocked: map[*attempt]struct{}{}}
 }
 
 // Folders are the folders that are Consul's until they are adopted: sorted, and none inside another.

@@ -37,7 +37,8 @@ type mover struct {
 	*Migration
 	agent agent
 	move
-	noCopy bool // the operator says who owns the folder, and no key is copied
+	noCopy  bool // the operator says who owns the folder, and no key is copied
+	isEmpty bool // see findEmpty
 
 	layout *layout // as of the claim. No owner changes while the move is this mover's
 	latest *table  // as of the last step
@@ -122,8 +123,17 @@ func (v *mover) isDone() bool {
 
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
-	if v.layout, err = v.read(ctx); err != nil || v.isDone() {
+	if v.layout, err = v.read(ctx); err == nil {
+		err = v.findEmpty(ctx)
+	}
+	if err != nil {
 		return false, err
+	}
+	if at := v.layout.locate([]span{{v.Folder, true}}); at.refused && !at.lost && !v.noCopy && v.To == inRingkv {
+		return false, refuse("a part of this folder is Consul's, and outside -from-consul '%.100s': add it to that flag "+
+			"on all gateways", v.Folders)
+	} else if v.isDone() {
+		return false, nil
 	}
 	if v.To == inRingkv {
 		why, err := v.Outdated(ctx)

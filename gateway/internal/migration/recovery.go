@@ -29,10 +29,7 @@ func (m *Migration) inherit(ctx context.Context) (owners, error) {
 	}
 	var note moverNote
 	if json.Unmarshal(pair.Value, &note) != nil || (&table{Format: tableFormat, Folders: note.Folders}).check() != nil {
-		note.Folders = owners{} // release 0.4 didn't say what it moved
-		for _, folder := range m.Folders {
-			note.Folders[folder] = owner{In: unknown}
-		}
+		note.Folders = owners{"": {In: unknown}} // release 0.4 didn't say what it moved
 	}
 	for folder, entry := range note.Folders {
 		if entry.In == inRingkv {
@@ -58,20 +55,24 @@ func (m *Migration) restoredOwners(ctx context.Context) (owners, error) {
 	return nil, nil
 }
 
-// takeRestored gives folders of unknown owner the one that they have in a restored backup, unless they have moved
-// since. It returns the record of the table afterwards.
+// takeRestored gives ringkv the folders that it has in a restored backup, if their owner is unknown and they haven't
+// moved since. It does the same if no folder has ever moved by the table in rec: then Consul has lost the mover key, as
+// after the restore of a snapshot. It returns the record of the table afterwards.
 func (m *Migration) takeRestored(ctx context.Context, rec record.Record) (record.Record, error) {
 	restored, err := m.restoredOwners(ctx)
 	if err != nil || len(restored) == 0 {
 		return rec, err
 	}
 	take := func(t *table) bool {
-		return m.reassign(t, slices.Collect(maps.Keys(restored)), func(folder string, present owner) store {
-			_, then, found := restored.of(folder)
-			if found && present.In == unknown && (present.Was == "" || present.Was == then.In) {
-				return then.In
+		isNew := t.Folders.lastTurn() == 0
+		return t.reassign(slices.Collect(maps.Keys(restored)), func(folder string, present owner) owner {
+			_, then, _ := restored.of(folder)
+			lost := present.In == unknown && present.Was != unknown || present.In == inConsul && isNew
+			if !lost || then.In != inRingkv || then.Turn < max(present.Turn, 1) {
+				return present
 			}
-			return present.In
+			return owner{In: inRingkv, Turn: then.Turn, Since: m.Router.Now().UTC(),
+				ConsulIndex: max(then.ConsulIndex, present.ConsulIndex)}
 		})
 	}
 	if t, err := decodeTable(rec); err != nil || !take(t) { // a ballot would be a write for each request
@@ -83,22 +84,27 @@ func (m *Migration) takeRestored(ctx context.Context, rec record.Record) (record
 	return rec, nil
 }
 
-// reassign gives each folder of the table, and each of more, to the store that choose returns. It copies no keys.
-// If that changes nothing, it returns false.
-func (m *Migration) reassign(t *table, more []string, choose func(folder string, present owner) store) bool {
-	next, changed, turn := owners{}, false, t.Folders.lastTurn()+1
+// afterRestore applies record.RestoredKey, which a client has just written.
+func (m *Migration) afterRestore(ctx context.Context) error {
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return tableError(err)
+	}
+	if _, invalid := decodeTable(rec); invalid == nil {
+		_, err = m.takeRestored(ctx, rec)
+	}
+	return err
+}
+
+// reassign gives each folder of the table, and each of more, the entry that choose returns. It copies no keys. If that
+// changes nothing, it returns false.
+func (t *table) reassign(more []string, choose func(folder string, present owner) owner) bool {
+	next, changed := owners{}, false
 	for _, folder := range slices.AppendSeq(more, maps.Keys(t.Folders)) {
-		_, entry, found := t.Folders.of(folder)
-		if !found {
-			continue
+		if _, present, found := t.Folders.of(folder); found {
+			next[folder] = choose(folder, present)
+			changed = changed || next[folder] != present
 		}
-		if to := choose(folder, entry); to != entry.In {
-			entry, changed = owner{In: to, Turn: turn, Since: m.Router.Now().UTC(), ConsulIndex: entry.ConsulIndex}, true
-			if to == unknown {
-				entry.Was = unknown
-			}
-		}
-		next[folder] = entry
 	}
 	if changed {
 		t.Folders, t.Move = next, nil
@@ -110,21 +116,37 @@ func (m *Migration) reassign(t *table, more []string, choose func(folder string,
 // don't say where its folder is.
 func (v *mover) whileMoving(t *table) owners {
 	during := *t
-	v.reassign(&during, []string{v.Folder}, func(folder string, present owner) store {
+	during.reassign([]string{v.Folder}, func(folder string, present owner) owner {
 		if strings.HasPrefix(folder, v.Folder) && present.In != v.To {
-			return unknown
+			return owner{In: unknown, Was: unknown, Turn: t.Folders.lastTurn() + 1}
 		}
-		return present.In
+		return present
 	})
 	return during.Folders
 }
 
 // declare changes the owner in t for a move without a copy. It never hides keys of ringkv, which may be the only ones.
 func (v *mover) declare(t *table) (changed bool) {
-	return v.reassign(t, []string{v.Folder}, func(folder string, present owner) store {
-		if strings.HasPrefix(folder, v.Folder) && present.In != inRingkv {
-			return v.To
+	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC()}
+	if v.To == inRingkv {
+		next.ConsulIndex = v.fence
+	}
+	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
+		if strings.HasPrefix(folder, v.Folder) && present.In != v.To && (present.In != inRingkv || v.isEmpty) {
+			return next
 		}
-		return present.In
+		return present
 	})
+}
+
+// findEmpty notes whether a release without a copy may take folders from ringkv, to undo such an adoption: ringkv has
+// no key in them, and the operator can't mean folders of unknown owner.
+func (v *mover) findEmpty(ctx context.Context) error {
+	if !v.noCopy || v.To != inConsul || v.layout.locate([]span{{v.Folder, true}}).lost {
+		return nil
+	}
+	key, err := v.firstKey(ctx, v.layout, v.Folder, func(key string) bool { return v.layout.storeOf(key) == inRingkv },
+		func(string, record.Version) bool { return true })
+	v.isEmpty = key == "" && err == nil
+	return err
 }

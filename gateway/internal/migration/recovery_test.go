@@ -123,10 +123,15 @@ func TestTheLossOfAllNodesAfterMovesOfRelease04(t *testing.T) {
 		adoptAndChange(w)
 		restore := w.restoreOwners()
 		w.inConsul(`{"id":"X"}`, moverKey)
-		g := w.afterLoss().gateway("*")
+		w = w.afterLoss()
+		w.gateway("web/")
+		g := w.gateway("*")
 		wantUnknownOwner(g, "app/")
 		wantUnknownOwner(g, "web/")
 		g.ok(restore)
+		g.wantValue("app/a", "")
+		wantUnknownOwner(g, "web/") // 0.4 may have adopted it since
+		g.ok("POST /folders?to=consul&folder=&no-copy")
 		g.wantValue("app/a", "")
 		g.wantValue("web/a", "old")
 	})
@@ -156,7 +161,7 @@ func TestProgramsWithoutTheFlagRefuseConsulsKeys(t *testing.T) {
 			g.ok("PUT /v1/kv/back/a copy")
 			g.ok("POST /folders?to=consul&folder=back/")
 			time.Sleep(time.Second)
-			for _, other := range []*gateway{early, w.lazyGateway(flag)} {
+			for _, other := range []*gateway{early, w.gateway(flag)} {
 				for _, line := range []string{"GET /v1/kv/back/a", "PUT /v1/kv/new/data x", "PUT /v1/kv/web/l?acquire=s",
 					"GET /v1/kv/?keys", "DELETE /v1/kv/?recurse", "PUT /kv/new/data x", "GET /kv/back/a",
 					`PUT /v1/txn [{"KV":{"Verb":"set","Key":"web/a"}}]`} {
@@ -173,49 +178,121 @@ func TestProgramsWithoutTheFlagRefuseConsulsKeys(t *testing.T) {
 			early.ok("PUT /v1/kv/new/data x")
 			g.wantValue("new/data", "x")
 			g.wantValue("web/a", "")
+			g.ok("GET /folders", `"written_in_consul_count": 0`)
 		})
 	}
 }
 
-func TestAClusterThatNeverMigratesReadsTheTableOnce(t *testing.T) {
+func TestInAClusterThatNeverMigratesRequestsDoNotReadTheTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("a client's value", record.FoldersKey)
-		g := w.lazyGateway("")
-		for range 3 {
-			g.ok("PUT /v1/kv/a 1")
-			g.ok("GET /kv/a")
-		}
-		if n := g.count("get " + record.FoldersKey); n != 1 {
-			t.Errorf("the table was read %d times, want 1", n)
+		g := w.gateway("")
+		g.count("")
+		g.ok("PUT /v1/kv/a 1")
+		g.ok("GET /kv/a")
+		if n := g.count("get " + record.FoldersKey); n != 0 {
+			t.Errorf("the table was read %d times", n)
 		}
 	})
 }
 
-func TestWithoutTheFlagRequestsOutliveTheTable(t *testing.T) {
+func TestAProgramThatStartsWithoutTheTable(t *testing.T) {
 	inWorld(t, func(w *world) {
-		g := w.lazyGateway("")
-		stop := g.trap("get "+record.FoldersKey, 0)
-		first := g.startUntil(stop, "PUT /v1/kv/a 1")
-		time.Sleep(maxFirstRead)
-		stop.result <- errors.New("no quorum")
-		first.want(http.StatusOK)
-		g.wantValue("a", "1")
-		if n := g.count("get " + record.FoldersKey); n != 1 {
-			t.Errorf("the table was read %d times, want 1", n)
+		adoptAndChange(w)
+		node := w.lazyGateway("")
+		stop := node.trap("get "+record.FoldersKey, 0)
+		w.calls.Go(func() { _ = node.Run(w.t.Context()) }) // always nil
+		for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
+			began := time.Now()
+			if node.ok("PUT /v1/kv/app/a 1"); time.Since(began) > most {
+				t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
+			}
 		}
+		stop.result <- errors.New("no quorum")
+		node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
+	})
+}
+
+func TestARestoreAfterConsulHasLostTheMoverKey(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		restore := w.restoreOwners()
+		delete(w.consul.pairs, moverKey)
+		g := w.afterLoss().gateway("*")
+		g.ok(restore)
+		g.ok(`POST /import {"key":"app/a","value":"new"}`, `"stored":1`)
+		g.wantValue("app/a", "new")
+		g.wantValue("web/a", "old")
+	})
+}
+
+func TestAFolderThatWasAdoptedAgainAfterTheBackup(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		restore := w.restoreOwners()
+		g.ok(releaseApp)
+		g.ok("PUT /v1/kv/app/a newest")
+		g.ok(adoptApp)
+		g = w.afterLoss().gateway("*")
+		g.ok(restore)
+		wantUnknownOwner(g, "app/")
+	})
+}
+
+func TestTheFlagHidesNothingAfterARestoreWithoutIt(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w).ok(releaseApp)
+		w = w.afterLoss()
+		w.gateway("").ok("PUT /v1/kv/app/a acknowledged")
+		w.gateway("*").want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide")
+	})
+}
+
+func TestAMistakenFlagCanBeTakenBack(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("theirs", "legacy/a")
+		w.lazyGateway("*").ok("GET /folders")
+		plain := w.gateway("")
+		plain.ok("POST /folders?to=ringkv&folder=&no-copy")
+		plain.ok("PUT /v1/kv/app/a ours")
+		g := w.gateway("legacy/,app/")
+		g.ok("POST /folders?to=consul&folder=app/&no-copy", `"already": true`)
+		g.ok("POST /folders?to=consul&folder=legacy/&no-copy", `"already": false`)
+		g.wantValue("legacy/a", "theirs")
+		g.wantValue("app/a", "ours")
+	})
+}
+
+func TestAdoptRefusesAFolderThatTheFlagCoversInPart(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("app/").ok("GET /folders")
+		w.gateway("app/x/").want(adoptApp, http.StatusConflict, "outside -from-consul")
+	})
+}
+
+func TestHistoryBeginsWithTheAdoptionAlsoWithoutTheFlag(t *testing.T) {
+	inWorld(t, func(w *world) {
+		before := time.Now().UTC().Format(time.RFC3339)
+		adoptAndChange(w).ok("POST /folders?to=ringkv&folder=")
+		w.gateway("").want("GET /log/app/?since="+before, http.StatusGone)
 	})
 }
 
 // Release 0.4 let a cluster drop the flag, and then store keys where its table says Consul.
 func TestATableOfRelease04BindsOnlyIfItHidesNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.inRingkv(`{"format":1,"folders":{"app/":{"in":"consul"},"web/":{"in":"consul"}}}`, record.FoldersKey)
+		w.inRingkv(`{"format":1,"folders":{"app/":{"in":"consul"},"web/":{"in":"consul"},`+
+			`"x/y/":{"in":"consul"}},"move":{"id":"X","folder":"web/","to":"ringkv","step":"copy","hold":"5s"}}`, record.FoldersKey)
 		plain := w.gateway("")
 		plain.ok("PUT /v1/kv/app/a live")
-		w.gateway("app/,web/")
+		plain.ok("PUT /v1/kv/x/y/a live")
+		w.gateway("app/,web/").ok("GET /folders")
+		time.Sleep(time.Second)
+		w.gateway("app/,web/,x/").ok("GET /folders", `"written_in_ringkv": "app/a"`)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		plain.wantValue("app/a", "live")
+		plain.wantValue("x/y/a", "live")
 		plain.want("GET /v1/kv/web/a", http.StatusNotImplemented)
 	})
 }

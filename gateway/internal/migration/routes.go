@@ -13,6 +13,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 )
 
@@ -102,6 +103,8 @@ type report struct {
 	Move    *move  `json:"move"`
 	lostWrites
 	OtherGateways []string `json:"other_gateways"`
+	// Stray is one key that gateways with -from-consul hide: see strayKey.
+	Stray string `json:"written_in_ringkv,omitempty"`
 	// ConsulError says why the keys and gateways that need attention may be incomplete.
 	ConsulError string `json:"consul_error,omitempty"`
 }
@@ -133,6 +136,13 @@ func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	maps.DeleteFunc(rep.Folders, func(folder string, _ owner) bool {
 		return !inAny(m.Folders, folder) && !inAny(l.table.Enforced, folder) || inAny(fixed, folder)
 	})
+	for _, folder := range m.Folders {
+		if rep.Stray == "" && l.move == nil {
+			if rep.Stray, err = m.strayKey(r.Context(), l, folder); err != nil {
+				return err
+			}
+		}
+	}
 	if rep.OtherGateways, err = m.OtherGateways(r.Context()); err == nil {
 		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
 			func(folder string) bool { return rep.Folders[folder].In != inRingkv })
@@ -142,6 +152,9 @@ func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	}
 	if err != nil {
 		rep.ConsulError = err.Error()
+	}
+	if client, err := m.Router.Client(r); err != nil || rep.Stray != "" && client.May(r.Context(), access.Read, rep.Stray) != nil {
+		rep.Stray = ""
 	}
 	return httpapi.JSON(w, http.StatusOK, rep)
 }

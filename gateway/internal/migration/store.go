@@ -32,7 +32,11 @@ var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-fro
 
 // key runs an operation on a key that ringkv owns.
 func (g Guarded) key(ctx context.Context, key string, k kind, operation func() error) error {
-	return g.keys(ctx, []string{key}, k, operation)
+	err := g.keys(ctx, []string{key}, k, operation)
+	if err == nil && k == writing && key == record.RestoredKey {
+		err = g.m.afterRestore(ctx)
+	}
+	return err
 }
 
 // keys runs an operation on keys that ringkv owns, all under one guard.
@@ -199,6 +203,12 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (folders []stri
 // begins with its switch: ringkv's records say that it was empty before, and an undo would delete it.
 func (m *Migration) History(source history.Source) history.Source { return guardedHistory{m, source} }
 
+// wasAdopted reports whether some keys of s have come from Consul, whatever -from-consul says now.
+func (m *Migration) wasAdopted(s span) bool {
+	l := m.last.Load()
+	return l != nil && !l.locate([]span{s}).adopted.IsZero()
+}
+
 type guardedHistory struct {
 	m      *Migration
 	source history.Source
@@ -211,7 +221,7 @@ func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 	if q.Key == "" {
 		s = span{q.Prefix, true}
 	}
-	if g.m.idle(ctx) || !g.m.covers(s) {
+	if (g.m.idle(ctx) || !g.m.covers(s)) && !g.m.wasAdopted(s) {
 		return g.source.Changes(ctx, q)
 	}
 	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {

@@ -1,0 +1,79 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/gateway/record"
+)
+
+const lastGood = "ringkv-19990102T000000Z.jsonl.gz"
+
+func backupOf04(keys int) []byte {
+	var file bytes.Buffer
+	zipped := gzip.NewWriter(&file)
+	for i := range keys {
+		fmt.Fprintf(zipped, `{"key":"app/%04d","value":"v","version":"0006e3567d8ee%03x-0000000000000002"}`+"\n", i, i)
+	}
+	_ = zipped.Close()
+	return file.Bytes()
+}
+
+// rebuiltCluster has one key, and remembers its last backup.
+func rebuiltCluster(id string) script {
+	note := ""
+	return func(r *http.Request, body string) (int, io.Reader) {
+		switch {
+		case r.URL.Path == "/status":
+			return 200, strings.NewReader(`{"cluster":"` + id + `"}`)
+		case r.URL.Path == "/kv/"+record.BackupKey && (body != "" || note != ""):
+			note = cmp.Or(body, note)
+			return 200, strings.NewReader(note)
+		}
+		return oneKey(new(int))(r, body)
+	}
+}
+
+func TestTheLastGoodBackupOfASmallClusterStays(t *testing.T) {
+	for _, how := range []string{"plain", "second place", "damaged newest", "second loss"} {
+		for _, keys := range []int{3, 300} {
+			dir, said, cluster := t.TempDir(), hints(t), rebuiltCluster("0123456789abcdef")
+			writeFile(t, filepath.Join(dir, lastGood), backupOf04(keys))
+			backUp := func(ahead time.Duration, args ...string) {
+				if _, _, err := playOver(t, clockedGateway{cluster, ahead}, backupCommand, args...); err != nil {
+					t.Fatal(err)
+				}
+			}
+			switch how {
+			case "second place":
+				backUp(0, t.TempDir())
+			case "damaged newest":
+				writeFile(t, filepath.Join(dir, "ringkv-19990103T000000Z.jsonl.gz"), backupOf04(keys)[:backupLen(keys)-4])
+			case "second loss":
+				backUp(-time.Hour, "-keep-days", "7", dir)
+				cluster = rebuiltCluster("fedcba9876543210")
+			}
+			backUp(0, "-keep-days", "7", dir)
+			said()
+			_, _, err := play(t, restoreCommand, []string{"-check", dir}, cluster)
+			stays, doubt := slices.Contains(filesIn(dir), lastGood), said()
+			if !stays || !strings.Contains(doubt, lastGood) {
+				t.Errorf("%s, %d keys in %d bytes against 1 in %d: stays %v, restore says %.30q (%v)", how, keys, backupLen(keys),
+					len(readFile(t, filepath.Join(dir, noonBackup))), stays, doubt, err)
+			}
+		}
+	}
+}
+
+func backupLen(keys int) int { return len(backupOf04(keys)) }
