@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
 
@@ -118,7 +119,7 @@ func TestDeleteAsksFirst(t *testing.T) {
 }
 
 // Writers of one key that meet all the time: each is acknowledged, and takes two round trips at
-// most.
+// most. Only if two of them draw the same index, in one of twenty runs, does it take a read to settle that.
 func TestContendedPutsAreAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 3, "a", "b", "c")
@@ -138,9 +139,14 @@ func TestContendedPutsAreAcknowledged(t *testing.T) {
 		}
 		all.Wait()
 		c.messages.Wait()
+		indexes, collided := map[uint64]bool{}, false
+		for v := range c.values.Range {
+			index := v.(record.Version).Index()
+			collided, indexes[index] = collided || indexes[index], true
+		}
 		sent := 0
 		for _, n := range c.nodes {
-			if n.got[wire.OpRead] > 0 {
+			if n.got[wire.OpRead] > 0 && !collided {
 				t.Errorf("%s was asked to read %d times, want never", n.id, n.got[wire.OpRead])
 			}
 			sent += n.got[wire.OpWrite]
