@@ -16,7 +16,7 @@ var storeBugs = []bug{
 	{"failed sync ignored", "jsonstore/write.go",
 		`return s.fail("sync "+seg.name(), err)`, "_ = err"},
 	{"failed sync taken for a full disk", "jsonstore/write.go",
-		`return s.fail("sync "+seg.name(), err)`, "return s.takeBackLocked(err)"},
+		`return s.fail("sync "+seg.name(), err)`, "return s.rollBackLocked(err)"},
 	{"failed write not cut off", "jsonstore/write.go",
 		"err := seg.file.Truncate(seg.size.Load())", "err := error(nil)"},
 	{"new segment without a sync of the directory", "jsonstore/segment.go",

@@ -136,6 +136,7 @@ func TestRefusalsWaitForWhatTheyRestOn(t *testing.T) {
 		synctest.Wait() // all that can be answered is
 		select {
 		case r := <-refusal:
+			close(st.gate) // or the replica could never stop
 			t.Fatalf("a write is refused (%v) while what it rests on isn't durable", r.Status)
 		default:
 		}
