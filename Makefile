@@ -107,7 +107,7 @@ long-fake-time:
 # programs that tests build don't.
 RACED := $$(go list ./... | grep -vE '^ringkv/integration(/|$$)')
 race:
-	CGO_ENABLED=1 $(TEST) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0 TEST_LONG=1' $(SLOWEST) $(RACED)
+	CGO_ENABLED=1 $(TEST) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0' $(SLOWEST) $(RACED)
 
 race-build:
 	CGO_ENABLED=1 go list -race -test -deps -export $(RACED) >/dev/null

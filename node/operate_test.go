@@ -14,6 +14,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/tier"
 )
 
 // An operated node runs as the program does, in this process.
@@ -154,9 +155,9 @@ func TestAnOperatorsDay(t *testing.T) {
 		if err != nil {
 			t.Fatalf("the node that left ended with %v, want nil", err)
 		}
-	case <-time.After(60 * time.Second):
+	case <-time.After(tier.Limit(time.Minute, 10*time.Minute)): // under the race detector, four nodes share a thread
 		_, text := d.call("GET", "/status", "")
-		t.Fatalf("the node has not left after a minute: %s", text)
+		t.Fatalf("the node has not left: %s", text)
 	}
 	const whatToDo = "start another node first"
 	code, text := c.call("POST", "/leave", "")
