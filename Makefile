@@ -135,7 +135,7 @@ tools: consul ## run Patroni, Terraform and Vault's storage backend on ringkv
 MINUTES ?= 60
 # The first seed is the time, so that each soak tries new ones. FROM= names another.
 FROM := $(shell date +%s)
-soak: consul ## run new seeds of the simulation and the models, then break three things at once for MINUTES=60
+soak: consul ## run new seeds of the simulation and the models, then real faults and the drill for MINUTES=60 each
 	$(TEST) -timeout 0 ./integration/simulation -run '^TestSimulation$$' -runtime stock -from $(FROM) -seeds 500
 	$(TEST) -timeout 0 ./integration/model -from $(FROM) -runs 200000
 	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
@@ -143,6 +143,7 @@ soak: consul ## run new seeds of the simulation and the models, then break three
 	$(TEST) -timeout 0 ./integration/model/transactions -from $(FROM) -runs 500000
 	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes \
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
+	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)
 
 seeded: ## put each known bug into a copy of the source: a test must fail; 16 minutes
 	go test -count=1 -timeout 0 -v ./integration/seeded -planted 1

@@ -30,11 +30,13 @@
 //	past_test.go      old values are what clients were told, and an undo brings them back
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
+//	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
 // `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
-// tools_test.go and patroni_test.go are for `make tools`. `make soak` runs mix_test.go for an hour.
+// tools_test.go and patroni_test.go are for `make tools`. `make soak` runs mix_test.go and the drill
+// for an hour each.
 //
 // Tests run in parallel, after those that need the machine for themselves: they set firewall rules or
 // the environment, use ports that aren't reserved, or saturate the CPU or the disk.

@@ -1,0 +1,448 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/past"
+	"ringkv/integration/load"
+)
+
+// A drillStep is something that the operator does. take reports whether it has had an effect.
+type drillStep struct {
+	name string
+	take func(*drill) bool
+}
+
+// drillSteps come in rounds, each in a new order.
+var drillSteps = []drillStep{
+	{"backup", (*drill).backUp},
+	{"restore", func(d *drill) bool { return d.restore(false) }},
+	{"restore -replace", func(d *drill) bool { return d.restore(true) }},
+	{"import", func(d *drill) bool { return d.importFile(false) }},
+	{"import -replace", func(d *drill) bool { return d.importFile(true) }},
+	{"undo", func(d *drill) bool { return d.undo(true) }},
+	{"undo -key-by-key", func(d *drill) bool { return d.undo(false) }},
+	{"apply", func(d *drill) bool { return d.apply(false) }},
+	{"apply -delete", func(d *drill) bool { return d.apply(true) }},
+	{"adopt", func(d *drill) bool { return d.moveAny("adopt") }},
+	{"release", func(d *drill) bool { return d.moveAny("release") }},
+	{"give a value a ttl", (*drill).addTTL},
+	{"restart a node", func(d *drill) bool { return d.restartOne(d.Nodes()) }},
+	{"restart a gateway", func(d *drill) bool { return d.restartOne(d.Gateways()) }},
+	{"lose all nodes, now and then", func(d *drill) bool { return d.rng.IntN(3) == 0 && d.loseCluster() }},
+}
+
+// prepare picks the folder for a command, and lets clients change it. As a rule, ringkv has a part of it.
+func (d *drill) prepare() (folder string) {
+	folder = pick(d.rng, append([]string{"mix/"}, drillFolders...))
+	if d.isConsuls(folder) && d.rng.IntN(4) > 0 {
+		folder = drillFolders[0]
+	}
+	d.work(folder, allClients, 6)
+	d.expectKeys()
+	return folder
+}
+
+// consulsIn returns the folders below a prefix that are in Consul.
+func (d *drill) consulsIn(prefix string) []string {
+	return slices.DeleteFunc(foldersIn(prefix), func(folder string) bool { return !d.inConsul[folder] })
+}
+
+func (d *drill) isConsuls(prefix string) bool {
+	return slices.Equal(d.consulsIn(prefix), foldersIn(prefix))
+}
+
+func flagIf(set bool, flag string) string {
+	if set {
+		return flag
+	}
+	return ""
+}
+
+func (d *drill) undo(atomic bool) bool {
+	folder := d.prepare()
+	var since time.Time
+	for _, f := range foldersIn(folder) {
+		if d.historySince[f].After(since) {
+			since = d.historySince[f]
+		}
+	}
+	to := d.moments[d.rng.IntN(len(d.moments))]
+	if to.time.Before(since) && d.rng.IntN(4) > 0 {
+		to = d.moments[len(d.moments)-1]
+	}
+	c := drillCommand{folder: folder, clients: allClients, atomic: atomic, omits: d.consulsIn(folder),
+		line: fmt.Sprintf("undo -yes %s -to %s %s", flagIf(!atomic, "-key-by-key"),
+			to.time.Format(time.RFC3339Nano), folder),
+		effect: func(key string, found drillValue, at time.Time) (drillValue, drillCount) {
+			was := to.keys[key]
+			was.Session = ""
+			switch {
+			case !strings.HasPrefix(key, folder), d.inConsul[folderOf(key)], found.Session != "",
+				strings.HasSuffix(key, memberName), found == was:
+				return found, notCounted
+			case was.expiredAt(at):
+				return found, countRefused
+			}
+			return was, countChanged
+		}}
+	if !atomic {
+		c.clients = clientsWithoutBank
+	}
+	if d.isConsuls(folder) {
+		c.refusal = "Consul"
+	} else if to.time.Before(since.Add(2 * past.Skew)) {
+		c.refusal = "doesn't reach that far back"
+	}
+	return d.carryOut(c)
+}
+
+// apply publishes some settings, of which some are unchanged. With -delete, it also opens the accounts anew.
+func (d *drill) apply(deletes bool) bool {
+	folder, dir, files := d.prepare(), d.t.TempDir(), map[string]string{}
+	for _, f := range foldersIn(folder) {
+		if d.inConsul[f] && !d.isConsuls(folder) {
+			continue
+		}
+		for _, i := range d.rng.Perm(len(settingNames))[:3] {
+			key := f + settingNames[i]
+			if files[key] = d.keys[key].Value; files[key] == "" || d.rng.IntN(3) > 0 {
+				files[key] = d.newValue().Value
+			}
+		}
+		if d.rng.IntN(4) == 0 {
+			files[f+leaderName] = d.newValue().Value
+		}
+		for i := 0; deletes && i < len(accountNames); i++ {
+			files[f+accountNames[i]] = fmt.Sprint(balance)
+		}
+	}
+	for key, value := range files {
+		d.writeFile(filepath.Join(dir, strings.TrimPrefix(key, folder)), value)
+	}
+	c := drillCommand{line: fmt.Sprintf("apply -yes %s %s %s", flagIf(deletes, "-delete"), dir, folder),
+		folder: folder, clients: allClients, atomic: true,
+		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
+			next := found
+			if value, hasFile := files[key]; hasFile && (found.Session != "" || d.inConsul[folderOf(key)]) {
+				return found, countRefused
+			} else if hasFile {
+				next = drillValue{Value: value, Flags: found.Flags}
+			} else if deletes && strings.HasPrefix(key, folder) && found.Session == "" && !d.inConsul[folderOf(key)] {
+				next = drillValue{}
+			}
+			if next == found {
+				return found, notCounted
+			}
+			return next, countChanged
+		}}
+	if deletes {
+		c.omits = d.consulsIn(folder)
+	}
+	if d.isConsuls(folder) {
+		c.refusal = "Consul"
+	}
+	return d.carryOut(c)
+}
+
+func (d *drill) writeFile(path, text string) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		d.t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// A drillLine is a line of an export or a backup.
+type drillLine struct {
+	Key     string `json:"key"`
+	Value   string `json:"value"`
+	Flags   uint64 `json:"flags,omitempty"`
+	Expires int64  `json:"expires,omitempty"`
+}
+
+// importFile imports some settings and a leader. Some have an expiry time, which may have passed.
+func (d *drill) importFile(replace bool) bool {
+	folder, keys, text := d.prepare(), drillKeys{}, ""
+	for _, f := range foldersIn(folder) {
+		for _, name := range append([]string{leaderName}, settingNames[d.rng.IntN(2):]...) {
+			v := d.newValue()
+			if name != leaderName && d.rng.IntN(3) == 0 {
+				v.Expires = time.Now().Add(d.pickTTL() - time.Duration(d.rng.IntN(2))*time.Minute).Unix()
+			}
+			line, _ := json.Marshal(drillLine{f + name, v.Value, v.Flags, v.Expires})
+			keys[f+name], text = v, text+string(line)+"\n"
+		}
+	}
+	file := filepath.Join(d.t.TempDir(), "keys.jsonl")
+	d.writeFile(file, text)
+	c := d.storing("import", replace, file, keys)
+	c.folder, c.clients = folder, allClients
+	return d.carryOut(c)
+}
+
+// storing returns a command that stores keys one by one.
+func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) drillCommand {
+	c := drillCommand{line: fmt.Sprintf("%s %s %s", verb, flagIf(replace, "-replace"), args),
+		effect: func(key string, found drillValue, at time.Time) (drillValue, drillCount) {
+			switch v := keys[key]; {
+			case !v.exists():
+				return found, notCounted
+			case d.inConsul[folderOf(key)]:
+				return found, countRefused
+			case v.expiredAt(at):
+				return found, countExpired
+			case found.Session != "", found.exists() && !replace:
+				return found, countKept
+			default:
+				return v, countStored
+			}
+		}}
+	for key := range keys {
+		if folder := folderOf(key); d.inConsul[folder] && !slices.Contains(c.omits, folder) {
+			c.omits = append(c.omits, folder)
+		}
+	}
+	return c
+}
+
+// restore takes the newest backup or an older one, and all of it or a folder.
+func (d *drill) restore(replace bool) bool {
+	d.needBackup()
+	folder, i := d.prepare(), d.rng.IntN(len(d.backups))
+	keys, args := d.backups[i].keys.clone(), d.place
+	if i < len(d.backups)-1 {
+		args = filepath.Join(d.place, d.backups[i].name)
+	}
+	only := keys.clone()
+	maps.DeleteFunc(only, func(key string, _ drillValue) bool { return !strings.HasPrefix(key, folder) })
+	if len(only) > 0 && d.rng.IntN(2) == 0 {
+		keys, args = only, "-only "+folder+" "+args
+	}
+	c := d.storing("restore", replace, args, keys)
+	if c.folder, c.clients = folder, allClients; replace {
+		c.clients = clientsWithoutBank
+	}
+	return d.carryOut(c)
+}
+
+func (d *drill) needBackup() {
+	load.Eventually(d.t, patience, "there is a backup", func() error {
+		if len(d.backups) == 0 && !d.backUp() {
+			return fmt.Errorf("it is not of one moment")
+		}
+		return nil
+	})
+}
+
+// backUp makes a backup, and judges its file. The place keeps the last few that are of one moment.
+func (d *drill) backUp() (oneMoment bool) {
+	const kept = 3
+	d.prepare()
+	d.carryOut(drillCommand{line: "backup " + d.place, clients: allClients, effect: noEffect, omits: d.consulsIn(""),
+		inspect: func(r drillResult) error {
+			said := regexp.MustCompile(`(?m)^(\S+): (\d+) keys?( of one moment)?`).FindStringSubmatch(r.output)
+			if said == nil || r.status != 0 {
+				return fmt.Errorf("a backup ends with 0, and names its file")
+			}
+			keys, err := readBackup(filepath.Join(d.place, said[1]))
+			if err != nil || fmt.Sprint(len(keys)) != said[2] {
+				return fmt.Errorf("its file has %d keys (%v)", len(keys), err)
+			}
+			if oneMoment = said[3] != ""; oneMoment {
+				d.backups = append(d.backups[max(0, len(d.backups)-kept):], drillSnapshot{name: said[1], keys: keys})
+			}
+			return d.checkBackup(keys, oneMoment, r)
+		}})
+	files, _ := filepath.Glob(filepath.Join(d.place, "*"))
+	for _, file := range files {
+		if !slices.ContainsFunc(d.backups, func(b drillSnapshot) bool { return b.name == filepath.Base(file) }) {
+			_ = os.Remove(file) // if it stays, the next restore fails the test
+		}
+	}
+	return oneMoment
+}
+
+// checkBackup wants each key of ringkv as it was at some time during r, without locks.
+func (d *drill) checkBackup(keys drillKeys, oneMoment bool, r drillResult) error {
+	for _, key := range drillKeyNames(keys) {
+		allowed := d.states(key)
+		if d.inConsul[folderOf(key)] || strings.HasSuffix(key, memberName) {
+			allowed = []drillValue{{}}
+		}
+		if !slices.ContainsFunc(allowed, func(v drillValue) bool { v.Session = ""; return v.allows(keys[key], r) }) {
+			return fmt.Errorf("%s is %v in its file, want one of %v without a session", key, keys[key], allowed)
+		}
+	}
+	if !oneMoment {
+		return nil
+	}
+	return keys.checkSums(slices.DeleteFunc(foldersIn(""), func(folder string) bool { return d.inConsul[folder] }))
+}
+
+func readBackup(path string) (drillKeys, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := gzip.NewReader(file)
+	if err != nil {
+		return nil, err
+	}
+	keys := drillKeys{}
+	for lines := json.NewDecoder(text); lines.More(); {
+		var l drillLine
+		if err := lines.Decode(&l); err != nil {
+			return nil, err
+		}
+		keys[l.Key] = drillValue{Value: l.Value, Flags: l.Flags, Expires: l.Expires}
+	}
+	return keys, nil
+}
+
+// moveAny adopts or releases a folder. If none is left for that, it first moves one the other way.
+func (d *drill) moveAny(verb string) bool {
+	folder := pick(d.rng, movingFolders)
+	if d.inConsul[folder] != (verb == "adopt") {
+		d.moveFolder(folder)
+	}
+	d.moveFolder(folder)
+	return true
+}
+
+// moveFolder moves a folder to the other store. If a lock or a ttl is in the way, the clients give that up.
+func (d *drill) moveFolder(folder string) {
+	d.work(folder, allClients, 3)
+	d.expectKeys()
+	fromConsul := d.inConsul[folder]
+	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
+	c := drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "lock|ttl",
+		clients: append([]drillClient{(*drill).contend, (*drill).resign, (*drill).deleteSetting}, movableClients...),
+		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
+			if folderOf(key) == folder && found.exists() && d.inConsul[folder] == fromConsul {
+				return found, countMoved
+			}
+			return found, notCounted
+		}}
+	if d.carryOut(c); d.inConsul[folder] == fromConsul {
+		d.unlock(folder + leaderName)
+		d.unlock(folder + memberName)
+		for _, name := range settingNames {
+			if d.keys[folder+name].Expires != 0 {
+				d.put(folder+name, d.newValue(), 0)
+			}
+		}
+		d.expectKeys()
+		c.clients, c.refusal = movableClients, ""
+		d.carryOut(c)
+	}
+	if d.inConsul[folder] == fromConsul {
+		d.t.Fatalf("%s has not moved", folder)
+	}
+}
+
+// addTTL changes nothing of a key but its expiry time, which a later undo has to notice.
+func (d *drill) addTTL() bool {
+	key := pick(d.rng, drillFolders) + pick(d.rng, settingNames)
+	v := d.keys[key]
+	if !v.exists() || v.Expires != 0 || d.inConsul[folderOf(key)] {
+		return false
+	}
+	d.put(key, v, d.pickTTL())
+	d.expectKeys()
+	return true
+}
+
+func (d *drill) restartOne(programs []string) bool {
+	name := pick(d.rng, programs)
+	d.note("stop and start %s", name)
+	d.Stop(d.t, name)
+	d.work("", allClients, 3)
+	d.Start(d.t, name)
+	d.WaitWhole(d.t)
+	d.expectKeys()
+	return true
+}
+
+// loseCluster loses all nodes with their disks, and follows "Recovering from the loss of a cluster" in
+// deploy/docs/backup.md.
+func (d *drill) loseCluster() bool {
+	d.needBackup()
+	d.prepare()
+	d.note("all nodes are lost, and a new cluster is founded")
+	d.Kill(d.t, d.Nodes()...)
+	for _, gateway := range d.Gateways() {
+		d.Stop(d.t, gateway)
+	}
+	for _, id := range d.Nodes() {
+		d.Wipe(d.t, id)
+	}
+	if _, err := d.Consul.Client.KV().Delete("ringkv/ringkv-node/placement", nil); err != nil {
+		d.t.Fatal(err)
+	}
+	for _, name := range slices.Concat(d.Nodes(), d.Gateways()) {
+		d.Start(d.t, name)
+	}
+	d.WaitWhole(d.t)
+
+	for key, v := range d.keys {
+		if !d.inConsul[folderOf(key)] {
+			delete(d.keys, key)
+			if v.Session != "" { // the locks are lost, so their holders have to stop
+				d.endSession(v.Session)
+			}
+		}
+	}
+	for _, folder := range drillFolders {
+		d.historySince[folder] = time.Now()
+		d.lost[folder] = slices.Contains(movingFolders, folder) && !d.inConsul[folder]
+	}
+	d.expectKeys()
+
+	newest := d.backups[len(d.backups)-1].keys
+	for key := range newest {
+		d.lost[folderOf(key)] = false
+	}
+	d.carryOut(d.storing("restore", false, d.place, newest))
+	for _, folder := range movingFolders {
+		if d.lost[folder] {
+			d.settle(folder)
+		}
+	}
+	return true
+}
+
+// settle decides about a folder that was adopted after the last backup: it takes Consul's old copies, or
+// begins anew in ringkv.
+func (d *drill) settle(folder string) {
+	verb, keys := pick(d.rng, []string{"release", "adopt"}), drillKeys{}
+	if verb == "release" {
+		d.retry("Consul's copies", func(string) error {
+			pairs, _, err := d.Consul.Client.KV().List(folder, nil)
+			for _, p := range pairs {
+				keys[p.Key] = drillValue{Value: string(p.Value), Flags: p.Flags, Session: p.Session}
+			}
+			return err
+		})
+	}
+	d.lost[folder] = false
+	maps.Copy(d.keys, keys)
+	d.carryOut(drillCommand{line: verb + " -no-copy -yes " + folder, moves: folder, effect: noEffect})
+	if d.events["folders that no backup had"]++; len(keys) == 0 {
+		d.fill(folder)
+		d.expectKeys()
+	}
+}
