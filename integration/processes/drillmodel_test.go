@@ -286,7 +286,12 @@ func (m *drillModel) checkFinished(c drillCommand, r drillResult) error {
 			return fmt.Errorf("it has changed %s, which its plan doesn't say", key)
 		}
 	}
-	for _, folder := range c.omits {
+	return r.checkOmissions(c.omits)
+}
+
+// checkOmissions wants the output to name the folders that the command has left out.
+func (r drillResult) checkOmissions(inConsul []string) error {
+	for _, folder := range inConsul {
 		if !r.says(folder) || !r.says("Consul") {
 			return fmt.Errorf("it doesn't say that it leaves out %s, which is in Consul", folder)
 		}

@@ -3,8 +3,10 @@
 package processes
 
 import (
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -37,7 +39,7 @@ var drillSteps = []drillStep{
 	{"apply -delete", func(d *drill) bool { return d.apply(true) }},
 	{"adopt", func(d *drill) bool { return d.moveAny("adopt") }},
 	{"release", func(d *drill) bool { return d.moveAny("release") }},
-	{"give a value a ttl", (*drill).addTTL},
+	{"undo of a ttl", (*drill).undoTTL},
 	{"restart a node", func(d *drill) bool { return d.restartOne(d.Nodes()) }},
 	{"restart a gateway", func(d *drill) bool { return d.restartOne(d.Gateways()) }},
 	{"lose all nodes, now and then", func(d *drill) bool { return d.rng.IntN(3) == 0 && d.loseCluster() }},
@@ -71,17 +73,24 @@ func flagIf(set bool, flag string) string {
 }
 
 func (d *drill) undo(atomic bool) bool {
-	folder := d.prepare()
-	var since time.Time
-	for _, f := range foldersIn(folder) {
-		if d.historySince[f].After(since) {
-			since = d.historySince[f]
-		}
-	}
-	to := d.moments[d.rng.IntN(len(d.moments))]
-	if to.time.Before(since) && d.rng.IntN(4) > 0 {
+	folder, to := d.prepare(), d.moments[d.rng.IntN(len(d.moments))]
+	if to.time.Before(d.historyBegin(folder)) && d.rng.IntN(4) > 0 {
 		to = d.moments[len(d.moments)-1]
 	}
+	return d.undoTo(to, folder, atomic)
+}
+
+// historyBegin returns the time from which all folders below a prefix have a history.
+func (d *drill) historyBegin(prefix string) (begin time.Time) {
+	for _, folder := range foldersIn(prefix) {
+		if d.historySince[folder].After(begin) {
+			begin = d.historySince[folder]
+		}
+	}
+	return begin
+}
+
+func (d *drill) undoTo(to drillSnapshot, folder string, atomic bool) bool {
 	c := drillCommand{folder: folder, clients: allClients, atomic: atomic, omits: d.consulsIn(folder),
 		line: fmt.Sprintf("undo -yes %s -to %s %s", flagIf(!atomic, "-key-by-key"),
 			to.time.Format(time.RFC3339Nano), folder),
@@ -102,7 +111,7 @@ func (d *drill) undo(atomic bool) bool {
 	}
 	if d.isConsuls(folder) {
 		c.refusal = "Consul"
-	} else if to.time.Before(since.Add(2 * past.Skew)) {
+	} else if to.time.Before(d.historyBegin(folder).Add(2 * past.Skew)) {
 		c.refusal = "doesn't reach that far back"
 	}
 	return d.carryOut(c)
@@ -241,7 +250,7 @@ func (d *drill) restore(replace bool) bool {
 func (d *drill) needBackup() {
 	load.Eventually(d.t, patience, "there is a backup", func() error {
 		if len(d.backups) == 0 && !d.backUp() {
-			return fmt.Errorf("it is not of one moment")
+			return errors.New("it is not of one moment")
 		}
 		return nil
 	})
@@ -251,11 +260,11 @@ func (d *drill) needBackup() {
 func (d *drill) backUp() (oneMoment bool) {
 	const kept = 3
 	d.prepare()
-	d.carryOut(drillCommand{line: "backup " + d.place, clients: allClients, effect: noEffect, omits: d.consulsIn(""),
+	d.carryOut(drillCommand{line: "backup " + d.place, clients: allClients, effect: noEffect,
 		inspect: func(r drillResult) error {
 			said := regexp.MustCompile(`(?m)^(\S+): (\d+) keys?( of one moment)?`).FindStringSubmatch(r.output)
-			if said == nil || r.status != 0 {
-				return fmt.Errorf("a backup ends with 0, and names its file")
+			if said == nil {
+				return errors.New("it names no file")
 			}
 			keys, err := readBackup(filepath.Join(d.place, said[1]))
 			if err != nil || fmt.Sprint(len(keys)) != said[2] {
@@ -264,7 +273,7 @@ func (d *drill) backUp() (oneMoment bool) {
 			if oneMoment = said[3] != ""; oneMoment {
 				d.backups = append(d.backups[max(0, len(d.backups)-kept):], drillSnapshot{name: said[1], keys: keys})
 			}
-			return d.checkBackup(keys, oneMoment, r)
+			return cmp.Or(d.checkBackup(keys, oneMoment, r), r.checkOmissions(d.consulsIn("")))
 		}})
 	files, _ := filepath.Glob(filepath.Join(d.place, "*"))
 	for _, file := range files {
@@ -354,16 +363,19 @@ func (d *drill) moveFolder(folder string) {
 	}
 }
 
-// addTTL changes nothing of a key but its expiry time, which a later undo has to notice.
-func (d *drill) addTTL() bool {
-	key := pick(d.rng, drillFolders) + pick(d.rng, settingNames)
-	v := d.keys[key]
-	if !v.exists() || v.Expires != 0 || d.inConsul[folderOf(key)] {
-		return false
+// undoTTL changes nothing of a key but its expiry time, and undoes that.
+func (d *drill) undoTTL() bool {
+	folder, v := pick(d.rng, drillFolders), d.newValue()
+	if d.inConsul[folder] {
+		folder = drillFolders[0]
 	}
+	key := folder + pick(d.rng, settingNames)
+	d.put(key, v, 0)
+	d.expectKeys()
+	d.noteMoment()
 	d.put(key, v, d.pickTTL())
 	d.expectKeys()
-	return true
+	return d.undoTo(d.moments[len(d.moments)-1], folder, true)
 }
 
 func (d *drill) restartOne(programs []string) bool {
