@@ -195,7 +195,8 @@ func (d *drill) carryOut(c drillCommand) (effective bool) {
 		}
 		d.events["failed commands"]++
 	}
-	d.t.Fatalf("ringkv %s has failed %d times, the last with:\n%s", c.line, attempts, r.output)
+	d.t.Fatalf("ringkv %s has failed %d times. What it lacks to be finished: %v\n%s", c.line, attempts,
+		d.checkFinished(c, r), r.output)
 	return false
 }
 

@@ -186,9 +186,9 @@ type drillLine struct {
 func (d *drill) importFile(replace bool) bool {
 	folder, keys, text := d.prepare(), drillKeys{}, ""
 	for _, f := range foldersIn(folder) {
-		for _, name := range append([]string{leaderName}, settingNames[d.rng.IntN(2):]...) {
+		for i, name := range append([]string{leaderName}, settingNames[d.rng.IntN(2):]...) {
 			v := d.newValue()
-			if name != leaderName && d.rng.IntN(3) == 0 {
+			if i > 1 && d.rng.IntN(3) == 0 {
 				v.Expires = time.Now().Add(d.pickTTL() - time.Duration(d.rng.IntN(2))*time.Minute).Unix()
 			}
 			line, _ := json.Marshal(drillLine{f + name, v.Value, v.Flags, v.Expires})
@@ -209,19 +209,19 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 			switch v := keys[key]; {
 			case !v.exists():
 				return found, notCounted
-			case d.inConsul[folderOf(key)]:
-				return found, countRefused
 			case v.expiredAt(at):
 				return found, countExpired
+			case d.inConsul[folderOf(key)]:
+				return found, countForeign
 			case found.Session != "", found.exists() && !replace:
 				return found, countKept
 			default:
 				return v, countStored
 			}
 		}}
-	for key := range keys {
-		if folder := folderOf(key); d.inConsul[folder] && !slices.Contains(c.omits, folder) {
-			c.omits = append(c.omits, folder)
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if folder := folderOf(key); d.inConsul[folder] && c.omits == nil { // it names one key, and counts all
+			c.omits = []string{folder}
 		}
 	}
 	return c
