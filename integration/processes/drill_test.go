@@ -5,6 +5,7 @@ package processes
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"regexp"
 	"slices"
@@ -138,7 +139,7 @@ func (d *drill) noteMoment() {
 			return
 		}
 	}
-	d.moments = append(d.moments[max(0, len(d.moments)-kept):], drillSnapshot{time: now, keys: d.keys.clone()})
+	d.moments = append(d.moments[max(0, len(d.moments)-kept):], drillSnapshot{time: now, keys: maps.Clone(d.keys)})
 }
 
 // A drillCommand is a command of ringkv, with all that the judge needs to know of it.
@@ -271,7 +272,9 @@ func (d *drill) checkOwners(c drillCommand, r drillResult) error {
 	var table struct {
 		Folders map[string]struct{ In string }
 	}
-	d.retry("the table of folders", func(gateway string) error { return d.client.Ask(d.t, gateway, "/folders", &table) })
+	d.retry("the table of folders", func(gateway string) error {
+		return d.client.Ask(d.t, gateway, "/folders", &table)
+	})
 	for _, folder := range movingFolders {
 		in := table.Folders[folder].In
 		switch moved := d.inConsul[folder] != (in == "consul"); {

@@ -74,8 +74,6 @@ func (v drillValue) String() string {
 
 type drillKeys map[string]drillValue
 
-func (k drillKeys) clone() drillKeys { return maps.Clone(k) }
-
 // addList adds the keys of a response to ?recurse.
 func (k drillKeys) addList(text string) error {
 	var entries []struct {

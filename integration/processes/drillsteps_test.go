@@ -46,12 +46,13 @@ var drillSteps = []drillStep{
 }
 
 // prepare picks the folder for a command, and lets clients change it. As a rule, ringkv has a part of it.
-func (d *drill) prepare() (folder string) {
+func (d *drill) prepare(last ...drillClient) (folder string) {
 	folder = pick(d.rng, append([]string{"mix/"}, drillFolders...))
 	if d.isConsuls(folder) && d.rng.IntN(4) > 0 {
 		folder = drillFolders[0]
 	}
 	d.work(folder, allClients, 6)
+	d.work(folder, last, 2*len(last))
 	d.expectKeys()
 	return folder
 }
@@ -184,7 +185,7 @@ type drillLine struct {
 
 // importFile imports some settings and a leader. Some have an expiry time, which may have passed.
 func (d *drill) importFile(replace bool) bool {
-	folder, keys, text := d.prepare(), drillKeys{}, ""
+	folder, keys, text := d.prepare((*drill).deleteSetting), drillKeys{}, ""
 	for _, f := range foldersIn(folder) {
 		for i, name := range append([]string{leaderName}, settingNames[d.rng.IntN(2):]...) {
 			v := d.newValue()
@@ -230,12 +231,12 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 // restore takes the newest backup or an older one, and all of it or a folder.
 func (d *drill) restore(replace bool) bool {
 	d.needBackup()
-	folder, i := d.prepare(), d.rng.IntN(len(d.backups))
-	keys, args := d.backups[i].keys.clone(), d.place
+	folder, i := d.prepare((*drill).deleteSetting), d.rng.IntN(len(d.backups))
+	keys, args := maps.Clone(d.backups[i].keys), d.place
 	if i < len(d.backups)-1 {
 		args = filepath.Join(d.place, d.backups[i].name)
 	}
-	only := keys.clone()
+	only := maps.Clone(keys)
 	maps.DeleteFunc(only, func(key string, _ drillValue) bool { return !strings.HasPrefix(key, folder) })
 	if len(only) > 0 && d.rng.IntN(2) == 0 {
 		keys, args = only, "-only "+folder+" "+args
