@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
@@ -140,7 +141,8 @@ type importer struct {
 	selects  func(key string) bool // the keys to send
 	again    string                // what to do after an error
 
-	superseded int // values that were skipped because their keys occur again later
+	unanswered atomic.Bool // some request has had no response
+	superseded int         // values that were skipped because their keys occur again later
 
 	mu     sync.Mutex    // guards what follows
 	counts client.Answer // the counts of all batches
@@ -176,6 +178,9 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		}
 		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
 			i.line, i.err, but, i.again)
+	}
+	if i.unanswered.Load() {
+		hint("the counts may be too low: the gateway didn't answer a request whose keys may be stored")
 	}
 	if i.consul.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's by "+
@@ -264,6 +269,9 @@ func (i *importer) try(ctx context.Context, lines []byte) (counts client.Answer,
 	resp, err := i.gateway.Fetch(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
 		Body: lines})
 	if f, ok := errors.AsType[*client.Failure](err); ok {
+		if f.Unanswered {
+			i.unanswered.Store(true)
+		}
 		return f.Answer, err
 	} else if err != nil {
 		return counts, err

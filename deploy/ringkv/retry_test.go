@@ -288,3 +288,14 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 		t.Errorf("an interrupted import says %v", err)
 	}
 }
+
+func TestAnImportWithoutAnAnswerSaysThatKeysMayBeStored(t *testing.T) {
+	said, file := hints(t), filepath.Join(t.TempDir(), "keys")
+	if err := os.WriteFile(file, []byte(line(1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) { return 0, nil })
+	if text := said(); err == nil || !strings.Contains(text, "may be stored") {
+		t.Errorf("import ends with %v, and says %q", err, text)
+	}
+}
