@@ -75,6 +75,7 @@ type drill struct {
 
 	inConsul     map[string]bool      // by folder
 	lost         map[string]bool      // folders that were adopted by a cluster that is gone
+	moved        map[string]time.Time // when a folder last changed its owner
 	historySince map[string]time.Time // when a folder last moved, or the cluster was founded
 	moments      []drillSnapshot      // the latest times to which an undo may go back
 	place        string               // of the backups
@@ -103,8 +104,9 @@ func newDrill(t *testing.T, rng *rand.Rand) *drill {
 			GatewayEnv: []string{"RINGKV_FROM_CONSUL=" + strings.Join(movingFolders, ",")}})},
 		drillModel: drillModel{keys: drillKeys{}, earlier: map[string][]drillValue{}},
 		t:          t, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), place: t.TempDir(),
-		inConsul: map[string]bool{}, lost: map[string]bool{}, historySince: map[string]time.Time{},
-		kv: map[string]*api.KV{}, clock: oracle.NewHistory(nil),
+		inConsul: map[string]bool{}, lost: map[string]bool{}, moved: map[string]time.Time{},
+		historySince: map[string]time.Time{},
+		kv:           map[string]*api.KV{}, clock: oracle.NewHistory(nil),
 		sessions: oracle.Sessions{}, turns: map[string][]oracle.Turn{}, events: map[string]int{},
 	}
 	for _, gateway := range d.Gateways() {
@@ -284,6 +286,7 @@ func (d *drill) checkOwners(c drillCommand, r drillResult) error {
 			return fmt.Errorf("%s is in %q", folder, in)
 		case moved:
 			d.inConsul[folder], d.historySince[folder] = in == "consul", time.Now()
+			d.moved[folder] = time.Now()
 		}
 	}
 	return nil

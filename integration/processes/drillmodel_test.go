@@ -260,8 +260,8 @@ func (m *drillModel) judge(c drillCommand, r drillResult) (finished bool, err er
 	return false, m.explain(r, noEffect, c.effect)
 }
 
-// retried reports whether the command has repeated a request, so that it can't know what the first one did.
-func (r drillResult) retried() bool { return r.says("trying again") }
+// retried reports whether the command has said that it can't know what one of its requests did.
+func (r drillResult) retried() bool { return r.says("trying again|the counts may be too low") }
 
 // checkFinished wants all of a command's effect, true counts, and the names of what it has changed or omitted.
 func (m *drillModel) checkFinished(c drillCommand, r drillResult) error {

@@ -212,7 +212,7 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 				return found, notCounted
 			case v.expiredAt(at):
 				return found, countExpired
-			case d.inConsul[folderOf(key)]:
+			case d.inConsul[folderOf(key)], d.lost[folderOf(key)]:
 				return found, countForeign
 			case found.Session != "", found.exists() && !replace:
 				return found, countKept
@@ -221,7 +221,7 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 			}
 		}}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if folder := folderOf(key); d.inConsul[folder] && c.omits == nil { // it names one key, and counts all
+		if folder := folderOf(key); (d.inConsul[folder] || d.lost[folder]) && c.omits == nil { // it names one key, and counts all
 			c.omits = []string{folder}
 		}
 	}
@@ -272,7 +272,8 @@ func (d *drill) backUp() (oneMoment bool) {
 				return fmt.Errorf("its file has %d keys (%v)", len(keys), err)
 			}
 			if oneMoment = said[3] != ""; oneMoment {
-				d.backups = append(d.backups[max(0, len(d.backups)-kept):], drillSnapshot{name: said[1], keys: keys})
+				d.backups = append(d.backups[max(0, len(d.backups)-kept):],
+					drillSnapshot{name: said[1], time: r.ended, keys: keys})
 			}
 			return cmp.Or(d.checkBackup(keys, oneMoment, r), r.checkOmissions(d.consulsIn("")))
 		}})
@@ -425,11 +426,11 @@ func (d *drill) loseCluster() bool {
 	}
 	d.expectKeys()
 
-	newest := d.backups[len(d.backups)-1].keys
-	for key := range newest {
-		d.lost[folderOf(key)] = false
+	newest := d.backups[len(d.backups)-1]
+	for folder := range d.lost {
+		d.lost[folder] = d.lost[folder] && d.moved[folder].After(newest.time)
 	}
-	d.carryOut(d.storing("restore", false, d.place, newest))
+	d.carryOut(d.storing("restore", false, d.place, newest.keys))
 	for _, folder := range movingFolders {
 		if d.lost[folder] {
 			d.settle(folder)
@@ -451,7 +452,7 @@ func (d *drill) settle(folder string) {
 			return err
 		})
 	}
-	d.lost[folder] = false
+	d.lost[folder], d.moved[folder] = false, time.Now()
 	maps.Copy(d.keys, keys)
 	d.carryOut(drillCommand{line: verb + " -no-copy -yes " + folder, moves: folder, effect: noEffect})
 	if d.events["folders that no backup had"]++; len(keys) == 0 {
