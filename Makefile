@@ -145,7 +145,7 @@ soak: consul ## run new seeds of the simulation and the models, then real faults
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
 	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)
 
-seeded: ## put each known bug into a copy of the source: a test must fail; 16 minutes
+seeded: ## put each known bug into a copy of the source: a test must fail; about an hour
 	go test -count=1 -timeout 0 -v ./integration/seeded -planted 1
 
 # If etcd can't be built, it is left out. The program that asks it shall not slow it down: hence SHIP.
