@@ -49,14 +49,22 @@ func (m *Migration) Run(ctx context.Context) error {
 }
 
 // idle reports whether this program has no -from-consul, and the table has nothing for it to refuse. Then requests
-// don't read the table: Run keeps it up to date. Every request calls idle before covers.
-func (m *Migration) idle(ctx context.Context) bool {
+// don't read the table: Run keeps it up to date.
+func (m *Migration) idle() bool {
 	l := m.last.Load()
-	if l == nil {
-		m.awaitFirstRead(ctx)
-		l = m.last.Load()
-	}
 	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0)
+}
+
+// admit is the first call for each request. It waits for the first read of the table. The program may learn meanwhile
+// that it must not serve its cluster, so the router's check of that is repeated.
+func (m *Migration) admit(ctx context.Context) error {
+	if m.last.Load() != nil {
+		return nil
+	}
+	if m.awaitFirstRead(ctx); m.Router.Cluster == nil {
+		return nil
+	}
+	return m.Router.Cluster.Admit(ctx)
 }
 
 func (m *Migration) awaitFirstRead(ctx context.Context) {

@@ -46,7 +46,7 @@ type attempt struct {
 // the keys have switched meanwhile, a read is repeated, and a write has an unknown outcome. run must
 // not pass anything on to the client unless attempt.stands says so.
 func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*attempt) error) error {
-	l := m.last.Load() // a read may start from any earlier layout, since it can be repeated
+	l := m.last.Load()                                           // a read may start from any earlier layout, since it can be repeated
 	if l == nil || k == writing || l.lost || l.holds(spans, k) { // a restore keeps the turn
 		var err error
 		if l, err = m.await(ctx, spans, k); err != nil {

@@ -18,7 +18,9 @@ import (
 
 // ServeKV implements consulkv.Migration.
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
-	if m.idle(r.Context()) {
+	if err := m.admit(r.Context()); err != nil {
+		return err
+	} else if m.idle() {
 		return local(w, r)
 	}
 	query, s, k := r.URL.Query(), span{name: key}, writing
@@ -110,7 +112,9 @@ func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.
 // ServeTxn implements consulkv.Migration.
 func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
 	local httpapi.Handler) (err error) {
-	if m.idle(r.Context()) {
+	if err := m.admit(r.Context()); err != nil {
+		return err
+	} else if m.idle() {
 		return local(w, r)
 	}
 	var spans []span

@@ -1,10 +1,12 @@
 package migration
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -210,6 +212,29 @@ func TestAProgramThatStartsWithoutTheTable(t *testing.T) {
 		}
 		stop.result <- errors.New("no quorum")
 		node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
+	})
+}
+
+// A contestedCluster refuses requests once it is set.
+type contestedCluster struct {
+	httpapi.Cluster
+	atomic.Bool
+}
+
+func (c *contestedCluster) Admit(context.Context) error {
+	if c.Load() {
+		return notReady("two clusters")
+	}
+	return nil
+}
+
+func TestARequestThatHasWaitedForTheTableIsAdmittedAgain(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g, cluster := w.lazyGateway(""), new(contestedCluster)
+		g.Router.Cluster = cluster
+		read := g.start("GET /kv/a").wantWaiting()
+		cluster.Store(true)
+		read.want(http.StatusServiceUnavailable, "two clusters")
 	})
 }
 

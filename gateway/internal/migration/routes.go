@@ -32,7 +32,11 @@ const (
 func Mount(r *httpapi.Router, m *Migration) {
 	for method, serve := range map[string]httpapi.Handler{http.MethodGet: m.showFolders, http.MethodPost: m.moveFolder} {
 		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
-			if m == nil || m.idle(r.Context()) {
+			if m == nil {
+				return errNoFlag
+			} else if err := m.admit(r.Context()); err != nil {
+				return err
+			} else if m.idle() {
 				return errNoFlag
 			}
 			err := serve(w, r)

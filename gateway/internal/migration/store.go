@@ -41,7 +41,9 @@ func (g Guarded) key(ctx context.Context, key string, k kind, operation func() e
 
 // keys runs an operation on keys that ringkv owns, all under one guard.
 func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func() error) error {
-	if g.m.idle(ctx) {
+	if err := g.m.admit(ctx); err != nil {
+		return err
+	} else if g.m.idle() {
 		return operation()
 	}
 	var spans []span
@@ -170,7 +172,9 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	page coordinator.Page, err error,
 ) {
 	s := span{prefix, true}
-	if g.m.idle(ctx) || !g.m.covers(s) {
+	if err := g.m.admit(ctx); err != nil {
+		return page, err
+	} else if !g.m.covers(s) {
 		return g.m.Store.List(ctx, prefix, after, limit, opt)
 	}
 	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
@@ -187,8 +191,8 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 
 // InConsul returns the folders that Consul has among the keys with a prefix, which List and History leave out.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (folders []string, err error) {
-	if m.idle(ctx) || !m.covers(span{prefix, true}) {
-		return nil, nil
+	if err := m.admit(ctx); err != nil || !m.covers(span{prefix, true}) {
+		return nil, err
 	}
 	l, err := m.read(ctx)
 	if err != nil {
@@ -221,7 +225,9 @@ func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 	if q.Key == "" {
 		s = span{q.Prefix, true}
 	}
-	if (g.m.idle(ctx) || !g.m.covers(s)) && !g.m.wasAdopted(s) {
+	if err := g.m.admit(ctx); err != nil {
+		return nil, nil, err
+	} else if !g.m.covers(s) && !g.m.wasAdopted(s) {
 		return g.source.Changes(ctx, q)
 	}
 	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
