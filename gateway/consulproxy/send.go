@@ -48,17 +48,18 @@ func (p *Proxy) Send(r *http.Request) (*http.Response, error) {
 	case <-r.Context().Done():
 		return nil, httpapi.NotReady.WithDetail(cancelled)
 	}
-	resp, err := p.roundTrip(p.short, r)
-	if err != p.noConnection {
-		return resp, err
-	}
-	poll.Pause(r.Context(), pollInterval/4) // for the agent to notice the connections that were closed
-	if r = r.Clone(r.Context()); r.GetBody != nil {
-		if r.Body, err = r.GetBody(); err != nil {
-			return nil, p.noConnection
+	for try := 1; ; try++ {
+		resp, err := p.roundTrip(p.short, r)
+		if err != p.noConnection || try == connectionTries {
+			return resp, err
+		}
+		poll.Pause(r.Context(), shedTime)
+		if r = r.Clone(r.Context()); r.GetBody != nil {
+			if r.Body, err = r.GetBody(); err != nil {
+				return nil, p.noConnection
+			}
 		}
 	}
-	return p.roundTrip(p.short, r)
 }
 
 func (p *Proxy) roundTrip(transport *http.Transport, r *http.Request) (*http.Response, error) {

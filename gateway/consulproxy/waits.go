@@ -17,6 +17,11 @@ const (
 	spareConnections = maxSending + 16
 	// pollInterval is how long a blocking query without a connection waits before it reads.
 	pollInterval = time.Second
+	// shedTime is how long the agent gets to notice the connections that were closed.
+	shedTime = 250 * time.Millisecond
+	// connectionTries is how often a short request is sent while the agent refuses it. Each refusal frees more
+	// connections, since other programs of the machine may have taken the spare ones.
+	connectionTries = 5
 	// limitMemory is how long a refusal counts. The operator may have raised the limit by then.
 	limitMemory = 10 * time.Minute
 )
@@ -56,7 +61,7 @@ func (ws *waits) begin(ctx context.Context) (_ context.Context, end func()) {
 func (ws *waits) shrink() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if time.Since(ws.refused) < pollInterval { // the refusal may be older than the last shrink
+	if time.Since(ws.refused) < shedTime { // the refusal may be older than the last shrink
 		return
 	}
 	ws.refused, ws.most = time.Now(), max(len(ws.open)-spareConnections, 0)
