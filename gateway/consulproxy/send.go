@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"strings"
 	"time"
 
 	"ringkv/gateway/httpapi"
@@ -72,6 +73,10 @@ func (p *Proxy) roundTrip(transport *http.Transport, r *http.Request) (*http.Res
 		return p.checkLimits(resp)
 	case r.Context().Err() != nil:
 		problem.Detail = cancelled
+	case strings.Contains(err.Error(), "readLoopPeekFailLocked"):
+		// The agent refuses a connection as soon as it is open. net/http has no error value for a response that
+		// comes before the request is written.
+		return nil, p.refused()
 	default:
 		problem.Detail = fmt.Sprintf("this key is in Consul, and the agent at %s doesn't answer: %v. Start "+
 			"it, or set CONSUL_HTTP_ADDR for the gateway", p.agent, err)
@@ -94,14 +99,19 @@ func (p *Proxy) checkLimits(resp *http.Response) (*http.Response, error) {
 		return nil, httpapi.Overloaded.WithDetail("Consul refuses more requests a second: raise " +
 			"limits.request_limits of its servers, or limits.rpc_rate of the agent at " + p.agent)
 	case resp.StatusCode == http.StatusTooManyRequests:
-		p.connections.Reached()
-		p.waits.shrink()
-		p.blocking.CloseIdleConnections()
-		return nil, p.noConnection
+		return nil, p.refused()
 	}
 	passed := *resp
 	passed.Body = io.NopCloser(bytes.NewReader(text))
 	return &passed, nil
+}
+
+// refused makes room after the agent has refused a connection, and returns the error for that.
+func (p *Proxy) refused() error {
+	p.connections.Reached()
+	p.waits.shrink()
+	p.blocking.CloseIdleConnections()
+	return p.noConnection
 }
 
 // sendTransports returns the transports of Send. They keep idle connections, since a gateway that
