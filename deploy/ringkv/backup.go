@@ -94,7 +94,7 @@ type backupRun struct {
 	recipients backups.Recipients
 	keepDays   int // 0 keeps all
 
-	cluster      string // its ID
+	cluster      string // ID of the cluster that is backed up
 	note         backupNote
 	ephemeral    someKeys // were left out, since they end with their sessions
 	notOneMoment string   // why the keys are not of one moment; empty if they are

@@ -49,8 +49,8 @@ type Proxy struct {
 	short, blocking *http.Transport // for Send
 	sending         chan struct{}   // semaphore of the requests on short
 	waits           waits           // the requests on blocking
-	connections     *limits.Limit   // the agent's
-	noConnection    error           // its refusal of one more
+	connections     *limits.Limit   // the agent's limit on connections
+	noConnection    error           // the error for a connection that the agent has refused
 
 	local, queries, calls *limits.Queue // see maxRequests, maxRemoteQueries and maxSessionCalls
 }

@@ -22,7 +22,7 @@ const (
 type indexEntry struct {
 	path     string // relative to the top of the work tree; a directory of a sparse index ends in a slash
 	kind     uint32
-	size     uint32 // of the file when Git wrote it
+	size     uint32 // size of the file when Git wrote it
 	unmerged bool
 	sparse   bool // skip-worktree is set
 }

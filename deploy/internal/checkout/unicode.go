@@ -14,7 +14,7 @@ import (
 // A lookalike is a key that exists, or is to be created.
 type lookalike struct {
 	key     string
-	deleted bool // by the plan
+	deleted bool // the plan deletes this key
 }
 
 // lookalikes holds the keys that aren't ASCII, by their NFC.

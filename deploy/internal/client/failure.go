@@ -40,7 +40,7 @@ type Answer struct {
 	Stored, Kept, Expired int    // the counts of an import
 	Line                  int    // the line of an import that failed
 	StoredLater           int    `json:"stored_later"` // keys behind that line that were stored all the same
-	Locked                int    // of the keys that were kept, those that changeset.Spared names
+	Locked                int    // number of kept keys that belong to locks: see changeset.Spared
 	LockedKey             string `json:"locked_key"`    // one of them
 	InConsul              int    `json:"in_consul"`     // keys that were skipped, since they aren't ringkv's
 	InConsulKey           string `json:"in_consul_key"` // one of them

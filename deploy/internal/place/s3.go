@@ -29,7 +29,7 @@ type bucket struct {
 	name   string
 	prefix string // empty, or ending in a slash
 
-	endpointVariable string // for errors
+	endpointVariable string // name of the variable that sets the endpoint, which errors mention
 }
 
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)

@@ -74,7 +74,7 @@ type following struct {
 	held map[string]record.Record // what each key held when it was last read
 
 	changed string // a key that this pass has found changed
-	several bool   // it isn't the only one
+	several bool   // this pass has found more than one key changed
 }
 
 // seen has the versions of keys, tombstones included, as one tree or the single keys were last read. Trees may

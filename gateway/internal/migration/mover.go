@@ -44,8 +44,8 @@ type mover struct {
 	latest *table  // as of the last step
 	fence  uint64  // the index of MoverKey after this mover's last write of it
 
-	noted   moverNote // what that write had
-	hasNote bool      // it has succeeded
+	noted   moverNote // the value of that write of MoverKey
+	hasNote bool      // the last write of MoverKey has succeeded
 
 	unprotected    string // see result
 	largestValue   int    // that Consul is known to take
