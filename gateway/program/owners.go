@@ -2,6 +2,12 @@ package program
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
@@ -9,6 +15,7 @@ import (
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/watch"
+	"ringkv/hashring/registry"
 )
 
 // Owners keeps a node from serving keys that Consul has during a migration.
@@ -24,7 +31,8 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	if p.Consul == nil {
 		return Owners{Keys: requests}
 	}
-	m := migration.New(migration.Options{Store: requests, Watcher: changes, Log: p.Log})
+	m := migration.New(migration.Options{Store: requests, Watcher: changes, Log: p.Log,
+		Dissenters: func(ctx context.Context) ([]string, error) { return p.Dissenters(ctx, OwnersHash(nil, nil)) }})
 	return Owners{Keys: m.Guarded(), Migration: m, table: m}
 }
 
@@ -33,10 +41,46 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 	if o.table == nil {
 		return
 	}
-	o.table.Router = router
-	router.InConsul = func(ctx context.Context, prefix string) (moving, pinned []string, err error) {
-		moving, err = o.table.InConsul(ctx, prefix)
-		return moving, nil, err
-	}
+	o.table.Router, router.InConsul = router, o.table.InConsul
 	p.Go(o.table.Run)
+}
+
+// OwnersMeta is the member of a gateway's registration that has its OwnersHash. Release 0.4 lacks it.
+const OwnersMeta = "owners"
+
+// OwnersHash is equal for programs whose flags leave the same keys to Consul.
+func OwnersHash(fromConsul, consulKeys []string) string {
+	pins := slices.Compact(slices.Sorted(slices.Values(consulKeys)))
+	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprintf("%q %q", fromConsul, pins)))
+}
+
+// Dissenters returns the running gateways that have another OwnersHash than own.
+func (p *Program) Dissenters(ctx context.Context, own string) ([]string, error) {
+	return p.GatewaysWithout(ctx, OwnersMeta, own, "")
+}
+
+// GatewaysWithout returns the gateways that may be running, and whose registration has none of the values in a member.
+// The empty value stands for a missing member.
+func (p *Program) GatewaysWithout(ctx context.Context, member string, values ...string) (ids []string, err error) {
+	if p.Consul == nil {
+		return nil, nil
+	}
+	service, options := GatewayService(p.Service), new(api.QueryOptions)
+	if values[0] != "" && !strings.ContainsAny(values[0], "`") { // a fleet has thousands
+		options.Filter = fmt.Sprintf("Service.Meta.%s != `%s`", member, values[0])
+	}
+	all, meta, err := p.Consul.Health().Service(service, "", false, options.WithContext(ctx))
+	if err != nil {
+		return nil, fmt.Errorf("ask Consul whether all gateways have the same flags: %w", err)
+	}
+	for _, e := range all {
+		if e.Service != nil && !slices.Contains(values, e.Service.Meta[member]) && !registry.HasEnded(e) {
+			ids = append(ids, e.Service.ID)
+		}
+	}
+	if meta.ResultsFilteredByACLs {
+		err = fmt.Errorf("can't tell whether all gateways have the same flags: ringkv's own "+
+			`Consul token needs service %q { policy = "read" } and node_prefix "" { policy = "read" }`, service)
+	}
+	return ids, err
 }

@@ -5,13 +5,17 @@ package processes
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/consulkv/kvtest"
@@ -160,6 +164,25 @@ func lockInConsul(t *testing.T, c *Cluster) {
 		run(prefix+"/.lock", "lock", "-shell=false", prefix,
 			consulProgram(t), "kv", "get", "-http-addr", c.Consul.Addr, "-keys", prefix+"/")
 	}
+	awaitStatus := func(want int) {
+		for _, name := range []string{"n1", "g1"} {
+			load.Eventually(t, patience, fmt.Sprintf("%s responds %d for a key of -consul-keys", name, want), func() error {
+				_, _, err := c.keysAt(t, name).Get("locks/b", nil)
+				status := http.StatusNotFound
+				if failed, ok := errors.AsType[api.StatusError](err); ok {
+					status = failed.Code
+				}
+				if status != want || err != nil && status == http.StatusNotFound {
+					return fmt.Errorf("it responds %d: %v", status, err)
+				}
+				return nil
+			})
+		}
+	}
+	awaitStatus(http.StatusNotImplemented)
+	c.Stop(t, "g2")
+	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=")
+	awaitStatus(http.StatusNotFound)
 }
 
 // watchPrefix has `consul watch` print the keys with a prefix after each change.

@@ -212,7 +212,7 @@ func (v *mover) eachKey(ctx context.Context, folder string,
 				theirs = nil
 				return err
 			}
-			if v.moves(next.Key) && !v.Pinned(next.Key) {
+			if v.moves(next.Key) && !v.pinned(next.Key) {
 				theirs = next
 				return nil
 			}
@@ -267,7 +267,7 @@ func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted
 		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: opt}
 		for page, err := range scan.Pages(ctx) {
 			keys := slices.DeleteFunc(page.Keys,
-				func(k coordinator.Listed) bool { return !wanted(k.Key) || m.Pinned(k.Key) })
+				func(k coordinator.Listed) bool { return !wanted(k.Key) || m.pinned(k.Key) })
 			if !yield(keys, err) {
 				return
 			}

@@ -2,12 +2,14 @@ package migration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
 )
 
 // This file enters the folders of -from-consul into the table. From then on they are a fact of the cluster,
@@ -37,33 +39,63 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		_, entry, _ := l.owners.of(key)
 		return !known && entry.In == inConsul
 	}
-	for _, folder := range added {
-		if key, err := m.firstKey(ctx, l, folder, isNew, func(string, record.Version) bool { return true }); err != nil {
-			return rec, err
-		} else if key != "" {
-			return rec, &hiddenKey{folder, key}
+	checkEmpty := func(folders []string) error {
+		for _, folder := range folders {
+			key, err := m.firstKey(ctx, l, folder, isNew, func(string, record.Version) bool { return true })
+			if err != nil {
+				return err
+			} else if key != "" {
+				return &hiddenKey{folder, key}
+			}
 		}
+		return nil
+	}
+	if err := checkEmpty(added); err != nil {
+		return rec, err
 	}
 	// A folder with older entries inside is left to enforce, which checks those.
-	added = slices.DeleteFunc(added, func(folder string) bool {
+	enforced := slices.DeleteFunc(slices.Clone(added), func(folder string) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)), span{folder, true}.overlaps)
 	})
+	var before, after table // both zero if another gateway has entered the folders
 	rec, err = m.update(ctx, func(t *table) bool {
-		if len(t.lacks(m.Folders)) == 0 {
+		if before, after = (table{}), (table{}); len(t.lacks(m.Folders)) == 0 {
 			return false
 		}
-		if len(t.Folders) == 0 {
+		before = *t
+		if t.Folders = maps.Clone(t.Folders); len(t.Folders) == 0 {
 			maps.Copy(t.Folders, inherited)
 		}
 		for _, folder := range t.lacks(m.Folders) {
 			t.Folders[folder] = owner{In: inConsul, Since: m.Router.Now().UTC()}
 		}
-		t.Enforced = outermost(append(t.Enforced, added...))
+		t.Enforced = outermost(slices.Concat(t.Enforced, enforced))
 		t.Move = nil // it has planned without these folders
+		after = *t
 		return true
 	})
 	if err != nil {
 		return rec, tableError(err)
+	} else if after.Folders == nil {
+		return rec, nil
+	}
+	// Other programs have taken writes until they saw the entries. If there was one, the entries are withdrawn.
+	poll.Pause(ctx, drainTime)
+	hidden, withdraw := errors.AsType[*hiddenKey](checkEmpty(added))
+	if !withdraw {
+		return rec, nil
+	}
+	rec, err = m.update(ctx, func(t *table) bool {
+		// Otherwise the key may be a mover's copy.
+		if withdraw = t.Move == nil && t.Folders.lastTurn() == after.Folders.lastTurn(); withdraw {
+			t.Folders, t.Enforced = before.Folders, before.Enforced
+		}
+		return withdraw
+	})
+	if err != nil {
+		return rec, tableError(err)
+	} else if withdraw {
+		return rec, hidden
 	}
 	return rec, nil
 }

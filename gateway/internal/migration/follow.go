@@ -1,8 +1,11 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"math/rand/v2"
+	"sync"
 	"time"
 
 	"ringkv/gateway/httpapi"
@@ -16,8 +19,8 @@ import (
 // latter matters only if the watch of the table is late.
 const retryInterval = 500 * time.Millisecond
 
-// Until a program has read the table for the first time, requests wait for that, and then go on without it. The
-// table's replicas must not decide the availability of every cluster.
+// Until a program has read the table for the first time, requests wait for that. Then they go on without it, unless
+// Consul knows a gateway with other flags. The table's replicas must not decide the availability of every cluster.
 const (
 	maxFirstRead  = time.Second            // how long the first requests wait
 	firstInterval = 100 * time.Millisecond // how soon Run tries again; later requests wait for twice as long
@@ -25,11 +28,14 @@ const (
 
 // Run follows the table until ctx is done, so that waiting requests learn of each step of a move.
 func (m *Migration) Run(ctx context.Context) error {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	asking.Go(func() { m.askWhetherNeeded(ctx) })
 	logged := ""
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
 		if err == nil && l.heldSince.IsZero() {
-			err = m.enforce(ctx, l)
+			err = cmp.Or(m.addPins(ctx, l), m.enforce(ctx, l))
 		}
 		if err == nil {
 			logged = ""
@@ -48,6 +54,30 @@ func (m *Migration) Run(ctx context.Context) error {
 	return nil
 }
 
+// askWhetherNeeded keeps m.needed up to date until the table is known. Then it drops the pins that this gateway may
+// have been the last to have before its restart.
+func (m *Migration) askWhetherNeeded(ctx context.Context) {
+	backoff := poll.Backoff{First: dissentInterval, Last: time.Minute, Random: rand.Float64}
+	for pause := 2 * firstInterval; ; pause = backoff.Next() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.known:
+			m.dropPins(ctx)
+			return
+		case <-time.After(pause):
+		}
+		asking, cancel := context.WithTimeout(ctx, dissentInterval)
+		others, err := m.Dissenters(asking)
+		if cancel(); err == nil {
+			m.needed.Store(len(others) > 0)
+		}
+	}
+}
+
+var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv: other gateways have -from-consul "+
+	"or -consul-keys, and the nodes that store %s don't answer. See ringkv status", record.FoldersKey)
+
 // idle reports whether this program has no -from-consul, and the table has nothing for it to refuse. Then requests
 // don't read the table: Run keeps it up to date.
 func (m *Migration) idle() bool {
@@ -61,10 +91,15 @@ func (m *Migration) admit(ctx context.Context) error {
 	if m.last.Load() != nil {
 		return nil
 	}
-	if m.awaitFirstRead(ctx); m.Router.Cluster == nil {
-		return nil
+	if m.awaitFirstRead(ctx); m.Router.Cluster != nil {
+		if err := m.Router.Cluster.Admit(ctx); err != nil {
+			return err
+		}
 	}
-	return m.Router.Cluster.Admit(ctx)
+	if m.seen.Load() == nil && m.needed.Load() {
+		return errNoTable
+	}
+	return nil
 }
 
 func (m *Migration) awaitFirstRead(ctx context.Context) {
@@ -182,6 +217,9 @@ func (m *Migration) layoutOf(ctx context.Context, rec record.Record) (*layout, r
 	t, err := decodeTable(rec)
 	if err != nil && len(m.Folders) == 0 { // a client of an early release may have stored that key
 		t, err = new(table), nil
+	}
+	if err == nil {
+		m.seen.Store(t)
 	}
 	if err == nil && len(t.lacks(m.Folders)) > 0 {
 		if rec, err = m.addFolders(ctx, t); err == nil {

@@ -20,6 +20,8 @@ import (
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
 	if err := m.admit(r.Context()); err != nil {
 		return err
+	} else if err := m.checkPins(r.Context(), key); err != nil {
+		return err
 	} else if m.idle() {
 		return local(w, r)
 	}
@@ -114,7 +116,15 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	local httpapi.Handler) (err error) {
 	if err := m.admit(r.Context()); err != nil {
 		return err
-	} else if m.idle() {
+	}
+	for _, op := range ops {
+		if op.KV != nil {
+			if err := m.checkPins(r.Context(), op.KV.Key); err != nil {
+				return err
+			}
+		}
+	}
+	if m.idle() {
 		return local(w, r)
 	}
 	var spans []span
@@ -123,7 +133,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		if op.KV == nil || !slices.Contains(readVerbs, op.KV.Verb) {
 			k = writing
 		}
-		if op.KV == nil || m.Pinned(op.KV.Key) {
+		if op.KV == nil || m.pinned(op.KV.Key) {
 			localOnly = true
 			continue
 		}

@@ -26,6 +26,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
@@ -50,10 +51,10 @@ type Consul interface {
 }
 
 // Options are the settings and dependencies of a Migration. One that only obeys the table, as in a node, needs
-// Store, Watcher, Router and Log.
+// Store, Watcher, Router, Log and Dissenters.
 type Options struct {
-	Folders Folders               // -from-consul
-	Pinned  func(key string) bool // selects the keys of -consul-keys, which never move
+	Folders    Folders          // -from-consul
+	ConsulKeys consulproxy.Keys // -consul-keys
 	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.
 	MoverKey string
 	// ReadMoverKey reads it with the gateway's own token. It returns nil if there is no such key.
@@ -69,6 +70,8 @@ type Options struct {
 
 	// OtherGateways returns the running gateways whose -from-consul differs.
 	OtherGateways func(context.Context) ([]string, error)
+	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
+	Dissenters func(context.Context) ([]string, error)
 	// Outdated is as in consulkv.Options. While the cluster can't store locks, a key's LockIndex isn't
 	// copied.
 	Outdated func(context.Context) (string, error)
@@ -86,6 +89,11 @@ type Migration struct {
 
 	known        chan struct{}             // closed once last is set
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
+	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
+	needed       atomic.Bool               // Consul says that some gateway leaves other keys to it than this program
+
+	dropping sync.Mutex // held while dropPins asks Consul
+	askedAt  time.Time  // when it last did
 
 	mu      sync.Mutex
 	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends
@@ -95,9 +103,6 @@ type Migration struct {
 
 // New returns a Migration.
 func New(o Options) *Migration {
-	if o.Pinned == nil {
-		o.Pinned = func(string) bool { return false }
-	}
 	return &Migration{Options: o, reading: make(chan struct{}, 1), known: make(chan struct{}),
 		blocked: map[*attempt]struct{}{}}
 }
@@ -183,9 +188,14 @@ func (s span) overlaps(folder string) bool {
 
 // covers reports whether some key of s could be Consul's. Other requests don't depend on the table.
 func (m *Migration) covers(s span) bool {
-	l := m.last.Load()
-	return (slices.ContainsFunc(m.Folders, s.overlaps) || l != nil && slices.ContainsFunc(l.refused, s.overlaps)) &&
-		!inAny(fixed, s.name) && !m.Pinned(s.name)
+	var others Folders
+	if l := m.last.Load(); l != nil {
+		others = l.refused
+	} else if t := m.seen.Load(); t != nil {
+		others = t.Enforced
+	}
+	return (slices.ContainsFunc(m.Folders, s.overlaps) || slices.ContainsFunc(others, s.overlaps)) &&
+		!inAny(fixed, s.name) && !m.pinned(s.name)
 }
 
 // An error's detail is cut at 400 bytes. Names get this much of it, so that the next step always fits.

@@ -18,7 +18,7 @@ import (
 
 // afterLoss returns the world with the same Consul, and new nodes.
 func (w *world) afterLoss() *world {
-	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul}
+	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul, pins: w.pins}
 	w.t.Cleanup(next.calls.Wait)
 	return next
 }
@@ -198,20 +198,50 @@ func TestInAClusterThatNeverMigratesRequestsDoNotReadTheTable(t *testing.T) {
 	})
 }
 
+// The table's replicas decide the availability of all keys only if Consul knows a gateway with other flags.
 func TestAProgramThatStartsWithoutTheTable(t *testing.T) {
-	inWorld(t, func(w *world) {
-		adoptAndChange(w)
-		node := w.lazyGateway("")
-		stop := node.trap("get "+record.FoldersKey, 0)
-		w.calls.Go(func() { _ = node.Run(w.t.Context()) }) // always nil
-		for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
-			began := time.Now()
-			if node.ok("PUT /v1/kv/app/a 1"); time.Since(began) > most {
-				t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
+	for status, others := range map[int][]string{http.StatusOK: nil, http.StatusInternalServerError: {"g1"}} {
+		inWorld(t, func(w *world) {
+			adoptAndChange(w)
+			node := w.lazyGateway("")
+			node.others = others
+			stop := node.trap("get "+record.FoldersKey, 0)
+			node.follow()
+			for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
+				began := time.Now()
+				if node.want("PUT /v1/kv/app/a 1", status); time.Since(began) > most {
+					t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
+				}
 			}
-		}
-		stop.result <- errors.New("no quorum")
-		node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
+			stop.result <- errors.New("no quorum")
+			node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
+			node.ok("PUT /v1/kv/app/a 1")
+		})
+	}
+}
+
+func TestAWriteDuringTheFirstStartWithTheFlagIsNotHidden(t *testing.T) {
+	inWorld(t, func(w *world) {
+		node, g := w.gateway(""), w.lazyGateway("app/")
+		entering := g.trap("change "+record.FoldersKey, 0)
+		g.follow()
+		node.ok("PUT /v1/kv/app/a mine")
+		entering.resume()
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide")
+		time.Sleep(time.Second)
+		node.wantValue("app/a", "mine")
+		node.ok("DELETE /v1/kv/app/a")
+		g.ok("PUT /v1/kv/app/a theirs")
+	})
+}
+
+func TestAGatewayWhoseFlagIsRefusedStillObeysTheTable(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("1", "web/a")
+		w.gateway("app/")
+		g := w.gateway("web/")
+		g.want("PUT /v1/kv/app/a 1", http.StatusInternalServerError, "would hide")
+		g.ok("PUT /v1/kv/other 1")
 	})
 }
 
@@ -327,7 +357,8 @@ func TestResponsesNameWhatTheyLeaveOut(t *testing.T) {
 		w.inConsul("1", "mix/r/a", "mix/c/a")
 		g := w.gateway("mix/r/,mix/c/,mix/d e/")
 		g.ok("POST /folders?to=ringkv&folder=mix/r/")
-		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/", "GET /du?prefix=mix/c": "mix/c/",
+		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/,locks/",
+			"GET /du?prefix=mix/c":       "mix/c/",
 			"GET /export?prefix=mix/c/x": "mix/c/x", "GET /export?prefix=mix/r/": "", "GET /du?prefix=app/": ""} {
 			if got := g.ok(line).Header().Get(httpapi.InConsulHeader); got != want {
 				t.Errorf("%s leaves out %q, want %q", line, got, want)

@@ -58,7 +58,7 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
 	switch noCopy := query.Has("no-copy"); {
-	case m.Pinned(requested.Folder):
+	case m.pinned(requested.Folder):
 		return refuse("-consul-keys keeps %s in Consul, so it never moves",
 			quoted(requested.Folder, longName))
 	case !noCopy && len(m.Folders) == 0:
@@ -178,7 +178,7 @@ func (m *Migration) findLostWrites(r *http.Request, l *layout, folder string, lo
 		} else if !more {
 			return nil
 		}
-		if !m.Pinned(p.Key) {
+		if !m.pinned(p.Key) {
 			lost.note(l, &p)
 		}
 	}

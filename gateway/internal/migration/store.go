@@ -18,7 +18,7 @@ import (
 
 // owns reports whether the copy of key in a store is the one that clients see.
 func (m *Migration) owns(l *layout, in store, key string) bool {
-	return l.storeOf(key) == in || in == inRingkv && m.Pinned(key)
+	return l.storeOf(key) == in || in == inRingkv && m.pinned(key)
 }
 
 // Guarded is a kv.Store for the routes that only ringkv has.
@@ -189,18 +189,21 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	return page, err
 }
 
-// InConsul returns the folders that Consul has among the keys with a prefix, which List and History leave out.
-func (m *Migration) InConsul(ctx context.Context, prefix string) (folders []string, err error) {
-	if err := m.admit(ctx); err != nil || !m.covers(span{prefix, true}) {
-		return nil, err
+// InConsul implements httpapi.Router.InConsul. List and History leave these keys out.
+func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
+	if err := m.admit(ctx); err != nil {
+		return nil, nil, err
+	}
+	if pinned = m.pinsBelow(ctx, prefix); !m.covers(span{prefix, true}) {
+		return nil, pinned, nil
 	}
 	l, err := m.read(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	} else if l.locate([]span{{prefix, true}}).lost {
-		return nil, errLost
+		return nil, nil, errLost
 	}
-	return l.inConsul(prefix), nil
+	return l.inConsul(prefix), pinned, nil
 }
 
 // History returns source with all queries checked against the table. The history of an adopted folder

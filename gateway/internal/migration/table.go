@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -23,10 +24,14 @@ import (
 type table struct {
 	Format  int    `json:"format"`
 	Folders owners `json:"folders"`
-	// Enforced are the folders whose entries bind all programs, and not only gateways with -from-consul. Release 0.4
-	// ignores and drops this member.
+	Move    *move  `json:"move,omitempty"`
+
+	// Release 0.4 ignores and drops the other members.
+
+	// Enforced are the folders whose entries bind all programs, and not only gateways with -from-consul.
 	Enforced Folders `json:"enforced,omitempty"`
-	Move     *move   `json:"move,omitempty"`
+	// Pins are the entries of -consul-keys: see pins.go.
+	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
 }
 
 const (

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/gateway/backup"
 	"ringkv/gateway/consulkv"
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
@@ -42,13 +43,14 @@ type world struct {
 	t      *testing.T
 	nodes  *clustertest.Store
 	consul *fakeConsul
+	pins   []string       // the -consul-keys of the gateways that start from now on
 	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t,
+		w := &world{t: t, pins: []string{"locks/"},
 			nodes: clustertest.NewStore(t),
 			consul: &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
 				changed: make(chan struct{})}}
@@ -83,7 +85,7 @@ func (w *world) table() *table {
 	return t
 }
 
-// A gateway has the routes that the program mounts. It keeps locks/ in Consul, as with -consul-keys.
+// A gateway has the routes that the program mounts.
 type gateway struct {
 	*Migration
 	t      *testing.T
@@ -97,10 +99,14 @@ type gateway struct {
 
 // gateway returns a gateway that follows the table.
 func (w *world) gateway(flag string) *gateway {
-	g := w.lazyGateway(flag)
-	var running sync.WaitGroup
-	running.Go(func() { _ = g.Run(w.t.Context()) }) // always nil
-	w.t.Cleanup(running.Wait)
+	g := w.lazyGateway(flag).follow()
+	time.Sleep(drainTime) // for the first entry of a flag
+	synctest.Wait()
+	return g
+}
+
+func (g *gateway) follow() *gateway {
+	g.calls.Go(func() { _ = g.Run(g.t.Context()) }) // always nil
 	synctest.Wait()
 	return g
 }
@@ -118,8 +124,8 @@ func (w *world) lazyGateway(flag string) *gateway {
 	store.Before(func(op clustertest.Op, key string) error { return g.event(string(op) + " " + key) })
 	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
 	w.t.Cleanup(watcher.Close)
-	pinned := func(key string) bool { return strings.HasPrefix(key, "locks/") }
-	g.Migration = New(Options{Folders: folders, Pinned: pinned, MoverKey: moverKey, Store: store,
+	pinned := consulproxy.Keys(w.pins).Has
+	g.Migration = New(Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Router: router, Log: log,
 		ReadMoverKey: func(context.Context) (*consul.KVPair, error) {
 			w.consul.mu.Lock()
@@ -130,11 +136,9 @@ func (w *world) lazyGateway(flag string) *gateway {
 			return nil, nil
 		},
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
+		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
 		Outdated:      func(context.Context) (string, error) { return "", nil }})
-	router.InConsul = func(ctx context.Context, prefix string) (moving, _ []string, err error) {
-		moving, err = g.InConsul(ctx, prefix)
-		return moving, nil, err
-	}
+	router.InConsul = g.InConsul
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
 		Migration: g.Migration})

@@ -1,0 +1,100 @@
+package migration
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/httpapi"
+)
+
+// This file makes -consul-keys a fact of the cluster, so that a lock can't be taken in both stores. A gateway enters
+// its flag into the table, and all other programs refuse those keys under /v1/. An entry, a pin, ends when no running
+// gateway has it.
+
+// dissentInterval is how often a program may ask Consul for the flags of the gateways, and how long that may take.
+const dissentInterval = time.Second
+
+var errPinned = httpapi.NotSupported.WithDetail("these keys are in Consul, by the -consul-keys of another gateway: " +
+	"ask that one, or give all gateways the same flag. ringkv status names those that differ")
+
+// without returns the entries of a that b lacks.
+func without(a, b consulproxy.Keys) consulproxy.Keys {
+	return slices.DeleteFunc(slices.Clone(a), func(entry string) bool { return slices.Contains(b, entry) })
+}
+
+// pinned reports whether some gateway keeps key in Consul. Such keys never move.
+func (m *Migration) pinned(key string) bool {
+	t := m.seen.Load()
+	return m.ConsulKeys.Has(key) || t != nil && t.Pins.Has(key)
+}
+
+// pinnedByOthers reports whether only other gateways keep key in Consul.
+func (m *Migration) pinnedByOthers(key string) bool { return m.pinned(key) && !m.ConsulKeys.Has(key) }
+
+// checkPins returns an error if this program would look for key in ringkv, and other gateways in Consul.
+func (m *Migration) checkPins(ctx context.Context, key string) error {
+	if !m.pinnedByOthers(key) {
+		return nil
+	}
+	if m.dropPins(ctx); m.pinnedByOthers(key) {
+		return errPinned
+	}
+	return nil
+}
+
+// pinsBelow returns the pins that select some of the keys with a prefix.
+func (m *Migration) pinsBelow(ctx context.Context, prefix string) []string {
+	m.dropPins(ctx)
+	pins := m.ConsulKeys
+	if t := m.seen.Load(); t != nil {
+		pins = slices.Concat(pins, without(t.Pins, pins))
+	}
+	return pins.Below(prefix)
+}
+
+// addPins enters -consul-keys into the table.
+func (m *Migration) addPins(ctx context.Context, l *layout) error {
+	if len(without(m.ConsulKeys, l.table.Pins)) == 0 || l.table.Format == 0 { // 0: the key has a client's value
+		return nil
+	}
+	_, err := m.update(ctx, func(t *table) bool {
+		missing := without(m.ConsulKeys, t.Pins)
+		t.Pins = append(t.Pins, missing...)
+		return len(missing) > 0
+	})
+	if err != nil {
+		return fmt.Errorf("enter -consul-keys into the table of folders: %w", err)
+	}
+	return nil
+}
+
+// dropPins removes the pins that this gateway lacks, if all running gateways have its flags. After an error they stay.
+// A gateway that starts meanwhile sees the change, and enters its pins again.
+func (m *Migration) dropPins(ctx context.Context) {
+	hasOthers := func(t *table) bool { return len(without(t.Pins, m.ConsulKeys)) > 0 }
+	// A node leaves this to gateways: they may all be restarting.
+	if t := m.seen.Load(); t == nil || !hasOthers(t) || m.Consul == nil {
+		return
+	}
+	m.dropping.Lock()
+	defer m.dropping.Unlock()
+	if time.Since(m.askedAt) < dissentInterval {
+		return
+	}
+	defer func() { m.askedAt = time.Now() }()
+	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
+	defer cancel()
+	if others, err := m.Dissenters(ctx); err != nil || len(others) > 0 {
+		return
+	}
+	// The read publishes whatever has come of the update.
+	_, _ = m.update(ctx, func(t *table) bool {
+		changed := hasOthers(t)
+		t.Pins = m.ConsulKeys
+		return changed
+	})
+	_, _ = m.read(ctx)
+}
