@@ -39,7 +39,7 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	}
 	moverKey := path.Join(path.Dir(membership.Key(g.Service)), "mover")
 	opt := migration.Options{Folders: g.cfg.fromConsul, ConsulKeys: consulproxy.Keys(g.cfg.consulKeys), MoverKey: moverKey,
-		Store: requests, Watcher: changes, Consul: agent, Router: router, Log: g.Log,
+		Store: requests, Watcher: changes, Consul: agent, Sessions: g.Sessions, Router: router, Log: g.Log,
 		OtherGateways: g.otherGateways, Dissenters: g.dissenters, Outdated: g.Outdated(),
 		ReadMoverKey: func(ctx context.Context) (*api.KVPair, error) {
 			ctx, cancel := context.WithTimeout(ctx, moverKeyTimeout)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/settings"
 )
 
@@ -26,14 +27,14 @@ var adoptCommand = moveCommand("adopt", "ringkv", "moves FOLDER from Consul's KV
   ringkv adopt -all
 
 All gateways need the same -from-consul, and all clients of the folder have to use
-gateways. The old keys stay in Consul. A folder with a held lock doesn't move.`)
+gateways. The old keys stay in Consul. A held lock moves with its holder.`)
 
 var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Consul's KV, while it is in use", `
   ringkv release app/
   ringkv release -all
 
 It replaces the folder in Consul, including what was written there since ringkv adopt.
-A folder with a held lock, a ttl or a value that is too large for Consul doesn't move.`)
+A folder with a ttl, or a value that is too large for Consul doesn't move.`)
 
 var noCopyHelp = map[string]string{
 	"ringkv": "copy nothing, and declare that the keys which ringkv has now are the values, even if it has none or " +
@@ -51,6 +52,8 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
 			ask := yesFlag(flags)
 			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
+			split := flags.Bool("split", false, "move FOLDER although transactions use some of its keys with a lock "+
+				"outside, or the other way round. They fail until the rest has moved")
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
 			return func(ctx context.Context, c call) error {
@@ -66,6 +69,9 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 				query := url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}
 				if *noCopy {
 					query.Set("no-copy", "")
+				}
+				if *split {
+					query.Set("split", "")
 				}
 				return moveFolder(ctx, c, query, ask)
 			}
@@ -93,8 +99,10 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Already               bool
 		Keys, Copies, Deletes int
 		lostWrites
-		Held        float64 `json:"held_seconds"`
-		Unprotected string
+		Held          float64 `json:"held_seconds"`
+		Unprotected   string
+		Obstacles     []string
+		ObstacleCount int `json:"obstacle_count"`
 	}
 	c.gateway.WaitWithoutLimit() // a move takes as long as its folder is large
 	post := func() error {
@@ -105,8 +113,18 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
 	hint("moving %s to %s, through the gateway %s", folder, store, c.gateway)
 	query.Set("plan", "")
+	query.Set("obstacles", "")
 	if err := post(); err != nil {
 		return err
+	}
+	if query.Del("obstacles"); result.ObstacleCount > 0 {
+		for _, text := range result.Obstacles {
+			hint("%s", output.ForTerminal([]byte(text)))
+		}
+		if more := result.ObstacleCount - len(result.Obstacles); more > 0 {
+			hint("… and %d more", more)
+		}
+		return fmt.Errorf("%s can't move, because of %s", folder, count(result.ObstacleCount, "obstacle"))
 	}
 	if !result.Already {
 		plan := fmt.Sprintf("%s%s: %d to copy, %d to delete in %s.\n", result.lines(", and will be replaced"),

@@ -179,6 +179,9 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		return migration.ServeKV(w, r, q.key,
 			func(w http.ResponseWriter, r *http.Request) error { return s.serveKV(w, r, nil) })
 	}
+	if err := checkLimits(q.key); err != nil {
+		return err
+	}
 	if q.client, err = s.router.Client(r); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func cleanURL(u *url.URL) string {
 }
 
 // keyOf returns the key that a path names. The path is decoded, and has no prefix any more. The key has yet
-// to pass checkName.
+// to pass checkLimits and checkName, unless it is Consul's.
 func keyOf(path string) (string, error) {
 	if path == "" {
 		return "", nil
@@ -40,7 +40,7 @@ func keyOf(path string) (string, error) {
 	if strings.HasPrefix(key+"/", "../") {
 		return "", invalidName(keyname.ValidateAsConsul(key))
 	}
-	return key, checkLimits(key)
+	return key, nil
 }
 
 func invalidName(why error) error { return status500(httpapi.BadKey, "invalid key name, "+why.Error()) }

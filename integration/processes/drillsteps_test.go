@@ -334,13 +334,14 @@ func (d *drill) moveAny(verb string) bool {
 	return true
 }
 
-// moveFolder moves a folder to the other store. If a lock or a ttl is in the way, the clients give that up.
+// moveFolder moves a folder to the other store. If a ttl or the end of a session is in the way, the clients give
+// those up.
 func (d *drill) moveFolder(folder string) {
 	d.work(folder, allClients, 3)
 	d.expectKeys()
 	fromConsul := d.inConsul[folder]
 	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
-	c := drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "lock|ttl",
+	c := drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "has just|ttl",
 		clients: append([]drillClient{(*drill).contend, (*drill).resign, (*drill).deleteSetting}, movableClients...),
 		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
 			if folderOf(key) == folder && found.exists() && d.inConsul[folder] == fromConsul {
@@ -349,8 +350,6 @@ func (d *drill) moveFolder(folder string) {
 			return found, notCounted
 		}}
 	if d.carryOut(c); d.inConsul[folder] == fromConsul {
-		d.unlock(folder + leaderName)
-		d.unlock(folder + memberName)
 		for _, name := range settingNames {
 			if d.keys[folder+name].Expires != 0 {
 				d.put(folder+name, d.newValue(), 0)

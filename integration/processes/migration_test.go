@@ -4,7 +4,9 @@ package processes
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -33,7 +35,7 @@ func TestMigration(t *testing.T) {
 	t.Run("counters", m.countWhileMoving)
 	t.Run("killed movers", func(t *testing.T) { m.killMovers(t, "command closed", "gateway copy") })
 	t.Run("a late write", m.writeLate)
-	t.Run("locks", m.refuseHeldLocks)
+	t.Run("locks", m.moveHeldLocks)
 	t.Run("large values", m.releaseLargeValues)
 	t.Run("ringkv's own routes", m.refuseOwnRoutes)
 	t.Run("backup", m.backUp)
@@ -208,39 +210,79 @@ func (m migration) writeLate(t *testing.T) {
 	m.run(t, "folders", 0)
 }
 
-// refuseHeldLocks runs `consul lock` in each store.
-func (m migration) refuseHeldLocks(t *testing.T) {
-	for _, verb := range []string{"adopt", "release"} {
-		held := filepath.Join(t.TempDir(), "held")
-		lock := exec.CommandContext(t.Context(), consulProgram(t), "lock", "-http-addr", m.Address(t, "g2"),
-			"jobs/a", fmt.Sprintf("touch %[1]s; while [ -e %[1]s ]; do sleep 0.02; done", held))
-		if err := lock.Start(); err != nil {
+// moveHeldLocks moves a folder there and back while consul lock runs a command, and a leader makes fenced writes.
+func (m migration) moveHeldLocks(t *testing.T) {
+	held := filepath.Join(t.TempDir(), "held")
+	lock := exec.CommandContext(t.Context(), consulProgram(t), "lock", "-http-addr", m.Address(t, "g2"),
+		"-child-exit-code", "jobs/a", fmt.Sprintf("touch %[1]s; while [ -e %[1]s ]; do sleep 0.02; done", held))
+	if err := lock.Start(); err != nil {
+		t.Fatal(err)
+	}
+	load.Eventually(t, patience, "the lock is held", func() error { _, err := os.Stat(held); return err })
+
+	const key = "jobs/core/lock"
+	kv, sessions, leader := m.keysAt(t, "g2"), m.Consul.Client.Session(), ""
+	acquires := func(session string) bool {
+		ok, _, err := kv.Acquire(&api.KVPair{Key: key, Session: session}, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
-		load.Eventually(t, patience, "the lock is held", func() error { _, err := os.Stat(held); return err })
-		m.run(t, verb+" -yes jobs/", 1, `"jobs/a/.lock" is held`, "stop consul lock", `on the node "consul"`)
-		if err := os.Remove(held); err != nil {
-			t.Fatal(err)
-		}
-		if err := lock.Wait(); err != nil {
-			t.Fatal(err)
-		}
-		if verb == "adopt" { // consul lock has deleted its key, so this leaves a released one
-			kv := m.keysAt(t, "g2")
-			pair := &api.KVPair{Key: "jobs/b", Value: []byte("v"), Session: m.lastingSession(t)}
-			for _, step := range []func(*api.KVPair, *api.WriteOptions) (bool, *api.WriteMeta, error){
-				kv.Acquire, kv.Release} {
-				if ok, _, err := step(pair, nil); !ok {
-					t.Fatal("can't lock and release jobs/b:", err)
-				}
+		return ok
+	}
+	// The leader's session ends, and the store that has the lock by then frees it.
+	failOver := func() {
+		next, _, err := sessions.CreateNoChecks(&api.SessionEntry{LockDelay: time.Millisecond}, nil)
+		if err == nil && leader != "" {
+			if acquires(next) {
+				t.Fatal("the lock has a second holder")
 			}
+			_, err = sessions.Destroy(leader, nil)
 		}
-		m.move(t, verb, "jobs/", "g1")
-		pair, _, err := m.keysAt(t, "g2").Get("jobs/b", nil)
-		if pair == nil || pair.Session != "" || verb == "adopt" && pair.LockIndex != 1 {
-			t.Errorf("after %s, the released lock is %+v (%v)", verb, pair, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		load.Eventually(t, patience, "the next leader acquires the lock", func() error {
+			if !acquires(next) {
+				return errors.New("it is refused")
+			}
+			return nil
+		})
+		leader = next
+	}
+	writeFenced := func() {
+		ok, _, _, err := kv.Txn(api.KVTxnOps{{Verb: api.KVCheckSession, Key: key, Session: leader},
+			{Verb: api.KVSet, Key: "jobs/data/a", Value: []byte(leader)}}, nil)
+		if !ok {
+			t.Fatal("the leader can't write:", err)
 		}
 	}
+	failOver()
+	writeFenced()
+	for _, verb := range []string{"adopt", "release"} {
+		m.run(t, verb+" -yes jobs/data/", 1, key, `move all of "jobs/"`, "1 obstacle")
+		m.move(t, verb, "jobs/", "g1")
+		writeFenced()
+		failOver()
+		writeFenced()
+		m.run(t, "folders", 0)
+	}
+	if err := cmp.Or(os.Remove(held), lock.Wait()); err != nil {
+		t.Fatal("consul lock has lost its lock:", err)
+	}
+
+	// Consul has a lock delay, and shows it only to those who try to acquire the key.
+	session, _, err := sessions.CreateNoChecks(&api.SessionEntry{LockDelay: time.Minute}, nil)
+	if err == nil {
+		_, _, err = kv.Acquire(&api.KVPair{Key: "delayed/lock", Session: session}, nil)
+	}
+	if err == nil {
+		_, err = sessions.Destroy(session, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.run(t, "adopt -yes delayed/", 1, `"delayed/lock" has just lost its session`)
+	m.run(t, "rm delayed/lock", 0)
 }
 
 // releaseLargeValues has a value that doesn't fit into a transaction of Consul, and one that doesn't fit

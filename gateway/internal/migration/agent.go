@@ -136,6 +136,9 @@ func (r *rollback) Error() string { return r.What }
 // denied reports whether the token lacks a right.
 func (r *rollback) denied() bool { return strings.Contains(r.What, "Permission denied") }
 
+// delayed reports whether a lock delay is the cause.
+func (r *rollback) delayed() bool { return strings.HasSuffix(r.What, "due to lock delay") }
+
 // txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls it back, the
 // error is a *rollback.
 func (a agent) txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {

@@ -3,8 +3,8 @@ package migration
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"iter"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -50,7 +50,9 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 		err := v.eachKey(ctx, folder, func(theirs *consul.KVPair, ours *record.Record) error {
 			change, err := v.changeFor(ctx, theirs, ours, &res)
 			if change == nil || err != nil {
-				return err
+				return v.obstacle(err)
+			} else if change.Holder() != "" && write != nil && !v.isLast {
+				return nil
 			}
 			if change.Deleted {
 				res.Deletes++
@@ -68,7 +70,10 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 			return result{}, err
 		}
 	}
-	return res, flush()
+	if err = flush(); err == nil && (write == nil || v.isLast) {
+		err = v.checkDelays(ctx, slices.Sorted(maps.Keys(v.mayBeDelayed)))
+	}
+	return res, err
 }
 
 // changeFor returns what to write to the new store for one key, nil if nothing. Either copy may be nil.
@@ -85,11 +90,18 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 			return &record.Record{Key: theirs.Key, Deleted: true}, nil
 		}
 		res.Keys++
-		// A session that a direct client of Consul has put on the old copy would survive a write.
-		if err := v.checkForConsul(ctx, ours, theirs); err != nil || same {
+		oldHolder := ""
+		if theirs != nil {
+			oldHolder = theirs.Session
+		}
+		if err := v.checkForConsul(ctx, ours, theirs); err != nil || same && oldHolder == ours.Holder() {
 			return nil, err
 		}
-		return ours, nil
+		rec := &record.Record{Key: ours.Key, Flags: ours.Flags, Value: ours.Value}
+		if oldHolder != "" || ours.Holder() != "" { // see opsFor
+			rec.Lock = &record.Lock{Session: ours.Holder()}
+		}
+		return rec, nil
 	}
 	if ours != nil {
 		v.saw(ours.Version)
@@ -98,14 +110,16 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		return &record.Record{Key: ours.Key, Deleted: true}, nil
 	}
 	res.Keys++
-	if err := v.checkForRingkv(ctx, theirs); err != nil {
+	if err := v.checkForRingkv(theirs); err != nil {
 		return nil, err
 	}
-	rec := &record.Record{Key: theirs.Key, Flags: theirs.Flags, Value: theirs.Value}
-	if v.keepsLockIndex && theirs.LockIndex > 0 {
-		rec.Lock = &record.Lock{Index: theirs.LockIndex}
+	lock, err := v.lockFor(ctx, theirs)
+	if err != nil {
+		return nil, err
 	}
-	if same && ours.Expires == 0 && ours.Holder() == "" && ours.LockIndex() == rec.LockIndex() {
+	rec := &record.Record{Key: theirs.Key, Flags: theirs.Flags, Value: theirs.Value, Lock: lock}
+	if same && ours.Expires == 0 && ours.Holder() == rec.Holder() && ours.LockIndex() == rec.LockIndex() &&
+		!ours.Delayed(v.Router.Now()) {
 		return nil, nil
 	}
 	return rec, nil
@@ -123,10 +137,8 @@ func refuseKey(format, key string, args ...any) error {
 	return refuse(format, append([]any{quoted(key, longName)}, args...)...)
 }
 
-func (v *mover) checkForRingkv(ctx context.Context, p *consul.KVPair) error {
+func (v *mover) checkForRingkv(p *consul.KVPair) error {
 	switch most := v.Router.Values().MaxValue; {
-	case p.Session != "":
-		return v.heldLock(ctx, p.Key, p.Session)
 	case len(p.Key) > httpapi.MaxKey:
 		return refuseKey("the key %s has %d bytes, and ringkv takes %d: rename it, or delete it",
 			p.Key, len(p.Key), httpapi.MaxKey)
@@ -140,11 +152,10 @@ func (v *mover) checkForRingkv(ctx context.Context, p *consul.KVPair) error {
 }
 
 func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
+	if err := v.checkOldHolder(ctx, rec, old); err != nil {
+		return err
+	}
 	switch {
-	case rec.Holder() != "":
-		return v.heldLock(ctx, rec.Key, rec.Holder())
-	case old != nil && old.Session != "":
-		return v.heldLock(ctx, rec.Key, old.Session)
 	case rec.Delayed(v.Router.Now()):
 		return refuseKey("the lock %s has lost its session, and Consul wouldn't keep its lock delay: "+
 			"start again after %s", rec.Key, time.UnixMilli(rec.Lock.Until+999).UTC().Format(time.RFC3339))
@@ -158,34 +169,6 @@ func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *con
 			"limits.kv_max_value_size, which is 512 KB by default", rec.Key, len(rec.Value))
 	}
 	return err
-}
-
-// heldLock returns the refusal for a lock that a session holds. The session tells who that is.
-func (v *mover) heldLock(ctx context.Context, key, session string) error {
-	var found []struct{ Name, Node string }
-	holder := "the program with the session " + session
-	// Without the right to read sessions, the ID has to do.
-	if v.agent.get(ctx, url.URL{Path: "/v1/session/info/" + session}, &found) == nil && len(found) > 0 {
-		holder = fmt.Sprintf("%s on the node %s (session %s)", toolOf(found[0].Name),
-			quoted(found[0].Node, shortName), session)
-	}
-	return refuse("the lock %s is held, so it can't move: stop %s, or keep its keys in Consul with "+
-		"-consul-keys", quoted(key, 2*shortName), holder)
-}
-
-// toolOf names the program that gives its sessions this name.
-func toolOf(session string) string {
-	switch {
-	case session == consul.DefaultLockSessionName || session == consul.DefaultSemaphoreSessionName:
-		return "consul lock, or the program that uses Consul's Go client,"
-	case session == "Vault Lock":
-		return "Vault"
-	case strings.HasPrefix(session, "Consul lock for "):
-		return "consul lock (" + quoted(session, shortName) + ")"
-	case session == "":
-		return "the program with a nameless session"
-	}
-	return "the program that calls itself " + quoted(session, shortName)
 }
 
 // eachKey calls do with the copies that both stores have of each moving key of a folder, in order.

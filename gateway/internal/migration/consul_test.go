@@ -14,9 +14,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
 
@@ -29,10 +31,12 @@ type fakeConsul struct {
 	written map[string]uint64 // the index of each key's last write or deletion
 	changed chan struct{}     // closed by the next write
 
-	acls, filters bool         // it has ACLs; they hide keys from the token
-	maxValue      int          // kv_max_value_size; 0 for the default
-	sessionName   string       // of all sessions
-	busy          atomic.Int64 // responses that are neither closed nor read to their end
+	acls, filters bool            // it has ACLs; they hide keys from the token
+	maxValue      int             // kv_max_value_size; 0 for the default
+	sessionName   string          // of all sessions
+	ended         map[string]bool // sessions; all others are alive
+	delayed       map[string]bool // keys with a lock delay
+	busy          atomic.Int64    // responses that are neither closed nor read to their end
 }
 
 // A fakeAgent is one gateway's way to Consul. Its events are "METHOD PATH?QUERY", and the same after
@@ -174,13 +178,16 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 			c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
 			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: "index is stale"}}}
 		}
+		if why := c.refusalOfLock(op.KV); why != "" {
+			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: why}}}
+		}
 	}
 	c.index++
 	for _, op := range ops {
 		switch op := op.KV; op.Verb {
-		case consul.KVSet, consul.KVCAS:
+		case consul.KVSet, consul.KVCAS, consul.KVLock:
 			c.pairs[op.Key] = consul.KVPair{Key: op.Key, Value: op.Value, Flags: op.Flags,
-				ModifyIndex: c.index}
+				ModifyIndex: c.index, Session: cmp.Or(c.pairs[op.Key].Session, op.Session)}
 			c.written[op.Key] = c.index
 		case consul.KVDelete, consul.KVDeleteTree:
 			for key := range c.pairs {
@@ -196,6 +203,27 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 	close(c.changed)
 	c.changed = make(chan struct{})
 	return result
+}
+
+func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp) string {
+	switch {
+	case op.Verb != consul.KVLock:
+		return ""
+	case c.delayed[op.Key]:
+		return fmt.Sprintf("failed to lock key %q due to lock delay", op.Key)
+	case op.Session == "":
+		return "missing session"
+	case c.ended[op.Session]:
+		return fmt.Sprintf("invalid session %q", op.Session)
+	}
+	return ""
+}
+
+// Look implements consulkv.Sessions.
+func (c *fakeConsul) Look(_ context.Context, id string) (record.Lock, bool, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return record.Lock{Session: id, Delete: true, Delay: time.Second}, !c.ended[id], nil
 }
 
 // put writes a key as a client of Consul itself would.

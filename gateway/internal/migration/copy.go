@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
@@ -131,6 +132,9 @@ func txnError(err error) error {
 		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
 	case refused.OpIndex == 0:
 		return errTakenOver
+	case refused.delayed() || strings.Contains(refused.What, "invalid session"):
+		return refuse("a session has just ended, so its lock can't move: start again, as a rule after 15 seconds. "+
+			"Consul says: %s", refused.What)
 	}
 	return refuse("Consul refuses a write: %s", refused.What)
 }
@@ -244,23 +248,36 @@ func (v *mover) writeToConsul(ctx context.Context, batch []record.Record) error 
 		ops, size = nil, 0
 	}
 	for _, rec := range batch {
-		op := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
-		if rec.Deleted {
-			op.Verb = consul.KVDelete
-		}
+		more := opsFor(rec)
 		// As JSON, a byte of a key takes up to six.
-		encoded := 128 + 6*len(rec.Key) + base64.StdEncoding.EncodedLen(len(rec.Value))
+		encoded := len(more)*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
 		if encoded > maxTxnBytes {
 			txns.Go(func() error { return v.writeLarge(ctx, rec) })
 			continue
 		}
-		if len(ops) == maxTxnOps-1 || size+encoded > maxTxnBytes {
+		if len(ops)+len(more) >= maxTxnOps || size+encoded > maxTxnBytes {
 			flush()
 		}
-		ops, size = append(ops, op), size+encoded
+		ops, size = append(ops, more...), size+encoded
 	}
 	flush()
 	return txns.Wait()
+}
+
+// opsFor returns the operations that write rec. A Lock says that the holder changes. Consul's old one would survive a
+// write, so the key is deleted first.
+func opsFor(rec record.Record) []*consul.KVTxnOp {
+	remove := &consul.KVTxnOp{Verb: consul.KVDelete, Key: rec.Key}
+	write := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
+	switch {
+	case rec.Deleted:
+		return []*consul.KVTxnOp{remove}
+	case rec.Lock == nil:
+		return []*consul.KVTxnOp{write}
+	case rec.Holder() != "":
+		write.Verb, write.Session = consul.KVLock, rec.Holder()
+	}
+	return []*consul.KVTxnOp{remove, write}
 }
 
 // fenced runs a transaction unless another mover has taken over.
@@ -271,10 +288,11 @@ func (v *mover) fenced(ctx context.Context, ops ...*consul.KVTxnOp) (index uint6
 }
 
 // writeLarge writes a value that is too large for a transaction. A PUT can't check the fence, so it
-// replaces a placeholder that was written under the fence. Any later mover overwrites that.
+// replaces a placeholder that was written under the fence. Any later mover overwrites that. The PUT keeps the
+// placeholder's holder.
 func (v *mover) writeLarge(ctx context.Context, rec record.Record) error {
-	index, err := v.fenced(ctx, &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key,
-		Value: []byte("ringkv release is copying this value: " + v.ID)})
+	index, err := v.fenced(ctx, opsFor(record.Record{Key: rec.Key, Lock: rec.Lock,
+		Value: []byte("ringkv release is copying this value: " + v.ID)})...)
 	if err != nil {
 		return err
 	}

@@ -137,7 +137,12 @@ func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (str
 	return m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
 		func(key string, v record.Version) bool {
 			_, entry, _ := l.owners.of(key)
-			return entry.Turn == 0 || v.Moment().After(entry.Since)
+			if entry.Turn == 0 || !v.Moment().After(entry.Since) {
+				return entry.Turn == 0
+			}
+			// The nodes free the old copy of a lock that has moved to Consul.
+			rec, err := m.Store.Get(ctx, key, consistent)
+			return err != nil || rec.Lock == nil || rec.Holder() != ""
 		})
 }
 

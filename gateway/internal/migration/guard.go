@@ -164,7 +164,7 @@ func (a *attempt) endIfSwitched(l *layout) {
 
 // guardHTTP is guard for a handler, whose response is held back until it is known to stand.
 func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []span, k kind,
-	serve func(*attempt, http.ResponseWriter, *http.Request) error) error {
+	serve func(*attempt, *guardedWriter, *http.Request) error) error {
 	client, err := m.Router.Client(r)
 	if err == nil && !client.Free() {
 		err = client.Valid(r.Context())
@@ -193,6 +193,7 @@ type guardedWriter struct {
 	attempt *attempt
 	header  http.Header
 	begun   bool
+	status  int // that the client has got
 }
 
 var errDiscarded = errors.New("the response is not needed any more")
@@ -204,6 +205,7 @@ func (g *guardedWriter) WriteHeader(status int) {
 		maps.Copy(g.ResponseWriter.Header(), g.header)
 		g.header = g.ResponseWriter.Header()
 		g.ResponseWriter.WriteHeader(status)
+		g.status = status
 	}
 	g.begun = true
 }

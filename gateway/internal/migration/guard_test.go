@@ -150,7 +150,7 @@ func TestErrorsKeepTheirHeaders(t *testing.T) {
 	withApp(t, func(_ *world, a, _ *gateway) {
 		w := httptest.NewRecorder()
 		err := a.guardHTTP(w, httptest.NewRequest("GET", "/", nil), []span{{name: "app/a"}}, reading,
-			func(_ *attempt, w http.ResponseWriter, _ *http.Request) error {
+			func(_ *attempt, w *guardedWriter, _ *http.Request) error {
 				w.Header().Set(indexHeader, "7")
 				return httpapi.Forbidden.WithDetail("no")
 			})

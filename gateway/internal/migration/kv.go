@@ -37,7 +37,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	if !m.covers(s) {
 		return local(w, r)
 	}
-	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w http.ResponseWriter, r *http.Request) error {
+	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
 		switch {
 		case !a.consul:
 			return local(w, r)
@@ -143,7 +143,12 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	if !slices.ContainsFunc(spans, m.covers) {
 		return local(w, r)
 	}
-	return m.guardHTTP(w, r, spans, k, func(a *attempt, w http.ResponseWriter, r *http.Request) error {
+	return m.guardHTTP(w, r, spans, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
+		defer func() {
+			if w.status == http.StatusOK {
+				m.noteTies(r.Context(), a.latest, ops)
+			}
+		}()
 		switch {
 		case !a.consul:
 			return local(w, r)

@@ -26,6 +26,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/consulkv"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -62,18 +63,19 @@ type Options struct {
 	// Trusted names the clients that need no token here, such as "loopback". It is empty if all need one.
 	Trusted string
 
-	Store   Store
-	Watcher Watcher
-	Consul  Consul
-	Router  *httpapi.Router // authenticates clients, and has the budget for request bodies
-	Log     *slog.Logger
+	Store    Store
+	Watcher  Watcher
+	Consul   Consul
+	Sessions consulkv.Sessions
+	Router   *httpapi.Router // authenticates clients, and has the budget for request bodies
+	Log      *slog.Logger
 
 	// OtherGateways returns the running gateways whose -from-consul differs.
 	OtherGateways func(context.Context) ([]string, error)
 	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
 	Dissenters func(context.Context) ([]string, error)
-	// Outdated is as in consulkv.Options. While the cluster can't store locks, a key's LockIndex isn't
-	// copied.
+	// Outdated is as in consulkv.Options. While the cluster can't store locks, a held one doesn't move, and a key's
+	// LockIndex isn't copied.
 	Outdated func(context.Context) (string, error)
 }
 
@@ -94,6 +96,8 @@ type Migration struct {
 
 	dropping sync.Mutex // held while dropPins asks Consul
 	askedAt  time.Time  // when it last did
+
+	noting sync.Mutex // held while noteTies writes the table
 
 	mu      sync.Mutex
 	blocked map[*attempt]struct{} // blocking queries, which a switch of their keys ends

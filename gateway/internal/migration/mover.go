@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
 )
 
@@ -39,6 +40,9 @@ type mover struct {
 	move
 	noCopy  bool // the operator says who owns the folder, and no key is copied
 	isEmpty bool // see findEmpty
+	splits  bool // the operator lets the move part keys that are tied to each other
+
+	obstacles *obstacles // nil unless this is a plan, which goes on after one
 
 	layout *layout // as of the claim. No owner changes while the move is this mover's
 	latest *table  // as of the last step
@@ -47,11 +51,17 @@ type mover struct {
 	noted   moverNote // the value of that write of MoverKey
 	hasNote bool      // the last write of MoverKey has succeeded
 
-	unprotected    string // see result
-	largestValue   int    // that Consul is known to take
-	keepsLockIndex bool
-	consulIndex    uint64    // the highest index of the lists of the last pass
-	newest         time.Time // time of the folder's newest version in ringkv
+	unprotected  string    // see result
+	largestValue int       // that Consul is known to take
+	consulIndex  uint64    // the highest index of the lists of the last pass
+	newest       time.Time // time of the folder's newest version in ringkv
+
+	// These are for locks.go.
+	isLast       bool                   // the folder is closed
+	noLocks      string                 // why the cluster can't store locks; empty if it can
+	sessions     map[string]record.Lock // by ID
+	mayBeDelayed map[string]bool        // keys of Consul that have been locked, unless the last pass has found them held
+	movedLocks   lockFilter
 }
 
 // A result is the response to POST /folders.
@@ -65,6 +75,24 @@ type result struct {
 	Held float64 `json:"held_seconds"` // how long requests may have waited
 	// Unprotected is the gateway's -trust, if those clients need a token for the folder before its adoption only.
 	Unprotected string `json:"unprotected,omitempty"`
+	obstacles
+}
+
+// obstacles are the reasons for which a move would be refused.
+type obstacles struct {
+	Obstacles     []string `json:"obstacles,omitempty"` // the first maxNames
+	ObstacleCount int      `json:"obstacle_count,omitempty"`
+}
+
+// obstacle returns err, unless that is a refusal and this is a plan. Then it notes it.
+func (v *mover) obstacle(err error) error {
+	if err == nil || v.obstacles == nil || httpapi.ProblemOf(err).Outcome != httpapi.Conflict {
+		return err
+	}
+	if v.obstacles.ObstacleCount++; v.obstacles.ObstacleCount <= maxNames {
+		v.obstacles.Obstacles = append(v.obstacles.Obstacles, err.Error())
+	}
+	return nil
 }
 
 func refuse(format string, args ...any) error {
@@ -105,11 +133,14 @@ func (v *mover) check(ctx context.Context) error {
 		return notReady("%v", err)
 	}
 	if len(others) > 0 {
-		return refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
+		err = v.obstacle(refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
 			"clients would miss the move: restart them with it. ringkv folders names all", len(others),
-			quoted(others[0], 2*shortName), v.Folders)
+			quoted(others[0], 2*shortName), v.Folders))
 	}
-	return nil
+	if err != nil || v.splits {
+		return err
+	}
+	return v.checkTies()
 }
 
 // isDone reports whether nothing is left to move, by v.layout.
@@ -136,8 +167,10 @@ func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 		return false, nil
 	}
 	if v.To == inRingkv {
-		why, err := v.Outdated(ctx)
-		v.keepsLockIndex = why == "" && err == nil
+		if v.noLocks, err = v.Outdated(ctx); err != nil {
+			v.noLocks = err.Error()
+		}
+		v.sessions, v.mayBeDelayed = map[string]record.Lock{}, map[string]bool{}
 		if err := v.checkACLs(ctx); err != nil {
 			return false, err
 		}
@@ -147,13 +180,14 @@ func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 
 // plan returns what run would do, and changes nothing.
 func (v *mover) plan(ctx context.Context) (res result, err error) {
+	v.obstacles = new(obstacles)
 	if todo, err := v.prepare(ctx); !todo || err != nil {
 		return result{Already: true}, err
 	}
 	if !v.noCopy {
 		res, err = v.pass(ctx, nil)
 	}
-	res.Unprotected = v.unprotected
+	res.Unprotected, res.obstacles = v.unprotected, *v.obstacles
 	return res, err
 }
 
@@ -255,6 +289,7 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	if err := v.advance(ctx, func(t *table) { t.Move.Step = closed }); err != nil {
 		return result{}, err
 	}
+	v.isLast = true
 	return v.pass(ctx, v.write)
 }
 
@@ -262,7 +297,7 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 func (v *mover) switchOwner(ctx context.Context) error {
 	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC()}
 	if v.To == inRingkv {
-		next.ConsulIndex = v.consulIndex
+		next.ConsulIndex, next.Locks = v.consulIndex, v.movedLocks
 		if v.newest.After(next.Since) { // history must begin after all copies, whatever the clocks say
 			next.Since = v.newest
 		}

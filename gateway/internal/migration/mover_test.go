@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -113,12 +114,6 @@ func TestRefusals(t *testing.T) {
 	inConsul := func(p consul.KVPair) func(*world, *gateway) {
 		return func(w *world, _ *gateway) { w.consul.put(p) }
 	}
-	heldBy := func(name string) func(*world, *gateway) {
-		return func(w *world, _ *gateway) {
-			w.consul.sessionName = name
-			w.consul.put(consul.KVPair{Key: key, Session: session})
-		}
-	}
 	inRingkv := func(rec record.Record) func(*world, *gateway) {
 		return func(w *world, _ *gateway) { w.nodes.Seed(rec) }
 	}
@@ -128,10 +123,14 @@ func TestRefusals(t *testing.T) {
 		status  int
 		want    string
 	}{
-		{adoptApp, heldBy(long), 409, "with -consul-keys"},
-		{adoptApp, heldBy("Vault Lock"), 409, "stop Vault"},
-		{adoptApp, heldBy("Consul lock for 'x' at 'app/'" + long), 409, "stop consul lock"},
-		{adoptApp, heldBy(consul.DefaultLockSessionName), 409, "Consul's Go client"},
+		{adoptApp, func(w *world, g *gateway) {
+			g.Outdated = func(context.Context) (string, error) { return "upgrade n1", nil }
+			w.consul.put(consul.KVPair{Key: key, Session: session})
+		}, 409, "upgrade n1"},
+		{adoptApp, func(w *world, _ *gateway) {
+			w.consul.put(consul.KVPair{Key: key, LockIndex: 1})
+			w.consul.delayed[key] = true
+		}, 409, "after 15 seconds"},
 		{adoptApp, inConsul(consul.KVPair{Key: key + long}), 409, "rename it, or delete it"},
 		{adoptApp, inConsul(consul.KVPair{Key: key + "\xff"}), 409, "not valid UTF-8"},
 		{adoptApp, inConsul(consul.KVPair{Key: key, Value: make([]byte, maxValue+1)}), 409, "-max-value"},
@@ -152,11 +151,18 @@ func TestRefusals(t *testing.T) {
 		}, 409, "-all"},
 		{releaseApp, inRingkv(record.Record{Key: key, Expires: 1 << 40}), 409, "has a ttl"},
 		{releaseApp, inRingkv(record.Record{Key: key, Value: make([]byte, maxConsulValue+1)}), 409, "512 KB"},
-		{releaseApp, inRingkv(record.Record{Key: key, Lock: &record.Lock{Session: session}}), 409, session},
+		{releaseApp, func(w *world, _ *gateway) {
+			w.nodes.Seed(record.Record{Key: key, Lock: &record.Lock{Session: session}})
+			w.consul.ended[session] = true
+		}, 409, "a session has just ended"},
 		{releaseApp, func(w *world, _ *gateway) {
 			w.nodes.Seed(record.Record{Key: key, Lock: &record.Lock{Until: time.Now().UnixMilli() + 15000}})
 		}, 409, "start again after"},
-		{releaseApp, inConsul(consul.KVPair{Key: "app/a", Session: session}), 409, session},
+		{releaseApp, func(w *world, _ *gateway) {
+			w.consul.sessionName = long
+			w.inRingkv("1", key)
+			w.consul.put(consul.KVPair{Key: key, Session: session})
+		}, 409, "delete that copy"},
 		{"POST /folders?folder=web/&to=ringkv", nil, 409, "outside -from-consul"},
 		{"POST /folders?folder=locks/&to=ringkv", nil, 409, "-consul-keys"},
 		{"POST /folders?folder=ringkv/&to=consul", nil, 400, "never moves"},
@@ -184,17 +190,6 @@ func TestRefusals(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestLockThatIsAcquiredDuringTheCopyStopsTheMove(t *testing.T) {
-	withApp(t, func(w *world, a, _ *gateway) {
-		drain := a.beforeStep(drainStep)
-		move := a.startUntil(drain, adoptApp)
-		w.consul.put(consul.KVPair{Key: "app/lock", Session: "s"})
-		drain.resume()
-		move.want(http.StatusConflict, "app/lock")
-		a.want("GET /kv/app/a", http.StatusNotImplemented)
-	})
 }
 
 func TestConsulsOwnLimitDecidesWhatCanGoBack(t *testing.T) {

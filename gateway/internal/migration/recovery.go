@@ -72,7 +72,7 @@ func (m *Migration) takeRestored(ctx context.Context, rec record.Record) (record
 				return present
 			}
 			return owner{In: inRingkv, Turn: then.Turn, Since: m.Router.Now().UTC(),
-				ConsulIndex: max(then.ConsulIndex, present.ConsulIndex)}
+				ConsulIndex: max(then.ConsulIndex, present.ConsulIndex), Locks: then.Locks}
 		})
 	}
 	if t, err := decodeTable(rec); err != nil || !take(t) { // a ballot would be a write for each request

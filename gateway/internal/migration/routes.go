@@ -68,7 +68,8 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 			"to that flag on all gateways, if it is in Consul",
 			quoted(requested.Folder, 2*shortName), m.Folders)
 	}
-	v := &mover{Migration: m, agent: m.agentFor(r), move: requested, noCopy: query.Has("no-copy")}
+	v := &mover{Migration: m, agent: m.agentFor(r), move: requested, noCopy: query.Has("no-copy"),
+		splits: query.Has("split")}
 	v.agent.retries = moverRetries
 	run := v.run
 	if query.Has("plan") {
@@ -81,6 +82,8 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	}
 	if err != nil {
 		return err
+	} else if res.ObstacleCount > 0 && !query.Has("obstacles") { // an error has room for one
+		return httpapi.Conflict.WithDetail(res.Obstacles[0])
 	}
 	return httpapi.JSON(w, http.StatusOK, res)
 }
@@ -124,7 +127,7 @@ const maxNames = 100
 // note adds the key if it is a lost write.
 func (w *lostWrites) note(l *layout, p *consul.KVPair) {
 	_, entry, _ := l.owners.of(p.Key)
-	if entry.In == inRingkv && entry.Turn > 0 && p.ModifyIndex > entry.ConsulIndex {
+	if entry.In == inRingkv && entry.Turn > 0 && p.ModifyIndex > entry.ConsulIndex && !entry.Locks.freed(p) {
 		if w.Count++; w.Count <= maxNames {
 			w.Names = append(w.Names, p.Key)
 		}

@@ -32,6 +32,8 @@ type table struct {
 	Enforced Folders `json:"enforced,omitempty"`
 	// Pins are the entries of -consul-keys: see pins.go.
 	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
+	// Ties are the keys that must stay in one store: see ties.go.
+	Ties ties `json:"ties,omitempty"`
 }
 
 const (
@@ -59,6 +61,8 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
+	// Locks are those that were held then.
+	Locks lockFilter `json:"locks,omitempty"`
 	// Was says of an unknown folder what the mover key had: ringkv, unknown during a move, or nothing.
 	Was store `json:"was,omitempty"`
 }
@@ -69,7 +73,7 @@ type owners map[string]owner
 // of returns the folder that key belongs to, with its entry.
 func (o owners) of(key string) (folder string, entry owner, found bool) {
 	for {
-		folder = key[:strings.LastIndexByte(key, '/')+1]
+		folder = folderOf(key)
 		if entry, found = o[folder]; found || folder == "" {
 			return folder, entry, found
 		}

@@ -53,7 +53,7 @@ func inWorld(t *testing.T, test func(w *world)) {
 		w := &world{t: t, pins: []string{"locks/"},
 			nodes: clustertest.NewStore(t),
 			consul: &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
-				changed: make(chan struct{})}}
+				changed: make(chan struct{}), ended: map[string]bool{}, delayed: map[string]bool{}}}
 		t.Cleanup(w.calls.Wait)
 		w.inConsul("secret", placementKey)
 		test(w)
@@ -126,7 +126,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	w.t.Cleanup(watcher.Close)
 	pinned := consulproxy.Keys(w.pins).Has
 	g.Migration = New(Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
-		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Router: router, Log: log,
+		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Router: router, Log: log,
 		ReadMoverKey: func(context.Context) (*consul.KVPair, error) {
 			w.consul.mu.Lock()
 			defer w.consul.mu.Unlock()
@@ -141,7 +141,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	router.InConsul = g.InConsul
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
-		Migration: g.Migration})
+		Migration: g.Migration, Sessions: w.consul})
 	backup.Mount(router, g.Guarded(), pinned)
 	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned, CheckOwned: g.Guarded().CheckOwned})
 	history.Mount(router, history.Options{Source: g.History(present{w.nodes}), Store: g.Guarded()})

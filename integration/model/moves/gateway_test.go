@@ -23,7 +23,11 @@ func (a *actor) client() {
 		case oracle.Cas:
 			seen := a.get(key)
 			a.sleep(rng.IntN(20))
-			a.compareAndSet(key, seen, a.w.newValue())
+			if a.w.locks && holderOf(seen.value) == "" {
+				a.acquire(key, seen)
+			} else { // this releases a lock
+				a.compareAndSet(key, seen, a.w.newValue())
+			}
 		}
 	}
 }
@@ -71,6 +75,9 @@ func (a *actor) get(key int) entry {
 		}
 		if ok {
 			w.logf("actor %d reads key %d: %v", a.id, key, e)
+			if end, found := w.freeing[e.value]; found {
+				end.End(oracle.OK, oracle.Answer{Found: true})
+			}
 			op.End(oracle.OK, oracle.Answer{Value: e.value, Found: e.value != ""})
 			return e
 		}
@@ -117,6 +124,9 @@ func (a *actor) compareAndSet(key int, seen entry, value string) {
 	if !a.route(func(to store) outcome {
 		if to == consul {
 			return a.send(func() bool {
+				if w.isOrphan(value) {
+					return false
+				}
 				if matched = w.consul[key].index == seen.index; matched {
 					w.setInConsul(key, value)
 				}
@@ -133,7 +143,7 @@ func (a *actor) compareAndSet(key int, seen entry, value string) {
 		return
 	}
 	w.logf("actor %d has tried to replace %v in key %d by %q: %t", a.id, seen, key, value, matched)
-	if !matched && seen.index != 0 { // a switch changes indexes, so this says nothing about the value
+	if !matched && (seen.index != 0 || w.isOrphan(value)) { // a switch changes indexes, so this says nothing about the value
 		op.End(oracle.Failed, oracle.Answer{})
 		return
 	}

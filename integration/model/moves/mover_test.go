@@ -119,7 +119,11 @@ func (m *mover) copy() bool {
 			m.pause()
 			listed[s] = w.entriesIn(s)[key]
 		}
-		if value := listed[m.to.other()].value; value != listed[m.to].value {
+		value, target := listed[m.to.other()].value, listed[m.to].value
+		if w.without == copyHolder {
+			value = withHolder(value, "")
+		}
+		if value != target && (w.without != compareHolder || withHolder(value, "") != withHolder(target, "")) {
 			differences = append(differences, difference{key, value, listed[m.to]})
 		}
 	}
@@ -196,13 +200,20 @@ func (m *mover) writeToConsul(batch []difference) bool {
 			return false
 		}
 		for _, d := range batch {
+			if w.isOrphan(d.value) && w.without != consulChecksHolder {
+				return false
+			}
+		}
+		for _, d := range batch {
 			switch {
 			case !w.isLarge(d.value):
 				w.setInConsul(d.key, d.value)
 			case w.without == placeholderFirst:
 				indexes[d.key] = d.found.index
-			default:
+			case w.without == placeholderIsHeld:
 				indexes[d.key] = w.setInConsul(d.key, w.newPlaceholder())
+			default:
+				indexes[d.key] = w.setInConsul(d.key, withHolder(w.newPlaceholder(), holderOf(d.value)))
 			}
 		}
 		return true
@@ -220,7 +231,7 @@ func (m *mover) writeToConsul(batch []difference) bool {
 			if w.consul[d.key].index != index && w.without != largeIsConditional {
 				return false
 			}
-			w.setInConsul(d.key, d.value)
+			w.setInConsul(d.key, withHolder(d.value, holderOf(w.consul[d.key].value))) // a PUT keeps the holder
 			return true
 		})
 	}

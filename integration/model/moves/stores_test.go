@@ -146,6 +146,9 @@ func (a *actor) accept(key int, version record.Version, e entry) outcome {
 		}
 		w.logf("ringkv: key %d is %v at version %d, by actor %d", key, e, version.HLC, a.id)
 		r.entry, r.version = e, version
+		if w.without != nodesFreeAnyCopy || !a.isMover {
+			w.startNode(key)
+		}
 		return true
 	})
 }

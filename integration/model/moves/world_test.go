@@ -31,9 +31,10 @@ type scene struct {
 }
 
 var (
-	allKinds = []oracle.Kind{oracle.Get, oracle.Get, oracle.Put, oracle.Delete, oracle.Cas}
-	noDelete = []oracle.Kind{oracle.Get, oracle.Put, oracle.Cas}
-	noCas    = []oracle.Kind{oracle.Get, oracle.Put, oracle.Delete}
+	allKinds  = []oracle.Kind{oracle.Get, oracle.Get, oracle.Put, oracle.Delete, oracle.Cas}
+	noDelete  = []oracle.Kind{oracle.Get, oracle.Put, oracle.Cas}
+	withLocks = []oracle.Kind{oracle.Get, oracle.Cas, oracle.Cas, oracle.Delete}
+	noCas     = []oracle.Kind{oracle.Get, oracle.Put, oracle.Delete}
 )
 
 // scenes are played in turn: a seed's remainder chooses one.
@@ -60,6 +61,8 @@ type world struct {
 	consul   [maxKeys]entry
 	moverKey moverKey
 	ringkv   [maxKeys]register
+	sessions map[string]session
+	freeing  map[string]oracle.Running // ends of sessions, by the value that shows that they took effect
 
 	now      int
 	duration int // ticks within which clients and movers begin
@@ -74,6 +77,7 @@ type world struct {
 type options struct {
 	without     rule
 	equalClocks bool
+	locks       bool                             // clients acquire keys instead of a compare-and-set: see locks_test.go
 	log         func(format string, args ...any) // nil for none
 }
 
@@ -103,13 +107,14 @@ func play(seed int, opt options) (switches int, err error) {
 
 	// The faults are over. A last move brings to light what is wrong with the other store.
 	w.stalls, w.lateWrites, w.deaths = 0, 0, 0
+	w.err = errors.Join(w.err, w.checkFreed())
 	w.begin(0, func(a *actor) {
 		a.readAll()
 		a.move()
 		a.readAll()
 	})
 	w.run()
-	return w.table.turn, errors.Join(w.err, oracle.CheckLinear(w.history.Ops(), time.Minute))
+	return w.table.turn, errors.Join(w.err, w.checkFreed(), oracle.CheckLinear(w.history.Ops(), time.Minute))
 }
 
 func newWorld(seed int, opt options) *world {
@@ -117,6 +122,10 @@ func newWorld(seed int, opt options) *world {
 	first := table{owner: []store{consul, ringkv}[rng.IntN(2)]}
 	w := &world{scene: scenes[seed%len(scenes)], options: opt, rng: rng, duration: 150 << rng.IntN(3),
 		stalls: 10 << rng.IntN(3), lateWrites: 30 << rng.IntN(3), deaths: 3 * rng.IntN(2)}
+	if w.locks {
+		w.sessions, w.freeing = map[string]session{}, map[string]oracle.Running{}
+		w.kinds, w.repeats = withLocks, false
+	}
 	if w.crowded {
 		first.owner, w.duration, w.lateWrites = consul, 400, 250
 	}
@@ -159,6 +168,7 @@ func (w *world) newValue() string {
 func (w *world) newPlaceholder() string { return "placeholder " + strconv.Itoa(w.unique()) }
 
 func (w *world) isLarge(value string) bool {
+	value = withHolder(value, "")
 	return w.large && value != "" && value[len(value)-1]%4 != 0
 }
 

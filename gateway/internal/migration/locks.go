@@ -1,0 +1,113 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/record"
+)
+
+// This file moves held locks. A session is Consul's in both stores, so a key is copied with its holder, and each store
+// frees its own copy when the session ends. Only the last copy writes holders: a session that ended after an earlier
+// one would leave a lock delay in the new store, though it may have released the key.
+
+// lockFor returns the Lock that a key of Consul gets in ringkv, nil for none.
+func (v *mover) lockFor(ctx context.Context, p *consul.KVPair) (*record.Lock, error) {
+	switch {
+	case p.Session != "" && v.noLocks != "":
+		return nil, refuseKey("the lock %s is held, and the cluster can't store locks yet: %.200s", p.Key, v.noLocks)
+	case p.Session == "" && (p.LockIndex == 0 || v.noLocks != ""):
+		return nil, nil
+	case p.Session == "":
+		v.mayBeDelayed[p.Key] = true
+		return &record.Lock{Index: p.LockIndex}, nil
+	}
+	// What a session does to its keys never changes, so an earlier pass may have asked.
+	lock, known := v.sessions[p.Session]
+	if !known {
+		var alive bool
+		var err error
+		if lock, alive, err = v.Sessions.Look(ctx, p.Session); err != nil {
+			return nil, notReady("can't look up the session that holds %s: %v", quoted(p.Key, shortName), err)
+		} else if !alive && v.isLast {
+			return nil, delayed(p.Key)
+		} else if alive {
+			v.sessions[p.Session] = lock
+		}
+	}
+	// If the session ends before the last pass, it may delete the key.
+	if v.mayBeDelayed[p.Key] = true; v.isLast {
+		delete(v.mayBeDelayed, p.Key)
+		v.movedLocks |= filterOf(p)
+	}
+	lock.Session, lock.Index = p.Session, p.LockIndex
+	return &lock, nil
+}
+
+func delayed(key string) error {
+	return refuseKey("the lock %s has just lost its session, and its lock delay can't move: start again when that has "+
+		"passed, as a rule after 15 seconds", key)
+}
+
+// checkDelays refuses a lock delay that is running in Consul. Consul shows one only by the reason for which it refuses
+// an acquisition, so this tries some that can't succeed. A token that may not write the keys learns nothing.
+func (v *mover) checkDelays(ctx context.Context, keys []string) error {
+	for some := range slices.Chunk(keys, maxTxnOps) {
+		ops := make([]*consul.KVTxnOp, len(some))
+		for i, key := range some {
+			ops[i] = &consul.KVTxnOp{Verb: consul.KVLock, Key: key} // without a session
+		}
+		_, err := v.agent.txn(ctx, ops...)
+		if refused, ok := errors.AsType[*rollback](err); ok {
+			if err = nil; refused.delayed() && refused.OpIndex < len(some) {
+				err = v.obstacle(delayed(some[refused.OpIndex]))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A lockFilter is a Bloom filter of the locks that were held at an adoption. Consul frees its old copy of each when
+// the session ends, which must not pass for the write of a forgotten client.
+type lockFilter uint64
+
+func filterOf(p *consul.KVPair) lockFilter {
+	const bits = 48 // JSON's numbers are exact up to 2^53
+	hash := xxhash.Sum64String(p.Key + " " + strconv.FormatUint(p.LockIndex, 10))
+	return 1<<(hash%bits) | 1<<(hash/bits%bits)
+}
+
+// freed reports whether p looks as a lock of the filter does after the end of its session. A client's write would have
+// reset its LockIndex, and an acquisition would have raised it.
+func (f lockFilter) freed(p *consul.KVPair) bool {
+	return p.Session == "" && f&filterOf(p) == filterOf(p)
+}
+
+// checkOldHolder refuses to replace a lock that a client of Consul itself has acquired since the adoption.
+func (v *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
+	_, entry, _ := v.layout.owners.of(rec.Key)
+	if old == nil || old.Session == "" || strings.EqualFold(old.Session, rec.Holder()) ||
+		old.ModifyIndex <= entry.ConsulIndex {
+		return nil
+	}
+	var found []struct{ Name, Node string }
+	holder := "the session " + old.Session
+	// Without the right to read sessions, the ID has to do.
+	if v.agent.get(ctx, url.URL{Path: "/v1/session/info/" + old.Session}, &found) == nil && len(found) > 0 {
+		holder = fmt.Sprintf("%s (%s, on the node %s)", holder, quoted(found[0].Name, shortName),
+			quoted(found[0].Node, shortName))
+	}
+	return refuse("%s holds the old copy of %s in Consul: stop its program, or delete that copy",
+		holder, quoted(rec.Key, 2*shortName))
+}

@@ -1,0 +1,157 @@
+package migration
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
+)
+
+const (
+	first  = "adf4238a-882b-9ddc-4a9d-5b6758e4159e"
+	second = "bdf4238a-882b-9ddc-4a9d-5b6758e4159e"
+)
+
+func TestHeldLocksMoveThereAndBack(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		large := []byte(strings.Repeat("x", maxTxnBytes))
+		for _, key := range []string{"app/kept", "app/passed", "app/released"} {
+			w.consul.put(consul.KVPair{Key: key, Session: first, LockIndex: 3})
+		}
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, adoptApp)
+		if w.nodes.Held("app/kept").Holder() != "" {
+			t.Error("a holder was copied before the folder was closed")
+		}
+		w.consul.put(consul.KVPair{Key: "app/late", Session: first, LockIndex: 1, Value: large})
+		drain.resume()
+		move.want(http.StatusOK)
+		want := record.Lock{Session: first, Index: 3, Delete: true, Delay: time.Second}
+		if got := w.nodes.Held("app/kept").Lock; got == nil || *got != want {
+			t.Errorf("the lock is %+v, want %+v", got, want)
+		}
+
+		b.ok("PUT /v1/kv/app/late?acquire="+second, "false")
+		b.ok("PUT /v1/kv/app/released?release="+first, "true")
+		b.ok("PUT /v1/kv/app/passed?release="+first, "true")
+		b.ok("PUT /v1/kv/app/passed?acquire="+second, "true")
+		b.ok("PUT /v1/kv/app/new?acquire="+second+" "+string(large), "true")
+		a.ok(releaseApp)
+		for key, want := range map[string]string{"app/kept": first, "app/late": first, "app/passed": second,
+			"app/released": "", "app/new": second} {
+			if got, found := w.consul.pairs[key]; !found || got.Session != want {
+				t.Errorf("%s is held by %q in Consul, want %q", key, got.Session, want)
+			}
+		}
+	})
+}
+
+func TestASessionThatEndsDuringAnAdoptionKeepsItsLockDelay(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.consul.put(consul.KVPair{Key: "app/lock", Session: first, LockIndex: 1})
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, adoptApp)
+		delete(w.consul.pairs, "app/lock")
+		w.consul.delayed["app/lock"] = true
+		drain.resume()
+		move.want(http.StatusConflict, "app/lock", "lock delay")
+	})
+}
+
+func TestFreeingAnOldCopyIsNoWriteOfAForgottenClient(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.consul.put(consul.KVPair{Key: "app/lock", Session: first, LockIndex: 3})
+		a.ok(adoptApp)
+		for count, pair := range map[string]consul.KVPair{"0": {LockIndex: 3}, "1": {LockIndex: 4}} {
+			pair.Key = "app/lock"
+			w.consul.put(pair)
+			a.ok("GET /folders", `"written_in_consul_count": `+count)
+		}
+
+		a.ok(releaseApp)
+		time.Sleep(time.Second)
+		if _, _, err := a.Store.Change(t.Context(), "app/lock", func(held record.Record) *record.Record {
+			held.Lock.Delete = false
+			return held.AfterSessionEnd(first, time.Now())
+		}); err != nil {
+			t.Fatal(err)
+		}
+		if text := a.ok("GET /folders").Body.String(); strings.Contains(text, "written_in_ringkv") {
+			t.Error(text)
+		}
+	})
+}
+
+func fencedWrite(lock, key string) string {
+	return `PUT /v1/txn [{"KV":{"Verb":"check-session","Key":"` + lock + `","Session":"` + first + `"}},` +
+		`{"KV":{"Verb":"set","Key":"` + key + `"}}]`
+}
+
+func TestNoMoveCutsWritesOffFromTheirLock(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		for _, lock := range []string{"vault/core/lock", "leader/a", "job/lock"} {
+			w.consul.put(consul.KVPair{Key: lock, Session: first})
+		}
+		b.ok(fencedWrite("vault/core/lock", "vault/core/leader/1"))
+		b.ok(fencedWrite("leader/a", "data/a/x/1"))
+		b.ok(fencedWrite("leader/a", "data/a/y/1"))
+		b.ok(fencedWrite("job/lock", "job/state"))
+		b.count("")
+		if b.ok(fencedWrite("leader/a", "data/a/z/1")); b.count("change "+record.FoldersKey) > 0 {
+			t.Error("a transaction that adds no tie has written the table")
+		}
+		const adopt, release = "POST /folders?to=ringkv&folder=", "POST /folders?to=consul&folder="
+		for folder, lock := range map[string]string{"vault/logical/": "vault/core/lock", "vault/core/": "vault/core/lock",
+			"leader/": "leader/a", "data/": "leader/a", "data/a/new/": "leader/a"} {
+			a.want(adopt+folder, http.StatusConflict, lock, "-split")
+		}
+		for _, folder := range []string{"data/b/", "job/", "vault/", "leader/&split", "data/"} {
+			a.ok(adopt + folder)
+		}
+		b.ok(fencedWrite("vault/core/lock", "vault/logical/a"))
+		a.want(release+"vault/sys/", http.StatusConflict, `move all of \"vault/\"`)
+		b.want(fencedWrite("data/none", "job/a"), http.StatusConflict) // a failure ties nothing
+		a.ok(release + "job/")
+		a.ok(release)
+	})
+}
+
+func TestTiesAreBounded(t *testing.T) {
+	name := strings.Repeat("x", httpapi.MaxKey-10)
+	var all ties
+	for c := 'a'; c <= 'z'; c++ {
+		if more := all.with(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVLock, Key: name + string(c)}},
+			{KV: &consul.KVTxnOp{Verb: consul.KVSet, Key: "data/a"}}}); more != nil {
+			all = more
+		}
+	}
+	if len(all) != maxTieBytes/len(name) {
+		t.Errorf("%d ties were noted", len(all))
+	}
+}
+
+func TestAPlanNamesAllObstacles(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.inConsul("1", "app/"+strings.Repeat("x", httpapi.MaxKey), "app/\xff")
+		w.consul.put(consul.KVPair{Key: "app/lock", LockIndex: 1})
+		w.consul.delayed["app/lock"], a.others = true, []string{"g9"}
+		a.ok(adoptApp+"&plan&obstacles", "g9", "1028 bytes", "UTF-8", "lock delay", `"obstacle_count": 4`)
+		a.want(adoptApp+"&plan", http.StatusConflict, "g9")
+	})
+}
+
+func TestALongKeyThatIsConsulsIsPassedOn(t *testing.T) {
+	withApp(t, func(_ *world, a, _ *gateway) {
+		key := "app/" + strings.Repeat("x", httpapi.MaxKey)
+		a.ok("PUT /v1/kv/" + key + " 1")
+		a.wantValue(key, "1")
+		a.ok("DELETE /v1/kv/" + key)
+		a.ok(adoptApp)
+		a.want("PUT /v1/kv/"+key+" 1", http.StatusBadRequest, "1024 bytes")
+	})
+}
