@@ -11,6 +11,9 @@
 #   docker push ...                               # all images, as make prints them
 #   kubectl apply -f bin/kubernetes.yaml          # this file, with the names of these images
 # RINGKV_TRUST has the networks whose programs need no Consul token: name those of your pods.
+# RINGKV_HOST_NAMES has the names by which they ask the gateways, besides ringkv. Browsers and Node.js
+# need a token under any other name. Correct it if your cluster's domain isn't cluster.local. It lacks
+# ringkv.NAMESPACE, which may be somebody's public domain, as for the namespaces dev and app.
 # Each namespace is a cluster, with the Consul services ringkv-NAMESPACE-node and
 # ringkv-NAMESPACE-gateway. The name of the namespace may have up to 48 characters.
 #
@@ -25,6 +28,12 @@
 # - The CA and the tokens go into one Secret. Leave out what you don't need:
 #   kubectl create secret generic ringkv-consul --from-file=ca.pem \
 #     --from-literal=node-token=... --from-literal=gateway-token=...
+#
+# Locks: a session belongs to a machine. If a gateway can't tell its client's, as for a pod with an
+# address of its own, it takes its own. Then draining the GATEWAY's machine ends the lock once that
+# Consul agent stops, even with a TTL, and the client's death doesn't end it without one. So have clients
+# create sessions with a "TTL", and with their machine's name in Consul as "Node" (usually
+# spec.nodeName). See deploy/docs/locks.md#sessions-of-remote-clients.
 #
 # Backups: in the CronJob at the end, name your place in `args`, and set `suspend` to false. Each entry
 # of its Secret is an environment variable: add AWS_ENDPOINT_URL and CONSUL_HTTP_TOKEN if you need them.
@@ -149,6 +158,8 @@ spec:
               value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
               value: loopback,10.0.0.0/8
+            - name: RINGKV_HOST_NAMES
+              value: ringkv.$(NAMESPACE).svc,ringkv.$(NAMESPACE).svc.cluster.local
             - name: HOST
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - name: CONSUL_HTTP_ADDR

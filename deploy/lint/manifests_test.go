@@ -131,6 +131,10 @@ func checkPod(t *testing.T, app string, pod core.PodSpec) {
 	if env["RINGKV_SERVICE"] != "ringkv-staging-node" || env["CONSUL_HTTP_ADDR"] != "10.0.0.1:8500" {
 		t.Errorf("%s in the namespace staging gets %v", app, env)
 	}
+	if names := strings.Split(env["RINGKV_HOST_NAMES"], ","); app == "ringkv-gateway" &&
+		!slices.Contains(names, "ringkv.staging.svc.cluster.local") {
+		t.Errorf("gateways in the namespace staging know the names %q, and not that of their Service", names)
+	}
 	for _, v := range pod.Volumes {
 		if v.Secret != nil && !isTrue(v.Secret.Optional) {
 			t.Errorf("%s doesn't start without the Secret %s", app, v.Secret.SecretName)

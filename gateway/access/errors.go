@@ -62,9 +62,9 @@ func (c Client) lacks(p Permission, keys, rule, name string) *Error {
 	}
 	detail := fmt.Sprintf("this needs a Consul token with key:%s on %s: send one as X-Consul-Token. "+
 		"Consul's and ringkv's own tools take it from CONSUL_HTTP_TOKEN", p, keys)
+	consul += ". The anonymous token is used implicitly when a request does not specify a token."
 	if c.doubt != "" {
-		detail += ". " + c.doubt
+		detail, consul = detail+". "+c.doubt, consul+" "+c.doubt
 	}
-	return denied(detail, consul+". The anonymous token is used implicitly when a request does not "+
-		"specify a token.")
+	return denied(detail, consul)
 }

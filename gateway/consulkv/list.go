@@ -29,6 +29,9 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.Valid(r.Context()); err != nil {
 		return err
 	}
+	if err := s.router.CheckList(r, q.client, q.key); err != nil {
+		return err
+	}
 	if s.cache == nil || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}

@@ -76,6 +76,11 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 	if q.client, err = s.router.Client(r); err == nil {
 		err = t.authorize(r.Context(), q.client)
 	}
+	for i := 0; i < len(ops) && err == nil; i++ {
+		if t.hidden[i] || ops[i].KV.Verb == consul.KVGetTree {
+			err = s.router.CheckList(r, q.client, ops[i].KV.Key)
+		}
+	}
 	if err != nil {
 		return err
 	}

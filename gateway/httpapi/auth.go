@@ -97,9 +97,8 @@ func (r *Router) trusts(req *http.Request) (sure bool, doubt string) {
 		return false, ""
 	case overLoopback(req) && !FromLoopback(req):
 		return false, "This came through a proxy on the server's machine, or with HTTP/1.0 as from one"
-	case mayBeBrowser(req) && !r.isSafeHost(hostOf(req.Host)):
-		return false, "A web page may have sent this: it has Accept-Language, and the server doesn't " +
-			"know the name in Host. Ask for its address, or start it with that name in -advertise"
+	case r.mayBeRebinding(req):
+		return false, rebindingDoubt
 	}
 	return true, ""
 }

@@ -97,7 +97,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 		{"10.0.0.0/8", "10.0.0.7:1", "ringkv.prod.svc:8001", "", 404, ""}, // as in Kubernetes
 		{"10.0.0.0/8", "10.0.0.7:1", "kv.example:8001", "Accept-Language", 404, ""},
 		{"10.0.0.0/8", "10.0.0.7:1", "10.0.0.1:8001", "Accept-Language", 404, ""},
-		{"10.0.0.0/8", "10.0.0.7:1", "evil.example:8001", "Accept-Language", 403, "-advertise"},
+		{"10.0.0.0/8", "10.0.0.7:1", "evil.example:8001", "Accept-Language", 403, "-host-names"},
 		{"10.0.0.0/8", "127.0.0.1:1", "localhost", "", 403, "needs a Consul token"},
 		{"none", "127.0.0.1:1", "localhost", "", 403, "needs a Consul token"},
 	} {

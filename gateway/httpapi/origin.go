@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"ringkv/gateway/access"
 )
 
 // This file classifies where a request comes from: a local program, a reverse proxy on this
@@ -31,7 +33,8 @@ func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
 	if overLoopback(req) && !r.isSafeHost(hostOf(req.Host)) {
 		return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +
 			"with an unknown Host, which a web page could have made up. If a proxy there handed it " +
-			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost")
+			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost, " +
+			"or add the name to -host-names")
 	}
 	return nil
 }
@@ -53,13 +56,30 @@ func (r *Router) isSafeHost(host string) bool {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	return strings.HasSuffix(host, ".consul") ||
 		slices.ContainsFunc(r.Names,
-			func(name string) bool { return strings.EqualFold(name, host) })
+			func(name string) bool { return strings.EqualFold(strings.TrimSuffix(name, "."), host) })
 }
 
-// mayBeBrowser reports whether a request could come from a browser. Browsers always send
-// Accept-Language: a page can change it, but can't remove it. Few other clients send it, and those
-// must stay free to use private DNS names such as ringkv.prod.
-func mayBeBrowser(r *http.Request) bool { return r.Header["Accept-Language"] != nil }
+// mayBeRebinding reports whether a web page could have sent a request by DNS rebinding. Browsers always send
+// Accept-Language: a page can change it, even to the * that Node.js sends, but can't remove it. Few other clients
+// send it, and those that don't must stay free to use private DNS names such as ringkv.prod.
+func (r *Router) mayBeRebinding(req *http.Request) bool {
+	return req.Header["Accept-Language"] != nil && !r.isSafeHost(hostOf(req.Host))
+}
+
+// rebindingDoubt tells a client in a trusted network why it isn't trusted.
+const rebindingDoubt = "Your network is in -trust, but this has Accept-Language, as from a web page or Node.js, " +
+	"and an unknown name in Host: add that name to the server's -host-names, or ask for its address"
+
+// CheckList is for a route that leaves out the keys which a client may not read. It refuses a client that would
+// see them all if it weren't taken for a web page: that one has sent no token, and would take the folder for empty.
+// Only the prefix counts. A refusal that depended on the keys would tell a web page which ones exist.
+func (r *Router) CheckList(req *http.Request, client access.Client, prefix string) error {
+	if !client.Anonymous() || !r.Access.Trust.Has(req.RemoteAddr) || !r.mayBeRebinding(req) {
+		return nil
+	}
+	_, err := client.AuthorizePrefix(req.Context(), access.Read, prefix, nil)
+	return err
+}
 
 // hostOf returns the host in a Host header, which may have a port.
 func hostOf(header string) string {
@@ -73,13 +93,21 @@ func hostOf(header string) string {
 // and not forwarded by a reverse proxy there, whose client may be anywhere. Headers can be spoofed,
 // so they can only take trust away, and never grant it.
 func FromLoopback(r *http.Request) bool {
+	from, direct := DirectSender(r)
+	return direct && from.IsLoopback()
+}
+
+// DirectSender returns the source address of a request. direct is false if a reverse proxy may have forwarded it, so
+// that the address isn't the client's. A proxy for plain TCP and a NAT can't be detected.
+func DirectSender(r *http.Request) (addr netip.Addr, direct bool) {
 	for name := range r.Header {
 		if name == "Via" || strings.Contains(name, "Forwarded") || strings.HasSuffix(name, "-Ip") {
-			return false
+			return addr, false
 		}
 	}
+	from, err := netip.ParseAddrPort(r.RemoteAddr) // fails for an address that TrustLoopback marked
 	// By default nginx adds no forwarding header, but it speaks HTTP/1.0, which clients no longer do.
-	return overLoopback(r) && r.ProtoAtLeast(1, 1)
+	return from.Addr().Unmap(), err == nil && r.ProtoAtLeast(1, 1)
 }
 
 func overLoopback(r *http.Request) bool {

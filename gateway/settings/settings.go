@@ -197,6 +197,7 @@ type Flags struct {
 	MaxSkew                  time.Duration
 	Trust                    Trust
 	TrustLoopback            bool
+	HostNames                List   // further DNS names of this program: see OwnNames
 	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
 	LogLevel                 slog.Level
 	LogFormat                string
@@ -238,6 +239,10 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true,
 		"treat requests from loopback addresses as local. Set it to false behind a reverse proxy "+
 			"on the same machine, so that the proxy's clients don't count as local")
+	fs.Var(&f.HostNames, "host-names",
+		"comma-separated DNS `names` by which clients address this program, such as kv.corp.internal. "+
+			"Browsers and Node.js are trusted only if they use one of these, an IP address or a name "+
+			"without dots. Name only domains that you control: their owner's web pages get that trust")
 	fs.StringVar(&f.CertFile, "tls-cert-file", "",
 		"PEM `file` with the TLS certificate that is served to HTTPS clients. It is reloaded when "+
 			"it changes")
@@ -249,6 +254,9 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 
 // HTTPS reports whether the program has a certificate for its clients.
 func (f *Flags) HTTPS() bool { return f.CertFile != "" }
+
+// OwnNames returns the DNS names by which clients may address the program.
+func (f *Flags) OwnNames() []string { return append(Names(f.Advertise), f.HostNames...) }
 
 // Check validates the flags, and returns all problems joined in one error.
 func (f *Flags) Check() error {
@@ -272,6 +280,12 @@ func (f *Flags) Check() error {
 	if (f.CertFile == "") != (f.KeyFile == "") {
 		errs = append(errs,
 			errors.New("-tls-cert-file and -tls-key-file belong together: give both"))
+	}
+	for _, name := range f.HostNames {
+		if !hostForm.MatchString(name) {
+			errs = append(errs, fmt.Errorf("-host-names %.100q: want a whole name such as kv.corp.internal, "+
+				"without a scheme, a port or a *", name))
+		}
 	}
 	if f.Advertise != "" {
 		errs = append(errs, checkDial("advertise", f.Advertise))

@@ -3,6 +3,7 @@ package settings_test
 import (
 	"errors"
 	"flag"
+	"slices"
 	"strings"
 	"testing"
 
@@ -119,6 +120,20 @@ func TestInList(t *testing.T) {
 		got, err := settings.InList(list, tt.advertise, tt.port)
 		if usage := (*settings.UsageError)(nil); !errors.As(err, &usage) {
 			t.Errorf("InList(%q, %s) = %q, %v, want a UsageError", tt.advertise, tt.port, got, err)
+		}
+	}
+}
+
+func TestHostNames(t *testing.T) {
+	for name, valid := range map[string]bool{"kv.corp.internal": true, "kv.corp.internal.": true,
+		"kv.corp.internal:8001": false, "http://kv.corp.internal": false, "*.corp.internal": false} {
+		fs, f := flag.NewFlagSet("test", flag.ContinueOnError), settings.Flags{}
+		f.Add(fs, ":1")
+		if err := fs.Parse([]string{"-host-names", "a.example, " + name}); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.Check(); (err == nil) != valid || !slices.Contains(f.OwnNames(), name) {
+			t.Errorf("%s: %v and the names %q, want it valid: %v", name, err, f.OwnNames(), valid)
 		}
 	}
 }
