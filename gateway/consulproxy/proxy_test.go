@@ -17,7 +17,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/limits/limitstest"
 	"ringkv/hashring/membership/consultest"
 )
 
@@ -32,7 +31,7 @@ func through(t *testing.T, address string) *httpapi.Router {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.reverse.Transport.(*http.Transport).CloseIdleConnections)
+	t.Cleanup(p.transport.(*http.Transport).CloseIdleConnections)
 	return mounted(p)
 }
 
@@ -146,14 +145,31 @@ func TestRefusals(t *testing.T) {
 	want("with a dead agent", send(h, "GET /v1/x", ""), 500, "set CONSUL_HTTP_ADDR")
 }
 
+// While all permits are taken, another request waits for stallTime, and is then refused. A session is renewed at once.
 func TestRequestsAreBounded(t *testing.T) {
-	p := new(Proxy)
-	p.DeclareLimits(limitstest.Expect(t, "consul_requests"))
-	p.local.TryAcquire(maxRequests)
-	if w := send(mounted(p), "GET /v1/x", ""); w.Code != 500 ||
-		!strings.Contains(w.Body.String(), "too many") {
-		t.Errorf("one more than may be under way = %d %s, want 500", w.Code, w.Body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := withFakeAgent(t, 200, "consul_requests")
+		p.local.TryAcquire(maxRequests)
+		began := time.Now()
+		w := send(mounted(p), "GET /v1/x", "")
+		if w.Code != 500 || !strings.Contains(w.Body.String(), "too many") || time.Since(began) != stallTime {
+			t.Errorf("one more = %d %s after %v, want 500 after %v", w.Code, w.Body, time.Since(began), stallTime)
+		}
+		wantAtOnce(t, mounted(p), send, "PUT /v1/session/renew/a")
+	})
+}
+
+func TestLargeBodiesArriveWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := withFakeAgent(t, 200)
+		p.maxBody = 2 * maxBuffered
+		for size, code := range map[int]int{maxBuffered: 200, 2 * maxBuffered: 200, 2*maxBuffered + 1: 413} {
+			w := send(mounted(p), "PUT /v1/x", strings.Repeat("v", size))
+			if w.Code != code || code == 200 && w.Body.Len() != size+1 {
+				t.Errorf("%d bytes: %d with %d bytes, want %d", size, w.Code, w.Body.Len(), code)
+			}
+		}
+	})
 }
 
 func TestAgentAtAUnixSocketOrBehindAPrefix(t *testing.T) {
@@ -189,17 +205,13 @@ type lateWriter struct {
 
 func (w *lateWriter) SetWriteDeadline(t time.Time) error { w.deadline = t; return nil }
 
-type roundTrip func(*http.Request) (*http.Response, error)
-
-func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
-
 func TestTimeForAnswersBeginsWithThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, err := New(consul.DefaultConfig(), maxBody, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.reverse.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
+		p.transport = roundTrip(func(r *http.Request) (*http.Response, error) {
 			time.Sleep(10 * time.Minute)
 			return &http.Response{StatusCode: 200, Body: http.NoBody, Request: r}, nil
 		})

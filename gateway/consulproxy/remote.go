@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"ringkv/gateway/httpapi"
 )
@@ -21,15 +20,12 @@ const (
 	sessionPath = "/v1/session/"
 	selfPath    = "/v1/agent/self"
 
-	// Remote clients have places of their own, so that they can't crowd out local ones. Those for
-	// blocking queries and lists, which a client can hold for long, are apart from those for short
-	// calls, so that they can't keep a session from being renewed.
+	// Remote clients have permits of their own, so that they can't crowd out local ones. Lists, which a client
+	// can read slowly, have maxRemoteQueries, and so have blocking queries. The other calls have maxSessionCalls,
+	// so that neither can keep a session from being renewed.
 	maxRemoteQueries = 16
 	maxSessionCalls  = 16
-	// callWait is how long a short call waits for a place. Consul's lock client gives up if it can't
-	// create its session at the first attempt.
-	callWait = 5 * time.Second
-	// maxRemoteBody bounds a remote request's body, which is read before the request takes a place.
+	// maxRemoteBody bounds a remote request's body, which is read before the request takes a permit.
 	maxRemoteBody = 16 << 10
 	// maxSelf bounds the agent's description of itself.
 	maxSelf = 4 << 20
@@ -48,10 +44,9 @@ func isForLocks(r *http.Request) bool {
 		(strings.HasPrefix(path, sessionPath) || path == selfPath && r.Method == http.MethodGet)
 }
 
-// isShortCall reports whether a request for locks gets a small response without waiting.
-func isShortCall(r *http.Request) bool {
-	return !r.URL.Query().Has("index") && !strings.HasPrefix(r.URL.Path, sessionPath+"list") &&
-		!strings.HasPrefix(r.URL.Path, sessionPath+"node")
+// isSessionList reports whether a request for locks may get a large response.
+func isSessionList(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, sessionPath+"list") || strings.HasPrefix(r.URL.Path, sessionPath+"node")
 }
 
 // admitRemote authenticates a remote client as for keys, and then has consul serve it. What the
@@ -70,15 +65,6 @@ func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWri
 	}
 	consul.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), remoteKey{}, true)))
 	return nil
-}
-
-// bufferBody reads a request's body into memory, so that a slow sender holds no place.
-func bufferBody(w http.ResponseWriter, r *http.Request) error {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRemoteBody))
-	if err == nil {
-		r.Body = io.NopCloser(bytes.NewReader(body))
-	}
-	return err
 }
 
 // keepNodeName cuts the agent's description of itself down to Config.NodeName for remote clients.

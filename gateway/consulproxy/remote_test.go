@@ -2,19 +2,14 @@ package consulproxy
 
 import (
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	consul "github.com/hashicorp/consul/api"
-
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/limits/limitstest"
 )
 
 // sendRemote is send for a client behind a proxy, which counts as remote.
@@ -44,7 +39,7 @@ func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
 		code              int
 		text              string
 	}{
-		{"PUT /v1/session/create", "app", "{}", 200, "forwarded app {}"},
+		{"PUT /v1/session/create", "app", `{"Node":"a"}`, 200, `forwarded app {"Node":"a"}`},
 		{"PUT /v1/session/renew/a", "", "", 200, "forwarded anonymous"},
 		{"GET /v1/session/list?index=1", "app", "", 200, "forwarded app"},
 		{"PUT /v1/session/create", "app", strings.Repeat("x", maxRemoteBody+1), 413, "too large"},
@@ -81,55 +76,15 @@ func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
 	}
 }
 
-func TestBlockingQueriesCrowdOutNobodyElse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, err := New(consul.DefaultConfig(), maxBody, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		p.DeclareLimits(limitstest.Expect(t, "session_queries"))
-		changed := make(chan struct{})
-		p.reverse.Transport = roundTrip(func(r *http.Request) (*http.Response, error) {
-			if r.URL.Query().Has("index") {
-				<-changed
-			}
-			return &http.Response{StatusCode: 200, Body: http.NoBody, Request: r}, nil
-		})
-		h := mounted(p)
-		var clients sync.WaitGroup
-		want := func(what string, w *httptest.ResponseRecorder, code int) {
-			t.Helper()
-			if w.Code != code {
-				t.Errorf("%s = %d %q, want %d", what, w.Code, w.Body, code)
-			}
-		}
-		for range 2 * maxRequests {
-			clients.Go(func() { sendRemote(h, "GET /v1/session/info/a?index=1", "") })
-		}
-		synctest.Wait()
-		want("one more remote query", sendRemote(h, "GET /v1/session/list", ""), 500)
-		want("a remote renewal", sendRemote(h, "PUT /v1/session/renew/a", ""), 200)
-		want("a local request", send(h, "GET /v1/catalog/nodes", ""), 200)
-		for range maxRequests {
-			clients.Go(func() { send(h, "GET /v1/catalog/nodes?index=1", "") })
-		}
-		synctest.Wait()
-		want("a local renewal", send(h, "PUT /v1/session/renew/a", ""), 200)
-		close(changed)
-		clients.Wait()
-	})
-}
-
-// While all places for session calls are taken, another call waits for callWait, and is then refused.
+// While all permits for session calls are taken, another call waits for stallTime, and is then refused.
 func TestSessionCallsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := new(Proxy)
-		p.DeclareLimits(limitstest.Expect(t, "session_calls"))
+		p, _ := withFakeAgent(t, 200, "session_calls")
 		p.calls.TryAcquire(maxSessionCalls)
 		began := time.Now()
 		w := sendRemote(mounted(p), "PUT /v1/session/renew/a", "")
-		if waited := time.Since(began); w.Code != 500 || waited != callWait {
-			t.Errorf("a renewal = %d %q after %v, want 500 after %v", w.Code, w.Body, waited, callWait)
+		if waited := time.Since(began); w.Code != 500 || waited != stallTime {
+			t.Errorf("a renewal = %d %q after %v, want 500 after %v", w.Code, w.Body, waited, stallTime)
 		}
 	})
 }

@@ -6,9 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
@@ -64,7 +63,7 @@ func TestSendSaysWhetherAWriteMayHaveHappened(t *testing.T) {
 			t.Errorf("%s %s = %#v, want %q and Unknown = %v", method, path, err, want, unknown)
 		}
 	}
-	check(http.MethodPut, "/busy", "http_max_conns_per_client", false)
+	check(http.MethodPut, "/busy", "responds 429", false)
 	check(http.MethodPut, "/cut", "doesn't answer", true)
 	check(http.MethodGet, "/cut", "doesn't answer", false)
 	agent.Close()
@@ -84,44 +83,16 @@ func TestSendNamesConsulsRateLimit(t *testing.T) {
 	}
 }
 
-func TestBlockingQueriesLeaveConnectionsForShortRequests(t *testing.T) {
-	const limit = spareConnections + 2
-	var full atomic.Bool
-	arrived, closed, done := make(chan struct{}), make(chan struct{}, limit), make(chan struct{})
-	send := sender(t, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if full.Swap(false) {
-			w.WriteHeader(http.StatusTooManyRequests)
-		} else if r.URL.Query().Has("index") {
-			arrived <- struct{}{}
-			select {
-			case <-r.Context().Done():
-				closed <- struct{}{}
-			case <-done:
-			}
+func TestSendGivesUpOnASilentAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := withFakeAgent(t, 200)
+		p.transport = roundTrip(func(r *http.Request) (*http.Response, error) {
+			<-r.Context().Done()
+			return nil, context.Cause(r.Context())
+		})
+		_, err := p.Send(httptest.NewRequest("PUT", "/v1/kv/a?index=1", nil)) // a write never blocks
+		if err == nil || !strings.Contains(err.Error(), errSendTimeout.Error()) || !httpapi.ProblemOf(err).Unknown {
+			t.Errorf("Send = %#v, want a timeout with an unknown outcome", err)
 		}
-	})))
-	wantOK := func(path string) {
-		resp, err := send(http.MethodGet, path)
-		if err != nil {
-			t.Errorf("GET %s: %v", path, err)
-			return
-		}
-		defer resp.Body.Close()
-	}
-	var queries sync.WaitGroup
-	defer queries.Wait()
-	defer close(done)
-	for range limit {
-		queries.Go(func() { wantOK("/v1/kv/a?index=1") })
-		<-arrived
-	}
-	full.Store(true)
-	wantOK("/v1/kv/b")
-	for range spareConnections {
-		<-closed
-	}
-	wantOK("/v1/kv/b?index=1") // it polls
-	if len(closed) > 0 {
-		t.Errorf("%d more queries have lost their connection than were needed", len(closed))
-	}
+	})
 }
