@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,32 +25,43 @@ type overview struct {
 	*gateway
 	nodes  *nodeclient.Client
 	copies func(*placement.View, time.Duration) coordinator.Copies
-	last   shared[*cluster.Status]
+	router *httpapi.Router
+	last   shared[findings]
 
 	exported statusMetrics
 	backup   lastBackup
+	endless  endlessLocks
 }
 
-func newOverview(g *gateway, nodes *nodeclient.Client, requests *coordinator.Coordinator) *overview {
+// findings are what all clients share of a status.
+type findings struct {
+	status  *cluster.Status
+	endless map[string]string // see endlessLocks
+}
+
+func newOverview(g *gateway, router *httpapi.Router, nodes *nodeclient.Client,
+	requests *coordinator.Coordinator) *overview {
 	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
-		last: newShared[*cluster.Status]()}
+		router: router, last: newShared[findings]()}
 	o.exported.observe, o.exported.judge = o.observe, o.judge
 	return o
 }
 
 // status returns how the cluster is, nil if nobody waits for it any more.
-func (o *overview) status(ctx context.Context) *cluster.Status {
+func (o *overview) status(r *http.Request) *cluster.Status {
 	view := o.Source.View()
 	if view == nil {
 		return cluster.Unknown(o.waits())
 	}
-	return o.last.get(ctx, view, func(ctx context.Context) *cluster.Status {
+	found := o.last.get(r.Context(), view, func(ctx context.Context) findings {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
 			Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
 		var about situation
 		var backup *cluster.Backup
+		var endless map[string]string
 		var asking sync.WaitGroup
+		asking.Go(func() { endless = o.findEndlessLocks(ctx, view) })
 		asking.Go(func() { backup = o.backup.get(ctx, 0) })
 		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
@@ -70,8 +82,14 @@ func (o *overview) status(ctx context.Context) *cluster.Status {
 		if about.view == view {
 			o.exported.note(about, &status)
 		}
-		return &status
+		return findings{&status, endless}
 	})
+	if len(found.endless) == 0 {
+		return found.status
+	}
+	status := *found.status
+	status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
+	return &status
 }
 
 // A nodeStatus is what the overview uses of a node's /status.
@@ -103,7 +121,7 @@ func (o *overview) askConsul(ctx context.Context) error {
 
 // asJSON is for scripts.
 func (o *overview) asJSON(w http.ResponseWriter, r *http.Request) error {
-	return httpapi.JSON(w, http.StatusOK, o.status(r.Context()))
+	return httpapi.JSON(w, http.StatusOK, o.status(r))
 }
 
 // isRoot reports whether a request is for the page that a gateway shows without a path.
@@ -113,7 +131,7 @@ func isRoot(r *http.Request) bool {
 
 // asText is for people at a terminal.
 func (o *overview) asText(w http.ResponseWriter, r *http.Request) error {
-	if status := o.status(r.Context()); status != nil {
+	if status := o.status(r); status != nil {
 		httpapi.Text(w, http.StatusOK, status.Text())
 	}
 	return nil

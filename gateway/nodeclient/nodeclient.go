@@ -6,6 +6,7 @@
 //	GET /status     its status
 //	GET /past/      the history of keys
 //	GET /usage      the sizes of folders
+//	GET /locks      the keys that some sessions hold
 //
 // Start reading at Client.get, which all requests go through.
 package nodeclient
@@ -20,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 
@@ -40,6 +42,7 @@ const (
 	maxHeaders      = 16 << 10 // bytes of the headers of a response
 	maxMove         = 4 << 10  // bytes of a response to /move
 	maxStatus       = 64 << 10 // bytes of a response to /status
+	maxLocksSize    = 1 << 20  // bytes of a response to /locks
 	maxUsage        = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
 	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
 )
@@ -98,6 +101,16 @@ func (c *Client) Usage(
 ) (*usage.Answer, error) {
 	a := new(usage.Answer)
 	return a, c.decode(ctx, m, usage.Path, q.Parameters(), maxUsage, a)
+}
+
+// MaxLocks bounds the sessions that Locks is asked about, and the keys that it returns.
+const MaxLocks = 100
+
+// Locks asks node m which of its keys some sessions hold, and returns the session of each key.
+func (c *Client) Locks(ctx context.Context, m placement.Member, sessions []string) (map[string]string, error) {
+	var holders map[string]string
+	err := c.decode(ctx, m, "/locks", url.Values{"sessions": {strings.Join(sessions, ",")}}, maxLocksSize, &holders)
+	return holders, err
 }
 
 // ErrOutdated says that a node's version doesn't know a question.

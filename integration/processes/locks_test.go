@@ -41,7 +41,38 @@ func TestLocksAndCounters(t *testing.T) {
 		t.Run(fmt.Sprint("consul lock -n ", limit), func(t *testing.T) { contendForLock(t, c, limit) })
 	}
 	t.Run("counters", func(t *testing.T) { runCounters(t, c) })
+	t.Run("a lock that nothing would end", func(t *testing.T) { holdEndlessLock(t, c) })
 	c.expectNoKeysInConsul(t)
+}
+
+// holdEndlessLock checks that any gateway names the lock of a remote client's session without a TTL, and no other.
+func holdEndlessLock(t *testing.T, c *Cluster) {
+	local, remote := c.consulClient(t, "g1"), c.consulClient(t, "g1")
+	remote.AddHeader("X-Forwarded-For", "10.0.0.7")
+	acquire := func(client *api.Client, key, ttl string) string {
+		session, _, err := client.Session().Create(&api.SessionEntry{TTL: ttl}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if ok, _, err := client.KV().Acquire(&api.KVPair{Key: key, Session: session}, nil); !ok {
+			t.Fatalf("%s isn't acquired: %v", key, err)
+		}
+		return session
+	}
+	acquire(local, "endless/local", "")
+	acquire(remote, "endless/ttl", "1h")
+	session := acquire(remote, "endless/remote", "")
+	c.awaitStatusText(t, "g2", "nothing would end 1 lock ", `"endless/remote" of session `+session)
+	if _, err := remote.Session().Destroy(session, nil); err != nil {
+		t.Fatal(err)
+	}
+	load.Eventually(t, patience, "the status names no lock", func() error {
+		out, err := c.ringkv(t, "g2", "status")
+		if strings.Contains(out, "nothing would end") {
+			return fmt.Errorf("it says:\n%s", out)
+		}
+		return err
+	})
 }
 
 // consulClient returns a client of Consul's API that asks a gateway.

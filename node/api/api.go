@@ -4,7 +4,7 @@
 //	GET  /health-check  /status  /metrics    for Consul, people and Prometheus
 //	GET  /in-sync                            for rollouts and drains: whether it has its data
 //	GET  /local/KEY                          what this node itself stores of a key
-//	GET  /placement  /move                   for other nodes and gateways: see package nodeclient
+//	GET  /placement  /move  /locks           for other nodes and gateways: see package nodeclient
 //	GET  /past/                              history queries of gateways and nodes: see package past
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
@@ -72,6 +72,9 @@ type Node struct {
 	Past func(context.Context, past.Query) (*past.Answer, error)
 	// Usage adds up the sizes of keys; without it, the node has no such route.
 	Usage func(usage.Query) (*usage.Answer, error)
+	// EachLock calls f with each locked key of this node, and its session in lower case. Without it, the node has no
+	// route /locks.
+	EachLock func(f func(key, session string))
 }
 
 // New returns the routes of a node.
@@ -95,7 +98,10 @@ func New(n Node) *httpapi.Router {
 	ofCluster := asked.With(n.isOfCluster)
 	ofCluster.Get(pastPath, newHistoryHandler(&n, r).serve)
 	if n.Usage != nil {
-		ofCluster.Get(usage.Path, n.showUsage(r))
+		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())
+	}
+	if n.EachLock != nil {
+		ofCluster.With(n.fromPeer(r, "/cluster")).Get("/locks", n.locks)
 	}
 	operators := r.Operators()
 	operators.Handle(http.MethodGet, "/destroy", n.destroy)

@@ -13,9 +13,23 @@ import (
 // usageAtOnce bounds the CPUs that add up sizes. One answer takes some milliseconds.
 const usageAtOnce = 2
 
-// showUsage returns the handler of usage.Path. Its answers name folders, and no rule about keys is
-// applied to them. So it is for gateways, nodes and clients that need no token.
-func (n *Node) showUsage(router *httpapi.Router) httpapi.Handler {
+// fromPeer refuses all but gateways, nodes and clients that need no token. It is for routes that name keys, and
+// apply no rule about keys to them. instead is the gateway's route for other clients.
+func (n *Node) fromPeer(router *httpapi.Router, instead string) httpapi.Handler {
+	return func(_ http.ResponseWriter, r *http.Request) error {
+		if n.Knows != nil && n.Knows(r) {
+			return nil
+		}
+		client, err := router.Client(r)
+		if err == nil && !client.Free() {
+			return httpapi.Forbidden.WithDetail("this route is for gateways: ask for " + instead)
+		}
+		return err
+	}
+}
+
+// showUsage returns the handler of usage.Path.
+func (n *Node) showUsage() httpapi.Handler {
 	turns := semaphore.NewWeighted(usageAtOnce)
 	answer := func(r *http.Request, q usage.Query) (*usage.Answer, error) {
 		if err := turns.Acquire(r.Context(), 1); err != nil {
@@ -25,15 +39,6 @@ func (n *Node) showUsage(router *httpapi.Router) httpapi.Handler {
 		return n.Usage(q)
 	}
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if n.Knows == nil || !n.Knows(r) {
-			client, err := router.Client(r)
-			if err != nil {
-				return err
-			}
-			if !client.Free() {
-				return httpapi.Forbidden.WithDetail("this route is for gateways: ask for /du")
-			}
-		}
 		q, err := usage.ParseQuery(r.URL.Query())
 		if err != nil {
 			return httpapi.BadRequest.WithDetail(err.Error())

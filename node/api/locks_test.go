@@ -1,0 +1,28 @@
+package api
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
+)
+
+func TestLocksOfSessions(t *testing.T) {
+	n := testNode()
+	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"app": {"": access.Read}}))
+	n.EachLock = func(f func(key, session string)) { f("asked", "s1"); f("other", "s2") }
+	n.Knows = func(r *http.Request) bool { return r.Header.Get("X-Consul-Token") == "a gateway" }
+	h := New(n)
+	for token, code := range map[string]int{"": 403, "app": 403, "a gateway": 200} {
+		r, w := httptest.NewRequest("GET", "/locks?sessions=S1,s3", nil), httptest.NewRecorder()
+		r.Header.Set("X-Consul-Token", token)
+		h.ServeHTTP(w, r)
+		body := w.Body.String()
+		if w.Code != code || strings.Contains(body, "asked") != (code == 200) || strings.Contains(body, "other") {
+			t.Errorf("with the token %q: %d %s, want %d", token, w.Code, body, code)
+		}
+	}
+}
