@@ -67,14 +67,7 @@ func (o *overview) findEndlessLocks(ctx context.Context, view *placement.View) m
 		return nil
 	}
 	return o.endless.find(ctx, o.Consul.Client, func(ctx context.Context, sessions []string) map[string]string {
-		ask := func(ctx context.Context, m placement.Member) (map[string]string, error) {
-			return o.nodes.Locks(ctx, m, sessions)
-		}
-		holders := map[string]string{}
-		for _, ofNode := range nodeclient.AskAll(ctx, members(view.Nodes()), ask) {
-			maps.Copy(holders, ofNode)
-		}
-		return holders
+		return o.heldLocks(ctx, view, "", sessions)
 	})
 }
 

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"ringkv/deploy/internal/checkout"
@@ -99,6 +101,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	case u.folderAdvice() != "":
 		u.mentionFolder(ctx)
 	case u.todo > 0:
+		u.mentionLocks(ctx)
 		u.atomic, err = u.announce(ctx, keyByKey)
 	}
 	return err
@@ -133,6 +136,17 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 	}
 	hint("this will be one step")
 	return u.todo > 1, nil
+}
+
+// mentionLocks warns of a program that is running in the folder. It may have cached what the undo changes.
+func (u *undoRun) mentionLocks(ctx context.Context) {
+	var holders map[string]string
+	// Release 0.4 has no such route.
+	_, err := u.gateway.FetchJSON(ctx, client.Request{Path: "/locks", Query: url.Values{"prefix": {u.arg()}}}, &holders)
+	if keys := slices.Sorted(maps.Keys(holders)); err == nil && len(keys) > 0 {
+		hint("a running program holds the lock %s. If it caches these keys, as Vault does, it won't notice the undo: "+
+			"stop it first", printable(keys[0]))
+	}
 }
 
 // mentionFolder warns if only one key is undone, while the folder of that name has changed, too:

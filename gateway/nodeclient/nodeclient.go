@@ -6,7 +6,7 @@
 //	GET /status     its status
 //	GET /past/      the history of keys
 //	GET /usage      the sizes of folders
-//	GET /locks      the keys that some sessions hold
+//	GET /locks      the keys that sessions hold
 //
 // Start reading at Client.get, which all requests go through.
 package nodeclient
@@ -106,10 +106,13 @@ func (c *Client) Usage(
 // MaxLocks bounds the sessions that Locks is asked about, and the keys that it returns.
 const MaxLocks = 100
 
-// Locks asks node m which of its keys some sessions hold, and returns the session of each key.
-func (c *Client) Locks(ctx context.Context, m placement.Member, sessions []string) (map[string]string, error) {
-	var holders map[string]string
-	err := c.decode(ctx, m, "/locks", url.Values{"sessions": {strings.Join(sessions, ",")}}, maxLocksSize, &holders)
+// Locks asks node m which of its keys with a prefix are held, and returns the session of each key. If there are
+// sessions, only these count.
+func (c *Client) Locks(ctx context.Context, m placement.Member, prefix string, sessions []string) (
+	holders map[string]string, err error,
+) {
+	query := url.Values{"prefix": {prefix}, "sessions": {strings.Join(sessions, ",")}}
+	err = c.decode(ctx, m, "/locks", query, maxLocksSize, &holders)
 	return holders, err
 }
 

@@ -261,6 +261,11 @@ func (m migration) moveHeldLocks(t *testing.T) {
 	for _, verb := range []string{"adopt", "release"} {
 		m.run(t, verb+" -yes jobs/data/", 1, key, `move all of "jobs/"`, "1 obstacle")
 		m.move(t, verb, "jobs/", "g1")
+		if verb == "adopt" {
+			before := time.Now().Format(time.RFC3339Nano)
+			putKey(t, kv, "jobs/mistake", "1")
+			m.run(t, "undo -yes -to "+before+" jobs/", 0, "a running program holds the lock jobs/a/.lock")
+		}
 		writeFenced()
 		failOver()
 		writeFenced()

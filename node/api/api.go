@@ -101,7 +101,7 @@ func New(n Node) *httpapi.Router {
 		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())
 	}
 	if n.EachLock != nil {
-		ofCluster.With(n.fromPeer(r, "/cluster")).Get("/locks", n.locks)
+		ofCluster.With(n.fromPeer(r, "a gateway's /locks")).Get("/locks", n.locks)
 	}
 	operators := r.Operators()
 	operators.Handle(http.MethodGet, "/destroy", n.destroy)

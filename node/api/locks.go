@@ -10,12 +10,13 @@ import (
 
 // locks serves nodeclient.Client.Locks.
 func (n *Node) locks(w http.ResponseWriter, r *http.Request) error {
-	asked, holders := map[string]bool{}, map[string]string{}
-	for session := range strings.SplitSeq(strings.ToLower(r.URL.Query().Get("sessions")), ",") {
+	query, asked, holders := r.URL.Query(), map[string]bool{}, map[string]string{}
+	for session := range strings.SplitSeq(strings.ToLower(query.Get("sessions")), ",") {
 		asked[session] = true
 	}
+	prefix, all := query.Get("prefix"), query.Get("sessions") == ""
 	n.EachLock(func(key, session string) {
-		if asked[session] && len(holders) < nodeclient.MaxLocks {
+		if (all || asked[session]) && strings.HasPrefix(key, prefix) && len(holders) < nodeclient.MaxLocks {
 			holders[key] = session
 		}
 	})

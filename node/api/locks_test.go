@@ -25,4 +25,9 @@ func TestLocksOfSessions(t *testing.T) {
 			t.Errorf("with the token %q: %d %s, want %d", token, w.Code, body, code)
 		}
 	}
+	r, w := httptest.NewRequest("GET", "/locks?prefix=ot", nil), httptest.NewRecorder()
+	r.Header.Set("X-Consul-Token", "a gateway")
+	if h.ServeHTTP(w, r); !strings.Contains(w.Body.String(), "other") || strings.Contains(w.Body.String(), "asked") {
+		t.Errorf("the locks of a prefix are %s", w.Body)
+	}
 }

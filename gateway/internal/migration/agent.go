@@ -31,7 +31,7 @@ type agent struct {
 	retries int
 }
 
-// moverRetries lets a mover outlast about a minute of refusals. Its requests in flight compete for Consul's rate.
+// moverRetries lets a mover outlast a minute or more of refusals. Its requests in flight compete for Consul's rate.
 const moverRetries = 60
 
 // passedOn are the headers of a client that Consul gets, besides its token.
