@@ -21,6 +21,19 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
+func TestAnExplicitTimeoutAlsoHoldsForConsulsAPI(t *testing.T) {
+	wantPatience := func(want time.Duration, args ...string) {
+		t.Helper()
+		if c, err := parseConfig(args, io.Discard); err != nil || c.patience != want {
+			t.Errorf("parseConfig(%q) has the patience %v, %v, want %v", args, c.patience, err, want)
+		}
+	}
+	wantPatience(7 * time.Second)
+	wantPatience(0, "-timeout", "2s")
+	t.Setenv("RINGKV_TIMEOUT", "2s")
+	wantPatience(0)
+}
+
 func TestContradictionsAreRefused(t *testing.T) {
 	for args, want := range map[string]string{
 		"-write-quorum 3 -replicas 2":        "-write-quorum 3 exceeds -replicas 2",

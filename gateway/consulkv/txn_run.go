@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 )
 
@@ -88,7 +90,13 @@ func (s *server) checkUpgraded(ctx context.Context) error {
 	if s.Outdated == nil {
 		return nil
 	}
-	switch outdated, err := s.Outdated(ctx); {
+	var outdated string
+	var err error
+	patience.Retry(ctx, func() bool {
+		outdated, err = s.Outdated(ctx)
+		return errors.Is(err, context.DeadlineExceeded)
+	})
+	switch {
 	case outdated != "":
 		return notSupported("locks, and transactions that write and name several keys, work once all " +
 			"nodes and gateways are upgraded: " + outdated)

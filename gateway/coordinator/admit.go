@@ -65,9 +65,9 @@ func overloaded(refusal error) error {
 }
 
 // admitList waits for a permit for a list. One that has begun waits longer.
-func admitList(ctx context.Context, q *limits.Queue, begun bool) error {
+func (c *Coordinator) admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 	if !begun {
-		return overloaded(q.Acquire(ctx, 1))
+		return overloaded(c.acquireThroughStall(ctx, q, 1))
 	}
 	ctx, cancel := context.WithTimeout(ctx, listQueueTimeout)
 	defer cancel()
@@ -91,12 +91,16 @@ func (c *Coordinator) admit(ctx context.Context, a *limits.Queue, key string) (*
 }
 
 // acquire waits for n permits, and notes when it has had to.
-func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) error {
+func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err error) {
 	if q.TryAcquire(n) {
 		return nil
 	}
 	c.queuedAt.Store(new(time.Now()))
-	err := q.Acquire(ctx, n)
+	if q == c.transacting {
+		err = c.acquireThroughStall(ctx, q, n)
+	} else {
+		err = q.Acquire(ctx, n)
+	}
 	c.queuedAt.Store(new(time.Now()))
 	return overloaded(err)
 }

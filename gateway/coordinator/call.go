@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"ringkv/gateway/internal/patience"
 	"ringkv/hashring/poll"
 )
 
@@ -13,6 +14,7 @@ type call struct {
 	c               *Coordinator
 	ctx             context.Context
 	began, deadline time.Time
+	patient         bool // it outlasts a stall: see stall.go
 	contender
 
 	errs       replicaErrors
@@ -22,8 +24,9 @@ type call struct {
 }
 
 func (c *Coordinator) newCall(ctx context.Context) call {
-	o := call{c: c, ctx: ctx, began: time.Now()}
-	o.extendDeadline(o.began, c.timing.timeout)
+	outlasts := patience.Of(ctx)
+	o := call{c: c, ctx: ctx, began: time.Now(), patient: outlasts > 0}
+	o.extendDeadline(o.began, max(c.timing.timeout, outlasts))
 	return o
 }
 
@@ -66,6 +69,9 @@ func (o *call) consult(seen conflict) (action, time.Duration) {
 
 // pauseList backs off before a list asks again, and reports whether it may.
 func (o *call) pauseList() bool {
+	if o.patient && o.c.stalled() { // each try looks at all slots, and has the other nodes read their pages
+		return o.pauseInStall()
+	}
 	act, wait := o.consult(conflict{kind: missedQuorum})
 	poll.Pause(o.ctx, wait)
 	return act == retry && o.ctx.Err() == nil
@@ -85,6 +91,7 @@ type timing struct {
 	maxHedgeGrace time.Duration // longest wait for other replicas after the first, so that a hedge can help
 	maxBallotLead time.Duration // how far a ballot may lead a ceiling: its client has to wait for that time
 	maxCeiling    time.Duration // how far ahead the ceiling of a Replace may lie: later locks wait for that time
+	stallAfter    time.Duration // silence after which a node counts as stalled, and not as busy
 
 	listRefetch   time.Duration // time that a list needs to ask again for values, rather than read each key
 	slowListRound time.Duration // a longer round leaves so few tries that load is to blame for a failure
@@ -97,6 +104,6 @@ func newTiming(opt Options) timing {
 	t := opt.Timeout
 	return timing{timeout: t, hedgeAfter: opt.HedgeAfter,
 		latchWait: t / 2, finishWrite: t / 2, resolvePause: t / 16, maxBackoff: t / 8, nearDeadline: t / 4,
-		lastRead: t / 16, maxHedgeGrace: t / 8, maxBallotLead: t / 8, maxCeiling: t / 2,
+		lastRead: t / 16, maxHedgeGrace: t / 8, maxBallotLead: t / 8, maxCeiling: t / 2, stallAfter: t / 4,
 		listRefetch: t / 2, slowListRound: t / 8, feedWait: t / 4, stragglerWait: t / 2, placementWait: t / 16}
 }

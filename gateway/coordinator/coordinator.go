@@ -17,8 +17,8 @@
 //
 // The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. All
 // operations are made of rounds, see round.go; lists are in list.go, and admission control is in
-// admit.go. Ballots are in change.go, and waiting for others' in contention.go. node/README.md
-// says why this is right.
+// admit.go. Ballots are in change.go, waiting for others' in contention.go, and waiting for stalled
+// nodes in stall.go. node/README.md says why this is right.
 package coordinator
 
 import (

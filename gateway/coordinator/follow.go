@@ -70,11 +70,11 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 }
 
 func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error) {
-	if err := admitList(ctx, c.scans, false); err != nil {
+	if err := c.admitList(ctx, c.scans, false); err != nil {
 		return nil, err
 	}
 	defer c.scans.Release(1)
-	if err := admitList(ctx, c.lists, true); err != nil {
+	if err := c.admitList(ctx, c.lists, true); err != nil {
 		return nil, err
 	}
 	defer c.lists.Release(1)

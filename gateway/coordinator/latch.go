@@ -21,7 +21,8 @@ import (
 
 // A latch orders the operations on a key that has a ballot under way.
 type latch struct {
-	refs int // guarded by latches.mu
+	refs   int          // guarded by latches.mu
+	queued atomic.Int32 // operations that wait for ballots
 	// Both are FIFO locks, which are held by putting an element in.
 	ballots chan struct{}                // the latch itself: held through all tries of one operation
 	barrier chan struct{}                // held from a prepare to the end of its accept, or while a write is sent
@@ -95,6 +96,9 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 	defer p.c.latches.unref(p.key, l)
 	defer p.releaseLatch()
 	until := time.Now().Add(time.Until(p.deadline) / 2) // a ballot begun later could end as unknown
+	if p.patient {
+		until = time.Now().Add(p.c.timing.latchWait) // acquireLatch may add to that
+	}
 	for {
 		// The key held that record at some moment of that ballot, and so of this operation. But a
 		// watcher must hear it from the nodes that it watches.
@@ -124,11 +128,14 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 }
 
 // acquireLatch waits for the key's latch. If news is closed first, it returns nil without the latch.
-func (o *register) acquireLatch(news <-chan struct{}, until time.Time) error {
-	l := o.c.latches.ref(o.key)
-	res := o.lock(l.ballots, news, until)
-	if res == answered {
-		o.latch = l
+func (p *proposal) acquireLatch(news <-chan struct{}, until time.Time) error {
+	o, l := p.register, p.c.latches.ref(p.key)
+	queued := int(l.queued.Add(1) - 1)
+	res := o.lock(l.ballots, news, until.Add(p.latchPatience(queued)))
+	if l.queued.Add(-1); res == answered {
+		if o.latch = l; o.patient {
+			o.extendDeadline(time.Now(), o.c.timing.latchWait) // as much as others have left at least
+		}
 		return nil
 	}
 	if o.c.latches.unref(o.key, l); res == again {

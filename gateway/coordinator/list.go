@@ -81,7 +81,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 	if opt.UnderIntent { // the other lists may all be waiting for that intent
 		turns = c.intentLists
 	}
-	if err := admitList(ctx, turns, after != ""); err != nil {
+	if err := c.admitList(ctx, turns, after != ""); err != nil {
 		return Page{}, err
 	}
 	defer turns.Release(1)
@@ -394,7 +394,7 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, unsure []i
 			continue // it counts as deleted
 		}
 		reads.Go(func() error {
-			if err := admitList(ctx, c.disputed, false); err != nil {
+			if err := c.admitList(ctx, c.disputed, false); err != nil {
 				return err
 			}
 			defer c.disputed.Release(1)

@@ -48,7 +48,9 @@ func (p *proposal) prepare() (held record.Record, err error) {
 	for res := again; res != answered; {
 		need := majority(len(p.replicas))
 		replicas, reserve, err := p.atLeast(need)
-		if err != nil {
+		if err != nil && p.awaitReplicas() {
+			continue
+		} else if err != nil {
 			return held, err
 		}
 		if f, res = p.collectPromises(need, replicas, reserve); res == gaveUp {

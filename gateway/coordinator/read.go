@@ -189,7 +189,9 @@ func (o *register) queryQuorum(q question) (found, error) {
 			need = 1
 		}
 		replicas, reserve, err := o.atLeast(need)
-		if err != nil {
+		if err != nil && o.awaitReplicas() {
+			continue
+		} else if err != nil {
 			return found{}, err
 		}
 		if f, res := o.queryOnce(q, need, replicas, reserve); res == answered {

@@ -135,7 +135,7 @@ func (r *transactionRun) begin() error {
 		o.author = author
 		m := &member{proposal: o.propose(transaction, &Intent{Checks: true, Locking: r.Locking})}
 		m.inTxn, r.members = true, append(r.members, m)
-		if err := o.acquireLatch(nil, until); err != nil {
+		if err := m.acquireLatch(nil, until); err != nil {
 			return err
 		}
 	}

@@ -170,6 +170,9 @@ func (a *attempt) send() result {
 		if a.overtaken() {
 			return rejected
 		}
+		if o.awaitReplicas() {
+			return again
+		}
 		return gaveUp
 	}
 	req := &wire.Request{Op: a.op, ReplicaSet: o.set, Key: o.key, Record: a.rec, Base: a.base,

@@ -69,7 +69,7 @@ func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 		panic(http.ErrAbortHandler)
 	}
 	p := ProblemOf(err)
-	if strings.HasPrefix(r.URL.Path, "/v1/") { // Consul's API
+	if isConsulAPI(r) {
 		status, text := cmp.Or(p.Status, p.Outcome.Status), cmp.Or(p.Consul, p.Detail)
 		if status > http.StatusNotImplemented { // Consul's clients retry only on 500
 			status = http.StatusInternalServerError

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
 )
@@ -107,7 +108,7 @@ func (m *Migration) awaitFirstRead(ctx context.Context) {
 	left := maxFirstRead - time.Since(*m.firstRequest.Load())
 	if len(m.Folders) > 0 { // it retries more slowly, since each try may list those folders
 		if left > 0 {
-			_, _ = m.read(ctx) // after an error, only those folders fail
+			_, _ = m.readShared(ctx) // after an error, only those folders fail
 		}
 		return
 	}
@@ -126,9 +127,23 @@ func versionOf(rec record.Record) (v record.Version) {
 	return v
 }
 
-// read returns the layout as of a read that began after the call. Concurrent callers share that
-// read, so a gateway has at most one in flight, however busy it is.
-func (m *Migration) read(ctx context.Context) (*layout, error) {
+// read returns the layout as of a read that began after the call. It outlasts a stall if ctx has patience.
+func (m *Migration) read(ctx context.Context) (l *layout, err error) {
+	stalled := false // then a read that times out just as the nodes wake is no sign of overload
+	patience.Retry(ctx, func() bool {
+		if l, err = m.readShared(ctx); err == nil {
+			return false
+		}
+		outcome := httpapi.ProblemOf(err).Outcome
+		stalled = outcome == httpapi.QuorumUnavailable || stalled && outcome == httpapi.Overloaded
+		return stalled
+	})
+	return l, err
+}
+
+// readShared is one try of read. Concurrent callers share it, so a gateway has at most one in flight,
+// however busy it is. It has no patience, since some of them may have none.
+func (m *Migration) readShared(ctx context.Context) (*layout, error) {
 	before := m.reads.Load()
 	select {
 	case m.reading <- struct{}{}:
@@ -138,7 +153,7 @@ func (m *Migration) read(ctx context.Context) (*layout, error) {
 	}
 	if m.reads.Load() == before {
 		m.reads.Add(1)
-		m.readErr = m.refresh(context.WithoutCancel(ctx)) // the Store has a timeout
+		m.readErr = m.refresh(patience.With(context.WithoutCancel(ctx), 0)) // the Store has a timeout
 	}
 	if m.readErr != nil {
 		return nil, m.readErr

@@ -1,0 +1,39 @@
+package migration
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/record"
+)
+
+func TestOnlyConsulsAPIWaitsForATableWithoutAQuorum(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.lazyGateway("app/")
+		g.Router.Patience = httpapi.ConsulPatience
+		g.ok(adoptApp)
+		failFor := func(d time.Duration, cause error) {
+			until := time.Now().Add(d)
+			g.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+				if key == record.FoldersKey && time.Now().Before(until) {
+					return &coordinator.Error{Err: cause, NoEffect: true}
+				}
+				return nil
+			})
+		}
+		failFor(6*time.Second, coordinator.ErrQuorumUnavailable)
+		write := g.start("PUT /v1/kv/app/a 1").wantWaiting()
+		g.want("GET /kv/app/a", http.StatusServiceUnavailable, "quorum_unavailable")
+		write.want(http.StatusOK)
+
+		failFor(time.Second, coordinator.ErrOverloaded)
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "overloaded")
+
+		failFor(8*time.Second, coordinator.ErrQuorumUnavailable)
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "quorum_unavailable")
+	})
+}
