@@ -16,9 +16,11 @@ import (
 	"ringkv/integration/oracle"
 )
 
-// clientPatience is above the 2 s that a gateway gives a request, so that it's the gateway that
-// decides.
-const clientPatience = 5 * time.Second
+// These are above what a gateway gives a request, so that it's the gateway that decides.
+const (
+	clientPatience       = 5 * time.Second
+	consulClientPatience = 15 * time.Second // under /v1/
+)
 
 // maxBody bounds what is read of an answer.
 const maxBody = 4 << 20
@@ -34,7 +36,6 @@ func NewClient(t testing.TB) *Client {
 	t.Cleanup(transport.CloseIdleConnections)
 	return &Client{http: &http.Client{
 		Transport: transport,
-		Timeout:   clientPatience,
 		CheckRedirect: func(*http.Request, []*http.Request) error {
 			return http.ErrUseLastResponse
 		},
@@ -67,6 +68,12 @@ func (r Reply) String() string {
 func (c *Client) Do(
 	ctx context.Context, method, addr, path string, body *string, headers ...string,
 ) Reply {
+	limit := clientPatience
+	if strings.HasPrefix(path, "/v1/") {
+		limit = consulClientPatience
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	var content io.Reader
 	if body != nil {
 		content = strings.NewReader(*body)

@@ -7,6 +7,8 @@
 //
 // The clients speak plain HTTP, and note each operation in a history. Judge reads every key from
 // every gateway and every node, and package oracle decides. A Target is processes or containers.
+//
+// vault.go has another workload, which needs no test: the requests of Vault's storage backend.
 package load
 
 import (
