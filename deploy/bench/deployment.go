@@ -70,13 +70,7 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 		return nil, err
 	}
 	debug.FreeOSMemory() // preload has held three indexes, and now the nodes need that memory
-	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
-		return nil, err
-	}
-	if d.addr, err = d.addGateway(ctx); err != nil {
-		return nil, err
-	}
-	if err := d.awaitHealthy(ctx); err != nil {
+	if err := d.startRingkv(ctx); err != nil {
 		return nil, err
 	}
 	d.servers().Settle(ctx)
@@ -84,6 +78,17 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 		return d, d.awaitIndex(ctx)
 	}
 	return d, nil
+}
+
+// startRingkv starts three nodes and a gateway, and waits until they are healthy.
+func (d *deployment) startRingkv(ctx context.Context) (err error) {
+	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
+		return err
+	}
+	if d.addr, err = d.addGateway(ctx); err != nil {
+		return err
+	}
+	return d.awaitHealthy(ctx)
 }
 
 // deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
@@ -121,9 +126,7 @@ func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
 		Args: []string{manyConnections}}
 	d.consul.addr = server.Addr()
 	if d.tokens {
-		d.consul.token = rand.Text()
-		server.Args = append(server.Args, fmt.Sprintf(`-hcl=acl { enabled = true, default_policy = `+
-			`"deny", tokens { initial_management = %q, agent = %[1]q } }`, d.consul.token))
+		server.Args = append(server.Args, d.enableACLs())
 	}
 	command, err := server.Command()
 	if err != nil {
@@ -139,14 +142,25 @@ func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
 	}, d.agent...); err != nil || !d.tokens {
 		return err
 	}
-	acl, query := "http://"+d.consul.addr+"/v1/acl/", "?token="+d.consul.token
-	var token struct{ SecretID string }
-	err = errors.Join(
-		process.Ask(ctx, "PUT", acl+"policy"+query,
-			`{"Name":"keys","Rules":"key_prefix \"\" { policy = \"write\" }"}`, nil),
-		process.Ask(ctx, "PUT", acl+"token"+query, `{"Policies":[{"Name":"keys"}]}`, &token))
-	d.token = token.SecretID
+	d.token, err = d.grant(ctx, `key_prefix "" { policy = "write" }`)
 	return err
+}
+
+// enableACLs chooses the management token, and returns the flag for Consul.
+func (d *deployment) enableACLs() string {
+	d.consul.token = rand.Text()
+	return fmt.Sprintf(`-hcl=acl { enabled = true, default_policy = "deny", `+
+		`tokens { initial_management = %q, agent = %[1]q } }`, d.consul.token)
+}
+
+// grant returns a new token with these rules.
+func (d *deployment) grant(ctx context.Context, rules string) (string, error) {
+	acl, query, name := "http://"+d.consul.addr+"/v1/acl/", "?token="+d.consul.token, rand.Text()
+	var token struct{ SecretID string }
+	err := errors.Join(
+		process.Ask(ctx, "PUT", acl+"policy"+query, fmt.Sprintf(`{"Name":%q,"Rules":%q}`, name, rules), nil),
+		process.Ask(ctx, "PUT", acl+"token"+query, fmt.Sprintf(`{"Policies":[{"Name":%q}]}`, name), &token))
+	return token.SecretID, err
 }
 
 // command returns what starts a node or a gateway on a free port.

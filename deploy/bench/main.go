@@ -5,7 +5,8 @@
 // Without -scale it measures ringkv beside Consul's own KV and etcd, in turns on this machine, and
 // writes what it finds into the READMEs. All systems are up all the time, and one of them is under
 // load. The load comes from wrk with the script kv.lua, from folders.go, and for etcd from the
-// program in etcd/. Start reading at bench.run.
+// program in etcd/. vault.go measures Vault's workload on a cluster of its own. Start reading at
+// bench.run.
 //
 // With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table,
 // which a whole run also writes into README.md. Start reading at scale.run.
@@ -19,6 +20,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -35,6 +37,7 @@ type bench struct {
 	wanted   string // systems
 	try      bool
 	headline bool // only what the project's README shows
+	vault    bool // only Vault's workload
 
 	alone    bool    // only a single system is measured, and only its first two rows
 	memory   float64 // MiB that a system takes when it runs alone
@@ -43,6 +46,7 @@ type bench struct {
 	dir       string // holds data and logs
 	processes meter  // they end with the run
 	systems   []system
+	consuls   []process.Consul // the servers of the system "Consul KV"
 }
 
 func main() {
@@ -56,6 +60,7 @@ func main() {
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
 	flag.BoolVar(&b.headline, "headline", false,
 		"measure and write only the table and the chart of the project's README")
+	flag.BoolVar(&b.vault, "vault", false, "measure and write only the table of Vault's workload")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
 	s := &scale{out: os.Stdout}
@@ -79,6 +84,9 @@ func (b *bench) run(ctx context.Context) error {
 	if err := os.Unsetenv("CONSUL_HTTP_ADDR"); err != nil {
 		return err
 	}
+	if b.vault {
+		return b.measureVault(ctx)
+	}
 	results, err := b.session(ctx)
 	if err != nil {
 		return err
@@ -93,6 +101,9 @@ func (b *bench) run(ctx context.Context) error {
 			os.WriteFile(chartFile, []byte(b.chart(results[:2])), 0o644))
 	} else if b.headline {
 		fmt.Print(b.headlineTable(results))
+	}
+	if err == nil && !b.headline && strings.Contains(b.wanted, "ringkv") && strings.Contains(b.wanted, "consul") {
+		err = b.measureVault(ctx)
 	}
 	if err == nil && !b.try && !b.headline {
 		err = b.measureClusters(ctx)

@@ -57,6 +57,21 @@ func (m meter) Settle(ctx context.Context) {
 	}
 }
 
+// CPUOf returns the mean CPU time that the programs take for a request, without what they take when
+// idle. It sends the request so many times, but stops after two seconds.
+func (m meter) CPUOf(ctx context.Context, times int, request func() error) (time.Duration, error) {
+	m.Settle(ctx)
+	idle := m.Cores(ctx, 500*time.Millisecond)
+	before, began, done := m.CPU(), time.Now(), 0
+	for ; done < times && time.Since(began) < 2*time.Second; done++ {
+		if err := request(); err != nil {
+			return 0, err
+		}
+	}
+	cpu := m.CPU() - before - time.Duration(idle*float64(time.Since(began)))
+	return max(0, cpu) / time.Duration(done), nil
+}
+
 // Memory returns the resident bytes now.
 func (m meter) Memory() float64 { return m.status("VmRSS:") }
 

@@ -124,7 +124,7 @@ func p50(f figures) float64  { return f.p50.Seconds() * 1000 }
 func p99(f figures) float64  { return f.p99.Seconds() * 1000 }
 
 // median of one figure. Without rounds it is 0.
-func median(rounds []figures, of func(figures) float64) float64 {
+func median[T figures | time.Duration](rounds []T, of func(T) float64) float64 {
 	if len(rounds) == 0 {
 		return 0
 	}

@@ -82,20 +82,10 @@ func inTurns(
 	return results, nil
 }
 
-// cpuOf returns the mean CPU time that the servers take for a request, without what they take when
-// idle. It sends the request so many times, but stops after two seconds.
+// cpuOf is meter.CPUOf for the servers.
 func (d *deployment) cpuOf(ctx context.Context, times int, request func() error) (quantity, error) {
-	servers := d.servers()
-	servers.Settle(ctx)
-	idle := servers.Cores(ctx, 500*time.Millisecond)
-	before, began, done := servers.CPU(), time.Now(), 0
-	for ; done < times && time.Since(began) < 2*time.Second; done++ {
-		if err := request(); err != nil {
-			return quantity{}, err
-		}
-	}
-	cpu := servers.CPU() - before - time.Duration(idle*float64(time.Since(began)))
-	return duration(max(0, cpu) / time.Duration(done)), nil
+	cpu, err := d.servers().CPUOf(ctx, times, request)
+	return duration(cpu), err
 }
 
 // atTenTimes compares a measurement in a store of -large keys with that in a tenth of it. All keys

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"ringkv/deploy/process"
@@ -21,6 +22,7 @@ type system struct {
 	grpc     bool          // it is asked by etcdload, not by wrk
 	apart    bool          // each client of etcdload has a connection of its own
 	variant  bool          // it is the system before, asked in another way
+	noLists  bool          // it has single keys only
 	unlisted func() string // gives the prefixes for first-time lists
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
 	url func(context.Context) (string, error)
@@ -31,7 +33,7 @@ func (s system) does(w workload) bool {
 	if s.apart {
 		return w.clients > 1
 	}
-	return !s.variant || w.bytes != inFolders // /kv/ has single keys only
+	return !s.noLists || w.bytes != inFolders
 }
 
 // await waits until a system is whole.
@@ -73,6 +75,11 @@ func (b *bench) startSystems(ctx context.Context) error {
 		case b.alone || b.headline:
 		case s.name == "ringkv":
 			b.systems = append(b.systems, started.native())
+		case s.name == "consul":
+			if started, err = b.throughAgent(started); err != nil {
+				return err
+			}
+			b.systems = append(b.systems, started)
 		case s.name == "etcd":
 			started.name, started.apart, started.variant = "etcd, a connection each", true, true
 			b.systems = append(b.systems, started)
@@ -109,7 +116,7 @@ func (b *bench) startRingkv() (system, error) {
 // native is ringkv, asked by its own API.
 func (s system) native() system {
 	compatible := s.url
-	s.name, s.variant = "ringkv /kv/", true
+	s.name, s.variant, s.noLists = "ringkv /kv/", true, true
 	s.url = func(ctx context.Context) (string, error) {
 		url, err := compatible(ctx)
 		return strings.TrimSuffix(url, "/v1/kv/") + "/kv/", err
@@ -130,6 +137,7 @@ func (b *bench) mainSystems() (columns []int) {
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
 func (b *bench) startConsul() (system, error) {
 	servers, err := startConsulServers(b.dir, &b.processes)
+	b.consuls = servers
 	return system{name: "Consul KV",
 		url: func(ctx context.Context) (string, error) {
 			addr, err := leader(ctx, servers)
@@ -137,8 +145,41 @@ func (b *bench) startConsul() (system, error) {
 		}}, err
 }
 
-// startConsulServers starts three servers with their data below dir.
-func startConsulServers(dir string, into *meter) (servers []process.Consul, err error) {
+// agentColumn is how a fleet asks Consul: each machine has an agent, which passes requests on to the servers.
+const agentColumn = "Consul through a client agent"
+
+// throughAgent starts a client agent, and returns Consul as it is asked there.
+func (b *bench) throughAgent(s system) (system, error) {
+	agent, err := startClientAgent(b.consuls[0], &b.processes)
+	direct := s.url
+	s.name, s.variant = agentColumn, true
+	s.url = func(ctx context.Context) (string, error) {
+		_, err := direct(ctx)
+		if err == nil {
+			err = process.Ask(ctx, "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
+		}
+		return "http://" + agent.Addr() + "/v1/kv/", err
+	}
+	return s, err
+}
+
+// startClientAgent starts an agent that has the settings of a server, and joins its cluster as a client.
+func startClientAgent(server process.Consul, into *meter) (process.Consul, error) {
+	ports, err := process.FreePorts(3)
+	if err != nil {
+		return process.Consul{}, err
+	}
+	agent := process.Consul{Name: "consul-client", Dir: server.Dir, Ports: [3]int(ports),
+		Args: slices.Concat(server.Args, []string{"-server=false", "-bootstrap-expect=0"})}
+	command, err := agent.Command()
+	if err != nil {
+		return agent, err
+	}
+	return agent, into.start(command)
+}
+
+// startConsulServers starts three servers with their data below dir, and further flags.
+func startConsulServers(dir string, into *meter, flags ...string) (servers []process.Consul, err error) {
 	ports, err := process.FreePorts(9)
 	if err != nil {
 		return nil, err
@@ -146,11 +187,11 @@ func startConsulServers(dir string, into *meter) (servers []process.Consul, err 
 	for i := range 3 {
 		c := process.Consul{
 			Name: fmt.Sprintf("consul-%d", i+1), Dir: dir, Ports: [3]int(ports[3*i : 3*i+3]),
-			Args: []string{
+			Args: append([]string{
 				"-bootstrap-expect=3", "-retry-join=" + process.Loopback(ports[2]),
 				"-retry-interval=1s",
 				manyConnections,
-			},
+			}, flags...),
 		}
 		command, err := c.Command()
 		if err == nil {
