@@ -245,7 +245,8 @@ func TestQueuesKeepPatientRequestsDuringAStall(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				co, s := c.stalling(3 * time.Second)
 				s.beginAfter(0)
-				if failed, err := atOnce(q.clients, func(i int) error { return q.send(patient(t), co, i) }); failed > 0 {
+				failed, err := atOnce(q.clients, func(i int) error { return q.send(patient(t), co, i) })
+				if failed > 0 {
 					t.Errorf("%d of %d requests fail, such as: %v", failed, q.clients, err)
 				}
 			})
@@ -262,12 +263,13 @@ func TestContendersForALockWaitForSlowBallots(t *testing.T) {
 				c.set(id, func(n *testNode) { n.delay = 300 * time.Millisecond })
 			}
 			failed, err := atOnce(clients, func(i int) error {
-				_, _, err := co.ChangeWithIntent(patient(t), "lock", intent, func(held record.Record) (*record.Record, error) {
+				acquire := func(held record.Record) (*record.Record, error) {
 					if held.Exists() {
 						return nil, nil
 					}
 					return new(valued("lock", fmt.Sprint(i))), nil
-				})
+				}
+				_, _, err := co.ChangeWithIntent(patient(t), "lock", intent, acquire)
 				return err
 			})
 			if failed > 0 {
