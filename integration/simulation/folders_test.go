@@ -23,7 +23,7 @@ import (
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
 func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then history.Source,
-	cluster httpapi.Cluster) http.Handler {
+	cluster httpapi.Cluster) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	r.Cluster = cluster
 	httpapi.MountKV(r, co, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/program"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
@@ -69,6 +70,9 @@ func (g *gateway) start() {
 	keys := consulkv.Options{Store: co, Watcher: changes,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
 	api := consulAPI(co, keys, then, gate)
+	if w.plan.timeout == 2*time.Second { // the other plans stand for a gateway that is given -timeout
+		api.Patience = httpapi.ConsulPatience
+	}
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api
 	g.mu.Unlock()
