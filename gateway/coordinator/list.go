@@ -118,6 +118,7 @@ type listing struct {
 	allValues  bool   // each node sends all of its values, since the share of one may be missing
 	ordered    bool   // some round has had an ordered record or tombstone
 	digest     uint64 // see Page.Digest
+	tombstones int    // number of deleted keys in the last round
 
 	// The rest describes the round that is being read.
 	*call
@@ -134,7 +135,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if l.call, err = c.beginList(ctx); err != nil {
 		return nil, err
 	}
-	l.wanted = most
+	l.wanted = max(most, min(2*l.tombstones, wire.MaxList)) // rounds grow while they find mostly tombstones
 	s, keys, err := l.runRound()
 	if err != nil {
 		return nil, err
@@ -155,7 +156,9 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if l.opt.Digest {
 		defer l.addToDigest(slices.Clone(keys))
 	}
+	found := len(keys)
 	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.End()
+	l.tombstones = found - len(keys)
 	if l.opt.Separator != "" {
 		var end string
 		keys, end = s.FirstOfSubfolders(keys, l.opt.Separator)

@@ -58,7 +58,7 @@ const (
 	// OpList asks for the keys that begin with Key, over all slots: those behind After, Limit of
 	// them at most. It answers with what the node itself holds, and with how it stands to each
 	// slot. The first replica of a slot adds small values, unless HeadOnly is set. With them comes
-	// the type, or NoType. ListOptions can narrow the answer.
+	// the type, or NoType. The decisions of transactions are left out. ListOptions can narrow the answer.
 	OpList
 	// OpWatch asks to be answered once a record of Key has changed, or of any key that begins with
 	// Key if Prefix is set; see watches.go. The node notes that before it handles what comes behind

@@ -176,7 +176,7 @@ func (b *batch) apply() error {
 	b.r.locked.Apply(&b.out)
 	var moved []watches.Move
 	for slot, s := range b.states {
-		before := b.r.slots[slot].Swap(s)
+		before := b.r.swapState(slot, s)
 		if before == nil || before.Promised.Epoch < s.Promised.Epoch {
 			moved = append(moved, watches.Move{Slot: slot, Epoch: s.Promised.Epoch})
 		}

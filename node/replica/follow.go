@@ -22,6 +22,7 @@ func (r *Replica) changes(req *wire.Request) wire.Response {
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
 	keys, next := r.feeds.Since(req.Key, req.List.Since)
+	keys = slices.DeleteFunc(keys, record.IsDecisionKey) // no list shows them
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
 	size := 0

@@ -36,7 +36,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 		p.Holds = now.others
 		return wire.Response{Status: wire.OK, Report: p}
 	}
-	for slot, s := range now.states {
+	for slot, s := range &now.states {
 		if !r.opt.Only(slot) {
 			continue
 		}
@@ -63,13 +63,15 @@ const (
 	minShortPage = 128
 	// seekAfter is how many keys of a subfolder are stepped over before a seek is cheaper.
 	seekAfter = 32
+	// fewRecords is the length at which a page gets room for all that was asked for. Most pages are shorter.
+	fewRecords = 32
 )
 
 // sendsValue reports whether this node adds the value of a record to a list. One replica of a slot
 // is enough.
 func (r *Replica) sendsValue(req *wire.Request, view *placement.View, k *store.Listed) bool {
 	switch {
-	case req.HeadOnly || k.Deleted || k.Large || req.List.Separator != "" || record.IsDecisionKey(k.Key):
+	case req.HeadOnly || k.Deleted || k.Large || req.List.Separator != "":
 		return false
 	case req.Even || req.Odd:
 		return k.Slot%2 == 0 && req.Even || k.Slot%2 == 1 && req.Odd
@@ -82,11 +84,11 @@ func (r *Replica) sendsValue(req *wire.Request, view *placement.View, k *store.L
 // below a ballot, the gateway reads it, and asks for the rest if it turns out to be deleted.
 func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 	if req.List.Separator == "" {
-		return r.store.List(req.Key, req.After, fn)
+		return r.listWithoutDecisions(req.Key, req.After, fn)
 	}
 	for after := req.After; ; {
 		folder, skipped := "", 0
-		err := r.store.List(req.Key, after, func(k store.Listed) bool {
+		err := r.listWithoutDecisions(req.Key, after, func(k store.Listed) bool {
 			if folder != "" && strings.HasPrefix(k.Key, folder) {
 				skipped++
 				return skipped < seekAfter
@@ -105,11 +107,26 @@ func (r *Replica) scan(req *wire.Request, fn func(store.Listed) bool) error {
 	}
 }
 
+// listWithoutDecisions is store.Store.List with a seek past the decisions of transactions, which no list shows.
+func (r *Replica) listWithoutDecisions(prefix, after string, fn func(store.Listed) bool) error {
+	if !strings.HasPrefix(record.DecisionPrefix, prefix) && !record.IsDecisionKey(prefix) {
+		return r.store.List(prefix, after, fn)
+	}
+	met := false
+	err := r.store.List(prefix, after, func(k store.Listed) bool {
+		met = record.IsDecisionKey(k.Key)
+		return !met && fn(k)
+	})
+	if err != nil || !met {
+		return err
+	}
+	return r.store.List(prefix, wire.Behind(record.DecisionPrefix), fn)
+}
+
 // names fills p with the records that req asks for. Types come with values only. The store has
 // nearly all names and versions in memory. Only values, and marked records, are read from disk.
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 	view := r.View()
-	p.Records = make([]record.Record, 0, min(req.Limit, 1024))
 	var onDisk []store.Listed // index entries of the records that have to be read
 	var places []int          // their indexes in p.Records
 	size, valueBytes, marked, short := 0, 0, 0, req.List.ShortPage
@@ -143,6 +160,9 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 			if onDisk, places = append(onDisk, k), append(places, len(p.Records)); k.Marked {
 				marked++
 			}
+		}
+		if len(p.Records) == fewRecords {
+			p.Records = slices.Grow(p.Records, min(req.Limit, 1024)-fewRecords)
 		}
 		p.Records = append(p.Records, rec)
 		return true

@@ -88,6 +88,7 @@ type Replica struct {
 	handoff Handoff
 	limit   *rate.Limiter                         // enforces Options.MoveRate; nil if unlimited
 	slots   [hashring.Slots]atomic.Pointer[State] // an entry is nil until something is promised
+	swaps   atomic.Uint64                         // grows before and after each change of slots: odd during one
 	stood   atomic.Pointer[standing]              // cached result of standing
 
 	mu      sync.RWMutex // held for reading while an item is put into queue; guards stopped

@@ -13,15 +13,23 @@ type standing struct {
 	states [hashring.Slots]*State
 	others []wire.SlotHold // slots whose state differs from the placement of view
 	epoch  uint64          // latest epoch promised in any slot
+	swaps  uint64          // Replica.swaps before the states were read
+}
+
+// swapState replaces the state of a slot, and returns the one before. Only the committer calls it.
+func (r *Replica) swapState(slot int, s *State) *State {
+	r.swaps.Add(1)
+	defer r.swaps.Add(1)
+	return r.slots[slot].Swap(s)
 }
 
 // standing returns how this node stands to all slots now.
 func (r *Replica) standing() *standing {
-	view, last := r.View(), r.stood.Load()
-	if last != nil && r.stillStands(last, view) {
+	view, last, swaps := r.View(), r.stood.Load(), r.swaps.Load()
+	if last != nil && last.swaps == swaps && swaps%2 == 0 && last.hasPlacementOf(view) {
 		return last
 	}
-	next := &standing{view: view}
+	next := &standing{view: view, swaps: swaps}
 	for slot := range next.states {
 		s := r.State(slot)
 		if next.states[slot] = s; s != nil {
@@ -35,17 +43,8 @@ func (r *Replica) standing() *standing {
 	return next
 }
 
-func (r *Replica) stillStands(last *standing, view *placement.View) bool {
-	if last.view != view && (last.view == nil || view == nil ||
-		last.view.Document() != view.Document()) {
-		return false
-	}
-	for slot, s := range last.states {
-		if r.slots[slot].Load() != s {
-			return false
-		}
-	}
-	return true
+func (s *standing) hasPlacementOf(view *placement.View) bool {
+	return s.view == view || s.view != nil && view != nil && s.view.Document() == view.Document()
 }
 
 // knows reports whether the placement is the one of that generation.

@@ -96,7 +96,7 @@ func TestListsSendTheValuesThatTransactionsWrote(t *testing.T) {
 			got = append(got, fmt.Sprint(len(rec.Value), !rec.Pending().IsZero()))
 		}
 		whole := fmt.Sprint(len(big), false)
-		want := []string{"0 false", "1 false", "0 true", whole, whole, "0 false", "0 true"} // e doesn't fit
+		want := []string{"1 false", "0 true", whole, whole, "0 false", "0 true"} // e doesn't fit
 		if !slices.Equal(got, want) {
 			t.Errorf("sizes and whether they are pending: %q, want %q", got, want)
 		}

@@ -129,11 +129,11 @@ func (b *batch) keepBallots(slot int, watermark record.Version) {
 func (b *batch) hideDropped() (undo func()) {
 	before := make(map[int]*State, len(b.dropped))
 	for slot, s := range b.dropped {
-		before[slot] = b.r.slots[slot].Swap(s)
+		before[slot] = b.r.swapState(slot, s)
 	}
 	return func() {
 		for slot, s := range before {
-			b.r.slots[slot].Store(s)
+			b.r.swapState(slot, s)
 		}
 	}
 }

@@ -106,6 +106,7 @@ type reading struct {
 	keys   []store.Listed
 	fn     func(i int, r record.Record, err error) bool
 	values []byte // the buffer that the values of the records share
+	left   int    // size of the lines that are still to be delivered, and so a bound of their values
 }
 
 // A sought record is one of those that Read was asked for.
@@ -117,6 +118,9 @@ type sought struct {
 // Read implements store.Store.
 func (s *Store) Read(keys []store.Listed, fn func(i int, r record.Record, err error) bool) {
 	r := &reading{Store: s, keys: keys, fn: fn}
+	for i := range keys {
+		r.left += int(keys[i].Place.Size)
+	}
 	onDisk := make([]sought, 0, len(keys))
 	for i, k := range keys {
 		one := sought{i, keydir.Location{Seg: k.Place.Segment, Off: k.Place.Offset, Size: k.Place.Size}}
@@ -174,8 +178,9 @@ func (r *reading) deliver(one sought, text []byte) bool {
 	l, key := jsonl.Decode(text[:len(text)-1]), r.keys[one.place]
 	rec, err := r.check(&l, key.Key, key.Version, one.Location)
 	if n := len(rec.Value); r.values == nil || n > cap(r.values)-len(r.values) {
-		r.values = make([]byte, 0, max(n, 16<<10))
+		r.values = make([]byte, 0, max(n, min(r.left, 16<<10)))
 	}
+	r.left -= int(one.Size)
 	from := len(r.values)
 	r.values = append(r.values, rec.Value...)
 	rec.Value = r.values[from:len(r.values):len(r.values)]

@@ -2,6 +2,7 @@ package keydir
 
 import (
 	"context"
+	"math/bits"
 	"runtime"
 	"slices"
 	"strings"
@@ -99,6 +100,10 @@ func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Liste
 	o.sought = max(prefix, after)
 	o.tree.AscendGreaterOrEqual(refSought, func(r ref) bool {
 		refs = append(refs, r)
+		// Most folders are small. But each look at a key waits for memory, so only a few are looked at here.
+		if n := len(refs); n <= fetchStep && bits.OnesCount(uint(n)) == 1 {
+			return strings.HasPrefix(o.keyLocked(r), prefix)
+		}
 		return len(refs) < ListStep
 	})
 	o.sought = ""
