@@ -98,6 +98,7 @@ type timing struct {
 	feedWait      time.Duration // wait for a slow node's change feed, whose loss may cost a scan
 	stragglerWait time.Duration // wait for a slow node whose answer spares a list many single reads
 	placementWait time.Duration // wait for a placement that the nodes know, which spares a read of each slot
+	sumAfter      time.Duration // age at which a tombstone is likely to be on all replicas, so that their sums agree
 }
 
 func newTiming(opt Options) timing {
@@ -105,5 +106,6 @@ func newTiming(opt Options) timing {
 	return timing{timeout: t, hedgeAfter: opt.HedgeAfter,
 		latchWait: t / 2, finishWrite: t / 2, resolvePause: t / 16, maxBackoff: t / 8, nearDeadline: t / 4,
 		lastRead: t / 16, maxHedgeGrace: t / 8, maxBallotLead: t / 8, maxCeiling: t / 2, stallAfter: t / 4,
-		listRefetch: t / 2, slowListRound: t / 8, feedWait: t / 4, stragglerWait: t / 2, placementWait: t / 16}
+		listRefetch: t / 2, slowListRound: t / 8, feedWait: t / 4, stragglerWait: t / 2, placementWait: t / 16,
+		sumAfter: t / 2}
 }

@@ -35,7 +35,8 @@ type FollowOptions struct {
 	ReadOptions
 	// Cached returns what the copy has of a key, and the zero Entry if it has no value. May be nil.
 	Cached func(key string) Entry
-	// Deleted is called by Scan with each tombstone, which page doesn't get. May be nil.
+	// Deleted is called by Scan with tombstones, which page doesn't get: with all that are Ordered, and all from
+	// the last moments. Older ones may be left out. May be nil.
 	Deleted func(Entry)
 }
 

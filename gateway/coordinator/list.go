@@ -119,6 +119,7 @@ type listing struct {
 	ordered    bool   // some round has had an ordered record or tombstone
 	digest     uint64 // see Page.Digest
 	tombstones int    // number of deleted keys in the last round
+	sums       summing
 
 	// The rest describes the round that is being read.
 	*call
@@ -190,8 +191,10 @@ func (c *Coordinator) newListRound() *merge.Round {
 	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
-// runRound collects answers, and settles the keys in them. Deleted keys are among those.
+// runRound collects answers, and settles the keys in them. Deleted keys are among those, unless
+// sums stand for them: see listsums.go.
 func (l *listing) runRound() (*merge.Round, []Entry, error) {
+	defer l.sums.endRound()
 	for {
 		s := l.c.newListRound()
 		if s.Prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
@@ -199,6 +202,9 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		}
 		if l.follow != nil {
 			s.Cached = l.follow.Cached
+		}
+		if !l.opt.Digest { // a digest needs each tombstone
+			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.sumAfter)))
 		}
 		began := time.Now()
 		res := l.collect(s)
@@ -212,6 +218,10 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 			if res = l.gather(s, true, l.c.timing.stragglerWait); res == answered {
 				keys, unsure = s.Keys()
 			}
+		}
+		if res == answered && !l.sums.accept(s) {
+			l.extendDeadline(time.Now(), l.c.timing.timeout)
+			continue
 		}
 		if res == answered && l.opt.Values && !l.allValues && !l.overloaded &&
 			time.Until(l.deadline) > l.c.timing.listRefetch && s.MissingValues(keys, len(l.asked)) > listReads {
@@ -382,7 +392,7 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 		HeadOnly: !l.opt.Values || l.halves && place > 1 && !l.allValues,
 		Even:     l.halves && place == 0 || l.opt.Values && l.allValues,
 		Odd:      l.halves && place == 1 || l.opt.Values && l.allValues,
-		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values,
+		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
 	})
 }

@@ -130,6 +130,19 @@ func firstPage(t *testing.T, co *coordinator.Coordinator, prefix string, limit i
 	return len(page.Keys)
 }
 
+func scanAll(
+	t *testing.T, co *coordinator.Coordinator, prefix string, opt coordinator.ReadOptions,
+) *coordinator.Cursor {
+	t.Helper()
+	cursor, err := co.Scan(t.Context(), prefix, coordinator.FollowOptions{ReadOptions: opt},
+		func([]coordinator.Entry, string) (bool, error) { return false, nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cursor
+}
+
+// The tombstones are too young for sums.
 func TestAShortPageCostsAboutAsMuchAsALongOne(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.plant(queue(0, 20_000, versionIn(0, 1), true)...)
@@ -149,18 +162,10 @@ func TestListsOfTheRootDoNotPayForDecisions(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.plant(queue(0, 5, versionIn(0, 1), false)...)
 		w := c.wired()
-		scan := func(opt coordinator.ReadOptions) *coordinator.Cursor {
-			cursor, err := w.Scan(t.Context(), "", coordinator.FollowOptions{ReadOptions: opt},
-				func([]coordinator.Entry, string) (bool, error) { return false, nil })
-			if err != nil {
-				t.Fatal(err)
-			}
-			return cursor
-		}
-		cursor := scan(coordinator.ReadOptions{})
+		cursor := scanAll(t, w.Coordinator, "", coordinator.ReadOptions{})
 		lists := map[string]func(){
 			"names":      func() { listWith(t, w.Coordinator, 1000, coordinator.ReadOptions{}) },
-			"subfolders": func() { scan(coordinator.ReadOptions{Separator: "/"}) },
+			"subfolders": func() { scanAll(t, w.Coordinator, "", coordinator.ReadOptions{Separator: "/"}) },
 			"changes": func() {
 				if _, _, err := w.Changes(t.Context(), "", cursor, coordinator.FollowOptions{}); err != nil {
 					t.Fatal(err)
@@ -199,10 +204,8 @@ func TestADecisionFromAnOlderNodeIsNoReasonToPoll(t *testing.T) {
 				}
 			})
 		})
-		cursor, err := co.Scan(t.Context(), "", coordinator.FollowOptions{},
-			func([]coordinator.Entry, string) (bool, error) { return false, nil })
-		if err != nil || cursor.Recheck() {
-			t.Errorf("Scan: %v, and Recheck() = %t, want neither", err, cursor.Recheck())
+		if scanAll(t, co, "", coordinator.ReadOptions{}).Recheck() {
+			t.Error("Recheck() = true, want false")
 		}
 	})
 }

@@ -115,8 +115,8 @@ type Request struct {
 	Brief bool
 }
 
-// ListOptions narrow the answer to an OpList. They need version 4 of the protocol. An older node
-// never gets them and answers with an ordinary page, so the asker must be able to use that, too.
+// ListOptions narrow the answer to an OpList. They need version 4 of the protocol, and the last two need version 5.
+// An older node never gets them and answers with an ordinary page, so the asker must be able to use that, too.
 type ListOptions struct {
 	// Separator lets the node skip the rest of a subfolder once it has sent a key with a value from
 	// it. See Subfolder.
@@ -134,6 +134,10 @@ type ListOptions struct {
 	// Pause asks the node to put off new lock acquisitions and semaphore updates below the prefix for
 	// so long, at most MaxPause, so that a repeated list finds them at rest. Nothing relies on it.
 	Pause time.Duration
+	// SumBefore lets the node leave out tombstones below this version, and send SlotReport.Sums. See Summable.
+	SumBefore record.Version
+	// UpTo, unless empty, lets the node end the page after this key, without SlotReport.More.
+	UpTo string
 }
 
 // MaxPause is the longest ListOptions.Pause.
@@ -239,6 +243,8 @@ type SlotReport struct {
 	Ceiling record.Version
 	// Lineage answers OpTrace.
 	Lineage *lineage.Report
+	// Sums stands for the tombstones that a list has left out: see Tally.Sums. It is empty if there are none.
+	Sums []uint64
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

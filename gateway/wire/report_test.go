@@ -28,6 +28,7 @@ func somePulled() *SlotReport {
 			{Key: "c", Ballot: record.Version{HLC: 9}, Value: []byte{}},
 		},
 		More: true,
+		Sums: []uint64{1 << 63, 0, 7},
 	}
 }
 

@@ -34,7 +34,8 @@ func (req *Request) check(maxValue int) error {
 	case req.Op < OpRead || req.Op > lastOp:
 		return fmt.Errorf("there is no operation %d", req.Op)
 	case len(req.Key) == 0 && !req.Op.ofSlot() && !req.Op.ofNode() || len(req.Key) > MaxKey ||
-		len(req.After) > MaxKey+1 || len(req.List.Separator) > MaxKey: // see Behind for the + 1
+		len(req.After) > MaxKey+1 || // see Behind for the + 1
+		len(req.List.Separator) > MaxKey || len(req.List.UpTo) > MaxKey:
 		return errKeyLength
 	case len(req.Key) > 0 && req.Op.ofSlotOnly():
 		return errKeyOfSlot
@@ -86,7 +87,7 @@ func checkReplicaSet(set *placement.ReplicaSet) error {
 
 // size is what req takes on the wire, roughly.
 func (req *Request) size() int {
-	size := 128 + len(req.Key) + len(req.After) + len(req.List.Separator) + len(req.Record.Value)
+	size := 128 + len(req.Key) + len(req.After) + len(req.List.Separator) + len(req.List.UpTo) + len(req.Record.Value)
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
@@ -108,9 +109,17 @@ func (req *Request) needsVersion4() bool {
 	return req.Op == OpAccept && req.Parent != nil
 }
 
+// needsVersion5 reports whether o has fields that version 4 of the protocol lacks.
+func (o *ListOptions) needsVersion5() bool { return !o.SumBefore.IsZero() || o.UpTo != "" }
+
 // inVersion returns req without the optional fields that this version of the protocol lacks. Intents
 // and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
+	if version == 4 && req.List.needsVersion5() {
+		old := *req
+		old.List.SumBefore, old.List.UpTo = record.Version{}, ""
+		return &old
+	}
 	if version >= 4 || !req.needsVersion4() {
 		return req
 	}
@@ -151,10 +160,7 @@ func (c *codec) request(req *Request) {
 		c.uint16(&req.Limit)
 		c.uint64(&req.Generation)
 		if extended {
-			c.flags(&req.List.ShortPage, &req.List.Follow, &req.List.DiskState)
-			c.string(&req.List.Separator)
-			c.cursor(&req.List.Since)
-			c.duration(&req.List.Pause)
+			c.listOptions(&req.List)
 		}
 	case OpWatch:
 		if extended {
@@ -180,6 +186,17 @@ func (c *codec) request(req *Request) {
 		if c.record(&req.Record); c.reading {
 			req.Record.Key = req.Key
 		}
+	}
+}
+
+func (c *codec) listOptions(o *ListOptions) {
+	sums := o.needsVersion5()
+	c.flags(&o.ShortPage, &o.Follow, &o.DiskState, &sums)
+	c.string(&o.Separator)
+	c.cursor(&o.Since)
+	if c.duration(&o.Pause); sums {
+		c.version(&o.SumBefore)
+		c.string(&o.UpTo)
 	}
 }
 

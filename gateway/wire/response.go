@@ -146,10 +146,11 @@ func (p *SlotReport) check(maxValue int) error {
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
 	cursor, ceiling, traced := p.Cursor != Cursor{}, !p.Ceiling.IsZero(), p.Lineage != nil
-	extended := cursor || p.DiskFull || ceiling || traced // these are members of version 4
+	sums := len(p.Sums) > 0
+	extended := cursor || p.DiskFull || ceiling || traced || sums // these are members of versions 4 and 5
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
 	if extended {
-		c.flags(&cursor, &p.DiskFull, &ceiling, &traced)
+		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums)
 	}
 	if cursor {
 		c.cursor(&p.Cursor)
@@ -160,6 +161,9 @@ func (c *codec) report(p *SlotReport) {
 	}
 	if traced {
 		c.lineage(optional(c, &p.Lineage))
+	}
+	if sums {
+		list(c, &p.Sums, hashring.Slots, errMalformed, c.uint64)
 	}
 	c.string(&p.Node)
 	c.replicaSet(&p.InSync)

@@ -248,7 +248,7 @@ func TestVersion3OfTheAsker(t *testing.T) {
 				req := x.request // with all that version 4 adds, which must stay behind
 				if req.Op == OpList {
 					req.List = ListOptions{Separator: "/", ShortPage: true, Follow: true, Since: Cursor{1, 2},
-						DiskState: true, Pause: time.Second}
+						DiskState: true, Pause: time.Second, SumBefore: record.Version{HLC: 3}, UpTo: "k"}
 				} else if req.Op == OpRead {
 					req.Ballot = record.Version{HLC: 3}
 				} else if req.Op == OpAccept {

@@ -21,6 +21,7 @@ type network struct {
 	rngs    map[subject]*rand.Rand
 	hosts   map[string]*host // by address
 	had     [3]int           // refused writes, by wire.Had
+	summed  int              // answers to lists in which sums stand for tombstones
 	refused [2]string        // a machine, and the key whose messages it can't send
 }
 
@@ -357,6 +358,12 @@ func (n *network) countRefused(had wire.Held) {
 	n.had[had]++
 }
 
+func (n *network) countSummed() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.summed++
+}
+
 // answer sends the answer back.
 func (c *call) answer(h *host, resp wire.Response) {
 	if !h.by.alive() {
@@ -364,6 +371,9 @@ func (c *call) answer(h *host, resp wire.Response) {
 	}
 	if c.req.Op == wire.OpWrite && resp.Status == wire.Rejected {
 		c.net.countRefused(resp.EverHeld)
+	}
+	if resp.Report != nil && len(resp.Report.Sums) > 0 {
+		c.net.countSummed()
 	}
 	d, arrives, _ := c.net.travel(c.back())
 	h.by.m.w.trace.message("answers", c.node, c.p.by.m.name, c.req, &resp)

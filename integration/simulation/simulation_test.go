@@ -111,6 +111,9 @@ func (e *effort) wantEnough(t *testing.T) {
 		min(e.lists, e.told, e.compacted, e.past) < 10*plain) {
 		t.Fatal("so few operations were acknowledged that it shows nothing")
 	}
+	if plain > 7 && e.summed == 0 {
+		t.Fatal("no node sent sums in place of tombstones, so the runs say nothing about them")
+	}
 	if locks.runs > 3 && min(locks.acquired, locks.fenced, locks.turns, locks.frozen) < locks.runs {
 		t.Fatal("so few requests for locks succeeded that it shows nothing")
 	}
@@ -129,6 +132,7 @@ type effort struct {
 	fast, twoPhase, retried                  int // writes, as package coordinator counts them
 	never, accepted                          int // rejections that say so
 	lists, told, compacted                   int // see world
+	summed                                   int // see network
 	past, refused                            int // questions about the past
 	served, unserved                         int // statuses that reads confirmed
 	locks                                    lockEffort
@@ -168,6 +172,7 @@ func (e *effort) add(w *world) {
 	e.never += w.net.had[wire.HeldNever]
 	e.accepted += w.net.had[wire.HeldAccepted]
 	e.lists += w.lists
+	e.summed += w.net.summed
 	e.told += w.told
 	e.compacted += w.compacted
 	e.past += len(w.past.asked)
@@ -194,9 +199,9 @@ func (e *effort) String() string {
 		"operations: %d acknowledged, %d unknown, %d failed; "+
 		"writes: %d fast, %d in two phases, %d retried; "+
 		"rejections: %d say never held, %d accepted; "+
-		"%d complete lists, waiting clients were told of %d changes; %d compactions; "+
+		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
-		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.told, e.compacted,
+		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.summed, e.told, e.compacted,
 		e.past, e.refused, e.served, e.unserved, e.locks, e.bank)
 }

@@ -27,7 +27,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
 		p.Cursor = r.feeds.Open(req.Key)
 	}
-	if err := r.names(p, req); err != nil {
+	if err := r.names(p, req, before); err != nil {
 		return unreadable(err)
 	}
 	now := r.standing()
@@ -65,6 +65,11 @@ const (
 	seekAfter = 32
 	// fewRecords is the length at which a page gets room for all that was asked for. Most pages are shorter.
 	fewRecords = 32
+	// maxSummed bounds the tombstones that one page leaves out, and so the time for which it keeps its turn.
+	maxSummed = 1 << 15
+	// minSummedWithSeparator is the least number of tombstones that a page with a separator leaves out, unless
+	// they fill it.
+	minSummedWithSeparator = 64
 )
 
 // sendsValue reports whether this node adds the value of a record to a list. One replica of a slot
@@ -123,32 +128,48 @@ func (r *Replica) listWithoutDecisions(prefix, after string, fn func(store.Liste
 	return r.store.List(prefix, wire.Behind(record.DecisionPrefix), fn)
 }
 
-// names fills p with the records that req asks for. Types come with values only. The store has
-// nearly all names and versions in memory. Only values, and marked records, are read from disk.
-func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
-	view := r.View()
-	var onDisk []store.Listed // index entries of the records that have to be read
-	var places []int          // their indexes in p.Records
-	size, valueBytes, marked, short := 0, 0, 0, req.List.ShortPage
-	shortest := minShortPage
+// A draft is a page of a list as far as memory knows it.
+type draft struct {
+	records  []record.Record
+	more     bool
+	onDisk   []store.Listed // index entries of the records that have to be read
+	places   []int          // their indexes in records
+	size     int            // bytes of the answer, without values
+	marked   int            // number of marked records
+	summable int            // number of tombstones that sums could stand for, or do
+}
+
+// draft walks the keys that req asks for, until the page is full. Summable tombstones go into omitted instead of
+// the page, unless that is nil.
+func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Tally) (d draft, err error) {
+	valueBytes, short, shortest := 0, req.List.ShortPage, minShortPage
 	if req.Even && req.Odd { // the page has three times as many values as with one sender for each
 		shortest /= 3
 	}
-	err := r.scan(req, func(k store.Listed) bool {
-		if p.More = len(p.Records) == req.Limit || size > listBytes; p.More {
+	err = r.scan(req, func(k store.Listed) bool {
+		if req.List.UpTo != "" && k.Key > req.List.UpTo {
+			return false
+		}
+		if d.more = len(d.records) == req.Limit || d.size > listBytes || d.summable > maxSummed; d.more {
 			return false
 		}
 		rec, lockBytes := record.Record{Key: k.Key, Version: k.Version, Deleted: k.Deleted}, 0
 		if k.Marked {
 			lockBytes = maxLockBytes
+		} else if !k.Damaged && wire.Summable(&rec, req.List.SumBefore) {
+			// The tombstone beyond maxSummed is sent, since a page has to end with a record.
+			if d.summable++; omitted != nil && d.summable <= maxSummed {
+				omitted.Add(view.ReplicaSet(k.Slot), &rec)
+				return true
+			}
 		}
-		size += recordBytes + len(k.Key) + lockBytes
+		d.size += recordBytes + len(k.Key) + lockBytes
 		valued := !k.Damaged && r.sendsValue(req, view, &k)
 		if valued {
 			// The line on disk is longer than key, type, value and lock.
 			valueBytes += int(k.Place.Size) - len(k.Key) - lockBytes
-			if short && size+valueBytes > listBytes {
-				if p.More = len(p.Records) >= shortest; p.More {
+			if short && d.size+valueBytes > listBytes {
+				if d.more = len(d.records) >= shortest; d.more {
 					return false
 				}
 				short = false
@@ -157,19 +178,44 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request) error {
 		if k.Damaged {
 			rec = unusable(k.Key)
 		} else if valued || k.Marked {
-			if onDisk, places = append(onDisk, k), append(places, len(p.Records)); k.Marked {
-				marked++
+			if d.onDisk, d.places = append(d.onDisk, k), append(d.places, len(d.records)); k.Marked {
+				d.marked++
 			}
 		}
-		if len(p.Records) == fewRecords {
-			p.Records = slices.Grow(p.Records, min(req.Limit, 1024)-fewRecords)
+		if len(d.records) == fewRecords {
+			d.records = slices.Grow(d.records, min(req.Limit, 1024)-fewRecords)
 		}
-		p.Records = append(p.Records, rec)
+		d.records = append(d.records, rec)
 		return true
 	})
+	return d, err
+}
+
+// isWorthSums reports whether sums should replace the tombstones of a draft. If the sums of the nodes differ, the
+// gateway has to ask again, so they must save more than that costs. With a separator they often do differ,
+// because each node skips a subfolder from another key on.
+func (d *draft) isWorthSums(o *wire.ListOptions) bool {
+	if o.UpTo != "" { // the gateway is asking again, for a range that all nodes must get through
+		return d.summable > 0
+	}
+	return 2*d.summable > len(d.records) && (o.Separator == "" || d.more || d.summable >= minSummedWithSeparator)
+}
+
+// names fills p with the records that req asks for. Types come with values only. The store has
+// nearly all names and versions in memory. Only values, and marked records, are read from disk.
+func (r *Replica) names(p *wire.SlotReport, req *wire.Request, st *standing) error {
+	view := st.view
+	d, err := r.draft(req, view, nil)
+	if err == nil && d.isWorthSums(&req.List) && st.knows(req.Generation) && len(st.others) == 0 {
+		omitted := wire.Tally{}
+		d, err = r.draft(req, view, omitted)
+		p.Sums = omitted.Sums(view.Document())
+	}
 	if err != nil {
 		return err
 	}
+	p.Records, p.More = d.records, d.more
+	onDisk, places, size, marked := d.onDisk, d.places, d.size, d.marked
 	end := 0 // if not 0, the page ends there, after a key that has lost its value since the scan
 	r.store.Read(onDisk, func(i int, rec record.Record, failed error) bool {
 		k, known := &onDisk[i], &p.Records[places[i]]

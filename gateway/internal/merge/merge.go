@@ -24,6 +24,8 @@ type Round struct {
 	Cached            func(key string) Entry // see coordinator.FollowOptions; may be nil
 	Changes           bool                   // the answers come from change feeds
 	Moving            bool                   // nodes may still have the keys of slots that they hand off
+	SumBefore         record.Version         // see wire.ListOptions, and SumsAgree
+	UpTo              string                 // see wire.ListOptions
 
 	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
 }
@@ -65,6 +67,7 @@ func (s *Round) MissingValues(keys []Entry, asked int) (missing int) {
 
 // End returns the last key up to which all answers are complete. It is empty if they have all keys.
 func (s *Round) End() (end string) {
+	end = s.UpTo
 	for _, p := range s.Parts {
 		if p.More {
 			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
@@ -83,9 +86,9 @@ type part struct {
 }
 
 // Keys merges the answers up to End. It returns the keys in order, deleted ones included. unsure has
-// the places of keys that have to be read, since no version is settled.
+// the places of keys that have to be read, since no version is settled. Both count only if SumsAgree.
 func (s *Round) Keys() (keys []Entry, unsure []int) {
-	end, most := s.End(), 0
+	end, most, summed := s.End(), 0, s.hasSums()
 	parts := make([]part, 0, len(s.Parts))
 	for _, p := range s.Parts {
 		parts = append(parts, part{node: p.Node, rest: p.Records})
@@ -98,6 +101,7 @@ func (s *Round) Keys() (keys []Entry, unsure []int) {
 			return keys, unsure
 		}
 		newest, settled := s.newest(parts, key)
+		settled = settled || summed && wire.Summable(newest, s.SumBefore) // other nodes have it in their sums
 		e := EntryOf(key, newest)
 		if ballot := s.openBallot(parts, key, newest); !ballot.IsZero() {
 			e, unsure = Entry{Key: key, Stored: ballot}, append(unsure, len(keys))

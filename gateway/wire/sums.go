@@ -1,0 +1,46 @@
+package wire
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring/placement"
+)
+
+// This file defines the sums that stand for tombstones in the answer to a list. Nodes and gateways must compute
+// the same ones, so a change here needs a new version of the protocol. Package merge says what they prove.
+
+// Summable reports whether rec is a tombstone that a sum may stand for, with this ListOptions.SumBefore. That is
+// one of which a list only needs to know that a quorum has it: no ballot is above it, and it isn't ordered, so it
+// isn't pending either.
+func Summable(rec *record.Record, before record.Version) bool {
+	return rec.Deleted && before.After(rec.Version) && !rec.Ballot.After(rec.Version) && !rec.Ordered()
+}
+
+// A Tally adds up the fingerprints of tombstones, by the replica sets of their slots.
+type Tally map[*placement.ReplicaSet]uint64
+
+// Add adds a tombstone.
+func (t Tally) Add(set *placement.ReplicaSet, rec *record.Record) {
+	b := make([]byte, 0, 128) // enough for most keys
+	b = binary.LittleEndian.AppendUint64(b, rec.Version.HLC)
+	b = binary.LittleEndian.AppendUint64(b, rec.Version.Writer)
+	t[set] += xxhash.Sum64(append(b, rec.Key...))
+}
+
+// Sums returns one sum for each node of doc, in that order: of the tombstones of which it is a replica.
+func (t Tally) Sums(doc *placement.Document) []uint64 {
+	byIdentity := map[string]uint64{}
+	for set, sum := range t {
+		for _, identity := range set.Nodes {
+			byIdentity[identity] += sum
+		}
+	}
+	sums := make([]uint64, len(doc.Nodes))
+	for i, n := range doc.Nodes {
+		sums[i] = byIdentity[placement.Identity(n.ID, n.Disk)]
+	}
+	return sums
+}
