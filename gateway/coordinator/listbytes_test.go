@@ -73,7 +73,8 @@ func (c *cluster) wired() *wired {
 		return countedConn{near, &w.bytes}, nil
 	}})
 	c.t.Cleanup(func() { pool.Close() })
-	w.Coordinator = c.newCoordinator(c.view.Load, pool, record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
+	clock := record.NewClock(time.Now, 1, time.Second)
+	w.Coordinator = c.newCoordinator(c.view.Load, pool, clock, coordinator.Options{})
 	for range c.nodes { // lists begin with each node in turn, so all handshakes are over then
 		listAll(c.t, w.Coordinator, "nothing", 1)
 	}

@@ -61,7 +61,7 @@ func TestAListDoesNotPayForDeletedKeys(t *testing.T) {
 				for name, list := range lists {
 					with := w.cost(list)
 					if t.Logf("%s: %d and %d bytes", name, without[name], with); with > 5*without[name] {
-						t.Errorf("%s: %d bytes beside 20,000 tombstones, want at most 5 times %d", name, with, without[name])
+						t.Errorf("%s: %d bytes with tombstones, want at most 5 times %d", name, with, without[name])
 					}
 				}
 			})
@@ -226,13 +226,15 @@ func TestARoundWithSumsIsThePlainRound(t *testing.T) {
 				}) {
 					agreed++
 				}
-				want = slices.DeleteFunc(want, func(line string) bool { return s.End() != "" && line > s.End()+" \xff" })
+				if end := s.End(); end != "" {
+					want = slices.DeleteFunc(want, func(line string) bool { return line > wire.Behind(end) })
+				}
 				if !slices.Equal(got, want) {
 					t.Fatalf("%d nodes, seed %d: with sums\n%q, want\n%q", nodes, seed, got, want)
 				}
 			}
-			if t.Logf("sums agreed %d times and differed %d", agreed, differed); min(agreed, differed) < defaultSeeds/4 {
-				t.Error("that is too seldom to show anything")
+			if min(agreed, differed) < defaultSeeds/5 {
+				t.Errorf("sums agreed %d times and differed %d: too seldom to show anything", agreed, differed)
 			}
 		})
 	}

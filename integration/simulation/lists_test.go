@@ -1,11 +1,14 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 	"ringkv/integration/oracle"
 )
 
@@ -53,6 +56,18 @@ func (w *world) list(t *target, user int, taken string, limit int, kind listKind
 			w.end(t, op, err, found[op.key])
 		}
 	}
+}
+
+// summingAll returns req so that a node sums up all tombstones, however few, and even those that are still on their
+// way. Users write so often that few tombstones get old by themselves.
+func summingAll(req *wire.Request) *wire.Request {
+	if req.List.SumBefore.IsZero() {
+		return req
+	}
+	ahead := *req
+	ahead.List.SumBefore = record.At(time.Now().Add(time.Hour))
+	ahead.List.UpTo = cmp.Or(req.List.UpTo, wire.Behind(req.Key)) // with a range, nodes don't ask if sums are worth it
+	return &ahead
 }
 
 // listed returns what a list says of each of its keys.

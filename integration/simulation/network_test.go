@@ -222,6 +222,9 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 	if w := p.by.m.w; slices.Contains(w.nodes[:w.plan.oldNodes], w.node(node)) {
 		req = inVersion3(req)
 	}
+	if p.by.m.w.seed%2 == 0 {
+		req = summingAll(req)
+	}
 	if sends := p.by.m.w.sends; sends != nil {
 		sends(p.by.m, req)
 	}

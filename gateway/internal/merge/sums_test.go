@@ -9,7 +9,8 @@ import (
 
 // Equal sums prove nothing unless those who sent them are a quorum that is in sync.
 func TestSumsCountOnlyFromNodesThatHoldWhatThePlacementSays(t *testing.T) {
-	doc, err := placement.First([]placement.Node{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}, {ID: "c", Weight: 1}}, 3, "t")
+	nodes := []placement.Node{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}, {ID: "c", Weight: 1}}
+	doc, err := placement.First(nodes, 3, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +28,7 @@ func TestSumsCountOnlyFromNodesThatHoldWhatThePlacementSays(t *testing.T) {
 		"no sums":           {wire.SlotReport{Node: "c", Same: true}, false},
 		"too many sums":     {wire.SlotReport{Node: "c", Same: true, Sums: []uint64{7, 7, 7, 7}}, false},
 		"another placement": {wire.SlotReport{Node: "c", Sums: sums}, false},
-		"a slot moves":      {wire.SlotReport{Node: "c", Same: true, Sums: sums, Holds: []wire.SlotHold{{Slot: 7}}}, false},
+		"a slot moves":      {wire.SlotReport{Node: "c", Same: true, Sums: sums, Holds: []wire.SlotHold{{}}}, false},
 		"a stranger":        {wire.SlotReport{Node: "d", Same: true, Sums: sums}, false},
 	} {
 		s := NewRound(view, majority, func(int) bool { return true })
