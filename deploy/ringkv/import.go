@@ -269,7 +269,7 @@ func (i *importer) try(ctx context.Context, lines []byte) (counts client.Answer,
 	resp, err := i.gateway.Fetch(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
 		Body: lines})
 	if f, ok := errors.AsType[*client.Failure](err); ok {
-		if f.Unanswered {
+		if f.Status == 0 && !f.NoEffect {
 			i.unanswered.Store(true)
 		}
 		return f.Answer, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,6 +21,9 @@ import (
 	"ringkv/gateway/keyfile"
 )
 
+// lost is the status with which a script drops the connection, and 0 that with which it refuses one.
+const lost = -1
+
 // A script answers requests in place of a gateway.
 type script func(r *http.Request, body string) (status int, answer io.Reader)
 
@@ -28,6 +32,9 @@ func (s script) RoundTrip(r *http.Request) (*http.Response, error) {
 	status, answer := s(r, string(body))
 	if status == 0 {
 		return nil, errors.New("connection refused")
+	}
+	if httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{}); status == lost {
+		return nil, io.ErrUnexpectedEOF
 	}
 	header := http.Header{}
 	if text, ok := answer.(page); ok {
@@ -294,7 +301,7 @@ func TestAnImportWithoutAnAnswerSaysThatKeysMayBeStored(t *testing.T) {
 	if err := os.WriteFile(file, []byte(line(1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) { return 0, nil })
+	_, _, err := play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) { return lost, nil })
 	if text := said(); err == nil || !strings.Contains(text, "may be stored") {
 		t.Errorf("import ends with %v, and says %q", err, text)
 	}

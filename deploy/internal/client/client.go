@@ -16,6 +16,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"os"
 	"strings"
@@ -74,8 +75,11 @@ func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
 
 // do sends a request, and returns the response whatever its status.
 func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
+	var connected atomic.Bool
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	to := c.URLOf(r)
-	req, err := http.NewRequestWithContext(ctx, r.Method, to.String(), bytes.NewReader(r.Body))
+	req, err := http.NewRequestWithContext(traced, r.Method, to.String(), bytes.NewReader(r.Body))
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +87,11 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 	if c.token != "" {
 		req.Header.Set("X-Consul-Token", c.token)
 	}
-	return c.HTTP.Do(req)
+	resp, err := c.HTTP.Do(req)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), c.unreachable(err, connected.Load()))
+	}
+	return resp, nil
 }
 
 // URLOf returns the URL to which a request is sent.
@@ -105,7 +113,7 @@ func (c *Client) URLOf(r Request) url.URL {
 func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	resp, err := c.do(ctx, r)
 	if err != nil {
-		return nil, c.noResponse(ctx, err)
+		return nil, err
 	}
 	c.reached.Store(true)
 	c.noteLeftOut(resp)
@@ -131,14 +139,6 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 			c.url.Host+c.origin, to.Scheme, to.Host)}}
 	}
 	return nil, c.failureOf(r, resp)
-}
-
-// noResponse explains an error of do.
-func (c *Client) noResponse(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return c.unreachable(err)
 }
 
 // An idleTimeoutBody is a response body that fails when the gateway sends nothing for IdleTimeout.

@@ -17,12 +17,11 @@ import (
 // A Failure is an error response of a gateway, or the lack of a response.
 type Failure struct {
 	Answer
-	Status     int            // the HTTP status code; 0 if there was no response
-	Transient  bool           // a retry may succeed
-	NoEffect   bool           // the gateway is certain that the request has changed nothing
-	Unanswered bool           // the request may have reached the gateway, but no response has come
-	Missing    bool           // a request to /kv/ or /v1/kv/ has found no key
-	Present    record.Version // the key's current version after a failed precondition, or zero
+	Status    int            // the HTTP status code; 0 if there was no response
+	Transient bool           // a retry may succeed
+	NoEffect  bool           // the request is certain to have changed nothing
+	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key
+	Present   record.Version // the key's current version after a failed precondition, or zero
 }
 
 func (f *Failure) Error() string { return f.Detail }

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyname"
@@ -84,7 +82,7 @@ func (c *Client) CheckIsGateway(ctx context.Context) error {
 func (c *Client) HealthHeader(ctx context.Context) (http.Header, error) {
 	resp, err := c.do(ctx, Request{Method: http.MethodHead, Path: "/health-check"})
 	if err != nil {
-		return nil, c.noResponse(ctx, err)
+		return nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound {
@@ -121,11 +119,8 @@ func (c *Client) CheckExists(ctx context.Context, key string) error {
 // write might overwrite what someone else has written after the first.
 func (c *Client) Write(ctx context.Context, r Request) error {
 	return c.Retry(ctx, func() (bool, error) {
-		var connected atomic.Bool
-		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-		_, err := c.FetchJSON(traced, r, new(any))
-		if f, ok := errors.AsType[*Failure](err); err == nil || ok && f.NoEffect || !connected.Load() {
+		_, err := c.FetchJSON(ctx, r, new(any))
+		if f, ok := errors.AsType[*Failure](err); err == nil || ok && f.NoEffect {
 			return false, err
 		}
 		return false, fmt.Errorf("the outcome is unknown: the change may have happened, or may still "+

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"slices"
-	"sync/atomic"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
@@ -55,12 +53,9 @@ func (c *Client) Commit(ctx context.Context, s OneStep) ([]changeset.Conflict, e
 		if ctx.Err() != nil {
 			return false, context.Cause(ctx)
 		}
-		var connected atomic.Bool
-		traced := httptrace.WithClientTrace(context.WithoutCancel(ctx), &httptrace.ClientTrace{
-			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-		_, err := c.FetchJSON(traced, r, new(changeset.Result))
+		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, new(changeset.Result))
 		f, failed := errors.AsType[*Failure](err)
-		uncertain = uncertain || !failed || !f.NoEffect && connected.Load()
+		uncertain = uncertain || !failed || !f.NoEffect
 		return false, err
 	})
 	var conflicts []changeset.Conflict

@@ -12,13 +12,13 @@ import (
 )
 
 // unreachable explains why a request got no answer.
-func (c *Client) unreachable(err error) *Failure {
+func (c *Client) unreachable(err error, connected bool) error {
 	_, wrongName := errors.AsType[x509.HostnameError](err)
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	op, isOp := errors.AsType[*net.OpError](err)
-	f, format := new(Failure), ""
+	f, format := &Failure{NoEffect: !connected}, ""
 	switch {
 	case wrongName:
 		format = "the certificate of %s is for another name: ask for the gateway by that name, or set " +
@@ -36,7 +36,7 @@ func (c *Client) unreachable(err error) *Failure {
 		f.Transient = c.reached.Load()
 	default:
 		format = "no gateway answers at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
-		f.Transient, f.Unanswered = c.reached.Load(), !isOp || op.Op != "dial"
+		f.Transient = c.reached.Load()
 	}
 	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))
 	return f
