@@ -211,10 +211,7 @@ func (b *backupRun) save(ctx context.Context) error {
 // cut asks the gateway what to read. The nodes' versions decide that. By this machine's clock, a backup
 // could lack recent writes, or get a name that makes all other backups look old.
 func (b *backupRun) cut(ctx context.Context, query url.Values) (cut past.Cut, err error) {
-	err = b.gateway.Retry(ctx, func() (bool, error) {
-		_, err := b.gateway.FetchJSON(ctx, client.Request{Path: "/cut", Query: query}, &cut)
-		return false, err
-	})
+	err = b.gateway.Call(ctx, client.Request{Path: "/cut", Query: query}, &cut)
 	return cut, err
 }
 

@@ -41,13 +41,10 @@ func (t folderTable) hasUnknown() bool {
 
 // readOwnKey returns the value of one of ringkv's own keys. It is zero if the key has none, or one that isn't a T.
 func readOwnKey[T backupNote | folderTable](ctx context.Context, gateway *client.Client, key string) (value T, err error) {
-	err = gateway.Retry(ctx, func() (bool, error) {
-		text, err := gateway.FetchJSON(ctx, client.Request{Path: "/kv/" + key, Query: url.Values{"raw": {""}}}, &value)
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Missing || !failed && text != nil && err != nil {
-			value, err = *new(T), nil
-		}
-		return false, err
-	})
+	err = gateway.Call(ctx, client.Request{Path: "/kv/" + key, Query: url.Values{"raw": {""}}}, &value)
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Missing || errors.Is(err, client.ErrUnreadable) {
+		return *new(T), nil
+	}
 	return value, err
 }
 
@@ -56,11 +53,8 @@ func writeOwnKey[T backupNote | folderTable](ctx context.Context, gateway *clien
 	if err != nil {
 		return err
 	}
-	return gateway.Retry(ctx, func() (bool, error) {
-		_, err := gateway.FetchJSON(ctx, client.Request{Method: http.MethodPut, Path: "/kv/" + key,
-			Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
-		return false, err
-	})
+	return gateway.Call(ctx, client.Request{Method: http.MethodPut, Path: "/kv/" + key,
+		Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
 }
 
 // restoreOwners tells the cluster who owned which folder in a backup. That counts only where it has lost its own table.

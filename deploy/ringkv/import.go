@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -252,7 +251,14 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 func (i *importer) post(ctx context.Context, b batch) {
 	var last client.Answer // a retry sends the keys behind a failed line again, and counts them then
 	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
-		counts, err := i.try(ctx, b.text)
+		var counts client.Answer
+		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
+			Body: b.text}, &counts)
+		if f, failed := errors.AsType[*client.Failure](err); failed {
+			if counts = f.Answer; f.Status == 0 && !f.NoEffect {
+				i.unanswered.Store(true)
+			}
+		}
 		last = counts
 		i.tally(counts, 0, nil)
 		for range counts.Line - 1 {
@@ -263,24 +269,6 @@ func (i *importer) post(ctx context.Context, b batch) {
 	if err != nil {
 		i.tally(client.Answer{Stored: last.StoredLater}, b.lines[0], err)
 	}
-}
-
-func (i *importer) try(ctx context.Context, lines []byte) (counts client.Answer, err error) {
-	resp, err := i.gateway.Fetch(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
-		Body: lines})
-	if f, ok := errors.AsType[*client.Failure](err); ok {
-		if f.Status == 0 && !f.NoEffect {
-			i.unanswered.Store(true)
-		}
-		return f.Answer, err
-	} else if err != nil {
-		return counts, err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&counts); err != nil {
-		return counts, client.Truncated(err)
-	}
-	return counts, nil
 }
 
 // tally adds up the counts, and keeps the error of the earliest line that has one.

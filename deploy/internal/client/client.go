@@ -18,13 +18,14 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"ringkv/deploy/internal/input"
+	"ringkv/deploy/internal/output"
+	"ringkv/hashring/poll"
 )
 
 const (
@@ -164,10 +165,13 @@ func (b *idleTimeoutBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
+// ErrUnreadable is the error of Decode.
+var ErrUnreadable = errors.New("the gateway's answer can't be read")
+
 // Decode decodes JSON that a gateway has sent.
 func Decode(text []byte, into any) error {
 	if err := json.Unmarshal(text, into); err != nil {
-		return fmt.Errorf("the gateway's answer can't be read: %w", err)
+		return fmt.Errorf("%w: %w", ErrUnreadable, err)
 	}
 	return nil
 }
@@ -209,6 +213,14 @@ func EachLine(list io.Reader, do func(line []byte) error) error {
 	}
 }
 
+// Call is FetchJSON with retries after transient failures, for a request that is safe to repeat.
+func (c *Client) Call(ctx context.Context, r Request, into any) error {
+	return c.Retry(ctx, func() (bool, error) {
+		_, err := c.FetchJSON(ctx, r, into)
+		return false, err
+	})
+}
+
 // FetchWithRetry is Fetch with retries after transient failures.
 func (c *Client) FetchWithRetry(ctx context.Context, r Request) (resp *http.Response, err error) {
 	err = c.Retry(ctx, func() (bool, error) {
@@ -234,10 +246,8 @@ func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err err
 		if wait > maxBackoff {
 			return err
 		}
-		c.announce.Do(func() { fmt.Fprintf(os.Stderr, "ringkv: trying again for a minute: %v\n", err) })
-		select {
-		case <-time.After(wait/2 + rand.N(wait)):
-		case <-ctx.Done():
+		c.announce.Do(func() { output.Hint("trying again for a minute: %v", err) })
+		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
 			return err
 		}
 	}

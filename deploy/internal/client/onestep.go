@@ -35,10 +35,7 @@ func (s OneStep) request() Request {
 func (c *Client) DryRun(ctx context.Context, s OneStep) (maxBytes int64, err error) {
 	r, result := s.request(), changeset.Result{}
 	r.Query.Set("dry-run", "")
-	err = c.Retry(ctx, func() (bool, error) {
-		_, err := c.FetchJSON(ctx, r, &result)
-		return false, err
-	})
+	err = c.Call(ctx, r, &result)
 	return result.MaxBytes, namingKey(err)
 }
 
