@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -242,7 +243,8 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 		b.notOneMoment = "the nodes' history doesn't cover it"
 	case failed && f.Status == http.StatusNotFound:
 		b.notOneMoment = "the gateway can't export a point in time"
-		if b.note.Time, err = nextSecond(ctx, b.gateway); err != nil {
+		b.note.Time = cmp.Or(f.Date, time.Now()).UTC().Truncate(time.Second).Add(time.Second)
+		if err := b.gateway.CheckIsGateway(ctx); err != nil {
 			return err
 		}
 	default:
@@ -266,17 +268,4 @@ func (b *backupRun) exportCut(ctx context.Context, e *exporter, cut past.Cut) er
 		b.notOneMoment = "keys that a wrong clock has dated in the future have changed meanwhile"
 	}
 	return err
-}
-
-// nextSecond returns the next full second of the clock of a program that has no /cut.
-func nextSecond(ctx context.Context, gateway *client.Client) (time.Time, error) {
-	header, err := gateway.HealthHeader(ctx)
-	if err != nil {
-		return time.Time{}, err
-	}
-	now, err := http.ParseTime(header.Get("Date"))
-	if err != nil { // a proxy has removed it
-		now = time.Now()
-	}
-	return now.UTC().Truncate(time.Second).Add(time.Second), nil
 }

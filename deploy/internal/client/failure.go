@@ -21,6 +21,7 @@ type Failure struct {
 	Transient bool           // a retry may succeed
 	NoEffect  bool           // the request is certain to have changed nothing
 	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key
+	Date      time.Time      // when the gateway responded, by its clock; zero if a proxy has removed the header
 	Present   record.Version // the key's current version after a failed precondition, or zero
 }
 
@@ -54,6 +55,7 @@ var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
 func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f, status := &Failure{Status: resp.StatusCode}, resp.StatusCode
+	f.Date, _ = http.ParseTime(resp.Header.Get("Date"))
 	f.Present, _ = record.ParseVersion(ETagVersion(resp))          // most errors have no ETag
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body fails to decode below
 	isJSON := json.Unmarshal(body, &f.Answer) == nil && f.Answer.Error != ""

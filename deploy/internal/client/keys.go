@@ -74,22 +74,16 @@ func (w *warnings) print(resp *http.Response) {
 // CheckIsGateway returns an error unless a gateway or a node answers, healthy or not. A Consul agent
 // serves /v1/kv/ too, so a wrong address would otherwise succeed, on Consul's keys.
 func (c *Client) CheckIsGateway(ctx context.Context) error {
-	_, err := c.HealthHeader(ctx)
-	return err
-}
-
-// HealthHeader is CheckIsGateway, and returns the header of the response.
-func (c *Client) HealthHeader(ctx context.Context) (http.Header, error) {
 	resp, err := c.do(ctx, Request{Method: http.MethodHead, Path: "/health-check"})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound {
-		return nil, fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
+		return fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
 			"with -gateway or RINGKV_GATEWAY", c)
 	}
-	return resp.Header, nil
+	return nil
 }
 
 // OpenValue requests the value of a key. It returns ErrNoKey if there is none.
