@@ -95,7 +95,6 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
 	if query.Has("snapshot") && resp.Header.Get("Ringkv-At") == "" {
 		hint("the gateway is too old to read one moment: a transaction that commits just now may show in part")
 	}
@@ -103,10 +102,7 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
 	}
-	return client.EachLine(resp.Body, func(line []byte) error {
-		if string(line) == "\n" { // a keep-alive
-			return nil
-		}
+	return client.EachLine(resp, func(line []byte) error {
 		var e event
 		if err := client.Decode(line, &e); err != nil {
 			return err

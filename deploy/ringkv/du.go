@@ -23,13 +23,9 @@ token, or during a rebalance, all values are read, which takes as long as an exp
 }
 
 func du(ctx context.Context, c call) error {
-	resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/du", Query: url.Values{"prefix": {c.arg()}}})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
 	folders := 0
-	err = client.EachLine(resp.Body, func(line []byte) error {
+	r := client.Request{Path: "/du", Query: url.Values{"prefix": {c.arg()}}}
+	err := c.gateway.FetchLines(ctx, r, func(line []byte) error {
 		var f usage.Folder
 		if err := client.Decode(line, &f); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"strings"
 
@@ -24,7 +25,9 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		return err
 	}
 	if c.arg() != "" {
-		known, err := c.hasHistory(ctx)
+		// The log has a line for each key that exists, or has existed within the retention.
+		line, err := firstLine(c.log(ctx, record.Version{}, url.Values{}))
+		known := line != nil
 		if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" {
 			known, err = true, nil // there are keys that this token can't read
 		}
@@ -45,41 +48,28 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 	return nil
 }
 
-// hasHistory reports whether /log/ has any line for the argument. It has one for each key
-// that exists, or has existed within the retention.
-func (c call) hasHistory(ctx context.Context) (bool, error) {
-	resp, err := c.log(ctx, record.Version{}, url.Values{})
-	if err != nil {
-		return false, err
+// firstLine takes the result of a request for a list, and returns its first line, nil if it has none.
+func firstLine(resp *http.Response, err error) (first []byte, _ error) {
+	if err == nil {
+		err = client.EachLine(resp, func(line []byte) error {
+			first = line
+			return io.EOF
+		})
 	}
-	defer resp.Body.Close()
-	line, err := firstLine(resp.Body)
-	return line != nil, err
-}
-
-// firstLine returns the first line of a list, nil if it has none.
-func firstLine(list io.Reader) (first []byte, err error) {
-	err = client.EachLine(list, func(line []byte) error {
-		if string(line) == "\n" { // a keep-alive
-			return nil
-		}
-		first = line
-		return io.EOF
-	})
 	if first != nil {
 		return first, nil
 	}
 	return nil, err
 }
 
+// firstExported returns the line of the first key that begins with the argument, nil if there is none.
+func (c call) firstExported(ctx context.Context) ([]byte, error) {
+	return firstLine(c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}}))
+}
+
 // isMissing reports whether the argument is certain to be neither a key nor a folder with keys.
 func (c call) isMissing(ctx context.Context) bool {
-	resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}})
-	if err != nil {
-		return false
-	}
-	defer resp.Body.Close()
-	line, err := firstLine(resp.Body)
+	line, err := c.firstExported(ctx)
 	if line == nil {
 		return err == nil
 	}

@@ -119,12 +119,7 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 		}
 		query.Set("after", last.Key)
 	}
-	resp, err := e.gateway.Fetch(ctx, client.Request{Path: path, Query: query})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return client.EachLine(resp.Body, func(line []byte) error {
+	return e.gateway.FetchLines(ctx, client.Request{Path: path, Query: query}, func(line []byte) error {
 		line, holder, err := keyfile.CutHolder(line)
 		if err != nil {
 			return err

@@ -46,9 +46,8 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
 	out, printed := bufio.NewWriter(c.out), 0
-	err = client.EachLine(resp.Body, func(line []byte) error {
+	err = client.EachLine(resp, func(line []byte) error {
 		printed++
 		_, err := out.Write(output.EscapeJSON(line, c.out))
 		return err

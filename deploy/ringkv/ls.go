@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 
@@ -73,10 +72,7 @@ func runLs(ctx context.Context, c call, recursive bool) error {
 // mayHideKeys reports whether the client lacks the right to read all keys with the prefix. Consul's
 // API doesn't tell a client without a token that its list was filtered, but /export refuses it.
 func (c call) mayHideKeys(ctx context.Context) bool {
-	resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}})
-	if err == nil {
-		defer resp.Body.Close()
-	}
+	_, err := c.firstExported(ctx)
 	f, ok := errors.AsType[*client.Failure](err)
 	return ok && f.Answer.Error == "forbidden"
 }

@@ -195,10 +195,20 @@ func (c *Client) FetchJSON(ctx context.Context, r Request, into any) ([]byte, er
 	return text, Decode(text, into)
 }
 
-// EachLine calls do with each line of a streamed response. If it returns nil, the stream was
-// complete.
-func EachLine(list io.Reader, do func(line []byte) error) error {
-	limited := &io.LimitedReader{R: list}
+// FetchLines is Fetch and EachLine.
+func (c *Client) FetchLines(ctx context.Context, r Request, do func(line []byte) error) error {
+	resp, err := c.Fetch(ctx, r)
+	if err != nil {
+		return err
+	}
+	return EachLine(resp, do)
+}
+
+// EachLine calls do with each line of a streamed response other than keep-alives, and closes its body. If it
+// returns nil, the stream was complete.
+func EachLine(resp *http.Response, do func(line []byte) error) error {
+	defer resp.Body.Close()
+	limited := &io.LimitedReader{R: resp.Body}
 	for in := bufio.NewReaderSize(limited, 256<<10); ; {
 		limited.N = input.MaxLine
 		line, err := in.ReadBytes('\n')
@@ -206,6 +216,8 @@ func EachLine(list io.Reader, do func(line []byte) error) error {
 			return nil
 		} else if err != nil {
 			return Truncated(err)
+		} else if string(line) == "\n" {
+			continue
 		}
 		if err := do(line); err != nil {
 			return err
