@@ -21,11 +21,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"unicode"
-	"unicode/utf8"
-)
 
-const maxKey = 1024 // httpapi.MaxKey, which ringkv doesn't link
+	"ringkv/gateway/keyname"
+)
 
 // A Checkout is a directory, and what is known of its difference from a folder. Close it after use.
 type Checkout struct {
@@ -55,23 +53,10 @@ func Folder(prefix string) (string, error) {
 		return "", errors.New("PREFIX is empty: name a folder, as in ringkv apply config app/")
 	case strings.HasPrefix(name, "/"):
 		return "", fmt.Errorf("PREFIX %q begins with a slash: leave that out, and name DIR first", prefix)
-	case path.Clean("/"+name) != "/"+name || nameProblem(name) != "":
+	case path.Clean(name) != name || keyname.CheckPath(name) != nil:
 		return "", fmt.Errorf("PREFIX %q is no folder of keys, such as app/: name DIR first", prefix)
 	}
 	return name + "/", nil
-}
-
-// nameProblem says why a key can't have a name, or returns "".
-func nameProblem(key string) string {
-	switch {
-	case !utf8.ValidString(key):
-		return "its name isn't UTF-8"
-	case strings.ContainsFunc(key, unicode.IsControl):
-		return "its name has a control character"
-	case len(key) > maxKey:
-		return fmt.Sprintf("its key would have more than %d bytes", maxKey)
-	}
-	return ""
 }
 
 // isDotted reports whether a relative path names a dot file, or something in a dot folder.
@@ -197,8 +182,8 @@ func (c *Checkout) volumeData(dir string) string {
 // so that a link in a repository can't leak /etc/passwd or .git/config.
 func (c *Checkout) add(key, name string, mode fs.FileMode) error {
 	kind := "it is"
-	if problem := nameProblem(key); problem != "" {
-		return errors.New(problem)
+	if err := keyname.CheckPath(key); err != nil {
+		return err
 	}
 	if mode == fs.ModeSymlink {
 		kind = "it is a symbolic link to"

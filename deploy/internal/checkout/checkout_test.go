@@ -101,7 +101,7 @@ func TestRefusals(t *testing.T) {
 		"broken symbolic link":     {"a": "->a"},
 		"a pipe":                   {"a": "|"},
 		`"a\x1b[2J" can't be`:      {"a\x1b[2J": ""},
-		"isn't UTF-8":              {"caf\xe9/a": ""},
+		"a key is valid UTF-8":     {"caf\xe9/a": ""},
 		`"a" has 120000 bytes`:     {"a": large + large},
 		"one step may write 10240": {"a": large, "b": large},
 	} {
