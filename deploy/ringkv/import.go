@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -100,16 +99,9 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 // would do harm: the next import skips those keys, though the corrected file may have other values
 // for them.
 func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
-	slashed := ""
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
 		return keyfile.NewReader(in.Reader(ctx), input.MaxLine)
-	}, func(rec *record.Record) error {
-		// A line with a version is from ringkv's own export, so its slash is meant.
-		if rec.Version.IsZero() && strings.HasPrefix(rec.Key, "/") {
-			slashed = rec.Key
-		}
-		return nil
-	})
+	}, func(*record.Record) error { return nil })
 	switch {
 	case ctx.Err() != nil:
 		return nil, errImportStopped
@@ -125,9 +117,6 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 	case survey.PossiblyBase64 && !asText:
 		hint(`all values could be base64, and are stored as text. To decode them, rename "value" to ` +
 			`"value_base64", and import again with -replace`)
-	}
-	if slashed != "" {
-		hint("keys such as %s keep their leading slash: consul kv get won't find them", printable(slashed))
 	}
 	return survey, nil
 }

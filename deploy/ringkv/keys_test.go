@@ -96,6 +96,11 @@ func TestGetPutLsRm(t *testing.T) {
 		}
 	})
 
+	run("import of a leading slash", func(s session) {
+		pipeIn(s.T, `{"key":"/imported","value":""}`)
+		s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "it begins with a slash", "import")
+		s.expect(0, "", "deleted", "rm", "/imported")
+	})
 	run("a leading slash", func(s session) {
 		s.expect(0, "", "", "put", "app/a", "1")
 		for _, args := range []string{"put /app/a 2", "get /app/a", "rm /app/a", "ls /app/"} {
