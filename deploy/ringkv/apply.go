@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -68,7 +69,6 @@ type applyRun struct {
 	folder string
 	scope  checkout.Scope
 	dryRun bool
-	passes passes
 }
 
 func (a *applyRun) run(ctx context.Context, ask askFunc) error {
@@ -81,7 +81,7 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	a.atomic, a.request.Path, a.replan = !a.scope.KeyByKey, "/apply/"+a.folder, "apply again to see a new plan"
 	a.writeKey, a.resume = a.applyKey, "Apply again to go on"
 	defer a.steps.Close()
-	err := a.prepare(ctx)
+	err := a.prepare(ctx, 1, nil)
 	switch {
 	case err != nil:
 	case a.todo == 0 && a.skipped > 0:
@@ -105,8 +105,15 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	return a.commit(ctx)
 }
 
-// prepare prints the plan, if the gateway would take it.
-func (a *applyRun) prepare(ctx context.Context) error {
+// maxPasses is how often a plan is made at most. Keys that change during every pass would make its commit fail, too.
+const maxPasses = 6
+
+// prepare prints the plan, if the gateway would take it. last is the plan of the pass before.
+//
+// Passes make a snapshot without any history. An export reads key by key, so it may show a part of a transaction. But
+// the next one then shows all of it, so two plans in a row that agree take back all of a transaction, or nothing. A key
+// outside of the plan may change as often as it likes.
+func (a *applyRun) prepare(ctx context.Context, pass int, last []checkout.Step) error {
 	files, err := checkout.Open(ctx, a.arg(), a.folder)
 	if err != nil {
 		return err
@@ -136,12 +143,13 @@ func (a *applyRun) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if a.atomic {
-		if again, err := a.passes.repeat(steps); again {
-			return a.prepare(ctx)
-		} else if err != nil && !a.dryRun {
-			return err
-		}
+	same := func(a, b checkout.Step) bool { return a.Key == b.Key && a.Version == b.Version }
+	switch {
+	case !a.atomic, pass > 1 && slices.EqualFunc(steps, last, same):
+	case pass < maxPasses:
+		return a.prepare(ctx, pass+1, steps)
+	case !a.dryRun:
+		return errors.New("somebody keeps changing keys of the plan: ringkv log shows who")
 	}
 	if err := a.try(ctx, steps, maxBytes); err != nil {
 		return err
