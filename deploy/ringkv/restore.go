@@ -58,11 +58,9 @@ status is 1.`,
 			if r.from.Place, err = place.Open(where, *useRole); err != nil {
 				return &settings.UsageError{Problem: err.Error()}
 			}
-			if r.from.Name = name; name == "" {
-				if r.doubt, err = r.from.Choose(ctx, time.Now()); err != nil {
+			if r.from.Name, r.newest = name, name == ""; r.newest {
+				if err := r.from.Choose(ctx); err != nil {
 					return err
-				} else if r.newest = true; r.doubt != "" {
-					hintDoubt(r.doubt)
 				}
 			}
 			if r.call = c; r.check {
@@ -80,8 +78,7 @@ type restoreRun struct {
 	only    string
 	replace *replaceMode
 	check   bool
-	newest  bool   // the backup was chosen as the newest
-	doubt   string // what names and sizes say against that choice
+	newest  bool // the backup was chosen as the newest
 
 	selected int  // keys of the backup that -only selects
 	isFolder bool // -only lacks the slash of a folder in the backup
@@ -115,13 +112,11 @@ func (r *restoreRun) checkSelection() error {
 	return nil
 }
 
-func hintDoubt(doubt string) { hint("%s. To take the other backup, name it as PLACE/NAME", doubt) }
-
-// remark says what the backup itself knows to be missing or doubtful.
+// remark says what is missing or doubtful. about is zero if the backup couldn't be read.
 func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
-	if r.newest && !strings.Contains(r.doubt, about.Predecessor) {
-		if doubt := backups.DoubtOfSuccessor(ctx, r.from, about); doubt != "" {
-			hintDoubt(doubt)
+	if r.newest {
+		for _, doubt := range backups.Doubts(ctx, r.from, about, time.Now()) {
+			hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
 		}
 	}
 	if about.InConsul != "" {
@@ -134,13 +129,12 @@ func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
 
 func (r *restoreRun) verify(ctx context.Context) error {
 	contents, err := backups.Check(ctx, r.from, r.tally)
-	if err == nil {
+	if r.remark(ctx, contents.About); err == nil {
 		err = r.checkSelection()
 	}
 	if err != nil {
 		return err
 	}
-	r.remark(ctx, contents.About)
 	keys := count(contents.Keys, "key")
 	if r.only != "" {
 		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
@@ -154,15 +148,14 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	backup, err := backups.Fetch(ctx, r.from, r.tally)
-	if err == nil {
-		defer backup.Close()
+	defer backup.Close()
+	if r.remark(ctx, backup.About); err == nil {
 		err = r.checkSelection()
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
-	r.remark(ctx, backup.About)
 	if folders := backup.About.Folders; folders != nil && r.only == "" {
 		// Only a cluster that has lost its table needs this, and then its keys are counted as skipped.
 		if err := restoreOwners(ctx, r.gateway, folders); err != nil {

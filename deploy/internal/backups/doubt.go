@@ -29,7 +29,7 @@ func lastLarger(ctx context.Context, in place.Place, all []stored, name string) 
 		found, _ := Check(ctx, Source{Place: in, Name: b.name}, nil)
 		return found.Keys
 	}
-	at := slices.IndexFunc(all, func(b stored) bool { return b.name == name })
+	at := indexOf(all, name)
 	if at <= 0 {
 		return ""
 	}
@@ -42,22 +42,31 @@ func lastLarger(ctx context.Context, in place.Place, all []stored, name string) 
 	return ""
 }
 
-// doubtOf says what speaks against the last of the backups, "" if nothing does.
-func doubtOf(ctx context.Context, in place.Place, all []stored, now time.Time) string {
-	last := all[len(all)-1].name
-	for _, b := range slices.Backward(all) {
-		if t, _ := timeOf(b.name); t.After(now.Add(maxDateAhead)) {
-			continue
-		}
-		if b.name != last {
-			return fmt.Sprintf("%s is dated in the future, so a clock is or was wrong, and %s may be newer", last, b.name)
-		}
-		break
+// Doubts says what speaks against the backup that Choose has taken. about is its manifest, zero if that isn't known.
+func Doubts(ctx context.Context, from Source, about Manifest, now time.Time) (doubts []string) {
+	all, _ := list(ctx, from.Place) // without the list, there is no other backup to name
+	at, other := indexOf(all, from.Name), ""
+	if at < 0 {
+		return nil
 	}
-	if larger := lastLarger(ctx, in, all, last); larger != "" {
-		return fmt.Sprintf("%s is less than half as large as %s, so the cluster may have lost keys before it", last, larger)
+	ahead := slices.IndexFunc(all, func(b stored) bool { return b.time.After(now.Add(maxDateAhead)) })
+	if 0 < ahead && ahead <= at {
+		other = all[ahead-1].name
+		doubts = append(doubts, fmt.Sprintf("%s is dated in the future, so a clock is or was wrong, and %s may be newer",
+			from.Name, other))
+	} else if other = lastLarger(ctx, from.Place, all, from.Name); other != "" {
+		doubts = append(doubts, fmt.Sprintf("%s is less than half as large as %s, so the cluster may have lost keys "+
+			"before it", from.Name, other))
 	}
-	return ""
+	if i := indexOf(all, about.Predecessor); i >= 0 && all[i].size > all[at].size && about.Predecessor != other {
+		doubts = append(doubts, fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, the last "+
+			"backup of the cluster before it", from.Name, about.Predecessor))
+	}
+	return doubts
+}
+
+func indexOf(all []stored, name string) int {
+	return slices.IndexFunc(all, func(b stored) bool { return b.name == name })
 }
 
 // maxDamaged is how many damaged backups LastOfAnother reads before it gives up.
@@ -77,22 +86,4 @@ func LastOfAnother(ctx context.Context, in place.Place, cluster string) string {
 		return b.name
 	}
 	return ""
-}
-
-// DoubtOfSuccessor says what speaks against a backup whose cluster has replaced another one in the same place, "" if
-// nothing does.
-func DoubtOfSuccessor(ctx context.Context, from Source, about Manifest) string {
-	if about.Predecessor == "" {
-		return ""
-	}
-	all, _ := list(ctx, from.Place) // without the list, there is no other backup to name
-	sizes := map[string]int64{}
-	for _, b := range all {
-		sizes[b.name] = b.size
-	}
-	if sizes[about.Predecessor] <= sizes[from.Name] {
-		return ""
-	}
-	return fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, the last backup of the cluster "+
-		"before it", from.Name, about.Predecessor)
 }

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,13 +37,14 @@ func timeOf(name string) (t time.Time, ok bool) {
 type stored struct {
 	name string
 	size int64
+	time time.Time
 }
 
 // list returns the backups in a place, oldest first.
 func list(ctx context.Context, in place.Place) (all []stored, err error) {
 	err = in.List(ctx, func(name string, size int64) {
-		if _, ok := timeOf(name); ok {
-			all = append(all, stored{name, size})
+		if t, ok := timeOf(name); ok {
+			all = append(all, stored{name, size, t})
 		}
 	})
 	if err != nil {
@@ -65,42 +67,28 @@ func SplitName(location string) (where, name string) {
 	return where, name
 }
 
-// Choose sets the name of a source that has none: that of the newest backup in its place. If no backup is found
-// there, and the place is the path of an object in S3, the source becomes that object. For doubt, see Newest.
-func (s *Source) Choose(ctx context.Context, now time.Time) (doubt string, err error) {
-	s.Name, doubt, err = Newest(ctx, s.Place, now)
-	if errors.Is(err, errNoBackup) || errors.Is(err, fs.ErrPermission) {
-		if in, name, ok := place.AsObject(ctx, s.Place); ok {
-			s.Place, s.Name, err = in, name, nil
-		}
+// Choose sets the name of a source that has none: that of the newest backup in its place, whether it is whole or not.
+// If no backup is found there, and the place is the path of an object in S3, the source becomes that object.
+func (s *Source) Choose(ctx context.Context) error {
+	all, err := list(ctx, s.Place)
+	switch {
+	case len(all) > 0:
+		s.Name = all[len(all)-1].name
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%w: name the place that ringkv backup was given", err)
+	case err != nil && !errors.Is(err, fs.ErrPermission):
+		return err
 	}
-	return doubt, err
-}
-
-var errNoBackup = errors.New("there is no backup")
-
-// noBackupIn returns the error for a place that has no file with a backup's name.
-func noBackupIn(in place.Place) error {
+	if in, name, ok := place.AsObject(ctx, s.Place); ok {
+		s.Place, s.Name = in, name
+		return nil
+	}
 	deleted := ""
-	if place.InS3(in) {
+	if place.InS3(s.Place) {
 		deleted = ". In a bucket with versioning or Object Lock, deleted backups may remain as old versions: " +
 			"aws s3api list-object-versions shows them, and get-object --version-id fetches one"
 	}
-	return fmt.Errorf("%w in %s: name the place that ringkv backup was given, or a renamed file as PLACE/NAME%s",
-		errNoBackup, in, deleted)
-}
-
-// Newest returns the name of the newest backup in a place, whether it is whole or not. doubt says why another
-// one may be meant, and is empty if nothing suggests that.
-func Newest(ctx context.Context, in place.Place, now time.Time) (name, doubt string, err error) {
-	all, err := list(ctx, in)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", "", fmt.Errorf("%w: name the place that ringkv backup was given", err)
-	} else if err != nil {
-		return "", "", err
-	} else if len(all) == 0 {
-		return "", "", noBackupIn(in)
-	}
-	name = all[len(all)-1].name
-	return name, doubtOf(ctx, in, all, now), nil
+	return cmp.Or(err, fmt.Errorf("there is no backup in %s: name the place that ringkv backup was given, or a "+
+		"renamed file as PLACE/NAME%s", s.Place, deleted))
 }

@@ -4,7 +4,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"ringkv/deploy/internal/place"
 )
@@ -14,7 +13,7 @@ func TestAMissingPlaceSaysWhatToName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Newest(t.Context(), missing, time.Now()); err == nil || !strings.Contains(err.Error(), "name the place") {
-		t.Errorf("Newest = %v, want an error with the next step", err)
+	if err := (&Source{Place: missing}).Choose(t.Context()); err == nil || !strings.Contains(err.Error(), "name the place") {
+		t.Errorf("Choose = %v, want an error with the next step", err)
 	}
 }

@@ -167,18 +167,14 @@ type Copy struct {
 	keys Identities
 }
 
-// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy.
-func Fetch(ctx context.Context, from Source, seen func(key string)) (*Copy, error) {
-	file, err := output.TempFile()
-	if err != nil {
-		return nil, tempError(err)
+// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, also after an error.
+func Fetch(ctx context.Context, from Source, seen func(key string)) (c Copy, err error) {
+	if c.file, err = output.TempFile(); err != nil {
+		return c, tempError(err)
 	}
-	c := &Copy{file: file, keys: from.Identities}
-	if c.Contents, err = check(ctx, from, seen, tempWriter{file}); err != nil {
-		c.Close()
-		return nil, err
-	}
-	return c, nil
+	c.keys = from.Identities
+	c.Contents, err = check(ctx, from, seen, tempWriter{c.file})
+	return c, err
 }
 
 type tempWriter struct{ file *os.File }

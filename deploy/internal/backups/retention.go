@@ -45,8 +45,7 @@ func expired(all []stored, now time.Time, keepDays int) (old []string) {
 	oldest, dayAgo := now.UTC().AddDate(0, 0, -keepDays), now.Add(-24*time.Hour)
 	keptDay := ""
 	for _, b := range all {
-		t, _ := timeOf(b.name)
-		if day := t.Format(time.DateOnly); t.Before(oldest) || t.Before(dayAgo) && day == keptDay {
+		if day := b.time.Format(time.DateOnly); b.time.Before(oldest) || b.time.Before(dayAgo) && day == keptDay {
 			old = append(old, b.name)
 		} else {
 			keptDay = day
