@@ -88,9 +88,8 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 		return err
 	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
-	text := progressbar.NewReader(in.Reader(ctx), bar)
 	i := newImporter(c.gateway, replace, importAgain)
-	i.send(ctx, keyfile.NewReader(&text, input.MaxLine), survey)
+	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
 	return i.report(ctx, c.out)
 }
@@ -100,7 +99,7 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 // for them.
 func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
-		return keyfile.NewReader(in.Reader(ctx), input.MaxLine)
+		return keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
 	}, func(*record.Record) error { return nil })
 	switch {
 	case ctx.Err() != nil:

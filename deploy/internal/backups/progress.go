@@ -15,28 +15,14 @@ func newBar(step string, size int64) *progressbar.ProgressBar {
 		progressbar.OptionSetDescription(step))
 }
 
-// A trackedFile shows the position of its last read, and fails once ctx is done.
-type trackedFile struct {
-	ctx  context.Context
-	file io.ReaderAt
-	bar  *progressbar.ProgressBar
-}
-
-func (f trackedFile) ReadAt(b []byte, offset int64) (int, error) {
-	if err := context.Cause(f.ctx); err != nil {
-		return 0, err
-	}
-	_ = f.bar.Set64(offset)
-	return f.file.ReadAt(b, offset)
-}
-
 // A trackedReader shows how much has been read, and fails once ctx is done. It keeps its first error,
 // which the decoders above it would report as damage.
 type trackedReader struct {
-	ctx context.Context
-	in  io.Reader
-	bar *progressbar.ProgressBar
-	err error
+	ctx  context.Context
+	in   io.Reader
+	bar  *progressbar.ProgressBar
+	err  error
+	read int64
 }
 
 func (r *trackedReader) Read(b []byte) (int, error) {
@@ -50,6 +36,7 @@ func (r *trackedReader) Read(b []byte) (int, error) {
 	if err != io.EOF {
 		r.err = err
 	}
+	r.read += int64(n)
 	_ = r.bar.Add(n)
 	return n, err
 }

@@ -27,6 +27,7 @@ type Source struct {
 type Contents struct {
 	Keys             int
 	About            Manifest // zero for a backup of release 0.4
+	size             int64    // of the file
 	textSum, fileSum [sha256.Size]byte
 }
 
@@ -86,7 +87,7 @@ func check(ctx context.Context, from Source, seen func(string), keep io.Writer) 
 	case err != nil:
 		return Contents{}, &damageError{from, err}
 	}
-	contents.fileSum = sum(fileSum)
+	contents.fileSum, contents.size = sum(fileSum), file.read
 	return contents, nil
 }
 
@@ -189,13 +190,9 @@ func (w tempWriter) Write(b []byte) (int, error) {
 
 // Records reads the copy from its beginning. The caller calls done, which removes the progress bar.
 func (c *Copy) Records(ctx context.Context) (_ *keyfile.Reader, done func(), err error) {
-	info, err := c.file.Stat()
-	if err != nil {
-		return nil, nil, err
-	}
-	bar := newBar("restoring", info.Size())
+	bar := newBar("restoring", c.size)
 	done = func() { _ = bar.Finish() }
-	text, err := unpack(io.NewSectionReader(trackedFile{ctx, c.file, bar}, 0, info.Size()), c.keys)
+	text, err := unpack(input.Track(ctx, c.file, c.size, bar), c.keys)
 	if err != nil {
 		done()
 		return nil, nil, err

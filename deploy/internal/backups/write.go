@@ -18,6 +18,7 @@ import (
 	"os"
 	"time"
 
+	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
@@ -112,7 +113,7 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 	}
 	name = nameAt(about.Time, d.ownKey != nil)
 	bar := newBar("storing", size)
-	err = in.Put(ctx, name, io.NewSectionReader(trackedFile{ctx, d.file, bar}, 0, size))
+	err = in.Put(ctx, name, input.Track(ctx, d.file, size, bar))
 	_ = bar.Finish()
 	if err != nil {
 		return "", fmt.Errorf("store %s in %s: %w", name, in, err)

@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/schollz/progressbar/v3"
+
 	"ringkv/deploy/internal/output"
 )
 
@@ -118,11 +120,6 @@ func Interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func(
 	}
 }
 
-// Reader reads the input from its beginning, until ctx is done.
-func (in *File) Reader(ctx context.Context) io.Reader {
-	return contextReader{ctx, io.NewSectionReader(in, 0, in.Size())}
-}
-
 // Close releases the file and its temporary copy.
 func (in *File) Close() {
 	for _, file := range in.files {
@@ -130,14 +127,22 @@ func (in *File) Close() {
 	}
 }
 
-type contextReader struct {
-	ctx context.Context
-	in  io.Reader
+// Track returns a reader of a file that fails once ctx is done, and shows the position of each read on bar.
+func Track(ctx context.Context, file io.ReaderAt, size int64, bar *progressbar.ProgressBar) *io.SectionReader {
+	return io.NewSectionReader(trackedFile{ctx, file, bar}, 0, size)
 }
 
-func (s contextReader) Read(b []byte) (int, error) {
-	if err := s.ctx.Err(); err != nil {
+type trackedFile struct {
+	ctx  context.Context
+	file io.ReaderAt
+	bar  *progressbar.ProgressBar // nil for none
+}
+
+func (f trackedFile) ReadAt(b []byte, offset int64) (int, error) {
+	if err := context.Cause(f.ctx); err != nil {
 		return 0, err
+	} else if f.bar != nil {
+		_ = f.bar.Set64(offset) // fails only if the terminal is gone
 	}
-	return s.in.Read(b)
+	return f.file.ReadAt(b, offset)
 }
