@@ -28,12 +28,16 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer s.exporting.Release(1)
+	e, err := s.newExporter(w, r)
+	if err != nil {
+		return err
+	}
 	out := bufio.NewWriterSize(w, 64<<10)
 	appendLine := keyfile.AppendLine
 	if r.URL.Query().Has("locks") {
 		appendLine = keyfile.AppendLineWithHolder
 	}
-	if err := s.eachRecord(w, r, func(rec record.Record) error {
+	if err := e.eachRecord(r.Context(), func(rec record.Record) error {
 		_, err := out.Write(appendLine(out.AvailableBuffer(), rec))
 		return err
 	}); err != nil {
@@ -42,51 +46,55 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	return out.Flush()
 }
 
-// eachRecord calls add with each key that a request asks for, if the client may read them all.
-func (s *server) eachRecord(w http.ResponseWriter, r *http.Request,
-	add func(record.Record) error) error {
+// newExporter returns the exporter of the keys that a request asks for, if the client may read them all. It sets the
+// headers of the response.
+func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
+		return nil, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
 	}
 	if err := httpapi.RequireHTTP11(r); err != nil {
-		return err
+		return nil, err
 	}
-	e := &exporter{server: s, add: add, mem: s.values.Open()}
+	e := &exporter{server: s, prefix: q.Get("prefix"), after: q.Get("after"), mem: s.values.Open()}
 	e.fetcher = kv.NewFetcher(s.source, coordinator.ReadOptions{}, e.mem)
 	e.fetcher.Copies = copies
 	e.fetcher.Shed = e.mem.Close // maxExports bounds the pages that aren't charged then
 	if e.client, err = s.router.Client(r); err != nil {
-		return err
+		return nil, err
 	}
-	prefix, after, ctx := q.Get("prefix"), q.Get("after"), r.Context()
-	if e.checkKeys, err = e.client.AuthorizePrefix(ctx, access.Read, prefix, errHidden); err != nil {
-		return err
+	if e.checkKeys, err = e.client.AuthorizePrefix(r.Context(), access.Read, e.prefix, errHidden); err != nil {
+		return nil, err
 	}
-	if _, err := s.router.NoteLeftOut(w, r, prefix); err != nil {
-		return err
+	if e.oldCopies, err = s.router.NoteLeftOut(w, r, e.prefix); err != nil {
+		return nil, err
 	}
 	if !e.client.Free() { // a backup that lacks keys would be worse than none
-		nothing := func(context.Context, []coordinator.Listed) error { return nil }
-		if err := e.eachPage(ctx, prefix, after, coordinator.ReadOptions{}, nothing); err != nil {
-			return err
+		nothing := func([]coordinator.Listed) error { return nil }
+		if err := e.eachPage(r.Context(), coordinator.ReadOptions{}, nothing); err != nil {
+			return nil, err
 		}
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
-	return e.eachPage(ctx, prefix, after, coordinator.ReadOptions{Values: true}, e.page)
+	return e, nil
+}
+
+// eachRecord calls add with each key behind e.after.
+func (e *exporter) eachRecord(ctx context.Context, add func(record.Record) error) error {
+	return e.eachPage(ctx, coordinator.ReadOptions{Values: true},
+		func(keys []coordinator.Listed) error { return e.page(ctx, keys, add) })
 }
 
 // eachPage calls do with the keys of each page, if the client may read them all.
-func (e *exporter) eachPage(ctx context.Context, prefix, after string, opt coordinator.ReadOptions,
-	do func(context.Context, []coordinator.Listed) error) error {
-	scan := kv.Scanner{From: e.source, Prefix: prefix, After: after, Options: opt}
+func (e *exporter) eachPage(ctx context.Context, opt coordinator.ReadOptions, do func([]coordinator.Listed) error) error {
+	scan := kv.Scanner{From: e.source, Prefix: e.prefix, After: e.after, Options: opt}
 	for page, err := range scan.Pages(ctx) {
 		if err == nil {
 			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
 		}
 		if err == nil {
-			err = do(ctx, page.Keys)
+			err = do(page.Keys)
 		}
 		if err != nil {
 			return err
@@ -102,15 +110,16 @@ var errHidden = httpapi.Forbidden.WithDetail(
 
 type exporter struct {
 	*server
-	client    access.Client
-	checkKeys access.KeyCheck
-	add       func(record.Record) error
-	mem       *limits.Account
-	fetcher   *kv.Fetcher
+	client        access.Client
+	checkKeys     access.KeyCheck
+	prefix, after string
+	oldCopies     bool // the nodes may have old copies of Consul's keys below prefix
+	mem           *limits.Account
+	fetcher       *kv.Fetcher
 }
 
 // page passes on the keys of one page. It waits for memory, since aborting would waste all that was sent.
-func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
+func (e *exporter) page(ctx context.Context, keys []coordinator.Listed, add func(record.Record) error) error {
 	all, largest := 0, 0
 	for i, k := range keys {
 		if k.Record == nil || k.Record.Type == "" { // its type is unknown
@@ -129,7 +138,7 @@ func (e *exporter) page(ctx context.Context, keys []coordinator.Listed) error {
 		}
 		rec := *found
 		rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
-		if err := e.add(rec); err != nil {
+		if err := add(rec); err != nil {
 			return err
 		}
 	}

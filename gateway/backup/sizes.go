@@ -2,17 +2,16 @@ package backup
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
-	"unicode/utf8"
 
-	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
 )
@@ -38,14 +37,15 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer s.exporting.Release(1)
-	prefix := r.URL.Query().Get("prefix")
-	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: prefix},
-		lastKeepAlive: time.Now()}
-	var err error
-	if s.canUseSums(w, r) {
-		err = s.sum(w, r, t)
+	e, err := s.newExporter(w, r)
+	if err != nil {
+		return err
+	}
+	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.prefix}, lastKeepAlive: time.Now()}
+	if e.canUseSums() {
+		err = e.sum(r.Context(), t)
 	} else {
-		err = s.eachRecord(w, r, t.addRecord)
+		err = e.eachRecord(r.Context(), t.addRecord)
 	}
 	if err != nil {
 		return err
@@ -55,37 +55,21 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 
 // canUseSums reports whether the nodes' sums can answer a request. They can't for a client with a
 // token, which is authorized key by key, nor where they would count old copies of Consul's keys. Invalid
-// requests are left to eachRecord too, which reports their errors.
-func (s *server) canUseSums(w http.ResponseWriter, r *http.Request) bool {
-	q, err := url.ParseQuery(r.URL.RawQuery)
-	if s.usage == nil || err != nil || !r.ProtoAtLeast(1, 1) {
-		return false
-	}
-	for _, key := range []string{q.Get("prefix"), q.Get("after")} {
-		if len(key) > httpapi.MaxKey || !utf8.ValidString(key) {
-			return false
-		}
-	}
-	client, err := s.router.Client(r)
-	if err != nil || !client.Free() {
-		return false
-	}
-	oldCopies, err := s.router.NoteLeftOut(w, r, q.Get("prefix"))
-	return err == nil && !oldCopies
+// names are left to eachRecord too, which reports their errors.
+func (e *exporter) canUseSums() bool {
+	valid := func(name string) bool { return name == "" || keyname.Check(name) == nil }
+	return e.usage != nil && e.client.Free() && !e.oldCopies && valid(e.prefix) && valid(e.after)
 }
 
 // sum adds all keys to t, from the nodes' sums wherever those are valid.
-func (s *server) sum(w http.ResponseWriter, r *http.Request, t *totals) (err error) {
-	w.Header().Set("Content-Type", "application/x-ndjson")
-	w.Header().Set("Cache-Control", "no-store")
-	scan := s.usage.Scan(t.own.Name)
-	for after := r.URL.Query().Get("after"); ; {
-		if sums := scan.Next(r.Context(), after); sums != nil {
-			after, err = sums.Until, t.addSums(sums.Folders)
+func (e *exporter) sum(ctx context.Context, t *totals) (err error) {
+	for scan := e.usage.Scan(e.prefix); ; {
+		if sums := scan.Next(ctx, e.after); sums != nil {
+			e.after, err = sums.Until, t.addSums(sums.Folders)
 		} else {
-			after, err = s.addByReading(w, r, t, after)
+			e.after, err = e.addByReading(ctx, t)
 		}
-		if after == "" || err != nil {
+		if e.after == "" || err != nil {
 			return err
 		}
 	}
@@ -95,13 +79,9 @@ var errFallbackDone = errors.New("enough keys were read")
 
 // addByReading reads up to fallbackKeys keys as an export does. It returns the last one, or the
 // empty string if there are no more.
-func (s *server) addByReading(w http.ResponseWriter, r *http.Request, t *totals, after string) (
-	last string, err error,
-) {
-	rest := r.Clone(r.Context())
-	rest.URL.RawQuery = url.Values{"prefix": {t.own.Name}, "after": {after}}.Encode()
+func (e *exporter) addByReading(ctx context.Context, t *totals) (last string, err error) {
 	left := fallbackKeys
-	err = s.eachRecord(w, rest, func(rec record.Record) error {
+	err = e.eachRecord(ctx, func(rec record.Record) error {
 		if err := t.addRecord(rec); err != nil {
 			return err
 		}
