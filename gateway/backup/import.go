@@ -40,15 +40,10 @@ const (
 // All lines before that one are done, unless the error puts their encoding in doubt. If a key occurs twice, the
 // last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
-	replace, err := isSet(r.URL.Query(), "replace")
-	if err != nil {
-		return err
-	}
-	includeLocked, err := isSet(r.URL.Query(), "include-locked")
-	if err != nil {
-		return err
-	}
-	skipConsul, err := isSet(r.URL.Query(), "skip-consul")
+	b := batch{server: s}
+	query := r.URL.Query()
+	err := cmp.Or(parseFlag(query, "replace", &b.overwrite), parseFlag(query, "include-locked", &b.includeLocked),
+		parseFlag(query, "skip-consul", &b.skipConsul))
 	if err != nil {
 		return err
 	}
@@ -63,7 +58,6 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	b := batch{server: s, overwrite: replace, includeLocked: includeLocked, skipConsul: skipConsul}
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
@@ -82,8 +76,8 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	b.store(r.Context(), text)
-	if key := b.oddKey.Load(); key != nil {
-		httpapi.WarnOfName(w, *key)
+	if key := b.examples[stored]; key != "" {
+		httpapi.WarnOfName(w, key)
 	}
 	if b.err != nil {
 		return b.problem()
@@ -127,16 +121,12 @@ func unpack(mem *limits.Account, file []byte, limit int64) ([]byte, error) {
 	return text.Bytes(), nil
 }
 
-// isSet parses a boolean query parameter, which is true if it is given without a value.
-func isSet(query url.Values, name string) (bool, error) {
-	if !query.Has(name) || query.Get(name) == "" {
-		return query.Has(name), nil
+// parseFlag parses a boolean query parameter, which is true if it is given without a value.
+func parseFlag(query url.Values, name string, set *bool) (err error) {
+	if *set, err = strconv.ParseBool(cmp.Or(query.Get(name), strconv.FormatBool(query.Has(name)))); err != nil {
+		return httpapi.BadRequest.WithDetail(name + " is true or false")
 	}
-	set, err := strconv.ParseBool(query.Get(name))
-	if err != nil {
-		return false, httpapi.BadRequest.WithDetail(name + " is true or false")
-	}
-	return set, nil
+	return nil
 }
 
 // A batch is the lines of one request, and what became of them.
@@ -149,13 +139,11 @@ type batch struct {
 	warning                  string       // a JSON member for a successful response, or empty
 	metExisting              atomic.Bool  // some key had a value already
 
-	oddKey atomic.Pointer[string] // a key that was stored, and deserves a keyname.Warning
-
-	mu        sync.Mutex // guards what follows
-	first     parsed     // the earliest line that failed; valid if err is set
-	err       error
-	lockedKey string // the least key whose result is locked
-	consulKey string // the same for inConsul
+	mu    sync.Mutex // guards what follows
+	first parsed     // the earliest line that failed; valid if err is set
+	err   error
+	// examples has the least key of each result that an answer names. That of stored deserves a keyname.Warning.
+	examples [expired + 1]string
 }
 
 // A lineResult is the outcome of one line.
@@ -185,10 +173,10 @@ func (b *batch) counts() string {
 	members := httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]+n[locked]) +
 		httpapi.JSONMember("expired", n[expired])
 	if n[locked] > 0 {
-		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.lockedKey)
+		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.examples[locked])
 	}
 	if n[inConsul] > 0 {
-		members += httpapi.JSONMember("in_consul", n[inConsul]) + httpapi.JSONMember("in_consul_key", b.consulKey)
+		members += httpapi.JSONMember("in_consul", n[inConsul]) + httpapi.JSONMember("in_consul_key", b.examples[inConsul])
 	}
 	if storedLater > 0 {
 		members += httpapi.JSONMember("stored_later", storedLater)
@@ -283,12 +271,9 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 		writes.Go(func() error {
 			switch result, err := b.write(ctx, l.Record); {
 			case err == nil:
-				if b.results[l.index] = result; result == stored && keyname.Warning(l.Key) != "" {
-					b.oddKey.CompareAndSwap(nil, new(l.Key))
-				}
+				b.note(l, result)
 			case b.skipConsul && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported:
-				b.results[l.index] = inConsul
-				b.noteLeast(&b.consulKey, l.Key)
+				b.note(l, inConsul)
 			default:
 				b.fail(l, err)
 			}
@@ -376,14 +361,17 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 	if !spared {
 		return stored, err
 	}
-	b.noteLeast(&b.lockedKey, rec.Key)
 	return locked, err
 }
 
-func (b *batch) noteLeast(least *string, key string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	*least = min(cmp.Or(*least, key), key)
+// note records the result of a line.
+func (b *batch) note(l parsed, result lineResult) {
+	b.results[l.index] = result
+	if result == locked || result == inConsul || result == stored && keyname.Warning(l.Key) != "" {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)
+	}
 }
 
 func absent(present record.Record) bool { return !present.Exists() }
