@@ -13,7 +13,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/writers"
-	"ringkv/gateway/jsonfield"
+	"ringkv/gateway/keyfile"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -267,26 +267,10 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 		b = append(append(b, `,"by":`...), by...)
 	}
 	if !l.Deleted && !l.Damaged && c.Values && l.Size <= c.Largest {
-		b = appendValue(b, l, v)
+		b = keyfile.AppendValue(b, recordOf(l))
+		if known := recordOf(l).Known(); known != v { // the version in the value's ETag
+			b = append(known.AppendText(append(b, `,"known":"`...)), '"')
+		}
 	}
 	return append(b, "}\n"...)
-}
-
-// appendValue appends the value and its metadata, under the member names of package keyfile where
-// that has them. "known" is the version in the value's ETag, if it differs from v.
-func appendValue(b []byte, l past.Line, v record.Version) []byte {
-	b = jsonfield.Append(append(b, ','), "value", l.Value)
-	if len(l.Type) > 0 {
-		b = jsonfield.Append(append(b, ','), "type", l.Type)
-	}
-	if l.Flags != 0 {
-		b = strconv.AppendUint(append(b, `,"flags":`...), l.Flags, 10)
-	}
-	if l.Expires != 0 {
-		b = strconv.AppendInt(append(b, `,"expires":`...), l.Expires, 10)
-	}
-	if known := recordOf(l).Known(); known != v {
-		b = append(known.AppendText(append(b, `,"known":"`...)), '"')
-	}
-	return b
 }

@@ -20,7 +20,15 @@ import (
 
 // AppendLine appends the line of a record to b, including the newline.
 func AppendLine(b []byte, r record.Record) []byte {
-	b = jsonfield.Append(append(b, '{'), "key", []byte(r.Key))
+	b = AppendValue(jsonfield.Append(append(b, '{'), "key", []byte(r.Key)), r)
+	if v := r.Known(); !v.IsZero() {
+		b = append(v.AppendText(append(b, `,"version":"`...)), '"')
+	}
+	return append(b, '}', '\n')
+}
+
+// AppendValue appends the members of a line that hold the value and its metadata, each behind a comma.
+func AppendValue(b []byte, r record.Record) []byte {
 	b = jsonfield.Append(append(b, ','), "value", r.Value)
 	if r.Type != "" {
 		b = jsonfield.Append(append(b, ','), "type", []byte(r.Type))
@@ -31,8 +39,5 @@ func AppendLine(b []byte, r record.Record) []byte {
 	if r.Expires != 0 {
 		b = strconv.AppendInt(append(b, `,"expires":`...), r.Expires, 10)
 	}
-	if v := r.Known(); !v.IsZero() {
-		b = append(v.AppendText(append(b, `,"version":"`...)), '"')
-	}
-	return append(b, '}', '\n')
+	return b
 }
