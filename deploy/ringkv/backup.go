@@ -229,10 +229,8 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 			return draft.Add(line)
 		}}
 	defer func() { _ = e.bar.Finish() }()
-	if transport, ok := b.gateway.HTTP.Transport.(*http.Transport); ok {
-		transport.ResponseHeaderTimeout = authorizeTimeout
-		defer func() { transport.ResponseHeaderTimeout = client.IdleTimeout }()
-	}
+	b.gateway.SetHeaderTimeout(authorizeTimeout)
+	defer b.gateway.SetHeaderTimeout(client.IdleTimeout)
 	cut, err := b.cut(ctx, nil)
 	b.note.Time, b.notOneMoment = cut.Time, ""
 	if err == nil && !cut.NoHistory {

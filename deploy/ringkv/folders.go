@@ -104,7 +104,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Obstacles     []string
 		ObstacleCount int `json:"obstacle_count"`
 	}
-	c.gateway.WaitWithoutLimit() // a move takes as long as its folder is large
+	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
 	post := func() error {
 		r := client.Request{Method: http.MethodPost, Path: "/folders", Query: query}
 		_, err := c.gateway.FetchJSON(ctx, r, &result)

@@ -33,19 +33,14 @@ var (
 // probeTimeout limits the request that tells a gateway from a Consul agent.
 const probeTimeout = 3 * time.Second
 
-// Connect returns the client for the value of -gateway, with the token from the environment.
+// Connect returns a client of the gateway at address, the value of -gateway, with the token from the environment. If
+// address is empty, it uses CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is
+// empty or names a Consul agent, it uses the default gateway.
 func Connect(address string) (*Client, error) {
 	token, err := settings.ClientToken()
 	if err != nil {
 		return nil, err
 	}
-	return chooseGateway(address, token)
-}
-
-// chooseGateway returns a client of the gateway at address. If address is empty, it uses
-// CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is empty
-// or names a Consul agent, it uses the default gateway.
-func chooseGateway(address, token string) (*Client, error) {
 	if address != "" {
 		return New(address, token)
 	}
@@ -161,10 +156,10 @@ func clientOf(u *url.URL, token string) (c *Client, err error) {
 	return &Client{url: *u, token: token, HTTP: http.Client{Transport: transport}}, nil
 }
 
-// WaitWithoutLimit lifts IdleTimeout for the header of responses. Call it before the first request.
-func (c *Client) WaitWithoutLimit() {
+// SetHeaderTimeout replaces IdleTimeout for the header of responses; 0 is no limit. No request may be under way.
+func (c *Client) SetHeaderTimeout(d time.Duration) {
 	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
-		transport.ResponseHeaderTimeout = 0
+		transport.ResponseHeaderTimeout = d
 	}
 }
 
