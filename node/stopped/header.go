@@ -78,12 +78,7 @@ func readStart(files disk.Disk, name string) (start []byte, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	start = make([]byte, 4<<10)
-	n, err := f.ReadAt(start, 0)
-	if errors.Is(err, io.EOF) {
-		err = nil
-	}
-	return start[:n], err
+	return io.ReadAll(io.NewSectionReader(f, 0, 4<<10))
 }
 
 // segments returns the names of the files with records, in order.

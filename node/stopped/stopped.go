@@ -66,17 +66,12 @@ func Open(dirs []string) (*Cluster, error) {
 		}
 	}
 	isLost := func(n *node) bool { return slices.Contains(last.Lost, n.identity()) }
-	if !slices.ContainsFunc(c.nodes, func(n *node) bool { return !isLost(n) }) {
+	lost := Cluster{slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return !isLost(n) })}
+	if len(lost.nodes) == len(c.nodes) {
 		return c, nil
 	}
-	var errs []error
-	for _, n := range c.nodes {
-		if isLost(n) {
-			errs = append(errs, n.Close())
-		}
-	}
 	c.nodes = slices.DeleteFunc(c.nodes, isLost)
-	return c, errors.Join(errs...)
+	return c, lost.Close()
 }
 
 // checkOneCluster returns an error if the directories are of different clusters, whose keys would mix.
