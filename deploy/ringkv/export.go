@@ -7,13 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
-	"strings"
 
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/settings"
 )
 
 var exportCommand = command{
@@ -35,12 +35,9 @@ earlier versions, and needs no gateway.`,
 		var dirs []string
 		flags.Func("data", "comma-separated data `directories` of stopped nodes, to read "+
 			"instead of a gateway", func(list string) error {
-			for dir := range strings.SplitSeq(list, ",") {
-				if dir = strings.TrimSpace(dir); dir != "" {
-					dirs = append(dirs, dir)
-				}
-			}
-			if len(dirs) == 0 {
+			var more settings.List
+			_ = more.Set(list) // it stays empty then
+			if dirs = append(dirs, more...); len(dirs) == 0 {
 				return errors.New("name a directory")
 			}
 			return nil
