@@ -128,7 +128,7 @@ type importer struct {
 	selects  func(key string) bool // the keys to send
 	again    string                // what to do after an error
 
-	unanswered atomic.Bool // some request has had no response
+	uncertain  atomic.Bool // some keys may be stored, and not counted as that
 	superseded int         // values that were skipped because their keys occur again later
 
 	mu     sync.Mutex    // guards what follows
@@ -166,8 +166,9 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
 			i.line, i.err, but, i.again)
 	}
-	if i.unanswered.Load() {
-		hint("the counts may be too low: the gateway didn't answer a request whose keys may be stored")
+	if i.uncertain.Load() {
+		hint("the counts may be too low: a request has failed whose keys may be stored. A retry counts those as " +
+			"left alone")
 	}
 	if i.consul.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's by "+
@@ -242,10 +243,12 @@ func (i *importer) post(ctx context.Context, b batch) {
 		var counts client.Answer
 		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
 			Body: b.text}, &counts)
-		if f, failed := errors.AsType[*client.Failure](err); failed {
-			if counts = f.Answer; f.Status == 0 && !f.NoEffect {
-				i.unanswered.Store(true)
-			}
+		f, failed := errors.AsType[*client.Failure](err)
+		if failed {
+			counts = f.Answer
+		}
+		if err != nil && !(failed && f.NoEffect) || last.StoredLater > 0 {
+			i.uncertain.Store(true)
 		}
 		last = counts
 		i.tally(counts, 0, nil)

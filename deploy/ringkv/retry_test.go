@@ -306,3 +306,35 @@ func TestAnImportWithoutAnAnswerSaysThatKeysMayBeStored(t *testing.T) {
 		t.Errorf("import ends with %v, and says %q", err, text)
 	}
 }
+
+func TestImportSaysWhenItsCountsMayBeTooLow(t *testing.T) {
+	said, file := hints(t), filepath.Join(t.TempDir(), "keys")
+	if err := os.WriteFile(file, []byte(line(1)+line(2)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const busy = `{"error":"overloaded","outcome":"none","retryable":true,"line":1`
+	for name, tt := range map[string]struct {
+		status int
+		answer io.Reader
+		warns  bool
+	}{
+		"no connection":         {0, nil, false},
+		"a refusal":             {400, strings.NewReader(`{"error":"bad_key","outcome":"none","line":1,"stored_later":1}`), false},
+		"a retry":               {503, strings.NewReader(busy + "}"), false},
+		"a retry of later keys": {503, strings.NewReader(busy + `,"stored_later":1}`), true},
+		"an unknown outcome":    {500, strings.NewReader(`{"error":"outcome_unknown","outcome":"unknown","line":1}`), true},
+		"a proxy's timeout":     {504, page{strings.NewReader("too slow")}, true},
+		"half an answer":        {200, breakOff(""), true},
+	} {
+		asked := 0
+		_, _, _ = play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) {
+			if asked++; asked == 1 {
+				return tt.status, tt.answer
+			}
+			return 200, strings.NewReader(`{"stored":1,"kept":1}`)
+		})
+		if text := said(); strings.Contains(text, "the counts may be too low") != tt.warns {
+			t.Errorf("after %s, import says %q", name, text)
+		}
+	}
+}
