@@ -148,9 +148,9 @@ func (b *backupRun) run(ctx context.Context) error {
 	if pruned.Deleted > 0 {
 		hint("deleted %s", count(pruned.Deleted, "older backup"))
 	}
-	if pruned.Spared != "" {
+	for _, name := range pruned.Spared {
 		hint("keeping %s, which is more than twice as large as this backup. If the cluster has lost keys, "+
-			"restore it. Otherwise delete it", pruned.Spared)
+			"restore it. Otherwise delete it", name)
 	}
 	if pruned.Kept {
 		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", keep,

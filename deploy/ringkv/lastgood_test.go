@@ -77,3 +77,34 @@ func TestTheLastGoodBackupOfASmallClusterStays(t *testing.T) {
 }
 
 func backupLen(keys int) int { return len(backupOf04(keys)) }
+
+// The cluster was lost, had got back a tenth of its keys, and was lost again.
+func TestTheLastGoodBackupOutlastsASecondLoss(t *testing.T) {
+	const partial = "ringkv-19990103T000000Z.jsonl.gz"
+	dir, said := t.TempDir(), hints(t)
+	for name, keys := range map[string]int{oldBackup: 300, lastGood: 300, partial: 30} {
+		writeFile(t, filepath.Join(dir, name), backupOf04(keys))
+	}
+	_, _, err := play(t, backupCommand, []string{"-keep-days", "7", dir}, rebuiltCluster("third"))
+	if got := filesIn(dir); err != nil || !slices.Equal(got, []string{lastGood, partial, noonBackup}) ||
+		!strings.Contains(said(), "keeping "+lastGood) {
+		t.Errorf("the folder has %q (%v)", got, err)
+	}
+	_, _, err = play(t, restoreCommand, []string{"-check", dir}, nil)
+	if text := said(); err != nil || !strings.Contains(text, lastGood) || strings.Count(text, partial) != 1 {
+		t.Errorf("restore says %q (%v)", text, err)
+	}
+}
+
+// By this machine's clock, both the last good backup and the newest lie in the future.
+func TestAWrongClockHidesNoLargerBackup(t *testing.T) {
+	const good, newest = "ringkv-20000102T000000Z.jsonl.gz", "ringkv-20000103T000000Z.jsonl.gz"
+	dir, said := t.TempDir(), hints(t)
+	for name, keys := range map[string]int{oldBackup: 300, good: 300, newest: 1} {
+		writeFile(t, filepath.Join(dir, name), backupOf04(keys))
+	}
+	_, _, err := play(t, restoreCommand, []string{"-check", dir}, nil)
+	if text := said(); err != nil || !strings.Contains(text, "half as large as "+good) {
+		t.Errorf("restore says %q (%v)", text, err)
+	}
+}

@@ -19,9 +19,9 @@ const maxDateAhead = time.Hour
 // maxSmall is the size up to which a file's headers may weigh as much as its keys, which gzip shrinks to a few bytes.
 const maxSmall = 4 << 10
 
-// lastLarger returns the newest backup before the named one that is more than twice as large, "" if there is none.
-// A cluster that was lost and set up again has few keys, and that one is then its last good backup.
-func lastLarger(ctx context.Context, in place.Place, all []stored, name string) string {
+// larger returns the newest backup before the named one that is more than twice as large, then the same for that one,
+// and so on. A cluster that was lost and set up again has few keys, so each may be the last good backup before a loss.
+func larger(ctx context.Context, in place.Place, all []stored, name string) (names []string) {
 	keysOf := func(b stored) int { // 0 if that isn't known
 		if b.size > maxSmall {
 			return 0
@@ -31,34 +31,36 @@ func lastLarger(ctx context.Context, in place.Place, all []stored, name string) 
 	}
 	at := indexOf(all, name)
 	if at <= 0 {
-		return ""
+		return nil
 	}
 	keys := keysOf(all[at])
 	for _, b := range slices.Backward(all[:at]) {
 		if b.size > 2*all[at].size || keys > 0 && keysOf(b) > 2*keys {
-			return b.name
+			return append([]string{b.name}, larger(ctx, in, all, b.name)...)
 		}
 	}
-	return ""
+	return nil
 }
 
 // Doubts says what speaks against the backup that Choose has taken. about is its manifest, zero if that isn't known.
 func Doubts(ctx context.Context, from Source, about Manifest, now time.Time) (doubts []string) {
 	all, _ := list(ctx, from.Place) // without the list, there is no other backup to name
-	at, other := indexOf(all, from.Name), ""
+	at := indexOf(all, from.Name)
 	if at < 0 {
 		return nil
 	}
 	ahead := slices.IndexFunc(all, func(b stored) bool { return b.time.After(now.Add(maxDateAhead)) })
 	if 0 < ahead && ahead <= at {
-		other = all[ahead-1].name
 		doubts = append(doubts, fmt.Sprintf("%s is dated in the future, so a clock is or was wrong, and %s may be newer",
-			from.Name, other))
-	} else if other = lastLarger(ctx, from.Place, all, from.Name); other != "" {
+			from.Name, all[ahead-1].name))
+	}
+	others := larger(ctx, from.Place, all, from.Name)
+	for _, other := range others {
 		doubts = append(doubts, fmt.Sprintf("%s is less than half as large as %s, so the cluster may have lost keys "+
 			"before it", from.Name, other))
 	}
-	if i := indexOf(all, about.Predecessor); i >= 0 && all[i].size > all[at].size && about.Predecessor != other {
+	if i := indexOf(all, about.Predecessor); i >= 0 && all[i].size > all[at].size &&
+		!slices.Contains(others, about.Predecessor) {
 		doubts = append(doubts, fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, the last "+
 			"backup of the cluster before it", from.Name, about.Predecessor))
 	}

@@ -3,6 +3,7 @@ package backups
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"ringkv/deploy/internal/place"
@@ -11,8 +12,8 @@ import (
 // Pruned is what Prune has done.
 type Pruned struct {
 	Deleted int
-	Spared  string // a backup that is too old, but much larger than the new one; empty if there is none
-	Kept    bool   // the backup that was to be kept is too old, too
+	Spared  []string // backups that are too old, but much larger than the new one
+	Kept    bool     // the backup that was to be kept is too old, too
 }
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
@@ -23,10 +24,10 @@ func Prune(ctx context.Context, in place.Place, newest, keep string, now time.Ti
 	if err != nil {
 		return p, err
 	}
-	lastGood := lastLarger(ctx, in, all, newest)
+	lastGood := larger(ctx, in, all, newest)
 	for _, name := range expired(all, now, keepDays) {
-		if name == lastGood {
-			p.Spared = name
+		if slices.Contains(lastGood, name) {
+			p.Spared = append(p.Spared, name)
 			continue
 		} else if name == keep {
 			p.Kept = true
