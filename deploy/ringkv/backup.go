@@ -84,8 +84,6 @@ const (
 	// authorizeTimeout limits the wait for the first key. Before a gateway sends any, it checks a token
 	// against all keys, which takes minutes for millions of them.
 	authorizeTimeout = 30 * time.Minute
-	// maxClockDifference is how far a backup may be dated ahead of this machine's clock without a warning.
-	maxClockDifference = time.Minute
 )
 
 // A backupRun is one invocation of ringkv backup.
@@ -103,6 +101,7 @@ type backupRun struct {
 
 func (b *backupRun) run(ctx context.Context) error {
 	err := b.findPredecessor(ctx)
+	last := b.note
 	for attempt := 1; err == nil; attempt++ {
 		err = b.save(ctx)
 		if attempt == backupAttempts || !errors.Is(err, fs.ErrExist) && !errors.Is(err, errFolderMoved) {
@@ -115,6 +114,10 @@ func (b *backupRun) run(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("the backup has failed: %w", err)
+	}
+	if last.Time.After(b.note.Time) {
+		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. restore PLACE "+
+			"takes the latest name", printable(last.Name))
 	}
 	if b.ephemeral.n > 0 {
 		hint("left out what has to end with its session: %s", b.ephemeral)

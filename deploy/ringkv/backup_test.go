@@ -214,18 +214,6 @@ func TestABackupStartsOverIfAFolderMoves(t *testing.T) {
 	}
 }
 
-// A clockedGateway sends a Date that differs from the local time.
-type clockedGateway struct {
-	script
-	ahead time.Duration
-}
-
-func (g clockedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := g.script.RoundTrip(r)
-	resp.Header.Set("Date", time.Now().Add(g.ahead).UTC().Format(http.TimeFormat))
-	return resp, err
-}
-
 func TestBackupGoesByTheGatewaysClock(t *testing.T) {
 	out, _, err := playOver(t, clockedGateway{oneKey(new(int)), time.Hour}, backupCommand, t.TempDir())
 	if err != nil || !strings.HasPrefix(out, "ringkv-20000101T130001Z") {

@@ -98,6 +98,9 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	if query.Has("snapshot") && resp.Header.Get("Ringkv-At") == "" {
 		hint("the gateway is too old to read one moment: a transaction that commits just now may show in part")
 	}
+	if mode == asSnapshot {
+		warnOfClock(resp)
+	}
 	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
 	if since.IsZero() && err == nil {
 		since = record.At(begin)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -48,6 +49,22 @@ func parseTime(text string, now time.Time, local *time.Location) (record.Version
 		err = fmt.Errorf("want a time such as 14:05, 1h or %s", now.Format(time.RFC3339))
 	}
 	return record.At(t), err
+}
+
+// maxClockDifference is how far the cluster's clock may differ from this machine's without a warning.
+const maxClockDifference = time.Minute
+
+// warnOfClock warns if a response shows that times such as 10m, which count from this machine's clock, mean another
+// moment to the gateway.
+func warnOfClock(resp *http.Response) {
+	there, err := http.ParseTime(resp.Header.Get("Date"))
+	if off, direction := time.Since(there).Round(time.Second), "ahead of"; err == nil && off.Abs() > maxClockDifference {
+		if off < 0 {
+			direction = "behind"
+		}
+		hint("this machine's clock is %s %s the gateway's, and times such as 10m count from it. To be sure, take the "+
+			"time from ringkv log", off.Abs(), direction)
+	}
 }
 
 // timeWithZone formats a time that the user has given, so that they can check how it was
