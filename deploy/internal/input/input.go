@@ -75,7 +75,7 @@ func Open(ctx context.Context, args []string) (*File, error) {
 }
 
 // PartlyRead reports whether somebody has read the beginning of a file, as a shell's read does with standard
-// input. A pipe doesn't tell.
+// input. A pipe doesn't tell: see SharedWithShell.
 func PartlyRead(file *os.File) bool {
 	info, err := file.Stat()
 	if err != nil || !info.Mode().IsRegular() {
@@ -83,6 +83,17 @@ func PartlyRead(file *os.File) bool {
 	}
 	offset, err := file.Seek(0, io.SeekCurrent)
 	return err == nil && offset > 0
+}
+
+// SharedWithShell reports whether a pipe is also the standard input of a shell that has started this program, as in a
+// loop. It isn't if the pipe leads to this program alone. Only Linux tells.
+func SharedWithShell(pipe *os.File) bool {
+	parent := fmt.Sprint("/proc/", os.Getppid())
+	program, _ := os.Readlink(parent + "/exe")
+	theirs, _ := os.Stat(parent + "/fd/0")
+	ours, err := pipe.Stat()
+	isShell := strings.HasSuffix(program, "sh") || strings.HasSuffix(program, "/busybox")
+	return isShell && err == nil && !ours.Mode().IsRegular() && os.SameFile(ours, theirs)
 }
 
 // copyFrom buffers everything that comes from a pipe or a terminal.
