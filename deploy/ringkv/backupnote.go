@@ -4,14 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"time"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/gateway/record"
 )
 
 // This file reads and writes the keys in which a cluster keeps what its backups need to know. It uses /kv/, which
@@ -33,10 +30,23 @@ type folderTable struct {
 	Folders json.RawMessage `json:"folders"`
 }
 
-func (t folderTable) hasUnknown() bool {
+// stores returns the store of each folder: ringkv, consul or unknown.
+func (t folderTable) stores() map[string]string {
 	var folders map[string]struct{ In string }
-	_ = json.Unmarshal(t.Folders, &folders) // an invalid table has no such folder
-	return slices.Contains(slices.Collect(maps.Values(folders)), struct{ In string }{"unknown"})
+	_ = json.Unmarshal(t.Folders, &folders) // an invalid table has no folders
+	stores := map[string]string{}
+	for folder, entry := range folders {
+		stores[folder] = entry.In
+	}
+	return stores
+}
+
+// storeOf returns the store of the longest folder that contains a name, "" if none does.
+func storeOf(stores map[string]string, name string) string {
+	for name != "" && stores[name] == "" {
+		name = name[:len(name)-1]
+	}
+	return stores[name]
 }
 
 // readOwnKey returns the value of one of ringkv's own keys. It is zero if the key has none, or one that isn't a T.
@@ -55,11 +65,6 @@ func writeOwnKey[T backupNote | folderTable](ctx context.Context, gateway *clien
 	}
 	return gateway.Call(ctx, client.Request{Method: http.MethodPut, Path: "/kv/" + key,
 		Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
-}
-
-// restoreOwners tells the cluster who owned which folder in a backup. That counts only where it has lost its own table.
-func restoreOwners(ctx context.Context, gateway *client.Client, folders json.RawMessage) error {
-	return writeOwnKey(ctx, gateway, record.RestoredKey, folderTable{1, folders})
 }
 
 // clusterID returns the ID of the gateway's cluster, or "" if that can't be had, as from release 0.4.

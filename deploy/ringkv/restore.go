@@ -1,10 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -156,11 +160,8 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
-	if folders := backup.About.Folders; folders != nil && r.only == "" {
-		// Only a cluster that has lost its table needs this, and then its keys are counted as skipped.
-		if err := restoreOwners(ctx, r.gateway, folders); err != nil {
-			hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
-		}
+	if backup.About.Folders != nil && r.only == "" {
+		r.restoreOwners(ctx, backup.About.Folders)
 	}
 	records, done, err := backup.Records(ctx)
 	if err != nil {
@@ -176,6 +177,23 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	return i.report(ctx, r.out)
 }
 
+// restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own
+// table, or has never moved a folder. If it fails there, the keys are counted as skipped.
+func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) {
+	before, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey) // the token may be for one folder
+	if err := writeOwnKey(ctx, r.gateway, record.RestoredKey, folderTable{1, folders}); err != nil {
+		hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
+	}
+	after, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
+	was, is := before.stores(), after.stores()
+	for _, folder := range slices.Sorted(maps.Keys(is)) {
+		if is[folder] == "ringkv" && storeOf(was, folder) == "consul" {
+			hint("%s was Consul's, and is ringkv's now, as in the backup. Gateways no longer serve Consul's keys and locks "+
+				"there", printable(cmp.Or(folder, "*")))
+		}
+	}
+}
+
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.
 func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
 	table, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
@@ -184,7 +202,7 @@ func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
 	case table.Folders == nil && about.InConsul != "":
 		hint("this cluster has no -from-consul. If it replaces the one of the backup, start its gateways with that " +
 			"flag before clients write")
-	case !table.hasUnknown():
+	case !slices.Contains(slices.Collect(maps.Values(table.stores())), "unknown"):
 	case r.only != "":
 		hint("only a restore without -only gives folders of unknown owner back to ringkv")
 	default:

@@ -1,0 +1,58 @@
+//go:build unix
+
+package main
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"ringkv/gateway/record"
+)
+
+func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
+	const (
+		adopted = `{"folders":{"":{"in":"consul"},"app/":{"in":"ringkv"}}}`
+		unknown = `{"folders":{"":{"in":"consul"},"app/":{"in":"unknown"}}}`
+		consuls = `{"folders":{"":{"in":"consul"}}}`
+	)
+	// cluster has one table of folders until it is told the backup's, and then another.
+	cluster := func(before, after string) handlerTransport {
+		return func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			switch r.URL.Path {
+			case "/kv/" + record.FoldersKey:
+				_, _ = io.WriteString(w, before)
+				return
+			case "/kv/" + record.RestoredKey:
+				before = after
+			case "/cut":
+				http.NotFound(w, r)
+				return
+			case "/export":
+				w.Header().Set("Ringkv-In-Consul", "*")
+			}
+			_, _ = io.WriteString(w, line(1))
+		}
+	}
+	dir, said := t.TempDir(), hints(t)
+	if _, _, err := playOver(t, cluster(adopted, ""), backupCommand, dir); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct{ before, after, only, want string }{
+		{adopted, adopted, "", ""},
+		{unknown, adopted, "", ""},
+		{unknown, unknown, "", "is still unknown"},
+		{unknown, adopted, "-only=1", "only a restore without -only"},
+		{"{}", "{}", "", "this cluster has no -from-consul"},
+		{consuls, adopted, "", "app/ was Consul's, and is ringkv's now"},
+	} {
+		said()
+		_, _, err := playOver(t, cluster(tt.before, tt.after), restoreCommand, append(strings.Fields(tt.only), dir)...)
+		_, more, found := strings.Cut(said(), "through the gateway http://gw:8001\n")
+		if err != nil || !found || !strings.Contains(more, tt.want) || (more == "") != (tt.want == "") {
+			t.Errorf("%+v: restore says %q (%v)", tt, more, err)
+		}
+	}
+}
