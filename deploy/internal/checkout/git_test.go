@@ -54,6 +54,9 @@ func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 			"! git stash pop", `"dir/b" is in a merge conflict`},
 		"LFS": {all + `printf 'version https://git-lfs.github.com/spec/v1\noid sha256:4d\nsize 1\n' >config/new`,
 			`"new" is a pointer of Git LFS`},
+		"git-annex": {all + `echo /annex/objects/SHA256E-s1--4d >config/a`, `"a" is a pointer of git-annex`},
+		"git-fat":   {all + `echo '#$# git-fat 4d 1' >config/a`, `"a" is a pointer of git-fat`},
+		"a path":    {all + `printf /annex/objects/a >config/dir/b`, `app/dir/b@1="/annex/objects/a" spared 0`},
 		"git-crypt": {all + `printf '\0GITCRYPT\0\377' >config/dir/b`, `"dir/b" is encrypted by git-crypt`},
 	} {
 		t.Run(name, func(t *testing.T) {
