@@ -469,6 +469,9 @@ func TestBackupsOfACluster(t *testing.T) {
 		}
 		return out
 	}
+	if status, _, errs := ringkv("adopt", "-yes", "app/"); status != 1 || !strings.Contains(errs, "without Consul") {
+		t.Errorf("adopt in a cluster with -nodes: status %d, %s", status, errs)
+	}
 	var filler strings.Builder // puts the first and the last key on different pages
 	for i := range 2500 {
 		fmt.Fprintf(&filler, "{\"key\":\"between/%0100d\",\"value\":\"-\"}\n", i)

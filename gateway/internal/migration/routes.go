@@ -33,7 +33,7 @@ func Mount(r *httpapi.Router, m *Migration) {
 	for method, serve := range map[string]httpapi.Handler{http.MethodGet: m.showFolders, http.MethodPost: m.moveFolder} {
 		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
 			if m == nil {
-				return errNoFlag
+				return errNoConsul
 			} else if err := m.admit(r.Context()); err != nil {
 				return err
 			} else if m.idle() {
@@ -47,6 +47,9 @@ func Mount(r *httpapi.Router, m *Migration) {
 		})
 	}
 }
+
+var errNoConsul = refuse("this cluster runs without Consul (-nodes), so all keys are ringkv's. To copy a Consul's keys, " +
+	"run consul kv export | ringkv import")
 
 var errNoFlag = refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
 	"with it, such as -from-consul '*'")
