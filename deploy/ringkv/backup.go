@@ -116,8 +116,8 @@ func (b *backupRun) run(ctx context.Context) error {
 		return fmt.Errorf("the backup has failed: %w", err)
 	}
 	if last.Time.After(b.note.Time) {
-		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. restore PLACE "+
-			"takes the latest name", printable(last.Name))
+		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. "+
+			"restore PLACE takes the latest name", printable(last.Name))
 	}
 	if b.ephemeral.n > 0 {
 		hint("left out what has to end with its session: %s", b.ephemeral)

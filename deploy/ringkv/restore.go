@@ -188,8 +188,8 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 	was, is := before.stores(), after.stores()
 	for _, folder := range slices.Sorted(maps.Keys(is)) {
 		if is[folder] == "ringkv" && storeOf(was, folder) == "consul" {
-			hint("%s was Consul's, and is ringkv's now, as in the backup. Gateways no longer serve Consul's keys and locks "+
-				"there", printable(cmp.Or(folder, "*")))
+			hint("%s was Consul's, and is ringkv's now, as in the backup. Gateways no longer serve Consul's keys "+
+				"and locks there", printable(cmp.Or(folder, "*")))
 		}
 	}
 }

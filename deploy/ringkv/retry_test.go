@@ -301,7 +301,8 @@ func TestAnImportWithoutAnAnswerSaysThatKeysMayBeStored(t *testing.T) {
 	if err := os.WriteFile(file, []byte(line(1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) { return lost, nil })
+	silent := func(*http.Request, string) (int, io.Reader) { return lost, nil }
+	_, _, err := play(t, importCommand, []string{file}, silent)
 	if text := said(); err == nil || !strings.Contains(text, "may be stored") {
 		t.Errorf("import ends with %v, and says %q", err, text)
 	}
@@ -319,10 +320,10 @@ func TestImportSaysWhenItsCountsMayBeTooLow(t *testing.T) {
 		warns  bool
 	}{
 		"no connection":         {0, nil, false},
-		"a refusal":             {400, strings.NewReader(`{"error":"bad_key","outcome":"none","line":1,"stored_later":1}`), false},
+		"a refusal":             {400, strings.NewReader(`{"error":"bad_key","outcome":"none","stored_later":1}`), false},
 		"a retry":               {503, strings.NewReader(busy + "}"), false},
 		"a retry of later keys": {503, strings.NewReader(busy + `,"stored_later":1}`), true},
-		"an unknown outcome":    {500, strings.NewReader(`{"error":"outcome_unknown","outcome":"unknown","line":1}`), true},
+		"an unknown outcome":    {500, strings.NewReader(`{"error":"outcome_unknown","outcome":"unknown"}`), true},
 		"a proxy's timeout":     {504, page{strings.NewReader("too slow")}, true},
 		"half an answer":        {200, breakOff(""), true},
 	} {

@@ -87,7 +87,8 @@ func (e *exporter) eachRecord(ctx context.Context, add func(record.Record) error
 }
 
 // eachPage calls do with the keys of each page, if the client may read them all.
-func (e *exporter) eachPage(ctx context.Context, opt coordinator.ReadOptions, do func([]coordinator.Listed) error) error {
+func (e *exporter) eachPage(ctx context.Context, opt coordinator.ReadOptions,
+	do func([]coordinator.Listed) error) error {
 	scan := kv.Scanner{From: e.source, Prefix: e.prefix, After: e.after, Options: opt}
 	for page, err := range scan.Pages(ctx) {
 		if err == nil {

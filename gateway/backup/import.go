@@ -176,7 +176,8 @@ func (b *batch) counts() string {
 		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.examples[locked])
 	}
 	if n[inConsul] > 0 {
-		members += httpapi.JSONMember("in_consul", n[inConsul]) + httpapi.JSONMember("in_consul_key", b.examples[inConsul])
+		members += httpapi.JSONMember("in_consul", n[inConsul]) +
+			httpapi.JSONMember("in_consul_key", b.examples[inConsul])
 	}
 	if storedLater > 0 {
 		members += httpapi.JSONMember("stored_later", storedLater)

@@ -13,7 +13,8 @@ func TestAMissingPlaceSaysWhatToName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Source{Place: missing}).Choose(t.Context()); err == nil || !strings.Contains(err.Error(), "name the place") {
+	from := Source{Place: missing}
+	if err := from.Choose(t.Context()); err == nil || !strings.Contains(err.Error(), "name the place") {
 		t.Errorf("Choose = %v, want an error with the next step", err)
 	}
 }

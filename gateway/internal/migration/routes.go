@@ -48,8 +48,8 @@ func Mount(r *httpapi.Router, m *Migration) {
 	}
 }
 
-var errNoConsul = refuse("this cluster runs without Consul (-nodes), so all keys are ringkv's. To copy a Consul's keys, " +
-	"run consul kv export | ringkv import")
+var errNoConsul = refuse("this cluster runs without Consul (-nodes), so all keys are ringkv's. " +
+	"To copy a Consul's keys, run consul kv export | ringkv import")
 
 var errNoFlag = refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
 	"with it, such as -from-consul '*'")
