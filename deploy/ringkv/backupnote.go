@@ -41,6 +41,14 @@ func (t folderTable) stores() map[string]string {
 	return stores
 }
 
+// leaveToConsul makes a folder Consul's. The table is valid.
+func (t *folderTable) leaveToConsul(folder string) {
+	var folders map[string]json.RawMessage
+	_ = json.Unmarshal(t.Folders, &folders)
+	folders[folder] = json.RawMessage(`{"in":"consul"}`)
+	t.Folders, _ = json.Marshal(folders)
+}
+
 // storeOf returns the store of the longest folder that contains a name, "" if none does.
 func storeOf(stores map[string]string, name string) string {
 	for name != "" && stores[name] == "" {

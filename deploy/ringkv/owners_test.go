@@ -18,6 +18,8 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		consuls = `{"folders":{"":{"in":"consul"}}}`
 	)
 	// cluster has one table of folders until it is told the backup's, and then another.
+	var inConsul string
+	var restored []byte
 	cluster := func(before, after string) handlerTransport {
 		return func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
@@ -27,6 +29,10 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 				return
 			case "/kv/" + record.RestoredKey:
 				before = after
+				restored, _ = io.ReadAll(r.Body)
+			case "/v1/kv/app/":
+				_, _ = io.WriteString(w, inConsul)
+				return
 			case "/cut":
 				http.NotFound(w, r)
 				return
@@ -46,13 +52,22 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		{unknown, unknown, "", "is still unknown"},
 		{unknown, adopted, "-only=1", "only a restore without -only"},
 		{"{}", "{}", "", "this cluster has no -from-consul"},
-		{consuls, adopted, "", "app/ was Consul's, and is ringkv's now"},
 	} {
 		said()
 		_, _, err := playOver(t, cluster(tt.before, tt.after), restoreCommand, append(strings.Fields(tt.only), dir)...)
 		_, more, found := strings.Cut(said(), "through the gateway http://gw:8001\n")
 		if err != nil || !found || !strings.Contains(more, tt.want) || (more == "") != (tt.want == "") {
 			t.Errorf("%+v: restore says %q (%v)", tt, more, err)
+		}
+	}
+
+	// Live keys of another Consul aren't hidden.
+	for names, taken := range map[string]bool{`[]`: true, `["app/a"]`: false} {
+		inConsul = names
+		_, _, err := playOver(t, cluster(consuls, consuls), restoreCommand, dir)
+		if text := said(); err != nil || strings.Contains(string(restored), `"ringkv"`) != taken ||
+			strings.Contains(text, "adopt -no-copy app/") == taken {
+			t.Errorf("with %s in Consul, restore writes %s, and says %q (%v)", names, restored, text, err)
 		}
 	}
 }

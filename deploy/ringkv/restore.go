@@ -8,11 +8,13 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"ringkv/deploy/internal/backups"
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
@@ -180,17 +182,34 @@ func (r *restoreRun) restore(ctx context.Context) error {
 // restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own
 // table, or has never moved a folder. If it fails there, the keys are counted as skipped.
 func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) {
-	before, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey) // the token may be for one folder
-	if err := writeOwnKey(ctx, r.gateway, record.RestoredKey, folderTable{1, folders}); err != nil {
-		hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
+	table := folderTable{1, folders}
+	present, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey) // the token may be for one folder
+	here, then := present.stores(), table.stores()
+	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
+	changes := func(name string) bool {
+		return storeOf(here, name) == "consul" && storeOf(then, name) == "ringkv" &&
+			!strings.HasPrefix(name, record.ReservedPrefix) && !strings.HasPrefix(name, "ringkv/")
 	}
-	after, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
-	was, is := before.stores(), after.stores()
-	for _, folder := range slices.Sorted(maps.Keys(is)) {
-		if is[folder] == "ringkv" && storeOf(was, folder) == "consul" {
-			hint("%s was Consul's, and is ringkv's now, as in the backup. Gateways no longer serve Consul's keys "+
-				"and locks there", printable(cmp.Or(folder, "*")))
+	all := slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(then))
+	slices.Sort(all)
+	for _, folder := range slices.Compact(all) {
+		if !changes(folder) {
+			continue
 		}
+		var names []string
+		err := r.gateway.Call(ctx, client.Request{Path: "/v1/kv/" + folder,
+			Query: url.Values{"keys": {""}, "separator": {"/"}}}, &names)
+		if f, failed := errors.AsType[*client.Failure](err); failed && f.Missing ||
+			err == nil && !slices.ContainsFunc(names, changes) {
+			continue
+		}
+		table.leaveToConsul(folder)
+		hint("%s was ringkv's in the backup, and stays Consul's, which may have keys there. If those are only old "+
+			"copies, run ringkv adopt -no-copy %s, and restore again", printable(cmp.Or(folder, "*")),
+			printable(cmp.Or(folder, "-all")))
+	}
+	if err := writeOwnKey(ctx, r.gateway, record.RestoredKey, table); err != nil {
+		hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
 	}
 }
 
