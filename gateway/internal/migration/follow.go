@@ -79,11 +79,11 @@ func (m *Migration) askWhetherNeeded(ctx context.Context) {
 var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv: other gateways have -from-consul "+
 	"or -consul-keys, and the nodes that store %s don't answer. See ringkv status", record.FoldersKey)
 
-// idle reports whether this program has no -from-consul, and the table has nothing for it to refuse. Then requests
-// don't read the table: Run keeps it up to date.
+// idle reports whether this program has no -from-consul, and the table has neither a move nor keys for it to refuse.
+// Then requests don't read the table: Run keeps it up to date.
 func (m *Migration) idle() bool {
 	l := m.last.Load()
-	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0)
+	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0 && l.move == nil)
 }
 
 // admit is the first call for each request. It waits for the first read of the table. The program may learn meanwhile

@@ -194,7 +194,9 @@ func (s span) overlaps(folder string) bool {
 func (m *Migration) covers(s span) bool {
 	var others Folders
 	if l := m.last.Load(); l != nil {
-		others = l.refused
+		if others = l.refused; l.move != nil {
+			others = append(slices.Clip(others), l.move.Folder)
+		}
 	} else if t := m.seen.Load(); t != nil {
 		others = t.Enforced
 	}

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -238,6 +239,15 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	if err := v.takeFence(ctx); err != nil {
 		return res, false, err
 	}
+	if v.noCopy && v.isEmpty { // a write since the plan would be hidden
+		if err := v.close(ctx); err != nil {
+			return res, false, err
+		}
+		if err := v.findEmpty(ctx); err != nil || !v.isEmpty {
+			return res, false, cmp.Or(err, refuse("a client has just written to this folder in ringkv, so it stays "+
+				"there: move it with its keys, by ringkv release"))
+		}
+	}
 	if v.noCopy {
 		return res, true, v.advance(ctx, func(t *table) {
 			v.declare(t)
@@ -282,15 +292,20 @@ func (r *result) add(later result) {
 func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.Hold.Duration)
 	defer cancel()
-	if err := v.advance(ctx, func(t *table) { t.Move.Step = draining }); err != nil {
-		return result{}, err
-	}
-	poll.Pause(ctx, drainTime)
-	if err := v.advance(ctx, func(t *table) { t.Move.Step = closed }); err != nil {
+	if err := v.close(ctx); err != nil {
 		return result{}, err
 	}
 	v.isLast = true
 	return v.pass(ctx, v.write)
+}
+
+// close stops the requests for the folder.
+func (v *mover) close(ctx context.Context) error {
+	if err := v.advance(ctx, func(t *table) { t.Move.Step = draining }); err != nil {
+		return err
+	}
+	poll.Pause(ctx, drainTime)
+	return v.advance(ctx, func(t *table) { t.Move.Step = closed })
 }
 
 // switchOwner gives the folder to the new store, and ends the move.

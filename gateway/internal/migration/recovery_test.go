@@ -318,6 +318,29 @@ func TestAMistakenFlagCanBeTakenBack(t *testing.T) {
 	})
 }
 
+func TestAReleaseWithoutACopyHidesNoWrite(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g, node := w.gateway("app/"), w.gateway("")
+		g.ok(adoptApp)
+		drain := g.beforeStep(drainStep)
+		move := g.startUntil(drain, releaseApp+"&no-copy")
+		time.Sleep(time.Second)
+		node.ok("PUT /v1/kv/app/a 1")
+		drain.resume()
+		move.want(http.StatusConflict, "has just written")
+		g.wantValue("app/a", "1")
+
+		g.ok("DELETE /v1/kv/app/a")
+		last := g.beforeStep(switchStep)
+		move = g.startUntil(last, releaseApp+"&no-copy")
+		time.Sleep(time.Second)
+		write := node.start("PUT /v1/kv/app/a 2").wantWaiting()
+		last.resume()
+		move.want(http.StatusOK)
+		write.want(http.StatusNotImplemented)
+	})
+}
+
 func TestAdoptRefusesAFolderThatTheFlagCoversInPart(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.lazyGateway("app/").ok("GET /folders")
