@@ -4,10 +4,13 @@ package lint
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"text/template"
@@ -192,6 +195,20 @@ func TestNomadBackup(t *testing.T) {
 	findBlock(t, body, "ringkv-backup/periodic")
 	image, _ := findBlock(t, body, "ringkv-backup/group/task/config").Attributes["image"].Expr.Value(scope)
 	checkImage(t, "cli", image.AsString())
+
+	// With -s3-role, there is no variable.
+	text, _ := findBlock(t, body, "ringkv-backup/group/task/template").Attributes["data"].Expr.Value(scope)
+	parsed, err := template.New("").Funcs(template.FuncMap{
+		"nomadVarExists": func(string) bool { return false },
+		"nomadVar":       func(string) (string, error) { return "", errors.New("it waits for ever") },
+		"toJSON":         strconv.Quote,
+	}).Parse(text.AsString())
+	if err == nil {
+		err = parsed.Execute(io.Discard, nil)
+	}
+	if err != nil {
+		t.Error(err)
+	}
 }
 
 func TestNomad(t *testing.T) {
