@@ -44,7 +44,8 @@ const (
 	// OpRepair asks a replica that is in sync to hold Record, or something newer.
 	OpRepair
 	// OpFence asks a replica that is in sync to refuse all versions in Slot up to Ballot. It
-	// answers with a page of what it holds, without values: the keys behind After.
+	// answers with a page of what it holds, without values: the keys behind After. If it holds what
+	// Digest says, with nothing damaged or pending up to Ballot, it may answer Same and name no key.
 	OpFence
 	// OpCollect tells a replica that all replicas hold everything in Slot up to Ballot. It may drop
 	// the tombstones up to there.
@@ -84,7 +85,7 @@ type Request struct {
 	Slot       int            // the slot that is meant if Key is empty
 	After      string         // OpHandoff without Key, OpFence, OpList: start after this key
 	Keys       []string       // OpCopy: the keys to send, sorted and unique
-	Digest     uint64         // OpHandoff of a slot: digest of the sender's records
+	Digest     uint64         // OpHandoff of a slot, OpFence: digest of the sender's records
 	Record     record.Record  // OpWrite, OpWriteBack, OpAccept, OpRepair; Record.Key is Key
 	Base       record.Version // the newest version that the writer has seen
 	Ballot     record.Version // a ballot, fence, watermark or ceiling: see each Op

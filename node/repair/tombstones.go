@@ -16,7 +16,8 @@ import (
 // all replicas answer. Say k was deleted at 50, and all else is newer:
 //
 //  1. All replicas get the write fence 50: none takes anything at or below it any more.
-//  2. What any of them holds up to 50, all of them get, or something newer.
+//  2. What any of them holds up to 50, all of them get, or something newer. As a rule, their digests
+//     show that they have it.
 //  3. So a key without a record counts as deleted at 50: that is the GC watermark from now on.
 //     The tombstone can go. Replica.forget hides it, and compaction removes it from the disk.
 //
@@ -78,15 +79,31 @@ func (c *comparison) collectable(s slot) record.Version {
 }
 
 func collect(ctx context.Context, r *replica.Replica, s slot, upTo record.Version) error {
-	if err := level(ctx, r, s, r.Others(s.set),
-		wire.Request{Op: wire.OpFence, Ballot: upTo}); err != nil {
-		return err
+	if !fenceAndCompare(ctx, r, s, upTo) {
+		if err := level(ctx, r, s, r.Others(s.set),
+			wire.Request{Op: wire.OpFence, Ballot: upTo}); err != nil {
+			return err
+		}
 	}
 	// From here on it's a fact. A replica that misses it collects the next time.
 	_, err := askAll(ctx, r, s.set.Nodes, &wire.Request{
 		Op: wire.OpCollect, ReplicaSet: s.set, Slot: s.number, Ballot: upTo,
 	})
 	return err
+}
+
+// fenceAndCompare sets the write fence, and reports whether all replicas had one digest once they had the
+// fence, and nothing damaged or pending. Step 2 has nothing to do then, and no key needs to be sent.
+// Nodes of 0.4 and earlier ignore the digest, and so count as different.
+func fenceAndCompare(ctx context.Context, r *replica.Replica, s slot, upTo record.Version) (same bool) {
+	pages, err := pagesOf(ctx, r, s.set.Nodes, wire.Request{Op: wire.OpFence, ReplicaSet: s.set,
+		Slot: s.number, Ballot: upTo, Digest: r.Digest(s.number)})
+	for _, p := range pages {
+		if !p.Same {
+			return false
+		}
+	}
+	return err == nil
 }
 
 // checkNonePending returns an error if a page has a pending record up to the write fence.

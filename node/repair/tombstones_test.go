@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -281,5 +282,93 @@ func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
 				t.Errorf("%s answers %+v of a key that nobody has deleted", id, got.Record)
 			}
 		}
+	})
+}
+
+// The keys of a slot are sent only for nodes of earlier releases, which ignore the digest of a fence.
+// Every other key has a lock, as those have that a transaction wrote.
+func TestCollectionSendsNoLiveKeys(t *testing.T) {
+	for _, older := range []bool{false, true} {
+		withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+			keys := replicatest.Neighbours("k", 60)
+			for i, key := range keys {
+				rec := c.Record(key, c.begin(), "value")
+				if i%2 == 0 {
+					rec.Lock = new(record.Lock)
+				}
+				c.accept(rec, c.all...)
+			}
+			c.Write("k", c.begin(), "", c.all...)
+			var sent atomic.Int64
+			c.Interfere(func(_, to string, req *wire.Request) *wire.Response {
+				asked := *req
+				if older && req.Op == wire.OpFence {
+					asked.Digest = 0
+				}
+				resp := c.Do(to, &asked)
+				if resp.Report != nil {
+					sent.Add(int64(len(resp.Report.Records)))
+				}
+				return &resp
+			})
+			time.Sleep(20 * time.Minute)
+			wantNoTombstones(c.Cluster, c.all...)
+			wantDeleted(c.Cluster, "k", c.all...)
+			c.WantHeld(keys[0], "value", c.all...)
+			if (sent.Load() > 0) != older {
+				t.Errorf("%d keys were sent to collect one tombstone; older nodes: %v", sent.Load(), older)
+			}
+		})
+	}
+}
+
+// In each case, all replicas have the same digest.
+func TestCollectionWaitsForWhatNoDigestShows(t *testing.T) {
+	for name, leave := range map[string]func(c *txnCluster){
+		"pending": func(c *txnCluster) { c.pend(c.begin(), "", c.all...) },
+		"damaged": func(c *txnCluster) {
+			c.Write("k", c.begin(), "the only copy", replicatest.OnDisk)
+			c.Kill(replicatest.OnDisk)
+			c.Damage(replicatest.OnDisk, "the only copy", func(at []byte) { at[0]++ })
+			c.Start(replicatest.OnDisk)
+			if _, _, err := c.Nodes[replicatest.OnDisk].Data.Get("k"); err == nil {
+				c.T.Fatal("k isn't damaged")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+				c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
+					if req.Op == wire.OpPrepare { // no repair of the damage
+						return &wire.Response{Status: wire.NotReady}
+					}
+					return nil
+				})
+				leave(c)
+				c.Write(replicatest.Neighbours("k", 1)[0], c.begin(), "", c.all...)
+				time.Sleep(20 * time.Minute)
+				c.WantSame(c.all...)
+				if s := c.Nodes[c.all[0]].State(hashring.SlotOf("k")); s.Fence.IsZero() || !s.Watermark.IsZero() {
+					c.T.Errorf("fence %v and watermark %v, want only a fence", s.Fence, s.Watermark)
+				}
+			})
+		})
+	}
+}
+
+// The last replica has missed the deletion, and only the collection can tell it.
+func TestCollectionRepairsAReplicaWithAnotherDigest(t *testing.T) {
+	withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+		c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
+			if req.Op == wire.OpHandoff { // no anti-entropy
+				return &wire.Response{Status: wire.NotReady}
+			}
+			return nil
+		})
+		c.Write("k", c.begin(), "old", c.all...)
+		c.Write("k", c.begin(), "", c.all[:2]...)
+		time.Sleep(20 * time.Minute)
+		wantNoTombstones(c.Cluster, c.all...)
+		wantDeleted(c.Cluster, "k", c.all...)
 	})
 }

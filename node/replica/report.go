@@ -66,6 +66,8 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 		}
 	case req.Op == wire.OpCopy:
 		err = r.values(p, req.Keys)
+	case req.Op == wire.OpFence && req.Digest != 0 && r.holdsJust(slot, req.Digest, req.Ballot):
+		p.Same = true
 	case req.Op == wire.OpFence:
 		// Records above the fence come too. The asker would take a key that is left out for one that
 		// was deleted at the watermark, and would store that over an older value.
@@ -86,6 +88,23 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 		return unreadable(err)
 	}
 	return wire.Response{Status: wire.OK, Report: p}
+}
+
+// holdsJust reports whether a slot has this digest, and nothing that a digest doesn't show and that keeps
+// tombstones from being collected: no damaged record, and no pending one up to the write fence.
+func (r *Replica) holdsJust(slot int, digest uint64, fence record.Version) bool {
+	same := r.Digest(slot) == digest
+	if same && !r.store.Plain(slot) {
+		err := r.store.Heads(slot, "", func(key string, h store.Head) bool {
+			if h.Damaged || h.Marked && !h.Version.After(fence) {
+				rec, err := r.Stored(key, false)
+				same = err == nil && rec.Pending().IsZero()
+			}
+			return same
+		})
+		same = same && err == nil
+	}
+	return same && r.Digest(slot) == digest // or other records may have been examined
 }
 
 // values fills p with whole records of keys, as far as they fit. What can't be read is left out.
