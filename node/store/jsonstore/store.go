@@ -102,6 +102,9 @@ func (s *Store) List(prefix, after string, fn func(k store.Listed) bool) error {
 	}
 }
 
+// ServesLists reports whether List answers without first sorting the keys, as it has to after a start.
+func (s *Store) ServesLists() bool { return s.index.Ordered() }
+
 // Plain implements store.Store.
 func (s *Store) Plain(slot int) bool { return s.index.Plain(slot) && !s.closed.Load() }
 

@@ -81,8 +81,11 @@ func (x *Index) Relocate(inRun map[uint32]bool, out uint32, first, last int,
 	}
 }
 
-// Prune frees the memory of keys that a drop or Relocate has removed.
+// Prune frees the memory of keys that a drop or Relocate has removed. It waits for a BuildOrder that
+// is under way.
 func (x *Index) Prune() {
+	x.order.building.Lock()
+	defer x.order.building.Unlock()
 	for slot, t := range x.all() {
 		x.order.prune(slot, t)
 	}

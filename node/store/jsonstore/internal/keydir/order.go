@@ -1,16 +1,15 @@
 package keydir
 
 import (
-	"context"
 	"math/bits"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/btree"
 
-	"ringkv/hashring"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
@@ -24,10 +23,14 @@ import (
 type keyOrder struct {
 	tables func(slot int) *table
 
+	// building is held by BuildOrder, and by Prune, which would move the keys that it sorts.
+	building sync.Mutex
+	built    atomic.Bool
+
 	mu     sync.Mutex // guards the rest, and all tables: see Index.lock
 	tree   *btree.BTreeG[ref]
 	sought string // the key that refSought stands for
-	slots  int    // the tree has the keys of so many slots: see step
+	slots  int    // the tree has the keys of so many slots: see catchUp
 }
 
 // A ref says where a key lies: 16 bits for its slot, 16 for its length, 32 for table.keys.
@@ -39,49 +42,31 @@ func refOf(slot int, e *Entry) ref { return ref(slot)<<48 | ref(e.keyLen)<<32 | 
 
 func (r ref) slot() int { return int(r >> 48) }
 
+// in returns the key, given table.keys of its slot.
+func (r ref) in(keys []byte) []byte { return keys[uint32(r):][:uint16(r>>32)] }
+
 func newOrder(tables func(slot int) *table) *keyOrder {
 	o := &keyOrder{tables: tables}
-	o.tree = btree.NewG(64, func(a, b ref) bool {
-		return o.keyLocked(a) < o.keyLocked(b)
-	})
+	o.tree = btree.NewG(treeDegree, o.lessLocked)
 	return o
 }
+
+const treeDegree = 64
+
+func (o *keyOrder) lessLocked(a, b ref) bool { return o.keyLocked(a) < o.keyLocked(b) }
 
 func (o *keyOrder) keyLocked(r ref) string {
 	if r == refSought {
 		return o.sought
 	}
-	from, size := uint32(r), uint32(uint16(r>>32))
-	return jsonl.StringOf(o.tables(r.slot()).keys[from : from+size])
+	return jsonl.StringOf(r.in(o.tables(r.slot()).keys))
 }
 
-// addLocked adds a key, or leaves it to step.
+// addLocked adds a key, or leaves it to BuildOrder.
 func (o *keyOrder) addLocked(slot int, e *Entry) {
 	if slot < o.slots {
 		o.tree.ReplaceOrInsert(refOf(slot, e))
 	}
-}
-
-// BuildOrder sorts the keys that a start has loaded, slot by slot, so that no write waits for long.
-// It takes 1.5 s for a million keys, which is why a start doesn't wait for it.
-func (x *Index) BuildOrder(ctx context.Context) {
-	for ctx.Err() == nil && x.order.step() {
-	}
-}
-
-// step adds the keys of one slot. It returns false if there is none left.
-func (o *keyOrder) step() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.slots == hashring.Slots {
-		return false
-	}
-	t := o.tables(o.slots)
-	for i := range t.entries {
-		o.tree.ReplaceOrInsert(refOf(o.slots, &t.entries[i]))
-	}
-	o.slots++
-	return true
 }
 
 const (
