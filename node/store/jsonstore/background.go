@@ -11,8 +11,8 @@ import (
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 
-// background owns the store's goroutines: compaction, scrubbing, retention, writing version
-// indexes, and sorting the keys after a start. Its channels have capacity 1.
+// background owns the store's goroutines: compaction, erasure, scrubbing, retention, writing
+// version indexes, and sorting the keys after a start. Its channels have capacity 1.
 type background struct {
 	cancel context.CancelFunc
 	due    chan struct{} // signals that there may be something to compact
@@ -28,6 +28,7 @@ func (b *background) start(s *Store) {
 	b.due <- struct{}{} // what the last process left to do
 	b.parts.Go(func() { s.index.BuildOrder(ctx) })
 	b.parts.Go(func() { s.compactWhenDue(ctx) })
+	b.parts.Go(func() { s.eraseWhenDue(ctx) })
 	b.parts.Go(func() { s.writeVersionIndexes(ctx) })
 	b.parts.Go(func() { s.scrub(ctx) })
 	b.parts.Go(func() {
@@ -71,7 +72,8 @@ func (s *Store) compactWhenDue(ctx context.Context) {
 		}
 		err := s.compact(ctx)
 		if err != nil && s.mayWork(ctx) == nil {
-			s.log.Warn("compaction stopped; the next full segment starts it again", "error", err)
+			s.log.Warn("compaction stopped; the next segment that is full, or due for erasure, starts it again",
+				"error", err)
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
-// Compact implements store.Store. It also writes the hints and version indexes that are missing.
+// Compact implements store.Store. It also erases the old values that are due, and writes the hints and
+// version indexes that are missing.
 func (s *Store) Compact(ctx context.Context) error {
 	err := s.compact(ctx)
 	for more := true; more && err == nil; {
@@ -28,6 +29,7 @@ func (s *Store) compact(ctx context.Context) error {
 		seg.blocked.Store(false) // the damaged record may have been replaced
 	}
 	s.rotateIfPreHistory()
+	var eraseErr error
 	for {
 		if err := s.mayWork(ctx); err != nil {
 			return err
@@ -44,10 +46,16 @@ func (s *Store) compact(ctx context.Context) error {
 		}
 		if run == nil {
 			s.beginHistory()
-			return nil
-		}
-		if err := s.compactRun(ctx, run); err != nil {
+		} else if err := s.compactRun(ctx, run); err != nil {
 			return fmt.Errorf("compact %s to %s: %w", run[0].name(), run[len(run)-1].name(), err)
+		}
+		// Erasure takes turns with that, so that neither starves. If it fails, freeing the disk goes on.
+		more := false
+		if eraseErr == nil {
+			more, eraseErr = s.eraseNext(ctx)
+		}
+		if run == nil && !more {
+			return eraseErr
 		}
 	}
 }

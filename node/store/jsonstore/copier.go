@@ -28,7 +28,7 @@ const (
 type copier struct {
 	s          *Store
 	inRun      map[uint32]bool // ids of the segments of the run
-	superseded []*segment      // segments with records that weren't copied: history retains them
+	superseded []*leftOut      // the records that weren't copied, by segment: history retains them
 	out        *segment
 	lines      []copied // lines that wait for the next flush
 	size       int      // bytes in lines
@@ -62,13 +62,13 @@ func (c *copier) copyAll(ctx context.Context, run []*segment) error {
 }
 
 func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
-	in, all := jsonl.NewReader(seg.file, 0, seg.size.Load()), true
+	in, left := jsonl.NewReader(seg.file, 0, seg.size.Load()), &leftOut{seg: seg}
 	for {
 		p, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			if !all {
-				c.superseded = append(c.superseded, seg)
+			if left.whole || left.bytes > 0 {
+				c.superseded = append(c.superseded, left)
 			}
 			return nil
 		case err != nil:
@@ -81,9 +81,11 @@ func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
 				seg.blocked.Store(true)
 				return fmt.Errorf("%w: %q in %s", errBlocked, keys, seg.name())
 			}
-			all = false
+			left.whole = true
 		case p.Kind == jsonl.KindRecord:
-			all = c.copyRecord(p.Key, p.Raw, seg.locate(&p)) && all
+			if !c.copyRecord(p.Key, p.Raw, seg.locate(&p)) {
+				left.add(seg.locate(&p))
+			}
 		}
 		if c.size >= copySync {
 			if err := c.flush(ctx); err != nil {

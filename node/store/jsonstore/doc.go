@@ -17,6 +17,6 @@
 //	versionindex  the sorted index of all versions in a file, for point-in-time reads
 //
 // Start reading at Apply in write.go (group commit) and Get in read.go. A start is in open.go and
-// load.go, compaction in compact.go, and scrubbing in scrub.go. A point-in-time read begins at Past
-// in pointintime.go.
+// load.go, compaction in compact.go, the deadline of old values in erase.go, and scrubbing in scrub.go.
+// A point-in-time read begins at Past in pointintime.go.
 package jsonstore

@@ -57,6 +57,10 @@ func (s *Store) hasRoomForIndex(src *source) bool { return s.archive.IndexFits(s
 func (s *Store) writeVersionIndex(ctx context.Context, speed rate.Limit) (more bool, err error) {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
+	return s.writeVersionIndexLocked(ctx, speed)
+}
+
+func (s *Store) writeVersionIndexLocked(ctx context.Context, speed rate.Limit) (more bool, err error) {
 	if err := s.mayWork(ctx); err != nil {
 		return false, err
 	}

@@ -174,6 +174,7 @@ func (s *Store) inspect(number int) (*file, error) {
 	if err := s.readEnds(f); err != nil {
 		return nil, fmt.Errorf("read %s: %w", f.name(), err)
 	}
+	f.clean.Store(new(s.clock.Stamp(f.made)))
 	return f, nil
 }
 

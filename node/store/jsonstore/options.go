@@ -26,7 +26,7 @@ type Options struct {
 	// SegmentBytes is the size at which a new segment begins: 64 MiB. With larger ones there are
 	// fewer files, but compaction copies more at a time, and needs as much free space.
 	SegmentBytes int64
-	// Manual leaves compaction and hint files to calls of Compact, and disables scrubbing.
+	// Manual leaves compaction, erasure and hint files to calls of Compact, and disables scrubbing.
 	// Without it, goroutines do all of that.
 	Manual bool
 	// ReadOnly has Open change nothing, and take what can be read of a damaged store: see Incomplete.
@@ -47,6 +47,9 @@ type Options struct {
 	HistoryBegan time.Time
 	// Now is time.Now by default.
 	Now func() time.Time
+	// ClockInDoubt reports whether Now may be far off. The erasure of old values waits meanwhile, unless
+	// History is 0. By default it is false.
+	ClockInDoubt func() bool
 	// Log gets what an operator should know. None by default.
 	Log *slog.Logger
 	// At is called at the points named below, for tests that kill the process there.
@@ -83,6 +86,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.ClockInDoubt == nil {
+		o.ClockInDoubt = func() bool { return false }
 	}
 	if o.HistoryRoom == nil {
 		o.HistoryRoom = func() int64 { return math.MaxInt64 / 2 }

@@ -1,6 +1,7 @@
 package jsonstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -15,6 +16,7 @@ import (
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
+	"ringkv/node/store/jsonstore/internal/retention"
 )
 
 // A segment is one file of lines.
@@ -29,6 +31,7 @@ type segment struct {
 	file      disk.File
 	size      atomic.Int64 // where the good lines end
 	live      atomic.Int64 // bytes that the index points to
+	liveLines atomic.Int64 // lines that the index points to
 	lines     uint64       // line count; guarded by whoever appends
 	batch     uint64       // number of the last batch; guarded like lines
 	sealed    bool         // it is full, and the next one exists
@@ -37,6 +40,8 @@ type segment struct {
 	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced
 	memIndex  memIndex
 	journal   journal
+	// clean is the latest time at which the segment is known to have had no old value.
+	clean atomic.Pointer[retention.Stamp]
 }
 
 func (s *segment) name() string { return segmentName(s.number) }
@@ -80,6 +85,7 @@ func (s *Store) createSegment(
 	}
 	seg := &segment{number: number, from: from, ident: h.ID, format: format, made: made,
 		compacted: compacted, file: f}
+	seg.clean.Store(new(s.clock.Stamp(made)))
 	text := jsonl.EncodeMeta(h)
 	if _, err = f.WriteAt(text, 0); err == nil {
 		if err = f.Sync(); err != nil {
@@ -160,10 +166,11 @@ func (s *segments) remove(out ...*segment) {
 	s.store(byID)
 }
 
-// addLive tells how many bytes of a segment the index begins or ceases to point to.
+// addLive tells that the index begins to point to a line of so many bytes or, if they are negative, ceases to.
 func (s *segments) addLive(id uint32, bytes int64) {
 	if seg := s.get(id); seg != nil {
 		seg.live.Add(bytes)
+		seg.liveLines.Add(int64(cmp.Compare(bytes, 0)))
 	}
 }
 

@@ -20,8 +20,8 @@ type Index struct {
 	damaged   atomic.Int64 // records whose newest line is known to be unreadable
 }
 
-// New returns an empty index. It calls addLive with the number of bytes of a segment that it begins
-// or ceases to point to.
+// New returns an empty index. It calls addLive with the size of each line that it begins to point to,
+// and with the negative size when it ceases to.
 func New(addLive func(seg uint32, bytes int64)) *Index {
 	x := &Index{addLive: addLive}
 	x.order = newOrder(x.table)

@@ -137,24 +137,35 @@ type Segment struct {
 	ID     string    // Header.ID
 	Made   time.Time // Header.Made
 	Size   int64
+	// Extract, if there is one, is retained in place of the segment.
+	Extract *Extract
 }
 
-// Retain links segments into the archive. When it returns nil, the links are durable and the
-// segments may be replaced. If a link fails, the old values in that segment are lost: history then
+// An Extract is a file with only the old values of a segment.
+type Extract struct {
+	ID   string // its own Header.ID
+	Text []byte
+}
+
+// Retain adds segments to the archive. When it returns nil, the retained files are durable and the
+// segments may be replaced. If a segment can't be retained, its old values are lost: history then
 // begins now, and compaction may still go on.
 func (a *Archive) Retain(segments []Segment) error {
 	if a.options.Period == 0 || len(segments) == 0 {
 		return nil
 	}
-	at, evicting := a.clock.Next(), a.EvictingDisk()
+	at := a.clock.Next()
 	var stale []string
 	for _, seg := range segments {
-		name := fileName(at, seg.Number, seg.ID)
-		if err := evicting.Link(seg.Name, name); err != nil {
+		f, err := a.keep(seg, at)
+		if errors.Is(err, disk.ErrSync) {
+			return a.options.Fail("write "+f.Name, err)
+		}
+		if err != nil {
 			a.log.Warn("old values aren't kept", "file", seg.Name, "error", err)
 			return a.truncate(at)
 		}
-		if old := a.add(File{Name: name, Time: at, Made: seg.Made, Size: seg.Size}); old != "" {
+		if old := a.add(f); old != "" {
 			stale = append(stale, old)
 		}
 	}
@@ -169,7 +180,20 @@ func (a *Archive) Retain(segments []Segment) error {
 	return nil
 }
 
-// add registers a file that has just been linked. If a crash interrupted an earlier compaction, the
+// keep makes the retained file of a segment: its extract, or else a link, which needs no room.
+func (a *Archive) keep(seg Segment, at time.Time) (File, error) {
+	if x := seg.Extract; x != nil {
+		f := File{Name: fileName(at, seg.Number, x.ID), Time: at, Made: seg.Made, Size: int64(len(x.Text))}
+		err := disk.WriteChunks(a.disk, f.Name, slices.Chunk(x.Text, syncBytes))
+		if err == nil || errors.Is(err, disk.ErrSync) {
+			return f, err
+		}
+	}
+	f := File{Name: fileName(at, seg.Number, seg.ID), Time: at, Made: seg.Made, Size: seg.Size}
+	return f, a.EvictingDisk().Link(seg.Name, f.Name)
+}
+
+// add registers a file that has just been made. If a crash interrupted an earlier compaction, the
 // file still has a link from then. add returns that name, or "" if there is none.
 func (a *Archive) add(f File) (stale string) {
 	a.mu.Lock()

@@ -31,6 +31,15 @@ func (c *Clock) steady() time.Time {
 	return steady
 }
 
+// A Stamp is a time whose age Archive.Age tells, also if the clock that gave it was far ahead.
+type Stamp struct {
+	time time.Time
+	seen time.Duration // the uptime at which it was made
+}
+
+// Stamp returns the stamp of a time that is past.
+func (c *Clock) Stamp(t time.Time) Stamp { return Stamp{t.Round(0), c.uptime()} }
+
 // latest returns the latest time that was given out or observed.
 func (c *Clock) latest() time.Time { return time.UnixMilli(c.last.Load()).UTC() }
 

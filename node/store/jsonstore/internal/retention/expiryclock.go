@@ -49,10 +49,17 @@ func (c *expiryClock) advance(elapsed, kept time.Duration, wall time.Time) (newG
 	return false
 }
 
+// Age returns how long ago a stamp was, by the clock that expires files, as of the last Trim.
+func (a *Archive) Age(s Stamp) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return max(a.expiry.Time.Sub(s.time), a.clock.uptime()-s.seen)
+}
+
 // advanceExpiryLocked brings the expiry clock up to date.
 func (a *Archive) advanceExpiryLocked() {
 	uptime, wall := a.clock.uptime(), a.clock.steady().UTC()
-	if a.expiry.Time.IsZero() { // the manifest is missing, or an earlier release wrote it
+	if a.expiry.Time.IsZero() { // the manifest is missing or stale, or an earlier release wrote it
 		a.expiry.Time = a.clock.latest()
 	}
 	if len(a.files) == 0 { // there is nothing that a wrong clock could expire

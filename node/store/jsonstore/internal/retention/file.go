@@ -16,7 +16,7 @@ const (
 	timeLayout = "20060102T150405.000Z"
 )
 
-// A File is a retained segment, or a file of history that was backfilled from other nodes.
+// A File is a retained segment, an Extract of one, or a file of history that was backfilled from other nodes.
 type File struct {
 	Name string
 	Time time.Time // when it was replaced; the retention period counts from here

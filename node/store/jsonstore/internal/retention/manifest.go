@@ -40,6 +40,10 @@ func (a *Archive) loadManifestLocked(unreadable time.Time) {
 		(m.Began.Equal(a.options.Began) || !m.Since.Before(a.options.Began)) {
 		a.since, a.savedSince = m.Since, m.Since
 		a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
+		// The clock isn't saved while there are no files. It is stale if a crash came just after the first.
+		if n := len(a.files); len(m.Files) == 0 && n > 0 && a.files[n-1].Time.After(m.Since) {
+			a.expiry = expiryClock{}
+		}
 		if unreadable.After(a.since) {
 			a.since = unreadable
 		}
