@@ -14,6 +14,9 @@ const backfillWait = time.Hour
 // outOfSync says why a rollout or a drain must not stop another node yet; empty if it may. Only
 // orchestrators ask. Nodes join and catch up whatever the answer is, so waiting can't deadlock.
 func (n *node) outOfSync() string {
+	if !n.storage.servesLists() { // with another node stopped, lists would lack a quorum
+		return "this node is still sorting its keys after the start, and serves no lists yet"
+	}
 	view := n.Source.View()
 	progress, ok := n.progress()
 	if view == nil || !ok {

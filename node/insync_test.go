@@ -9,6 +9,8 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
+	"ringkv/node/store"
+	"ringkv/node/store/jsonstore"
 )
 
 func TestSyncProblem(t *testing.T) {
@@ -49,6 +51,17 @@ func TestSyncProblem(t *testing.T) {
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestANodeIsOutOfSyncUntilItServesLists(t *testing.T) {
+	st := jsonstore.InMemory(jsonstore.Options{Manual: true}) // it sorts its keys at the first list
+	n := &node{storage: &storage{Store: st, servesLists: st.ServesLists}}
+	if got := n.outOfSync(); !strings.Contains(got, "no lists yet") {
+		t.Errorf("outOfSync = %q, want that the node serves no lists yet", got)
+	}
+	if err := st.List("", "", func(store.Listed) bool { return true }); err != nil || !st.ServesLists() {
+		t.Errorf("after a list (%v), ServesLists = %v", err, st.ServesLists())
 	}
 }
 

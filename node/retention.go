@@ -69,3 +69,13 @@ func historyRoom(given bool, data string) func() int64 {
 		return free - size/freeShare
 	}
 }
+
+// maxErasureSkew is how far the system clock may be off while the store erases old values. Retained files
+// stay an hour longer than -history, so such an error costs none of it.
+const maxErasureSkew = time.Hour
+
+// clockInDoubt reports whether the system clock, by which the store dates its files, is unchecked or far off.
+func (s *storage) clockInDoubt() bool {
+	c := s.clock.Load()
+	return c == nil || c.Offset().Abs() > maxErasureSkew
+}

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/clusterclock"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/node/store"
@@ -22,6 +24,10 @@ type storage struct {
 	diskID string       // random id, created with the data directory
 	dir    *datadir.Dir // nil for the memory engine
 	disk   disk.Disk    // dir's disk; once the store is open, writes may evict history
+	// servesLists reports whether the store has sorted its keys since the start.
+	servesLists func() bool
+	// clock is nil until it has been compared with those of the other nodes.
+	clock atomic.Pointer[clusterclock.Clock]
 }
 
 // openStorage opens the store. An empty id means the one in the data directory, or a new one.
@@ -29,7 +35,7 @@ func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 	if cfg.store == "memory" {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
 		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks()})
-		return &storage{Store: st, id: who.Node, diskID: who.Disk}, nil
+		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -50,7 +56,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		return err
 	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
-		NoLocks: cfg.noLocks(),
+		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt,
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
 		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})
@@ -60,7 +66,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	opened, err := jsonstore.Open(s.dir.Disk(), options)
 	switch {
 	case err == nil:
-		s.Store, s.disk = opened, opened.Disk()
+		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)
