@@ -285,11 +285,14 @@ func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
 	})
 }
 
+// soon collects a tombstone within three minutes.
+var soon = repair.Options{Every: 30 * time.Second, CollectAfter: time.Minute}
+
 // The keys of a slot are sent only for nodes of earlier releases, which ignore the digest of a fence.
 // Every other key has a lock, as those have that a transaction wrote.
 func TestCollectionSendsNoLiveKeys(t *testing.T) {
 	for _, older := range []bool{false, true} {
-		withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+		withTransactions(t, soon, func(c *txnCluster) {
 			keys := replicatest.Neighbours("k", 60)
 			for i, key := range keys {
 				rec := c.Record(key, c.begin(), "value")
@@ -311,7 +314,7 @@ func TestCollectionSendsNoLiveKeys(t *testing.T) {
 				}
 				return &resp
 			})
-			time.Sleep(20 * time.Minute)
+			time.Sleep(3 * time.Minute)
 			wantNoTombstones(c.Cluster, c.all...)
 			wantDeleted(c.Cluster, "k", c.all...)
 			c.WantHeld(keys[0], "value", c.all...)
@@ -337,7 +340,7 @@ func TestCollectionWaitsForWhatNoDigestShows(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+			withTransactions(t, soon, func(c *txnCluster) {
 				c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 					if req.Op == wire.OpPrepare { // no repair of the damage
 						return &wire.Response{Status: wire.NotReady}
@@ -346,7 +349,7 @@ func TestCollectionWaitsForWhatNoDigestShows(t *testing.T) {
 				})
 				leave(c)
 				c.Write(replicatest.Neighbours("k", 1)[0], c.begin(), "", c.all...)
-				time.Sleep(20 * time.Minute)
+				time.Sleep(3 * time.Minute)
 				c.WantSame(c.all...)
 				if s := c.Nodes[c.all[0]].State(hashring.SlotOf("k")); s.Fence.IsZero() || !s.Watermark.IsZero() {
 					c.T.Errorf("fence %v and watermark %v, want only a fence", s.Fence, s.Watermark)
@@ -358,7 +361,7 @@ func TestCollectionWaitsForWhatNoDigestShows(t *testing.T) {
 
 // The last replica has missed the deletion, and only the collection can tell it.
 func TestCollectionRepairsAReplicaWithAnotherDigest(t *testing.T) {
-	withTransactions(t, repair.Options{Every: 2 * time.Minute}, func(c *txnCluster) {
+	withTransactions(t, soon, func(c *txnCluster) {
 		c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 			if req.Op == wire.OpHandoff { // no anti-entropy
 				return &wire.Response{Status: wire.NotReady}
@@ -367,7 +370,7 @@ func TestCollectionRepairsAReplicaWithAnotherDigest(t *testing.T) {
 		})
 		c.Write("k", c.begin(), "old", c.all...)
 		c.Write("k", c.begin(), "", c.all[:2]...)
-		time.Sleep(20 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		wantNoTombstones(c.Cluster, c.all...)
 		wantDeleted(c.Cluster, "k", c.all...)
 	})
