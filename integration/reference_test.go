@@ -176,7 +176,7 @@ var variables = []struct{ name, readBy, help string }{
 		"library adds to requests. ringkv is not tested with it"},
 	{"CONSUL_PARTITION", "kvnode, kvgateway", "Consul Enterprise admin partition; likewise untested"},
 	{"GOGC", "kvnode, kvgateway", "Go's garbage collection target. If unset, a gateway uses 400, and " +
-		"a node keeps a small heap ballast to collect less often, and lowers it down to 10 as its keys grow"},
+		"a node keeps a small heap ballast to collect less often, and lowers the target as far as 10 as its keys grow"},
 	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives one from " +
 		"`-max-inflight` and its live memory"},
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
