@@ -5,7 +5,8 @@
 // The package does not parse flags (see package settings) and defines no routes.
 //
 // Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
-// TLS, cluster.go keeps the program to its cluster and that one's time, and outdated.go finds programs that are too old for locks.
+// TLS, cluster.go keeps the program to its cluster and that one's time, outdated.go finds programs
+// that are too old for locks, and systemd.go reports the end of the start.
 package program
 
 import (
@@ -264,6 +265,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 			}
 		})
 	}
+	p.Go(p.notifySystemd)
 	select {
 	case <-ctx.Done():
 		p.Log.Info("stopping")
