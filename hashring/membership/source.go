@@ -242,7 +242,7 @@ func (s *Source) Waits() string {
 	case view == nil && errors.Is(trouble, ErrForbidden):
 		return trouble.Error()
 	case view == nil && s.Members.Snapshot() == nil:
-		return "waiting for Consul: is it running, and is CONSUL_HTTP_ADDR right?"
+		return waitingForConsul(trouble)
 	case view == nil && problem != nil:
 		return "can't use the placement in Consul: " + problem.Error()
 	case view == nil:
