@@ -1,13 +1,15 @@
 # Prometheus alerting rules. Page on severity critical; warnings can wait until morning.
 # `page` and `line` lead to what to do. The Debian package has it in /usr/share/doc/ringkv/pages.
+# Each cluster is one job, with all its nodes and gateways. No rule mixes the series of two jobs.
 groups:
   - name: ringkv
     rules:
       - alert: RingkvRequestsFail
         expr: >-
-          sum by (outcome) (rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn",
+          sum by (job, outcome) (rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn",
           outcome=~"internal|no_ring|not_ready|outcome_unknown|overloaded|quorum_unavailable"}[3m]))
-          / scalar(sum(rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn"}[3m]))) > 0.001
+          / on (job) group_left
+          sum by (job) (rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn"}[3m])) > 0.001
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -16,7 +18,7 @@ groups:
           line: '`{{ $labels.outcome }}`'
 
       - alert: RingkvKeysUnavailable
-        expr: max(ringkv_cluster_unavailable_slots) / 4096 > 0
+        expr: max by (job) (ringkv_cluster_unavailable_slots) / 4096 > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -27,8 +29,8 @@ groups:
       # Only nodes have ringkv_replica_slots, so the other programs are gateways.
       - alert: RingkvNoGateway
         expr: >-
-          count(ringkv_replica_slots)
-          unless count(ringkv_ring_passing_nodes unless on (instance) ringkv_replica_slots)
+          count by (job) (ringkv_replica_slots)
+          unless count by (job) (ringkv_ring_passing_nodes unless on (job, instance) ringkv_replica_slots)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -38,7 +40,7 @@ groups:
 
       # An estimate in place of RingkvKeysUnavailable, while gateways are too old for that, or gone.
       - alert: RingkvNodesDown
-        expr: max(ringkv_ring_down_nodes) > 1 unless count(ringkv_cluster_unavailable_slots)
+        expr: max by (job) (ringkv_ring_down_nodes) > 1 unless count by (job) (ringkv_cluster_unavailable_slots)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -46,8 +48,12 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
+      # A job is missed for a day. If there is none at all, the alert has no job, and goes on.
       - alert: RingkvSilent
-        expr: absent(ringkv_ring_passing_nodes)
+        expr: >-
+          (count by (job) (count_over_time(ringkv_ring_passing_nodes[1d]))
+          unless count by (job) (ringkv_ring_passing_nodes))
+          or on () absent(ringkv_ring_passing_nodes)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -56,7 +62,7 @@ groups:
           line: Nothing answers
 
       - alert: RingkvNodeDown
-        expr: max(ringkv_ring_down_nodes + ringkv_ring_evicted_nodes or ringkv_ring_down_nodes) > 0
+        expr: max by (job) (ringkv_ring_down_nodes + ringkv_ring_evicted_nodes or ringkv_ring_down_nodes) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -103,7 +109,7 @@ groups:
       - alert: RingkvSlow
         expr: >-
           histogram_quantile(0.99,
-          sum by (op, le) (rate(ringkv_coordinator_quorum_seconds_bucket[5m]))) > 0.25
+          sum by (job, op, le) (rate(ringkv_coordinator_quorum_seconds_bucket[5m]))) > 0.25
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -112,7 +118,7 @@ groups:
           line: Slow requests
 
       - alert: RingkvConsulSilent
-        expr: max(ringkv_ring_age_seconds) > 60
+        expr: max by (job) (ringkv_ring_age_seconds) > 60
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -147,7 +153,7 @@ groups:
           line: '"the clock of'
 
       - alert: RingkvForeignNode
-        expr: max(ringkv_ring_foreign_nodes) > 0
+        expr: max by (job) (ringkv_ring_foreign_nodes) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -166,7 +172,7 @@ groups:
 
       # The metric is 0 if there never was a backup.
       - alert: RingkvBackupOld
-        expr: time() - max(ringkv_backup_timestamp_seconds) > 26 * 3600
+        expr: time() - max by (job) (ringkv_backup_timestamp_seconds) > 26 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -168,3 +168,71 @@ tests:
       - {eval_time: 29h, alertname: RingkvBackupOld, exp_alerts: []}
       - {eval_time: 53h50m, alertname: RingkvBackupOld, exp_alerts: []}
       - {eval_time: 54h30m, alertname: RingkvBackupOld, exp_alerts: *old}
+
+  # prod has every trouble that is counted over a cluster, and staging has none. The two share addresses.
+  - name: a healthy cluster hides nothing of another job
+    interval: 5m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{job="prod",instance="a"}', values: '1x5'}
+      - {series: 'ringkv_replica_slots{job="prod",instance="a"}', values: '4096x5'}
+      - {series: 'ringkv_ring_down_nodes{job="prod",instance="a"}', values: '2x5'}
+      - {series: 'ringkv_ring_foreign_nodes{job="prod",instance="a"}', values: '1x5'}
+      - {series: 'ringkv_ring_age_seconds{job="prod",instance="a"}', values: '90x5'}
+      - {series: 'ringkv_backup_timestamp_seconds{job="prod",instance="g"}', values: '-100000x5'} # 28h ago
+      - {series: 'ringkv_ring_passing_nodes{job="staging",instance="a"}', values: '3x5'}
+      - {series: 'ringkv_ring_down_nodes{job="staging",instance="a"}', values: '0x5'}
+      - {series: 'ringkv_cluster_unavailable_slots{job="staging",instance="a"}', values: '0x5'}
+      - {series: 'ringkv_backup_timestamp_seconds{job="staging",instance="a"}', values: '0+300x5'}
+      - {series: 'ringkv_ring_passing_nodes{job="staging",instance="b"}', values: '3x5'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RingkvNoGateway",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvNodesDown",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvNodeDown",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvForeignNode",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvConsulSilent",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvBackupOld",job="prod"}', value: 1}
+
+  - name: the traffic of another job dilutes no failures and no latency
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{job="prod",instance="g"}', values: '3x30'}
+      - {series: 'ringkv_cluster_unavailable_slots{job="prod",instance="g"}', values: '9x30'}
+      - {series: 'ringkv_http_requests_total{job="prod",route="/kv",outcome="ok"}', values: '0+99x30'}
+      - {series: 'ringkv_http_requests_total{job="prod",route="/kv",outcome="no_ring"}', values: '0+1x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="prod",op="read",le="0.1"}', values: '0x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="prod",op="read",le="0.5"}', values: '0+50x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="prod",op="read",le="+Inf"}', values: '0+50x30'}
+      - {series: 'ringkv_http_requests_total{job="busy",route="/kv",outcome="ok"}', values: '0+60000x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="busy",op="read",le="0.1"}', values: '0+60000x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="busy",op="read",le="0.5"}', values: '0+60000x30'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="busy",op="read",le="+Inf"}', values: '0+60000x30'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="RingkvRequestsFail",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvKeysUnavailable",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvSlow",job="prod"}', value: 1}
+
+  - name: one job vanishes, and then the last one
+    interval: 5m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{job="prod",instance="g"}', values: '3x2 stale'}
+      - {series: 'ringkv_ring_passing_nodes{job="staging",instance="g"}', values: '3x12 stale'}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RingkvSilent",job="prod"}', value: 1}
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="RingkvSilent",job="prod"}', value: 1}
+          - {labels: '{alertname="RingkvSilent",job="staging"}', value: 1}
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 26h
+        exp_samples:
+          - {labels: '{alertname="RingkvSilent"}', value: 1}
