@@ -16,7 +16,12 @@ BUILD := CGO_ENABLED=0 go build $(BUILD_FLAGS)
 # What is shipped is 12 to 29 % faster on two cores if sysmon, a thread of Go's runtime, never sleeps:
 # https://go.dev/issue/18236. It stays awake to trace the scheduler. 2147483647 ms are 25 days, so the
 # price is a line "SCHED ..." on stderr as often, and at each start on a machine that is up for longer.
-SHIP := CGO_ENABLED=0 go build -trimpath -tags nomsgpack -ldflags "$(LINK) -X runtime.godebugDefault=schedtrace=2147483647"
+# And a crash lists all goroutines before its cause: see deploy/docs/troubleshooting.md#crashes.
+AWAKE := schedtrace=2147483647
+# $(call SHIP,PROGRAM,PACKAGE) builds with that setting. The linker's flag replaces the default GODEBUG that
+# the go command derives from go.mod, //go:debug lines and GOFIPS140, so it repeats that.
+SHIP = CGO_ENABLED=0 go build -trimpath -tags nomsgpack -o $(1) -ldflags "$(LINK) -X runtime.godebugDefault=$$( \
+	go list -tags nomsgpack -f '{{with .DefaultGODEBUG}}{{.}},{{end}}' $(2))$(AWAKE)" $(2)
 COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-compose; else echo docker compose; fi) \
 	-p ringkv -f deploy/compose.yaml
 
@@ -48,8 +53,8 @@ build: programs ## build the programs into bin/
 
 INTO := bin
 programs:
-	$(SHIP) -o $(INTO)/kvnode ./node
-	$(SHIP) -o $(INTO)/kvgateway ./gateway
+	$(call SHIP,$(INTO)/kvnode,./node)
+	$(call SHIP,$(INTO)/kvgateway,./gateway)
 	$(BUILD) -o $(INTO)/ringkv ./deploy/ringkv
 
 include deploy/release.mk
@@ -151,7 +156,7 @@ seeded: ## put each known bug into a copy of the source: a test must fail; about
 # If etcd can't be built, it is left out. The program that asks it shall not slow it down: hence SHIP.
 etcd:
 	@test -x bin/etcd || echo "building etcd from source, once. That takes about a minute on two cores."
-	@cd deploy/bench/etcd && $(SHIP) -o ../../../bin/etcdload . && CGO_ENABLED=0 go build -trimpath \
+	@cd deploy/bench/etcd && $(call SHIP,../../../bin/etcdload,.) && CGO_ENABLED=0 go build -trimpath \
 		-ldflags "-s -w" -o ../../../bin/etcd go.etcd.io/etcd/server/v3 || true
 
 bench: build consul etcd ## measure beside Consul's KV and etcd: 20 minutes; TRY=1 for a quick look

@@ -63,8 +63,8 @@ images: CA_BUNDLE = $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /e
 	/etc/ssl/ca-bundle.pem /etc/ssl/cert.pem))
 images: consul ## build the images ringkv/node, ringkv/gateway, ringkv/cli and ringkv/consul; takes REGISTRY and ARCH
 	@mkdir -p bin/image/empty
-	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvnode ./node
-	GOOS=linux GOARCH=$(ARCH) $(SHIP) -o bin/image/kvgateway ./gateway
+	GOOS=linux GOARCH=$(ARCH) $(call SHIP,bin/image/kvnode,./node)
+	GOOS=linux GOARCH=$(ARCH) $(call SHIP,bin/image/kvgateway,./gateway)
 	GOOS=linux GOARCH=$(ARCH) $(BUILD) -o bin/image/ringkv ./deploy/ringkv
 	@test -n "$(CA_BUNDLE)" || { echo "there are no CA certificates here: name a file in CA_BUNDLE" >&2; exit 1; }
 	install -m 644 $(CA_BUNDLE) bin/image/ca-certificates.crt
