@@ -5,17 +5,19 @@
 # Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
 PREFIX ?= /usr/local
 DOCS = $(DESTDIR)$(PREFIX)/share/doc/ringkv
+POLICIES := share/ringkv/policies
 BASH_COMPLETIONS := share/bash-completion/completions
 # Debian's zsh looks in site-functions only below /usr/local, so the package uses another directory.
 ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
 PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
 	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
-	deploy/bench/bench.svg gateway/page/page.png
+	$(wildcard deploy/package/policies/*.hcl) deploy/bench/bench.svg gateway/page/page.png
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
 	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
 	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
-	install -d $(addprefix $(DESTDIR)$(PREFIX)/,$(BASH_COMPLETIONS) $(ZSH_COMPLETIONS))
+	install -d $(addprefix $(DESTDIR)$(PREFIX)/,$(POLICIES) $(BASH_COMPLETIONS) $(ZSH_COMPLETIONS))
+	install -m 644 deploy/package/policies/*.hcl $(DESTDIR)$(PREFIX)/$(POLICIES)
 	install -m 644 deploy/ringkv/completion/ringkv.bash $(DESTDIR)$(PREFIX)/$(BASH_COMPLETIONS)/ringkv
 	install -m 644 deploy/ringkv/completion/_ringkv $(DESTDIR)$(PREFIX)/$(ZSH_COMPLETIONS)
 	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
@@ -44,7 +46,7 @@ release: ## build all for Linux and macOS, amd64 and arm64, in bin/release/
 	set -e; for arch in amd64 arm64; do $(MAKE) deb ARCH=$$arch VERSION=$(VERSION); for os in linux darwin; do \
 		$(MAKE) install $(call FOR,$$os,$$arch); \
 		(cd bin/tree && tar --owner=0 --group=0 -czf ../release/ringkv_$(VERSION)_$${os}_$$arch.tar.gz \
-			bin/* share/doc/ringkv $(BASH_COMPLETIONS)/ringkv $(ZSH_COMPLETIONS)/_ringkv); \
+			bin/* share/doc/ringkv $(POLICIES) $(BASH_COMPLETIONS)/ringkv $(ZSH_COMPLETIONS)/_ringkv); \
 	done; done
 	cd bin/release && sha256sum * >SHA256SUMS
 

@@ -3,45 +3,32 @@
 package containers
 
 import (
-	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/moby/moby/api/types/container"
-	"github.com/testcontainers/testcontainers-go"
-	inside "github.com/testcontainers/testcontainers-go/exec"
-
-	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
 
 // The Debian package from its installation to its end, on a machine that has nothing else.
 func TestPackage(t *testing.T) {
 	tier.Long(t)
-	run := debian(t)
-	// Like systemd, systemctl returns before the programs listen.
-	waitServing := func() {
-		t.Helper()
-		load.Eventually(t, time.Minute, "the gateway serves", func() error {
-			if why := run("ringkv status >/tmp/status 2>&1 || tail /tmp/status /var/log/ringkv-*"); why != "" {
-				return errors.New(why)
-			}
-			return nil
-		})
-	}
+	m := startMachines(t, 1)[0]
+	run := m.run
 	key := func() string {
 		t.Helper()
-		waitServing()
+		m.await("ringkv status")                // a restart of both may end before the gateway has found the node again
 		return run("ringkv export 2>/dev/null") // without its progress messages
 	}
 
-	run("dpkg -i /ringkv.deb")
+	run("dpkg -i ringkv_*.deb")
+	// No test can wait for as long as a large directory takes to load.
+	if got := run("systemctl show --value --property TimeoutStartUSec ringkv-node"); got != "infinity" {
+		t.Errorf("systemd kills a node that loads its data for %s", got)
+	}
 	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service " +
 		"ringkv-backup.service ringkv-backup.timer"); got != "" {
 		t.Errorf("the units are wrong: %s", got)
@@ -55,17 +42,17 @@ func TestPackage(t *testing.T) {
 		printf 'RINGKV_NODES=127.0.0.1:5000\nRINGKV_REPLICAS=1\n' >>/etc/default/ringkv-$program
 	done`)
 	run("systemctl start ringkv-node ringkv-gateway")
-	waitServing()
+	m.await("ringkv status")
 	run(`echo '{"key":"a","value":"written"}' >/tmp/keys; ringkv import /tmp/keys`)
-	before, node := key(), run("cat /run/ringkv-node")
+	before, node := key(), m.pid("ringkv-node")
 
 	run(`printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
-		dpkg -i /ringkv.deb; rm /usr/sbin/policy-rc.d`)
-	if got := run("cat /run/ringkv-node"); got != node {
+		dpkg -i ringkv_*.deb; rm /usr/sbin/policy-rc.d`)
+	if got := m.pid("ringkv-node"); got != node {
 		t.Error("the upgrade has restarted the node, though policy-rc.d forbids that")
 	}
-	run("dpkg -i /ringkv.deb")
-	if got := run("cat /run/ringkv-node"); got == node {
+	run("dpkg -i ringkv_*.deb")
+	if got := m.pid("ringkv-node"); got == node {
 		t.Error("the upgrade hasn't restarted the node")
 	}
 	if got := key(); got != before {
@@ -73,14 +60,19 @@ func TestPackage(t *testing.T) {
 	}
 
 	run("dpkg --remove ringkv")
-	if got := run("ls /run/ringkv-*  2>/dev/null || true"); got != "" {
+	if got := run("grep -ls '^kv' /proc/[0-9]*/comm || true"); got != "" {
 		t.Errorf("programs run after their removal: %s", got)
 	}
-	run("dpkg -i /ringkv.deb; systemctl start ringkv-node ringkv-gateway")
+	run("dpkg -i ringkv_*.deb; systemctl start ringkv-node ringkv-gateway")
 	if got := key(); got != before {
 		t.Errorf("after the removal and another installation, the keys are %q, want %q", got, before)
 	}
-	run("dpkg --purge ringkv")
+	run("echo RINGKV_BACKUP=/var/backups/ringkv >>/etc/default/ringkv-backup; systemctl start ringkv-backup")
+
+	// An upgrade is complete even if a program doesn't start afterwards.
+	run("echo RINGKV_REPLICAS=0 >>/etc/default/ringkv-node; dpkg -i ringkv_*.deb; systemctl is-failed ringkv-node")
+
+	run("dpkg --purge ringkv; ls /var/backups/ringkv/ringkv-*")
 	if got := run("ls -d /var/lib/ringkv /etc/default/ringkv-* 2>/dev/null || true"); got != "" {
 		t.Errorf("a purge leaves %s", got)
 	}
@@ -133,51 +125,5 @@ func TestInstall(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(docs, string(link[1]))); err != nil {
 			t.Errorf("a link of the installed manual leads nowhere: %v", err)
 		}
-	}
-}
-
-// debian starts a container with Debian and the package, and returns what runs a command there.
-func debian(t *testing.T) func(command string) string {
-	t.Helper()
-	if _, err := exec.LookPath("mmdebstrap"); err != nil {
-		cannot(t, "there is no mmdebstrap: apt-get install mmdebstrap")
-	}
-	c, dir := connect(t), t.TempDir()
-	output := func(name string, args ...string) string {
-		t.Helper()
-		cmd := exec.Command(name, args...)
-		cmd.Dir = root
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %v: %s", cmd, err, out)
-		}
-		return string(out)
-	}
-	output("mmdebstrap", "--variant=essential", "--include=adduser,systemd", "stable",
-		filepath.Join(dir, "debian.tar"))
-	built := regexp.MustCompile(`created package: (\S+)`).FindStringSubmatch(output("make", "deb"))
-	c.must("copy the package", copyFile(filepath.Join(dir, "ringkv.deb"), filepath.Join(root, built[1])))
-	c.must("copy systemctl", copyFile(filepath.Join(dir, "systemctl"), "testdata/systemctl"))
-	c.must("write a Dockerfile", os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(
-		"FROM scratch AS debian\nADD debian.tar /\nCOPY ringkv.deb /\nCOPY systemctl /usr/local/bin/\n"+
-			"RUN mkdir -p /run/systemd/system\n"), 0o600))
-	image, err := buildImage(dir, "debian")
-	c.must("build an image of Debian", err)
-	ctr, err := testcontainers.Run(t.Context(), image, testcontainers.WithCmd("sleep", "infinity"),
-		testcontainers.WithHostConfigModifier(func(host *container.HostConfig) {
-			host.Init = new(true) // removes what has ended
-		}))
-	testcontainers.CleanupContainer(t, ctr, testcontainers.StopTimeout(0))
-	c.must("start Debian", err)
-	return func(command string) string {
-		t.Helper()
-		status, out, err := ctr.Exec(t.Context(), []string{"sh", "-ec", command}, inside.Multiplexed())
-		c.must(command, err)
-		text, err := io.ReadAll(out)
-		c.must(command, err)
-		if status != 0 {
-			t.Fatalf("%s: exit status %d: %s", command, status, text)
-		}
-		return strings.TrimSpace(string(text))
 	}
 }

@@ -47,16 +47,10 @@ func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 	return NewCluster(t, o)
 }
 
-// documentedRules returns what deploy/docs/security.md has as the rules of nodes or gateways.
+// documentedRules returns the package's policy for "nodes" or "gateways".
 func documentedRules(t *testing.T, programs string) string {
 	t.Helper()
-	text := string(read(t, "../../deploy/docs/security.md"))
-	_, text, found := strings.Cut(text, " # "+programs+"\n")
-	rules, _, _ := strings.Cut(text, "\n\n")
-	if !found || !strings.Contains(rules, "service") {
-		t.Fatalf("deploy/docs/security.md has no rules of %s", programs)
-	}
-	return rules
+	return string(read(t, "../../deploy/package/policies/ringkv-"+strings.TrimSuffix(programs, "s")+".hcl"))
 }
 
 // A question is a request, and the status that answers it.
