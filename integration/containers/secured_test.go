@@ -60,7 +60,9 @@ func TestSecuredClusterByPasting(t *testing.T) {
 			t.Fatalf("the pasted lines don't print %q:\n%s", want, out)
 		}
 	}
-	first.run("systemctl is-active ringkv-backup.timer; journalctl -u ringkv-backup | grep '3 keys of one moment'")
+	first.run("systemctl is-active ringkv-backup.timer")
+	// The history of a new cluster begins a few seconds after its nodes have joined.
+	first.await("systemctl start ringkv-backup; journalctl -u ringkv-backup | grep '3 keys of one moment'")
 	for _, m := range machines {
 		m.run("systemctl is-enabled ringkv-node; systemctl is-enabled ringkv-gateway")
 		m.wantGuarded(5000)
