@@ -154,8 +154,8 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	backup, err := backups.Fetch(ctx, r.from, r.tally)
-	defer backup.Close()
 	if r.remark(ctx, backup.About); err == nil {
+		defer backup.Close()
 		err = r.checkSelection()
 	}
 	if err != nil {

@@ -93,10 +93,10 @@ func publish(t testing.TB, in *memory, to Recipients, lines string) (name string
 // restore returns the lines that a restore would store. It calls checked between its two reads.
 func restore(t testing.TB, from Source, checked func()) (string, error) {
 	backup, err := Fetch(t.Context(), from, nil)
-	defer backup.Close()
 	if err != nil {
 		return "", err
 	}
+	defer backup.Close()
 	checked()
 	records, done, err := backup.Records(t.Context())
 	if err != nil {

@@ -168,13 +168,15 @@ type Copy struct {
 	keys Identities
 }
 
-// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, also after an error.
+// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, unless there is an error.
 func Fetch(ctx context.Context, from Source, seen func(key string)) (c Copy, err error) {
 	if c.file, err = output.TempFile(); err != nil {
 		return c, tempError(err)
 	}
 	c.keys = from.Identities
-	c.Contents, err = check(ctx, from, seen, tempWriter{c.file})
+	if c.Contents, err = check(ctx, from, seen, tempWriter{c.file}); err != nil {
+		c.Close()
+	}
 	return c, err
 }
 
