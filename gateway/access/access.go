@@ -9,8 +9,8 @@
 //
 // Start reading at classify in this file, then at Client.May. cache.go caches decisions,
 // authorize.go batches the calls to Consul, and consul.go interprets its responses. probe.go
-// detects whether Consul is up and has ACLs, and outage.go decides what a token may do during a
-// Consul outage.
+// detects whether Consul is up and has ACLs, outage.go decides what a token may do during a Consul
+// outage, and patience.go lets requests wait for the end of a short one.
 package access
 
 import (
@@ -52,15 +52,18 @@ type Control struct {
 	tokenless  prometheus.Counter
 	probeToken string // a random token that no Consul knows
 
-	acls    atomic.Pointer[bool]      // whether Consul has ACLs; nil before the first probe
-	probed  chan struct{}             // closed once acls is set
-	outage  atomic.Pointer[time.Time] // start of the current Consul outage; nil if there is none
-	failed  chan struct{}             // makes Run probe Consul after a failed call
-	warning atomic.Pointer[string]    // the current Status.Warning
+	acls    atomic.Pointer[bool]          // whether Consul has ACLs; nil before the first probe
+	probed  atomic.Pointer[chan struct{}] // closed and replaced whenever Consul answers a probe
+	outage  atomic.Pointer[time.Time]     // start of the current Consul outage; nil if there is none
+	failed  chan struct{}                 // makes Run probe Consul after a failed call
+	warning atomic.Pointer[string]        // the current Status.Warning
 
 	renewing        sync.WaitGroup      // background renewals of expired decisions
 	calls           *semaphore.Weighted // bounds concurrent calls to Consul
 	unverifiedCalls *semaphore.Weighted // bounds the calls about tokens never seen valid
+
+	waiting           *limits.Queue // bounds the patient requests that wait for Consul
+	unverifiedWaiting *limits.Queue // bounds those with tokens never seen valid
 
 	callLimit, cacheLimit *limits.Limit
 	lastWarned            rate.Sometimes // throttles warnings about Consul's responses
@@ -74,7 +77,7 @@ type Control struct {
 
 // New returns a Control.
 func New(o Options) *Control {
-	ac := &Control{Options: o, probeToken: rand.Text(), probed: make(chan struct{}),
+	ac := &Control{Options: o, probeToken: rand.Text(),
 		lastWarned: rate.Sometimes{Interval: time.Minute},
 		failed:     make(chan struct{}, 1), tokens: map[hash]*token{}, unknownTokens: map[hash]time.Time{},
 		calls: semaphore.NewWeighted(maxCalls), unverifiedCalls: semaphore.NewWeighted(maxUnverifiedCalls),
@@ -82,9 +85,14 @@ func New(o Options) *Control {
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests without a Consul ACL token, which a stricter -trust may reject."})}
 	o.Metrics.MustRegister(ac.tokenless)
+	ac.probed.Store(new(make(chan struct{})))
 	const advice = "add a gateway, or add clients that read many keys to -trust"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)
 	ac.cacheLimit = o.Limits.Declare("acl_cache", maxDecisions, "cached answers about tokens", advice)
+	waitLimit := o.Limits.Declare("acl_waiting", maxWaiting, "requests that wait for Consul to check a token",
+		"check Consul's leader and latency, or add a gateway")
+	ac.waiting = waitLimit.Queue(maxWaiting, 0, errBusy.Detail)
+	ac.unverifiedWaiting = waitLimit.Queue(maxUnverifiedWaiting, 0, errBusy.Detail)
 	return ac
 }
 
@@ -94,6 +102,7 @@ type Request struct {
 	Trusted bool   // the request is certain to come from a network in Options.Trust
 	Doubt   string // why the request is not trusted although its source address is
 	Plain   bool   // the request should have used TLS: its token may have been overheard
+	Patient bool   // the client doesn't retry, so checks wait for several seconds if Consul stalls
 }
 
 // A Client is the sender of a request, whose permissions can be checked. The zero Client is
@@ -103,6 +112,7 @@ type Client struct {
 	token   string // never empty unless control is nil
 	id      hash   // hash of the token
 	doubt   string // Request.Doubt, for error messages
+	patient bool   // Request.Patient
 }
 
 // Client identifies the sender of a request, or returns an *Error if it can't be served at all. The
@@ -112,7 +122,7 @@ func (ac *Control) Client(ctx context.Context, r Request) (Client, error) {
 		ac.tokenless.Inc()
 	}
 	if ac.Trust.On() && !r.Trusted && ac.Consul != nil && ac.acls.Load() == nil {
-		ac.awaitProbe(ctx)
+		ac.awaitProbe(ctx, r)
 	}
 	return ac.classify(r, ac.acls.Load())
 }
@@ -143,7 +153,7 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	case token == "":
 		token = anonymous
 	}
-	return Client{ac, token, hashOf(token), r.Doubt}, nil
+	return Client{ac, token, hashOf(token), r.Doubt, r.Patient}, nil
 }
 
 // onlyTrusted returns the end of an error message for when tokens can't be checked: who is served

@@ -46,7 +46,16 @@ type batch struct {
 
 // authorize returns the decision on a set of questions: from the cache if it is fresh, otherwise
 // from Consul. If Consul is down or slow, it may fall back to a stale decision: see usableStale.
-func (c Client) authorize(ctx context.Context, s set) (decision, error) {
+func (c Client) authorize(ctx context.Context, s set) (r decision, err error) {
+	err = c.persist(ctx, func() error {
+		r, err = c.authorizeOnce(ctx, s)
+		return err
+	})
+	return r, err
+}
+
+// authorizeOnce is one attempt of authorize. It makes no call during an outage.
+func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 	last, fresh := c.control.lookUp(c.id, s.hash)
 	if fresh {
 		return last, nil
@@ -75,6 +84,7 @@ func (c Client) authorize(ctx context.Context, s set) (decision, error) {
 				why = errBusy
 			}
 		case <-ctx.Done():
+			why = errSlow
 		}
 	}
 	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.usableStale(last) {
@@ -120,7 +130,7 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	ctx = context.WithoutCancel(ctx)
 	defer close(b.done)
 	turns := []*semaphore.Weighted{t.turn, ac.calls}
-	if !ac.isValid(t) {
+	if !ac.isVerified(c.id) {
 		turns = []*semaphore.Weighted{t.turn, ac.unverifiedCalls, ac.calls}
 	}
 	waiting, cancel := context.WithTimeout(ctx, consulTimeout)

@@ -83,11 +83,12 @@ func (ac *Control) lookUpLocked(id, set hash) (r decision, fresh bool) {
 	return r, !r.at.IsZero() && time.Since(r.at) < ttl
 }
 
-// isValid reports whether Consul has accepted a token before.
-func (ac *Control) isValid(t *token) bool {
+// isVerified reports whether Consul has accepted a token before.
+func (ac *Control) isVerified(id hash) bool {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	return t.valid
+	t := ac.tokens[id]
+	return t != nil && t.valid
 }
 
 // name returns how Consul refers to a token in denials.

@@ -18,15 +18,17 @@ import (
 type fake struct {
 	took time.Duration // for an answer
 
-	mu     sync.Mutex // guards what follows
-	tokens map[string]map[string]Permission
-	expiry map[string]time.Time // of some tokens
-	vague  error                // in place of each expiry time
-	down   error                // in place of each answer
-	calls  []string             // tokens that it was asked about
-	sizes  []int                // of these calls
-	now    int                  // calls under way
-	most   int                  // of them at once
+	mu      sync.Mutex // guards what follows
+	tokens  map[string]map[string]Permission
+	expiry  map[string]time.Time // of some tokens
+	vague   error                // in place of each expiry time
+	down    error                // in place of each answer
+	stalled time.Time            // no answer comes before this
+	broken  string               // a token about which each call fails
+	calls   []string             // tokens that it was asked about
+	sizes   []int                // of these calls
+	now     int                  // calls under way
+	most    int                  // of them at once
 }
 
 func newFake() *fake {
@@ -40,8 +42,9 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 	f.calls, f.sizes = append(f.calls, token), append(f.sizes, len(questions))
 	f.now++
 	f.most = max(f.most, f.now)
+	took := max(f.took, time.Until(f.stalled))
 	f.mu.Unlock()
-	timer := time.NewTimer(f.took)
+	timer := time.NewTimer(took)
 	defer timer.Stop()
 	var err error
 	select {
@@ -52,6 +55,9 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.now--
+	if token == f.broken {
+		err = errors.New("502 from a proxy")
+	}
 	if err = errors.Join(err, f.down); err != nil {
 		return Answer{}, err
 	}

@@ -65,9 +65,8 @@ func (ac *Control) probe(ctx context.Context) bool {
 		return false
 	}
 	ac.outage.Store(nil)
-	if ac.acls.Swap(&has) == nil {
-		close(ac.probed)
-	}
+	ac.acls.Store(&has)
+	ac.announceProbe()
 	switch {
 	case has && !ac.Trust.On():
 		ac.warnAuthOff()
@@ -80,14 +79,20 @@ func (ac *Control) probe(ctx context.Context) bool {
 	return true
 }
 
-// awaitProbe waits for the first successful probe, for consulTimeout at most.
-func (ac *Control) awaitProbe(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
-	defer cancel()
-	select {
-	case <-ac.probed:
-	case <-ctx.Done():
-	}
+// awaitProbe waits for the first successful probe, for consulTimeout at most unless r is patient.
+func (ac *Control) awaitProbe(ctx context.Context, r Request) {
+	_ = Client{control: ac, patient: r.Patient}.persist(ctx, func() error { // classify reports the failure
+		if probed := ac.nextProbe(); ac.acls.Load() == nil {
+			ctx, cancel := context.WithTimeout(ctx, consulTimeout)
+			defer cancel()
+			select {
+			case <-probed:
+			case <-ctx.Done():
+				return errNotKnown
+			}
+		}
+		return nil
+	})
 }
 
 func (ac *Control) warnAuthOff() {

@@ -1,10 +1,13 @@
 package httpapi
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
@@ -133,6 +136,27 @@ func TestTokensComeByTLS(t *testing.T) {
 	if w := do(r, "GET https://x/kv/app/a", nil, "X-Consul-Token: app"); w.Code != 404 {
 		t.Errorf("by TLS: %d %s, want 404", w.Code, w.Body)
 	}
+}
+
+// Consul's clients don't retry, so their requests wait for Consul. Others hear at once that it is away.
+func TestOnlyConsulsRoutesWaitForConsul(t *testing.T) {
+	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
+	synctest.Test(t, func(t *testing.T) {
+		c := newConsul()
+		r.Access = accesstest.Start(t, "none", c)
+		synctest.Wait()
+		c.End()
+		for path, waits := range map[string]bool{"/v1/kv/app/a": true, "/v1/txn": true, "/kv/v1/a": false} {
+			began := time.Now()
+			client, err := r.Client(httptest.NewRequest("GET", path+"?token=app", nil))
+			if err == nil {
+				err = client.Valid(t.Context())
+			}
+			if took := time.Since(began); !errors.Is(err, access.ErrNotKnown) || (took > 0) != waits {
+				t.Errorf("%s: %v after %v, want a wait: %v", path, err, took, waits)
+			}
+		}
+	})
 }
 
 func TestConsulDoesNotSay(t *testing.T) {
