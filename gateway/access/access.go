@@ -8,9 +8,10 @@
 // and gateways to each other (see packages identity and callers).
 //
 // Start reading at classify in this file, then at Client.May. cache.go caches decisions,
-// authorize.go batches the calls to Consul, and consul.go interprets its responses. probe.go
-// detects whether Consul is up and has ACLs, outage.go decides what a token may do during a Consul
-// outage, and patience.go lets requests wait for the end of a short one.
+// authorize.go batches the calls to Consul, and consul.go interprets its responses. proof.go keeps
+// decisions on whole prefixes, prover.go makes the calls for them, and staleness.go says which agents
+// may answer those. probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
+// may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
 package access
 
 import (
@@ -23,6 +24,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -39,6 +41,10 @@ type Options struct {
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
 	Limits  *limits.Set // may be nil
+
+	// Agent is a client of the same agent as Consul, with the program's own token. It reads the agent's
+	// settings. If it is nil, no prefix is proven, and tokens are checked key by key.
+	Agent *api.Client
 
 	// Placement is the key in Consul's KV that holds the placement. Write permission on it authorizes
 	// operator commands: whoever has that can wreck the cluster anyway.
@@ -58,6 +64,11 @@ type Control struct {
 	failed  chan struct{}                 // makes Run probe Consul after a failed call
 	warning atomic.Pointer[string]        // the current Status.Warning
 
+	prover         prover                       // nil if no prefix is ever proven
+	verdict        atomic.Pointer[agentVerdict] // nil if the agent's settings have to be read
+	loggedObstacle atomic.Pointer[string]       // the obstacle of the last verdict
+	loggedPolicies sync.Once                    // logs that a token has too many policies for proofs
+
 	renewing        sync.WaitGroup      // background renewals of expired decisions
 	calls           *semaphore.Weighted // bounds concurrent calls to Consul
 	unverifiedCalls *semaphore.Weighted // bounds the calls about tokens never seen valid
@@ -71,6 +82,7 @@ type Control struct {
 	mu            sync.Mutex // guards what follows
 	tokens        map[hash]*token
 	decisions     int                // number of cached decisions, over all tokens
+	proofs        int                // number of proven prefixes, over all tokens
 	unknownTokens map[hash]time.Time // negative cache: when Consul rejected each token
 	answered      time.Time          // when Consul last answered about a client's token
 }
@@ -85,6 +97,9 @@ func New(o Options) *Control {
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests without a Consul ACL token, which a stricter -trust may reject."})}
 	o.Metrics.MustRegister(ac.tokenless)
+	if consul, ok := o.Consul.(agent); ok && o.Agent != nil {
+		ac.prover = agentProver{consul, o.Agent}
+	}
 	ac.probed.Store(new(make(chan struct{})))
 	const advice = "add a gateway, or add clients that read many keys to -trust"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)

@@ -30,6 +30,7 @@ const (
 // A set is a group of questions whose answers are cached as one decision, under the hash.
 type set struct {
 	hash
+	keys      []string // proofs that cover these allow all questions
 	questions []Question
 }
 
@@ -56,13 +57,13 @@ func (c Client) authorize(ctx context.Context, s set) (r decision, err error) {
 
 // authorizeOnce is one attempt of authorize. It makes no call during an outage.
 func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
-	last, fresh := c.control.lookUp(c.id, s.hash)
+	last, fresh := c.control.lookUp(c.id, s.hash, s.keys)
 	if fresh {
 		return last, nil
 	}
-	why := errNotKnown
+	why, hasStale := errNotKnown, c.control.usableStale(last)
 	if c.control.outage.Load() == nil {
-		wait, hasStale := 2*consulTimeout, c.control.usableStale(last)
+		wait := 2 * consulTimeout
 		if hasStale {
 			wait = renewTimeout
 		}
@@ -87,8 +88,11 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 			why = errSlow
 		}
 	}
-	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.usableStale(last) {
+	if last, fresh = c.control.lookUp(c.id, s.hash, s.keys); fresh || c.control.usableStale(last) {
 		return last, nil
+	}
+	if hasStale && why == errSlow && ctx.Err() == nil { // the stale decision is gone, so the call is worth a wait
+		return c.authorizeOnce(ctx, s)
 	}
 	return last, why
 }
@@ -142,22 +146,28 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 		}
 		defer turn.Release(1)
 	}
+	calling, cancel := context.WithTimeout(ctx, consulTimeout)
+	defer cancel()
+	if b.err == nil {
+		c.renewProofs(calling, t, b)
+	}
 	questions := ac.sealBatch(c.id, t, b)
 	var a Answer
+	var at time.Time
 	if b.err == nil && len(questions) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, consulTimeout)
-		defer cancel()
-		if a, b.err = ac.Consul.Ask(ctx, c.token, questions); b.err != nil {
+		a, b.err = ac.Consul.Ask(calling, c.token, questions)
+		if at = time.Now(); b.err != nil {
 			ac.warnThrottled("can't reach Consul to authorize a client's ACL token", "error", b.err)
 		} else if !a.Unknown {
-			c.fetchExpiry(ctx, t)
+			c.fetchExpiry(calling, t)
+			c.reviewProofs(ctx, t, b, a.Allowed)
 		}
 		if a.Strange != "" {
 			ac.warnThrottled("unrecognized ACL response from Consul, treated as a denial",
 				"answer", a.Strange)
 		}
 	}
-	ac.finishBatch(c.id, t, b, a)
+	ac.finishBatch(c.id, t, b, a, at)
 	if b.err != nil && b.err != errBusy {
 		select {
 		case ac.failed <- struct{}{}:
@@ -192,7 +202,7 @@ func (ac *Control) sealBatch(id hash, t *token, b *batch) (questions []Question)
 		t.next = nil
 	}
 	b.sets = slices.DeleteFunc(b.sets, func(s set) bool {
-		r, fresh := ac.lookUpLocked(id, s.hash)
+		r, fresh := ac.lookUpLocked(id, s.hash, s.keys)
 		if fresh {
 			b.answers[s.hash] = r
 			delete(t.pending, s.hash)
@@ -205,8 +215,9 @@ func (ac *Control) sealBatch(id hash, t *token, b *batch) (questions []Question)
 	return questions
 }
 
-// finishBatch caches Consul's answer to the questions that sealBatch returned.
-func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer) {
+// finishBatch caches Consul's answer to the questions that sealBatch returned, which it gave at
+// that time.
+func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Time) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	defer ac.releaseLocked(id, t)
@@ -219,8 +230,7 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer) {
 	if b.err != nil || len(b.sets) == 0 {
 		return
 	}
-	now := time.Now()
-	ac.answered = now
+	ac.answered = time.Now()
 	if a.Unknown {
 		ac.markUnknownLocked(id, t)
 	} else {
@@ -232,7 +242,7 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer) {
 	}
 	n := 0
 	for _, s := range b.sets {
-		r := decision{at: now, unknown: a.Unknown, expiryKnown: t.expiryKnown}
+		r := decision{at: at, unknown: a.Unknown, expiryKnown: t.expiryKnown}
 		for i := range s.questions {
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)

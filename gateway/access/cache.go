@@ -2,6 +2,7 @@ package access
 
 import (
 	"hash/maphash"
+	"math"
 	"math/bits"
 	"time"
 
@@ -30,6 +31,7 @@ type token struct {
 	valid     bool   // Consul has accepted the token
 	name      string // how Consul refers to the token in denials
 	decisions map[hash]decision
+	proofs    proofs
 
 	expiryKnown bool
 	expires     time.Time // zero if the token never expires
@@ -52,6 +54,8 @@ type decision struct {
 // allowed is a bit set of the questions in a set that Consul allowed.
 type allowed [AtOnce / 64]uint64
 
+var everything = allowed{math.MaxUint64, math.MaxUint64}
+
 func (a *allowed) set(i int)      { a[i/64] |= 1 << (i % 64) }
 func (a *allowed) has(i int) bool { return a[i/64]&(1<<(i%64)) != 0 }
 
@@ -62,25 +66,28 @@ func (a *allowed) count() (n int) {
 	return n
 }
 
-// lookUp returns the cached decision on a set of questions, and whether it is within its TTL. A
-// token past its expiry time counts as unknown, whatever is cached.
-func (ac *Control) lookUp(id, set hash) (r decision, fresh bool) {
+// lookUp returns the cached decision on a set of questions about keys, and whether it is within its
+// TTL. That is the set's own, unless it has expired and newer proofs cover the keys. A token past its
+// expiry time counts as unknown, whatever is cached.
+func (ac *Control) lookUp(id, set hash, keys []string) (r decision, fresh bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	return ac.lookUpLocked(id, set)
+	return ac.lookUpLocked(id, set, keys)
 }
 
-func (ac *Control) lookUpLocked(id, set hash) (r decision, fresh bool) {
-	ttl := decisionTTL
+func (ac *Control) lookUpLocked(id, set hash, keys []string) (r decision, fresh bool) {
+	ttl, now := decisionTTL, time.Now()
 	if at, ok := ac.unknownTokens[id]; ok {
 		r, ttl = decision{at: at, unknown: true}, unknownTokenTTL
 	} else if t := ac.tokens[id]; t != nil {
-		if !t.expires.IsZero() && !time.Now().Before(t.expires) {
+		if !t.expires.IsZero() && !now.Before(t.expires) {
 			return decision{at: t.expires, unknown: true}, true
 		}
-		r = t.decisions[set]
+		if r = t.decisions[set]; now.Sub(r.at) >= ttl && t.proofs.at.After(r.at) && t.proofs.use(keys, now) {
+			return decision{allowed: everything, at: t.proofs.at, expiryKnown: t.expiryKnown}, t.proofs.fresh(now)
+		}
 	}
-	return r, !r.at.IsZero() && time.Since(r.at) < ttl
+	return r, !r.at.IsZero() && now.Sub(r.at) < ttl
 }
 
 // isVerified reports whether Consul has accepted a token before.
@@ -129,6 +136,7 @@ func (ac *Control) evictLocked() {
 func (ac *Control) markUnknownLocked(id hash, t *token) {
 	ac.decisions -= len(t.decisions)
 	clear(t.decisions)
+	ac.setProofsLocked(t, nil)
 	t.valid = false
 	if len(ac.unknownTokens) >= maxUnknownTokens {
 		for victim := range ac.unknownTokens {
@@ -139,9 +147,9 @@ func (ac *Control) markUnknownLocked(id hash, t *token) {
 	ac.unknownTokens[id] = time.Now()
 }
 
-// releaseLocked drops the entry of a token that has no decisions and no pending batch.
+// releaseLocked drops the entry of a token that has no decisions, no proofs and no pending batch.
 func (ac *Control) releaseLocked(id hash, t *token) {
-	if len(t.decisions) == 0 && t.batches == 0 {
+	if len(t.decisions) == 0 && len(t.proofs.list) == 0 && t.batches == 0 {
 		delete(ac.tokens, id)
 	}
 }

@@ -19,11 +19,11 @@ func (c Client) May(ctx context.Context, p Permission, key string) error {
 		return nil
 	}
 	of := hashOf(key)
-	r, fresh := c.control.lookUp(c.id, of)
+	r, fresh := c.control.lookUp(c.id, of, []string{key})
 	if !fresh {
 		var err error
 		// Both permissions are fetched in one call: a client that reads a key may soon write it.
-		if r, err = c.authorize(ctx, set{of, []Question{{key, Read}, {key, Write}}}); err != nil {
+		if r, err = c.authorize(ctx, set{of, []string{key}, []Question{{key, Read}, {key, Write}}}); err != nil {
 			return err
 		}
 	}
@@ -57,9 +57,9 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 	}
 	for done := 0; done < len(keys); {
 		n, of := nextSet(p, keys[done:])
-		r, fresh := c.control.lookUp(c.id, of)
+		r, fresh := c.control.lookUp(c.id, of, keys[done:done+n])
 		if !fresh {
-			s := set{of, make([]Question, n)}
+			s := set{of, slices.Clone(keys[done : done+n]), make([]Question, n)}
 			for i := range n {
 				s.questions[i] = Question{keys[done+i], p}
 			}
@@ -85,9 +85,25 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 
 // Valid authenticates the client: it returns an *Error if Consul doesn't know its token.
 func (c Client) Valid(ctx context.Context) error {
-	_, err := c.Which(ctx, Read, []string{unmatchedKey})
-	return err
+	if c.Free() {
+		return nil
+	}
+	r, fresh := c.control.lookUp(c.id, validity.hash, nil)
+	if !fresh {
+		var err error
+		if r, err = c.authorize(ctx, validity); err != nil {
+			return err
+		}
+	}
+	if r.unknown {
+		return errUnknownToken
+	}
+	return nil
 }
+
+// validity is the set that Valid asks. It has no keys, so any proof answers it: only a valid token has one.
+// For that reason it must not share its hash with a set whose verdicts count.
+var validity = set{questions: []Question{{unmatchedKey, Read}}}
 
 // nextSet returns how many of the first keys form a set, and the hash of that set. A set has at
 // most AtOnce keys, and ends early at a key whose hash marks a boundary (content-defined chunking).

@@ -44,7 +44,10 @@ type Consul interface {
 	Ask(ctx context.Context, token string, questions []Question) (Answer, error)
 }
 
-type agent struct{ client *api.Client }
+type agent struct {
+	client *api.Client
+	config *api.Config // as the client has completed it
+}
 
 // NewConsul returns a Consul that calls the agent in config. It doesn't use the token in config.
 func NewConsul(config *api.Config) (Consul, error) {
@@ -54,7 +57,7 @@ func NewConsul(config *api.Config) (Consul, error) {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
 	config.HttpClient.Transport = forbiddenTransport{config.HttpClient.Transport}
-	return agent{client}, nil
+	return agent{client, config}, nil
 }
 
 // Ask sends a read-only transaction with the client's token. Consul checks ACLs before anything

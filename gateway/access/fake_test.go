@@ -14,25 +14,34 @@ import (
 	"ringkv/gateway/limits/limitstest"
 )
 
-// A fake is a Consul whose tokens have rules for the beginnings of keys. The longest one counts.
+// A fake is a Consul whose tokens have rules for the beginnings of keys. The longest one counts. A rule
+// that ends in $ is about one key.
 type fake struct {
-	took time.Duration // for an answer
+	took   time.Duration // for an answer
+	proves bool          // it answers questions about prefixes
 
-	mu      sync.Mutex // guards what follows
-	tokens  map[string]map[string]Permission
-	expiry  map[string]time.Time // of some tokens
-	vague   error                // in place of each expiry time
-	down    error                // in place of each answer
-	stalled time.Time            // no answer comes before this
-	broken  string               // a token about which each call fails
-	calls   []string             // tokens that it was asked about
-	sizes   []int                // of these calls
-	now     int                  // calls under way
-	most    int                  // of them at once
+	mu       sync.Mutex // guards what follows
+	tokens   map[string]map[string]Permission
+	expiry   map[string]time.Time // of some tokens
+	vague    error                // in place of each expiry time
+	down     error                // in place of each answer
+	stalled  time.Time            // no answer comes before this
+	noProofs error                // in place of each answer about prefixes
+	agent    agentSettings
+	noAgent  error                 // in place of the agent's settings
+	reads    int                   // of the agent's settings
+	cached   map[string]Permission // if set, the rules that the agent has for every token
+	several  bool                  // tokens have several policies
+	local    int                   // calls that only the agent got
+	broken   string                // a token about which each call fails
+	calls    []string              // tokens that it was asked about
+	sizes    []int                 // of these calls
+	now      int                   // calls under way
+	most     int                   // of them at once
 }
 
 func newFake() *fake {
-	return &fake{took: time.Millisecond, tokens: map[string]map[string]Permission{
+	return &fake{took: time.Millisecond, agent: clientAgent(), tokens: map[string]map[string]Permission{
 		anonymous: {}, "app": {"app/": Write, "app/secret": "deny", "doc/": Read},
 	}}
 }
@@ -70,15 +79,73 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 	}
 	a := Answer{Name: "token with AccessorID '" + token + "'"}
 	for _, q := range questions {
-		rule, longest := Permission("deny"), -1
-		for prefix, p := range rules {
-			if strings.HasPrefix(q.Key, prefix) && len(prefix) > longest {
-				rule, longest = p, len(prefix)
-			}
+		rule, exact := rules[q.Key+"$"]
+		if !exact {
+			rule = prefixRule(rules, q.Key)
 		}
 		a.Allowed = append(a.Allowed, len(f.tokens) == 0 || rule == Write || rule == q.Permission)
 	}
 	return a, nil
+}
+
+func prefixRule(rules map[string]Permission, key string) Permission {
+	for n := len(key); n >= 0; n-- {
+		if rule, ok := rules[key[:n]]; ok {
+			return rule
+		}
+	}
+	return "deny"
+}
+
+// clientAgent returns the settings of a client agent that denies by default, and has Consul's defaults otherwise.
+func clientAgent() (s agentSettings) {
+	s.Config.Datacenter, s.Config.PrimaryDatacenter, s.Config.Version = "dc1", "dc1", "1.22.3"
+	s.DebugConfig.ACLResolverSettings = aclSettings{true, "deny", "extend-cache", "30s", "30s", "0s"}
+	return s
+}
+
+func (f *fake) settings(context.Context) (agentSettings, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reads++
+	return f.agent, f.noAgent
+}
+
+func (f *fake) hasOnePolicy(ctx context.Context, token string) (bool, error) {
+	_, err := f.Ask(ctx, token, nil)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return err == nil && !f.several, err
+}
+
+// writablePrefixes answers at once, also while the servers are down.
+func (f *fake) writablePrefixes(_ context.Context, token string, prefixes []string) (writable []string, _ error) {
+	if len(prefixes) > prefixesAtOnce {
+		panic("too many prefixes for one call")
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.local++
+	rules := f.tokens[token]
+	if f.cached != nil {
+		rules = f.cached
+	}
+	for _, prefix := range prefixes {
+		all := prefixRule(rules, prefix) == Write
+		for name, rule := range rules {
+			all = all && (rule == Write || !strings.HasPrefix(name, prefix))
+		}
+		if all {
+			writable = append(writable, prefix)
+		}
+	}
+	return writable, f.noProofs
+}
+
+// askedAgent returns how many calls only the agent has got since the last time.
+func (f *fake) askedAgent() (n int) {
+	f.change(func() { n, f.local = f.local, 0 })
+	return n
 }
 
 func (f *fake) Expiry(_ context.Context, token string) (time.Time, error) {
@@ -116,6 +183,15 @@ func start(t testing.TB, f *fake, trust string, reached ...string) *Control {
 	if err := o.Trust.Set(trust); err != nil {
 		t.Fatal(err)
 	}
+	ac := run(t, o)
+	if f.proves {
+		ac.prover = f
+	}
+	return ac
+}
+
+// run returns a Control that runs until the test ends.
+func run(t testing.TB, o Options) *Control {
 	ac := New(o)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})

@@ -64,6 +64,7 @@ func (ac *Control) probe(ctx context.Context) bool {
 		}
 		return false
 	}
+	ac.verdict.Store(nil)
 	ac.outage.Store(nil)
 	ac.acls.Store(&has)
 	ac.announceProbe()

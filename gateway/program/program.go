@@ -200,6 +200,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}
+		accessOpt.Agent = p.Consul.Client
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service, p.Source)

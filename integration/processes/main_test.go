@@ -33,6 +33,7 @@
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
+//	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
 // `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
