@@ -84,7 +84,7 @@ func (r *Router) authenticate(req *http.Request) (access.Client, error) {
 	if r.Access.Trust.On() {
 		from.Trusted, from.Doubt = r.trusts(req)
 		from.Plain = r.HTTPS && !OverTLS(req) && isRemote(req)
-		from.Patient = strings.HasPrefix(req.URL.Path, "/v1/")
+		from.Patient = r.Patience > 0 && isConsulAPI(req)
 	}
 	return r.Access.Client(req.Context(), from)
 }

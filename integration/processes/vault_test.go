@@ -19,17 +19,14 @@ import (
 func TestVaultOutlastsStalls(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	wantVaultToOutlastStalls(t, NewCluster(t, Options{}), "")
-}
-
-// wantVaultToOutlastStalls takes a token that is empty, or has the load.VaultRules of vault/.
-func wantVaultToOutlastStalls(t *testing.T, c *Cluster, token string) {
+	c := newGuarded(t, "none", Options{})
+	token := c.Consul.Grant(load.VaultRules("vault/")).SecretID
 	const stall = 4 * time.Second
 	vault := startVault(t, c.Address(t, "g1"), token)
 	t.Run("Consul stands still", func(t *testing.T) {
 		c.Consul.Pause()
 		var opening sync.WaitGroup
-		opening.Go(func() { // a lock needs Consul, even without a token
+		opening.Go(func() { // a new lock needs Consul, whatever the gateway has cached
 			v, err := load.OpenVault(t.Context(), c.Address(t, "g1"), token, "vault/other/")
 			if err == nil {
 				err = v.Close(t.Context())
