@@ -181,6 +181,7 @@ var variables = []struct{ name, readBy, help string }{
 		"`-max-inflight` and its live memory"},
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
 		"two CPUs uses one, and both under heavy load"},
+	{"NOTIFY_SOCKET", "kvnode, kvgateway", "systemd sets it for `Type=notify`, and the program reports its start there"},
 	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
 	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
 		"`export -data`; `/tmp` if unset"},
