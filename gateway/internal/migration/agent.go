@@ -128,16 +128,26 @@ func unreadable(err error) error {
 	return nil
 }
 
-// A rollback is a transaction that Consul has refused, because of one operation.
-type rollback consul.TxnError
+// A rollback is a transaction that Consul has refused, because of one operation or more.
+type rollback struct {
+	consul.TxnError // the first
+	all             consul.TxnErrors
+}
 
 func (r *rollback) Error() string { return r.What }
 
 // denied reports whether the token lacks a right.
 func (r *rollback) denied() bool { return strings.Contains(r.What, "Permission denied") }
 
-// delayed reports whether a lock delay is the cause.
-func (r *rollback) delayed() bool { return strings.HasSuffix(r.What, "due to lock delay") }
+// delayed returns the indexes of the operations that a lock delay has refused.
+func (r *rollback) delayed() (ops []int) {
+	for _, e := range r.all {
+		if e != nil && strings.HasSuffix(e.What, "due to lock delay") {
+			ops = append(ops, e.OpIndex)
+		}
+	}
+	return ops
+}
 
 // txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls it back, the
 // error is a *rollback.
@@ -164,7 +174,7 @@ func (a agent) txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, e
 		return 0, unreadable(err)
 	}
 	if len(result.Errors) > 0 && result.Errors[0] != nil {
-		return 0, (*rollback)(result.Errors[0])
+		return 0, &rollback{*result.Errors[0], result.Errors}
 	} else if resp.StatusCode != http.StatusOK {
 		return 0, unreadable(errors.New("a rollback without a reason"))
 	}

@@ -2,6 +2,7 @@ package migration
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"maps"
@@ -45,7 +46,7 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 		batch, keyBytes, valueBytes = nil, 0, 0
 		return err
 	}
-	v.consulIndex = 0
+	v.consulIndex, v.lockInfo = 0, ""
 	for _, folder := range outermost(v.parts()) {
 		err := v.eachKey(ctx, folder, func(theirs *consul.KVPair, ours *record.Record) error {
 			change, err := v.changeFor(ctx, theirs, ours, &res)
@@ -70,7 +71,7 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 			return result{}, err
 		}
 	}
-	if err = flush(); err == nil && (write == nil || v.isLast) {
+	if err = cmp.Or(flush(), v.checkOthersPins()); err == nil && (write == nil || v.isLast) {
 		err = v.checkDelays(ctx, slices.Sorted(maps.Keys(v.mayBeDelayed)))
 	}
 	return res, err
@@ -110,7 +111,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		return &record.Record{Key: ours.Key, Deleted: true}, nil
 	}
 	res.Keys++
-	if err := v.checkForRingkv(theirs); err != nil {
+	if err := cmp.Or(v.checkForRingkv(theirs), v.checkTerraform(theirs.Key, theirs.Session)); err != nil {
 		return nil, err
 	}
 	lock, err := v.lockFor(ctx, theirs)
@@ -152,7 +153,7 @@ func (v *mover) checkForRingkv(p *consul.KVPair) error {
 }
 
 func (v *mover) checkForConsul(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
-	if err := v.checkOldHolder(ctx, rec, old); err != nil {
+	if err := cmp.Or(v.checkOldHolder(ctx, rec, old), v.checkTerraform(rec.Key, rec.Holder())); err != nil {
 		return err
 	}
 	switch {

@@ -173,6 +173,15 @@ func (c *fakeConsul) indexOf(prefix string) uint64 {
 }
 
 func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
+	for i, op := range ops { // the leader checks this first, and for all operations
+		if op.KV.Verb == consul.KVLock && c.delayed[op.KV.Key] {
+			result.Errors = append(result.Errors,
+				&consul.TxnError{OpIndex: i, What: fmt.Sprintf("failed to lock key %q due to lock delay", op.KV.Key)})
+		}
+	}
+	if len(result.Errors) > 0 {
+		return result
+	}
 	for i, op := range ops {
 		if (op.KV.Verb == consul.KVCAS || op.KV.Verb == consul.KVCheckIndex) &&
 			c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
@@ -209,8 +218,6 @@ func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp) string {
 	switch {
 	case op.Verb != consul.KVLock:
 		return ""
-	case c.delayed[op.Key]:
-		return fmt.Sprintf("failed to lock key %q due to lock delay", op.Key)
 	case op.Session == "":
 		return "missing session"
 	case c.ended[op.Session]:

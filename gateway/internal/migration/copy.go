@@ -132,7 +132,7 @@ func txnError(err error) error {
 		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
 	case refused.OpIndex == 0:
 		return errTakenOver
-	case refused.delayed() || strings.Contains(refused.What, "invalid session"):
+	case len(refused.delayed()) > 0 || strings.Contains(refused.What, "invalid session"):
 		return refuse("a session has just ended, so its lock can't move: start again, as a rule after 15 seconds. "+
 			"Consul says: %s", refused.What)
 	}

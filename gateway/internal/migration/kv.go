@@ -137,8 +137,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 			localOnly = true
 			continue
 		}
-		spans = append(spans,
-			span{op.KV.Key, op.KV.Verb == consul.KVGetTree || op.KV.Verb == consul.KVDeleteTree})
+		spans = append(spans, span{op.KV.Key, isTree(op.KV)})
 	}
 	if !slices.ContainsFunc(spans, m.covers) {
 		return local(w, r)
@@ -170,6 +169,11 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		query.Del("index") // transactions don't block
 		return m.forward(r.Context(), w, r, txnURL, query, body)
 	})
+}
+
+// isTree reports whether the key of op is a prefix.
+func isTree(op *consul.KVTxnOp) bool {
+	return op.Verb == consul.KVGetTree || op.Verb == consul.KVDeleteTree
 }
 
 // readVerbs are the operations of a transaction that change nothing.

@@ -67,13 +67,29 @@ func (v *mover) checkDelays(ctx context.Context, keys []string) error {
 		}
 		_, err := v.agent.txn(ctx, ops...)
 		if refused, ok := errors.AsType[*rollback](err); ok {
-			if err = nil; refused.delayed() && refused.OpIndex < len(some) {
-				err = v.obstacle(delayed(some[refused.OpIndex]))
+			err = nil
+			for _, i := range refused.delayed() {
+				if err == nil && i < len(some) {
+					err = v.obstacle(delayed(some[i]))
+				}
 			}
 		}
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkTerraform refuses a move while Terraform runs. It saves its state by a compare-and-set with the index that it
+// read at its start, and doesn't retry. While it holds STATE/.lock, it has the key STATE/.lockinfo. Call this for the
+// keys of the old store, in order.
+func (v *mover) checkTerraform(key, holder string) error {
+	if holder != "" && strings.HasSuffix(key, "/.lock") {
+		v.lockInfo = key + "info"
+	} else if key == v.lockInfo {
+		return refuseKey("Terraform holds the lock %s, and couldn't save its state after a move: start again when its "+
+			"run has ended", strings.TrimSuffix(key, "info"))
 	}
 	return nil
 }
@@ -89,9 +105,10 @@ func filterOf(p *consul.KVPair) lockFilter {
 }
 
 // freed reports whether p looks as a lock of the filter does after the end of its session. A client's write would have
-// reset its LockIndex, and an acquisition would have raised it.
+// reset its LockIndex, and an acquisition would have raised it. The filter is full after some dozens of locks, so
+// it doesn't decide about plain writes.
 func (f lockFilter) freed(p *consul.KVPair) bool {
-	return p.Session == "" && f&filterOf(p) == filterOf(p)
+	return p.Session == "" && p.LockIndex > 0 && f&filterOf(p) == filterOf(p)
 }
 
 // checkOldHolder refuses to replace a lock that a client of Consul itself has acquired since the adoption.

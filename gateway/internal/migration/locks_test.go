@@ -1,6 +1,8 @@
 package migration
 
 import (
+	"fmt"
+	"maps"
 	"net/http"
 	"strings"
 	"testing"
@@ -153,5 +155,77 @@ func TestALongKeyThatIsConsulsIsPassedOn(t *testing.T) {
 		a.ok("DELETE /v1/kv/" + key)
 		a.ok(adoptApp)
 		a.want("PUT /v1/kv/"+key+" 1", http.StatusBadRequest, "1024 bytes")
+	})
+}
+
+func TestManyMovedLocksHideNoWriteOfAForgottenClient(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		for i := range 200 {
+			w.consul.put(consul.KVPair{Key: fmt.Sprint("app/lock", i), Session: first, LockIndex: 1})
+		}
+		a.ok(adoptApp)
+		w.inConsul("forgotten", "app/a", "app/lock0")
+		a.ok("GET /folders", `"written_in_consul_count": 2`)
+		a.ok(releaseApp+"&plan", `"written_in_consul_count": 2`)
+	})
+}
+
+// Terraform saves its state by a compare-and-set with the index that it read at the start of its run.
+func TestNoMoveDuringARunOfTerraform(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		w.consul.put(consul.KVPair{Key: "app/job/.lock", Session: second, LockIndex: 1}) // of consul lock
+		w.consul.put(consul.KVPair{Key: "app/prod/.lock", Session: first, LockIndex: 1})
+		w.inConsul("{}", "app/prod", "app/prod/.lockinfo")
+		a.want(adoptApp, http.StatusConflict, "Terraform", "app/prod/.lock")
+		w.consul.put(consul.KVPair{Key: "app/prod/.lock", LockIndex: 1}) // it was killed
+		a.ok(adoptApp)
+
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, releaseApp)
+		b.ok("PUT /v1/kv/app/prod/.lock?acquire="+first, "true")
+		drain.resume()
+		move.want(http.StatusConflict, "Terraform")
+		b.ok("PUT /v1/kv/app/prod/.lock?release="+first, "true")
+		a.ok(releaseApp)
+	})
+}
+
+func TestAPlanNamesEachLockDelay(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		for _, key := range []string{"app/x", "app/y", "app/z"} {
+			w.consul.put(consul.KVPair{Key: key, LockIndex: 1})
+			w.consul.delayed[key] = key != "app/x"
+		}
+		a.ok(adoptApp+"&plan&obstacles", "app/y", "app/z", `"obstacle_count": 2`)
+	})
+}
+
+func TestWhatATransactionTies(t *testing.T) {
+	for _, c := range []struct {
+		lock  string
+		other consul.KVTxnOp
+		want  ties
+	}{
+		{"job/lock", consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: "job/"}, ties{"job/lock": "job/"}},
+		{"job/lock", consul.KVTxnOp{Verb: consul.KVGetTree, Key: "job/s"}, ties{"job/lock": "job/"}},
+		{"score/lock", consul.KVTxnOp{Verb: consul.KVSet, Key: "score/a"}, nil},
+		{"a/b/core/lock", consul.KVTxnOp{Verb: consul.KVSet, Key: "a/b/core/a"}, ties{"a/b/core/lock": "a/b/"}},
+	} {
+		ops := consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVCheckSession, Key: c.lock}}, {KV: &c.other}}
+		if got := ties(nil).with(ops); !maps.Equal(got, c.want) {
+			t.Errorf("%s with %s %s ties %v, want %v", c.lock, c.other.Verb, c.other.Key, got, c.want)
+		}
+	}
+}
+
+func TestATieThatReachesBeyondTheFlagGetsAdviceThatCanBeFollowed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.put(consul.KVPair{Key: "app/lock", Session: first})
+		g := w.gateway("app/,web/")
+		g.ok(fencedWrite("app/lock", "app/x/a"))
+		g.ok(fencedWrite("app/lock", "web/a"))
+		g.ok("POST /folders?to=ringkv&folder=")
+		g.want("POST /folders?to=consul&folder=", http.StatusConflict, "only a part of those can move", "-split")
+		g.ok("POST /folders?to=consul&folder=&split")
 	})
 }

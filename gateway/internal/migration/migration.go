@@ -194,8 +194,8 @@ func (s span) overlaps(folder string) bool {
 func (m *Migration) covers(s span) bool {
 	var others Folders
 	if l := m.last.Load(); l != nil {
-		if others = l.refused; l.move != nil {
-			others = append(slices.Clip(others), l.move.Folder)
+		if others = l.refused; l.move != nil && s.overlaps(l.move.Folder) {
+			others = l.table.Enforced // which contain the refused folders outside the flag
 		}
 	} else if t := m.seen.Load(); t != nil {
 		others = t.Enforced

@@ -63,6 +63,7 @@ type mover struct {
 	sessions     map[string]record.Lock // by ID
 	mayBeDelayed map[string]bool        // keys of Consul that have been locked, unless the last pass has found them held
 	movedLocks   lockFilter
+	lockInfo     string // the key that would show the latest held lock of this pass to be Terraform's
 }
 
 // A result is the response to POST /folders.

@@ -90,6 +90,26 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 	}
 }
 
+func TestAMoveOfAllFoldersHoldsNoKeyOutsideTheFlag(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g, node := w.gateway("app/"), w.gateway("")
+		g.ok(adoptApp)
+		last := g.beforeStep(switchStep)
+		move := g.startUntil(last, "POST /folders?folder=&to=consul")
+		time.Sleep(time.Second)
+		began := time.Now()
+		for _, program := range []*gateway{g, node} {
+			program.ok("PUT /v1/kv/other/a 1")
+			program.ok("GET /kv/other/a")
+		}
+		if waited := time.Since(began); waited >= retryInterval {
+			t.Errorf("the requests have waited for %v of fake time", waited)
+		}
+		last.resume()
+		move.want(http.StatusOK)
+	})
+}
+
 func TestSwitchWithUnknownOutcomeIsDecided(t *testing.T) {
 	unknown := &coordinator.Error{Err: coordinator.ErrOutcomeUnknown, Detail: "timeout"}
 	withApp(t, func(_ *world, a, _ *gateway) {

@@ -55,6 +55,17 @@ func (m *Migration) pinsBelow(ctx context.Context, prefix string) []string {
 	return pins.Below(prefix)
 }
 
+// checkOthersPins refuses a move that has left keys out because of another gateway's pin. That ends with its gateway,
+// and then nobody would look for them in the old store.
+func (v *mover) checkOthersPins() error {
+	pins := without(v.seen.Load().Pins, v.ConsulKeys).Below(v.Folder)
+	if len(pins) == 0 {
+		return nil
+	}
+	return v.obstacle(refuse("only some gateways have %s in -consul-keys, so the move would leave those keys behind: "+
+		"give all gateways the same flag. ringkv status names those that differ", quoted(pins[0], longName)))
+}
+
 // addPins enters -consul-keys into the table.
 func (m *Migration) addPins(ctx context.Context, l *layout) error {
 	if len(without(m.ConsulKeys, l.table.Pins)) == 0 || l.table.Format == 0 { // 0: the key has a client's value

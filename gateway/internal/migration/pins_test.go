@@ -71,6 +71,29 @@ func TestARunningGatewayEntersItsPinsAgain(t *testing.T) {
 	})
 }
 
+func TestAMoveLeavesNoKeysBehindForAnotherGatewaysPin(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("old", "app/a", "app/x/a")
+		w.pins = nil
+		g := w.gateway("app/")
+		w.pins = []string{"app/x/"}
+		w.lazyGateway("app/").withPinsEntered() // and then it stops
+		time.Sleep(dissentInterval)
+		g.ok(adoptApp)
+		g.wantValue("app/x/a", "old")
+
+		g.ok("PUT /v1/kv/app/x/a new")
+		drain := g.beforeStep(drainStep)
+		move := g.startUntil(drain, releaseApp)
+		g.ok("PUT /v1/kv/app/x/a newer")
+		w.lazyGateway("app/").withPinsEntered()
+		drain.resume()
+		move.want(http.StatusConflict, "app/x/", "-consul-keys")
+		time.Sleep(dissentInterval)
+		g.wantValue("app/x/a", "newer")
+	})
+}
+
 // withPinsEntered does what a gateway has done that ran for a while.
 func (g *gateway) withPinsEntered() {
 	l, err := g.read(g.t.Context())

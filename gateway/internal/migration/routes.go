@@ -60,6 +60,7 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
+	m.dropPins(r.Context())
 	switch noCopy := query.Has("no-copy"); {
 	case m.pinned(requested.Folder):
 		return refuse("-consul-keys keeps %s in Consul, so it never moves",

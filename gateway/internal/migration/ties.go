@@ -20,7 +20,7 @@ type ties map[string]string
 const maxTieBytes = 8 << 10
 
 // vaultLock is the end of the name of Vault's lock. It guards all that begins like it, also what Vault has yet to write.
-const vaultLock = "core/lock"
+const vaultLock = "/core/lock"
 
 func folderOf(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
@@ -41,10 +41,10 @@ func (t ties) with(ops consul.TxnOps) (more ties) {
 		lock := op.KV.Key
 		folder, known := t[lock]
 		if root, isVault := strings.CutSuffix(lock, vaultLock); isVault && !known {
-			folder, known = folderOf(root), true
+			folder, known = root+"/", true
 		}
 		for _, other := range ops {
-			if other.KV == nil || folderOf(other.KV.Key) == folderOf(lock) { // no move parts these
+			if other.KV == nil || !isTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) { // no move parts these
 				continue
 			} else if !known {
 				folder, known = other.KV.Key, true
@@ -111,10 +111,13 @@ func (v *mover) checkTies() error {
 		if !touched || len(stores) == 1 {
 			continue
 		}
+		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
+		if all := commonFolder(lock, folder); !strings.HasPrefix(all, v.Folder) {
+			advice = "move all of " + quoted(Folders{all}.String(), shortName) + " at once. If that program is " +
+				"stopped until all has moved, add -split"
+		}
 		if err := v.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
-			"stores: move all of %s at once. If that program is stopped until all has moved, add -split",
-			quoted(lock, shortName), quoted(Folders{folder}.String(), shortName),
-			quoted(Folders{commonFolder(lock, folder)}.String(), shortName))); err != nil {
+			"stores: %s", quoted(lock, shortName), quoted(Folders{folder}.String(), shortName), advice)); err != nil {
 			return err
 		}
 	}
