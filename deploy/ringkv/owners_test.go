@@ -16,6 +16,9 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		adopted = `{"folders":{"":{"in":"consul"},"app/":{"in":"ringkv"}}}`
 		unknown = `{"folders":{"":{"in":"consul"},"app/":{"in":"unknown"}}}`
 		consuls = `{"folders":{"":{"in":"consul"}}}`
+		pins    = `{"folders":{},"consul_keys":["locks/"]}`
+
+		unreadable = ""
 	)
 	// cluster has one table of folders until it is told the backup's, and then another.
 	var inConsul string
@@ -25,6 +28,9 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 			w.Header().Set("Content-Type", "application/json")
 			switch r.URL.Path {
 			case "/kv/" + record.FoldersKey:
+				if before == unreadable {
+					w.WriteHeader(http.StatusForbidden)
+				}
 				_, _ = io.WriteString(w, before)
 				return
 			case "/kv/" + record.RestoredKey:
@@ -52,6 +58,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		{unknown, unknown, "", "is still unknown"},
 		{unknown, adopted, "-only=1", "only a restore without -only"},
 		{"{}", "{}", "", "this cluster has no -from-consul"},
+		{pins, pins, "", "this cluster has no -from-consul"},
 	} {
 		said()
 		_, _, err := playOver(t, cluster(tt.before, tt.after), restoreCommand, append(strings.Fields(tt.only), dir)...)
@@ -69,5 +76,20 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 			strings.Contains(text, "adopt -no-copy app/") == taken {
 			t.Errorf("with %s in Consul, restore writes %s, and says %q (%v)", names, restored, text, err)
 		}
+	}
+	restored = nil
+	_, _, err := playOver(t, cluster(unreadable, consuls), restoreCommand, dir)
+	if text := said(); err != nil || restored != nil || !strings.Contains(text, "can't restore which folders") {
+		t.Errorf("without the present table, restore writes %s, and says %q (%v)", restored, text, err)
+	}
+
+	// A cluster with -consul-keys has a table, though it never migrates.
+	dir = t.TempDir()
+	if _, _, err := playOver(t, cluster(pins, ""), backupCommand, dir); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err = playOver(t, cluster("{}", "{}"), restoreCommand, dir)
+	if text := said(); err != nil || strings.Contains(text, "has no -from-consul") {
+		t.Errorf("restore says %q (%v)", text, err)
 	}
 }

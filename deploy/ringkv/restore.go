@@ -183,7 +183,11 @@ func (r *restoreRun) restore(ctx context.Context) error {
 // table, or has never moved a folder. If it fails there, the keys are counted as skipped.
 func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) {
 	table := folderTable{1, folders}
-	present, _ := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey) // the token may be for one folder
+	present, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
+	if err != nil { // the token may be for one folder
+		hint("can't restore which folders were adopted: get %s: %v", record.FoldersKey, err)
+		return
+	}
 	here, then := present.stores(), table.stores()
 	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
 	changes := func(name string) bool {
@@ -216,9 +220,10 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.
 func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
 	table, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
+	onlyConsulKeys := about.Folders != nil && len(folderTable{Folders: about.Folders}.stores()) == 0
 	switch {
 	case err != nil: // the token may be for one folder
-	case table.Folders == nil && about.InConsul != "":
+	case len(table.stores()) == 0 && about.InConsul != "" && !onlyConsulKeys:
 		hint("this cluster has no -from-consul. If it replaces the one of the backup, start its gateways with that " +
 			"flag before clients write")
 	case !slices.Contains(slices.Collect(maps.Values(table.stores())), "unknown"):
