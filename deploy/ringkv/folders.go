@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -119,7 +120,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 	}
 	if query.Del("obstacles"); result.ObstacleCount > 0 {
 		for _, text := range result.Obstacles {
-			hint("%s", output.ForTerminal([]byte(text)))
+			hint("%s", bytes.TrimSpace(output.ForTerminal([]byte(text))))
 		}
 		if more := result.ObstacleCount - len(result.Obstacles); more > 0 {
 			hint("… and %d more", more)
