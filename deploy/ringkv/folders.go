@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -120,7 +119,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 	}
 	if query.Del("obstacles"); result.ObstacleCount > 0 {
 		for _, text := range result.Obstacles {
-			hint("%s", bytes.TrimSpace(output.ForTerminal([]byte(text))))
+			hint("%s", output.Line(text))
 		}
 		if more := result.ObstacleCount - len(result.Obstacles); more > 0 {
 			hint("… and %d more", more)

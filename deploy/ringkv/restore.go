@@ -126,10 +126,10 @@ func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
 		}
 	}
 	if about.InConsul != "" {
-		hint("%s lacks the keys that were in Consul: %s", r.from.Name, output.ForTerminal([]byte(about.InConsul)))
+		hint("%s lacks the keys that were in Consul: %s", r.from.Name, output.Line(about.InConsul))
 	}
 	if about.NotOneMoment != "" {
-		hint("the keys of %s are not of one moment: %s", r.from.Name, output.ForTerminal([]byte(about.NotOneMoment)))
+		hint("the keys of %s are not of one moment: %s", r.from.Name, output.Line(about.NotOneMoment))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -71,3 +72,6 @@ func ForTerminal(text []byte) []byte {
 	}
 	return safe
 }
+
+// Line is ForTerminal for a text that becomes part of a message, so it has no final newline.
+func Line(text string) string { return strings.TrimSpace(string(ForTerminal([]byte(text)))) }
