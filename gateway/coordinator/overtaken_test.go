@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/wire"
@@ -43,4 +44,40 @@ func TestReadOvertakenByAWriteWhileANodeIsDown(t *testing.T) {
 			t.Errorf("Get = %q, %v, want the newest value", rec.Value, err)
 		}
 	})
+}
+
+// c is down. A plain write reaches a, and a conditional one builds on it before it reaches b. Only c could still
+// accept it, but a and b can tell that it has taken effect.
+func TestWriteOvertakenByABallotDoesNotWaitForANodeThatIsDown(t *testing.T) {
+	for name, fail := range map[string]func(*testNode){
+		"dead":   func(n *testNode) { n.down = true },
+		"frozen": func(n *testNode) { n.deaf, n.silent = true, true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				c.set("c", fail)
+				c.passing("a", "b")
+				other := c.coordinator(2, 0, coordinator.Options{})
+				co := c.intercepted(1, coordinator.Options{}, func(m message) {
+					if m.Op != wire.OpWrite || m.node != "b" {
+						c.deliver(m)
+						return
+					}
+					c.messages.Go(func() {
+						time.Sleep(5 * time.Millisecond) // fake time
+						if _, _, err := other.Change(t.Context(), "k", appendX); err != nil {
+							t.Error(err)
+						}
+						c.deliver(m)
+					})
+				})
+				began := time.Now()
+				_, err := co.Replace(patient(t), valued("k", "w"), never)
+				if took := time.Since(began); err != nil || took > time.Second {
+					t.Errorf("the write ends after %v with %v, want it committed without a wait for c", took, err)
+				}
+				wantValue(t, other, "k", "wx")
+			})
+		})
+	}
 }

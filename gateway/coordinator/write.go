@@ -157,11 +157,8 @@ func (a *attempt) send() result {
 		a.set, a.earlier = o.set, !a.noEffect()
 	}
 	replicas, reserve := o.candidates()
-	done := func(r placement.Replica) bool {
-		return slices.Contains(a.accepted, r.ID) || slices.Contains(a.rejected, r.ID)
-	}
 	replicas, reserve = fill(a.needs()-len(a.accepted),
-		slices.DeleteFunc(replicas, done), slices.DeleteFunc(reserve, done))
+		slices.DeleteFunc(replicas, a.hasAnswered), slices.DeleteFunc(reserve, a.hasAnswered))
 	if needs := a.needs(); needs > len(o.replicas) {
 		o.errs.add(nodeUnable, "the cluster", fmt.Sprintf("has too few nodes for -write-quorum %d", needs))
 		return gaveUp
@@ -226,8 +223,20 @@ func (a *attempt) collect(r *round) result {
 
 // overtaken reports whether something newer is in the way, so that it is quicker to read the key
 // than to wait for slow replicas. Only a plain write waits: their answers may be all that tells
-// its outcome.
-func (a *attempt) overtaken() bool { return a.op != wire.OpWrite && len(a.rejected) > 0 }
+// its outcome. But it doesn't wait for replicas that are down, which may be so for hours.
+func (a *attempt) overtaken() bool {
+	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.restAreDown())
+}
+
+// restAreDown reports whether a quorum has answered, and all other replicas fail their checks.
+func (a *attempt) restAreDown() bool {
+	awaited := func(r placement.Replica) bool { return r.Passing && !a.hasAnswered(r) }
+	return len(a.accepted)+len(a.rejected) >= a.o.w && !slices.ContainsFunc(a.o.replicas, awaited)
+}
+
+func (a *attempt) hasAnswered(r placement.Replica) bool {
+	return slices.Contains(a.accepted, r.ID) || slices.Contains(a.rejected, r.ID)
+}
 
 // count counts one reply.
 func (a *attempt) count(reply wire.Reply) {
