@@ -26,7 +26,7 @@ func (s *Store) compact(ctx context.Context) error {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
 	for _, seg := range s.sealed() {
-		seg.blocked.Store(false) // the damaged record may have been replaced
+		seg.blocked.Store(false) // the damaged record may have been replaced, or the disk may read again
 	}
 	s.rotateIfPreHistory()
 	var eraseErr error
@@ -202,5 +202,5 @@ func (s *Store) behind() bool {
 	return st.DiskBytes > st.LiveBytes*5/2+4*s.options.SegmentBytes
 }
 
-// errBlocked says that a line is needed and can't be copied.
-var errBlocked = errors.New("a damaged record has to be repaired first")
+// errBlocked says that a line may be needed and can't be copied. Compaction goes on with the other segments.
+var errBlocked = errors.New("a line can't be copied")

@@ -72,14 +72,16 @@ func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
 			}
 			return nil
 		case err != nil:
-			return fmt.Errorf("read %s: %w", seg.name(), err)
+			seg.blocked.Store(true)
+			return fmt.Errorf("%w: read %s: %w: check the disk", errBlocked, seg.name(), err)
 		case p.Off == 0: // the header
 		case p.Kind == jsonl.KindForeign:
 			return jsonl.ForeignError(seg.name(), p.End())
 		case !p.OK: // damaged garbage doesn't matter, nor do lines about slots
 			if keys := c.s.reportDamage(seg.locate(&p)); len(keys) > 0 {
 				seg.blocked.Store(true)
-				return fmt.Errorf("%w: %q in %s", errBlocked, keys, seg.name())
+				return fmt.Errorf("%w: a damaged record has to be repaired first: %q in %s",
+					errBlocked, keys, seg.name())
 			}
 			left.whole = true
 		case p.Kind == jsonl.KindRecord:

@@ -106,8 +106,8 @@ func (s *Store) hasOldValue(ctx context.Context, seg *segment) (bool, error) {
 		switch {
 		case errors.Is(err, io.EOF):
 			return false, nil
-		case err != nil:
-			return false, err
+		case err != nil: // compaction reports it, and sets the segment aside
+			return true, nil
 		case p.Off == 0: // the header
 		case !p.OK, p.Kind == jsonl.KindRecord && p.Exists() && s.index.Locate(&p.Line) != seg.locate(&p):
 			return true, nil

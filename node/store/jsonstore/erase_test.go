@@ -366,3 +366,30 @@ func TestErasureSurvivesRefusedCalls(t *testing.T) {
 		}
 	}
 }
+
+// A bad sector keeps the old values of its own segment, and of no other.
+func TestASegmentThatCannotBeReadHoldsUpNoOther(t *testing.T) {
+	for name, deleted := range map[string]int{"mostly live": 1, "mostly garbage": 25} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q := newQuietStore(t, func(o *Options) { o.History = time.Hour })
+				q.pass(time.Hour)
+				q.files.Before(func(op faulty.Op) error {
+					if op.Kind == "read" && op.Name == segmentName(1) {
+						return syscall.EIO
+					}
+					return nil
+				})
+				for i := range deleted {
+					q.put(fmt.Sprint("key", i), "")
+				}
+				q.put("key70", "")
+				q.pass(day)
+				q.wantErased("value of key70 ")
+				q.files.Before(nil)
+				q.pass(3 * time.Hour)
+				q.wantErased("value of key0 ")
+			})
+		})
+	}
+}

@@ -37,7 +37,7 @@ type segment struct {
 	sealed    bool         // it is full, and the next one exists
 	hinted    int64        // its size when its hint was written, or 0; guarded by maintenance
 	damaged   atomic.Bool  // a line was found damaged: compaction is to write the segment anew
-	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced
+	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced, or a read works
 	memIndex  memIndex
 	journal   journal
 	// clean is the latest time at which the segment is known to have had no old value.
