@@ -29,10 +29,6 @@ type cluster struct {
 	readyAt string
 }
 
-func newCluster(cfg config) *cluster {
-	return &cluster{config: cfg, exited: make(chan *process.Process, cfg.nodes+2)}
-}
-
 // start returns once the gateway serves requests with all nodes.
 func (c *cluster) start(ctx context.Context) error {
 	if !c.demo {

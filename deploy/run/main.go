@@ -131,7 +131,7 @@ func run(ctx context.Context, cfg config) (err error) {
 	if err := os.MkdirAll(cfg.logs(), 0o755); err != nil {
 		return err
 	}
-	c := newCluster(cfg)
+	c := &cluster{config: cfg, exited: make(chan *process.Process, cfg.nodes+2)}
 	defer func() { err = errors.Join(err, c.stop()) }()
 	if err := c.start(ctx); err != nil {
 		if ctx.Err() != nil {
