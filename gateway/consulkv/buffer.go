@@ -33,13 +33,6 @@ type buffer struct {
 	tailFull  bool // there was no room for the fingerprints of later names
 }
 
-// newListQuotas returns the quotas of all lists: for what is optional, and for heads within that. To be out of
-// them is no limit that the status reports.
-func newListQuotas(maxInflight int64) (spare, heads *limits.Budget) {
-	spare = (*limits.Limit)(nil).Budget(maxInflight/2, "")
-	return spare, spare.Share(maxInflight/4, "")
-}
-
 // fingerprints stand for the names of one page.
 type fingerprints struct {
 	last   string   // the last name of the page

@@ -125,7 +125,10 @@ func newServer(r *httpapi.Router, o Options) *server {
 	}
 	s := &server{Options: o, extras: extrasOf(o), router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
-	s.spare, s.heads = newListQuotas(s.values.MaxInflight)
+	// The quota for heads is a part of that for all that is optional. To be out of them is no limit that the
+	// status reports.
+	s.spare = (*limits.Limit)(nil).Budget(s.values.MaxInflight/2, "")
+	s.heads = s.spare.Share(s.values.MaxInflight/4, "")
 	return s
 }
 
