@@ -22,7 +22,7 @@ type system struct {
 	grpc     bool          // it is asked by etcdload, not by wrk
 	apart    bool          // each client of etcdload has a connection of its own
 	variant  bool          // it is the system before, asked in another way
-	noLists  bool          // it has single keys only
+	noLists  bool          // the system serves single keys only
 	unlisted func() string // gives the prefixes for first-time lists
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
 	url func(context.Context) (string, error)

@@ -14,7 +14,7 @@ type call struct {
 	c               *Coordinator
 	ctx             context.Context
 	began, deadline time.Time
-	patient         bool // it outlasts a stall: see stall.go
+	patient         bool // the call outlasts a stall: see stall.go
 	contender
 
 	errs       replicaErrors

@@ -27,7 +27,7 @@ type Source struct {
 type Contents struct {
 	Keys             int
 	About            Manifest // zero for a backup of release 0.4
-	size             int64    // of the file
+	size             int64    // bytes of the stored file
 	textSum, fileSum [sha256.Size]byte
 }
 

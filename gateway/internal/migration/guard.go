@@ -193,7 +193,7 @@ type guardedWriter struct {
 	attempt *attempt
 	header  http.Header
 	begun   bool
-	status  int // that the client has got
+	status  int // the status that the client has got
 }
 
 var errDiscarded = errors.New("the response is not needed any more")

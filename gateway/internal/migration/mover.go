@@ -53,14 +53,14 @@ type mover struct {
 	hasNote bool      // the last write of MoverKey has succeeded
 
 	unprotected  string    // see result
-	largestValue int       // that Consul is known to take
+	largestValue int       // the size of the largest value that Consul is known to take
 	consulIndex  uint64    // the highest index of the lists of the last pass
 	newest       time.Time // time of the folder's newest version in ringkv
 
 	// These are for locks.go.
 	isLast       bool                   // the folder is closed
 	noLocks      string                 // why the cluster can't store locks; empty if it can
-	sessions     map[string]record.Lock // by ID
+	sessions     map[string]record.Lock // what each session, by its ID, does to its keys
 	mayBeDelayed map[string]bool        // keys of Consul that have been locked, unless the last pass has found them held
 	movedLocks   lockFilter
 	lockInfo     string // the key that would show the latest held lock of this pass to be Terraform's

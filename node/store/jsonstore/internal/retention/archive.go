@@ -143,7 +143,7 @@ type Segment struct {
 
 // An Extract is a file with only the old values of a segment.
 type Extract struct {
-	ID   string // its own Header.ID
+	ID   string // the extract's own Header.ID
 	Text []byte
 }
 
