@@ -85,7 +85,7 @@ func (s *Store) Heads(slot int, after string, fn func(key string, h store.Head) 
 // List implements store.Store.
 func (s *Store) List(prefix, after string, fn func(k store.Listed) bool) error {
 	s.index.BuildOrder(context.Background())
-	keys := make([]store.Listed, 0, 8) // most folders are small
+	var keys []store.Listed
 	for last := after; ; {
 		if s.closed.Load() {
 			return store.ErrClosed

@@ -91,7 +91,7 @@ func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Liste
 		}
 		return len(refs) < ListStep
 	})
-	o.sought = ""
+	o.sought, keys = "", slices.Grow(keys, len(refs))
 	for some := range slices.Chunk(refs, fetchStep) {
 		o.prefetchLocked(some)
 		for _, r := range some {
