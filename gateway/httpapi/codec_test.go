@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"io"
@@ -99,7 +100,12 @@ func FuzzServer(f *testing.F) {
 	}
 	store := clustertest.NewStore(f)
 	conns := make(chan net.Conn)
-	srv := NewServer(newTestRouter(f, store, Limits{}), quiet())
+	router := newTestRouter(f, store, Limits{})
+	// net/http takes the end of the bytes for a client that has given up. Whether a write has been answered by then is
+	// a matter of luck, and of nothing that the client has sent.
+	srv := NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		router.ServeHTTP(w, r.WithContext(context.WithoutCancel(r.Context())))
+	}), quiet())
 	done := make(chan error, 1)
 	go func() {
 		done <- srv.Serve(NewListener(&pipeListener{conns: conns,
