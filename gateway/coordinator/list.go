@@ -414,6 +414,7 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, unsure []i
 			rec, err := c.get(ctx, keys[i].Key,
 				getOptions{stale: opt.Stale, from: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			if keys[i] = merge.EntryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
+				rec.Type = cmp.Or(rec.Type, wire.NoType) // as nodes list it
 				keys[i].Record = &rec
 			}
 			return err

@@ -9,7 +9,7 @@
 // The cache never answers from memory alone: each Read asks a quorum of the nodes what has changed.
 // It doesn't notice changes by itself either. Package watch does, and then calls Refresh.
 //
-// Start reading at Folder.Read in folder.go.
+// Start reading at Folder.Read in folder.go. Streams of changes use a Follower, and Snapshot.Since.
 package folders
 
 import (
@@ -44,6 +44,11 @@ type Spec struct {
 type Format struct {
 	// Values says that Append needs each key's record. Otherwise it gets nil.
 	Values bool
+	// Stream says that the folder is for Followers. Records then have their Type, snapshots have a Digest, and
+	// none is Unordered.
+	Stream bool
+	// Quiet has each read try to find the folder as it was at one moment: see runUntilQuiet.
+	Quiet bool
 	// Append appends one key to b. name is the key, or its subfolder if there is a separator.
 	Append func(b []byte, name string, rec *record.Record) []byte
 }
@@ -60,6 +65,9 @@ const (
 
 // A Cache holds folders within a bound of memory. It is safe for concurrent use.
 type Cache struct {
+	// Now dates the reads. New sets it to time.Now; change it before the first use.
+	Now func() time.Time
+
 	store    Store
 	maxBytes int64
 	used     atomic.Int64 // bytes in use, including old snapshots that are still being sent
@@ -72,11 +80,13 @@ type Cache struct {
 	folders map[Spec]*Folder
 	idle    list.List          // LRU list of the *Folder that nobody has open, longest idle first
 	listed  map[Spec]time.Time // lists that were asked for once, and when
+
+	followers list.List // all *Follower; first the one that has not advanced for longest
 }
 
 // New returns an empty Cache, which must be closed. reg and set may be nil.
 func New(store Store, maxBytes int64, reg prometheus.Registerer, set *limits.Set) *Cache {
-	c := &Cache{store: store, maxBytes: maxBytes, folders: map[Spec]*Folder{},
+	c := &Cache{Now: time.Now, store: store, maxBytes: maxBytes, folders: map[Spec]*Folder{},
 		listed: map[Spec]time.Time{}, reading: semaphore.NewWeighted(maxAllReads)}
 	c.full = set.Declare("folder_cache", int(maxBytes), "bytes of cached folders",
 		"raise -folder-cache on gateways, or watch smaller folders: one may take half of it")
@@ -197,14 +207,19 @@ func (c *Cache) dropLocked(f *Folder) {
 	f.last.Release() // nobody else can reach f any more
 }
 
-// reserve takes n bytes, if need be from idle folders. It reports whether there was room.
+// reserve takes n bytes, if need be from idle folders, and then from followers that lag. It reports whether there
+// was room.
 func (c *Cache) reserve(n int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.used.Load()+n > c.maxBytes {
-		if !c.evictLocked() {
+	for next := c.followers.Front(); c.used.Load()+n > c.maxBytes; {
+		if c.evictLocked() {
+			continue
+		} else if next == nil {
 			return false
 		}
+		next.Value.(*Follower).evictIfBehindLocked()
+		next = next.Next()
 	}
 	c.used.Add(n)
 	return true

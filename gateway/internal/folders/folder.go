@@ -28,12 +28,15 @@ type Folder struct {
 
 	mu       sync.Mutex    // guards the rest
 	last     *Snapshot     // nil until a read has succeeded
-	changed  chan struct{} // closed when the Summary of last changes
+	changed  chan struct{} // closed when a read finds something new
 	begun    Mark          // number of reads that have begun
 	read     Mark          // the read that found last
+	began    time.Time     // when that read began, by Cache.Now
+	quiet    bool          // that read has found the folder as it was at one moment
 	failed   Mark          // the latest read that failed although it could ask any node
 	err      error         // the error of the read in failed
 	uncached time.Time     // until then only the Summary is read
+	noRoom   error         // why: ErrNoRoom or ErrTooLarge
 }
 
 // A Mark is a moment in the sequence of a folder's reads.
@@ -121,14 +124,14 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 	this, last := f.begun, f.last
 	f.mu.Unlock()
 
-	u := newUpdate(f, last, from)
-	err := errNoRoom
+	u, began := newUpdate(f, last, from), f.cache.Now()
+	quiet, err := false, ErrNoRoom
 	if !f.oversized() {
-		if err = u.runInOrder(ctx); errors.Is(err, errNoRoom) {
-			f.giveUpCaching()
+		if quiet, err = u.runUntilQuiet(ctx); errors.Is(err, ErrNoRoom) {
+			f.giveUpCaching(err)
 		}
 	}
-	if errors.Is(err, errNoRoom) {
+	if errors.Is(err, ErrNoRoom) {
 		err = u.summarize(ctx)
 	}
 
@@ -142,12 +145,13 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 		return err
 	}
 	// Thousands of clients may wait on changed, so a read that finds nothing new leaves them alone.
-	if last == nil || last.Summary != u.next.Summary {
+	if last == nil || last.Summary != u.next.Summary || last.Digest != u.next.Digest ||
+		last.Oversized != u.next.Oversized || quiet && !f.quiet {
 		close(f.changed)
 		f.changed = make(chan struct{})
 	}
 	last.Release()
-	f.last, f.read, f.cursor = u.next, this, u.cursor
+	f.last, f.read, f.began, f.quiet, f.cursor = u.next, this, began, quiet, u.cursor
 	return nil
 }
 
@@ -158,9 +162,9 @@ func (f *Folder) oversized() bool {
 	return time.Now().Before(f.uncached)
 }
 
-func (f *Folder) giveUpCaching() {
+func (f *Folder) giveUpCaching(why error) {
 	f.cache.full.Reached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.uncached = time.Now().Add(retryOversized)
+	f.uncached, f.noRoom = time.Now().Add(retryOversized), why
 }

@@ -14,6 +14,26 @@ import (
 // order. A longer one is answered all the same, and says so: see Snapshot.Unordered.
 const MaxOrdered = 10_000
 
+// A read of a Quiet folder gives up after both quietTimeout and minQuietPasses, or after maxQuietPasses.
+const (
+	quietTimeout   = 250 * time.Millisecond
+	minQuietPasses = 3
+	maxQuietPasses = 100
+)
+
+// runUntilQuiet is runInOrder, repeated for a Quiet folder until a pass finds nothing new. Each key was then the
+// same at two reads, so all were at the moment between the passes. Plain writes are never held off for that.
+func (u *update) runUntilQuiet(ctx context.Context) (quiet bool, err error) {
+	for passes, began := 1, time.Now(); ; passes++ {
+		if err := u.runInOrder(ctx); err != nil || !u.format.Quiet {
+			return false, err
+		}
+		if u.quiet || passes >= minQuietPasses && time.Since(began) > quietTimeout || passes == maxQuietPasses {
+			return u.quiet, nil
+		}
+	}
+}
+
 // runInOrder is run, repeated until a pass finds the ordered records as the pass before left them.
 //
 // One pass reads its keys at different moments. It may find a semaphore's .lock with a new holder, and
@@ -24,10 +44,10 @@ func (u *update) runInOrder(ctx context.Context) error {
 		before := u.next.ordered
 		u.unlocked, u.opt.Pause = false, pause
 		err := u.run(ctx)
-		return !u.needsValues() || u.next.ordered == before && !u.unlocked, err
+		return !u.format.Values || u.next.ordered == before && !u.unlocked, err
 	})
 	unstable := errors.Is(err, kv.ErrUnstable)
-	if unstable && u.next.Keys <= MaxOrdered {
+	if unstable && (u.next.Keys <= MaxOrdered || u.format.Stream) {
 		return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
 			Detail: "locks or transactions change this folder faster than it can be listed: try " +
 				"again, or list a smaller folder"}
@@ -49,13 +69,14 @@ type tombstone struct {
 	stored record.Version
 }
 
-// noteDeleted asks for another pass if e is an ordered tombstone that no pass has found yet. That holds
+// noteDeleted asks for another pass if e is a tombstone that matters, and that no pass has found yet. That holds
 // for a key that the snapshot lacks, too: it may have come and gone since the pass before looked at it.
 func (u *update) noteDeleted(e coordinator.Entry) {
-	if t := (tombstone{e.Key, e.Stored}); e.Deleted() && e.Ordered && u.needsValues() && !u.tombstones[t] {
+	matters := e.Ordered && u.format.Values || u.format.Quiet
+	if t := (tombstone{e.Key, e.Stored}); e.Deleted() && matters && !u.tombstones[t] {
 		if u.tombstones == nil {
 			u.tombstones = map[tombstone]bool{}
 		}
-		u.tombstones[t], u.unlocked = true, true
+		u.tombstones[t], u.unlocked = true, u.unlocked || e.Ordered
 	}
 }

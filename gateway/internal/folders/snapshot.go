@@ -32,6 +32,8 @@ func Hash(key string, version record.Version) uint32 {
 // A Snapshot is the contents of a folder after one read. It is immutable, and must be released.
 type Snapshot struct {
 	Summary
+	// Digest is the sum of the keys' digests, if the Format is for a Stream.
+	Digest uint64
 	// Chunks has the keys in order, unless the folder is Oversized.
 	Chunks []*Chunk
 	// Oversized says that the folder doesn't fit into the cache, so only its Summary is known.
@@ -43,6 +45,7 @@ type Snapshot struct {
 	bytes   int64  // total size of Chunks
 	ordered uint64 // sum of the hashes of the ordered records: see update.runInOrder
 	refs    atomic.Int32
+	diffs   diffs
 }
 
 // A Chunk is a run of keys, and the unit that a change replaces. It is immutable and never empty.
@@ -52,6 +55,7 @@ type Chunk struct {
 
 	entries []entry // one for each key
 	hash    uint32
+	digest  uint64
 	ordered uint64
 	bytes   int64
 	refs    atomic.Int32 // number of snapshots that share the chunk
@@ -59,6 +63,7 @@ type Chunk struct {
 
 type entry struct {
 	version, stored record.Version // see coordinator.Entry
+	digest          uint64
 	hash            uint32
 	end             uint32 // offset in Chunk.Encoded
 	ordered         bool
@@ -68,7 +73,7 @@ const (
 	// chunkBytes is the memory at which a chunk is split. With more, a change copies more; with
 	// less, an answer takes more system calls.
 	chunkBytes = 192 << 10
-	entryBytes = 72 // overhead per key, including the allocator's slack
+	entryBytes = 80 // overhead per key, including the allocator's slack
 )
 
 // At returns the encoding of key i.
@@ -114,13 +119,22 @@ func (s *Snapshot) seek(key string) (chunk, i int) {
 	return chunk, i
 }
 
+// Find returns the Key with that name, zero if s doesn't have it.
+func (s *Snapshot) Find(name string) Key {
+	n, i := s.seek(name)
+	if n == len(s.Chunks) || s.Chunks[n].Keys[i] != name {
+		return Key{}
+	}
+	return Key{s.Chunks[n], i}
+}
+
 // lookUp returns the versions of key, which are zero if s doesn't have it.
 func (s *Snapshot) lookUp(key string) coordinator.Entry {
-	n, i := s.seek(key)
-	if n == len(s.Chunks) || s.Chunks[n].Keys[i] != key {
+	k := s.Find(key)
+	if !k.Exists() {
 		return coordinator.Entry{}
 	}
-	e := s.Chunks[n].entries[i]
+	e := k.Chunk.entries[k.Index]
 	return coordinator.Entry{Key: key, Version: e.version, Stored: e.stored,
 		Ordered: e.ordered}
 }
@@ -225,6 +239,7 @@ func (s *Snapshot) pack(items []item) bool {
 			c.Encoded = append(c.Encoded, it.encoded...)
 			it.end = uint32(len(c.Encoded))
 			c.Keys[i], c.entries[i], c.hash = it.key, it.entry, c.hash+it.hash
+			c.digest += it.digest
 			if it.ordered {
 				c.ordered += uint64(it.hash) + 1
 			}
@@ -239,5 +254,5 @@ func (s *Snapshot) add(c *Chunk) {
 	c.refs.Add(1)
 	s.Chunks = append(s.Chunks, c)
 	s.Keys, s.Hash, s.bytes = s.Keys+len(c.Keys), s.Hash+c.hash, s.bytes+c.bytes
-	s.ordered += c.ordered
+	s.ordered, s.Digest = s.ordered+c.ordered, s.Digest+c.digest
 }

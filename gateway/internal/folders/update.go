@@ -3,6 +3,7 @@ package folders
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
@@ -12,23 +13,33 @@ import (
 
 const maxAllReads = 512 // values that all updates together read at a time
 
-var errNoRoom = errors.New("the folder doesn't fit into the cache")
+var (
+	// ErrNoRoom says that a folder isn't cached for lack of memory.
+	ErrNoRoom = errors.New("the folder doesn't fit into the cache")
+	// ErrTooLarge is an ErrNoRoom for which no other folder is to blame.
+	ErrTooLarge = fmt.Errorf("%w: it takes more than half", ErrNoRoom)
+)
 
 // An update makes the next snapshot of a folder.
 type update struct {
 	cache  *Cache
 	spec   Spec
+	format Format // zero if spec has none
 	opt    coordinator.FollowOptions
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
 	values *kv.Fetcher
 
-	tombstones map[tombstone]bool // the ordered ones that passes have found
-	unlocked   bool               // this pass has found a new one
+	tombstones map[tombstone]bool // those that passes have found: see noteDeleted
+	unlocked   bool               // this pass has found a new ordered one
+	quiet      bool               // this pass has found nothing new
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
 	u := &update{cache: f.cache, spec: f.spec}
+	if f.spec.Format != nil {
+		u.format = *f.spec.Format
+	}
 	if last == nil || last.Oversized {
 		u.next = f.cache.newSnapshot()
 	} else {
@@ -50,15 +61,13 @@ func (u *update) Get(ctx context.Context, key string, opt coordinator.ReadOption
 	return u.cache.store.Get(ctx, key, opt)
 }
 
-func (u *update) needsValues() bool { return u.spec.Format != nil && u.spec.Format.Values }
-
 // run applies the changes since the cursor. If the nodes can't name them, it compares all keys.
 // Lists with a separator have no change feed: their cost follows from their few names anyway.
 func (u *update) run(ctx context.Context) error {
 	if u.cursor == nil || u.spec.Separator != "" {
 		return u.scan(ctx)
 	}
-	u.opt.Values = u.needsValues()
+	u.opt.Values = u.format.Values
 	keys, cursor, err := u.cache.store.Changes(ctx, u.spec.Prefix, u.cursor, u.opt)
 	if errors.Is(err, coordinator.ErrCursorLost) {
 		return u.scan(ctx)
@@ -69,12 +78,14 @@ func (u *update) run(ctx context.Context) error {
 	u.cache.updates.Inc()
 	u.cursor = cursor
 	var changes []coordinator.Entry
+	tombstones := len(u.tombstones)
 	for _, e := range keys {
 		if old := u.next.lookUp(e.Key); old.Stored != e.Stored && !(old.Deleted() && e.Deleted()) {
 			changes = append(changes, e)
 		}
 		u.noteDeleted(e)
 	}
+	u.quiet = len(changes) == 0 && len(u.tombstones) == tombstones
 	return u.apply(ctx, changes)
 }
 
@@ -82,13 +93,14 @@ func (u *update) run(ctx context.Context) error {
 // needed, so a folder that has hardly changed costs its names.
 func (u *update) scan(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
-	u.opt.Values = u.needsValues() && u.next.Keys == 0
+	u.quiet = false // a list may leave out the tombstone of a key that came and went
+	u.opt.Values = u.format.Values && u.next.Keys == 0
 	after := ""
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, upTo string) (values bool, err error) {
 			changes := u.next.diff(keys, after, upTo)
 			after = upTo
-			return u.needsValues() && len(changes) > len(keys)/8, u.apply(ctx, changes)
+			return u.format.Values && len(changes) > len(keys)/8, u.apply(ctx, changes)
 		})
 	return err
 }
@@ -111,12 +123,15 @@ func (s *Snapshot) diff(keys []coordinator.Entry, after, upTo string) (changes [
 	return append(changes, keys...)
 }
 
-// summarize reads only the Summary, of a folder that isn't cached.
+// summarize reads only the Summary, of a folder that isn't cached. Followers have no use for it.
 func (u *update) summarize(ctx context.Context) (err error) {
-	u.cache.scans.Inc()
 	u.next.Release()
 	u.next = u.cache.newSnapshot()
 	u.next.Oversized, u.opt.Values, u.opt.Cached, u.opt.Deleted = true, false, nil, nil
+	if u.cursor = nil; u.format.Stream {
+		return nil
+	}
+	u.cache.scans.Inc()
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, _ string) (bool, error) {
 			for _, e := range keys {
@@ -132,7 +147,8 @@ func (u *update) summarize(ctx context.Context) (err error) {
 func (u *update) apply(ctx context.Context, changes []coordinator.Entry) error {
 	var missing []coordinator.Listed
 	for _, e := range changes {
-		if u.needsValues() && !e.Deleted() && e.Record == nil {
+		// For a listed record without a Type, see wire.NoType.
+		if u.format.Values && !e.Deleted() && (e.Record == nil || u.format.Stream && e.Record.Type == "") {
 			missing = append(missing, coordinator.Listed{Key: e.Key})
 		}
 	}
@@ -171,11 +187,11 @@ func (u *update) store(changes []coordinator.Entry) error {
 	}
 	next := u.next.with(u.encode(changes))
 	if next == nil {
-		return errNoRoom
+		return ErrNoRoom
 	}
 	u.next.Release()
 	if u.next = next; next.bytes > u.cache.maxBytes/2 {
-		return errNoRoom
+		return ErrTooLarge
 	}
 	clear(changes)
 	return nil
@@ -198,6 +214,9 @@ func (u *update) encode(changes []coordinator.Entry) []item {
 			start := len(b)
 			b = u.spec.Format.Append(b, name, e.Record)
 			items[i].encoded = b[start:]
+			if u.format.Stream {
+				items[i].digest = Digest(e.Key, e.Version, e.Record.Expires)
+			}
 		}
 	}
 	return items
