@@ -2,6 +2,7 @@ package program
 
 import (
 	"context"
+	"time"
 
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/httpapi"
@@ -28,6 +29,14 @@ func (p *Program) admitKeys(ctx context.Context) error {
 	return p.Keys().Admit(ctx)
 }
 
+// now is Now of Keys, or the system's time in a program that hasn't called KeepTime.
+func (p *Program) now() time.Time {
+	if p.Clock == nil {
+		return time.Now()
+	}
+	return p.Clock.Now()
+}
+
 // A Gate is the httpapi.Cluster of a node or gateway.
 type Gate struct {
 	*clusterclock.Clock
@@ -51,10 +60,11 @@ func (g Gate) Admit(ctx context.Context) error {
 
 // NodeClient returns a new client for the HTTP routes of this cluster's nodes.
 func (p *Program) NodeClient() *nodeclient.Client {
-	return nodeclient.New(p.Dial).OfCluster(p.clusterID)
+	return nodeclient.New(p.Dial).OfCluster(p.ClusterID)
 }
 
-func (p *Program) clusterID() string {
+// ClusterID returns the identity of the cluster, empty while it has none.
+func (p *Program) ClusterID() string {
 	if p.Source == nil {
 		return ""
 	}

@@ -133,7 +133,7 @@ func newProgram(
 		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.ClusterVersion}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
-		IsNode: isNode, Limits: p.Limits, ClusterID: p.clusterID})
+		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID})
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.AtEnd(func(context.Context) {
 		p.Pool.Close()
@@ -236,7 +236,7 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 		return nil, nil, err
 	}
 	changes := watch.New(watch.Options{Store: requests, View: p.Source.View, Peers: peers,
-		Admit: p.admitKeys, CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
+		Admit: p.admitKeys, Now: p.now, CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
 	p.AtEnd(func(context.Context) { changes.Close() })
 	return requests, changes, nil
 }

@@ -37,7 +37,7 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec folders.Spec, done func(
 	f := w.cache.Open(spec)
 	defer f.Close()
 	called := f.Now()
-	defer w.leave(w.join(target{Spec: spec, folder: true}))
+	defer w.Keep(spec)()
 	for ctx.Err() == nil && w.ctx.Err() == nil {
 		last, known, changed := f.Peek()
 		if known && done(Summary(last)) { // the client may know something newer than last
@@ -59,6 +59,17 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec folders.Spec, done func(
 		return f.Read(context.WithoutCancel(ctx), 0) // the client is gone, or gets what it already has
 	}
 	return f.Read(context.WithoutCancel(ctx), called)
+}
+
+// Keep has a folder read after each change, until stop is called.
+func (w *Watcher) Keep(spec folders.Spec) (stop func()) {
+	t := w.join(target{Spec: spec, folder: true})
+	return func() { w.leave(t) }
+}
+
+// Follow is folders.Cache.Follow. The Follower hears of changes only while somebody has called Keep.
+func (w *Watcher) Follow(spec folders.Spec, evicted func()) *folders.Follower {
+	return w.cache.Follow(spec, evicted)
 }
 
 // Cached returns the present contents of a folder that is watched or was listed lately. It asks the

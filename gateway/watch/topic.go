@@ -72,13 +72,13 @@ func (t *topic) run(ctx context.Context) {
 	}
 	pause, tookBefore := readEvery, time.Duration(0)
 	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
-		began := time.Now()
+		began, every := time.Now(), t.w.perClient(t, readEvery) // the read sends blocking queries away
 		t.arm()
 		t.changed = false
 		recheck, err := t.read(ctx, func(node string) bool { return t.armed[node] })
 		if took := time.Since(began); err == nil {
 			// What always takes long to read is read less often. One slow read delays nothing.
-			pause, tookBefore = max(readEvery-took, min(took, tookBefore)), took
+			pause, tookBefore = max(every-took, min(took, tookBefore)), took
 		} else {
 			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
 			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.
@@ -95,7 +95,7 @@ func (t *topic) run(ctx context.Context) {
 		for err == nil && !recheck && !t.changed && ctx.Err() == nil && !t.w.ended(t) {
 			t.take(ctx, linger, true)
 		}
-		t.take(ctx, moment, false)
+		t.take(ctx, t.w.perClient(t, moment), false)
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package watch implements the watches behind blocking queries: it waits for changes of a key, or
-// of all keys with a prefix. It is not an event stream, and keeps no history of changes.
+// of all keys with a prefix. It keeps no history of changes. Package stream builds on its topics.
 //
 //	client ──┐
 //	client ──┼─► topic "app/a" ──► 1. ask its replicas to report the next change (wire.OpWatch)
@@ -64,6 +64,8 @@ type Options struct {
 	// Admit is httpapi.Cluster.Admit. A wait may outlast the admission of its request, so it ends with
 	// another one. It may be nil.
 	Admit func(context.Context) error
+	// Now dates the reads of folders. If it is nil, the system clock does.
+	Now func() time.Time
 
 	// CacheBytes bounds the memory of cached folders; 32 MiB if 0. A folder that doesn't fit is
 	// listed in full after each change.
@@ -73,7 +75,7 @@ type Options struct {
 }
 
 const (
-	readEvery = 50 * time.Millisecond // the least time between two reads of a topic
+	readEvery = 50 * time.Millisecond // the least time between two reads of a topic with one client
 	linger    = 5 * time.Second       // how long a topic outlives its last client: most come back
 	maxTopics = 16384                 // above this number, topics without clients are evicted
 
@@ -118,6 +120,9 @@ func New(opt Options) *Watcher {
 		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
 		reserve:     folders.New(store, reserveBytes, nil, nil),
 		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
+	if opt.Now != nil {
+		w.cache.Now = opt.Now
+	}
 	w.manyTopics = opt.Limits.Declare("watched_names", maxTopics, "watched keys and folders",
 		"spread the watching clients over more gateways")
 	w.ctx, w.cancel = context.WithCancel(context.Background())
@@ -237,6 +242,14 @@ func (w *Watcher) leave(t *topic) {
 	if t.clients--; t.clients == 0 && w.topics[t.target] == t {
 		t.idle, w.unused[t.target] = time.Now(), t
 	}
+}
+
+// perClient divides a delay by the number of a topic's clients. For each client, the nodes then get no more reads
+// than if it had a gateway to itself.
+func (w *Watcher) perClient(t *topic, delay time.Duration) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return delay / time.Duration(max(t.clients, 1))
 }
 
 // ended removes a topic that has had no client for as long as linger says. It reports whether it

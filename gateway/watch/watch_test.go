@@ -383,3 +383,31 @@ func TestNodesThatCannotBeWatched(t *testing.T) {
 		}
 	})
 }
+
+func TestManyClientsWaitLessForTheNextRead(t *testing.T) {
+	for _, clients := range []int{1, 10} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			var took time.Duration
+			for range 3 {
+				var waiting sync.WaitGroup
+				old := f.Held("k").Version
+				for range clients {
+					waiting.Go(func() {
+						if _, err := f.w.Key(t.Context(), "k", other(old)); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				synctest.Wait()
+				began := time.Now()
+				f.put("k")
+				waiting.Wait()
+				took = time.Since(began)
+			}
+			if want := (readEvery + moment) / time.Duration(clients); took != want { // fake time
+				t.Errorf("%d clients hear of the next change after %v, want %v", clients, took, want)
+			}
+		})
+	}
+}
