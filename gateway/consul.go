@@ -5,7 +5,6 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/readers"
 	"ringkv/gateway/watch"
 )
 
@@ -14,7 +13,7 @@ import (
 func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher, agent *consulproxy.Proxy) {
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
-		Readers: new(readers.Readers), Outdated: g.Outdated()}
+		Readers: &g.watchers, Outdated: g.Outdated()}
 	if agent != nil {
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
 		keys.Sessions = g.Sessions

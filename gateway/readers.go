@@ -30,7 +30,7 @@ type readersPage struct {
 	Silent  []string `json:"silent"`  // other gateways that didn't respond, each with the reason
 }
 
-// A reader is a client that watches the key, or a prefix of it, by blocking queries.
+// A reader is a client that watches the key, or a prefix of it, by blocking queries or a stream.
 type reader struct {
 	Client  string    `json:"client"`  // the client's address
 	Gateway string    `json:"gateway"` // the gateway that serves the client
@@ -38,7 +38,7 @@ type reader struct {
 	Prefix  bool      `json:"prefix"`  // Key is a prefix
 	Since   time.Time `json:"since"`
 	Newest  bool      `json:"newest"` // the client has the current value
-	// Waits is true during a blocking query. Otherwise one returned within the last minute.
+	// Waits is true during a blocking query or stream. Otherwise a query returned within the last minute.
 	Waits bool `json:"waits"`
 }
 

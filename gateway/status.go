@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/program"
+	"ringkv/gateway/readers"
 	"ringkv/hashring"
 )
 
@@ -21,6 +22,7 @@ type gateway struct {
 	id    string
 	moves *moves
 
+	watchers  readers.Readers
 	migration *migration.Migration // nil without Consul
 }
 

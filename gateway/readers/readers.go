@@ -1,5 +1,5 @@
-// Package readers tracks the clients of blocking queries, so that /readers can show who watches a
-// key and whether they have its newest value. A client of Consul's KV waits for the next change,
+// Package readers tracks the clients of blocking queries and streams, so that /readers can show who
+// watches a key and whether they have its newest value. A client of Consul's KV waits for the next change,
 // and comes back as soon as it has it. So a gateway knows all watchers that it serves.
 //
 //	client waits ──► answered ──► it comes back within Linger: the same reader
@@ -65,10 +65,7 @@ func (r *Readers) Wait(client, key string, prefix bool, index uint64) (answered 
 		reader = &Reader{Key: key, Prefix: prefix, Since: time.Now()}
 	}
 	reader.Client, reader.Index, reader.Waits = client, index, true
-	if r.waits == nil {
-		r.waits, r.idle = map[*Reader]struct{}{}, map[place][]*Reader{}
-	}
-	r.waits[reader] = struct{}{}
+	r.addLocked(reader)
 	return func(index uint64) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -85,6 +82,28 @@ func (r *Readers) Wait(client, key string, prefix bool, index uint64) (answered 
 			r.idles++
 		}
 	}
+}
+
+// Stream notes that a client has a stream of a folder. Call the result with the index of each state that the client
+// is sent, and with 0 at the end.
+func (r *Readers) Stream(client, folder string) (sent func(index uint64)) {
+	reader := &Reader{Client: client, Key: folder, Prefix: true, Since: time.Now(), Waits: true}
+	return func(index uint64) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if reader.Index = index; index == 0 {
+			delete(r.waits, reader)
+		} else {
+			r.addLocked(reader)
+		}
+	}
+}
+
+func (r *Readers) addLocked(reader *Reader) {
+	if r.waits == nil {
+		r.waits, r.idle = map[*Reader]struct{}{}, map[place][]*Reader{}
+	}
+	r.waits[reader] = struct{}{}
 }
 
 // backLocked returns the reader that has come back to a place, nil if none was there.

@@ -33,6 +33,13 @@ func (c *Consul) Forget(token string) {
 	delete(c.rules, token)
 }
 
+// Grant replaces the rules of a token.
+func (c *Consul) Grant(token string, rules Rules) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rules[token] = rules
+}
+
 // End starts an outage: all later calls fail.
 func (c *Consul) End() {
 	c.mu.Lock()

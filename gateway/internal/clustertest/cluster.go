@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/past"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -98,7 +99,8 @@ func New(t testing.TB) *Cluster {
 	var running sync.WaitGroup
 	t.Cleanup(func() { stop(); running.Wait() })
 	for _, m := range view.Members() {
-		r, err := replica.New(withoutSlotStates{jsonstore.InMemory(jsonstore.Options{Manual: true})},
+		options := jsonstore.Options{Manual: true, History: time.Hour, HistoryBytes: 1 << 30}
+		r, err := replica.New(withoutSlotStates{jsonstore.InMemory(options)},
 			replica.Options{ID: m.ID, View: c.View, Only: func(slot int) bool { return c.inUse[slot].Load() }})
 		if err != nil {
 			t.Fatal(err)
@@ -180,6 +182,11 @@ func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<-
 	default:
 		n.Handle(req, func(resp wire.Response) { to <- wire.Reply{Node: node, Response: resp} })
 	}
+}
+
+// Past is history.Nodes.Ask.
+func (c *Cluster) Past(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+	return c.nodes[m.ID].Past(ctx, q)
 }
 
 // Silent implements coordinator.Peers.

@@ -1,0 +1,43 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"ringkv/gateway/httpapi"
+)
+
+var (
+	errNoStream = httpapi.NotSupported.WithDetail("keys of this folder are in Consul (-from-consul), which has no " +
+		"stream of changes: use a blocking query under /v1/kv/, or move them with ringkv adopt")
+	errNoStreamOfPins = httpapi.NotSupported.WithDetail("keys of this folder are in Consul (-consul-keys), which has " +
+		"no stream of changes: use a blocking query under /v1/kv/, or watch a folder without them")
+)
+
+// Owned implements stream.Options.Owned. A suffix in -consul-keys concerns every folder, so it refuses none.
+func (m *Migration) Owned(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error) {
+	if err := m.admit(ctx); err != nil {
+		return 0, nil, err
+	}
+	l, spans := m.last.Load(), []span{{folder, true}}
+	if m.covers(spans[0]) {
+		if l, err = m.await(ctx, spans, reading); err != nil {
+			return 0, nil, err
+		}
+	}
+	isPrefix := func(pin string) bool { return !strings.HasPrefix(pin, "*") }
+	if slices.ContainsFunc(m.ConsulKeys.Below(folder), isPrefix) ||
+		l != nil && slices.ContainsFunc(l.table.Pins.Below(folder), isPrefix) {
+		return 0, nil, errNoStreamOfPins
+	}
+	if l == nil {
+		return 0, m.known, nil
+	}
+	at := l.locate(spans)
+	if at.consul {
+		return 0, nil, cmp.Or(at.refusal(), error(errNoStream))
+	}
+	return at.turn, l.replaced, nil
+}

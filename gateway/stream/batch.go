@@ -1,0 +1,203 @@
+package stream
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/jsonfield"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// The cache has each key as its line. Streams of snapshots have folders of their own, so that their further passes
+// delay no other stream.
+var (
+	lines      = &folders.Format{Values: true, Stream: true, Append: appendLine}
+	quietLines = &folders.Format{Values: true, Stream: true, Quiet: true, Append: appendLine}
+)
+
+func appendLine(b []byte, _ string, listed *record.Record) []byte {
+	rec := *listed
+	rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
+	return keyfile.AppendLine(b, rec)
+}
+
+// contents identify the keys of a folder that one client may read.
+type contents struct {
+	digest   uint64
+	keys     int
+	filtered bool // the folder has others
+}
+
+// replace notes a change of one key, by its digests. That of a missing key is 0.
+func (c *contents) replace(before, after uint64) {
+	c.digest += after - before
+	c.keys += int(min(after, 1)) - int(min(before, 1))
+}
+
+// A batch writes the lines of one step, and keeps stream.copied in line with them.
+type batch struct {
+	*stream
+	folders.Step
+	out *bufio.Writer // nil before the first line; it keeps its first error for Flush
+
+	// The verdicts on the last chunk of From, and of To.
+	before, after verdicts
+}
+
+// buffers spares a stream a buffer of its own while it waits.
+var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 8<<10) }}
+
+// open returns the writer for lines. Once it is called, the batch is sent, even if it stays empty.
+func (b *batch) open() *bufio.Writer {
+	if b.out == nil {
+		b.out = buffers.Get().(*bufio.Writer)
+		b.out.Reset(b.w)
+	}
+	return b.out
+}
+
+func (b *batch) write(line []byte) error {
+	_, err := b.open().Write(line)
+	return err
+}
+
+// send sends the lines that fill writes, and the end line. It sends nothing if the client would learn nothing.
+func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) error) error {
+	err := fill(b, ctx)
+	if err == nil && (b.out != nil || b.Quiet && !b.isQuiet) {
+		b.isQuiet, err = b.Quiet, b.write(b.appendEnd(b.open().AvailableBuffer()))
+	}
+	if b.out == nil {
+		return err
+	}
+	if err == nil || httpapi.Begun(b.w) { // an error gets a status, or a line of its own
+		err = cmp.Or(err, b.out.Flush(), http.NewResponseController(b.w).Flush())
+	}
+	b.out.Reset(nil)
+	buffers.Put(b.out)
+	return err
+}
+
+func (b *batch) appendEnd(line []byte) []byte {
+	line = cursor{cursorFormat, uint64(b.Began.UnixMilli()), b.copied.digest}.appendText(append(line, `{"cursor":"`...))
+	line = strconv.AppendInt(append(line, `","keys":`...), int64(b.copied.keys), 10)
+	line = append(b.Began.UTC().AppendFormat(append(line, `,"time":"`...), "2006-01-02T15:04:05.000Z"), '"')
+	if b.copied.filtered {
+		line = append(line, `,"filtered":true`...)
+	}
+	if b.snapshots {
+		line = strconv.AppendBool(append(line, `,"snapshot":`...), b.Quiet)
+		line = httpapi.AppendString(append(line, `,"cluster":`...), b.Cluster())
+	}
+	return append(line, "}\n"...)
+}
+
+// writeKey writes what a key holds now, or its deletion.
+func (b *batch) writeKey(name string, now folders.Key) error {
+	if now.Exists() {
+		return b.write(now.Chunk.At(now.Index))
+	}
+	line := jsonfield.Append(append(b.open().AvailableBuffer(), '{'), "key", []byte(name))
+	return b.write(append(line, `,"delete":true}`+"\n"...))
+}
+
+// difference writes the keys that have changed in the step.
+func (b *batch) difference(ctx context.Context) error {
+	for before, after := range b.To.Since(b.From) {
+		key, known := after, &b.after
+		if !after.Exists() {
+			key, known = before, &b.before
+		}
+		may, err := known.of(ctx, b.client, key.Chunk)
+		if err != nil {
+			return err
+		} else if !may.Has(key.Index) {
+			b.copied.filtered = true
+			continue
+		}
+		b.copied.replace(before.Digest(), after.Digest())
+		if err := b.writeKey(key.Name(), after); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// audited is difference for a heartbeat. If the client's rights have changed, its copy lacks keys that haven't, or
+// has too many. Then it gets a reset.
+func (b *batch) audited(ctx context.Context) error {
+	if err := b.authorize(ctx); err != nil {
+		return err
+	}
+	readable, err := b.readable(ctx, b.From, nil)
+	if err != nil {
+		return err
+	} else if readable.digest != b.copied.digest {
+		return b.reset(ctx, otherRights)
+	}
+	b.copied = readable
+	b.open()
+	return b.difference(ctx)
+}
+
+// reset writes all keys, straight from the cache.
+func (b *batch) reset(ctx context.Context, why reason) error {
+	b.resets.WithLabelValues(string(why)).Inc()
+	err := b.write([]byte(`{"reset":true}` + "\n"))
+	if err == nil {
+		b.copied, err = b.readable(ctx, b.To, b.write)
+	}
+	return err
+}
+
+// readable returns the contents of s for this client. It passes their lines to write, unless that is nil.
+func (b *batch) readable(ctx context.Context, s *folders.Snapshot, write func([]byte) error) (contents, error) {
+	all := contents{digest: s.Digest, keys: s.Keys}
+	for _, c := range s.Chunks {
+		may, err := b.client.Which(ctx, access.Read, c.Keys)
+		if err == nil && may == nil && write != nil {
+			err = write(c.Encoded)
+		}
+		for i := 0; i < len(may) && err == nil; i++ {
+			if !may[i] {
+				all.filtered = true
+				all.replace(folders.Key{Chunk: c, Index: i}.Digest(), 0)
+			} else if write != nil {
+				err = write(c.At(i))
+			}
+		}
+		if err != nil {
+			return all, err
+		}
+	}
+	return all, nil
+}
+
+// verdicts say which keys of a chunk a client may read. Decisions are cached for sets of names, so to ask about the
+// whole chunk costs no call to Consul while only values change. To ask about the changed keys would cost one for
+// each batch and token.
+type verdicts struct {
+	chunk *folders.Chunk
+	may   access.Verdicts
+}
+
+func (v *verdicts) of(ctx context.Context, client access.Client, c *folders.Chunk) (access.Verdicts, error) {
+	if v.chunk != c {
+		may, err := client.Which(ctx, access.Read, c.Keys)
+		if err != nil {
+			return nil, err
+		}
+		v.chunk, v.may = c, may
+	}
+	return v.may, nil
+}

@@ -1,0 +1,110 @@
+package stream
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"ringkv/gateway/httpapi"
+)
+
+// A request is what the parameters ask for.
+type request struct {
+	cursor          cursor // zero for none
+	heartbeat       time.Duration
+	once, snapshots bool
+}
+
+func parseRequest(r *http.Request, folder string) (request, error) {
+	req := request{heartbeat: 30 * time.Second}
+	if err := httpapi.RequireHTTP11(r); err != nil {
+		return req, err
+	}
+	if folder != "" && !strings.HasSuffix(folder, "/") {
+		return req, httpapi.BadRequest.WithDetail("the name of a folder ends in a slash, as in /watch/app/. To wait " +
+			"for one key, use a blocking query under /v1/kv/")
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return req, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
+	}
+	delete(query, "token")
+	if httpapi.HasKeyInQuery(r, route) {
+		delete(query, "key")
+	}
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		problem := req.set(name, query.Get(name))
+		if problem == "" && len(query[name]) > 1 {
+			problem = name + " is given more than once: leave out all but one"
+		}
+		if problem != "" {
+			return req, httpapi.BadRequest.WithDetail(problem)
+		}
+	}
+	return req, nil
+}
+
+// set takes one parameter, or returns what is wrong with it.
+func (req *request) set(name, value string) (problem string) {
+	var ok bool
+	switch name {
+	case "cursor":
+		req.cursor, ok = parseCursor(value)
+		problem = "cursor is the text from the last line of a batch: send it unchanged, or leave it out to get all keys"
+	case "heartbeat":
+		req.heartbeat, _ = time.ParseDuration(value) // 0 after an error
+		ok = req.heartbeat >= time.Second && req.heartbeat <= time.Minute
+		problem = "heartbeat is a time from 1s to 1m, such as heartbeat=10s"
+	case "once":
+		req.once, ok = parseSwitch(value)
+		problem = "once takes no value, or true or false"
+	case "snapshot":
+		req.snapshots, ok = parseSwitch(value)
+		problem = "snapshot takes no value, or true or false"
+	default:
+		problem = fmt.Sprintf("there is no parameter %.40q: /watch/ takes cursor, once, heartbeat and snapshot", name)
+	}
+	if ok {
+		return ""
+	}
+	return problem
+}
+
+func parseSwitch(value string) (on, ok bool) {
+	on, err := strconv.ParseBool(value)
+	return on || value == "", err == nil || value == ""
+}
+
+// A cursor describes a client's copy, and no position at any gateway. Its text has the three fields, the last two in
+// hexadecimal: 1-1a2b6ae838e-5f2e11c09ab3d477.
+type cursor struct {
+	format uint64
+	millis uint64 // Unix time at which the read of the copy began
+	digest uint64 // sum of folders.Digest over the copy
+}
+
+const cursorFormat = 1
+
+func (c cursor) appendText(b []byte) []byte {
+	return fmt.Appendf(b, "%d-%x-%016x", c.format, c.millis, c.digest)
+}
+
+// parseCursor returns the zero cursor for an empty text, and only the format for one of a later release.
+func parseCursor(text string) (c cursor, ok bool) {
+	format, rest, _ := strings.Cut(text, "-")
+	var err error
+	if c.format, err = strconv.ParseUint(format, 10, 16); err != nil || c.format == 0 || rest == "" {
+		return cursor{}, text == ""
+	} else if c.format > cursorFormat {
+		return c, true
+	}
+	millis, digest, _ := strings.Cut(rest, "-")
+	c.millis, _ = strconv.ParseUint(millis, 16, 64) // after an error, the texts differ
+	c.digest, _ = strconv.ParseUint(digest, 16, 64)
+	return c, string(c.appendText(nil)) == text
+}

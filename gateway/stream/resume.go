@@ -1,0 +1,102 @@
+package stream
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/access"
+)
+
+// This file finds out what the client of a cursor has. History only guesses that, and the digest decides: history
+// may lack a write, or have one that was refused, and its order is that of clocks.
+//
+//	now:      a=3  b=1  c=2      the log names a and c, so the client has b=1
+//	replay:   a=1  b=1           not the cursor's digest
+//	          a=2  b=1           that is it: send a=3 and c=2
+
+// A reason says why a stream is reset. It is a label in the metrics.
+type reason string
+
+const (
+	isNew          reason = "new"
+	laterFormat    reason = "format"
+	noHistory      reason = "no_history"
+	busy           reason = "busy"
+	tooManyChanges reason = "too_many_changes"
+	noMatch        reason = "no_match"
+	otherRights    reason = "rights"
+)
+
+// replayMargin is how long before a cursor the replay begins. A write that the copy lacks may have an earlier version
+// than the copy's read.
+const replayMargin = 2 * time.Second
+
+// first writes the keys in which the cursor's copy differs from the folder, or else all keys.
+func (b *batch) first(ctx context.Context) (err error) {
+	switch {
+	case b.cursor == cursor{}:
+		return b.reset(ctx, isNew)
+	case b.cursor.format != cursorFormat:
+		return b.reset(ctx, laterFormat)
+	}
+	if b.copied, err = b.readable(ctx, b.To, nil); err != nil {
+		return err
+	}
+	outdated, why, err := b.outdatedKeys(ctx)
+	if err != nil {
+		return err
+	} else if why != "" {
+		return b.reset(ctx, why)
+	}
+	mem := b.resuming.Open()
+	defer mem.Close()
+	for _, name := range outdated {
+		if mem.Grow(16+len(name)) != nil {
+			mem.Close()
+			return b.reset(ctx, busy)
+		}
+	}
+	b.open()
+	for i := 0; i < len(outdated) && err == nil; i++ {
+		err = b.writeKey(outdated[i], b.To.Find(outdated[i]))
+	}
+	return err
+}
+
+// outdatedKeys returns the keys in which the cursor's copy differs from b.copied, or why they aren't known.
+func (b *batch) outdatedKeys(ctx context.Context) (names []string, why reason, err error) {
+	if b.cursor.digest == b.copied.digest {
+		return nil, "", nil
+	}
+	// Nodes accept no transaction below the start of a query, so a cursor must not move that into the future.
+	read := int64(min(b.cursor.millis, uint64(b.Began.UnixMilli())))
+	log, why := b.logs.read(ctx, b.folder, time.UnixMilli(max(read-replayMargin.Milliseconds(), 0)))
+	if why != "" {
+		return nil, why, ctx.Err()
+	}
+	may, err := b.client.Which(ctx, access.Read, log.keys)
+	if err != nil {
+		return nil, "", err
+	}
+	digest := b.copied.digest // of the guess, which begins without the keys of the log
+	for i, name := range log.keys {
+		if may.Has(i) {
+			digest -= b.To.Find(name).Digest()
+		}
+	}
+	guess := make([]uint64, len(log.keys)) // the digest of each key
+	for i := 0; digest != b.cursor.digest; i++ {
+		if i == len(log.writes) {
+			return nil, noMatch, nil
+		}
+		if w := log.writes[i]; may.Has(w.key) {
+			digest, guess[w.key] = digest-guess[w.key]+w.digest, w.digest
+		}
+	}
+	for i, name := range log.keys {
+		if may.Has(i) && guess[i] != b.To.Find(name).Digest() {
+			names = append(names, name)
+		}
+	}
+	return names, "", nil
+}

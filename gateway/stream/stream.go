@@ -1,0 +1,214 @@
+// Package stream serves GET /watch/FOLDER/, a stream of a folder's changes. It sends the differences between
+// states, and not a log of writes: the states are the snapshots of the folder cache, each from a quorum read.
+//
+//	snapshot 1 ────────► snapshot 2 ────────► snapshot 3 ────────► snapshot 4
+//	a client:  reset, 1             2 less 1             3 less 2             4 less 3
+//	a slow one:   reset, 1 ...........................................        4 less 1
+//
+// deploy/docs/watch.md has the promise, and ../watch/README.md the rules that keep it.
+//
+// Start reading at stream.run. batch.go writes the lines, and resume.go finds out what a cursor's client has.
+package stream
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/limits"
+	"ringkv/gateway/readers"
+	"ringkv/gateway/watch"
+)
+
+// Options are the dependencies of the route. Only Watcher and History are required.
+type Options struct {
+	Watcher *watch.Watcher
+	History history.Source
+	// Owned returns an error unless ringkv has all keys of a folder now. turn is another one after each move of
+	// some of them, and changed is closed when the result may have changed.
+	Owned   func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
+	Cluster func() string // returns the cluster's identity
+	Readers *readers.Readers
+	Metrics prometheus.Registerer
+}
+
+type server struct {
+	Options
+	router   *httpapi.Router
+	logs     *logReader
+	resuming *limits.Budget // for the names that resumed streams have yet to send
+	resets   *prometheus.CounterVec
+}
+
+const route = "/watch/"
+
+// Mount adds the route to r. The routes of /kv/ must be mounted first, since all share their limits.
+func Mount(r *httpapi.Router, o Options) {
+	if o.Owned == nil {
+		o.Owned = func(context.Context, string) (int, <-chan struct{}, error) { return 0, nil, nil }
+	}
+	if o.Cluster == nil {
+		o.Cluster = func() string { return "" }
+	}
+	if o.Readers == nil {
+		o.Readers = new(readers.Readers)
+	}
+	s := &server{Options: o, router: r, logs: newLogReader(o.History, r.Limits),
+		resuming: r.Values().Budget().Share(r.Values().MaxInflight/4, ""),
+		resets: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{Name: "ringkv_stream_resets_total",
+			Help: "Times that a stream of /watch/ sent its whole folder, by reason. The reason is new for a client " +
+				"without a cursor."}, []string{"reason"})}
+	for _, why := range []reason{isNew, laterFormat, noHistory, busy, tooManyChanges, noMatch, otherRights} {
+		s.resets.WithLabelValues(string(why))
+	}
+	r.Handle(http.MethodGet, route, s.serve)
+}
+
+func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
+	st := &stream{server: s, w: w}
+	if r.URL.Path != route || httpapi.HasKeyInQuery(r, route) {
+		if st.folder, err = httpapi.PathKey(r, route); err != nil {
+			return err
+		}
+	}
+	if st.client, err = s.router.Client(r); err != nil {
+		return err
+	}
+	if err := st.authorize(r.Context()); err != nil {
+		return err
+	}
+	if st.request, err = parseRequest(r, st.folder); err != nil {
+		return err
+	}
+	if _, err := s.router.NoteLeftOut(w, r, st.folder); err != nil {
+		return err
+	}
+	if st.turn, _, err = s.Owned(r.Context(), st.folder); err != nil {
+		return err
+	}
+	st.noteSent = s.Readers.Stream(r.RemoteAddr, st.folder)
+	defer st.noteSent(0)
+	return httpapi.Stream(w, r, st.run)
+}
+
+// A stream is the state of one request.
+type stream struct {
+	*server
+	request
+	w        http.ResponseWriter
+	folder   string
+	client   access.Client
+	turn     int // see Options.Owned; from before the first read
+	noteSent func(index uint64)
+	follower *folders.Follower
+
+	copied  contents // what the client has after the last batch
+	isQuiet bool     // that batch was a snapshot
+
+	changed, moved <-chan struct{} // closed when the folder, or its owner, may be another than in the last step
+}
+
+// heartbeatAge is how old the read of a heartbeat may be. So heartbeats cost a folder about two reads a second at
+// most, however many clients it has.
+const heartbeatAge = 500 * time.Millisecond
+
+var (
+	errTooLarge = httpapi.ValueTooLarge.WithDetail("this folder takes more than half of the gateway's -folder-cache: " +
+		"watch smaller folders, or raise that flag. The gateway measures it again after a minute")
+	errCacheFull = httpapi.Overloaded.WithDetail("other watched folders fill this gateway's -folder-cache: ask " +
+		"another gateway, or raise that flag")
+	errTooSlow = httpapi.Overloaded.WithDetail("this client has fallen behind, and -folder-cache has no room for " +
+		"the old values that it was being sent: connect again with the last cursor")
+	errMoved = httpapi.NotReady.WithDetail("keys of this folder have moved between Consul and ringkv: connect again " +
+		"with the last cursor")
+)
+
+// run sends batches until ctx is done, or the promise can't be kept.
+func (s *stream) run(ctx context.Context, stop func(error)) error {
+	spec := folders.Spec{Prefix: s.folder, Format: lines}
+	if s.snapshots {
+		spec.Format = quietLines
+	}
+	s.follower = s.Watcher.Follow(spec, func() { stop(errTooSlow) })
+	defer s.follower.Close()
+	// The client may know something newer than any earlier read, from another gateway.
+	if err := s.follower.Refresh(ctx, 0); err != nil {
+		return err
+	}
+	if err := s.step(ctx, (*batch).first); err != nil || s.once {
+		return err
+	}
+	defer s.Watcher.Keep(spec)()
+	heartbeats := time.NewTicker(s.heartbeat)
+	defer heartbeats.Stop()
+	for {
+		fill := (*batch).difference
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.changed:
+		case <-s.moved:
+		case <-heartbeats.C:
+			if err := s.follower.Refresh(ctx, heartbeatAge); err != nil {
+				return err
+			}
+			fill = (*batch).audited
+		}
+		if err := s.step(ctx, fill); err != nil {
+			return err
+		}
+	}
+}
+
+// step brings the client to the newest snapshot, with the lines that fill writes.
+func (s *stream) step(ctx context.Context, fill func(*batch, context.Context) error) error {
+	step, err := s.follower.Advance()
+	switch {
+	case errors.Is(err, folders.ErrTooLarge):
+		return errTooLarge
+	case errors.Is(err, folders.ErrNoRoom):
+		return errCacheFull
+	case err != nil:
+		return errTooSlow
+	}
+	defer s.follower.Done()
+	if err := s.checkSource(ctx); err != nil {
+		return err
+	}
+	s.changed = step.Changed
+	if err := (&batch{stream: s, Step: step}).send(ctx, fill); err != nil {
+		return err
+	}
+	s.noteSent(consulkv.ListIndex(0, watch.Summary(step.To.Summary)))
+	return nil
+}
+
+// checkSource returns an error unless all reads so far were of the right cluster, and of no old copies of Consul's
+// keys.
+func (s *stream) checkSource(ctx context.Context) error {
+	if cluster := s.router.Cluster; cluster != nil {
+		if err := cluster.Admit(ctx); err != nil {
+			return err
+		}
+	}
+	turn, moved, err := s.Owned(ctx, s.folder)
+	if s.moved = moved; err == nil && turn != s.turn {
+		return errMoved
+	}
+	return err
+}
+
+// authorize returns an error unless the client may read the folder's name.
+func (s *stream) authorize(ctx context.Context) error {
+	_, err := s.client.AuthorizePrefix(ctx, access.Read, s.folder, nil)
+	return err
+}
