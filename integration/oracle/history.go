@@ -2,6 +2,7 @@ package oracle
 
 import (
 	"slices"
+	"sort"
 	"sync"
 	"time"
 )
@@ -59,6 +60,15 @@ func (h *History) Begin(client int, kind Kind, key, value string) Running {
 	call := h.stampLocked()
 	op := &Op{Client: client, Kind: kind, Key: key, Value: value, Call: call, Return: Never}
 	h.ops = append(h.ops, op)
+	return Running{h, op}
+}
+
+// BeginAt is Begin for a read that is known only afterwards to have begun at call.
+func (h *History) BeginAt(call int64, client int, kind Kind, key string) Running {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	op := &Op{Client: client, Kind: kind, Key: key, Call: call, Return: Never}
+	h.ops = slices.Insert(h.ops, sort.Search(len(h.ops), func(i int) bool { return h.ops[i].Call > call }), op)
 	return Running{h, op}
 }
 

@@ -81,7 +81,8 @@ type drill struct {
 	place        string               // of the backups
 	backups      []drillSnapshot      // all that the place has, oldest first
 
-	kv       map[string]*api.KV // by the address of the gateway
+	kv       map[string]*api.KV      // by the address of the gateway
+	streams  map[string]*drillStream // by folder
 	clock    *oracle.History
 	sessions oracle.Sessions
 	turns    map[string][]oracle.Turn // by the key of the lock
@@ -121,6 +122,7 @@ func newDrill(t *testing.T, rng *rand.Rand) *drill {
 		d.inConsul[folder], d.historySince[folder] = slices.Contains(movingFolders, folder), time.Now()
 		d.fill(folder)
 	}
+	d.startStreams()
 	d.expectKeys()
 	d.noteMoment()
 	return d
@@ -189,6 +191,7 @@ func (d *drill) carryOut(c drillCommand) (effective bool) {
 			d.t.Fatalf("ringkv %s has ended with %d, but %v\n%s", c.line, r.status, err, r.output)
 		}
 		d.accept(r.keys)
+		d.checkStreams(r)
 		switch {
 		case finished:
 			return len(r.changed) > 0
@@ -247,6 +250,7 @@ func (d *drill) expectKeys() {
 		d.t.Fatalf("without a command, %v", err)
 	}
 	d.accept(r.keys)
+	d.checkStreams(r)
 }
 
 // readKeys lists all folders as a client of Consul's API does.

@@ -66,6 +66,7 @@ func newBank(waiting context.Context, w *world) *bank {
 	}
 	for _, folder := range bankFolders {
 		w.lives.Go(func() { b.await(waiting, folder) })
+		w.lives.Go(func() { b.follow(waiting, folder) })
 	}
 	return b
 }

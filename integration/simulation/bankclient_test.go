@@ -50,6 +50,7 @@ type view struct {
 	folder, how string
 	call, ended int64
 	past        bool
+	oneMoment   bool           // all keys are said to have had these values together
 	at          record.Version // the time that a read of the past asked for
 
 	values  map[string]value
@@ -159,7 +160,7 @@ func (b *bank) list(ctx context.Context, t *target, v *view, path string) *view 
 }
 
 func (b *bank) getTree(t *target, folder string) *view {
-	v := &view{folder: folder, how: "get-tree", call: b.w.history.Now()}
+	v := &view{folder: folder, how: "get-tree", oneMoment: true, call: b.w.history.Now()}
 	var answer api.TxnResponse
 	if !b.decode(v, b.w.request(context.Background(), t, http.MethodPut, "/v1/txn",
 		encodeOps(&api.KVTxnOp{Verb: api.KVGetTree, Key: folder})), &answer) {

@@ -165,7 +165,8 @@ func (b *bank) checkWhole() error {
 }
 
 // checkFresh returns an error if a view shows a key as some write left it, though another one began after
-// that write was known, and was known itself before the view was asked for.
+// that write was known, and was known itself before the view was asked for. A view of one moment must also have
+// what was known before any write that it shows began.
 func (b *bank) checkFresh(folder string, keys []string) error {
 	views := slices.DeleteFunc(b.viewsOf(folder), func(v *view) bool { return v.past })
 	known := make([]int64, len(b.writes)) // when each write was acknowledged, or first seen
@@ -181,12 +182,18 @@ func (b *bank) checkFresh(folder string, keys []string) error {
 	for _, key := range keys {
 		for _, v := range views {
 			held, exists := v.values[key]
+			due := v.call
+			for _, other := range v.values {
+				if v.oneMoment {
+					due = max(due, b.writes[other.By].call)
+				}
+			}
 			var newest *write  // of those that the view must have, the one that began last
 			shown := int64(-1) // the latest time at which a write that explains the view became known
 			for id, wr := range b.writes {
 				_, sets := wr.sets[key]
 				deletes := slices.Contains(wr.deletes, key) && wr.outcome != oracle.Failed
-				if (sets || deletes) && known[id] < v.call {
+				if (sets || deletes) && known[id] < due {
 					newest = wr
 				}
 				if exists && id == held.By || !exists && deletes && wr.call <= v.ended {

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/program"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
+	"ringkv/gateway/stream"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -70,6 +71,7 @@ func (g *gateway) start() {
 	keys := consulkv.Options{Store: co, Watcher: changes,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
 	api := consulAPI(co, keys, then, gate)
+	stream.Mount(api, stream.Options{Watcher: changes, History: then})
 	if w.plan.timeout == 2*time.Second { // the other plans stand for a gateway that is given -timeout
 		api.Patience = httpapi.ConsulPatience
 	}

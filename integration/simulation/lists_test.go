@@ -22,6 +22,7 @@ const (
 	paged     listKind = iota // in pages, with values
 	cached                    // through /v1/kv/, if the target is a gateway
 	separated                 // in pages, only the first key of each subfolder
+	streamed                  // through /watch/; only waiters do that
 )
 
 var errSkipped = &coordinator.Error{Err: errors.New("skipped"), NoEffect: true}

@@ -111,6 +111,9 @@ func (e *effort) wantEnough(t *testing.T) {
 		min(e.lists, e.told, e.compacted, e.past) < 10*plain) {
 		t.Fatal("so few operations were acknowledged that it shows nothing")
 	}
+	if plain > 7 && min(e.streams.snapshots, e.streams.resumed) < plain/4 {
+		t.Fatal("so few streams resumed, or got a snapshot, that it shows nothing")
+	}
 	if plain > 7 && e.summed == 0 {
 		t.Fatal("no node sent sums in place of tombstones, so the runs say nothing about them")
 	}
@@ -137,6 +140,7 @@ type effort struct {
 	served, unserved                         int // statuses that reads confirmed
 	locks                                    lockEffort
 	bank                                     bankEffort
+	streams                                  streamEffort
 }
 
 // counters returns all counters of e, those of nested structs included, in a fixed order.
@@ -174,6 +178,9 @@ func (e *effort) add(w *world) {
 	e.lists += w.lists
 	e.summed += w.net.summed
 	e.told += w.told
+	e.streams.batches += w.streams.batches
+	e.streams.snapshots += w.streams.snapshots
+	e.streams.resumed += w.streams.resumed
 	e.compacted += w.compacted
 	e.past += len(w.past.asked)
 	e.refused += w.past.refused
@@ -200,8 +207,9 @@ func (e *effort) String() string {
 		"writes: %d fast, %d in two phases, %d retried; "+
 		"rejections: %d say never held, %d accepted; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
-		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v",
+		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
+		"streams: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.summed, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks, e.bank)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.streams)
 }

@@ -64,7 +64,7 @@ func newWaiters(w *world) (all []*waiter) {
 		all = append(all, &waiter{w: w, client: firstWaiter + i, key: key, kind: cached, rng: fork(rng)})
 	}
 	if w.plan.slots != nil {
-		for _, u := range []*waiter{{kind: paged}, {kind: separated}, {kind: cached, polls: true}} {
+		for _, u := range []*waiter{{kind: paged}, {kind: separated}, {kind: cached, polls: true}, {kind: streamed}} {
 			u.w, u.client, u.rng = w, firstWaiter+len(all), fork(rng)
 			all = append(all, u)
 		}
@@ -74,6 +74,10 @@ func newWaiters(w *world) (all []*waiter) {
 
 // run waits for one change after the other, until ctx is done.
 func (u *waiter) run(ctx context.Context) {
+	if u.kind == streamed {
+		u.w.follow(ctx, u.rng, "", u.judgeBatch)
+		return
+	}
 	// A client that stays away for a second can't know what came meanwhile: see wantAllTold.
 	for sleep(ctx, min(exponential(u.rng, 100*time.Millisecond), time.Second/2)) == nil {
 		g := u.w.gateways[u.rng.IntN(len(u.w.gateways))]

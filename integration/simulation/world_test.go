@@ -30,9 +30,10 @@ type world struct {
 	strangers []*node // of a second cluster; only slips start them
 	gateways  []*gateway
 	waiters   []*waiter
-	locks     *lockRun // nil unless the plan has locks
-	bank      *bank    // nil unless the plan has one
-	slips     *slipRun // nil unless a slip takes the place of the faults
+	streams   streamEffort // guarded by mu
+	locks     *lockRun     // nil unless the plan has locks
+	bank      *bank        // nil unless the plan has one
+	slips     *slipRun     // nil unless a slip takes the place of the faults
 	history   *oracle.History
 	expiring  *oracle.History // of keys that expire
 	registry  *prometheus.Registry
