@@ -67,7 +67,7 @@ func overloaded(refusal error) error {
 // admitList waits for a permit for a list. One that has begun waits longer.
 func (c *Coordinator) admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 	if !begun {
-		return overloaded(c.acquireThroughStall(ctx, q, 1))
+		return overloaded(c.AcquireThroughStall(ctx, q, 1))
 	}
 	ctx, cancel := context.WithTimeout(ctx, listQueueTimeout)
 	defer cancel()
@@ -97,7 +97,7 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err 
 	}
 	c.queuedAt.Store(new(time.Now()))
 	if q == c.transacting {
-		err = c.acquireThroughStall(ctx, q, n)
+		err = c.AcquireThroughStall(ctx, q, n)
 	} else {
 		err = q.Acquire(ctx, n)
 	}

@@ -58,9 +58,9 @@ func (p *proposal) latchPatience(queued int) time.Duration {
 	return 0
 }
 
-// acquireThroughStall is q.Acquire for the queues of lists and transactions, which keep their permits during a
+// AcquireThroughStall is q.Acquire for the queues of lists and transactions, which keep their permits during a
 // stall. Operations on single keys give theirs up: see leaveIfStuck.
-func (c *Coordinator) acquireThroughStall(ctx context.Context, q *limits.Queue, n int) (err error) {
+func (c *Coordinator) AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) (err error) {
 	if q.TryAcquire(n) {
 		return nil
 	}

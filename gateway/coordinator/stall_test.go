@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -320,5 +323,51 @@ func TestPatienceDoesNotLengthenQueuesUnderOverload(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A write appears in history at the time of its version. So the manual's promise has to cover the oldest version
+// that can be acknowledged, and the skew of its gateway's clock.
+func TestNoWriteIsAcknowledgedAfterReadsOfItsTimeAreRepeatable(t *testing.T) {
+	manual, err := os.ReadFile("../../deploy/docs/history.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, promise, _ := strings.Cut(string(manual), "**Reads are repeatable.**")
+	var seconds int
+	if _, err := fmt.Sscanf(promise, " Once TIME is %d seconds ago", &seconds); err != nil {
+		t.Fatalf("history.md doesn't say when reads are repeatable: %v", err)
+	}
+	allowed := time.Duration(seconds)*time.Second - record.DefaultMaxSkew
+	for name, write := range map[string]func(context.Context, *coordinator.Coordinator) (record.Version, error){
+		"Replace": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.Replace(ctx, valued("k", "v"), never)
+		},
+		"Change": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			_, after, err := co.Change(ctx, "k", appendX)
+			return after.Version, err
+		},
+		"Transact": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.Transact(ctx, setBoth())
+		},
+	} {
+		var oldest time.Duration
+		for _, lasts := range []time.Duration{httpapi.ConsulPatience - time.Second, allowed} {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				co, s := c.stalling(lasts)
+				for requests, stalled := 0, true; stalled; requests++ {
+					s.beginAfter(requests)
+					if v, err := write(patience.With(t.Context(), httpapi.ConsulPatience), co); err == nil {
+						oldest = max(oldest, time.Since(v.Moment()))
+					}
+					stalled = s.end()
+					c.messages.Wait()
+				}
+			})
+		}
+		if oldest < httpapi.ConsulPatience-time.Second || oldest > allowed {
+			t.Errorf("the slowest %s was acknowledged %v after its version, want a stall's length and at most %v",
+				name, oldest, allowed)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -93,6 +94,28 @@ func TestAValueThatHasWonACollisionKeepsItsVersion(t *testing.T) {
 			t.Errorf("k is known as %v, %v, want %v", before.Known(), err, y)
 		}
 	})
+}
+
+// Only a takes y, since others hold x with the same index. z replaces both before y's gateway can look.
+func TestAWriteThatCollidesAndIsOverwrittenIsAcknowledged(t *testing.T) {
+	for _, holdersOfX := range [][]string{{"b", "c"}, {"b"}} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			z := versionIn(time.Second, 3)
+			var collide, overwrite sync.Once
+			co := c.intercepted(2, coordinator.Options{HedgeAfter: time.Second}, func(m message) {
+				collide.Do(func() {
+					c.store(t, wire.OpWrite, record.Version{HLC: m.Record.Version.HLC, Writer: 1}, "x", holdersOfX...)
+					c.store(t, wire.OpWrite, z, "z", c.ids[1+len(holdersOfX):]...)
+				})
+				if m.Op != wire.OpWrite {
+					overwrite.Do(func() { c.store(t, wire.OpWrite, z, "z", c.ids...) })
+				}
+				c.deliver(m)
+			})
+			mustPut(t, co, "k", "y")
+			wantValue(t, co, "k", "z") // a client may have read y before z, so y must not come back
+		})
+	}
 }
 
 // wantNotAhead fails if a write that has just been acknowledged is dated in the future.

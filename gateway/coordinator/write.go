@@ -105,10 +105,11 @@ type attempt struct {
 	askedFirst bool
 	restoring  bool // clients already see this record, so storing it again is harmless
 
-	set      *placement.ReplicaSet // the replica set to which the next three fields refer
+	set      *placement.ReplicaSet // the replica set to which the next four fields refer
 	accepted []string              // replicas that hold the record
 	rejected []string              // replicas that refuse it for good: something newer is there
 	never    int                   // how many of the rejecting replicas never held the record
+	collided int                   // how many of them have nothing newer, but another value with its index
 
 	stored   bool // the record is on some disk, from this epoch or an earlier one
 	doubtful bool // the record may be on another disk, or may still get there
@@ -153,7 +154,7 @@ func (a *attempt) send() result {
 		if a.op != wire.OpWrite { // a ballot, and what was read, count in their own epoch only
 			return rejected
 		}
-		a.accepted, a.rejected, a.never = nil, nil, 0
+		a.accepted, a.rejected, a.never, a.collided = nil, nil, 0, 0
 		a.set, a.earlier = o.set, !a.noEffect()
 	}
 	replicas, reserve := o.candidates()
@@ -250,6 +251,8 @@ func (a *attempt) count(reply wire.Reply) {
 		a.rejected = append(a.rejected, reply.Node)
 		if resp.EverHeld == wire.HeldNever {
 			a.never++
+		} else if resp.Status == wire.Rejected && a.rec.Collides(resp.Version) {
+			a.collided++
 		}
 		return
 	case resp.Status == wire.Failed, reply.Err != nil && !errors.Is(reply.Err, wire.ErrNotSent):
@@ -263,6 +266,13 @@ func (a *attempt) count(reply wire.Reply) {
 
 // noEffect reports whether no replica holds the record, or ever will.
 func (a *attempt) noEffect() bool { return !a.stored && !a.doubtful }
+
+// wasNewest reports whether a quorum has had nothing above a plain write since its operation began. Then every newer
+// write has overlapped it, or come later. A replica that rejects it for a collision shows that too, though it can't
+// say "never": it may yet get the record as a copy.
+func (a *attempt) wasNewest() bool {
+	return a.askedFirst || a.op == wire.OpWrite && len(a.accepted)+a.collided >= majority(len(a.set.Nodes))
+}
 
 // neverSeen reports whether no client has read the record or ever will, though a replica may hold
 // it. Say A holds it, and B and C never did. Any two of the three include B or C, so no majority
