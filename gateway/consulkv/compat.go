@@ -6,6 +6,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 )
@@ -18,12 +19,14 @@ type extras struct {
 	intents      intentStore
 	transactions apply.Store
 	cache        folderCache // point-in-time reads have none
+	stalls       stallAware
 }
 
 func extrasOf(o Options) (e extras) {
 	e.intents, _ = o.Store.(intentStore)
 	e.transactions, _ = o.Store.(apply.Store)
 	e.cache, _ = o.Watcher.(folderCache)
+	e.stalls, _ = o.Store.(stallAware)
 	return e
 }
 
@@ -31,6 +34,11 @@ func extrasOf(o Options) (e extras) {
 type intentStore interface {
 	ChangeWithIntent(ctx context.Context, key string, intent coordinator.Intent,
 		f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error)
+}
+
+// A stallAware Store tells a stall of the nodes from overload. *coordinator.Coordinator is one, and documents the method.
+type stallAware interface {
+	AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) error
 }
 
 // A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
