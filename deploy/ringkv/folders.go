@@ -94,6 +94,26 @@ func (l lostWrites) lines(consequence string) (text string) {
 	return text
 }
 
+// strays are the keys that were written in ringkv while Consul had their folder, and that differ from Consul's.
+type strays struct {
+	Replaced      []string `json:"replaced_in_ringkv"`
+	ReplacedCount int      `json:"replaced_in_ringkv_count"`
+}
+
+func (s strays) warn(tense string) {
+	if s.ReplacedCount == 0 {
+		return
+	}
+	hint("a program without -from-consul, or a move that failed, wrote %s in ringkv while Consul had the folder. "+
+		"What it wrote %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
+	for _, key := range s.Replaced {
+		hint("  %s", printable(key))
+	}
+	if more := s.ReplacedCount - len(s.Replaced); more > 0 {
+		hint("  … and %d more", more)
+	}
+}
+
 func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) error {
 	var result struct {
 		Already               bool
@@ -103,6 +123,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Unprotected   string
 		Obstacles     []string
 		ObstacleCount int `json:"obstacle_count"`
+		strays
 	}
 	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
 	post := func() error {
@@ -137,6 +158,8 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		if _, err := io.WriteString(c.out, plan); err != nil {
 			return err
 		}
+		planned := result.strays
+		planned.warn("will be")
 		if result.Unprotected != "" {
 			hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
 				"without a token. To prevent that, first start all gateways and nodes with -trust none",
@@ -146,11 +169,15 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			return fmt.Errorf("nothing was moved: %w", err)
 		}
 		query.Del("plan")
+		result.strays = strays{}
 		err := post()
 		if f, ok := errors.AsType[*client.Failure](err); ok && f.NoEffect {
 			return fmt.Errorf("%s was not moved: %w", folder, err)
 		} else if err != nil {
 			return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)
+		}
+		if result.ReplacedCount > planned.ReplacedCount {
+			result.warn("has been")
 		}
 	}
 	text := fmt.Sprintf("%s is in %s. Requests waited %.1f s.\n", folder, store, result.Held)

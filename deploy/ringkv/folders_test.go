@@ -45,6 +45,7 @@ func TestAdoptAndRelease(t *testing.T) {
 		plan    = `200 {"keys":3,"copies":2,"deletes":1}`
 		planned = "3 keys: 2 to copy, 1 to delete in ringkv.\n"
 		moved   = `200 {"keys":3,"held_seconds":0.52}`
+		strays  = `200 {"keys":3,"copies":2,"deletes":1,"replaced_in_ringkv":["a/\n"],"replaced_in_ringkv_count":2}`
 		refused = `409 {"error":"conflict","outcome":"none","detail":"a lock is held"}`
 	)
 	for _, tt := range []struct {
@@ -67,6 +68,10 @@ func TestAdoptAndRelease(t *testing.T) {
 			out: `"\x1b/" is in ringkv already.` + "\n"},
 		{args: "adopt a/", responses: []string{plan}, status: 1, out: planned, says: "Add -yes",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&to=ringkv"},
+		{args: "adopt a/", responses: []string{strays}, status: 1, out: planned,
+			says: "will be replaced or deleted:\nringkv:   \"a/\\n\"\nringkv:   … and 1 more\n"},
+		{args: "adopt -yes a/", responses: []string{plan, strays}, says: "has been replaced",
+			out: planned + "a/ is in ringkv. Requests waited 0.0 s.\n"},
 		{args: "adopt -yes -split a/", responses: []string{`200 {"obstacles":["one","two"],"obstacle_count":3}`},
 			status: 1, says: "one\nringkv: two\nringkv: … and 1 more\n",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&split=&to=ringkv"},

@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"context"
+	"net/http"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/apply"
@@ -11,15 +12,16 @@ import (
 	"ringkv/gateway/watch"
 )
 
-// Store and Watcher are released, and can't gain methods. This file has the methods that the handlers need
-// besides, and finds them once.
+// Store, Watcher and Migration are released, and can't gain methods. This file has the methods that the handlers
+// need besides, and finds them once.
 
-// extras has what a Store or Watcher may lack. Each field is nil then.
+// extras has what a Store, Watcher or Migration may lack. Each field is nil then.
 type extras struct {
 	intents      intentStore
 	transactions apply.Store
 	cache        folderCache // point-in-time reads have none
 	stalls       stallAware
+	owners       ownerChecks
 }
 
 func extrasOf(o Options) (e extras) {
@@ -27,6 +29,7 @@ func extrasOf(o Options) (e extras) {
 	e.transactions, _ = o.Store.(apply.Store)
 	e.cache, _ = o.Watcher.(folderCache)
 	e.stalls, _ = o.Store.(stallAware)
+	e.owners, _ = o.Migration.(ownerChecks)
 	return e
 }
 
@@ -48,6 +51,20 @@ type folderCache interface {
 		done func(watch.Summary) bool) (*folders.Snapshot, error)
 	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
 	Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error)
+}
+
+// ownerChecks are for keys that change their store by a flag. *migration.Migration has them, and documents the methods.
+type ownerChecks interface {
+	CheckAcquire(r *http.Request, key, session string) error
+	CheckWritten(key string, prefix bool) error
+}
+
+// checkWritten has to pass before a write is acknowledged.
+func (e *extras) checkWritten(key string, prefix bool) error {
+	if e.owners == nil {
+		return nil
+	}
+	return e.owners.CheckWritten(key, prefix)
 }
 
 // checkStore refuses a transaction that needs more than one key's compare-and-set, if the Store lacks that.

@@ -169,6 +169,11 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 			return err
 		}
 	}
+	if migration != nil && s.owners != nil && r.Method == http.MethodPut && q.Has("acquire") {
+		if err := s.owners.CheckAcquire(r, q.key, q.Get("acquire")); err != nil {
+			return err
+		}
+	}
 	if s.InConsul(q.key) {
 		if q.Has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")

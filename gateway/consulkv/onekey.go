@@ -140,6 +140,9 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 			return replacement(held, rec)
 		})
 	}
+	if err == nil {
+		err = s.checkWritten(q.key, q.prefix)
+	}
 	if err != nil {
 		return err
 	}
@@ -247,6 +250,9 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 		}
 	default:
 		err = s.deleteKey(ctx, q.key)
+	}
+	if err == nil {
+		err = s.checkWritten(q.key, q.prefix)
 	}
 	if err != nil {
 		return err

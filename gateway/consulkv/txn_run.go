@@ -52,6 +52,11 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 		_, err = s.readAndApply(ctx, t, reads, nil)
 	}
 	t.stamp(version)
+	for _, op := range t.ops {
+		if err == nil && len(t.failed) == 0 && (several || len(written) > 0) {
+			err = s.checkWritten(op.KV.Key, isTree(op.KV))
+		}
+	}
 	return err
 }
 

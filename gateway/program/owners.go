@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulkv"
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
@@ -27,13 +28,17 @@ type Owners struct {
 }
 
 // NewOwners returns the Owners of a node. Pass them to Obey before serving.
-func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Watcher) Owners {
+func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Watcher) (Owners, error) {
 	if p.Consul == nil {
-		return Owners{Keys: requests}
+		return Owners{Keys: requests}, nil
 	}
-	m := migration.New(migration.Options{Store: requests, Watcher: changes, Log: p.Log,
+	agent, err := consulproxy.New(p.Consul.Config(), 0, p.Log) // for reads, which have no body
+	if err != nil {
+		return Owners{}, err
+	}
+	m := migration.New(migration.Options{IsNode: true, Store: requests, Watcher: changes, Consul: agent, Log: p.Log,
 		Dissenters: func(ctx context.Context) ([]string, error) { return p.Dissenters(ctx, OwnersHash(nil, nil)) }})
-	return Owners{Keys: m.Guarded(), Migration: m, table: m}
+	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
 }
 
 // Obey follows the table of folders for the routes of router.

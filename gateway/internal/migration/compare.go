@@ -105,7 +105,9 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		return rec, nil
 	}
 	if ours != nil {
-		v.saw(ours.Version)
+		if v.saw(ours.Version); !same && v.layout.isStray(*ours) {
+			res.strays.add(ours.Key)
+		}
 	}
 	if theirs == nil {
 		return &record.Record{Key: ours.Key, Deleted: true}, nil

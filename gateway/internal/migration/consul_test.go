@@ -194,10 +194,16 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 	c.index++
 	for _, op := range ops {
 		switch op := op.KV; op.Verb {
-		case consul.KVSet, consul.KVCAS, consul.KVLock:
-			c.pairs[op.Key] = consul.KVPair{Key: op.Key, Value: op.Value, Flags: op.Flags,
-				ModifyIndex: c.index, Session: cmp.Or(c.pairs[op.Key].Session, op.Session)}
-			c.written[op.Key] = c.index
+		case consul.KVSet, consul.KVCAS, consul.KVLock, consul.KVUnlock:
+			old := c.pairs[op.Key]
+			next := consul.KVPair{Key: op.Key, Value: op.Value, Flags: op.Flags, ModifyIndex: c.index,
+				CreateIndex: cmp.Or(old.CreateIndex, c.index), Session: cmp.Or(old.Session, op.Session)}
+			if op.Verb == consul.KVUnlock {
+				next.Session, next.LockIndex = "", old.LockIndex
+			} else if next.Session != old.Session {
+				next.LockIndex = old.LockIndex + 1
+			}
+			c.pairs[op.Key], c.written[op.Key] = next, c.index
 		case consul.KVDelete, consul.KVDeleteTree:
 			for key := range c.pairs {
 				if key == op.Key || op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key) {

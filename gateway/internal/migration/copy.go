@@ -276,6 +276,9 @@ func opsFor(rec record.Record) []*consul.KVTxnOp {
 		return []*consul.KVTxnOp{write}
 	case rec.Holder() != "":
 		write.Verb, write.Session = consul.KVLock, rec.Holder()
+		return []*consul.KVTxnOp{remove, // see isMoversLock
+			{Verb: consul.KVLock, Key: rec.Key, Session: write.Session},
+			{Verb: consul.KVUnlock, Key: rec.Key, Session: write.Session}, write}
 	}
 	return []*consul.KVTxnOp{remove, write}
 }

@@ -2,7 +2,6 @@ package migration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -79,10 +78,10 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	} else if after.Folders == nil {
 		return rec, nil
 	}
-	// Other programs have taken writes until they saw the entries. If there was one, the entries are withdrawn.
+	// Other programs have taken writes until they saw the entries. If there may have been one, they are withdrawn.
 	poll.Pause(ctx, drainTime)
-	hidden, withdraw := errors.AsType[*hiddenKey](checkEmpty(added))
-	if !withdraw {
+	doubt, withdraw := checkEmpty(added), false
+	if doubt == nil {
 		return rec, nil
 	}
 	rec, err = m.update(ctx, func(t *table) bool {
@@ -95,7 +94,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	if err != nil {
 		return rec, tableError(err)
 	} else if withdraw {
-		return rec, hidden
+		return rec, doubt
 	}
 	return rec, nil
 }
@@ -136,14 +135,19 @@ func (h *hiddenKey) text(example string) string {
 func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (string, error) {
 	return m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
 		func(key string, v record.Version) bool {
-			_, entry, _ := l.owners.of(key)
-			if entry.Turn == 0 || !v.Moment().After(entry.Since) {
-				return entry.Turn == 0
+			if !l.isStray(record.Record{Key: key, Version: v}) { // old copies needn't be read
+				return false
 			}
-			// The nodes free the old copy of a lock that has moved to Consul.
 			rec, err := m.Store.Get(ctx, key, consistent)
-			return err != nil || rec.Lock == nil || rec.Holder() != ""
+			return err != nil || l.isStray(rec)
 		})
+}
+
+// isStray reports whether ringkv's record of a key that is Consul's is more than the old copy that a release has left.
+func (l *layout) isStray(rec record.Record) bool {
+	_, entry, _ := l.owners.of(rec.Key)
+	freed := rec.Lock != nil && rec.Holder() == "" // the nodes do that to the old copy of a lock
+	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !freed
 }
 
 // enforce has all programs obey the entries that release 0.4 has made for the folders of -from-consul. That release

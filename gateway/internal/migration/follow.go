@@ -32,6 +32,7 @@ func (m *Migration) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	asking.Go(func() { m.askWhetherNeeded(ctx) })
+	asking.Go(func() { m.clearPins(ctx) })
 	logged := ""
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
@@ -212,6 +213,11 @@ func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 		l.heldSince = time.Now()
 		if old != nil && !old.heldSince.IsZero() && old.move.ID == l.move.ID {
 			l.heldSince = old.heldSince
+		}
+	}
+	if len(without(m.ConsulKeys, l.table.Pins)) == 0 {
+		if l.pinnedSince = time.Now(); old != nil && !old.pinnedSince.IsZero() {
+			l.pinnedSince = old.pinnedSince
 		}
 	}
 	m.last.Store(l)

@@ -62,7 +62,7 @@ func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*a
 		case k == writing && a.err != nil:
 			return unknownOutcome(httpapi.ProblemOf(a.err).Detail)
 		case k == writing:
-			return unknownOutcome("the key moved between Consul and ringkv during this write")
+			return errMoved
 		case a.err != nil:
 			return a.err
 		}
@@ -89,6 +89,20 @@ func isRefusal(err error) bool {
 func unknownOutcome(cause string) error {
 	return &httpapi.Problem{Outcome: httpapi.OutcomeUnknown, Unknown: true,
 		Detail: cause + ". Read the key to see whether it was written"}
+}
+
+var errMoved = unknownOutcome("the key moved between Consul and ringkv during this write")
+
+// checkWritten follows a write outside this program's -from-consul, which may have begun without a guard. It goes by
+// the table that Run has seen last, and so costs no round trip.
+func (m *Migration) checkWritten(s span) error {
+	if !m.covers(s) || inAny(m.Folders, s.name) {
+		return nil
+	}
+	if l, spans := m.last.Load(), []span{s}; l == nil || l.locate(spans).refused || l.holds(spans, reading) {
+		return errMoved
+	}
+	return nil
 }
 
 // stands reports whether the keys still have the owner that the attempt used. Call it once the store

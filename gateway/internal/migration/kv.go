@@ -55,6 +55,15 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	})
 }
 
+// CheckWritten returns an error if ringkv must not acknowledge a write under /v1/ that it has stored, because its keys
+// have become Consul's meanwhile. It neither waits nor allocates.
+func (m *Migration) CheckWritten(key string, prefix bool) error {
+	if m.pinnedByOthers(key) {
+		return errMoved
+	}
+	return m.checkWritten(span{key, prefix})
+}
+
 // indexOf returns the index of a blocking query, or 0. consulkv has refused an invalid one.
 func indexOf(query url.Values) uint64 {
 	index, _ := strconv.ParseUint(query.Get("index"), 10, 64)
@@ -118,10 +127,13 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		return err
 	}
 	for _, op := range ops {
-		if op.KV != nil {
-			if err := m.checkPins(r.Context(), op.KV.Key); err != nil {
-				return err
-			}
+		if op.KV != nil && op.KV.Verb == consul.KVLock {
+			err = m.CheckAcquire(r, op.KV.Key, op.KV.Session)
+		} else if op.KV != nil {
+			err = m.checkPins(r.Context(), op.KV.Key)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	if m.idle() {

@@ -229,3 +229,24 @@ func TestATieThatReachesBeyondTheFlagGetsAdviceThatCanBeFollowed(t *testing.T) {
 		g.ok("POST /folders?to=consul&folder=&split")
 	})
 }
+
+func TestTheHolderThatAFailedReleaseLeavesBlocksNoLaterOne(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		a.ok(adoptApp)
+		b.ok("PUT /v1/kv/app/lock?acquire="+first, "true")
+		a.startUntil(a.beforeStep(switchStep), releaseApp) // and there it dies
+		b.ok("PUT /v1/kv/app/lock?release="+first, "true")
+		b.ok("PUT /v1/kv/app/lock?acquire="+second, "true")
+		if b.ok(releaseApp); w.consul.pairs["app/lock"].Session != second {
+			t.Errorf("Consul has %+v", w.consul.pairs["app/lock"])
+		}
+
+		b.ok(adoptApp)
+		w.consul.txn(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVDelete, Key: "app/lock"}}})
+		for range 2 { // a forgotten client creates the lock, and takes it again
+			w.consul.txn(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVLock, Key: "app/lock", Session: first}}})
+			b.want(releaseApp, http.StatusConflict, "holds the old copy")
+			w.consul.txn(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVUnlock, Key: "app/lock", Session: first}}})
+		}
+	})
+}

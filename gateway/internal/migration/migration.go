@@ -52,8 +52,9 @@ type Consul interface {
 }
 
 // Options are the settings and dependencies of a Migration. One that only obeys the table, as in a node, needs
-// Store, Watcher, Router, Log and Dissenters.
+// Store, Watcher, Consul, Router, Log and Dissenters.
 type Options struct {
+	IsNode     bool
 	Folders    Folders          // -from-consul
 	ConsulKeys consulproxy.Keys // -consul-keys
 	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.

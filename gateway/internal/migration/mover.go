@@ -74,10 +74,23 @@ type result struct {
 	Copies  int  `json:"copies"`  // keys that are missing or different in the new store
 	Deletes int  `json:"deletes"` // keys that only the new store has
 	lostWrites
+	strays
 	Held float64 `json:"held_seconds"` // how long requests may have waited
 	// Unprotected is the gateway's -trust, if those clients need a token for the folder before its adoption only.
 	Unprotected string `json:"unprotected,omitempty"`
 	obstacles
+}
+
+// strays are the keys that were written in ringkv while Consul had their folder, and that an adoption replaces or deletes.
+type strays struct {
+	Replaced      []string `json:"replaced_in_ringkv,omitempty"` // of the first maxNames, those that the client may read
+	ReplacedCount int      `json:"replaced_in_ringkv_count,omitempty"`
+}
+
+func (s *strays) add(key string) {
+	if s.ReplacedCount++; s.ReplacedCount <= maxNames {
+		s.Replaced = append(s.Replaced, key)
+	}
 }
 
 // obstacles are the reasons for which a move would be refused.
@@ -259,6 +272,9 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 		copied, err := v.pass(ctx, v.write)
 		if res.add(copied); err != nil {
 			return res, false, err
+		}
+		if copies == 1 { // later passes meet this mover's own copies
+			res.strays = copied.strays
 		}
 		if copied.Copies+copied.Deletes <= manyWrites || copies == maxCopies {
 			break

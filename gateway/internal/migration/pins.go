@@ -87,7 +87,7 @@ func (m *Migration) addPins(ctx context.Context, l *layout) error {
 func (m *Migration) dropPins(ctx context.Context) {
 	hasOthers := func(t *table) bool { return len(without(t.Pins, m.ConsulKeys)) > 0 }
 	// A node leaves this to gateways: they may all be restarting.
-	if t := m.seen.Load(); t == nil || !hasOthers(t) || m.Consul == nil {
+	if t := m.seen.Load(); t == nil || !hasOthers(t) || m.IsNode {
 		return
 	}
 	m.dropping.Lock()
@@ -104,6 +104,7 @@ func (m *Migration) dropPins(ctx context.Context) {
 	// The read publishes whatever has come of the update.
 	_, _ = m.update(ctx, func(t *table) bool {
 		changed := hasOthers(t)
+		t.endPins(without(t.Pins, m.ConsulKeys))
 		t.Pins = m.ConsulKeys
 		return changed
 	})

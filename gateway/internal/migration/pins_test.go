@@ -5,7 +5,10 @@ import (
 	"testing"
 	"time"
 
+	consul "github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clustertest"
 )
 
 func TestProgramsWithoutConsulKeysRefuseThem(t *testing.T) {
@@ -91,6 +94,101 @@ func TestAMoveLeavesNoKeysBehindForAnotherGatewaysPin(t *testing.T) {
 		move.want(http.StatusConflict, "app/x/", "-consul-keys")
 		time.Sleep(dissentInterval)
 		g.wantValue("app/x/a", "newer")
+	})
+}
+
+// acquisitions returns both forms of the request for a lock.
+func acquisitions(key, session string) []string {
+	return []string{"PUT /v1/kv/" + key + "?acquire=" + session,
+		`PUT /v1/txn [{"KV":{"Verb":"lock","Key":"` + key + `","Session":"` + session + `"}}]`}
+}
+
+func (g *gateway) loseNodes() {
+	g.Store.(tracedStore).Before(func(clustertest.Op, string) error { return errNoQuorum })
+}
+
+func TestANewPinGivesALockNoSecondHolder(t *testing.T) {
+	for _, pin := range []string{"locks/", "*/.lock"} {
+		inWorld(t, func(w *world) {
+			w.pins = nil
+			node := w.gateway("")
+			node.others = []string{"g1"}
+			node.ok("PUT /v1/kv/locks/a/.lock?acquire="+first, "true")
+			slow := node.trap("change locks/b/.lock", 0)
+			late := node.startUntil(slow, "PUT /v1/kv/locks/b/.lock?acquire="+first)
+
+			w.pins = []string{pin}
+			g := w.lazyGateway("")
+			g.local = true
+			early := g.start("PUT /v1/kv/locks/b/.lock?acquire=" + second).wantWaiting()
+			g.follow()
+			early.wantWaiting().want(http.StatusOK, "true")
+			slow.resume()
+			late.wantUnknown()
+			time.Sleep(time.Minute)
+			for _, line := range acquisitions("locks/a/.lock", second) {
+				g.want(line, http.StatusInternalServerError, "in ringkv", "-consul-keys")
+			}
+			g.ok("PUT /v1/kv/locks/a/.lock?acquire="+first, "true")
+
+			w.nodes.Remove("locks/a/.lock")
+			w.nodes.Remove("locks/b/.lock")
+			time.Sleep(time.Minute)
+			restarted := w.lazyGateway("").follow()
+			restarted.local = true
+			restarted.loseNodes()
+			for _, line := range acquisitions("locks/c/.lock", second) {
+				restarted.ok(line)
+			}
+		})
+	}
+}
+
+func TestAGatewayThatStartsWithoutNodesRefusesOnlyAcquisitionsInConsul(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.lazyGateway("")
+		g.local = true
+		g.loseNodes()
+		g.follow().ok("PUT /v1/kv/locks/a 1")
+		g.wantValue("locks/a", "1")
+		g.ok("PUT /v1/kv/locks/a?release=" + first)
+		g.want("PUT /v1/kv/locks/a?acquire="+first, http.StatusInternalServerError, "quorum_unavailable")
+	})
+}
+
+func TestADroppedPinGivesALockNoSecondHolder(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("").withPinsEntered()
+		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+		w.consul.put(consul.KVPair{Key: "never/pinned", Session: first})
+		w.pins = nil
+		g := w.gateway("")
+		for _, line := range acquisitions("locks/a", second) {
+			g.want(line, http.StatusInternalServerError, "in Consul", "-consul-keys")
+		}
+		g.ok("PUT /v1/kv/locks/b?acquire="+second, "true")
+		g.ok("PUT /v1/kv/never/pinned?acquire="+second, "true")
+		w.consul.put(consul.KVPair{Key: "locks/a"})
+		g.trap("GET /v1/kv/locks/a", 0).result <- notReady("no leader")
+		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "no leader")
+		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+	})
+}
+
+func TestTheOldCopyOfALockThatHasMovedBlocksNobodyAfterAChangeOfPins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("*").withPinsEntered()
+		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+		w.pins = nil
+		g := w.gateway("*")
+		g.ok("POST /folders?to=ringkv&folder=")
+		g.ok("PUT /v1/kv/locks/a?release="+first, "true")
+		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+		g.ok("POST /folders?to=consul&folder=")
+		w.pins = []string{"locks/"}
+		g = w.lazyGateway("*").follow()
+		g.local = true
+		g.ok("PUT /v1/kv/locks/a?acquire=" + first)
 	})
 }
 

@@ -43,23 +43,28 @@ func (g Guarded) key(ctx context.Context, key string, k kind, operation func() e
 func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func() error) error {
 	if err := g.m.admit(ctx); err != nil {
 		return err
-	} else if g.m.idle() {
-		return operation()
 	}
 	var spans []span
 	for _, key := range keys {
-		if s := (span{name: key}); g.m.covers(s) {
+		if s := (span{name: key}); !g.m.idle() && g.m.covers(s) {
 			spans = append(spans, s)
 		}
 	}
+	checked := func() error {
+		err := operation()
+		for i := 0; i < len(keys) && err == nil && k == writing; i++ {
+			err = g.m.checkWritten(span{name: keys[i]})
+		}
+		return err
+	}
 	if len(spans) == 0 {
-		return operation()
+		return checked()
 	}
 	return g.m.guard(ctx, spans, k, func(a *attempt) error {
 		if a.consul {
 			return cmp.Or(a.refusal(), error(errInConsul))
 		}
-		return operation()
+		return checked()
 	})
 }
 

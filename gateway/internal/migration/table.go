@@ -32,6 +32,10 @@ type table struct {
 	Enforced Folders `json:"enforced,omitempty"`
 	// Pins are the entries of -consul-keys: see pins.go.
 	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
+	// ClearPins are those of them under which ringkv has no lock left: see pinlocks.go.
+	ClearPins consulproxy.Keys `json:"clear_consul_keys,omitempty"`
+	// FormerPins are the pins that have ended, each with the table's last turn at that time.
+	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
 	// Ties are the keys that must stay in one store: see ties.go.
 	Ties ties `json:"ties,omitempty"`
 }
@@ -164,9 +168,10 @@ type layout struct {
 	lastTurn int      // the highest turn in the table
 	move     *move
 
-	version   record.Version // version of the table that this layout was made from
-	heldSince time.Time      // when this gateway first saw that the move holds requests
-	replaced  chan struct{}  // closed when a later layout is published
+	version     record.Version // version of the table that this layout was made from
+	heldSince   time.Time      // when this gateway first saw that the move holds requests
+	pinnedSince time.Time      // since when it has seen all of its -consul-keys in the table; zero if one is missing
+	replaced    chan struct{}  // closed when a later layout is published
 }
 
 func newLayout(t *table, flag Folders) *layout {

@@ -91,6 +91,7 @@ type gateway struct {
 	t      *testing.T
 	calls  *sync.WaitGroup
 	others []string // gateways with another flag
+	local  bool     // its clients are on its own machine
 
 	mu     sync.Mutex
 	events []string
@@ -100,7 +101,7 @@ type gateway struct {
 // gateway returns a gateway that follows the table.
 func (w *world) gateway(flag string) *gateway {
 	g := w.lazyGateway(flag).follow()
-	time.Sleep(drainTime) // for the first entry of a flag
+	time.Sleep(2 * drainTime) // for the first entries of its flags
 	synctest.Wait()
 	return g
 }
@@ -141,7 +142,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	router.InConsul = g.InConsul
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
-		Migration: g.Migration, Sessions: w.consul})
+		Consul: w.consul, Migration: g.Migration, Sessions: w.consul})
 	backup.Mount(router, g.Guarded(), pinned)
 	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned, CheckOwned: g.Guarded().CheckOwned})
 	history.Mount(router, history.Options{Source: g.History(present{w.nodes}), Store: g.Guarded()})
@@ -269,7 +270,7 @@ type call struct {
 	*httptest.ResponseRecorder
 }
 
-// start sends a request such as "PUT /v1/kv/a value" from another machine.
+// start sends a request such as "PUT /v1/kv/a value", by default from another machine.
 func (g *gateway) start(line string) *call {
 	method, rest, _ := strings.Cut(line, " ")
 	target, body, _ := strings.Cut(rest, " ")
@@ -277,6 +278,9 @@ func (g *gateway) start(line string) *call {
 		strings.NewReader(body))
 	if strings.HasPrefix(target, "/undo/") {
 		r.Header.Set("If-Match", "*")
+	}
+	if g.local {
+		r.RemoteAddr = "127.0.0.1:1"
 	}
 	c := &call{g.t, line, make(chan struct{}), httptest.NewRecorder()}
 	g.calls.Go(func() {

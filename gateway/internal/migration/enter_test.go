@@ -1,0 +1,108 @@
+package migration
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/gateway/record"
+)
+
+func TestASlowWriteDuringTheFirstStartWithTheFlagIsUnknown(t *testing.T) {
+	for _, flag := range []string{"", "web/"} {
+		inWorld(t, func(w *world) {
+			other, writes := w.gateway(flag), map[*trap]*call{}
+			for event, line := range map[string]string{
+				"put app/a":      "PUT /v1/kv/app/a 1",
+				"change app/b":   "PUT /v1/kv/app/b?cas=0 1",
+				"change app/c":   "PUT /v1/kv/app/c?acquire=" + first,
+				"put app/d":      "DELETE /v1/kv/app/d",
+				"change app/e":   `PUT /v1/txn [{"KV":{"Verb":"set","Key":"app/e"}}]`,
+				"transact a app": `PUT /v1/txn [{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"app/f"}}]`,
+				"put app/g":      "PUT /kv/app/g 1",
+				"change app/h":   `POST /import {"key":"app/h","value":"1"}`,
+			} {
+				slow := other.trap(event, 0)
+				writes[slow] = other.startUntil(slow, line)
+			}
+			elsewhere := other.trap("put x", 0)
+			unaffected := other.startUntil(elsewhere, "PUT /v1/kv/x 1")
+			w.gateway("app/")
+			for slow, write := range writes {
+				slow.resume()
+				if <-write.done; !strings.Contains(write.Body.String(), "outcome_unknown") {
+					t.Errorf("with the flag %q, %s = %d %s", flag, write.line, write.Code, write.Body)
+				}
+			}
+			elsewhere.resume()
+			unaffected.want(http.StatusOK, "true")
+		})
+	}
+}
+
+func TestASlowWriteOfANodeBehindTheLastCopyIsUnknown(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g, node := w.gateway("app/"), w.gateway("")
+		g.ok(adoptApp)
+		time.Sleep(time.Second)
+		slow := node.trap("put app/a", 0)
+		write := node.startUntil(slow, "PUT /v1/kv/app/a 1")
+		g.startUntil(g.beforeStep(switchStep), releaseApp)
+		time.Sleep(time.Second)
+		slow.resume()
+		write.wantUnknown()
+	})
+}
+
+func TestAnEntryThatCouldNotBeCheckedIsWithdrawn(t *testing.T) {
+	inWorld(t, func(w *world) {
+		node, g := w.gateway(""), w.lazyGateway("app/")
+		entering := g.trap("change "+record.FoldersKey, 0)
+		g.follow()
+		node.ok("PUT /v1/kv/app/a mine")
+		g.trap("list app/", 0).result <- errNoQuorum
+		entering.resume()
+		time.Sleep(2 * time.Second)
+		node.wantValue("app/a", "mine")
+	})
+}
+
+func TestAdoptNamesTheWritesInRingkvThatItReplaces(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		adopt := func(want ...string) {
+			t.Helper()
+			for _, line := range []string{adoptApp + "&plan", adoptApp} {
+				var got struct {
+					Names []string `json:"replaced_in_ringkv"`
+				}
+				if a.ok(line).decode(&got); !slices.Equal(got.Names, want) {
+					t.Errorf("%s names %q, want %q", line, got.Names, want)
+				}
+			}
+		}
+		w.inRingkv("hidden", "app/a", "app/b", "app/same")
+		w.inConsul("hidden", "app/same")
+		adopt("app/a", "app/b")
+
+		a.ok(releaseApp)
+		a.ok("PUT /v1/kv/app/a new") // ringkv's old copy is no loss
+		time.Sleep(time.Second)
+		w.inRingkv("hidden", "app/c")
+		adopt("app/c")
+	})
+}
+
+func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
+	m := New(Options{})
+	m.seen.Store(&table{Pins: []string{"locks/"}})
+	m.last.Store(newLayout(m.seen.Load(), nil))
+	if n := testing.AllocsPerRun(100, func() {
+		if m.CheckWritten("a", false) != nil || m.Guarded().key(t.Context(), "a", writing, func() error { return nil }) != nil {
+			t.Error("the write is refused")
+		}
+	}); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

@@ -1,0 +1,194 @@
+package migration
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file keeps a lock from getting a second holder when -consul-keys changes, which moves no keys. An acquisition
+// first looks for a holder in the store that had the key before:
+//
+//	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
+
+// lockInterval is how often clearPin looks whether a lock has ended.
+const lockInterval = 5 * time.Second
+
+// CheckAcquire returns an error if another session holds key in the store that had it before -consul-keys changed.
+func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
+	if m.ConsulKeys.Has(key) {
+		return m.checkFreeInRingkv(r, key, session)
+	} else if err := m.admit(r.Context()); err != nil {
+		return err
+	} else if err := m.checkPins(r.Context(), key); err != nil {
+		return err
+	}
+	return m.checkFreeInConsul(r, key, session)
+}
+
+func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) error {
+	// The proxy refuses remote clients, who must not learn which keys are held.
+	if t := m.seen.Load(); t != nil && t.ClearPins.Has(key) || !httpapi.FromLoopback(r) || len(key) > httpapi.MaxKey {
+		return nil
+	}
+	l, err := m.awaitPins(r.Context())
+	if err != nil || l.storeOf(key) == inConsul { // then ringkv has an old copy at most
+		return err
+	}
+	rec, err := m.Store.Get(r.Context(), key, consistent)
+	switch {
+	case err != nil:
+		return withoutEffect("can't tell whether this lock is still held in ringkv: ", err)
+	case rec.Locked(m.Router.Now()) && !strings.EqualFold(rec.Holder(), session):
+		return notReady("this lock was acquired in ringkv before -consul-keys named it: stop its holder, and try " +
+			"again when its session and its lock delay have ended")
+	}
+	return nil
+}
+
+// awaitPins returns the layout once Run has entered -consul-keys, and other programs have had time to see that.
+func (m *Migration) awaitPins(ctx context.Context) (*layout, error) {
+	l, err := m.read(ctx)
+	if err != nil || l.table.Format == 0 { // see addPins
+		return l, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, httpapi.ConsulPatience)
+	defer cancel()
+	for l.pinnedSince.IsZero() && ctx.Err() == nil {
+		l = m.after(ctx, l.replaced)
+	}
+	if poll.Pause(ctx, time.Until(l.pinnedSince.Add(drainTime))); ctx.Err() != nil {
+		return nil, notReady("this gateway hasn't entered its -consul-keys into %s yet, so ringkv could give this "+
+			"lock to another session: try again, or see ringkv status", record.FoldersKey)
+	}
+	return l, nil
+}
+
+// after returns the latest layout when published is closed, or ctx is done.
+func (m *Migration) after(ctx context.Context, published <-chan struct{}) *layout {
+	select {
+	case <-published:
+	case <-ctx.Done():
+	}
+	return m.last.Load()
+}
+
+// clearPins marks this gateway's pins as clear, until ctx is done. From then on their locks don't need the nodes.
+func (m *Migration) clearPins(ctx context.Context) {
+	backoff := poll.Backoff{First: retryInterval, Last: time.Minute, Random: rand.Float64}
+	for m.after(ctx, m.known); ctx.Err() == nil; {
+		l := m.last.Load()
+		pins := without(m.ConsulKeys, l.table.ClearPins)
+		if len(pins) == 0 || l.pinnedSince.IsZero() || m.clearPin(ctx, pins[0]) == nil {
+			m.after(ctx, l.replaced)
+		} else { // acquisitions go on looking in ringkv, and report what fails
+			poll.Pause(ctx, backoff.Next())
+		}
+	}
+}
+
+// clearPin waits until ringkv has no lock under a pin, and notes that in the table.
+func (m *Migration) clearPin(ctx context.Context, pin string) error {
+	l, err := m.awaitPins(ctx)
+	if err != nil {
+		return err
+	}
+	locked, err := m.locksUnder(ctx, l, pin)
+	for err == nil && len(locked) > 0 {
+		var rec record.Record
+		if rec, err = m.Store.Get(ctx, locked[0], consistent); err == nil && rec.Locked(m.Router.Now()) {
+			poll.Pause(ctx, lockInterval)
+			err = ctx.Err()
+		} else {
+			locked = locked[1:]
+		}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = m.update(ctx, func(t *table) bool {
+		// If the pin has ended meanwhile, ringkv may have new locks.
+		stood := slices.Contains(t.Pins, pin) && m.last.Load().pinnedSince.Equal(l.pinnedSince)
+		isNew := !slices.Contains(t.ClearPins, pin)
+		t.ClearPins = append(t.ClearPins, pin)
+		return stood && isNew
+	})
+	return err
+}
+
+// locksUnder returns the keys of a pin that are locked in ringkv. For a suffix, it lists the names of all keys.
+func (m *Migration) locksUnder(ctx context.Context, l *layout, pin string) (locked []string, _ error) {
+	mem := m.Router.Values().Open()
+	defer mem.Close()
+	prefix, _, _ := strings.Cut(pin, "*")
+	scan, values := kv.Scanner{From: m.Store, Prefix: prefix}, kv.NewFetcher(m.Store, consistent, mem)
+	for page, err := range scan.Pages(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		keys := slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool {
+			return !consulproxy.Keys{pin}.Has(k.Key) || l.storeOf(k.Key) == inConsul
+		})
+		for rec, err := range values.Records(ctx, keys) {
+			if err != nil {
+				return nil, err
+			} else if rec.Locked(m.Router.Now()) {
+				locked = append(locked, rec.Key)
+			}
+		}
+	}
+	return locked, nil
+}
+
+// endPins notes pins as former ones. They stay so for good, since ringkv's own token may not list their keys in Consul.
+func (t *table) endPins(pins consulproxy.Keys) {
+	if t.ClearPins = without(t.ClearPins, pins); t.FormerPins == nil {
+		t.FormerPins = map[string]int{}
+	}
+	for _, pin := range pins {
+		t.FormerPins[pin] = t.Folders.lastTurn()
+	}
+}
+
+// leftInConsul reports whether ringkv has got key by the end of a pin. A later adoption has brought its lock along.
+func (t *table) leftInConsul(key string, flag Folders) bool {
+	for pin, turn := range t.FormerPins {
+		if (consulproxy.Keys{pin}).Has(key) {
+			if _, entry, _ := t.Folders.of(key); entry.Turn <= turn && (entry.In != inConsul || !inAny(flag, key)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkFreeInConsul asks with the client's token. If that is denied, ringkv's own authorization decides.
+func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
+	if t := m.seen.Load(); t == nil || !t.leftInConsul(key, m.Folders) || len(key) > httpapi.MaxKey {
+		return nil
+	}
+	var found []struct{ Session string }
+	err := m.may(r, access.Write, key)
+	if err == nil {
+		err = m.agentFor(r).get(r.Context(), keyURL(key), &found)
+	}
+	switch {
+	case err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden:
+		return withoutEffect("can't tell whether this lock is still held in Consul: ", err)
+	case len(found) > 0 && found[0].Session != "" && !strings.EqualFold(found[0].Session, session):
+		return notReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holder, or " +
+			"delete the key in Consul")
+	}
+	return nil
+}
