@@ -66,7 +66,7 @@ func (a *attempt) resolveOutcome() result {
 func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	o := a.o
 	defer o.allowToFinish()()
-	write := lineage.Write{Version: a.rec.Version, Plain: a.op == wire.OpWrite, AskedFirst: a.wasNewest(),
+	write := lineage.Write{Version: a.rec.Version, Plain: a.op == wire.OpWrite, AskedFirst: a.askedFirst,
 		Replicas: len(a.set.Nodes)}
 	req := &wire.Request{Op: wire.OpTrace, ReplicaSet: a.set, Key: o.key, Ballot: a.rec.Version}
 	reports := map[string]lineage.Report{}

@@ -102,7 +102,7 @@ func TestAWriteThatCollidesAndIsOverwrittenIsAcknowledged(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			z := versionIn(time.Second, 3)
 			var collide, overwrite sync.Once
-			co := c.intercepted(2, coordinator.Options{HedgeAfter: time.Second}, func(m message) {
+			co := c.intercepted(2, coordinator.Options{}, func(m message) {
 				collide.Do(func() {
 					c.store(t, wire.OpWrite, record.Version{HLC: m.Record.Version.HLC, Writer: 1}, "x", holdersOfX...)
 					c.store(t, wire.OpWrite, z, "z", c.ids[1+len(holdersOfX):]...)
@@ -114,6 +114,28 @@ func TestAWriteThatCollidesAndIsOverwrittenIsAcknowledged(t *testing.T) {
 			})
 			mustPut(t, co, "k", "y")
 			wantValue(t, co, "k", "z") // a client may have read y before z, so y must not come back
+		})
+	}
+}
+
+// Below a ballot, replicas can't say "never", so other plain writes in flight could end as unknown.
+func TestACollisionTakesABallotOnlyOnAQuietKey(t *testing.T) {
+	for want, busy := range map[string]bool{"z": true, "y": false} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			sent, ballot := 0, false
+			co := c.intercepted(2, coordinator.Options{}, func(m message) {
+				if sent++; sent == 1 {
+					c.store(t, wire.OpWrite, record.Version{HLC: m.Record.Version.HLC, Writer: 1}, "x", "b", "c")
+				} else if sent == len(c.ids)+1 && busy {
+					c.store(t, wire.OpWrite, versionIn(0, 3), "z", c.ids...)
+				}
+				ballot = ballot || m.Op == wire.OpPrepare
+				c.deliver(m)
+			})
+			if mustPut(t, co, "k", "y"); ballot == busy {
+				t.Errorf("another write has followed: %v; a ballot was taken: %v", busy, ballot)
+			}
+			wantValue(t, co, "k", want)
 		})
 	}
 }

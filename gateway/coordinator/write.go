@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 )
 
 // Put stores rec under a new version, and returns that once W replicas hold the record durably.
@@ -103,6 +104,7 @@ type attempt struct {
 	base       record.Version  // newest version known when rec.Version was chosen
 	parent     *lineage.Parent // what the ballot of an accept found
 	askedFirst bool
+	resent     bool // see retryCollision
 	restoring  bool // clients already see this record, so storing it again is harmless
 
 	set      *placement.ReplicaSet // the replica set to which the next four fields refer
@@ -139,7 +141,9 @@ func (a *attempt) run() result {
 		case res == rejected && record.IsDecisionKey(a.o.key): // resolveOutcome could store it without its verdict
 			return res
 		case res == rejected && !a.restoring && !a.noEffect() && !a.neverSeen():
-			return a.resolveOutcome()
+			if !a.retryCollision() {
+				return a.resolveOutcome()
+			}
 		default:
 			return res
 		}
@@ -267,11 +271,22 @@ func (a *attempt) count(reply wire.Reply) {
 // noEffect reports whether no replica holds the record, or ever will.
 func (a *attempt) noEffect() bool { return !a.stored && !a.doubtful }
 
-// wasNewest reports whether a quorum has had nothing above a plain write since its operation began. Then every newer
-// write has overlapped it, or come later. A replica that rejects it for a collision shows that too, though it can't
-// say "never": it may yet get the record as a copy.
-func (a *attempt) wasNewest() bool {
-	return a.askedFirst || a.op == wire.OpWrite && len(a.accepted)+a.collided >= majority(len(a.set.Nodes))
+// retryCollision prepares to send a plain write that has collided once more, under the same version, and reports
+// whether to. Replicas can't say "never" to such a write, since they may yet get it as a copy. But if a majority has had
+// nothing newer, that is as good as having asked first: it counts as just before the next write. On a busy key that
+// spares a ballot, which would leave the other writes in flight in doubt.
+func (a *attempt) retryCollision() bool {
+	o := a.o
+	if a.op != wire.OpWrite || a.collided == 0 {
+		return false
+	}
+	a.askedFirst = a.askedFirst || len(a.accepted)+a.collided >= majority(len(a.set.Nodes))
+	if !a.askedFirst || a.resent || time.Until(o.deadline) < o.c.timing.nearDeadline+o.c.timing.hedgeAfter {
+		return false
+	}
+	poll.Pause(o.ctx, o.c.timing.hedgeAfter)
+	a.rejected, a.never, a.collided, a.resent = nil, 0, 0, true
+	return true
 }
 
 // neverSeen reports whether no client has read the record or ever will, though a replica may hold
