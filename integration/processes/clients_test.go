@@ -149,8 +149,20 @@ kv get -keys
 
 // lockInConsul uses what is Consul's own through a gateway: the keys of -consul-keys, and all but keys.
 func lockInConsul(t *testing.T, c *Cluster) {
+	holder := newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
+	rival := newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
+	tryLock := func(name, key, session, refusal string) {
+		t.Helper()
+		held, _, err := c.keysAt(t, name).Acquire(&api.KVPair{Key: key, Session: session}, nil)
+		if held != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
+			t.Errorf("acquiring %s at %s = %v, %v, want the refusal %q", key, name, held, err, refusal)
+		}
+	}
+	tryLock("g1", "locks/before", holder, "")
 	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=locks/,*/.lock")
 	c.WaitWhole(t)
+	tryLock("g2", "locks/before", rival, "acquired in ringkv")
+	tryLock("g2", "locks/during", holder, "")
 	run := func(want string, args ...string) {
 		cmd := exec.CommandContext(t.Context(), consulProgram(t), args...)
 		cmd.Env = append(os.Environ(), "CONSUL_HTTP_ADDR="+c.Address(t, "g2"))
@@ -183,6 +195,10 @@ func lockInConsul(t *testing.T, c *Cluster) {
 	c.Stop(t, "g2")
 	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=")
 	awaitStatus(http.StatusNotFound)
+	for _, name := range []string{"n1", "g1"} {
+		tryLock(name, "locks/during", rival, "holds this lock in Consul")
+		tryLock(name, "locks/after", rival, "")
+	}
 }
 
 // watchPrefix has `consul watch` print the keys with a prefix after each change.

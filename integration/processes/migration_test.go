@@ -265,6 +265,8 @@ func (m migration) moveHeldLocks(t *testing.T) {
 			before := time.Now().Format(time.RFC3339Nano)
 			putKey(t, kv, "jobs/mistake", "1")
 			m.run(t, "undo -yes -to "+before+" jobs/", 0, "a running program holds the lock jobs/a/.lock")
+		} else if p, _, err := kv.Get(key, nil); p == nil || p.LockIndex != 2 || p.CreateIndex != p.ModifyIndex {
+			t.Errorf("Consul has %+v (%v), without the mark by which a later release knows a mover's holder", p, err)
 		}
 		writeFenced()
 		failOver()
