@@ -67,7 +67,7 @@ var protocolBugs = []testedBug{
 		b.out.Slots = append(`},
 		"./node/replica -run TestEpochsAreKeptApart"},
 	{bug{"acknowledgements of two epochs counted together", "gateway/coordinator/write.go",
-		"a.accepted, a.rejected, a.never = nil, nil, 0", "a.rejected, a.never = nil, 0"},
+		"a.accepted, a.rejected, a.never, a.collided = nil, nil, 0, 0", "a.rejected, a.never = nil, 0"},
 		"./gateway/coordinator -run TestCopiesInTwoConfigs"},
 
 	// A losing write is acknowledged.

@@ -99,7 +99,8 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 	m.seen.Store(&table{Pins: []string{"locks/"}})
 	m.last.Store(newLayout(m.seen.Load(), nil))
 	if n := testing.AllocsPerRun(100, func() {
-		if m.CheckWritten("a", false) != nil || m.Guarded().key(t.Context(), "a", writing, func() error { return nil }) != nil {
+		if m.CheckWritten("a", false) != nil ||
+			m.Guarded().key(t.Context(), "a", writing, func() error { return nil }) != nil {
 			t.Error("the write is refused")
 		}
 	}); n > 0 {
