@@ -90,7 +90,7 @@ func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) err
 
 func (b *batch) appendEnd(line []byte) []byte {
 	line = cursor{cursorFormat, uint64(b.Began.UnixMilli()), b.copied.digest}.appendText(append(line, `{"cursor":"`...))
-	line = strconv.AppendInt(append(line, `","keys":`...), int64(b.copied.keys), 10)
+	line = strconv.AppendInt(append(line, `","keys":`...), int64(max(b.copied.keys, 0)), 10)
 	line = append(b.Began.UTC().AppendFormat(append(line, `,"time":"`...), "2006-01-02T15:04:05.000Z"), '"')
 	if b.copied.filtered {
 		line = append(line, `,"filtered":true`...)

@@ -70,7 +70,7 @@ func (b *batch) outdatedKeys(ctx context.Context) (names []string, why reason, e
 	}
 	// Nodes accept no transaction below the start of a query, so a cursor must not move that into the future.
 	read := int64(min(b.cursor.millis, uint64(b.Began.UnixMilli())))
-	log, why := b.logs.read(ctx, b.folder, time.UnixMilli(max(read-replayMargin.Milliseconds(), 0)))
+	log, why := b.logs.read(ctx, b.folder, time.UnixMilli(read).Add(-replayMargin))
 	if why != "" {
 		return nil, why, ctx.Err()
 	}

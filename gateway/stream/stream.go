@@ -124,8 +124,8 @@ const heartbeatAge = 500 * time.Millisecond
 var (
 	errTooLarge = httpapi.ValueTooLarge.WithDetail("this folder takes more than half of the gateway's -folder-cache: " +
 		"watch smaller folders, or raise that flag. The gateway measures it again after a minute")
-	errCacheFull = httpapi.Overloaded.WithDetail("other watched folders fill this gateway's -folder-cache: ask " +
-		"another gateway, or raise that flag")
+	errCacheFull = httpapi.Overloaded.WithDetail("this gateway's -folder-cache has no room for this folder now: " +
+		"try again, ask another gateway, or raise that flag")
 	errTooSlow = httpapi.Overloaded.WithDetail("this client has fallen behind, and -folder-cache has no room for " +
 		"the old values that it was being sent: connect again with the last cursor")
 	errMoved = httpapi.NotReady.WithDetail("keys of this folder have moved between Consul and ringkv: connect again " +

@@ -230,6 +230,25 @@ func TestClientsThatStopReadingDelayNobody(t *testing.T) {
 	})
 }
 
+func TestAFolderGetsRoomOnlyFromStreamsThatAreStalled(t *testing.T) {
+	for _, stalls := range []bool{false, true} {
+		run(t, func(t *testing.T, g *gateway) {
+			g.fill("a/%d", 1, cacheBytes*2/5)
+			g.fill("b/%d", 1, cacheBytes*2/5)
+			c := g.watch("a/")
+			c.next()
+			g.fill("a/%d", 1, cacheBytes*2/5) // the stream holds both values until c has read this one
+			time.Sleep(100 * time.Millisecond)
+			if g.watch("b/?once").wantRefusal(503, "no room for this folder"); !stalls {
+				time.Sleep(1500 * time.Millisecond)
+				c.next()
+			}
+			time.Sleep(3 * time.Second)
+			g.watch("b/?once").next()
+		})
+	}
+}
+
 type countingConsul struct {
 	*accesstest.Consul
 	calls atomic.Int64
@@ -299,13 +318,14 @@ func TestErrorsEndAStream(t *testing.T) {
 			})
 		}, "quorum_unavailable", 503},
 		{func(g *gateway) { g.fill("a/%d", 1, cacheBytes/2) }, "half of the gateway's -folder-cache", 413},
+		{func(g *gateway) { g.fill("a/%d", 1, cacheBytes) }, "half of the gateway's -folder-cache", 413},
 		{func(g *gateway) {
 			for _, folder := range []string{"b/", "c/"} {
 				g.fill(folder+"%d", 1, cacheBytes*2/5)
 				g.watch(folder).next()
 			}
 			g.fill("a/%d", 1, cacheBytes*2/5)
-		}, "other watched folders", 503},
+		}, "no room for this folder", 503},
 		{func(g *gateway) { g.turn.Add(1); g.Remove("a/k") }, "have moved", 0},
 	} {
 		run(t, func(t *testing.T, g *gateway) {

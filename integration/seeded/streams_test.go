@@ -24,7 +24,8 @@ var streamBugs = []testedBug{
 		"./gateway/stream -run TestRights"},
 	{bug{"move of a streamed folder not noticed", "gateway/stream/stream.go", "turn != s.turn", "turn < 0"},
 		"./gateway/stream -run TestErrorsEndAStream"},
-	{bug{"stalled streams fill the cache", "gateway/internal/folders/follower.go", "if behind {", "if behind && l.gone {"},
+	{bug{"stalled streams fill the cache", "gateway/internal/folders/follower.go",
+		"(stalled || l.folder.spec == spec)", "stalled"},
 		"./gateway/stream -run TestClientsThatStopReading"},
 }
 

@@ -207,19 +207,14 @@ func (c *Cache) dropLocked(f *Folder) {
 	f.last.Release() // nobody else can reach f any more
 }
 
-// reserve takes n bytes, if need be from idle folders, and then from followers that lag. It reports whether there
-// was room.
+// reserve takes n bytes, if need be from idle folders. It reports whether there was room.
 func (c *Cache) reserve(n int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for next := c.followers.Front(); c.used.Load()+n > c.maxBytes; {
-		if c.evictLocked() {
-			continue
-		} else if next == nil {
+	for c.used.Load()+n > c.maxBytes {
+		if !c.evictLocked() {
 			return false
 		}
-		next.Value.(*Follower).evictIfBehindLocked()
-		next = next.Next()
 	}
 	c.used.Add(n)
 	return true

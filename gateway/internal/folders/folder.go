@@ -10,8 +10,12 @@ import (
 	"ringkv/gateway/coordinator"
 )
 
-// retryOversized is how long a folder that didn't fit goes uncached.
-const retryOversized = time.Minute
+const (
+	// retryOversized is how long a folder that didn't fit goes uncached.
+	retryOversized = time.Minute
+	// retryStream replaces that after ErrNoRoom for Followers, which can't do without the cache.
+	retryStream = 2 * time.Second
+)
 
 // A Folder is one cached list. It is safe for concurrent use.
 type Folder struct {
@@ -166,5 +170,9 @@ func (f *Folder) giveUpCaching(why error) {
 	f.cache.full.Reached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.uncached, f.noRoom = time.Now().Add(retryOversized), why
+	pause := retryOversized
+	if f.spec.Format != nil && f.spec.Format.Stream && !errors.Is(why, ErrTooLarge) {
+		pause = retryStream
+	}
+	f.uncached, f.noRoom = time.Now().Add(pause), why
 }

@@ -21,7 +21,8 @@ type Follower struct {
 	// These are guarded by cache.mu.
 	place    *list.Element // in cache.followers
 	from, to *Snapshot
-	gone     bool // it was evicted
+	stepping time.Time // when the step under way began; zero between steps
+	gone     bool      // the cache has evicted the Follower
 }
 
 // A Step is the way from one snapshot to a later one, which may be the same.
@@ -72,7 +73,7 @@ func (l *Follower) Advance() (Step, error) {
 		return Step{}, f.noRoom
 	}
 	c.followers.MoveToBack(l.place)
-	l.from, l.to, l.read = l.to, f.last.retain(), f.read
+	l.from, l.to, l.read, l.stepping = l.to, f.last.retain(), f.read, time.Now()
 	return Step{From: l.from, To: l.to, Began: f.began, Quiet: f.quiet, Changed: f.changed}, nil
 }
 
@@ -82,7 +83,7 @@ func (l *Follower) Done() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l.from.Release()
-	l.from = nil
+	l.from, l.stepping = nil, time.Time{}
 }
 
 // Close ends the use of the folder, and of all steps.
@@ -95,17 +96,34 @@ func (l *Follower) Close() {
 	l.folder.Close()
 }
 
-// evictIfBehindLocked evicts l if it holds a snapshot other than the newest.
-func (l *Follower) evictIfBehindLocked() {
+// stalledAfter is how long a step may take before other folders may claim its memory.
+const stalledAfter = time.Second
+
+// evictFollowers evicts those that hold old snapshots, the slowest first, until that frees some memory for the folder
+// of spec. It reports whether it has. Every follower is behind for a moment after each change, so those of other
+// folders have to be stalled.
+func (c *Cache) evictFollowers(spec Spec) (freed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	used := c.used.Load()
+	for e := c.followers.Front(); e != nil && c.used.Load() >= used; e = e.Next() {
+		l := e.Value.(*Follower)
+		stalled := !l.stepping.IsZero() && time.Since(l.stepping) > stalledAfter
+		if (stalled || l.folder.spec == spec) && l.isBehindLocked() {
+			l.gone = true
+			l.releaseLocked()
+			l.evicted()
+			c.full.Reached()
+		}
+	}
+	return c.used.Load() < used
+}
+
+func (l *Follower) isBehindLocked() bool {
 	f := l.folder
 	f.mu.Lock()
-	behind := l.to != nil && l.to != f.last || l.from != nil && l.from != f.last
-	f.mu.Unlock()
-	if behind {
-		l.gone = true
-		l.releaseLocked()
-		l.evicted()
-	}
+	defer f.mu.Unlock()
+	return l.to != nil && l.to != f.last || l.from != nil && l.from != f.last
 }
 
 func (l *Follower) releaseLocked() {

@@ -173,6 +173,20 @@ type item struct {
 
 func (it *item) bytes() int64 { return int64(entryBytes + len(it.key) + len(it.encoded)) }
 
+// bytesWith returns the size that s has after some changes.
+func (s *Snapshot) bytesWith(changes []item) int64 {
+	bytes := s.bytes
+	for _, it := range changes {
+		if old := s.Find(it.key); old.Exists() {
+			bytes -= (&item{key: it.key, encoded: old.Chunk.At(old.Index)}).bytes()
+		}
+		if !it.version.IsZero() {
+			bytes += it.bytes()
+		}
+	}
+	return bytes
+}
+
 // with returns a snapshot that has these changes, which are sorted, and shares all chunks that they
 // don't touch. It returns nil if the cache has no room.
 func (s *Snapshot) with(changes []item) *Snapshot {

@@ -185,14 +185,18 @@ func (u *update) store(changes []coordinator.Entry) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	next := u.next.with(u.encode(changes))
-	if next == nil {
-		return ErrNoRoom
-	}
-	u.next.Release()
-	if u.next = next; next.bytes > u.cache.maxBytes/2 {
+	items := u.encode(changes)
+	if u.next.bytesWith(items) > u.cache.maxBytes/2 {
 		return ErrTooLarge
 	}
+	next := u.next.with(items)
+	for ; next == nil; next = u.next.with(items) {
+		if !u.cache.evictFollowers(u.spec) {
+			return ErrNoRoom
+		}
+	}
+	u.next.Release()
+	u.next = next
 	clear(changes)
 	return nil
 }
