@@ -4,6 +4,7 @@
 //
 //	files/main.js      startup and navigation
 //	files/api.js       requests, errors and the ACL token
+//	files/follow.js    polling for the open folder and key
 //	files/cluster.js   status summary, problems, nodes             /cluster
 //	files/ring.js      the drawing of the ring
 //	files/traffic.js   request rate, p50 and p99 latency           /traffic

@@ -300,6 +300,14 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 		return httpapi.JSON(w, http.StatusOK, map[string][]traffic.Point{
 			"points": {{Requests: 20, Median: 0.0012, P99: 0.032}}})
 	})
+	u := userOf(t, b, r)
+	u.fake = f
+	return u
+}
+
+// userOf adds the page to r, and serves both to a user who has no fake.
+func userOf(t *testing.T, b *browser.Browser, r *httpapi.Router) *user {
+	t.Helper()
 	if err := page.Mount(r, page.Options{}); err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +320,7 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = tab.Do(t.Context(), "Page.close", nil, nil) }) // it would keep polling
-	return &user{f, t, ctx, server.URL, tab}
+	return &user{nil, t, ctx, server.URL, tab}
 }
 
 func (u *user) must(err error) {

@@ -69,8 +69,7 @@ func createConflicts(u *user) {
 }
 
 func deleteConflicts(u *user) {
-	// The page polls smaller values, and might show a change before the click.
-	first, second := strings.Repeat("a", 65<<10), strings.Repeat("b", 65<<10)
+	const first, second = "aaa", "bbb"
 	u.put("app/x", first)
 	u.open("app/x")
 	u.click("#delete")

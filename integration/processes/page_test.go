@@ -87,6 +87,10 @@ func TestPage(t *testing.T) {
 		tab.click(".save")
 		tab.await(`all('pre').startsWith('proxied')`)
 
+		c.put(t, key, "followed")
+		c.put(t, "app/theirs", "")
+		tab.await(`all('pre') === 'followed' && all('#folder').includes('theirs')`)
+
 		tab.click("#new")
 		tab.typeText("new 100%?") // after app/
 		tab.click("#text")

@@ -1,20 +1,26 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
 import { request, requestWithToken, showTokenForm, hasToken, pathOf } from './api.js';
-import { make, visible } from './dom.js';
+import { changed, make, visible } from './dom.js';
+import { follow } from './follow.js';
+
+const pageSize = 200; // names
+const maxPerPage = 10_000; // the gateway's limit
 
 const container = document.querySelector('#folder');
 let shown = null; // the folder that is listed
+let openKey = '';
 
 // showFolder shows a folder, such as app/, and marks the key that is open.
 export async function showFolder(folder, key) {
+  openKey = key;
   if (folder !== shown || key === '') {
     shown = folder;
     const list = make('ul');
     container.replaceChildren(make('p', { class: 'path' }, ...breadcrumbs(folder)), list);
-    await addPage(folder, list);
+    await fill(folder, list);
   }
   for (const link of container.querySelectorAll('li a')) {
-    link.ariaCurrent = link.dataset.key === key ? 'true' : null;
+    link.ariaCurrent = link.dataset.key === openKey ? 'true' : null;
   }
 }
 
@@ -37,45 +43,76 @@ function breadcrumbs(folder) {
 // linkTo returns the page's URL for a key, a folder, or the form for a new key.
 export const linkTo = (what, name) => `?${new URLSearchParams({ [what]: name })}`;
 
-async function addPage(folder, list, token = '') {
-  const query = new URLSearchParams({ keys: '', separator: '/', per_page: 200, next_token: token });
-  const say = (...text) => list.append(make('li', {}, ...text));
-  const wantToken = (why) => {
-    say(why);
-    shown = null; // so that the next call loads the list again
-    showTokenForm();
-  };
+const row = (...content) => make('li', {}, ...content);
+
+// fill lists the first names of a folder, and keeps those that are listed up to date.
+async function fill(folder, list) {
   if (folder.startsWith('/') || folder.includes('//')) { // /v1/kv/ would redirect to another folder
-    say('Keys with a leading or a double slash can\'t be listed. Look them up by name.');
+    list.append(row('Keys with a leading or a double slash can\'t be listed. Look them up by name.'));
     return;
   }
-  try {
-    const { names, headers } = await read(`${pathOf('v1/kv/', folder)}?${query}`);
-    list.append(...names.map((name) => item(folder, name)));
-    const next = headers.get('X-Consul-NextToken');
-    if (next) {
-      const more = make('button', { type: 'button' }, 'Show more');
-      more.addEventListener('click', () => {
-        more.parentElement.remove();
-        addPage(folder, list, next);
-      });
-      say(more);
+  let limit = 0;
+  let items = new Map(); // by name
+  let remarks = [];
+  const more = row(make('button', { type: 'button' }, 'Show more'));
+  const failure = row();
+
+  async function refresh() {
+    const asked = limit;
+    const { names, next, filtered } = await readNames(folder, asked);
+    const empty = names.length === 0 && !next;
+    if (list.isConnected && changed(list, [empty, filtered])) {
+      remarks = await remarksOn(folder, empty, filtered);
     }
-    if (headers.has('X-Consul-Results-Filtered-By-Acls')) {
-      wantToken('Some keys here need another token.');
-    } else if (list.childElementCount === 0 && await needsToken(folder)) {
-      wantToken('No keys here can be seen without a token.');
-    } else if (list.childElementCount === 0) {
-      say('No keys here.');
-      if (folder) {
-        say(make('code', {}, ...visible(`ringkv diff ${quoted(folder)}`)),
-          ' shows what was here an hour ago, or earlier with -since.');
-      }
+    if (asked === limit) { // otherwise a longer list is under way
+      items = new Map(names.map((name) => [name, items.get(name) ?? item(folder, name)]));
+      setRows(list, [...items.values(), ...(next ? [more] : []), ...remarks]);
     }
-  } catch (problem) {
-    shown = null;
-    say(`Can't list the keys: ${problem.message}`);
   }
+  function addPage() {
+    limit += pageSize;
+    more.remove();
+    return refresh().catch((problem) => {
+      shown = null;
+      failure.textContent = `Can't list the keys: ${problem.message}`;
+      list.append(failure);
+    });
+  }
+  more.firstChild.addEventListener('click', addPage);
+  await addPage();
+  follow(list, refresh);
+}
+
+// setRows is replaceChildren that doesn't touch the rows that stay, so they keep focus and selection.
+function setRows(list, rows) {
+  const wanted = new Set(rows);
+  [...list.children].filter((child) => !wanted.has(child)).forEach((child) => child.remove());
+  rows.reduceRight((next, child) => (child.parentNode ? child : list.insertBefore(child, next)), null);
+}
+
+// remarksOn returns the rows that say why a list is empty or incomplete.
+async function remarksOn(folder, empty, filtered) {
+  if (filtered || (empty && await needsToken(folder))) {
+    shown = null; // so that the next call loads the list again
+    showTokenForm();
+    return [row(filtered ? 'Some keys here need another token.' : 'No keys here can be seen without a token.')];
+  }
+  const advice = row(make('code', {}, ...visible(`ringkv diff ${quoted(folder)}`)),
+    ' shows what was here an hour ago, or earlier with -since.');
+  return empty ? [row('No keys here.'), ...(folder ? [advice] : [])] : [];
+}
+
+// readNames returns up to limit names. next is set if there may be more.
+async function readNames(folder, limit) {
+  const all = { names: [], next: '', filtered: false };
+  for (let left = limit; left > 0 && all.next !== null; left -= maxPerPage) {
+    const query = new URLSearchParams({ keys: '', separator: '/', per_page: left, next_token: all.next });
+    const { names, headers } = await read(`${pathOf('v1/kv/', folder)}?${query}`);
+    all.names.push(...names);
+    all.next = headers.get('X-Consul-NextToken');
+    all.filtered ||= headers.has('X-Consul-Results-Filtered-By-Acls');
+  }
+  return all;
 }
 
 // needsToken reports whether there may be keys that are hidden without a token. The gateway
@@ -110,6 +147,6 @@ async function read(path) {
 function item(folder, name) {
   const isFolder = name.endsWith('/') && name !== folder;
   const attributes = isFolder ? { href: linkTo('folder', name), class: 'folder' }
-    : { href: linkTo('key', name), 'data-key': name };
-  return make('li', {}, make('a', attributes, ...visible(name.slice(folder.length) || name)));
+    : { href: linkTo('key', name), 'data-key': name, 'aria-current': name === openKey && 'true' };
+  return row(make('a', attributes, ...visible(name.slice(folder.length) || name)));
 }

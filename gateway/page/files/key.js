@@ -4,7 +4,7 @@ import { createForm } from './create.js';
 import { make, visible } from './dom.js';
 import { historyOf } from './history.js';
 import { showOwners } from './ring.js';
-import { notice, showValue } from './value.js';
+import { followValue, notice, showValue } from './value.js';
 
 const container = document.querySelector('#value');
 
@@ -23,7 +23,7 @@ export function showKey(key, what) {
   container.replaceChildren(title, where, notice, value, historyOf(key, value));
   title.focus();
   showReplicas(key, where);
-  showValue(key, value, what);
+  showValue(key, value, what).then(() => followValue(key, value));
 }
 
 // showCreateForm shows the form for a new key instead of a key. See createForm for the arguments.

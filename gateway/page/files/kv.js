@@ -44,10 +44,10 @@ export const previewBytes = 64 << 10; // bytes
 // absent stands for a key that doesn't exist.
 export const absent = (key) => ({ key, bytes: new Uint8Array(), whole: true, version: null });
 
-// readCurrent returns the first previewBytes of a key's current value.
-export async function readCurrent(key) {
+// readCurrent reads a key's current value, which may be absent.
+export async function readCurrent(key, maxBytes = previewBytes, headers = {}) {
   try {
-    return await read(key, previewBytes);
+    return await read(key, maxBytes, headers);
   } catch (problem) {
     if (problem.status === 404) {
       return absent(key);

@@ -3,9 +3,13 @@ import { deleteButton } from './delete.js';
 import { make, size, visible } from './dom.js';
 import { edit } from './edit.js';
 import { linkTo, reloadFolder } from './folder.js';
-import { previewBytes, octetStream, read, readAll, textOf } from './kv.js';
+import { follow } from './follow.js';
+import { previewBytes, octetStream, readAll, readCurrent, textOf } from './kv.js';
 
 const maxEditBytes = 1 << 20; // bytes
+const pollBytesPerMs = 256; // nodes send a value to the gateway even if it hasn't changed
+
+const displayed = new WeakMap(); // the value in each container; none after an error
 
 // notice reports the result of the last action. It is a live region, and is reused so that screen
 // readers announce it.
@@ -15,17 +19,11 @@ export const notice = make('p', { role: 'status' });
 export async function showValue(key, container, what = '') {
   notice.textContent = what;
   try {
-    show(await read(key, maxEditBytes), container);
+    show(await readCurrent(key, maxEditBytes), container);
   } catch (problem) {
-    if (problem.status === 404) {
-      container.replaceChildren(make('p', {}, 'This key doesn\'t exist.'),
-        make('a', { class: 'button', href: linkTo('new', key) }, 'Create it'));
-    } else {
-      container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
-      return;
-    }
+    displayed.delete(container);
+    container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
   }
-  container.dispatchEvent(new Event('shown'));
 }
 
 // showWritten shows a value that the user has changed, and with reloadList also the key list.
@@ -48,6 +46,13 @@ export const describe = (value) => (value.version === null ? 'no value' : [size(
   ...(textOf(value) === null ? ['binary'] : [])].join(', '));
 
 function show(value, container) {
+  displayed.set(container, value);
+  container.dispatchEvent(new Event('shown'));
+  if (value.version === null) {
+    container.replaceChildren(make('p', {}, 'This key doesn\'t exist.'),
+      make('a', { class: 'button', href: linkTo('new', value.key) }, 'Create it'));
+    return;
+  }
   const text = textOf(value);
   const actions = make('p', { class: 'actions' });
   const done = (reloadList) => (what) => showWritten(value.key, container, what, reloadList);
@@ -58,25 +63,45 @@ function show(value, container) {
   actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
     make('span', {}, describe(value),
       text === null || value.whole ? '' : ', too large to edit here'));
-  if (value.whole && value.size <= previewBytes) {
-    follow(value, container, actions);
-  }
 }
 
-// follow polls a value while it is displayed, and shows it again once it has changed.
-async function follow({ key, version }, container, shown) {
-  for (;;) {
-    await new Promise((resolve) => setTimeout(resolve, 5000));
-    if (!shown.isConnected) {
-      return;
-    }
-    const status = document.hidden ? 304 : await read(key, 0, { 'If-None-Match': version })
-      .then(() => 200, (problem) => problem.status);
-    if (shown.isConnected && (status === 200 || status === 404)) {
-      showValue(key, container, 'The key has just changed.');
-      return;
-    }
+// followValue keeps the value in container up to date.
+export const followValue = (key, container) => follow(container, async () => {
+  const old = displayed.get(container);
+  if (isInUse(container) && container.querySelector('.outdated')) {
+    return 0;
   }
+  const now = await readCurrent(key, maxEditBytes, old?.version ? { 'If-None-Match': old.version } : {})
+    .catch((problem) => (problem.status === 304 ? old : Promise.reject(problem)));
+  // The user's own write shows its result itself. Its button is disabled meanwhile.
+  const superseded = displayed.get(container) !== old || container.querySelector(':disabled');
+  if (now.version !== old?.version && container.isConnected && !superseded) {
+    showChanged(now, container);
+  }
+  return (now.size ?? 0) / pollBytesPerMs;
+});
+
+// isInUse reports whether the user edits the value, is about to delete it, or has selected a part.
+const isInUse = (container) => container.querySelector('form, #confirm') ||
+  (!getSelection().isCollapsed && container.querySelector('pre')?.contains(getSelection().anchorNode));
+
+// showChanged shows somebody else's write, and keeps the focus and the scroll position. A value that is
+// in use only gets a remark, so a write stays conditional on the version that the user has seen.
+function showChanged(value, container) {
+  if (isInUse(container)) {
+    container.querySelector('.outdated')?.remove();
+    container.append(make('p', { class: 'outdated', role: 'alert' },
+      `Somebody else has ${value.version ? 'changed' : 'deleted'} this key in the meantime.`));
+    return;
+  }
+  const nameOf = (control) => control.ariaLabel ?? control.textContent;
+  const focused = container.contains(document.activeElement) && nameOf(document.activeElement);
+  const { scrollLeft = 0, scrollTop = 0 } = container.querySelector('pre') ?? {};
+  notice.textContent = displayed.has(container) ? 'The key has just changed.' : '';
+  show(value, container);
+  container.querySelector('pre')?.scrollTo(scrollLeft, scrollTop);
+  [...container.querySelectorAll('pre, button')].find((control) => nameOf(control) === focused)
+    ?.focus({ preventScroll: true });
 }
 
 export function button(text, action) {
