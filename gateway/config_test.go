@@ -71,6 +71,16 @@ func TestContradictionsAreRefused(t *testing.T) {
 		"-from-consul ringkv/":               "never moves",
 		"-from-consul * -nodes host:5000":    "-from-consul needs Consul",
 		"-consul-keys a* -nodes host:5000":   "-consul-keys needs Consul",
+		"-datacenters a=http://h -nodes h:1": "-datacenters needs Consul",
+		"-datacenters http://h":              "entry 1: want NAME=URL",
+		"-datacenters DC2=http://h":          "lower-case",
+		"-datacenters a=http://h,a=http://i": "a is there twice",
+		"-datacenters a":                     "a needs the URL",
+		"-datacenters a=h:8001":              "a needs the URL",
+		"-datacenters a=http://:8001":        "a needs the URL",
+		"-datacenters a=http://h:80010":      "a needs the URL",
+		"-datacenters a=http://u:p@h":        "leave out user",
+		"-datacenters a=http://h?":           "leave out user",
 	} {
 		_, err := parseConfig(strings.Fields(args), io.Discard)
 		if err == nil || !strings.Contains(err.Error(), want) {

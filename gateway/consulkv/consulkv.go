@@ -71,8 +71,10 @@ type Options struct {
 	Store   Store
 	Watcher Watcher
 	// Datacenter returns the name of Consul's datacenter, empty while it isn't known. Requests for
-	// another one are refused. See DatacenterOf. Without Consul, it is nil.
+	// another one are refused, unless Datacenters has it. See DatacenterOf. Without Consul, it is nil.
 	Datacenter func() string
+	// Datacenters says where requests for other datacenters are redirected. It may be nil.
+	Datacenters Datacenters
 	// Consul serves the keys for which InConsul says so, and transactions on nodes, services and
 	// checks. Without it those are answered 501.
 	Consul   http.Handler
@@ -159,6 +161,11 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	}
 	if q.key, err = keyOf(r.URL.Path[len(kvPath):]); err != nil {
 		return err
+	}
+	if !s.InConsul(q.key) { // Consul forwards requests for its own keys
+		if err := s.redirectToDatacenter(w, r, q); err != nil {
+			return err
+		}
 	}
 	q.prefix = r.Method != http.MethodPut && q.Has("recurse") || r.Method == http.MethodGet && q.Has("keys")
 	if q.Has("ttl") && r.Method != http.MethodPut {

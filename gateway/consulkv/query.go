@@ -159,9 +159,15 @@ func (q *query) checkEnterprise() error {
 	return nil
 }
 
+// datacenter returns the datacenter that the request names, empty for none.
+func (q *query) datacenter() string { return cmp.Or(q.Get("datacenter"), q.Get("dc")) }
+
+var errOwnDatacenterUnknown = status500(httpapi.NotReady,
+	"this gateway doesn't know its datacenter: leave out dc, or try again when Consul answers")
+
 // checkDatacenter refuses requests for another datacenter than this one.
 func (s *server) checkDatacenter(q *query) error {
-	asked := cmp.Or(q.Get("datacenter"), q.Get("dc"))
+	asked := q.datacenter()
 	if asked == "" {
 		return nil
 	}
@@ -172,8 +178,7 @@ func (s *server) checkDatacenter(q *query) error {
 	case asked:
 		return nil
 	case "":
-		return status500(httpapi.NotReady, "this gateway doesn't know its datacenter: leave out dc, "+
-			"or try again when Consul answers")
+		return errOwnDatacenterUnknown
 	}
 	return status500(httpapi.BadRequest, "No path to datacenter")
 }

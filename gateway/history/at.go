@@ -29,7 +29,8 @@ func (s *server) mountAt() {
 		return at.Time()
 	})
 	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
-		ReadOnly: "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
+		Datacenters: s.Datacenters,
+		ReadOnly:    "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
 	backup.MountExport(r, exportReader{s})
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }

@@ -44,6 +44,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
@@ -88,6 +89,8 @@ type Options struct {
 	MaxSkew    time.Duration         // -max-clock-skew, or zero for the default: see past.Margin
 	Notes      writers.Reader        // reads the notes of who wrote a version; if nil, logs name nobody
 	Folders    *apply.Server         // changes several keys in one step; if nil, only single keys are undone
+
+	Datacenters consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
 }
 
 type server struct {

@@ -1,0 +1,60 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"bytes"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/hashring/membership/consultest"
+)
+
+// Consul's clients follow the redirect from dc2 to dc1 with their body, and with a token that only dc1 knows.
+func TestOtherDatacenter(t *testing.T) {
+	t.Parallel()
+	far := newGuarded(t, "loopback", Options{Nodes: 1, Replicas: 1})
+	token := far.Consul.Grant(appRules).SecretID
+	near := NewCluster(t, Options{Nodes: 1, Replicas: 1,
+		Consul:     consultest.StartWith(t, `datacenter = "dc2" acl { enabled = true, default_policy = "allow" }`),
+		GatewayEnv: []string{"RINGKV_DATACENTERS=dc1=http://" + far.Away(t, "g1"), "RINGKV_FROM_CONSUL=app/"},
+	}).Address(t, "g1")
+
+	expect := func(want, address, token, verb string, args ...string) {
+		t.Helper()
+		out, err := exec.CommandContext(t.Context(), consulProgram(t), append([]string{"kv", verb,
+			"-datacenter=dc1", "-http-addr=http://" + address, "-token=" + token}, args...)...).CombinedOutput()
+		if !strings.Contains(string(out), want) {
+			t.Errorf("consul kv %s %q: %v: %s, want %q", verb, args, err, out, want)
+		}
+	}
+	const key = "app/a b?é+#"
+	expect("Success!", near, token, "put", key, "hello")
+	expect("403", near, "", "put", key, "anonymous")
+	far.holds(t, key, "hello")
+	expect("hello", near, token, "get", key)
+	then := time.Now().UTC().Format(time.RFC3339Nano)
+	expect("Success!", near, token, "delete", key)
+	expect("hello", near+"/at/"+then, token, "get", key)
+
+	client, err := api.NewClient(&api.Config{Address: near, Datacenter: "dc1", Token: token})
+	if err != nil {
+		t.Fatal(err)
+	}
+	large := bytes.Repeat([]byte{0xff}, 8<<20) // the redirect arrives while the client still sends
+	if _, err := client.KV().Put(&api.KVPair{Key: "app/large", Value: large}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if got, _, err := client.KV().Get("app/large", nil); got == nil || !bytes.Equal(got.Value, large) {
+		t.Errorf("a large value doesn't come back: %v", err)
+	}
+	set := &api.KVTxnOp{Verb: api.KVSet, Key: key, Value: []byte("by txn")}
+	if ok, _, _, err := client.Txn().Txn(api.TxnOps{{KV: set}}, nil); !ok {
+		t.Errorf("the transaction failed: %v", err)
+	}
+	far.holds(t, key, "by txn")
+}
