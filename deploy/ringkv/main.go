@@ -57,8 +57,8 @@ func (c call) arg() string {
 	return c.args[0]
 }
 
-var commands = []command{getCommand, putCommand, lsCommand, rmCommand, statusCommand, whereCommand,
-	readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
+var commands = []command{getCommand, putCommand, lsCommand, rmCommand, watchCommand, statusCommand,
+	whereCommand, readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
 	applyCommand, backupCommand, restoreCommand, adoptCommand, releaseCommand, foldersCommand,
 	completionCommand}
 

@@ -111,8 +111,10 @@ Delete the sample key, look at the history, and undo the deletion:
     bin/ringkv log app/ -gateway $gateway
     bin/ringkv diff -since $ready app/ -gateway $gateway
     bin/ringkv undo -to $ready $key -gateway $gateway
+Watch the folder while you change a key on the web page. Ctrl-C ends the watch:
+    bin/ringkv watch app/ -gateway $gateway
 
-Ctrl-C stops the demo. Its data and logs stay in $data for the next run.
+Here, Ctrl-C stops the demo. Its data and logs stay in $data for the next run.
 
 `
 

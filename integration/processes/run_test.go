@@ -131,6 +131,7 @@ func TestMakeDemo(t *testing.T) {
 	tour.run("ringkv log", "", "delete")
 	tour.run("ringkv diff", "", "db1.internal")
 	tour.run("ringkv undo", " -yes", "1 of 1 key changed") // there is no terminal to confirm at
+	tour.run("ringkv watch", " | head -3", `app/greeting  "hello"`)
 	if len(tour.untried) > 0 {
 		t.Errorf("these commands weren't tried: %q", tour.untried)
 	}

@@ -59,18 +59,23 @@ type Request struct {
 	Query  url.Values
 	Header http.Header
 	Body   []byte
+
+	idleTimeout time.Duration // replaces IdleTimeout with a shorter one, unless it is 0
 }
 
 // Fetch sends a request once, and returns a successful response, whose body is subject to
 // IdleTimeout. Unless ctx has ended, the error is a *Failure.
 func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
+	if r.idleTimeout > 0 { // for the header
+		defer time.AfterFunc(r.idleTimeout, func() { cancel(Truncated(errSilent)) }).Stop()
+	}
 	resp, err := c.send(ctx, r)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel}
+	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel, cmp.Or(r.idleTimeout, IdleTimeout)}
 	return resp, nil
 }
 
@@ -142,16 +147,19 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	return nil, c.failureOf(r, resp)
 }
 
-// An idleTimeoutBody is a response body that fails when the gateway sends nothing for IdleTimeout.
+var errSilent = errors.New("the gateway went silent")
+
+// An idleTimeoutBody is a response body that fails when the gateway sends nothing for timeout.
 // Only the time within Read counts, so a slow consumer never triggers it.
 type idleTimeoutBody struct {
 	io.ReadCloser
-	ctx    context.Context // the request's context, which cancel ends
-	cancel context.CancelCauseFunc
+	ctx     context.Context // the request's context, which cancel ends
+	cancel  context.CancelCauseFunc
+	timeout time.Duration
 }
 
 func (b *idleTimeoutBody) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(IdleTimeout, func() { b.cancel(errors.New("the gateway went silent")) })
+	silence := time.AfterFunc(b.timeout, func() { b.cancel(errSilent) })
 	defer silence.Stop()
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {

@@ -1,0 +1,88 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"time"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/hashring/poll"
+)
+
+// heartbeat is how often Watch has the gateway send a batch, even an empty one.
+const heartbeat = 10 * time.Second
+
+// A WatchLine is a line of /watch/: a reset, a value, a deletion, or the end of a batch.
+type WatchLine struct {
+	JSON []byte `json:"-"` // the line as it came, which alone has the value
+
+	Reset, Delete bool
+	Key           string
+	KeyBase64     []byte `json:"key_base64"`
+
+	Cursor   string    // set only at the end of a batch, like what follows
+	Time     time.Time // when the batch's read began
+	Filtered bool      // the token can't read all keys
+}
+
+// Watch calls do with each whole batch of changes in a folder, including its end line. After a transient
+// failure it says so on standard error, and resumes behind the last batch. It returns when ctx ends, do
+// fails, or the failure is permanent.
+func (c *Client) Watch(ctx context.Context, folder string, do func(batch []WatchLine) error) error {
+	cursor, reported := "", ""
+	for wait := minBackoff; ; wait = min(2*wait, maxBackoff) {
+		err := c.readBatches(ctx, folder, cursor, func(batch []WatchLine) error {
+			if reported != "" {
+				output.Hint("reconnected")
+			}
+			cursor, reported, wait = batch[len(batch)-1].Cursor, "", minBackoff
+			return do(batch)
+		})
+		f, failed := errors.AsType[*Failure](err)
+		// A proxy answers with 502 to 504 while its gateway restarts.
+		if ctx.Err() != nil || !failed ||
+			!f.Transient && (f.Status < http.StatusBadGateway || f.Status > http.StatusGatewayTimeout) {
+			return err
+		}
+		if f.Detail != reported {
+			reported = f.Detail
+			output.Hint("reconnecting: %s", output.Line(reported))
+		}
+		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// readBatches reads one stream until it fails.
+func (c *Client) readBatches(ctx context.Context, folder, cursor string, do func([]WatchLine) error) error {
+	var batch []WatchLine
+	err := c.FetchLines(ctx, Request{Path: "/watch/", Key: folder, idleTimeout: 3 * heartbeat,
+		Query: url.Values{"cursor": {cursor}, "heartbeat": {heartbeat.String()}}}, func(text []byte) error {
+		var line struct {
+			WatchLine
+			Error, Detail string
+			Retryable     bool
+		}
+		if err := Decode(text, &line); err != nil {
+			return err
+		} else if line.Error != "" {
+			return &Failure{Answer: Answer{Error: line.Error, Detail: line.Detail}, Transient: line.Retryable}
+		}
+		line.JSON = text
+		if batch = append(batch, line.WatchLine); line.Cursor == "" {
+			return nil
+		}
+		whole := batch
+		batch = nil
+		return do(whole)
+	})
+	if err == nil { // a gateway never ends a stream, but a proxy may
+		return Truncated(io.EOF)
+	}
+	return err
+}

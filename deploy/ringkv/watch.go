@@ -1,0 +1,90 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"syscall"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/settings"
+)
+
+var watchCommand = command{
+	name: "watch", args: "[FOLDER]", about: "prints the keys in FOLDER, and then their changes",
+	more: `
+  ringkv watch app/
+  ringkv watch -json app/ | jq .
+
+A folder ends in a slash. Without FOLDER, all keys are watched. Each line has the time
+of the read, put or delete, the key, and the beginning of the value. After a line with
+reset, all keys follow. A value that is soon replaced may be skipped.
+
+While the gateway is down, silent or without a quorum, watch keeps reconnecting, and
+then prints what has changed meanwhile. Ctrl-C or a closed pipe ends it with status 0.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		asJSON := flags.Bool("json", false, "print the lines of /watch/, with whole values, for scripts")
+		return func(ctx context.Context, c call) error { return runWatch(ctx, c, *asJSON) }
+	},
+}
+
+func runWatch(ctx context.Context, c call, asJSON bool) error {
+	if c.arg() != "" && !strings.HasSuffix(c.arg(), "/") {
+		return &settings.UsageError{Problem: "name a folder with its slash, as in ringkv watch app/. " +
+			"To watch one key, watch its folder"}
+	}
+	ctx, stop := output.UntilClosed(ctx, c.out)
+	defer stop()
+	out, filtered := bufio.NewWriter(c.out), false
+	err := c.gateway.Watch(ctx, c.arg(), func(batch []client.WatchLine) error {
+		end := batch[len(batch)-1]
+		if end.Filtered && !filtered {
+			filtered = true
+			hint("keys that this token can't read are left out")
+		}
+		for _, line := range batch { // Flush returns the errors of these writes
+			if asJSON {
+				_, _ = out.Write(output.EscapeJSON(line.JSON, c.out))
+			} else if text, err := describeChange(line, c.arg()); err != nil {
+				return err
+			} else if text != "" {
+				_, _ = fmt.Fprintf(out, "%s  %s\n", shortTime(end.Time), text)
+			}
+		}
+		return out.Flush()
+	})
+	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" &&
+		!strings.Contains(f.Detail, "CONSUL_HTTP_TOKEN") {
+		return fmt.Errorf("%w. Set CONSUL_HTTP_TOKEN to a valid token with key:read on the folder", err)
+	}
+	return err
+}
+
+// describeChange returns a line as printable text, which is empty if the line changes no key.
+func describeChange(line client.WatchLine, folder string) (string, error) {
+	key := line.Key + string(line.KeyBase64)
+	switch {
+	case line.Reset:
+		return "reset   " + printable(folder), nil
+	case line.Delete:
+		return "delete  " + printable(key), nil
+	case key == "":
+		return "", nil
+	}
+	var put struct {
+		Version, Value string
+		ValueBase64    []byte `json:"value_base64"`
+	}
+	err := client.Decode(line.JSON, &put)
+	whole := append(put.ValueBase64, put.Value...)
+	v := &value{tag: put.Version, size: int64(len(whole))}
+	v.quote(whole, 0, 0)
+	return fmt.Sprintf("put     %s  %s", printable(key), v), err
+}
