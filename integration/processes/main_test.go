@@ -20,6 +20,8 @@
 //	vault_test.go     no request of Vault's fails while Consul, or a quorum, stands still
 //	patroni_test.go   Patroni fails over, and never has two primaries
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
+//	watchclients_test.go  ringkv watch and the manual's client outlast their gateway
+//	datacenters_test.go   Consul's clients follow ?dc to another cluster
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
