@@ -32,8 +32,8 @@ func HasKeyInQuery(r *http.Request, prefix string) bool {
 	return len(r.URL.Path) == len(prefix) && hasParameter(r, "key")
 }
 
-// echoKey confirms to the client that its ?key= was understood.
-func echoKey(w http.ResponseWriter, key string) {
+// EchoKey confirms to the client that its ?key= was understood.
+func EchoKey(w http.ResponseWriter, key string) {
 	w.Header().Set(keyname.EchoHeader, url.QueryEscape(key))
 }
 

@@ -61,7 +61,7 @@ func Keyed(
 	return func(w http.ResponseWriter, r *http.Request) error {
 		key, err := PathKey(r, prefix)
 		if HasKeyInQuery(r, prefix) {
-			echoKey(w, key)
+			EchoKey(w, key)
 		}
 		writes := r.Method != http.MethodGet && r.Method != http.MethodHead
 		if err == nil && writes {

@@ -80,6 +80,9 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 			return err
 		}
 	}
+	if httpapi.HasKeyInQuery(r, route) {
+		httpapi.EchoKey(w, st.folder)
+	}
 	if st.client, err = s.router.Client(r); err != nil {
 		return err
 	}

@@ -61,7 +61,8 @@ func TestWatchClientsResume(t *testing.T) {
 	if err := cli.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
-	piped := start("bash", "-o", "pipefail", "-c", `"$0" watch -gateway "$1" | head -1`, program("ringkv"), gateway)
+	// Only ?key= can name this folder.
+	piped := start("bash", "-o", "pipefail", "-c", `"$0" watch ../ -gateway "$1" | head -1`, program("ringkv"), gateway)
 	refused := start("python3", "-c", found[1], gateway+"/watch/no-slash")
 	for p, want := range map[*process.Process]int{cli: 0, piped: 0, refused: 1} {
 		if got := awaitExit(t, p); got != want {
