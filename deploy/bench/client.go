@@ -119,7 +119,8 @@ func (c *client) do(method, path, body string) (a answer, err error) {
 	return a, nil
 }
 
-func (c *client) exchange(method, path, body string, into io.Writer) (*http.Response, error) {
+// send returns a response whose body has yet to be read.
+func (c *client) send(method, path, body string) (*http.Response, error) {
 	if c.conn == nil {
 		conn, err := new(net.Dialer).DialContext(c.ctx, "tcp", c.addr)
 		if err != nil {
@@ -141,7 +142,11 @@ func (c *client) exchange(method, path, body string, into io.Writer) (*http.Resp
 		method, path, c.addr, token, len(body), body); err != nil {
 		return nil, err
 	}
-	response, err := http.ReadResponse(c.in, nil)
+	return http.ReadResponse(c.in, nil)
+}
+
+func (c *client) exchange(method, path, body string, into io.Writer) (*http.Response, error) {
+	response, err := c.send(method, path, body)
 	if err != nil {
 		return nil, err
 	}
@@ -149,6 +154,18 @@ func (c *client) exchange(method, path, body string, into io.Writer) (*http.Resp
 	defer buffers.Put(buffer)
 	_, err = io.CopyBuffer(into, response.Body, buffer[:])
 	return response, err
+}
+
+// get returns a whole body, which it reads over a new connection.
+func (e endpoint) get(ctx context.Context, path string) ([]byte, error) {
+	c := e.client(ctx)
+	defer c.close()
+	var body bytes.Buffer
+	response, err := c.exchange("GET", path, "", &body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = statusFailure(response.StatusCode, body.Bytes())
+	}
+	return body.Bytes(), err
 }
 
 // entries reads a key or a list with values, which must have so many entries.
@@ -178,7 +195,9 @@ func (c *client) watch(path string, want int) (flags uint64, err error) {
 }
 
 // put stores a value of the usual size with flags.
-func (c *client) put(key string, flags uint64) error {
+func (c *client) put(key string, flags uint64) error { return c.putValue(key, value, flags) }
+
+func (c *client) putValue(key, value string, flags uint64) error {
 	_, err := c.do("PUT", fmt.Sprintf("/v1/kv/%s?flags=%d", key, flags), value)
 	return err
 }

@@ -8,8 +8,6 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
-
-	"ringkv/deploy/process"
 )
 
 // awake is the GODEBUG of all programs that are measured. It does to any Go program what SHIP in
@@ -55,16 +53,25 @@ func (b *bench) measureClusters(ctx context.Context) error {
 }
 
 // resident is the memory of programs and of those that they have started, in MiB.
-func resident(ctx context.Context, programs []*process.Process) (mib float64, err error) {
+func resident(ctx context.Context, programs meter) (mib float64, err error) {
+	sizes, err := ps(ctx, "rss", programs)
+	for _, kib := range sizes {
+		mib += float64(kib) / 1024
+	}
+	return mib, err
+}
+
+// ps returns a column of ps(1) for programs and for those that they have started.
+func ps(ctx context.Context, column string, programs meter) (values []int, err error) {
 	var pids []string
 	for _, p := range programs {
 		pids = append(pids, strconv.Itoa(p.PID()))
 	}
 	list := strings.Join(pids, ",")
-	output, err := exec.CommandContext(ctx, "ps", "-o", "rss=", "-p", list, "--ppid", list).Output()
-	for _, kib := range strings.Fields(string(output)) {
-		n, _ := strconv.Atoi(kib)
-		mib += float64(n) / 1024
+	output, err := exec.CommandContext(ctx, "ps", "-o", column+"=", "-p", list, "--ppid", list).Output()
+	for text := range strings.FieldsSeq(string(output)) {
+		n, _ := strconv.Atoi(text)
+		values = append(values, n)
 	}
-	return mib, err
+	return values, err
 }

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -25,11 +24,12 @@ import (
 
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
 type setup struct {
-	build     string           // directory with the programs; that of -programs if empty
-	keys      iter.Seq[string] // are stored before the nodes start
-	sorted    bool             // deploy also waits until the nodes answer lists
-	roundTrip time.Duration    // added to all requests to nodes
-	tokens    bool             // clients need a token of Consul
+	build      string           // directory with the programs; that of -programs if empty
+	keys       iter.Seq[string] // are stored before the nodes start
+	tombstones int              // are stored with the keys, and are old enough to be collected
+	sorted     bool             // deploy also waits until the nodes answer lists
+	roundTrip  time.Duration    // added to all requests to nodes
+	tokens     bool             // clients need a token of Consul
 }
 
 // A deployment is a running cluster. It ends with its scenario at the latest.
@@ -64,7 +64,7 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 	preparing, at := new(errgroup.Group), time.Now().Add(-time.Minute)
 	preparing.Go(func() error { return d.startConsul(ctx, true) })
 	for i := 0; i < 3 && set.keys != nil; i++ {
-		preparing.Go(func() error { return preload(ctx, d.dataDir(i), set.keys, at) })
+		preparing.Go(func() error { return preload(ctx, d.dataDir(i), set, at) })
 	}
 	if err := preparing.Wait(); err != nil {
 		return nil, err
@@ -210,16 +210,16 @@ func (d *deployment) addNode() error {
 	return d.nodes.start(c)
 }
 
-// restartNode stops the first node with SIGTERM and starts it again.
-func (d *deployment) restartNode(ctx context.Context) error {
+// restartNode stops a node with SIGTERM and starts it again.
+func (d *deployment) restartNode(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if err := process.Stop(ctx, d.nodes[0]); err != nil {
+	if err := process.Stop(ctx, d.nodes[i]); err != nil {
 		return err
 	}
-	p, err := process.Start(d.nodes[0].Command)
+	p, err := process.Start(d.nodes[i].Command)
 	if err == nil {
-		d.nodes[0] = p
+		d.nodes[i] = p
 	}
 	return err
 }
@@ -275,16 +275,21 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 
 // sent returns how many bytes the nodes have answered to gateways and to each other.
 func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
-	for _, addr := range d.addrs {
-		c := endpoint{addr: addr}.client(ctx)
-		defer c.close()
-		var metrics strings.Builder
-		if _, err := c.exchange("GET", "/metrics", "", &metrics); err != nil {
+	return sumMetric(ctx, sentBytes, d.addrs...)
+}
+
+const sentBytes = "ringkv_wire_server_written_bytes_total"
+
+// sumMetric adds up a metric of several programs.
+func sumMetric(ctx context.Context, name string, addrs ...string) (sum float64, err error) {
+	for _, addr := range addrs {
+		metrics, err := endpoint{addr: addr}.get(ctx, "/metrics")
+		if err != nil {
 			return 0, err
 		}
-		bytes += numberAfter(metrics.String(), "ringkv_wire_server_written_bytes_total")
+		sum += numberAfter(string(metrics), name)
 	}
-	return bytes, nil
+	return sum, nil
 }
 
 // ringkv runs the command-line client, and returns what it has printed.

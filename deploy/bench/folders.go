@@ -26,8 +26,8 @@ func (b *bench) subjects(w workload) []string {
 	switch {
 	case w.what == "watch-key":
 		return []string{l.key(1, 0), l.key(1, 0)}
-	case w.what == "watch-folder":
-		return []string{l.folder(2), l.key(2, 0)}
+	case w.what == "watch-stream":
+		return []string{l.folder(4), l.key(4, 0)}
 	case w.what == "cas":
 		return []string{l.key(3, 0)}
 	case !w.unlisted:
@@ -51,9 +51,11 @@ func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) 
 	began, used := time.Now(), ownCPU()
 	switch w.what {
 	case "watch-key":
-		f, err = deliveries(ctx, watchedKey(l.key(1, 0), to, w.clients), b.each)
+		f, err = deliveries(ctx, watchedKey(l.key(1, 0), to, w.clients), b.each, s.programs.CPU)
 	case "watch-folder":
-		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), b.each)
+		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
+	case "watch-stream":
+		f, err = deliveries(ctx, l.streamed(4, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
 	case "cas":
 		f, err = increments(ctx, []endpoint{to}, l.key(3, 0), w.clients, b.each)
 	default:
@@ -77,15 +79,23 @@ func ownCPU() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// deliveries changes a target again as soon as all of its clients have the last change. It counts
-// each client that gets a change.
-func deliveries(ctx context.Context, target *watched, d time.Duration) (figures, error) {
+// deliveries is watchers.deliver with new clients. Their first answers don't count.
+func deliveries(ctx context.Context, target *watched, d time.Duration, cpu func() time.Duration) (figures, error) {
 	w, err := startWatchers(ctx, target)
 	defer w.stop()
 	if err != nil {
 		return figures{}, err
 	}
-	writer, began := target.clients[0].client(ctx), time.Now()
+	return w.deliver(ctx, target, d, cpu)
+}
+
+// deliver changes a target again as soon as all of its clients have the last change. It counts
+// each client that gets a change. cpu returns the servers' CPU time so far.
+func (w *watchers) deliver(
+	ctx context.Context, target *watched, d time.Duration, cpu func() time.Duration,
+) (figures, error) {
+	w.forgetAnswers()
+	writer, began, before := target.clients[0].client(ctx), time.Now(), cpu()
 	writer.timeout = 10 * time.Second
 	defer writer.close()
 	for time.Since(began) < d {
@@ -96,7 +106,10 @@ func deliveries(ctx context.Context, target *watched, d time.Duration) (figures,
 			return figures{}, fmt.Errorf("%d clients missed a change; %s", missed, w.problems())
 		}
 	}
-	return w.figures(time.Since(began)), w.err()
+	used := cpu() - before
+	f := w.figures(time.Since(began))
+	f.cpu = used / time.Duration(max(1, w.answers()))
+	return f, w.err()
 }
 
 // increments has all clients raise one counter with ?cas. Only tries that win count, and the

@@ -3,11 +3,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"iter"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -72,7 +72,7 @@ func (l layout) unlisted() func() string {
 
 // preload writes keys into the data directory of a node that has yet to start, which is far faster
 // than any request. With three nodes, each one holds all keys.
-func preload(ctx context.Context, path string, keys iter.Seq[string], at time.Time) (err error) {
+func preload(ctx context.Context, path string, set setup, at time.Time) (err error) {
 	dir, err := datadir.Open(path, "")
 	if err != nil {
 		return err
@@ -87,10 +87,14 @@ func preload(ctx context.Context, path string, keys iter.Seq[string], at time.Ti
 	defer func() { err = errors.Join(err, s.Close()) }()
 	var batch []record.Record
 	version, bytes := record.Version{HLC: record.At(at).HLC, Writer: 1}, []byte(value)
-	for key := range keys {
+	for i := range set.tombstones {
+		batch = append(batch, record.Record{Key: fmt.Sprint("deleted", padding, "/", i), Deleted: true,
+			Version: record.Version{HLC: record.At(at.Add(-time.Hour)).HLC, Writer: 1}})
+	}
+	for key := range set.keys {
 		version.HLC++
 		batch = append(batch, record.Record{Key: key, Version: version, Value: bytes})
-		if len(batch) == 4096 {
+		if len(batch) >= 4096 {
 			if err := errors.Join(ctx.Err(), s.Apply(store.Batch{Records: batch})); err != nil {
 				return err
 			}
@@ -100,7 +104,8 @@ func preload(ctx context.Context, path string, keys iter.Seq[string], at time.Ti
 	if err := s.Apply(store.Batch{Records: batch}); err != nil {
 		return err
 	}
-	return s.Compact(ctx) // writes hints and catalogs, which the node would do during the measurement
+	err = s.Compact(ctx) // writes hints and catalogs, which the node would do during the measurement
+	return cmp.Or(err, expect(int(s.Stats().Tombstones), set.tombstones))
 }
 
 // fillConsul writes keys into Consul's KV, in transactions of 64.

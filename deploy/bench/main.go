@@ -35,6 +35,7 @@ type bench struct {
 	nodes    int
 	keys     int
 	wanted   string // systems
+	rows     string // only those with this in their name
 	try      bool
 	headline bool // only what the project's README shows
 	vault    bool // only Vault's workload
@@ -61,6 +62,7 @@ func main() {
 	flag.BoolVar(&b.headline, "headline", false,
 		"measure and write only the table and the chart of the project's README")
 	flag.BoolVar(&b.vault, "vault", false, "measure and write only the table of Vault's workload")
+	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
 	s := &scale{out: os.Stdout}
@@ -87,9 +89,16 @@ func (b *bench) run(ctx context.Context) error {
 	if b.vault {
 		return b.measureVault(ctx)
 	}
+	if !slices.ContainsFunc(workloads, b.wants) {
+		return fmt.Errorf("-rows: no row has %q in its name; %s lists them", b.rows, readme)
+	}
 	results, err := b.session(ctx)
 	if err != nil {
 		return err
+	}
+	if b.rows != "" {
+		fmt.Print(b.tables(results))
+		return errors.Join(b.failures...)
 	}
 	if !b.headline {
 		err = b.write(readme, "tables", b.tables(results))
@@ -150,7 +159,7 @@ func tempDir() (string, error) {
 // A workload is one row of the tables.
 type workload struct {
 	name string
-	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key or watch-folder.
+	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key, watch-folder or watch-stream.
 	what     string
 	bytes    int // size of a value, or inFolders for bench.folders
 	clients  int
@@ -178,14 +187,22 @@ var workloads = []workload{
 	{name: "watch a key, 1,000 clients", what: "watch-key", clients: 1000},
 	{name: "watch a folder of 1,000 keys, 100 clients", what: "watch-folder", clients: 100,
 		headline: true},
+	{name: "stream a folder of 1,000 keys, 100 clients", what: "watch-stream", clients: 100,
+		headline: true},
 	{name: "`?cas` on one key, 16 clients", what: "cas", clients: 16, headline: true},
+}
+
+// wants reports whether the options select a row.
+func (b *bench) wants(w workload) bool {
+	return (!b.headline || w.headline) && strings.Contains(w.name, b.rows)
 }
 
 // figures are of one measurement.
 type figures struct {
 	rate     float64 // requests a second
 	p50, p99 time.Duration
-	load     float64 // how much of the machine's CPU time the load generator took, in percent
+	load     float64       // how much of the machine's CPU time the load generator took, in percent
+	cpu      time.Duration // the servers' CPU time for each answer; 0 if it wasn't measured
 }
 
 // A result is the figures of one workload: for each system those of all rounds, or none.
@@ -199,7 +216,7 @@ type result struct {
 func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 	var results []result
 	for i, w := range workloads {
-		if (!b.alone || i < 2) && (!b.headline || w.headline) {
+		if (!b.alone || i < 2) && b.wants(w) {
 			results = append(results, result{w, make([][]figures, len(b.systems)), map[int]bool{}})
 		}
 	}
@@ -215,7 +232,8 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 				for i := range b.systems {
 					at := (i + round) % len(b.systems)
 					s := b.systems[at]
-					if r.workload.bytes != size || !s.does(r.workload) || r.failed[at] {
+					if r.workload.bytes != size || !s.does(r.workload) || r.failed[at] ||
+						b.headline && s.variant && r.workload.what != "watch-stream" {
 						continue
 					}
 					f, err := b.measure(ctx, s, r.workload)

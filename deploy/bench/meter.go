@@ -30,11 +30,24 @@ func (m *meter) start(c process.Command) error {
 	return err
 }
 
-// CPU returns the CPU time so far. It is exact, while /proc counts in steps of 10 ms.
-func (m meter) CPU() (total time.Duration) {
+// pids are processes that need not be children of this one.
+type pids []int
+
+func (m meter) pids() (all pids) {
 	for _, p := range m {
+		all = append(all, p.PID())
+	}
+	return all
+}
+
+// CPU returns the CPU time so far.
+func (m meter) CPU() time.Duration { return m.pids().CPU() }
+
+// CPU returns the CPU time so far. It is exact, while /proc counts in steps of 10 ms.
+func (all pids) CPU() (total time.Duration) {
+	for _, pid := range all {
 		var t unix.Timespec
-		if unix.ClockGettime(int32(^p.PID()<<3|2), &t) == nil { // as clock_getcpuclockid(3) makes it
+		if unix.ClockGettime(int32(^pid<<3|2), &t) == nil { // as clock_getcpuclockid(3) makes it
 			total += time.Duration(t.Nano())
 		}
 	}

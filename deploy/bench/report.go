@@ -46,6 +46,7 @@ func replacePart(readme, command, part, text string) error {
 
 // tables has the median of all rounds. In brackets is how ringkv compares.
 func (b *bench) tables(results []result) string {
+	const cpuTitle = "The servers' CPU time for a delivered change, µs"
 	var text strings.Builder
 	for _, table := range []struct {
 		title string
@@ -59,6 +60,7 @@ func (b *bench) tables(results []result) string {
 		{"CPU time that the load took, %", nil, func(r []figures) string {
 			return count(median(r, func(f figures) float64 { return f.load }))
 		}},
+		{cpuTitle, cpuMicros, func(r []figures) string { return short(median(r, cpuMicros)) }},
 	} {
 		fmt.Fprintf(&text, "\n| %s |", table.title)
 		for _, s := range b.systems {
@@ -66,6 +68,9 @@ func (b *bench) tables(results []result) string {
 		}
 		text.WriteString("\n| --- |" + strings.Repeat(" ---: |", len(b.systems)) + "\n")
 		for _, r := range results {
+			if table.title == cpuTitle && !strings.HasPrefix(r.workload.what, "watch") {
+				continue
+			}
 			fmt.Fprintf(&text, "| %s |", r.workload.name)
 			own := slices.IndexFunc(r.rounds, func(f []figures) bool { return len(f) > 0 })
 			for i, rounds := range r.rounds {
@@ -96,19 +101,28 @@ func (b *bench) headlineTable(results []result) string {
 		text += " " + b.systems[i].name + " |"
 	}
 	text += "\n| --- |" + strings.Repeat(" ---: |", len(columns)) + "\n"
+	row := func(name string, r result, of func(figures) float64) string {
+		line := "| " + name + " |"
+		for _, main := range columns {
+			switch i := b.headlineColumn(main, r.workload); {
+			case r.failed[i]:
+				line += " failed |"
+			case len(r.rounds[i]) == 0:
+				line += " – |"
+			default:
+				line += " " + count(median(r.rounds[i], of)) + " |"
+			}
+		}
+		return line + "\n"
+	}
 	for _, r := range results {
 		if !r.workload.headline {
 			continue
 		}
-		text += "| " + r.workload.name + " |"
-		for _, i := range columns {
-			if r.failed[i] {
-				text += " failed |"
-			} else {
-				text += " " + count(median(r.rounds[i], rate)) + " |"
-			}
+		text += row(r.workload.name, r, rate)
+		if r.workload.what == "watch-stream" {
+			text += row("the same: µs of the servers' CPU for each, lower is better", r, cpuMicros)
 		}
-		text += "\n"
 	}
 	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v.\n\n", machine(), b.rounds, b.each)
 }
@@ -122,6 +136,8 @@ func machine() string {
 func rate(f figures) float64 { return f.rate }
 func p50(f figures) float64  { return f.p50.Seconds() * 1000 }
 func p99(f figures) float64  { return f.p99.Seconds() * 1000 }
+
+func cpuMicros(f figures) float64 { return f.cpu.Seconds() * 1e6 }
 
 // median of one figure. Without rounds it is 0.
 func median[T figures | time.Duration](rounds []T, of func(T) float64) float64 {

@@ -15,7 +15,7 @@ func TestTablesHaveMediansAndRatios(t *testing.T) {
 	b := &bench{systems: []system{{name: "ringkv"}, {name: "etcd"}, {name: "other"}}}
 	of := func(rates ...float64) (rounds []figures) {
 		for _, r := range rates {
-			rounds = append(rounds, figures{r, time.Millisecond, 12345 * time.Microsecond, 7})
+			rounds = append(rounds, figures{r, time.Millisecond, 12345 * time.Microsecond, 7, 0})
 		}
 		return rounds
 	}
@@ -35,13 +35,14 @@ func TestTablesHaveMediansAndRatios(t *testing.T) {
 }
 
 func TestFailedRequestsAreAnError(t *testing.T) {
-	f, err := parse([]byte("Running 1s test\n" +
-		`{"requests":500,"micros":2000000,"p50":5,"p99":9,"failed":0}` + "\n"))
-	if want := (figures{250, 5 * time.Microsecond, 9 * time.Microsecond, 0}); err != nil || f != want {
+	f, err := parse([]byte("Running 1s test\n"+
+		`{"requests":500,"micros":2000000,"p50":5,"p99":9,"failed":0}`+"\n"), time.Second)
+	want := figures{250, 5 * time.Microsecond, 9 * time.Microsecond, 0, 2 * time.Millisecond}
+	if err != nil || f != want {
 		t.Errorf("parse() = %v, %v, want %v", f, err, want)
 	}
 	failed := `{"requests":500,"micros":2000000,"p50":5,"p99":9,"failed":1}`
-	if _, err := parse([]byte(failed)); err == nil {
+	if _, err := parse([]byte(failed), 0); err == nil {
 		t.Error("parse() of a run with a failed request = nil, want an error")
 	}
 }
@@ -55,6 +56,16 @@ func TestHeadlineHasOnlyItsRowsAndColumns(t *testing.T) {
 	want := "| ringkv | etcd |\n| --- | ---: | ---: |\n| PUT 100 B, 64 clients | 1,000 | failed |\n\n"
 	if !strings.Contains(text, want) {
 		t.Errorf("headlineTable():\n%s\nwant\n%s", text, want)
+	}
+}
+
+func TestHeadlineComparesStreamsWithAConnectionEach(t *testing.T) {
+	b := &bench{systems: []system{{name: "ringkv"}, {name: "Consul KV"}, {name: "etcd", grpc: true},
+		{grpc: true, apart: true, variant: true}}}
+	text := b.headlineTable([]result{{workload{name: "stream", what: "watch-stream", headline: true}, [][]figures{
+		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2}}, {{rate: 3, cpu: 30 * time.Microsecond}}}, nil}})
+	if !strings.Contains(text, "| stream | 1 | – | 3 |") || !strings.Contains(text, "| 10 | – | 30 |") {
+		t.Errorf("headlineTable():\n%s\nwant the rate and the CPU time of the first and the last system", text)
 	}
 }
 

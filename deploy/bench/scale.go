@@ -27,6 +27,11 @@ var scenarios = []scenario{
 	{"change", (*scale).change, 3 * time.Minute},
 	{"change-apart", (*scale).changeApart, 3 * time.Minute},
 	{"waiting", (*scale).waiting, 2 * time.Minute},
+	{"stream", (*scale).streamLarge, 3 * time.Minute},
+	{"stream-tokens", (*scale).streamTokens, 3 * time.Minute},
+	{"stream-stalled", (*scale).streamStalled, 2 * time.Minute},
+	{"stream-resume", (*scale).streamResume, 5 * time.Minute},
+	{"small-list", (*scale).smallList, 2 * time.Minute},
 	{"lists", (*scale).lists, 3 * time.Minute},
 	{"separator", (*scale).separator, 3 * time.Minute},
 	{"whole", (*scale).whole, 10 * time.Minute},
@@ -37,6 +42,7 @@ var scenarios = []scenario{
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
+	{"tombstones", (*scale).tombstones, 10 * time.Minute},
 	{"counter", (*scale).counter, 4 * time.Minute},
 	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},
@@ -228,6 +234,10 @@ func medianOf(rounds []figures, of func(figures) float64, show func(float64) qua
 }
 
 func medianRate(rounds []figures) quantity { return medianOf(rounds, rate, perSecond) }
+
+func medianCPU(rounds []figures) quantity {
+	return medianOf(rounds, cpuMicros, func(micros float64) quantity { return quantity{micros, short(micros) + " µs"} })
+}
 
 // compare prints a row with a figure, its reference, and the ratio of the two.
 func (s *scale) compare(what string, own quantity, name string, reference quantity) {

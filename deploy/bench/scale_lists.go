@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"time"
 )
 
@@ -64,10 +66,43 @@ func (s *scale) lists(ctx context.Context) error {
 	return nil
 }
 
-// inTurns measures each deployment in each round. Another one comes first each time.
-func inTurns(
-	all []*deployment, rounds int, measure func(*deployment) (figures, error),
-) ([][]figures, error) {
+// smallList compares the nodes' CPU time for a first-time list of five names with that for a GET.
+func (s *scale) smallList(ctx context.Context) error {
+	l := folders(sized(s, 4000, 200), 5)
+	d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
+	if err != nil {
+		return err
+	}
+	unlisted, idle := l.unlisted(), math.Inf(1)
+	for range sized(s, 8, 1) { // the quietest time, since nodes that have just started work in bursts
+		idle = min(idle, d.nodes.Cores(ctx, 500*time.Millisecond))
+	}
+	requests := []func(*client) error{
+		func(c *client) error { return c.list(unlisted(), "keys", l.each) },
+		func(c *client) error {
+			_, err := c.entries("/v1/kv/"+l.nth(rand.IntN(l.total())), 1)
+			return err
+		},
+	}
+	for _, clients := range []int{1, 16} {
+		rounds, err := inTurns(requests, sized(s, 5, 1), func(request func(*client) error) (figures, error) {
+			before, began := d.nodes.CPU(), time.Now()
+			f, t := traffic{to: d.endpoint, clients: clients, request: request}.run(ctx, 700*time.Millisecond)
+			used := d.nodes.CPU() - before - time.Duration(idle*float64(time.Since(began)))
+			f.cpu = used / time.Duration(max(1, t.answers()))
+			return f, t.err()
+		})
+		if err != nil {
+			return err
+		}
+		s.compare(fmt.Sprintf("first-time list of 5 names, %d at a time: the nodes' CPU", clients),
+			medianCPU(rounds[0]), "GET", medianCPU(rounds[1]))
+	}
+	return nil
+}
+
+// inTurns measures each subject in each round. Another one comes first each time.
+func inTurns[T any](all []T, rounds int, measure func(T) (figures, error)) ([][]figures, error) {
 	results := make([][]figures, len(all))
 	for round := range rounds {
 		for i := range all {

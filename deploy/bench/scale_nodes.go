@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -254,4 +255,43 @@ func (s *scale) singleKeys(ctx context.Context) error {
 		s.compareBuilds("CPU for each", cpu)
 	}
 	return nil
+}
+
+// tombstones counts all bytes that the nodes answer from their start until they have collected 1,000 tombstones. A
+// node collects those of its slots just after its start, if the others are up by then, and next after five minutes.
+// Restarting the nodes in turn saves that wait.
+func (s *scale) tombstones(ctx context.Context) error {
+	l := folders(20, sized(s, 100_000, 500))
+	d, err := s.deploy(ctx, setup{keys: l.keys, tombstones: 1000})
+	if err != nil {
+		return err
+	}
+	earlier := 0.0 // bytes of the processes that were stopped
+	for turn := 0; ; turn++ {
+		left, err := sumMetric(ctx, "ringkv_store_tombstones", d.addrs...)
+		if err != nil {
+			return err
+		}
+		if left == 0 {
+			break
+		}
+		if turn == 9 {
+			return fmt.Errorf("the nodes still hold %.0f tombstones after three restarts each", left)
+		}
+		sent, err := sumMetric(ctx, sentBytes, d.addrs[turn%3])
+		if err := cmp.Or(err, d.restartNode(ctx, turn%3)); err != nil {
+			return err
+		}
+		earlier += sent
+		if err := d.awaitHealthy(ctx); err != nil {
+			return err
+		}
+		poll.Pause(ctx, 3*time.Second)
+		d.nodes.Settle(ctx)
+	}
+	sent, err := d.sent(ctx)
+	if err == nil {
+		s.note("collecting 1,000 tombstones among "+number(l.total())+" keys: bytes from nodes", size(earlier+sent).text)
+	}
+	return err
 }

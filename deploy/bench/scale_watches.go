@@ -64,8 +64,7 @@ func (s *scale) fleet(ctx context.Context) error {
 
 	s.note(fmt.Sprintf("%s clients on %s folders, a join and a restart in %s: watches and PUTs",
 		number(10*l.folders), number(l.folders), duration(took).text), w.problems())
-	s.note("GETs meanwhile", fmt.Sprintf("%s answered, p99 %s; %s", number(reads.answers()),
-		duration(reads.percentile(99)).text, reads.problems()))
+	s.note("GETs meanwhile", reads.summary())
 	s.note(fmt.Sprintf("missed deliveries of %s changes", number(changes)),
 		fmt.Sprintf("%s of %s", number(missed), number(10*changes)))
 	if unwritten > 0 {
@@ -87,7 +86,7 @@ func (d *deployment) joinAndRestart(ctx context.Context) error {
 	if err := d.join(ctx); err != nil {
 		return err
 	}
-	if err := d.restartNode(ctx); err != nil {
+	if err := d.restartNode(ctx, 0); err != nil {
 		return err
 	}
 	return d.awaitHealthy(ctx)

@@ -23,6 +23,8 @@ type system struct {
 	apart    bool          // each client of etcdload has a connection of its own
 	variant  bool          // it is the system before, asked in another way
 	noLists  bool          // the system serves single keys only
+	streams  bool          // it can send the changes of a folder without the other keys
+	programs pids          // all that it consists of
 	unlisted func() string // gives the prefixes for first-time lists
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
 	url func(context.Context) (string, error)
@@ -30,6 +32,9 @@ type system struct {
 
 // does says whether a workload makes sense for a system.
 func (s system) does(w workload) bool {
+	if w.what == "watch-stream" && !s.streams || w.what == "watch-folder" && s.grpc {
+		return false
+	}
 	if s.apart {
 		return w.clients > 1
 	}
@@ -62,9 +67,13 @@ func (b *bench) startSystems(ctx context.Context) error {
 			fmt.Printf("%s is left out: %v\n", s.name, err)
 			continue
 		}
+		others := len(b.processes)
 		started, err := s.start()
 		if err == nil {
 			_, err = b.await(ctx, started)
+		}
+		if err == nil {
+			started.programs, err = ps(ctx, "pid", b.processes[others:])
 		}
 		if err != nil {
 			return err
@@ -72,7 +81,7 @@ func (b *bench) startSystems(ctx context.Context) error {
 		started.unlisted = b.folders().unlisted()
 		b.systems = append(b.systems, started)
 		switch {
-		case b.alone || b.headline:
+		case b.alone || b.headline && s.name != "etcd":
 		case s.name == "ringkv":
 			b.systems = append(b.systems, started.native())
 		case s.name == "consul":
@@ -102,7 +111,7 @@ func (b *bench) startRingkv() (system, error) {
 			"-consul-port", fmt.Sprint(consul)},
 	})
 	url := "http://" + process.Loopback(gateway)
-	return system{name: "ringkv",
+	return system{name: "ringkv", streams: true,
 		url: func(ctx context.Context) (string, error) {
 			var ring struct{ Nodes []any }
 			err := process.Ask(ctx, "GET", url+"/ring", "", &ring)
@@ -134,6 +143,15 @@ func (b *bench) mainSystems() (columns []int) {
 	return columns
 }
 
+// headlineColumn returns the column whose figure the project's README shows for one of mainSystems. Each stream of
+// ringkv has a connection of its own, so etcd's have, too.
+func (b *bench) headlineColumn(main int, w workload) int {
+	if w.what == "watch-stream" && b.systems[main].grpc {
+		return slices.IndexFunc(b.systems, func(s system) bool { return s.apart })
+	}
+	return main
+}
+
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
 func (b *bench) startConsul() (system, error) {
 	servers, err := startConsulServers(b.dir, &b.processes)
@@ -153,6 +171,7 @@ func (b *bench) throughAgent(s system) (system, error) {
 	agent, err := startClientAgent(b.consuls[0], &b.processes)
 	direct := s.url
 	s.name, s.variant = agentColumn, true
+	s.programs = slices.Concat(s.programs, b.processes[len(b.processes)-1:].pids())
 	s.url = func(ctx context.Context) (string, error) {
 		_, err := direct(ctx)
 		if err == nil {
@@ -268,5 +287,5 @@ func (b *bench) startEtcd() (system, error) {
 		}
 		return "", fmt.Errorf("no member of etcd leads")
 	}
-	return system{name: "etcd", grpc: true, url: leads}, nil
+	return system{name: "etcd", grpc: true, streams: true, url: leads}, nil
 }

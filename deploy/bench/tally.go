@@ -35,6 +35,12 @@ func (t *tally) answered(latency time.Duration) {
 	t.latencies = append(t.latencies, latency)
 }
 
+func (t *tally) forgetAnswers() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.latencies = nil
+}
+
 // failed counts an error and backs off. Errors after the end of ctx are the benchmark's own doing.
 func (t *tally) failed(ctx context.Context, err error) {
 	if ctx.Err() != nil {
@@ -69,6 +75,11 @@ func (t *tally) problems() string {
 		text += " (" + strings.Join(causes, ", ") + ")"
 	}
 	return text + ", " + count(float64(t.refusals)) + " refused"
+}
+
+// summary describes a load that has run beside a scenario.
+func (t *tally) summary() string {
+	return fmt.Sprintf("%s answered, p99 %s; %s", number(t.answers()), duration(t.percentile(99)).text, t.problems())
 }
 
 // err is for measurements in which every request must get an answer.

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -17,11 +18,14 @@ type watched struct {
 	key     string     // the first key in the answer, which is the one that changes
 	entries int        // in each answer
 	clients []endpoint // where each client asks
+	value   string     // what a change writes, if not the usual value
+	// reader returns the function by which a client waits for the next mark. Without it, clients send blocking queries.
+	reader func(*client) func() (mark uint64, err error)
 
 	mark uint64 // of the last change
 }
 
-// watchers are clients in blocking queries. A change stores its time in the flags of a key, so a
+// watchers are clients in blocking queries or streams. A change stores its time in the flags of a key, so a
 // client knows from the answer itself whether it has the change, and how late.
 type watchers struct {
 	tally // its latencies are from the PUT until a client has the change
@@ -51,7 +55,12 @@ func startWatchers(ctx context.Context, all ...*watched) (*watchers, error) {
 				return w, tooSlow()
 			}
 			started++
-			clients.Go(func() { w.follow(e.client(ctx), target, sync.OnceFunc(func() { starting.Release(1) })) })
+			c := e.client(ctx)
+			next := func() (uint64, error) { return c.watch(target.path, target.entries) }
+			if target.reader != nil {
+				next = target.reader(c)
+			}
+			clients.Go(func() { w.follow(c, target, next, sync.OnceFunc(func() { starting.Release(1) })) })
 		}
 	}
 	if starting.Acquire(timeout, atOnce) != nil {
@@ -61,10 +70,10 @@ func startWatchers(ctx context.Context, all ...*watched) (*watchers, error) {
 }
 
 // follow is the loop of one client.
-func (w *watchers) follow(c *client, target *watched, answered func()) {
+func (w *watchers) follow(c *client, target *watched, next func() (uint64, error), answered func()) {
 	defer c.close()
 	for seen := uint64(0); c.ctx.Err() == nil; {
-		mark, err := c.watch(target.path, target.entries)
+		mark, err := next()
 		if err != nil {
 			w.failed(c.ctx, err)
 			continue
@@ -91,7 +100,7 @@ func (w *watchers) change(c *client, target *watched) (err error) {
 	w.pending += len(target.clients)
 	w.state.Unlock()
 	for range 10 {
-		if err = c.put(target.key, mark); err == nil {
+		if err = c.putValue(target.key, cmp.Or(target.value, value), mark); err == nil {
 			return nil
 		}
 		w.failed(c.ctx, err)

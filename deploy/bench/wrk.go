@@ -36,20 +36,36 @@ func (b *bench) generate(ctx context.Context, s system, url string, w workload) 
 		cmd.Stdin = strings.NewReader(strings.Join(b.subjects(w), "\n"))
 	}
 	var complaints strings.Builder
-	cmd.Stderr = &complaints
+	output := &meteredOutput{servers: s.programs}
+	cmd.Stdout, cmd.Stderr = output, &complaints
 	start := time.Now()
-	output, err := cmd.Output()
-	if err != nil {
+	if err := cmd.Run(); err != nil {
 		return figures{}, fmt.Errorf("%s: %w: %s", cmd.Args[0], err, complaints.String())
 	}
-	f, err := parse(output)
+	f, err := parse(output.text, output.last-output.first)
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	f.load = 100 * used.Seconds() / time.Since(start).Seconds() / float64(runtime.NumCPU())
 	return f, err
 }
 
-// parse reads the line of JSON that wrk's script or etcdload prints last.
-func parse(output []byte) (figures, error) {
+// A meteredOutput notes the servers' CPU time at a program's first and last output. etcdload prints a line once its
+// watches are set up, so that they don't count.
+type meteredOutput struct {
+	servers     pids
+	text        []byte
+	first, last time.Duration
+}
+
+func (o *meteredOutput) Write(p []byte) (int, error) {
+	if o.last = o.servers.CPU(); o.text == nil {
+		o.first = o.last
+	}
+	o.text = append(o.text, p...)
+	return len(p), nil
+}
+
+// parse reads the line of JSON that wrk's script or etcdload prints last. cpu is what all requests took.
+func parse(output []byte, cpu time.Duration) (figures, error) {
 	output = bytes.TrimSpace(output)
 	var seen struct{ Requests, Micros, P50, P99, Failed int64 }
 	if err := json.Unmarshal(output[bytes.LastIndexByte(output, '\n')+1:], &seen); err != nil {
@@ -60,6 +76,7 @@ func parse(output []byte) (figures, error) {
 	}
 	return figures{
 		rate: float64(seen.Requests) / (float64(seen.Micros) / 1e6),
+		cpu:  cpu / time.Duration(seen.Requests),
 		p50:  time.Duration(seen.P50) * time.Microsecond,
 		p99:  time.Duration(seen.P99) * time.Microsecond,
 	}, nil

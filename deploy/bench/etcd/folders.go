@@ -54,6 +54,7 @@ func deliveries(
 		// Watch returns once the server has the watch.
 		watches = append(watches, connected[i%len(connected)].Watch(ctx, prefix, clientv3.WithPrefix()))
 	}
+	fmt.Println("watching") // the benchmark counts the servers' CPU time from here
 	start := time.Now()
 	for time.Since(start) < *last {
 		sent := time.Now()

@@ -26,7 +26,7 @@ import (
 
 var (
 	what = flag.String("what", "0", "how many of a hundred requests write; "+
-		"or keys, recurse, cas, watch-key or watch-folder")
+		"or keys, recurse, cas, watch-key or watch-stream")
 	connections = flag.Int("connections", 1, "how many connections the clients share")
 	clients     = flag.Int("clients", 64, "how many ask at the same time")
 	keys        = flag.Int("keys", 10_000, "how many keys there are")
