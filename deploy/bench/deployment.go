@@ -26,7 +26,7 @@ import (
 type setup struct {
 	build      string           // directory with the programs; that of -programs if empty
 	keys       iter.Seq[string] // are stored before the nodes start
-	tombstones int              // are stored with the keys, and are old enough to be collected
+	tombstones int              // are stored with the keys, and are five minutes old
 	sorted     bool             // deploy also waits until the nodes answer lists
 	roundTrip  time.Duration    // added to all requests to nodes
 	tokens     bool             // clients need a token of Consul
@@ -210,16 +210,16 @@ func (d *deployment) addNode() error {
 	return d.nodes.start(c)
 }
 
-// restartNode stops a node with SIGTERM and starts it again.
-func (d *deployment) restartNode(ctx context.Context, i int) error {
+// restartNode stops the first node with SIGTERM and starts it again.
+func (d *deployment) restartNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if err := process.Stop(ctx, d.nodes[i]); err != nil {
+	if err := process.Stop(ctx, d.nodes[0]); err != nil {
 		return err
 	}
-	p, err := process.Start(d.nodes[i].Command)
+	p, err := process.Start(d.nodes[0].Command)
 	if err == nil {
-		d.nodes[i] = p
+		d.nodes[0] = p
 	}
 	return err
 }
@@ -275,14 +275,12 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 
 // sent returns how many bytes the nodes have answered to gateways and to each other.
 func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
-	return sumMetric(ctx, sentBytes, d.addrs...)
+	return d.sumMetric(ctx, "ringkv_wire_server_written_bytes_total")
 }
 
-const sentBytes = "ringkv_wire_server_written_bytes_total"
-
-// sumMetric adds up a metric of several programs.
-func sumMetric(ctx context.Context, name string, addrs ...string) (sum float64, err error) {
-	for _, addr := range addrs {
+// sumMetric adds up a metric of all nodes.
+func (d *deployment) sumMetric(ctx context.Context, name string) (sum float64, err error) {
+	for _, addr := range d.addrs {
 		metrics, err := endpoint{addr: addr}.get(ctx, "/metrics")
 		if err != nil {
 			return 0, err

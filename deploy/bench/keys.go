@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -89,7 +88,7 @@ func preload(ctx context.Context, path string, set setup, at time.Time) (err err
 	version, bytes := record.Version{HLC: record.At(at).HLC, Writer: 1}, []byte(value)
 	for i := range set.tombstones {
 		batch = append(batch, record.Record{Key: fmt.Sprint("deleted", padding, "/", i), Deleted: true,
-			Version: record.Version{HLC: record.At(at.Add(-time.Hour)).HLC, Writer: 1}})
+			Version: record.Version{HLC: record.At(at.Add(-4 * time.Minute)).HLC, Writer: 1}})
 	}
 	for key := range set.keys {
 		version.HLC++
@@ -104,8 +103,7 @@ func preload(ctx context.Context, path string, set setup, at time.Time) (err err
 	if err := s.Apply(store.Batch{Records: batch}); err != nil {
 		return err
 	}
-	err = s.Compact(ctx) // writes hints and catalogs, which the node would do during the measurement
-	return cmp.Or(err, expect(int(s.Stats().Tombstones), set.tombstones))
+	return s.Compact(ctx) // writes hints and catalogs, which the node would do during the measurement
 }
 
 // fillConsul writes keys into Consul's KV, in transactions of 64.

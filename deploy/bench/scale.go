@@ -42,7 +42,7 @@ var scenarios = []scenario{
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
-	{"tombstones", (*scale).tombstones, 10 * time.Minute},
+	{"tombstones", (*scale).tombstones, 15 * time.Minute},
 	{"counter", (*scale).counter, 4 * time.Minute},
 	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},
@@ -53,6 +53,9 @@ var scenarios = []scenario{
 // unpublished scenarios are for comparing two builds. `make bench` writes the figures of their
 // workloads, so the README's table leaves them out.
 var unpublished = []string{"lists", "single"}
+
+// onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
+const onRequest = "tombstones"
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -132,6 +135,9 @@ func (s *scale) run(ctx context.Context) error {
 	s.print(scaleHeader)
 	var problems []error
 	for _, sc := range chosen {
+		if sc.name == onRequest && s.only == "" {
+			continue
+		}
 		began := time.Now()
 		if err := s.runOne(ctx, sc); err != nil {
 			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0])

@@ -3,9 +3,9 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -257,41 +257,31 @@ func (s *scale) singleKeys(ctx context.Context) error {
 	return nil
 }
 
-// tombstones counts all bytes that the nodes answer from their start until they have collected 1,000 tombstones. A
-// node collects those of its slots just after its start, if the others are up by then, and next after five minutes.
-// Restarting the nodes in turn saves that wait.
+// tombstones counts the bytes that the nodes answer until they have collected 1,000 tombstones. These are too young
+// for the round just after the nodes' start, where anti-entropy repairs any difference at once, and go five minutes
+// later.
 func (s *scale) tombstones(ctx context.Context) error {
 	l := folders(20, sized(s, 100_000, 500))
 	d, err := s.deploy(ctx, setup{keys: l.keys, tombstones: 1000})
 	if err != nil {
 		return err
 	}
-	earlier := 0.0 // bytes of the processes that were stopped
-	for turn := 0; ; turn++ {
-		left, err := sumMetric(ctx, "ringkv_store_tombstones", d.addrs...)
-		if err != nil {
+	var sent, before float64
+	for left := 1.0; left > 0; poll.Pause(ctx, time.Second) {
+		if left, err = d.sumMetric(ctx, "ringkv_store_tombstones"); err != nil {
 			return err
 		}
-		if left == 0 {
-			break
+		if int(left) == 3*d.tombstones {
+			before = sent
 		}
-		if turn == 9 {
-			return fmt.Errorf("the nodes still hold %.0f tombstones after three restarts each", left)
-		}
-		sent, err := sumMetric(ctx, sentBytes, d.addrs[turn%3])
-		if err := cmp.Or(err, d.restartNode(ctx, turn%3)); err != nil {
+		if sent, err = d.sent(ctx); err != nil {
 			return err
 		}
-		earlier += sent
-		if err := d.awaitHealthy(ctx); err != nil {
-			return err
-		}
-		poll.Pause(ctx, 3*time.Second)
-		d.nodes.Settle(ctx)
 	}
-	sent, err := d.sent(ctx)
-	if err == nil {
-		s.note("collecting 1,000 tombstones among "+number(l.total())+" keys: bytes from nodes", size(earlier+sent).text)
+	if before == 0 {
+		return errors.New("tombstones were missing before the measurement began")
 	}
-	return err
+	s.note("1,000 tombstones among "+number(l.total())+" keys: bytes from nodes while they collect; since their start",
+		size(sent-before).text+"; "+size(sent).text)
+	return nil
 }

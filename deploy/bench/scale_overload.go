@@ -207,7 +207,7 @@ func (o *overload) send(ctx context.Context, clients int, d time.Duration, event
 	poll.Pause(ctx, 2*o.step)
 	var restart errgroup.Group
 	if event == "restart" {
-		restart.Go(func() error { return t.restartNode(ctx, 0) })
+		restart.Go(func() error { return t.restartNode(ctx) })
 	} else if err := t.join(ctx); err != nil {
 		return f, err
 	}

@@ -86,7 +86,7 @@ func (d *deployment) joinAndRestart(ctx context.Context) error {
 	if err := d.join(ctx); err != nil {
 		return err
 	}
-	if err := d.restartNode(ctx, 0); err != nil {
+	if err := d.restartNode(ctx); err != nil {
 		return err
 	}
 	return d.awaitHealthy(ctx)
