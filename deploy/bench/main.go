@@ -263,7 +263,11 @@ func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, e
 		if whole != nil {
 			return f, whole
 		}
-		time.Sleep(time.Second) // for the work that the last measurement has left behind
+		var all pids // the last measurement, or the loading of keys, may have left work behind in any system
+		for _, i := range b.mainSystems() {
+			all = append(all, b.systems[i].programs...)
+		}
+		all.settle(ctx)
 		load := b.generate
 		if w.bytes == inFolders && !s.grpc {
 			load = b.inFolders

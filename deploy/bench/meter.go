@@ -55,16 +55,20 @@ func (all pids) CPU() (total time.Duration) {
 }
 
 // Cores returns how many cores the programs keep busy during the next d.
-func (m meter) Cores(ctx context.Context, d time.Duration) float64 {
-	before, began := m.CPU(), time.Now()
+func (m meter) Cores(ctx context.Context, d time.Duration) float64 { return m.pids().cores(ctx, d) }
+
+func (all pids) cores(ctx context.Context, d time.Duration) float64 {
+	before, began := all.CPU(), time.Now()
 	poll.Pause(ctx, d)
-	return float64(m.CPU()-before) / float64(time.Since(began))
+	return float64(all.CPU()-before) / float64(time.Since(began))
 }
 
 // Settle waits until the programs are about idle, and gives up after 15 seconds.
-func (m meter) Settle(ctx context.Context) {
+func (m meter) Settle(ctx context.Context) { m.pids().settle(ctx) }
+
+func (all pids) settle(ctx context.Context) {
 	for range 50 {
-		if m.Cores(ctx, 300*time.Millisecond) < 0.04+0.02*float64(len(m)) || ctx.Err() != nil {
+		if all.cores(ctx, 300*time.Millisecond) < 0.04+0.02*float64(len(all)) || ctx.Err() != nil {
 			return
 		}
 	}
