@@ -18,6 +18,7 @@ const (
 	restTime  = time.Second          // delay before a node that couldn't watch is asked again
 	longPause = 2 * time.Second      // maximum backoff between two failed reads
 	moment    = 4 * time.Millisecond // time within which all replicas usually store a write
+	straggle  = time.Millisecond     // the part of that which even many clients wait, unless all have reported
 	watchTime = time.Minute          // deadline for delivering a watch to a node
 	pollEvery = time.Second          // poll interval of a folder that watches don't cover
 )
@@ -38,6 +39,7 @@ type topic struct {
 	armed   map[string]bool      // by node id
 	resting map[string]time.Time // nodes that couldn't watch, and until when they aren't asked
 	changed bool                 // some node has reported since the last read began
+	reports int                  // number of reports since the topic last armed
 	cached  *folders.Folder      // nil for a key
 
 	last atomic.Pointer[state] // the last read of a key; its began is zero if there was none
@@ -96,6 +98,7 @@ func (t *topic) run(ctx context.Context) {
 			t.take(ctx, linger, true)
 		}
 		t.take(ctx, t.w.perClient(t, moment), false)
+		t.awaitReplicas(ctx)
 	}
 }
 
@@ -115,6 +118,7 @@ func (t *topic) read(ctx context.Context, from func(node string) bool) (recheck 
 // arm asks the nodes that store the target to report its next change, unless they are armed
 // already. On each connection, the watch goes before the read.
 func (t *topic) arm() {
+	t.reports = 0
 	view := t.w.opt.View()
 	if view == nil {
 		return
@@ -192,9 +196,23 @@ func (t *topic) take(ctx context.Context, long time.Duration, early bool) {
 	}
 }
 
+// awaitReplicas waits until as many nodes have reported as store one write, for straggle at most. A replica that
+// reports during the read costs a second one.
+func (t *topic) awaitReplicas(ctx context.Context) {
+	view := t.w.opt.View()
+	if view == nil {
+		return
+	}
+	replicas, end := len(view.ReplicaSet(0).Nodes), time.Now().Add(straggle)
+	for t.reports < replicas && len(t.armed) > 0 && time.Now().Before(end) && ctx.Err() == nil {
+		t.take(ctx, time.Until(end), true)
+	}
+}
+
 // note handles a node's report: the target has changed, or the node can't watch it any more.
 func (t *topic) note(reply wire.Reply) {
 	t.changed = true
+	t.reports++
 	delete(t.armed, reply.Node)
 	if reply.Err != nil || reply.Response.Status != wire.OK {
 		t.resting[reply.Node] = time.Now().Add(restTime)

@@ -411,3 +411,20 @@ func TestManyClientsWaitLessForTheNextRead(t *testing.T) {
 		})
 	}
 }
+
+func TestAReadWaitsBrieflyForTheLastReplica(t *testing.T) {
+	for late, want := range map[time.Duration]time.Duration{straggle / 2: straggle / 2, time.Hour: straggle} {
+		synctest.Test(t, func(t *testing.T) {
+			topic := newTopic(newFixture(t).w, keyTarget("k"))
+			topic.arm()
+			report := func(node string) { topic.replies <- wire.Reply{Node: node} }
+			report("a")
+			report("b")
+			defer time.AfterFunc(late, func() { report("c") }).Stop()
+			began := time.Now()
+			if topic.awaitReplicas(t.Context()); time.Since(began) != want { // fake time
+				t.Errorf("with a report after %v, the read waits %v, want %v", late, time.Since(began), want)
+			}
+		})
+	}
+}

@@ -34,6 +34,8 @@ func (m *Migration) Owned(ctx context.Context, folder string) (turn int, changed
 	}
 	if l == nil {
 		return 0, m.known, nil
+	} else if len(l.table.Folders) == 0 && len(m.Folders) == 0 { // this is called for each batch and client
+		return 0, l.replaced, nil
 	}
 	at := l.locate(spans)
 	if at.consul {
