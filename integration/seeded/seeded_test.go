@@ -54,9 +54,13 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 	if out, err := command(dir, "build", "./"+path.Dir(b.file)).CombinedOutput(); err != nil {
 		t.Fatalf("the source no longer builds, so this shows nothing: %v\n%s", err, out)
 	}
-	for range tries {
+	for try := range tries {
 		args := append([]string{"test", "-vet=off", "-failfast", "-count=1"}, tests...)
-		out, err := command(dir, args...).CombinedOutput()
+		cmd := command(dir, args...)
+		if try == 0 { // as a rule, a short test notices it minutes before the long ones have ended
+			cmd.Env = append(cmd.Env, "TEST_LONG=")
+		}
+		out, err := cmd.CombinedOutput()
 		if err != nil && strings.Contains(string(out), "--- FAIL") {
 			return
 		}

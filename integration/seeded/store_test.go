@@ -139,7 +139,8 @@ func TestEachBugOfTheStoreIsNoticed(t *testing.T) {
 	for _, b := range storeBugs {
 		t.Run(b.name, func(t *testing.T) {
 			b.file = path.Join("node/store", b.file)
-			b.mustBeNoticed(t, "./node/store/...")
+			// One package at a time, since -failfast stops none that has begun.
+			b.mustBeNoticed(t, "-p", "1", "./node/store/jsonstore", "./node/store/...")
 		})
 	}
 }
