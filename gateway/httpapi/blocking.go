@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// maxWaiting limits concurrent blocking queries. Each holds a connection, and 23 to 40 KB. The
+// maxWaiting limits concurrent blocking queries. Each holds a connection, and 23 to 45 KB. The
 // limit is lower if the process may open few files.
 const maxWaiting = 32768
 
