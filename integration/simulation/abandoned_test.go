@@ -59,7 +59,7 @@ func TestAGatewayDiesAtEachStep(t *testing.T) {
 		abandon(t, 2, func(a *abandonment) {
 			for step, messages := range []int{preparing: 6, pending: 6, deciding: 3, storing: 6, cleaning: 3} {
 				for after := range messages {
-					for _, who := range []visitor{nobody, lister, writer, transactor} {
+					for _, who := range []visitor{nobody, lister, nameLister, writer, transactor} {
 						a.try(death{step, after}, who)
 					}
 				}
@@ -89,6 +89,7 @@ type visitor struct {
 var (
 	nobody     = visitor{"nobody", func(*abandonment) {}}
 	lister     = visitor{"a list", func(a *abandonment) { a.list() }}
+	nameLister = visitor{"a list of names", (*abandonment).listNames}
 	writer     = visitor{"a writer and reader", (*abandonment).readAndWrite}
 	transactor = visitor{"a transaction", (*abandonment).transact}
 )
@@ -215,6 +216,20 @@ func (a *abandonment) list() string {
 		}
 	}
 	return string(pairs[0].Value)
+}
+
+// listNames checks the versions in a list without values, which has no other reason to read a pending key.
+func (a *abandonment) listNames() {
+	t := a.w.gateways[1].target()
+	page, err := t.co.List(t.by.ctx, "folder/", "", len(a.keys), coordinator.ReadOptions{})
+	if err != nil || len(page.Keys) != len(a.keys) {
+		a.t.Fatalf("%s: the list has %d keys: %v", a.doing, len(page.Keys), err)
+	}
+	for _, k := range page.Keys {
+		if rec, err := t.co.Get(t.by.ctx, k.Key, coordinator.ReadOptions{}); err != nil || rec.Known() != k.Version {
+			a.t.Fatalf("%s: %s is listed at %v, and read at %v: %v", a.doing, k.Key, k.Version, rec.Known(), err)
+		}
+	}
 }
 
 // readAndWrite writes the first key without a look at it. Then it gives that key the value of the last.
