@@ -56,22 +56,22 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 	if err := httpapi.RequireHTTP11(r); err != nil {
 		return nil, err
 	}
-	e := &exporter{server: s, prefix: q.Get("prefix"), after: q.Get("after"), mem: s.values.Open()}
+	e := &exporter{server: s, mem: s.values.Open(), scan: kv.Scanner{From: s.source, Prefix: q.Get("prefix"),
+		After: q.Get("after"), Options: coordinator.ReadOptions{Values: true}}}
 	e.fetcher = kv.NewFetcher(s.source, coordinator.ReadOptions{}, e.mem)
 	e.fetcher.Copies = copies
 	e.fetcher.Shed = e.mem.Close // maxExports bounds the pages that aren't charged then
 	if e.client, err = s.router.Client(r); err != nil {
 		return nil, err
 	}
-	if e.checkKeys, err = e.client.AuthorizePrefix(r.Context(), access.Read, e.prefix, errHidden); err != nil {
+	if e.scan.Check, err = e.client.AuthorizePrefix(r.Context(), access.Read, e.scan.Prefix, errHidden); err != nil {
 		return nil, err
 	}
-	if e.oldCopies, err = s.router.NoteLeftOut(w, r, e.prefix); err != nil {
+	if e.oldCopies, err = s.router.NoteLeftOut(w, r, e.scan.Prefix); err != nil {
 		return nil, err
 	}
 	if !e.client.Free() { // a backup that lacks keys would be worse than none
-		nothing := func([]coordinator.Listed) error { return nil }
-		if err := e.eachPage(r.Context(), coordinator.ReadOptions{}, nothing); err != nil {
+		if err := e.scan.DryRun(r.Context()); err != nil {
 			return nil, err
 		}
 	}
@@ -80,22 +80,11 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 	return e, nil
 }
 
-// eachRecord calls add with each key behind e.after.
+// eachRecord calls add with each key behind e.scan.After.
 func (e *exporter) eachRecord(ctx context.Context, add func(record.Record) error) error {
-	return e.eachPage(ctx, coordinator.ReadOptions{Values: true},
-		func(keys []coordinator.Listed) error { return e.page(ctx, keys, add) })
-}
-
-// eachPage calls do with the keys of each page, if the client may read them all.
-func (e *exporter) eachPage(ctx context.Context, opt coordinator.ReadOptions,
-	do func([]coordinator.Listed) error) error {
-	scan := kv.Scanner{From: e.source, Prefix: e.prefix, After: e.after, Options: opt}
-	for page, err := range scan.Pages(ctx) {
+	for page, err := range e.scan.Pages(ctx) {
 		if err == nil {
-			err = e.checkKeys(ctx, coordinator.Keys(page.Keys))
-		}
-		if err == nil {
-			err = do(page.Keys)
+			err = e.page(ctx, page.Keys, add)
 		}
 		if err != nil {
 			return err
@@ -111,12 +100,11 @@ var errHidden = httpapi.Forbidden.WithDetail(
 
 type exporter struct {
 	*server
-	client        access.Client
-	checkKeys     access.KeyCheck
-	prefix, after string
-	oldCopies     bool // the nodes may have old copies of Consul's keys below prefix
-	mem           *limits.Account
-	fetcher       *kv.Fetcher
+	client    access.Client
+	scan      kv.Scanner
+	oldCopies bool // the nodes may have old copies of Consul's keys below the prefix
+	mem       *limits.Account
+	fetcher   *kv.Fetcher
 }
 
 // page passes on the keys of one page. It waits for memory, since aborting would waste all that was sent.

@@ -41,7 +41,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.prefix}, lastKeepAlive: time.Now()}
+	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.scan.Prefix}, lastKeepAlive: time.Now()}
 	if e.canUseSums() {
 		err = e.sum(r.Context(), t)
 	} else {
@@ -58,18 +58,18 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 // names are left to eachRecord too, which reports their errors.
 func (e *exporter) canUseSums() bool {
 	valid := func(name string) bool { return name == "" || keyname.Check(name) == nil }
-	return e.usage != nil && e.client.Free() && !e.oldCopies && valid(e.prefix) && valid(e.after)
+	return e.usage != nil && e.client.Free() && !e.oldCopies && valid(e.scan.Prefix) && valid(e.scan.After)
 }
 
 // sum adds all keys to t, from the nodes' sums wherever those are valid.
 func (e *exporter) sum(ctx context.Context, t *totals) (err error) {
-	for scan := e.usage.Scan(e.prefix); ; {
-		if sums := scan.Next(ctx, e.after); sums != nil {
-			e.after, err = sums.Until, t.addSums(sums.Folders)
+	for scan := e.usage.Scan(e.scan.Prefix); ; {
+		if sums := scan.Next(ctx, e.scan.After); sums != nil {
+			e.scan.After, err = sums.Until, t.addSums(sums.Folders)
 		} else {
-			e.after, err = e.addByReading(ctx, t)
+			e.scan.After, err = e.addByReading(ctx, t)
 		}
-		if e.after == "" || err != nil {
+		if e.scan.After == "" || err != nil {
 			return err
 		}
 	}

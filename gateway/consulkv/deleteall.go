@@ -3,12 +3,10 @@ package consulkv
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
@@ -24,40 +22,23 @@ func (s *server) deleteAll(ctx context.Context, q *query) error {
 	if err != nil {
 		return err
 	}
+	scan := kv.Scanner{From: s.Store, Prefix: q.key, Omit: record.Protected, Check: check}
 	if !q.client.Free() {
-		dryRun := func([]coordinator.Listed) error { return nil }
-		if err := s.eachPage(ctx, q, check, dryRun); err != nil {
+		if err := scan.DryRun(ctx); err != nil {
 			return err
 		}
 	}
-	return s.eachPage(ctx, q, check, func(keys []coordinator.Listed) error {
-		group, ctx := errgroup.WithContext(ctx)
-		for _, k := range keys {
-			if err := s.deleting.Acquire(ctx, 1); err != nil {
-				return cmp.Or(group.Wait(), err)
-			}
-			group.Go(func() error {
-				defer s.deleting.Release(1)
-				return s.deleteKey(ctx, k.Key)
-			})
-		}
-		return group.Wait()
-	})
-}
-
-// eachPage calls do with each page of the keys that have a common prefix, if it passes check.
-func (s *server) eachPage(ctx context.Context, q *query, check access.KeyCheck,
-	do func([]coordinator.Listed) error) error {
-	scan := kv.Scanner{From: s.Store, Prefix: q.key}
 	for page, err := range scan.Pages(ctx) {
-		keys := slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return record.Protected(k.Key) })
-		if err == nil {
-			err = check(ctx, coordinator.Keys(keys))
+		group, ctx := errgroup.WithContext(ctx)
+		for i := 0; i < len(page.Keys) && err == nil; i++ {
+			if err = s.deleting.Acquire(ctx, 1); err == nil {
+				group.Go(func() error {
+					defer s.deleting.Release(1)
+					return s.deleteKey(ctx, page.Keys[i].Key)
+				})
+			}
 		}
-		if err == nil {
-			err = do(keys)
-		}
-		if err != nil {
+		if err := cmp.Or(group.Wait(), err); err != nil {
 			return err
 		}
 	}

@@ -50,12 +50,12 @@ func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string
 		if op.KV.Verb != consul.KVDeleteTree {
 			continue
 		}
-		scan := kv.Scanner{From: s.Store, Prefix: op.KV.Key}
+		scan := kv.Scanner{From: s.Store, Prefix: op.KV.Key, Omit: record.Protected}
 		for page, err := range scan.Pages(ctx) {
 			if err != nil {
 				return nil, err
 			}
-			keys = append(keys, slices.DeleteFunc(coordinator.Keys(page.Keys), record.Protected)...)
+			keys = append(keys, coordinator.Keys(page.Keys)...)
 			slices.Sort(keys)
 			if keys = slices.Compact(keys); len(keys) > coordinator.MaxTransactionKeys {
 				return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+

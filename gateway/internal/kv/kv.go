@@ -10,7 +10,7 @@
 // limits.Account, a part of -max-inflight. So a list of any length takes constant memory, unless its caller
 // keeps more. That caller charges what it keeps: see consulkv/buffer.go, and Snapshot.
 //
-// The package authorizes nothing, and knows neither HTTP nor Consul. Start reading at Scanner.Pages.
+// The package knows nothing of tokens, HTTP or Consul. Start reading at Scanner.Pages.
 package kv
 
 import (

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"slices"
 
 	"ringkv/gateway/coordinator"
 )
@@ -19,6 +20,9 @@ type Scanner struct {
 	After   string // the next page begins behind this key
 	Options coordinator.ReadOptions
 	Limit   int // keys of the next page at most; 0 for PageSize
+
+	Omit  func(key string) bool                          // selects keys that pages leave out; may be nil
+	Check func(ctx context.Context, keys []string) error // authorizes the others; may be nil
 }
 
 // Pages yields the pages, and ends after the last one or an error.
@@ -26,11 +30,25 @@ func (s *Scanner) Pages(ctx context.Context) iter.Seq2[coordinator.Page, error] 
 	return func(yield func(coordinator.Page, error) bool) {
 		for {
 			page, err := s.From.List(ctx, s.Prefix, s.After, cmp.Or(s.Limit, PageSize), s.Options)
+			if s.Omit != nil {
+				page.Keys = slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return s.Omit(k.Key) })
+			}
+			if err == nil && s.Check != nil {
+				err = s.Check(ctx, coordinator.Keys(page.Keys))
+			}
 			if s.After = page.Next; !yield(page, err) || err != nil || page.Next == "" {
 				return
 			}
 		}
 	}
+}
+
+// DryRun returns the error with which Pages would end now, and leaves the Scanner where it is.
+func (s Scanner) DryRun(ctx context.Context) (err error) {
+	s.Options.Values = false
+	for _, err = range s.Pages(ctx) {
+	}
+	return err
 }
 
 // Seek has the next page leave out the keys up to after, unread. It never goes back.

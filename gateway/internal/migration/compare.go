@@ -250,11 +250,10 @@ var errIndexTooHigh = refuse("Consul's index has passed 2^32, so its indexes can
 func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted func(key string) bool,
 	opt coordinator.ReadOptions) iter.Seq2[[]coordinator.Listed, error] {
 	return func(yield func([]coordinator.Listed, error) bool) {
-		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: opt}
+		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: opt,
+			Omit: func(key string) bool { return !wanted(key) || m.pinned(key) }}
 		for page, err := range scan.Pages(ctx) {
-			keys := slices.DeleteFunc(page.Keys,
-				func(k coordinator.Listed) bool { return !wanted(k.Key) || m.pinned(k.Key) })
-			if !yield(keys, err) {
+			if !yield(page.Keys, err) {
 				return
 			}
 			if page.Next != "" && !wanted(page.Next) {

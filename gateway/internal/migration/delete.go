@@ -11,7 +11,6 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
@@ -61,16 +60,7 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 	if err != nil {
 		return err
 	}
-	scan := kv.Scanner{From: m.Store, Prefix: prefix}
-	for page, err := range scan.Pages(r.Context()) {
-		if err == nil {
-			err = check(r.Context(), slices.DeleteFunc(coordinator.Keys(page.Keys), record.Protected))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return kv.Scanner{From: m.Store, Prefix: prefix, Omit: record.Protected, Check: check}.DryRun(r.Context())
 }
 
 // deleteInConsul deletes Consul's keys with a prefix. It spares the placement, and all that lies

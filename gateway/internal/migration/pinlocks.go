@@ -10,7 +10,6 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
@@ -133,14 +132,12 @@ func (m *Migration) locksUnder(ctx context.Context, l *layout, pin string) (lock
 	defer mem.Close()
 	prefix, _, _ := strings.Cut(pin, "*")
 	scan, values := kv.Scanner{From: m.Store, Prefix: prefix}, kv.NewFetcher(m.Store, consistent, mem)
+	scan.Omit = func(key string) bool { return !consulproxy.Keys{pin}.Has(key) || l.storeOf(key) == inConsul }
 	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		keys := slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool {
-			return !consulproxy.Keys{pin}.Has(k.Key) || l.storeOf(k.Key) == inConsul
-		})
-		for rec, err := range values.Records(ctx, keys) {
+		for rec, err := range values.Records(ctx, page.Keys) {
 			if err != nil {
 				return nil, err
 			} else if rec.Locked(m.Router.Now()) {
