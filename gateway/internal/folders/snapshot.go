@@ -192,7 +192,7 @@ func (s *Snapshot) bytesWith(changes []item) int64 {
 func (s *Snapshot) with(changes []item) *Snapshot {
 	next := s.cache.newSnapshot()
 	next.Chunks = make([]*Chunk, 0, len(s.Chunks)+1)
-	fits := len(s.Chunks) > 0 || next.pack(merge(new(Chunk), changes))
+	fits := len(s.Chunks) > 0 || next.pack(new(Chunk).itemsWith(changes))
 	for i, c := range s.Chunks {
 		n := len(changes) // the last chunk takes all that are left
 		if i+1 < len(s.Chunks) {
@@ -200,7 +200,7 @@ func (s *Snapshot) with(changes []item) *Snapshot {
 		}
 		if n == 0 {
 			next.add(c)
-		} else if fits = next.pack(merge(c, changes[:n])); !fits {
+		} else if fits = next.pack(c.itemsWith(changes[:n])); !fits {
 			break
 		}
 		changes = changes[n:]
@@ -212,8 +212,8 @@ func (s *Snapshot) with(changes []item) *Snapshot {
 	return next
 }
 
-// merge returns the keys of c after some changes.
-func merge(c *Chunk, changes []item) []item {
+// itemsWith returns the keys of c after some changes.
+func (c *Chunk) itemsWith(changes []item) []item {
 	items, i := make([]item, 0, len(c.Keys)+len(changes)), 0
 	for _, change := range changes {
 		for ; i < len(c.Keys) && c.Keys[i] <= change.key; i++ {

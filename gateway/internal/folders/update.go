@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -161,7 +162,8 @@ func (u *update) apply(ctx context.Context, changes []coordinator.Entry) error {
 			for changes[n].Key != k.Key {
 				n++
 			}
-			changes[n] = entryOf(k.Key, k.Record)
+			changes[n] = merge.EntryOf(k.Key, k.Record)
+			changes[n].Record = k.Record
 			u.noteDeleted(changes[n])
 		}
 		if err := u.store(changes[:n+1]); err != nil {
@@ -170,14 +172,6 @@ func (u *update) apply(ctx context.Context, changes []coordinator.Entry) error {
 		changes = changes[n+1:]
 	}
 	return u.store(changes)
-}
-
-func entryOf(key string, rec *record.Record) coordinator.Entry {
-	e := coordinator.Entry{Key: key, Record: rec, Stored: rec.Version, Ordered: rec.Ordered()}
-	if rec.Exists() {
-		e.Version = rec.Known()
-	}
-	return e
 }
 
 // store puts changes that have their values into u.next, and frees them.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -138,30 +139,14 @@ func (f *following) take(ctx context.Context, s seen, keys []coordinator.Entry) 
 
 // read reads some keys one by one, and notes them.
 func (f *following) read(ctx context.Context, s seen, keys []string) error {
-	listed := make([]coordinator.Listed, len(keys))
-	for i, key := range keys {
-		listed[i].Key = key
-	}
-	values := NewFetcher(f.from, coordinator.ReadOptions{}, nil)
-	values.Next = MaxReads
-	for batch, err := range values.Batches(ctx, listed) {
-		for i := 0; i < len(batch) && err == nil; i++ {
-			err = f.note(s, batch[i].Key, *batch[i].Record)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return fetchEach(ctx, f.from, coordinator.ReadOptions{}, unread(keys),
+		func(key string, rec record.Record) error { return f.note(s, key, rec) })
 }
 
 // note keeps a record that was read. A value that was only stored again is no change, but a new tombstone is:
 // the key may have come and gone.
 func (f *following) note(s seen, key string, rec record.Record) error {
-	old, now := s[key], coordinator.Entry{Key: key, Stored: rec.Version, Ordered: rec.Ordered()}
-	if rec.Exists() {
-		now.Version = rec.Known()
-	}
+	old, now := s[key], merge.EntryOf(key, &rec)
 	if s[key] = now; now.Version != old.Version || now.Deleted() && now.Stored != old.Stored {
 		f.changed, f.several = key, f.several || f.changed != "" && f.changed != key
 	}

@@ -133,11 +133,7 @@ type pass struct {
 }
 
 func (p *pass) read(ctx context.Context, set ReadSet, opt coordinator.ReadOptions) error {
-	keys := make([]coordinator.Listed, len(set.Keys))
-	for i, key := range set.Keys {
-		keys[i].Key = key
-	}
-	err := p.keep(ctx, keys, opt)
+	err := fetchEach(ctx, p.from, opt, unread(set.Keys), p.keep)
 	for i := 0; i < len(set.Trees) && err == nil; i++ {
 		err = p.readTree(ctx, set.Trees[i], opt)
 		if _, full := errors.AsType[*limits.Exceeded](err); full && p.mem.Cap(math.MaxInt) <= p.mem.Held() {
@@ -164,7 +160,8 @@ func (p *pass) readTree(ctx context.Context, t Tree, opt coordinator.ReadOptions
 			}
 		}
 		if t.Values {
-			if err := p.keep(ctx, page.Keys, coordinator.ReadOptions{UnderIntent: opt.UnderIntent}); err != nil {
+			single := coordinator.ReadOptions{UnderIntent: opt.UnderIntent}
+			if err := fetchEach(ctx, p.from, single, page.Keys, p.keep); err != nil {
 				return err
 			}
 		}
@@ -172,22 +169,33 @@ func (p *pass) readTree(ctx context.Context, t Tree, opt coordinator.ReadOptions
 	return nil
 }
 
-// keep adds the records of some keys to held.
-func (p *pass) keep(ctx context.Context, keys []coordinator.Listed, opt coordinator.ReadOptions) error {
-	values := NewFetcher(p.from, opt, nil)
+func (p *pass) keep(key string, rec record.Record) error {
+	p.held[key] = rec
+	return p.mem.Grow(len(rec.Value))
+}
+
+// fetchEach passes the record of each key to keep, tombstones included.
+func fetchEach(ctx context.Context, from Getter, opt coordinator.ReadOptions, keys []coordinator.Listed,
+	keep func(key string, rec record.Record) error) error {
+	values := NewFetcher(from, opt, nil)
 	values.Next = MaxReads // a round trip more would give writers time to get in between
 	for batch, err := range values.Batches(ctx, keys) {
+		for i := 0; i < len(batch) && err == nil; i++ {
+			err = keep(batch[i].Key, *batch[i].Record)
+		}
 		if err != nil {
 			return err
 		}
-		for _, k := range batch {
-			if err := p.mem.Grow(len(k.Record.Value)); err != nil {
-				return err
-			}
-			p.held[k.Key] = *k.Record
-		}
 	}
 	return nil
+}
+
+func unread(keys []string) []coordinator.Listed {
+	listed := make([]coordinator.Listed, len(keys))
+	for i, key := range keys {
+		listed[i].Key = key
+	}
+	return listed
 }
 
 func (p *pass) versions() map[string]record.Version {
