@@ -72,7 +72,7 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 		}
 	}
 	if err = cmp.Or(flush(), v.checkOthersPins()); err == nil && (write == nil || v.isLast) {
-		err = v.checkDelays(ctx, slices.Sorted(maps.Keys(v.mayBeDelayed)))
+		err = cmp.Or(v.checkLocksLeftInRingkv(ctx), v.checkDelays(ctx, slices.Sorted(maps.Keys(v.mayBeDelayed))))
 	}
 	return res, err
 }

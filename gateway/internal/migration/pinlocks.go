@@ -103,7 +103,7 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 	if err != nil {
 		return err
 	}
-	locked, err := m.locksUnder(ctx, l, pin)
+	locked, err := m.locksUnder(ctx, l, pin, "")
 	for err == nil && len(locked) > 0 {
 		var rec record.Record
 		if rec, err = m.Store.Get(ctx, locked[0], consistent); err == nil && rec.Locked(m.Router.Now()) {
@@ -126,11 +126,31 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 	return err
 }
 
-// locksUnder returns the keys of a pin that are locked in ringkv. For a suffix, it lists the names of all keys.
-func (m *Migration) locksUnder(ctx context.Context, l *layout, pin string) (locked []string, _ error) {
+// checkLocksLeftInRingkv refuses a release that would leave a lock behind because of a new pin. Afterwards it would
+// pass for an old copy.
+func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
+	if v.To != inConsul {
+		return nil
+	}
+	for _, pin := range without(v.ConsulKeys, v.seen.Load().ClearPins).Below(v.Folder) {
+		locked, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
+		if err != nil {
+			return err
+		} else if i := slices.IndexFunc(locked, v.moves); i >= 0 {
+			return v.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop its "+
+				"holder, and start again when its session and its lock delay have ended", locked[i]))
+		}
+	}
+	return nil
+}
+
+// locksUnder returns the keys of a pin that are locked in ringkv, within a folder that overlaps the pin. For a suffix,
+// it lists all names in the folder.
+func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder string) (locked []string, _ error) {
 	mem := m.Router.Values().Open()
 	defer mem.Close()
 	prefix, _, _ := strings.Cut(pin, "*")
+	prefix = max(prefix, folder) // the longer one
 	scan, values := kv.Scanner{From: m.Store, Prefix: prefix}, kv.NewFetcher(m.Store, consistent, mem)
 	scan.Omit = func(key string) bool { return !consulproxy.Keys{pin}.Has(key) || l.storeOf(key) == inConsul }
 	for page, err := range scan.Pages(ctx) {

@@ -192,6 +192,28 @@ func TestTheOldCopyOfALockThatHasMovedBlocksNobodyAfterAChangeOfPins(t *testing.
 	})
 }
 
+// A release leaves the keys of a pin behind, and afterwards their locks in ringkv pass for old copies.
+func TestAReleaseWaitsForTheLocksThatANewPinHasLeftInRingkv(t *testing.T) {
+	for _, pin := range []string{"app/a/", "*/.lock"} {
+		inWorld(t, func(w *world) {
+			w.pins = nil
+			old := w.lazyGateway("*")
+			old.ok("POST /folders?to=ringkv&folder=")
+			old.ok("PUT /v1/kv/app/a/.lock?acquire="+first, "true")
+			old.ok("PUT /v1/kv/web/a/.lock?acquire="+first, "true")
+			w.pins = []string{pin}
+			g := w.gateway("*")
+			g.local = true
+			release := g.start(releaseApp)
+			<-release.done
+			g.want("PUT /v1/kv/app/a/.lock?acquire="+second, http.StatusInternalServerError, "in ringkv")
+			release.want(http.StatusConflict, "app/a/.lock", "-consul-keys")
+			w.nodes.Remove("app/a/.lock")
+			g.ok(releaseApp)
+		})
+	}
+}
+
 // withPinsEntered does what a gateway has done that ran for a while.
 func (g *gateway) withPinsEntered() {
 	l, err := g.read(g.t.Context())
