@@ -87,6 +87,9 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		if theirs != nil && !same {
 			res.note(v.layout, theirs)
 		}
+		if err := v.checkLockLeftInConsul(theirs, ours); err != nil {
+			return nil, err
+		}
 		if ours == nil {
 			return &record.Record{Key: theirs.Key, Deleted: true}, nil
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	consul "github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
@@ -188,6 +190,18 @@ func (t *table) leftInConsul(key string, flag Folders) bool {
 		}
 	}
 	return false
+}
+
+// checkLockLeftInConsul refuses a release that would take a lock from a holder that checkFreeInConsul protects. Either
+// copy may be nil.
+func (v *mover) checkLockLeftInConsul(theirs *consul.KVPair, ours *record.Record) error {
+	if theirs == nil || theirs.Session == "" || isMoversLock(theirs) ||
+		ours != nil && strings.EqualFold(theirs.Session, ours.Holder()) ||
+		!v.seen.Load().leftInConsul(theirs.Key, v.Folders) {
+		return nil
+	}
+	return refuseKey("the lock %s is still held in Consul, where -consul-keys kept it: stop its holder, or delete the "+
+		"key in Consul", theirs.Key)
 }
 
 // checkFreeInConsul asks with the client's token. If that is denied, ringkv's own authorization decides.

@@ -214,6 +214,21 @@ func TestAReleaseWaitsForTheLocksThatANewPinHasLeftInRingkv(t *testing.T) {
 	}
 }
 
+func TestAReleaseEndsNoLockThatADroppedPinHasLeftInConsul(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = []string{"*/.lock"}
+		old := w.lazyGateway("app/")
+		old.withPinsEntered()
+		w.consul.put(consul.KVPair{Key: "app/.lock", Session: first})
+		old.ok(adoptApp)
+		w.pins = nil
+		g := w.gateway("app/")
+		g.want(releaseApp, http.StatusConflict, "app/.lock", "-consul-keys")
+		g.ok("PUT /v1/kv/app/.lock?acquire="+first, "true")
+		g.ok(releaseApp)
+	})
+}
+
 // withPinsEntered does what a gateway has done that ran for a while.
 func (g *gateway) withPinsEntered() {
 	l, err := g.read(g.t.Context())
