@@ -249,6 +249,24 @@ func TestAFolderGetsRoomOnlyFromStreamsThatAreStalled(t *testing.T) {
 	}
 }
 
+// A compare-and-set that fails stores the value again, which makes a new snapshot with the same contents.
+func TestAnIdleStreamKeepsNoOldSnapshot(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		g.fill("a/%d", 1, cacheBytes*2/5)
+		c := g.watch("a/")
+		c.next()
+		for range 2 {
+			time.Sleep(5 * time.Second)
+			if _, _, err := g.Change(t.Context(), "a/0", func(record.Record) *record.Record { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(100 * time.Millisecond)
+		g.put("a/0", "new")
+		c.want("a/0=new")
+	})
+}
+
 type countingConsul struct {
 	*accesstest.Consul
 	calls atomic.Int64

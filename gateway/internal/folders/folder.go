@@ -148,9 +148,10 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 		}
 		return err
 	}
-	// Thousands of clients may wait on changed, so a read that finds nothing new leaves them alone.
+	// Thousands of clients may wait on changed, so a read that finds nothing new leaves them alone. But a
+	// Follower has to let go of its old snapshot, even if a ballot has only stored the same value again.
 	if last == nil || last.Summary != u.next.Summary || last.Digest != u.next.Digest ||
-		last.Oversized != u.next.Oversized || quiet && !f.quiet {
+		last.Oversized != u.next.Oversized || quiet && !f.quiet || u.format.Stream && last != u.next {
 		close(f.changed)
 		f.changed = make(chan struct{})
 	}
