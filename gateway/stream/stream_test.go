@@ -267,6 +267,24 @@ func TestAnIdleStreamKeepsNoOldSnapshot(t *testing.T) {
 	})
 }
 
+func TestDeletedKeysDoNotMakeAFolderTooLarge(t *testing.T) {
+	for _, keys := range []int{1, 3000} { // the nodes name the changes, or the folder is listed again
+		run(t, func(t *testing.T, g *gateway) {
+			size := cacheBytes*2/5/keys - 200
+			g.fill("a/green/%d", keys, size)
+			g.watch("a/?once").next()
+			for _, key := range g.Keys() {
+				g.Remove(key)
+			}
+			g.fill("a/blue/%d", keys, size)
+			c := g.watch("a/?once")
+			if c.next(); len(c.Keys) != keys {
+				t.Errorf("the copy has %d keys, want %d", len(c.Keys), keys)
+			}
+		})
+	}
+}
+
 type countingConsul struct {
 	*accesstest.Consul
 	calls atomic.Int64

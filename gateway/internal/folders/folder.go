@@ -131,7 +131,13 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 	u, began := newUpdate(f, last, from), f.cache.Now()
 	quiet, err := false, ErrNoRoom
 	if !f.oversized() {
-		if quiet, err = u.runUntilQuiet(ctx); errors.Is(err, ErrNoRoom) {
+		quiet, err = u.runUntilQuiet(ctx)
+		if errors.Is(err, ErrTooLarge) && u.format.Stream && u.mayShrink { // clients give up at this error, so make sure
+			u.next.Release()
+			u = newUpdate(f, nil, from)
+			quiet, err = u.runUntilQuiet(ctx)
+		}
+		if errors.Is(err, ErrNoRoom) {
 			f.giveUpCaching(err)
 		}
 	}

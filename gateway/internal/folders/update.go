@@ -34,6 +34,7 @@ type update struct {
 	tombstones map[tombstone]bool // those that passes have found: see noteDeleted
 	unlocked   bool               // this pass has found a new ordered one
 	quiet      bool               // this pass has found nothing new
+	mayShrink  bool               // half-way through this pass, next may be larger than at its end
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
@@ -87,6 +88,7 @@ func (u *update) run(ctx context.Context) error {
 		u.noteDeleted(e)
 	}
 	u.quiet = len(changes) == 0 && len(u.tombstones) == tombstones
+	u.mayShrink = len(changes) > 1
 	return u.apply(ctx, changes)
 }
 
@@ -96,6 +98,7 @@ func (u *update) scan(ctx context.Context) (err error) {
 	u.cache.scans.Inc()
 	u.quiet = false // a list may leave out the tombstone of a key that came and went
 	u.opt.Values = u.format.Values && u.next.Keys == 0
+	u.mayShrink = u.next.Keys > 0
 	after := ""
 	u.cursor, err = u.cache.store.Scan(ctx, u.spec.Prefix, u.opt,
 		func(keys []coordinator.Entry, upTo string) (values bool, err error) {
