@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -33,8 +34,17 @@ func Stream(w http.ResponseWriter, r *http.Request, send func(ctx context.Contex
 	Wait(r, func(waiting context.Context) {
 		ctx, stop := context.WithCancelCause(waiting)
 		defer stop(nil)
-		defer context.AfterFunc(ctx, func() { time.AfterFunc(lastLineTime, abort) })()
-		switch result = send(ctx, stop); {
+		var complete atomic.Bool // then the connection may serve another request
+		defer context.AfterFunc(ctx, func() {
+			time.AfterFunc(lastLineTime, func() {
+				if !complete.Load() {
+					abort()
+				}
+			})
+		})()
+		result = send(ctx, stop)
+		complete.Store(result == nil && waiting.Err() == nil)
+		switch {
 		case result == nil, r.Context().Err() != nil && Begun(w): // to hang up is how a client ends a stream
 			result = nil
 			return

@@ -285,6 +285,26 @@ func TestDeletedKeysDoNotMakeAFolderTooLarge(t *testing.T) {
 	}
 }
 
+// The client is evicted during its only batch, but reads all of it in time.
+func TestAStreamThatHasEndedWellLeavesItsConnectionOpen(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		g.fill("a/%d", 1, cacheBytes*2/5)
+		c := g.watch("a/?once")
+		for range 2 {
+			g.fill("a/%d", 1, cacheBytes*2/5)
+			g.watch("a/?once").next()
+		}
+		if _, err := io.Copy(io.Discard, c.body); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		if _, err := fmt.Fprint(c.conn, "G"); err != nil {
+			t.Errorf("the next request fails: %v", err)
+		}
+		c.conn.Close()
+	})
+}
+
 type countingConsul struct {
 	*accesstest.Consul
 	calls atomic.Int64
