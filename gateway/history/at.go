@@ -133,7 +133,7 @@ const readAhead = 8 << 20
 // of waiting lists.
 const waitingBytes = 16 << 10
 
-// List implements consulkv.Store.
+// List implements consulkv.Store. It can't use Pages, since one admission may span several queries.
 func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit int,
 	opt coordinator.ReadOptions) (page coordinator.Page, err error) {
 	at, err := s.timeFor(ctx, prefix)
@@ -154,7 +154,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 				return page, err
 			}
 		}
-		lines, next, err := s.visibleChanges(ctx, q)
+		lines, next, err := visibleChanges(ctx, s.Source, q)
 		if err != nil {
 			return page, clientError(err)
 		}

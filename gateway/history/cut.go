@@ -75,18 +75,17 @@ func digestAfter(ctx context.Context, source Source, prefix string, future recor
 func eachLineAfter(ctx context.Context, source Source, prefix string, from record.Version,
 	do func(past.Line)) error {
 	q := past.Query{Prefix: prefix, From: from, To: past.Never, Filter: past.Changed, Most: pageSize}
-	for {
-		lines, next, err := source.Changes(ctx, q)
+	for lines, err := range Pages(ctx, source, q) {
+		if err != nil {
+			return err
+		}
 		for _, l := range lines {
-			if l.Version.After(from) && !record.Hidden(prefix, l.Key) {
+			if l.Version.After(from) {
 				do(l)
 			}
 		}
-		if err != nil || next == nil {
-			return err
-		}
-		q.After = *next
 	}
+	return nil
 }
 
 // ReadCut returns one page of the point-in-time read q, in which each key that has versions after
@@ -102,7 +101,7 @@ func ReadCut(ctx context.Context, source Source, q past.Query, future record.Ver
 	ahead := past.Query{Prefix: q.Prefix, After: q.After, From: future, To: past.Never, Filter: past.Changed,
 		Most: pageSize}
 	var newest []past.Line
-	for more := true; more; {
+	for more := true; more; { // unlike Pages, this ends where the page of q does
 		page, after, err := source.Changes(ctx, ahead)
 		if err != nil {
 			return nil, nil, err

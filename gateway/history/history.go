@@ -41,6 +41,7 @@ package history
 import (
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"time"
 
@@ -151,13 +152,13 @@ func (s *server) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.
 		return nil, nil, err
 	}
 	defer release()
-	return s.visibleChanges(ctx, q)
+	return visibleChanges(ctx, s.Source, q)
 }
 
 // visibleChanges is Source.Changes without the hidden keys, which a query for a prefix leaves out. So a
 // page may be empty, and still have a next one.
-func (s *server) visibleChanges(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
-	lines, next, err := s.Source.Changes(ctx, q)
+func visibleChanges(ctx context.Context, source Source, q past.Query) ([]past.Line, *past.Place, error) {
+	lines, next, err := source.Changes(ctx, q)
 	if q.Key != "" || err != nil {
 		return lines, next, err
 	}
@@ -183,30 +184,30 @@ var errDamagedValue = httpapi.Internal.WithDetail("the value at that time is dam
 func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 	rec record.Record, err error,
 ) {
-	err = s.forEachPage(ctx, past.Query{Key: key, From: at, To: at, Values: true, Most: 1},
-		func(lines []past.Line) error {
-			for _, l := range lines {
-				if l.Damaged {
-					return errDamagedValue
-				}
-				rec = recordOf(l)
+	for lines, err := range Pages(ctx, s, past.Query{Key: key, From: at, To: at, Values: true, Most: 1}) {
+		if err != nil {
+			return rec, clientError(err)
+		}
+		for _, l := range lines {
+			if l.Damaged {
+				return rec, errDamagedValue
 			}
-			return nil
-		})
-	return rec, err
+			rec = recordOf(l)
+		}
+	}
+	return rec, nil
 }
 
-// forEachPage calls do with each page of the result of q.
-func (s *server) forEachPage(ctx context.Context, q past.Query, do func([]past.Line) error) error {
-	for {
-		lines, next, err := s.Changes(ctx, q)
-		if err != nil {
-			return clientError(err)
+// Pages yields the pages of q without hidden keys, and ends after the last one or an error.
+func Pages(ctx context.Context, source Source, q past.Query) iter.Seq2[[]past.Line, error] {
+	return func(yield func([]past.Line, error) bool) {
+		for {
+			lines, next, err := visibleChanges(ctx, source, q)
+			if !yield(lines, err) || err != nil || next == nil {
+				return
+			}
+			q.After = *next
 		}
-		if err := do(lines); err != nil || next == nil {
-			return err
-		}
-		q.After = *next
 	}
 }
 

@@ -92,7 +92,10 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, do func([]past.Line) error) error {
 	mem, f := s.router.Values().Open(), changeFilter{changeLog: changeLog{Query: q}}
 	defer mem.Close()
-	return s.forEachPage(ctx, q, func(lines []past.Line) error {
+	for lines, err := range Pages(ctx, s, q) {
+		if err != nil {
+			return clientError(err)
+		}
 		if lines = slices.DeleteFunc(lines, end.omits); q.Filter == past.Changed {
 			lines = f.filter(lines)
 		}
@@ -101,9 +104,12 @@ func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, d
 		if err := mem.Grow(mem.Cap(3*sizeOf(lines) + sizeOf(f.held))); err != nil {
 			return err
 		}
-		defer mem.Shrink(max(mem.Held()-sizeOf(f.held), 0)) // f keeps those lines for the next page
-		return do(lines)
-	})
+		if err := do(lines); err != nil {
+			return err
+		}
+		mem.Shrink(max(mem.Held()-sizeOf(f.held), 0)) // f keeps those lines for the next page
+	}
+	return nil
 }
 
 // send streams the log, and calls check on each page first. An error after the first bytes aborts

@@ -136,8 +136,7 @@ func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Versio
 ) {
 	var value []byte
 	q := past.Query{Key: record.DecisionKey(id), From: id, To: past.Never, Values: true, Most: pageSize}
-	for !finished || value == nil {
-		lines, next, err := t.Source.Changes(ctx, q)
+	for lines, err := range Pages(ctx, t.Source, q) {
 		if _, gone := errors.AsType[*past.TooOld](err); gone {
 			return nil, errDecisionGone
 		} else if err != nil {
@@ -152,10 +151,9 @@ func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Versio
 				value = l.Value
 			}
 		}
-		if next == nil {
+		if finished && value != nil {
 			break
 		}
-		q.After = *next
 	}
 	switch {
 	case !finished:

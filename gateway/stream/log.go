@@ -79,22 +79,16 @@ func (r *logReader) query(ctx context.Context, folder string, since time.Time) (
 	defer cancel()
 	log := new(changeLog)
 	q := past.Query{Prefix: folder, From: record.At(since), To: past.Never, Filter: past.Changed, Most: 1000}
-	for {
-		page, next, err := r.source.Changes(ctx, q)
+	for page, err := range history.Pages(ctx, r.source, q) {
 		if err != nil {
 			return nil, err
 		}
 		for _, l := range page {
-			if !record.Hidden(folder, l.Key) {
-				log.add(l)
-			}
+			log.add(l)
 		}
 		if len(log.writes) > maxLogLines {
 			return nil, errLongLog
-		} else if next == nil {
-			break
 		}
-		q.After = past.Place{Key: record.SkipHidden(folder, next.Key), Version: next.Version}
 	}
 	slices.SortStableFunc(log.writes, func(a, b write) int { return a.version.Compare(b.version) })
 	return log, nil

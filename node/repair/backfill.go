@@ -312,7 +312,7 @@ func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[st
 			err := b.fetchLargeValue(ctx, &last.Line, q)
 			return yield(last, err) && err == nil
 		}
-		for {
+		for { // unlike in history.Pages, hidden keys count, and q.From may advance
 			began := time.Now()
 			page, next, err := b.queryQuorum(ctx, q)
 			if err != nil {
