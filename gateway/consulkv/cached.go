@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -61,11 +62,8 @@ func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
 	if v.snapshot.Unordered {
 		markUnordered(w)
 	}
-	if v.size == 0 && q.emptyIsNotFound() {
-		return notFound(w)
-	}
 	if v.size == 0 || v.hidden || q.Has("pretty") {
-		return v.sendEach(newArray(w, q))
+		return v.sendEach(consulapi.NewList(w, q.key, q.Values))
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(v.size+1)) // two brackets, less the first comma
@@ -83,16 +81,16 @@ func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
 	return err
 }
 
-func (v *visibleFolder) sendEach(a *array) error {
+func (v *visibleFolder) sendEach(a *consulapi.List) error {
 	for n, c := range v.snapshot.Chunks {
 		for i := range c.Keys {
 			if !v.may[n].Has(i) {
 				continue
 			}
-			if err := a.add(c.At(i)[1:]); err != nil {
+			if err := a.Add(c.At(i)[1:]); err != nil {
 				return err
 			}
 		}
 	}
-	return a.end()
+	return a.End()
 }

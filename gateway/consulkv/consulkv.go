@@ -250,9 +250,3 @@ func status500(o *httpapi.Outcome, text string) error {
 func notSupported(text string) error {
 	return httpapi.NotSupported.WithDetail(text)
 }
-
-// notFound answers 404 with an empty body.
-func notFound(w http.ResponseWriter) error {
-	w.WriteHeader(http.StatusNotFound)
-	return httpapi.NotFound
-}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/record"
 )
 
@@ -58,13 +59,11 @@ func appendString(b []byte, s string) []byte {
 	return append(b, text...)
 }
 
-const indent = "    "
-
 // answerJSON answers with a body that is JSON, in many lines if the client asks for ?pretty.
 func answerJSON(w http.ResponseWriter, q *query, status int, body []byte) error {
 	if q.Has("pretty") {
 		var lines bytes.Buffer
-		if err := json.Indent(&lines, body, "", indent); err != nil {
+		if err := json.Indent(&lines, body, "", consulapi.Indent); err != nil {
 			return err
 		}
 		body = append(lines.Bytes(), '\n')

@@ -157,11 +157,6 @@ func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden boo
 	}
 }
 
-// emptyIsNotFound reports whether a list without keys is answered with 404, and not with [].
-func (q *query) emptyIsNotFound() bool {
-	return !q.Has("next_token") && !(q.Has("keys") && q.key == "")
-}
-
 func (q *query) separator() string { return SeparatorOf(q.Values) }
 
 // SeparatorOf returns the text behind which a list cuts names, empty if there is none. Like Consul, it

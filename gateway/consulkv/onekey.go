@@ -40,7 +40,8 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	}
 	setMeta(w, keyIndex(q.index, rec))
 	if !rec.Exists() {
-		return notFound(w)
+		w.WriteHeader(http.StatusNotFound)
+		return httpapi.NotFound
 	}
 	mem := s.values.Open()
 	defer mem.Close()

@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 )
 
 // A query is what a request asks for. Parameters that nobody knows are ignored, as in Consul. The
@@ -89,21 +90,9 @@ func checkCacheControl(header string) error {
 	return nil
 }
 
-const (
-	defaultWait = 5 * time.Minute
-	maxWait     = 10 * time.Minute
-)
-
-func (q *query) parseWait() error {
-	if given := q.Get("wait"); given != "" {
-		wait, err := time.ParseDuration(given)
-		if err != nil {
-			return badRequest("Invalid wait time")
-		}
-		q.wait = min(wait, maxWait)
-	}
-	if q.wait <= 0 {
-		q.wait = defaultWait
+func (q *query) parseWait() (err error) {
+	if q.wait, err = consulapi.Wait(q.Values); err != nil {
+		return badRequest("Invalid wait time")
 	}
 	// Clients that began together shouldn't all come back together.
 	q.wait += rand.N(q.wait/16 + 1)

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
@@ -103,17 +104,14 @@ func (l *lister) stream(w http.ResponseWriter) error {
 		w.Header().Set("X-Consul-NextToken", base64.RawURLEncoding.EncodeToString([]byte(l.last)))
 	}
 	setListMeta(w, q, l.summary, l.hidden)
-	a := newArray(w, q)
+	a := consulapi.NewList(w, q.key, q.Values)
 	if err := l.send(a); err != nil {
 		return err
 	}
-	if a.n == 0 && q.emptyIsNotFound() {
-		if l.names > 0 { // the keys were deleted after the first pass
-			setMeta(w, q.index|1)
-		}
-		return notFound(w)
+	if a.NotFound() && l.names > 0 { // the keys were deleted after the first pass
+		setMeta(w, q.index|1)
 	}
-	return a.end()
+	return a.End()
 }
 
 // count is the first pass. It reads the keys behind after.
@@ -220,7 +218,7 @@ func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.
 }
 
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
-func (l *lister) send(a *array) error {
+func (l *lister) send(a *consulapi.List) error {
 	l.fetcher = kv.NewFetcher(l, consistent, l.mem)
 	l.fetcher.Most, l.fetcher.Shed = maxReads, l.dropValues
 	if err := l.sendHead(a); err != nil || !l.hasTail {
@@ -235,7 +233,7 @@ func (l *lister) send(a *array) error {
 }
 
 // sendHead adds the keys in the buffer to a, and frees them.
-func (l *lister) sendHead(a *array) error {
+func (l *lister) sendHead(a *consulapi.List) error {
 	defer l.freeHead()
 	if len(l.head) > 0 {
 		l.sent = l.name(l.head[len(l.head)-1].Key)
@@ -245,20 +243,20 @@ func (l *lister) sendHead(a *array) error {
 	}
 	for _, k := range l.head {
 		l.encoded = appendString(l.encoded[:0], l.name(k.Key))
-		if err := a.add(l.encoded); err != nil {
+		if err := a.Add(l.encoded); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *lister) sendEntries(a *array) error {
+func (l *lister) sendEntries(a *consulapi.List) error {
 	for rec, err := range l.fetcher.Records(l.ctx, l.head) {
 		if err != nil {
 			return err
 		}
 		l.encoded = appendEntry(l.encoded[:0], *rec, rec.Known().Index())
-		if err := a.add(l.encoded); err != nil {
+		if err := a.Add(l.encoded); err != nil {
 			return err
 		}
 	}
@@ -275,7 +273,7 @@ func (l *lister) Get(ctx context.Context, key string, opt coordinator.ReadOption
 }
 
 // sendTail reads the keys behind those that were sent, and adds those that the first pass has counted.
-func (l *lister) sendTail(a *array) error {
+func (l *lister) sendTail(a *consulapi.List) error {
 	scan := kv.Scanner{From: l, Prefix: l.q.key, After: max(l.tailAfter, l.behind(l.sent)),
 		Options: coordinator.ReadOptions{Values: !l.q.Has("keys")}}
 	for page, err := range scan.Pages(l.ctx) {

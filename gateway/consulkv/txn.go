@@ -18,6 +18,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -66,25 +67,17 @@ var (
 	notYet    = uint64(math.MaxUint64) // the placeholder for its index
 )
 
-// writes has all verbs, and whether they write.
-var writes = map[consul.KVOp]bool{
-	consul.KVSet: true, consul.KVCAS: true, consul.KVDelete: true, consul.KVDeleteCAS: true,
-	consul.KVDeleteTree: true, consul.KVLock: true, consul.KVUnlock: true,
-	consul.KVGet: false, consul.KVGetOrEmpty: false, consul.KVGetTree: false,
-	consul.KVCheckIndex: false, consul.KVCheckNotExists: false, consul.KVCheckSession: false,
-}
-
 // reads reports whether no operation writes. Consul answers such transactions like a read.
 func (t *transaction) reads() bool {
 	return !slices.ContainsFunc(t.ops, func(op *consul.TxnOp) bool {
-		return writes[op.KV.Verb]
+		return consulapi.Writes[op.KV.Verb]
 	})
 }
 
 // check finds operations that are not valid.
 func (t *transaction) check() {
 	for i, op := range t.ops {
-		switch _, known := writes[op.KV.Verb]; {
+		switch _, known := consulapi.Writes[op.KV.Verb]; {
 		case op.KV.Key == "" && op.KV.Verb != consul.KVDeleteTree:
 			t.fail(i, "Must provide key")
 		case !known:
@@ -107,9 +100,9 @@ func (t *transaction) authorize(ctx context.Context, client access.Client) error
 		var keys []string
 		var indexes []int
 		for i, op := range t.ops {
-			isWrite, known := writes[op.KV.Verb]
+			isWrite, known := consulapi.Writes[op.KV.Verb]
 			isWrite = isWrite || op.KV.Verb == consul.KVCheckNotExists
-			if known && op.KV.Key != "" && !isTree(op.KV) && isWrite == (p == access.Write) {
+			if known && op.KV.Key != "" && !consulapi.IsTree(op.KV) && isWrite == (p == access.Write) {
 				keys, indexes = append(keys, op.KV.Key), append(indexes, i)
 			}
 		}
@@ -150,7 +143,7 @@ func (t *transaction) apply(held map[string]record.Record) []record.Record {
 		if t.hidden[i] {
 			continue
 		}
-		if !isTree(op.KV) {
+		if !consulapi.IsTree(op.KV) {
 			t.applyTo(i, current(op.KV.Key), op.KV)
 			continue
 		}
@@ -176,10 +169,6 @@ func (t *transaction) apply(held map[string]record.Record) []record.Record {
 	}
 	return slices.SortedFunc(maps.Values(t.written),
 		func(a, b record.Record) int { return strings.Compare(a.Key, b.Key) })
-}
-
-func isTree(op *consul.KVTxnOp) bool {
-	return op.Verb == consul.KVGetTree || op.Verb == consul.KVDeleteTree
 }
 
 // applyTo carries out operation i on one key, which holds now.
@@ -299,7 +288,7 @@ func (t *transaction) send(w http.ResponseWriter, q *query) error {
 	frame, member := t.answer(), `"Value":`
 	if q.Has("pretty") {
 		var lines bytes.Buffer
-		if err := json.Indent(&lines, frame, "", indent); err != nil {
+		if err := json.Indent(&lines, frame, "", consulapi.Indent); err != nil {
 			return err
 		}
 		frame, member = append(lines.Bytes(), '\n'), member+" "

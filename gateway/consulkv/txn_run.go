@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
@@ -54,7 +55,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 	t.stamp(version)
 	for _, op := range t.ops {
 		if err == nil && len(t.failed) == 0 && (several || len(written) > 0) {
-			err = s.checkWritten(op.KV.Key, isTree(op.KV))
+			err = s.checkWritten(op.KV.Key, consulapi.IsTree(op.KV))
 		}
 	}
 	return err
@@ -73,9 +74,9 @@ func (t *transaction) keys() (written []string, reads kv.ReadSet, err error) {
 			return nil, reads, err
 		}
 		switch {
-		case isTree(op.KV):
+		case consulapi.IsTree(op.KV):
 			reads.Trees = append(reads.Trees, kv.Tree{Prefix: key, Values: op.KV.Verb == consul.KVGetTree})
-		case writes[op.KV.Verb] || record.IsDecisionKey(key):
+		case consulapi.Writes[op.KV.Verb] || record.IsDecisionKey(key):
 			if err := httpapi.CheckWritable(key); err != nil {
 				return nil, reads, err
 			}

@@ -106,7 +106,7 @@ func TestAWaitEndsWithItsTime(t *testing.T) {
 		for _, path := range []string{"a?", "a?recurse&", "a?keys&", "none?", "none?recurse&"} {
 			before := c.do("GET", path, "")
 			for wait, least := range map[string]time.Duration{"&wait=1s": time.Second,
-				"": defaultWait, "&wait=-1s": defaultWait, "&wait=1h": maxWait} {
+				"": 5 * time.Minute, "&wait=-1s": 5 * time.Minute, "&wait=1h": 10 * time.Minute} {
 				got := c.do("GET", path+"index="+before.index+wait, "")
 				if got.took < least || got.took > least+least/16 {
 					t.Errorf("%s%s took %v, want %v, or a sixteenth more",

@@ -18,6 +18,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -82,7 +83,8 @@ func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, isKV := strings.CutPrefix(r.URL.Path, "/v1/kv/")
 	query := r.URL.Query()
 	if index := indexOf(query); isKV && index != 0 {
-		ctx, cancel := context.WithTimeout(r.Context(), waitOf(query))
+		wait, _ := consulapi.Wait(query)
+		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		defer cancel()
 		c.wait(ctx, key, index)
 	}

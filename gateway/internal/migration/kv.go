@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 )
 
 // ServeKV implements consulkv.Migration.
@@ -142,14 +143,14 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	var spans []span
 	k, localOnly := reading, false
 	for _, op := range ops {
-		if op.KV == nil || !slices.Contains(readVerbs, op.KV.Verb) {
+		if op.KV == nil || consulapi.Writes[op.KV.Verb] { // both stores refuse an unknown verb
 			k = writing
 		}
 		if op.KV == nil || m.pinned(op.KV.Key) {
 			localOnly = true
 			continue
 		}
-		spans = append(spans, span{op.KV.Key, isTree(op.KV)})
+		spans = append(spans, span{op.KV.Key, consulapi.IsTree(op.KV)})
 	}
 	if !slices.ContainsFunc(spans, m.covers) {
 		return local(w, r)
@@ -182,12 +183,3 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		return m.forward(r.Context(), w, r, txnURL, query, body)
 	})
 }
-
-// isTree reports whether the key of op is a prefix.
-func isTree(op *consul.KVTxnOp) bool {
-	return op.Verb == consul.KVGetTree || op.Verb == consul.KVDeleteTree
-}
-
-// readVerbs are the operations of a transaction that change nothing.
-var readVerbs = []consul.KVOp{consul.KVGet, consul.KVGetOrEmpty, consul.KVGetTree, consul.KVCheckIndex,
-	consul.KVCheckSession, consul.KVCheckNotExists}

@@ -1,8 +1,6 @@
 package migration
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -19,6 +17,7 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 )
@@ -176,8 +175,7 @@ func (l *mergedList) advance(s *side, after string) error {
 
 // send responds with the elements of both sides whose names come after the given one, in order.
 func (l *mergedList) send(w http.ResponseWriter, after string, ours, theirs *side) error {
-	out := bufio.NewWriterSize(w, 64<<10) // an early error can still have its own status
-	delimiter, pretty := byte('['), l.query.Has("pretty")
+	out := consulapi.NewList(w, l.prefix, l.query)
 	for {
 		for _, s := range []*side{ours, theirs} {
 			if err := l.advance(s, after); err != nil {
@@ -189,38 +187,15 @@ func (l *mergedList) send(w http.ResponseWriter, after string, ours, theirs *sid
 			first = ours
 		}
 		if first.ended {
-			break
-		}
-		if delimiter == '[' {
-			w.Header().Set("Content-Type", "application/json")
+			return out.End()
 		}
 		element := first.element
 		if l.separator != "" {
 			element, _ = json.Marshal(first.name) // never fails for a string
 		}
-		line := bytes.NewBuffer(append(out.AvailableBuffer(), delimiter))
-		if pretty {
-			line.WriteString("\n    ")
-			_ = json.Indent(line, element, "    ", "    ") // the decoder has validated it
-		} else {
-			line.Write(element)
-		}
-		if _, err := out.Write(line.Bytes()); err != nil {
+		if err := out.Add(element); err != nil {
 			return err
 		}
-		after, delimiter = first.name, ','
+		after = first.name
 	}
-	end := "]"
-	switch {
-	case delimiter == '[' && !l.query.Has("next_token") && (l.prefix != "" || !l.query.Has("keys")):
-		w.WriteHeader(http.StatusNotFound)
-		return httpapi.NotFound
-	case delimiter == '[':
-		w.Header().Set("Content-Type", "application/json")
-		end = "[]"
-	case pretty:
-		end = "\n]\n"
-	}
-	_, _ = out.WriteString(end) // Flush reports any error
-	return out.Flush()
 }

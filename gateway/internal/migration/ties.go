@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"ringkv/gateway/internal/consulapi"
+
 	consul "github.com/hashicorp/consul/api"
 )
 
@@ -44,7 +46,7 @@ func (t ties) with(ops consul.TxnOps) (more ties) {
 			folder, known = root+"/", true
 		}
 		for _, other := range ops {
-			if other.KV == nil || !isTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) { // no move parts these
+			if other.KV == nil || !consulapi.IsTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) { // no move parts these
 				continue
 			} else if !known {
 				folder, known = other.KV.Key, true

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"ringkv/gateway/internal/consulapi"
 )
 
 // This file waits for changes in Consul. An agent accepts 200 connections from the gateway's machine, and
@@ -44,7 +46,7 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s span, i
 	key := fmt.Sprintf("%q %q %q", s.name, query, agent.header)
 	shared := m.waits.join(key)
 	defer m.waits.leave(key, shared)
-	wait := waitOf(asked)
+	wait, _ := consulapi.Wait(asked) // consulkv has refused an invalid time
 	deadline := time.Now().Add(wait)
 	select {
 	case <-shared.changed:
@@ -71,14 +73,6 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s span, i
 		m.waits.end(key, shared)
 	}
 	return nil
-}
-
-// waitOf returns how long a blocking query waits, by Consul's rules. consulkv has refused an invalid time.
-func waitOf(query url.Values) time.Duration {
-	if wait, _ := time.ParseDuration(query.Get("wait")); wait > 0 {
-		return min(wait, 10*time.Minute)
-	}
-	return 5 * time.Minute
 }
 
 func (ws *sharedWaits) join(key string) *sharedWait {
