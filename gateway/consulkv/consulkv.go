@@ -190,10 +190,19 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if migration != nil || s.Migration == nil { // once, and also for a list of both stores
 		q.pauseForKeyIndex(r)
 	}
-	if migration != nil {
-		return migration.ServeKV(w, r, q.key,
-			func(w http.ResponseWriter, r *http.Request) error { return s.serveKV(w, r, nil) })
+	if migration == nil {
+		return s.serveHere(w, r, q)
 	}
+	return migration.ServeKV(w, r, q.key, func(w http.ResponseWriter, local *http.Request) error {
+		if local != r { // it may have another query
+			return s.serveKV(w, local, nil)
+		}
+		return s.serveHere(w, r, q)
+	})
+}
+
+// serveHere serves a request from ringkv's keys.
+func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (err error) {
 	if err := checkLimits(q.key); err != nil {
 		return err
 	}
