@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/hashring/poll"
+
 	"golang.org/x/sync/semaphore"
 )
 
@@ -169,10 +171,7 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	}
 	ac.finishBatch(c.id, t, b, a, at)
 	if b.err != nil && b.err != errBusy {
-		select {
-		case ac.failed <- struct{}{}:
-		default: // a probe is already pending
-		}
+		poll.Wake(ac.failed)
 	}
 }
 

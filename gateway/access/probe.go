@@ -30,11 +30,7 @@ func (ac *Control) Run(ctx context.Context) error {
 		if !ac.Trust.On() {
 			return nil
 		}
-		select {
-		case <-time.After(probeInterval):
-		case <-ac.failed:
-		case <-ctx.Done():
-		}
+		poll.Await(ctx, probeInterval, ac.failed)
 	}
 	return nil
 }

@@ -285,12 +285,7 @@ func (c *Callers) applyLocked(all []Entry, now time.Time) (changed bool) {
 }
 
 // Look makes Run poll Consul soon, because a new peer may have registered. It doesn't wait.
-func (c *Callers) Look() {
-	select {
-	case c.pollNow <- struct{}{}:
-	default: // a poll is already pending
-	}
-}
+func (c *Callers) Look() { poll.Wake(c.pollNow) }
 
 // Admit authenticates a peer that opens a connection to this node: the key of its TLS client
 // certificate must be in the allowlist. An unknown key triggers a poll, for which Admit waits

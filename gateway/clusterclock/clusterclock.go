@@ -27,6 +27,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 )
 
 // Peers carries requests to nodes, as wire.Pool does.
@@ -158,10 +159,7 @@ func (c *Clock) awaitComparison(ctx context.Context) {
 	c.mu.Lock()
 	compared := c.compared
 	c.mu.Unlock()
-	select {
-	case c.wake <- struct{}{}:
-	default: // Run is about to compare
-	}
+	poll.Wake(c.wake)
 	select {
 	case <-compared:
 	case <-c.ended:

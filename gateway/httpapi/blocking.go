@@ -3,6 +3,8 @@ package httpapi
 import (
 	"context"
 	"net/http"
+
+	"ringkv/hashring/poll"
 )
 
 // maxWaiting limits concurrent blocking queries. Each holds a connection, and 23 to 45 KB. The
@@ -46,7 +48,7 @@ func (l *listener) park(c *conn) bool {
 	}
 	delete(l.conns, c)
 	l.waiting[c] = struct{}{}
-	l.wake()
+	poll.Wake(l.room)
 	return true
 }
 

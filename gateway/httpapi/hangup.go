@@ -1,6 +1,10 @@
 package httpapi
 
-import "time"
+import (
+	"time"
+
+	"ringkv/hashring/poll"
+)
 
 // While a handler runs, net/http reads one byte from the connection, to learn whether the client hangs
 // up. It aborts that read with a deadline in the past when the handler returns. Most requests are over
@@ -27,10 +31,7 @@ func (c *conn) delayHangupRead() {
 func (c *conn) SetReadDeadline(t time.Time) error {
 	err := c.Conn.SetReadDeadline(t)
 	if !t.IsZero() && t.Unix() <= 1 {
-		select {
-		case c.aborted <- struct{}{}:
-		default:
-		}
+		poll.Wake(c.aborted)
 	} else if len(c.aborted) > 0 { // the read was past its delay
 		select {
 		case <-c.aborted:

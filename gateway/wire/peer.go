@@ -115,7 +115,7 @@ func (n *peer) send(req *Request, deadline time.Time, to chan<- Reply) error {
 	n.calls[c.id] = c
 	n.bytes += size
 	if n.queue = append(n.queue, c); len(n.queue) == 1 {
-		wake(n.wake)
+		poll.Wake(n.wake)
 	}
 	return nil
 }

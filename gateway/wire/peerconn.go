@@ -12,6 +12,8 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+
+	"ringkv/hashring/poll"
 )
 
 // This file is how a peer uses its connection, until that ends.
@@ -85,7 +87,7 @@ func (n *peer) answered(id uint64, body []byte, owned bool, known replicaSets) e
 	}
 	n.removeLocked(c)
 	if len(n.queue) > 0 { // queued calls may be waiting for room in the window
-		wake(n.wake)
+		poll.Wake(n.wake)
 	}
 	n.mu.Unlock()
 	reply := Reply{Node: n.node}
@@ -110,7 +112,7 @@ func (n *peer) leave() {
 	defer n.mu.Unlock()
 	n.silent.Store(true)
 	n.why, n.leaving = fmt.Errorf("node %s: %w", n.node, errLeaving), true
-	wake(n.pool.wake)
+	poll.Wake(n.pool.wake)
 }
 
 // write sends what waits, many frames in one call.

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/limits"
+	"ringkv/hashring/poll"
 )
 
 // PoolOptions say who asks.
@@ -131,21 +132,13 @@ func (p *Pool) send(l link, addr string, req *Request, deadline time.Time, to ch
 		deliver(to, Reply{Node: l.node, Err: fmt.Errorf("%w: %w", ErrNotSent, err)})
 		return
 	}
-	wake(p.wake)
+	poll.Wake(p.wake)
 }
 
 // deliver never blocks: a channel without room breaks the rules of Send, and its Reply is lost.
 func deliver(to chan<- Reply, reply Reply) {
 	select {
 	case to <- reply:
-	default:
-	}
-}
-
-// wake wakes the goroutine that waits for c, or will.
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
 	default:
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"ringkv/hashring/poll"
 )
 
 // A call is one Send that has yet to get its Reply.
@@ -128,7 +130,7 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	}
 	if len(late) > 0 && len(n.queue) > 0 {
 		n.queue = slices.DeleteFunc(n.queue, func(c *call) bool { return !c.deadline.After(now) })
-		wake(n.wake)
+		poll.Wake(n.wake)
 	}
 	slow = n.judgeLocked(t, t.listening.Sub(oldest))
 	n.pingLocked(t.listening, slow)
@@ -185,6 +187,6 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 		h.at, h.heard = listening, false // the pong is queued behind other answers
 	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches):
 		h.due, h.pinged, h.at, h.heard = true, true, listening, false
-		wake(n.wake)
+		poll.Wake(n.wake)
 	}
 }

@@ -1,5 +1,5 @@
 // Package poll has the parts of polling loops: exponential backoff (Backoff), cancellable waits
-// (Pause, Every), and publishing the latest result to subscribers (Latest). Start reading at Every.
+// (Pause, Await, Every), and publishing the latest result to subscribers (Latest). Start reading at Every.
 package poll
 
 import (
@@ -30,12 +30,24 @@ func (b *Backoff) Next() time.Duration {
 func (b *Backoff) Reset() { b.failures = 0 }
 
 // Pause returns after d, or at once when ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
+func Pause(ctx context.Context, d time.Duration) { Await(ctx, d, nil) }
+
+// Await is a Pause that also ends when it is woken, or wake is closed.
+func Await(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+	case <-wake:
 	case <-ctx.Done():
+	}
+}
+
+// Wake wakes the reader of a channel that has room for one element. It never blocks.
+func Wake(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default: // a wake-up is already pending
 	}
 }
 
@@ -74,10 +86,7 @@ func (l *Latest[T]) Publish(value *T) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, wake := range l.wakes {
-		select {
-		case wake <- struct{}{}:
-		default: // a wake-up is already pending
-		}
+		Wake(wake)
 	}
 }
 

@@ -3,7 +3,6 @@ package registry
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"ringkv/hashring/poll"
 )
@@ -12,7 +11,7 @@ import (
 func (r *Registrar) keep(ctx context.Context) {
 	away := false
 	retry := poll.Backoff{First: backoffBase, Last: backoffCap, Random: r.opt.Random}
-	for {
+	for ctx.Err() == nil {
 		err := r.beat(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -29,12 +28,7 @@ func (r *Registrar) keep(ctx context.Context) {
 		} else {
 			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-r.wake:
-		case <-time.After(wait):
-		}
+		poll.Await(ctx, wait, r.wake)
 	}
 }
 

@@ -95,12 +95,7 @@ func (r *Registrar) Fail(reason string) { r.failure.Store(&reason); r.Refresh() 
 func (r *Registrar) Recover() { r.failure.Store(nil); r.Refresh() }
 
 // Refresh brings the registration up to date within milliseconds. It doesn't wait.
-func (r *Registrar) Refresh() {
-	select {
-	case r.wake <- struct{}{}:
-	default: // a heartbeat is already requested
-	}
-}
+func (r *Registrar) Refresh() { poll.Wake(r.wake) }
 
 // health is what the TTL check should show.
 func (r *Registrar) health() (status, output string) {

@@ -99,10 +99,7 @@ func (b *Backfill) Run(ctx context.Context) error {
 		switch since, err := b.copy(ctx, slots, since); {
 		case err == nil:
 			log.Info("history backfill is complete", "slots", len(slots), "since", since)
-			select {
-			case copied <- struct{}{}:
-			default:
-			}
+			poll.Wake(copied)
 		case ctx.Err() == nil:
 			b.retryAfter(copyRetry)
 			log.Warn("history backfill failed, and will be retried: don't replace another node "+

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
 	"ringkv/node/replica"
 )
 
@@ -83,12 +84,6 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 // pause waits for about d, a quarter more or less, or until changed says so. It returns false when
 // ctx is done.
 func pause(ctx context.Context, rng *rand.Rand, d time.Duration, changed <-chan struct{}) bool {
-	timer := time.NewTimer(d*3/4 + time.Duration(rng.Int64N(int64(d)/2+1)))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-changed:
-	case <-ctx.Done():
-	}
+	poll.Await(ctx, d*3/4+time.Duration(rng.Int64N(int64(d)/2+1)), changed)
 	return ctx.Err() == nil
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/hashring"
+	"ringkv/hashring/poll"
 	"ringkv/node/replica"
 )
 
@@ -62,11 +63,7 @@ func (s *sweeper[ID]) sweep(ctx context.Context, stored func() int, wake <-chan 
 		if err := round(ctx, began); err != nil && ctx.Err() == nil {
 			s.warnings.Do(func() { s.r.Options().Log.Warn(s.problem, "error", err) })
 		}
-		select {
-		case <-time.After(sweepEvery - time.Since(began)):
-		case <-wake:
-		case <-ctx.Done():
-		}
+		poll.Await(ctx, sweepEvery-time.Since(began), wake)
 	}
 }
 

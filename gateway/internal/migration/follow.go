@@ -113,11 +113,7 @@ func (m *Migration) awaitFirstRead(ctx context.Context) {
 		}
 		return
 	}
-	select {
-	case <-m.known:
-	case <-ctx.Done():
-	case <-time.After(max(left, 2*firstInterval)):
-	}
+	poll.Await(ctx, max(left, 2*firstInterval), m.known)
 }
 
 // versionOf returns the version of the table in rec, zero if there is none.

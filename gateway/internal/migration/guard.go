@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/hashring/poll"
 )
 
 // This file keeps requests linearizable across a switch. A request may reach the old owner at any
@@ -133,11 +134,7 @@ func (m *Migration) await(ctx context.Context, spans []span, k kind) (*layout, e
 			return nil, notReady("a move of this folder is overdue, and can't be cancelled because " +
 				"the nodes don't take writes: see ringkv status")
 		}
-		select {
-		case <-l.replaced:
-		case <-time.After(min(retryInterval, l.move.Hold.Duration-time.Since(l.heldSince))):
-		case <-ctx.Done():
-		}
+		poll.Await(ctx, min(retryInterval, l.move.Hold.Duration-time.Since(l.heldSince)), l.replaced)
 	}
 }
 

@@ -108,10 +108,7 @@ func (n *Notes) add(number uint64, c client) {
 	}
 	n.byNumber[number] = &note{number: number, address: c.address, until: now.Add(day),
 		token: strings.Clone(c.token)} // it may be part of a long query
-	select {
-	case n.added <- struct{}{}:
-	default:
-	}
+	poll.Wake(n.added)
 }
 
 // Run stores notes until ctx is done, and then once more those that wait. It never fails.

@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 	"ringkv/node/handoff"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -117,10 +118,7 @@ func (c *Cluster) PublishView() {
 	c.View.Store(view)
 	for _, h := range c.Nodes {
 		if h.wake != nil {
-			select {
-			case h.wake <- struct{}{}:
-			default:
-			}
+			poll.Wake(h.wake)
 		}
 	}
 }
