@@ -28,10 +28,7 @@ func (o *overview) heldLocks(ctx context.Context, view *placement.View, prefix s
 
 // showLocks serves GET /locks?prefix=app/ with the held keys that the client may read, and their sessions.
 func (o *overview) showLocks(w http.ResponseWriter, r *http.Request) error {
-	client, err := o.router.Client(r)
-	if err == nil {
-		err = client.Valid(r.Context())
-	}
+	client, err := o.router.ValidClient(r)
 	view := o.Source.View()
 	if err != nil {
 		return err

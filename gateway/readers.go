@@ -62,11 +62,7 @@ func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if g.Callers == nil || !g.Callers.Knows(r) { // an authenticated peer has authorized its client
-		client, err := g.router.Client(r)
-		if err == nil {
-			err = client.May(r.Context(), access.Read, key)
-		}
-		if err != nil {
+		if err := g.router.May(r, access.Read, key); err != nil {
 			return err
 		}
 	}

@@ -53,11 +53,7 @@ func isSessionList(r *http.Request) bool {
 // client's token may do with sessions is for Consul to say.
 func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWriter,
 	r *http.Request) error {
-	client, err := router.Client(r)
-	if err == nil && !client.Free() {
-		err = client.Valid(r.Context())
-	}
-	if err != nil {
+	if _, err := router.ValidClient(r); err != nil {
 		problem := httpapi.ProblemOf(err)
 		// Consul's clients retry on 500, and not on 503.
 		refuse(w, r, min(problem.Outcome.Status, http.StatusInternalServerError), problem.Detail)

@@ -86,11 +86,7 @@ func (s *server) restoring(ctx context.Context, key string, at record.Version) (
 
 // undo restores the value that a key had at a point in time, with one conditional write.
 func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error {
-	client, err := s.router.Client(r)
-	if err == nil {
-		err = client.May(r.Context(), access.Write, key)
-	}
-	if err != nil {
+	if err := s.router.May(r, access.Write, key); err != nil {
 		return err
 	}
 	holds, err := httpapi.Precondition(r)

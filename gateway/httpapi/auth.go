@@ -76,6 +76,24 @@ func (r *Router) Client(req *http.Request) (access.Client, error) {
 	return r.authenticate(req)
 }
 
+// ValidClient is Client for a route that refuses an unknown token before it looks at any key.
+func (r *Router) ValidClient(req *http.Request) (access.Client, error) {
+	client, err := r.Client(req)
+	if err == nil {
+		err = client.Valid(req.Context())
+	}
+	return client, err
+}
+
+// May returns an error unless the sender of a request has a permission on a key.
+func (r *Router) May(req *http.Request, p access.Permission, key string) error {
+	client, err := r.Client(req)
+	if err != nil {
+		return err
+	}
+	return client.May(req.Context(), p, key)
+}
+
 func (r *Router) authenticate(req *http.Request) (access.Client, error) {
 	if r.Access == nil {
 		return access.Client{}, nil

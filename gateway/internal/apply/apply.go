@@ -100,10 +100,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	client, err := s.router.Client(r)
-	if err == nil && !client.Free() {
-		err = client.Valid(r.Context())
-	}
+	client, err := s.router.ValidClient(r)
 	if err != nil {
 		return err
 	}

@@ -176,15 +176,11 @@ func (a *attempt) endIfSwitched(l *layout) {
 // guardHTTP is guard for a handler, whose response is held back until it is known to stand.
 func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []span, k kind,
 	serve func(*attempt, *guardedWriter, *http.Request) error) error {
-	client, err := m.Router.Client(r)
-	if err == nil && !client.Free() {
-		err = client.Valid(r.Context())
-	}
-	if err != nil {
+	if _, err := m.Router.ValidClient(r); err != nil {
 		return err
 	}
 	var last *guardedWriter
-	err = m.guard(r.Context(), spans, k, func(a *attempt) error {
+	err := m.guard(r.Context(), spans, k, func(a *attempt) error {
 		in := r // a write needs the original, in which the router sees whether the body was read
 		if k == blocking {
 			in = r.WithContext(a.ctx)

@@ -210,7 +210,7 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 		return nil
 	}
 	var found []struct{ Session string }
-	err := m.may(r, access.Write, key)
+	err := m.Router.May(r, access.Write, key)
 	if err == nil {
 		err = m.agentFor(r).get(r.Context(), keyURL(key), &found)
 	}

@@ -89,17 +89,9 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	} else if res.ObstacleCount > 0 && !query.Has("obstacles") { // an error has room for one
 		return httpapi.Conflict.WithDetail(res.Obstacles[0])
 	}
-	res.Replaced = slices.DeleteFunc(res.Replaced, func(key string) bool { return m.may(r, access.Read, key) != nil })
+	res.Replaced = slices.DeleteFunc(res.Replaced,
+		func(key string) bool { return m.Router.May(r, access.Read, key) != nil })
 	return httpapi.JSON(w, http.StatusOK, res)
-}
-
-// may returns an error unless the client of r has a right to a key.
-func (m *Migration) may(r *http.Request, right access.Permission, key string) error {
-	client, err := m.Router.Client(r)
-	if err != nil {
-		return err
-	}
-	return client.May(r.Context(), right, key)
 }
 
 func parseMove(query url.Values) (m move, err error) {
@@ -174,7 +166,7 @@ func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		rep.ConsulError = err.Error()
 	}
-	if rep.Stray != "" && m.may(r, access.Read, rep.Stray) != nil {
+	if rep.Stray != "" && m.Router.May(r, access.Read, rep.Stray) != nil {
 		rep.Stray = ""
 	}
 	return httpapi.JSON(w, http.StatusOK, rep)
