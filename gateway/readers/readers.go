@@ -91,11 +91,12 @@ func (r *Readers) Stream(client, folder string) (sent func(index uint64)) {
 	return func(index uint64) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if reader.Index = index; index == 0 {
+		if index == 0 {
 			delete(r.waits, reader)
-		} else {
+		} else if reader.Index == 0 {
 			r.addLocked(reader)
 		}
+		reader.Index = index
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -88,10 +89,21 @@ func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) err
 	return err
 }
 
+// An endLine is the start of a batch's last line, which is the same for all clients with one copy. It is immutable.
+type endLine struct {
+	cursor cursor
+	keys   int
+	text   []byte
+}
+
 func (b *batch) appendEnd(line []byte) []byte {
-	line = cursor{cursorFormat, uint64(b.Began.UnixMilli()), b.copied.digest}.appendText(append(line, `{"cursor":"`...))
-	line = strconv.AppendInt(append(line, `","keys":`...), int64(max(b.copied.keys, 0)), 10)
-	line = append(b.Began.UTC().AppendFormat(append(line, `,"time":"`...), "2006-01-02T15:04:05.000Z"), '"')
+	at, end := cursor{cursorFormat, uint64(b.Began.UnixMilli()), b.copied.digest}, b.lastEnd.Load()
+	if end == nil || end.cursor != at || end.keys != b.copied.keys {
+		end = &endLine{at, b.copied.keys, fmt.Appendf(nil, `{"cursor":"%s","keys":%d,"time":"%s"`,
+			at.appendText(nil), max(b.copied.keys, 0), b.Began.UTC().Format("2006-01-02T15:04:05.000Z"))}
+		b.lastEnd.Store(end)
+	}
+	line = append(line, end.text...)
 	if b.copied.filtered {
 		line = append(line, `,"filtered":true`...)
 	}

@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -47,6 +48,7 @@ type server struct {
 	logs     *logReader
 	resuming *limits.Budget // for the names that resumed streams have yet to send
 	resets   *prometheus.CounterVec
+	lastEnd  atomic.Pointer[endLine] // the latest one of any stream
 }
 
 const route = "/watch/"

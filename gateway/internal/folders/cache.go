@@ -70,7 +70,8 @@ type Cache struct {
 
 	store    Store
 	maxBytes int64
-	used     atomic.Int64 // bytes in use, including old snapshots that are still being sent
+	used     atomic.Int64  // bytes in use, including old snapshots that are still being sent
+	lastID   atomic.Uint64 // of the latest Snapshot
 	full     *limits.Limit
 	reading  *semaphore.Weighted // bounds the concurrent reads of single values
 

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"iter"
 	"sync"
-	"weak"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -49,10 +48,10 @@ var absent = position{chunk: -1}
 // An edit has the positions of one key in two snapshots.
 type edit struct{ before, after position }
 
-// diffs has the edits that lead to a snapshot, by the snapshot that they start from.
+// diffs has the edits that lead to a snapshot, by the id of the snapshot that they start from.
 type diffs struct {
 	mu   sync.Mutex
-	from map[weak.Pointer[Snapshot]][]edit
+	from map[uint64][]edit
 }
 
 // maxDiffs bounds those. Clients that keep up start from one of the last few snapshots.
@@ -76,14 +75,13 @@ func (s *Snapshot) editsFrom(old *Snapshot) []edit {
 	}
 	s.diffs.mu.Lock()
 	defer s.diffs.mu.Unlock()
-	id := weak.Make(old)
-	edits, known := s.diffs.from[id]
+	edits, known := s.diffs.from[old.id]
 	if !known {
 		if s.diffs.from == nil || len(s.diffs.from) == maxDiffs {
-			s.diffs.from = map[weak.Pointer[Snapshot]][]edit{}
+			s.diffs.from = map[uint64][]edit{}
 		}
 		edits = compare(old, s)
-		s.diffs.from[id] = edits
+		s.diffs.from[old.id] = edits
 	}
 	return edits
 }

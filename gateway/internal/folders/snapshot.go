@@ -42,6 +42,7 @@ type Snapshot struct {
 	Unordered bool
 
 	cache   *Cache
+	id      uint64 // unique within the cache
 	bytes   int64  // total size of Chunks
 	ordered uint64 // sum of the hashes of the ordered records: see update.runInOrder
 	refs    atomic.Int32
@@ -85,7 +86,7 @@ func (c *Chunk) At(i int) []byte {
 }
 
 func (c *Cache) newSnapshot() *Snapshot {
-	s := &Snapshot{cache: c}
+	s := &Snapshot{cache: c, id: c.lastID.Add(1)}
 	return s.retain()
 }
 
