@@ -47,7 +47,7 @@ var scenarios = []scenario{
 	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},
 	{"transactions", (*scale).transactions, 3 * time.Minute},
-	{"single", (*scale).singleKeys, 3 * time.Minute},
+	{"single", (*scale).singleKeys, 5 * time.Minute},
 }
 
 // unpublished scenarios are for comparing two builds. `make bench` writes the figures of their

@@ -219,7 +219,7 @@ func (s *scale) fillWith(ctx context.Context, build string, l layout, least time
 	return f, d.stop()
 }
 
-// singleKeys compares two builds in the first two rows of `make bench`.
+// singleKeys compares two builds in the first two rows of `make bench`, and on a contended key.
 func (s *scale) singleKeys(ctx context.Context) error {
 	b := &bench{keys: 10_000, each: time.Second}
 	keys := func(yield func(string) bool) {
@@ -254,6 +254,28 @@ func (s *scale) singleKeys(ctx context.Context) error {
 		s.compareBuilds(w.name, rates)
 		s.compareBuilds("CPU for each", cpu)
 	}
+	return s.contendedKey(ctx, all)
+}
+
+// contendedKey compares builds by a counter that clients of three gateways raise with ?cas.
+func (s *scale) contendedKey(ctx context.Context, all []*deployment) (err error) {
+	gateways := map[*deployment][]endpoint{}
+	for _, d := range all {
+		if gateways[d], err = d.growGateways(ctx, 3); err != nil {
+			return err
+		}
+	}
+	rounds, err := inTurns(all, sized(s, 40, 1), func(d *deployment) (figures, error) {
+		return increments(ctx, gateways[d], fmt.Sprint("counter/", rand.Uint64()), 16, time.Second/2)
+	})
+	if err != nil {
+		return fmt.Errorf("?cas: %w", err)
+	}
+	var rates []quantity
+	for _, r := range rounds {
+		rates = append(rates, medianRate(r))
+	}
+	s.compareBuilds("`?cas` on one key, 16 clients of 3 gateways", rates)
 	return nil
 }
 
