@@ -134,13 +134,16 @@ func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	if v.To != inConsul {
 		return nil
 	}
-	for _, pin := range without(v.ConsulKeys, v.seen.Load().ClearPins).Below(v.Folder) {
+	for _, pin := range without(v.pinsBelow(v.Folder), v.seen.Load().ClearPins) {
 		locked, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
+		for i := 0; i < len(locked) && err == nil; i++ {
+			if v.noCopy || v.moves(locked[i]) {
+				err = v.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
+					"its holder, and start again when its session and its lock delay have ended", locked[i]))
+			}
+		}
 		if err != nil {
 			return err
-		} else if i := slices.IndexFunc(locked, v.moves); i >= 0 {
-			return v.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop its "+
-				"holder, and start again when its session and its lock delay have ended", locked[i]))
 		}
 	}
 	return nil

@@ -46,8 +46,7 @@ func (m *Migration) checkPins(ctx context.Context, key string) error {
 }
 
 // pinsBelow returns the pins that select some of the keys with a prefix.
-func (m *Migration) pinsBelow(ctx context.Context, prefix string) []string {
-	m.dropPins(ctx)
+func (m *Migration) pinsBelow(prefix string) []string {
 	pins := m.ConsulKeys
 	if t := m.seen.Load(); t != nil {
 		pins = slices.Concat(pins, without(t.Pins, pins))

@@ -208,10 +208,24 @@ func TestAReleaseWaitsForTheLocksThatANewPinHasLeftInRingkv(t *testing.T) {
 			<-release.done
 			g.want("PUT /v1/kv/app/a/.lock?acquire="+second, http.StatusInternalServerError, "in ringkv")
 			release.want(http.StatusConflict, "app/a/.lock", "-consul-keys")
+			g.want(releaseApp+"&no-copy", http.StatusConflict, "app/a/.lock", "-consul-keys")
 			w.nodes.Remove("app/a/.lock")
 			g.ok(releaseApp)
 		})
 	}
+}
+
+func TestAPlanNamesAllLocksThatANewPinHasLeftAndNoOthers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		old := w.lazyGateway("app/")
+		old.ok(adoptApp)
+		for _, key := range []string{"app/a/.lock", "app/b/.lock", "app/leader"} {
+			old.ok("PUT /v1/kv/"+key+"?acquire="+first, "true")
+		}
+		w.pins = []string{"*/.lock"}
+		w.gateway("app/").ok(releaseApp+"&plan&obstacles", "app/a/.lock", "app/b/.lock", `"obstacle_count": 2`)
+	})
 }
 
 func TestAReleaseEndsNoLockThatADroppedPinHasLeftInConsul(t *testing.T) {

@@ -147,6 +147,8 @@ func (v *mover) findEmpty(ctx context.Context) error {
 	}
 	key, err := v.firstKey(ctx, v.layout, v.Folder, func(key string) bool { return v.layout.storeOf(key) == inRingkv },
 		func(string, record.Version) bool { return true })
-	v.isEmpty = key == "" && err == nil
+	if v.isEmpty = key == "" && err == nil; v.isEmpty { // but for the keys of pins
+		return v.checkLocksLeftInRingkv(ctx)
+	}
 	return err
 }

@@ -199,7 +199,8 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned
 	if err := m.admit(ctx); err != nil {
 		return nil, nil, err
 	}
-	if pinned = m.pinsBelow(ctx, prefix); !m.covers(span{prefix, true}) {
+	m.dropPins(ctx)
+	if pinned = m.pinsBelow(prefix); !m.covers(span{prefix, true}) {
 		return nil, pinned, nil
 	}
 	l, err := m.read(ctx)
