@@ -1,9 +1,11 @@
 package kv_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -34,6 +36,30 @@ func TestAScanSeeksOnlyForward(t *testing.T) {
 	}
 	if want := []string{"x/2", "x/3", "x/5", "x/6", "x/7"}; !slices.Equal(got, want) {
 		t.Errorf("the scan has %q, want %q", got, want)
+	}
+}
+
+func TestAScanChecksKeysThatAppearAfterItsDryRun(t *testing.T) {
+	s, denied := clustertest.NewStore(t), errors.New("denied")
+	s.Fill("a", "b", "secret/omitted")
+	scan := kv.Scanner{From: s, Limit: 2, Omit: func(key string) bool { return key == "secret/omitted" },
+		Check: func(_ context.Context, keys []string) error {
+			if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, "secret/") }) {
+				return denied
+			}
+			return nil
+		}}
+	last := scan.DryRun(t.Context())
+	if last != nil {
+		t.Fatal(last)
+	}
+	s.Fill("secret/new")
+	var got []string
+	for page, err := range scan.Pages(t.Context()) {
+		got, last = append(got, coordinator.Keys(page.Keys)...), err
+	}
+	if want := []string{"a", "b"}; !slices.Equal(got, want) || last != denied {
+		t.Errorf("the scan has %q and ends with %v, want %q and a refusal", got, last, want)
 	}
 }
 

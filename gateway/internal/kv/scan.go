@@ -34,7 +34,9 @@ func (s *Scanner) Pages(ctx context.Context) iter.Seq2[coordinator.Page, error] 
 				page.Keys = slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool { return s.Omit(k.Key) })
 			}
 			if err == nil && s.Check != nil {
-				err = s.Check(ctx, coordinator.Keys(page.Keys))
+				if err = s.Check(ctx, coordinator.Keys(page.Keys)); err != nil {
+					page = coordinator.Page{}
+				}
 			}
 			if s.After = page.Next; !yield(page, err) || err != nil || page.Next == "" {
 				return
