@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/hashring/poll"
-
 	"golang.org/x/sync/semaphore"
+
+	"ringkv/hashring/poll"
 )
 
 // AtOnce is the maximum number of questions in one call to Consul, which is Consul's limit of

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/limits"
 	"ringkv/hashring/poll"
 )
@@ -17,8 +18,6 @@ import (
 // poll until something has changed or a connection is free. Their clients only hear of a change a little later.
 
 const (
-	// defaultWait and maxWait are Consul's.
-	defaultWait, maxWait = 5 * time.Minute, 10 * time.Minute
 	// pollInterval is the pause before each read of a blocking query without a connection.
 	pollInterval = time.Second
 	// maxPolls bounds these reads for each share, and with that their load on Consul.
@@ -48,8 +47,8 @@ func blockingQueryOf(r *http.Request) (q blockingQuery, blocks bool) {
 	}
 	query := r.URL.Query()
 	index, badIndex := strconv.ParseUint(cmp.Or(query.Get("index"), "0"), 10, 64)
-	wait, badWait := time.ParseDuration(cmp.Or(query.Get("wait"), "0"))
-	q = blockingQuery{index, query.Get("hash"), min(cmp.Or(max(wait, 0), defaultWait), maxWait)}
+	wait, badWait := consulapi.Wait(query)
+	q = blockingQuery{index, query.Get("hash"), wait}
 	return q, badIndex == nil && badWait == nil && (q.index != 0 || q.hash != "")
 }
 

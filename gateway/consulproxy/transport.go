@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/hashring/poll"
 )
 
@@ -24,7 +25,7 @@ var errRefused = errors.New("the agent accepts no more connections")
 func newTransport(base *http.Transport) *http.Transport {
 	t := base.Clone()
 	t.DisableCompression = true // the client and Consul negotiate compression themselves
-	t.ResponseHeaderTimeout = maxWait + time.Minute
+	t.ResponseHeaderTimeout = consulapi.MaxWait + time.Minute
 	t.MaxConnsPerHost, t.MaxIdleConnsPerHost, t.IdleConnTimeout = 0, shortConnections, 10*time.Second
 	dial := t.DialContext
 	if dial == nil {

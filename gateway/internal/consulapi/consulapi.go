@@ -1,5 +1,5 @@
 // Package consulapi has the rules of Consul's KV API that hold whichever store serves a request, so that packages
-// consulkv and migration can't disagree on them. list.go has the form of a list.
+// consulkv, consulproxy and migration can't disagree on them. list.go has the form of a list.
 package consulapi
 
 import (
@@ -23,11 +23,14 @@ func IsTree(op *consul.KVTxnOp) bool {
 	return op.Verb == consul.KVGetTree || op.Verb == consul.KVDeleteTree
 }
 
+// MaxWait is the longest wait of a blocking query.
+const MaxWait = 10 * time.Minute
+
 // Wait returns how long a blocking query waits, without jitter.
 func Wait(query url.Values) (time.Duration, error) {
 	wait, err := time.ParseDuration(cmp.Or(query.Get("wait"), "0"))
 	if wait <= 0 {
 		wait = 5 * time.Minute
 	}
-	return min(wait, 10*time.Minute), err
+	return min(wait, MaxWait), err
 }

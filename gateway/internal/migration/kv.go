@@ -143,7 +143,9 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	var spans []span
 	k, localOnly := reading, false
 	for _, op := range ops {
-		if op.KV == nil || consulapi.Writes[op.KV.Verb] { // both stores refuse an unknown verb
+		if op.KV == nil {
+			k = writing
+		} else if writes, known := consulapi.Writes[op.KV.Verb]; writes || !known {
 			k = writing
 		}
 		if op.KV == nil || m.pinned(op.KV.Key) {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/internal/consulapi"
-
 	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/consulapi"
 )
 
 // This file keeps a move from cutting writes off from their lock. A transaction can't span both stores, and a program
@@ -46,8 +46,8 @@ func (t ties) with(ops consul.TxnOps) (more ties) {
 			folder, known = root+"/", true
 		}
 		for _, other := range ops {
-			if other.KV == nil || !consulapi.IsTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) { // no move parts these
-				continue
+			if other.KV == nil || !consulapi.IsTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) {
+				continue // no move parts these
 			} else if !known {
 				folder, known = other.KV.Key, true
 			}
