@@ -219,6 +219,15 @@ func TestUndoSaysWhatItUnderstood(t *testing.T) {
 	}
 }
 
+func TestErrorsAreSafeForTerminals(t *testing.T) {
+	_, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
+		return 400, strings.NewReader(`{"error":"bad_request","detail":"no \u001b[2J"}`)
+	})
+	if err == nil || !strings.Contains(err.Error(), `no \x1b[2J`) {
+		t.Errorf("the error is %q, want the detail with an escape", err)
+	}
+}
+
 func TestJSONIsSafeForTerminals(t *testing.T) {
 	const raw = "{\"key\":\"é\u202e\",\"value\":\"\\\\\u009b\x7f\U000e0041😀\"}\n"
 	const want = `{"key":"é\u202e","value":"\\\u009b\u007f\udb40\udc41😀"}` + "\n"

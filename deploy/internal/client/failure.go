@@ -25,7 +25,8 @@ type Failure struct {
 	Present   record.Version // the key's current version after a failed precondition, or zero
 }
 
-func (f *Failure) Error() string { return f.Detail }
+// Error is safe to print, whatever the server has sent.
+func (f *Failure) Error() string { return output.Line(f.Detail) }
 
 // An Answer is the JSON body of an error response, or of a response to /import.
 type Answer struct {
