@@ -32,7 +32,7 @@ var pastBugs = []testedBug{
 	{bug{"old file counts though the ones beside it are gone",
 		"node/store/jsonstore/internal/retention/archive.go",
 		" || !f.Time.After(a.since)", ""},
-		"./node/store/jsonstore -run TestThePastIsRight"},
+		"./node/store/jsonstore/internal/retention -run TestHistoryBeginsAfterALostFile"},
 
 	// A node speaks for a time that it knows too little of.
 	{bug{"slot that moved while a node was reading counts", "node/replica/coverage.go",

@@ -64,6 +64,7 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 		if err != nil && strings.Contains(string(out), "--- FAIL") {
 			return
 		}
+		t.Logf("run %d has missed it", try+1)
 	}
 	t.Errorf("%d runs of go test %s did not notice it", tries, strings.Join(tests, " "))
 }
