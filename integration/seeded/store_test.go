@@ -133,14 +133,13 @@ var storeBugs = []bug{
 		"!l.Until.IsZero()", "false"},
 }
 
-// TestEachBugOfTheStoreIsNoticed takes 9 minutes with -planted 1.
 func TestEachBugOfTheStoreIsNoticed(t *testing.T) {
 	skipUnlessPlanted(t)
 	for _, b := range storeBugs {
 		t.Run(b.name, func(t *testing.T) {
 			b.file = path.Join("node/store", b.file)
-			// One package at a time, since -failfast stops none that has begun.
-			b.mustBeNoticed(t, "-p", "1", "./node/store/jsonstore", "./node/store/...")
+			// One package at a time, since -failfast stops none that has begun. The bug's own is the quickest.
+			b.mustBeNoticed(t, "-p", "1", "./"+path.Dir(b.file), "./node/store/jsonstore", "./node/store/...")
 		})
 	}
 }
