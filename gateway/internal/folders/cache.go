@@ -71,7 +71,7 @@ type Cache struct {
 	store    Store
 	maxBytes int64
 	used     atomic.Int64  // bytes in use, including old snapshots that are still being sent
-	lastID   atomic.Uint64 // of the latest Snapshot
+	lastID   atomic.Uint64 // the id of the latest Snapshot
 	full     *limits.Limit
 	reading  *semaphore.Weighted // bounds the concurrent reads of single values
 
