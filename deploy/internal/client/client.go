@@ -36,6 +36,9 @@ const (
 	// The pause before a retry doubles from minBackoff. The retry after maxBackoff is the last.
 	minBackoff = time.Second
 	maxBackoff = 16 * time.Second
+
+	maxRedirects = 10
+	tokenHeader  = "X-Consul-Token"
 )
 
 // A Client sends HTTP requests to one gateway.
@@ -91,7 +94,7 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 	}
 	maps.Copy(req.Header, r.Header)
 	if c.token != "" {
-		req.Header.Set("X-Consul-Token", c.token)
+		req.Header.Set(tokenHeader, c.token)
 	}
 	resp, err := c.HTTP.Do(req)
 	if err != nil {

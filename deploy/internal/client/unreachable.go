@@ -20,6 +20,10 @@ func (c *Client) unreachable(err error, connected bool) error {
 	op, isOp := errors.AsType[*net.OpError](err)
 	f, format := &Failure{NoEffect: !connected}, ""
 	switch {
+	case errors.As(err, new(foreignRedirect)):
+		format = "%s redirects to an address that your token isn't meant for. If you trust it, name it with -gateway " +
+			"or RINGKV_GATEWAY"
+		f.NoEffect = true
 	case wrongName:
 		format = "the certificate of %s is for another name: ask for the gateway by that name, or set " +
 			api.HTTPTLSServerName + " to it"
