@@ -3,9 +3,6 @@ package main
 import (
 	"context"
 	"path"
-	"time"
-
-	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
@@ -27,9 +24,6 @@ func (g *gateway) dissenters(ctx context.Context) ([]string, error) {
 	return g.Dissenters(ctx, g.ownersHash())
 }
 
-// moverKeyTimeout outlasts an election in Consul.
-const moverKeyTimeout = 10 * time.Second
-
 // newMigration returns the migration from Consul's KV, or nil without Consul. Without -from-consul, it only
 // refuses the keys that Consul has.
 func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coordinator,
@@ -41,12 +35,7 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	opt := migration.Options{Folders: g.cfg.fromConsul, ConsulKeys: consulproxy.Keys(g.cfg.consulKeys), MoverKey: moverKey,
 		Store: requests, Watcher: changes, Consul: agent, Sessions: g.Sessions, Router: router, Log: g.Log,
 		OtherGateways: g.otherGateways, Dissenters: g.dissenters, Outdated: g.Outdated(),
-		ReadMoverKey: func(ctx context.Context) (*api.KVPair, error) {
-			ctx, cancel := context.WithTimeout(ctx, moverKeyTimeout)
-			defer cancel()
-			pair, _, err := g.Consul.Client.KV().Get(moverKey, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
-			return pair, err
-		}}
+		ReadConsulKey: g.ReadConsulKey}
 	if trusted := g.Trust.String(); trusted != "none" {
 		opt.Trusted = trusted
 	}

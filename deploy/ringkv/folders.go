@@ -54,6 +54,11 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
 			split := flags.Bool("split", false, "move FOLDER although transactions use some of its keys with a lock "+
 				"outside, or the other way round. They fail until the rest has moved")
+			replace := new(bool)
+			if to == "ringkv" {
+				flags.BoolVar(replace, "replace", false, "move FOLDER although that replaces or deletes keys which were "+
+					"written in ringkv while Consul had it")
+			}
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
 			return func(ctx context.Context, c call) error {
@@ -72,6 +77,9 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 				}
 				if *split {
 					query.Set("split", "")
+				}
+				if *replace {
+					query.Set("replace", "")
 				}
 				return moveFolder(ctx, c, query, ask)
 			}
@@ -234,8 +242,8 @@ func listFolders(ctx context.Context, c call) error {
 		rows += "gateway " + printable(id) + " has another -from-consul\n"
 	}
 	if report.Stray != "" {
-		hint("ringkv has keys in a folder that is Consul's, such as %s, and an adoption replaces them. They are copies "+
-			"of a move that has failed, or a program without -from-consul has stored them", printable(report.Stray))
+		hint("ringkv has keys in a folder that is Consul's, such as %s, and no gateway shows them. They are copies "+
+			"of a move that has failed, or a program without -from-consul has stored them. The plan of ringkv adopt names all", printable(report.Stray))
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	_, err := io.WriteString(table, rows)

@@ -72,6 +72,8 @@ func TestAdoptAndRelease(t *testing.T) {
 			says: "will be replaced or deleted:\nringkv:   \"a/\\n\"\nringkv:   … and 1 more\n"},
 		{args: "adopt -yes a/", responses: []string{plan, strays}, says: "has been replaced",
 			out: planned + "a/ is in ringkv. Requests waited 0.0 s.\n"},
+		{args: "adopt -replace a/", responses: []string{plan}, status: 1, out: planned, says: "Add -yes",
+			last: "folder=a%2F&hold=5s&obstacles=&plan=&replace=&to=ringkv"},
 		{args: "adopt -yes -split a/", responses: []string{`200 {"obstacles":["one","two"],"obstacle_count":3}`},
 			status: 1, says: "one\nringkv: two\nringkv: … and 1 more\n",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&split=&to=ringkv"},

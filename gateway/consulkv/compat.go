@@ -56,15 +56,15 @@ type folderCache interface {
 // ownerChecks are for keys that change their store by a flag. *migration.Migration has them, and documents the methods.
 type ownerChecks interface {
 	CheckAcquire(r *http.Request, key, session string) error
-	CheckWritten(key string, prefix bool) error
+	CheckWritten(ctx context.Context, key string, prefix bool) error
 }
 
 // checkWritten has to pass before a write is acknowledged.
-func (e *extras) checkWritten(key string, prefix bool) error {
+func (e *extras) checkWritten(ctx context.Context, key string, prefix bool) error {
 	if e.owners == nil {
 		return nil
 	}
-	return e.owners.CheckWritten(key, prefix)
+	return e.owners.CheckWritten(ctx, key, prefix)
 }
 
 // checkStore refuses a transaction that needs more than one key's compare-and-set, if the Store lacks that.

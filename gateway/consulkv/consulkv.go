@@ -176,7 +176,8 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 			return err
 		}
 	}
-	if migration != nil && s.owners != nil && r.Method == http.MethodPut && q.Has("acquire") {
+	acquires := q.Has("acquire") || q.Has("cas") && record.IsSemaphoreKey(q.key)
+	if migration != nil && s.owners != nil && r.Method == http.MethodPut && acquires {
 		if err := s.owners.CheckAcquire(r, q.key, q.Get("acquire")); err != nil {
 			return err
 		}

@@ -142,7 +142,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 		})
 	}
 	if err == nil {
-		err = s.checkWritten(q.key, q.prefix)
+		err = s.checkWritten(ctx, q.key, q.prefix)
 	}
 	if err != nil {
 		return err
@@ -253,7 +253,7 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 		err = s.deleteKey(ctx, q.key)
 	}
 	if err == nil {
-		err = s.checkWritten(q.key, q.prefix)
+		err = s.checkWritten(ctx, q.key, q.prefix)
 	}
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 	t.stamp(version)
 	for _, op := range t.ops {
 		if err == nil && len(t.failed) == 0 && (several || len(written) > 0) {
-			err = s.checkWritten(op.KV.Key, consulapi.IsTree(op.KV))
+			err = s.checkWritten(ctx, op.KV.Key, consulapi.IsTree(op.KV))
 		}
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/consul/api"
@@ -32,11 +33,12 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	if p.Consul == nil {
 		return Owners{Keys: requests}, nil
 	}
-	agent, err := consulproxy.New(p.Consul.Config(), 0, p.Log) // for reads, which have no body
+	agent, err := consulproxy.New(p.Consul.Config(), 0, p.Log) // it forwards no client's body
 	if err != nil {
 		return Owners{}, err
 	}
 	m := migration.New(migration.Options{IsNode: true, Store: requests, Watcher: changes, Consul: agent, Log: p.Log,
+		Sessions: p.Sessions, ReadConsulKey: p.ReadConsulKey,
 		Dissenters: func(ctx context.Context) ([]string, error) { return p.Dissenters(ctx, OwnersHash(nil, nil)) }})
 	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
 }
@@ -48,6 +50,17 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 	}
 	o.table.Router, router.InConsul = router, o.table.InConsul
 	p.Go(o.table.Run)
+}
+
+// consulKeyTimeout outlasts an election in Consul.
+const consulKeyTimeout = 10 * time.Second
+
+// ReadConsulKey reads a key of Consul's KV with the program's own token. It returns nil if there is no such key.
+func (p *Program) ReadConsulKey(ctx context.Context, key string) (*api.KVPair, error) {
+	ctx, cancel := context.WithTimeout(ctx, consulKeyTimeout)
+	defer cancel()
+	pair, _, err := p.Consul.Client.KV().Get(key, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	return pair, err
 }
 
 // OwnersMeta is the member of a gateway's registration that has its OwnersHash. Release 0.4 lacks it.

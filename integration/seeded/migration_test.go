@@ -48,6 +48,18 @@ var migrationBugs = []testedBug{
 	{bug{"table read that began earlier is shared", migration + "follow.go",
 		"before := m.reads.Load()", "before := m.reads.Load() - uint64(len(m.reading))"},
 		migrationTests + "TestRequestsShareOnlyLaterReads"},
+	{bug{"write acknowledged without a lease", migration + "lease.go",
+		"t.Sub(*began) < leaseTime && t.Round(0).Sub(began.Round(0)) < leaseTime", "true"},
+		migrationTests + "TestALateWatch"},
+	{bug{"new folder checked within a lease", migration + "enter.go",
+		"poll.Pause(ctx, leaseWait)", "poll.Pause(ctx, drainTime)"},
+		migrationTests + "TestALateWatchHidesNoWrite"},
+	{bug{"release within a lease", migration + "mover.go",
+		"v.claimed.Add(leaseWait-drainTime)", "v.claimed"},
+		migrationTests + "TestALateWatchLosesNoWrite"},
+	{bug{"new pin checked within a lease", migration + "pinlocks.go",
+		"l.pinnedSince.Add(leaseWait)", "l.pinnedSince.Add(drainTime)"},
+		migrationTests + "TestALateWatchGivesALock"},
 }
 
 func TestEachBugOfMigrationIsNoticed(t *testing.T) {

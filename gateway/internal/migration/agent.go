@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -147,6 +148,28 @@ func (r *rollback) delayed() (ops []int) {
 		}
 	}
 	return ops
+}
+
+// delayed returns the keys that have a lock delay. Consul shows one only by the reason for which it refuses an
+// acquisition, so this tries some that can't succeed. A token that may not write the keys learns nothing.
+func (a agent) delayed(ctx context.Context, keys []string) (found []string, _ error) {
+	for some := range slices.Chunk(keys, maxTxnOps) {
+		ops := make([]*consul.KVTxnOp, len(some))
+		for i, key := range some {
+			ops[i] = &consul.KVTxnOp{Verb: consul.KVLock, Key: key} // without a session
+		}
+		_, err := a.txn(ctx, ops...)
+		if refused, ok := errors.AsType[*rollback](err); ok {
+			for _, i := range refused.delayed() {
+				if i < len(some) {
+					found = append(found, some[i])
+				}
+			}
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
 }
 
 // txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls it back, the

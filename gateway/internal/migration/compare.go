@@ -93,6 +93,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		if ours == nil {
 			return &record.Record{Key: theirs.Key, Deleted: true}, nil
 		}
+		v.saw(ours.Known())
 		res.Keys++
 		oldHolder := ""
 		if theirs != nil {
@@ -109,7 +110,9 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 	}
 	if ours != nil {
 		if v.saw(ours.Version); !same && v.layout.isStray(*ours) {
-			res.strays.add(ours.Key)
+			if err := v.noteStray(ours.Key, res); err != nil {
+				return nil, err
+			}
 		}
 	}
 	if theirs == nil {

@@ -1,10 +1,13 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
@@ -12,7 +15,11 @@ import (
 )
 
 // This file enters the folders of -from-consul into the table. From then on they are a fact of the cluster,
-// which programs without that flag obey too. No entry may hide a key that ringkv has.
+// which programs without that flag obey too. No entry may hide a key that ringkv has:
+//
+//	no key in ringkv? ──► entering: all programs refuse ──► leaseWait ──► still no key? ──► Consul's
+//
+// No gateway serves a folder that is entering. So if this one dies, the next one with the flag does the check.
 
 // lacks returns the folders of flag for which the table has no entry.
 func (t *table) lacks(flag Folders) []string {
@@ -20,6 +27,11 @@ func (t *table) lacks(flag Folders) []string {
 		_, _, found := t.Folders.of(folder)
 		return found
 	})
+}
+
+// unannounced returns those of them that aren't entering either.
+func (t *table) unannounced(flag Folders) []string {
+	return slices.DeleteFunc(t.lacks(flag), func(folder string) bool { return slices.Contains(t.Entering, folder) })
 }
 
 // addFolders enters the folders of -from-consul that t lacks. They are Consul's, unless an earlier table was lost.
@@ -49,54 +61,63 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		}
 		return nil
 	}
-	if err := checkEmpty(added); err != nil {
-		return rec, err
+	entering := t
+	if unannounced := t.unannounced(m.Folders); len(unannounced) > 0 {
+		if err := checkEmpty(unannounced); err != nil {
+			return rec, err
+		}
+		entering, err = m.edit(ctx, func(t *table) bool {
+			more := t.unannounced(m.Folders)
+			t.Entering = append(t.Entering, more...)
+			return len(more) > 0
+		})
+		if err != nil {
+			return rec, tableError(err)
+		}
 	}
-	// A folder with older entries inside is left to enforce, which checks those.
-	enforced := slices.DeleteFunc(slices.Clone(added), func(folder string) bool {
-		return slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)), span{folder, true}.overlaps)
-	})
-	var before, after table // both zero if another gateway has entered the folders
-	rec, err = m.update(ctx, func(t *table) bool {
-		if before, after = (table{}), (table{}); len(t.lacks(m.Folders)) == 0 {
+	var doubt error
+	if len(entering.lacks(m.Folders)) > 0 { // otherwise another gateway has entered them
+		poll.Pause(ctx, leaseWait)
+		doubt = checkEmpty(added)
+	}
+	lacking := false
+	rec, err = m.update(ctx, func(now *table) bool {
+		// After another change, other programs may have taken writes again.
+		overtaken := now.version != entering.version || !maps.Equal(now.Folders, t.Folders)
+		if lacking = len(now.lacks(m.Folders)) > 0; !lacking || doubt == nil && overtaken {
 			return false
 		}
-		before = *t
-		if t.Folders = maps.Clone(t.Folders); len(t.Folders) == 0 {
-			maps.Copy(t.Folders, inherited)
+		now.Entering = slices.DeleteFunc(now.Entering, func(f string) bool { return slices.Contains(m.Folders, f) })
+		if doubt == nil {
+			now.enter(m.Folders, inherited, m.Router.Now())
+			lacking = false
 		}
-		for _, folder := range t.lacks(m.Folders) {
-			t.Folders[folder] = owner{In: inConsul, Since: m.Router.Now().UTC()}
-		}
-		t.Enforced = outermost(slices.Concat(t.Enforced, enforced))
-		t.Move = nil // it has planned without these folders
-		after = *t
 		return true
 	})
 	if err != nil {
 		return rec, tableError(err)
-	} else if after.Folders == nil {
-		return rec, nil
-	}
-	// Other programs have taken writes until they saw the entries. If there may have been one, they are withdrawn.
-	poll.Pause(ctx, drainTime)
-	doubt, withdraw := checkEmpty(added), false
-	if doubt == nil {
-		return rec, nil
-	}
-	rec, err = m.update(ctx, func(t *table) bool {
-		// Otherwise the key may be a mover's copy.
-		if withdraw = t.Move == nil && t.Folders.lastTurn() == after.Folders.lastTurn(); withdraw {
-			t.Folders, t.Enforced = before.Folders, before.Enforced
-		}
-		return withdraw
-	})
-	if err != nil {
-		return rec, tableError(err)
-	} else if withdraw {
-		return rec, doubt
+	} else if lacking {
+		return rec, cmp.Or(doubt, errEntering)
 	}
 	return rec, nil
+}
+
+var errEntering = notReady("this gateway is still entering its -from-consul into %s: try again", record.FoldersKey)
+
+// enter gives Consul the folders of flag that t lacks, unless inherited says otherwise.
+func (t *table) enter(flag Folders, inherited owners, now time.Time) {
+	for _, folder := range t.lacks(flag) {
+		// A folder with entries of release 0.4 inside is left to enforce, which checks those.
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)),
+			func(inner string) bool { return strings.HasPrefix(inner, folder) && !inAny(t.Enforced, inner) }) {
+			t.Enforced = outermost(append(t.Enforced, folder))
+		}
+	}
+	maps.Copy(t.Folders, inherited)
+	for _, folder := range t.lacks(flag) {
+		t.Folders[folder] = owner{In: inConsul, Since: now.UTC()}
+	}
+	t.Move = nil // it has planned without these folders
 }
 
 // firstKey returns the first of ringkv's keys in a folder that is wanted and matches, "" if there is none.
@@ -130,26 +151,6 @@ func (h *hiddenKey) text(example string) string {
 		"Consul, or first delete ringkv's copies", quoted(Folders{h.folder}.String(), shortName), example)
 }
 
-// strayKey returns a key that was written in ringkv although Consul has its folder, "" if there is none. It may be a
-// copy of a move that has failed.
-func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (string, error) {
-	return m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
-		func(key string, v record.Version) bool {
-			if !l.isStray(record.Record{Key: key, Version: v}) { // old copies needn't be read
-				return false
-			}
-			rec, err := m.Store.Get(ctx, key, consistent)
-			return err != nil || l.isStray(rec)
-		})
-}
-
-// isStray reports whether ringkv's record of a key that is Consul's is more than the old copy that a release has left.
-func (l *layout) isStray(rec record.Record) bool {
-	_, entry, _ := l.owners.of(rec.Key)
-	freed := rec.Lock != nil && rec.Holder() == "" // the nodes do that to the old copy of a lock
-	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !freed
-}
-
 // enforce has all programs obey the entries that release 0.4 has made for the folders of -from-consul. That release
 // let gateways drop the flag, and then store keys in Consul's folders. Where that may have happened, those gateways
 // must go on serving them.
@@ -166,7 +167,7 @@ func (m *Migration) enforce(ctx context.Context, l *layout) error {
 			safe = append(safe, folder)
 		} else {
 			m.Log.Warn("ringkv has keys in a folder that is Consul's, from an unfinished move or from programs without "+
-				"-from-consul. Those programs still serve them, and ringkv adopt replaces them", "key", key)
+				"-from-consul. Those programs still serve them, and ringkv adopt -replace drops them", "key", key)
 		}
 	}
 	if len(safe) == 0 {

@@ -2,7 +2,6 @@ package migration
 
 import (
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,28 +68,48 @@ func TestAnEntryThatCouldNotBeCheckedIsWithdrawn(t *testing.T) {
 	})
 }
 
-func TestAdoptNamesTheWritesInRingkvThatItReplaces(t *testing.T) {
-	withApp(t, func(w *world, a, _ *gateway) {
-		adopt := func(want ...string) {
-			t.Helper()
-			for _, line := range []string{adoptApp + "&plan", adoptApp} {
-				var got struct {
-					Names []string `json:"replaced_in_ringkv"`
-				}
-				if a.ok(line).decode(&got); !slices.Equal(got.Names, want) {
-					t.Errorf("%s names %q, want %q", line, got.Names, want)
-				}
+func TestAGatewayThatIsKilledAtItsFirstStartHidesNoKey(t *testing.T) {
+	for _, next := range []string{"a restart", "an adoption"} {
+		inWorld(t, func(w *world) {
+			node, killed := w.deafGateway(), w.lazyGateway("app/")
+			entered := killed.trap("changed "+record.FoldersKey, 0)
+			killed.startUntil(entered, "GET /v1/kv/app/a")
+			node.ok("PUT /v1/kv/app/a mine")
+			if next == "a restart" {
+				w.gateway("app/").want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+			} else {
+				w.gateway("").ok(adoptApp + "&no-copy")
 			}
-		}
-		w.inRingkv("hidden", "app/a", "app/b", "app/same")
-		w.inConsul("hidden", "app/same")
-		adopt("app/a", "app/b")
+			w.gateway("").wantValue("app/a", "mine")
+		})
+	}
+}
 
-		a.ok(releaseApp)
-		a.ok("PUT /v1/kv/app/a new") // ringkv's old copy is no loss
+// Between the check of a folder and its entry, another gateway has withdrawn it, and a node has taken a write.
+func TestAnEntryThatWasWithdrawnIsCheckedAgain(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		node, slow, other := w.gateway(""), w.lazyGateway("app/"), w.lazyGateway("app/")
+		entry := slow.trap("change "+record.FoldersKey, 1)
+		read := slow.startUntil(entry, "GET /v1/kv/app/a")
+		other.trap("list app/", 0).result <- errNoQuorum
+		if _, err := other.read(w.t.Context()); err == nil {
+			t.Fatal("the check has passed without a list")
+		}
 		time.Sleep(time.Second)
-		w.inRingkv("hidden", "app/c")
-		adopt("app/c")
+		node.ok("PUT /v1/kv/app/a mine")
+		entry.resume()
+		read.want(http.StatusInternalServerError, "would hide keys")
+		node.wantValue("app/a", "mine")
+	})
+}
+
+func TestAWiderFlagBindsAllProgramsBeforeItsCheck(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.gateway("app/")
+		node, wider := w.gateway(""), w.lazyGateway("*")
+		wider.startUntil(wider.trap("change "+record.FoldersKey, 1), "GET /v1/kv/web/a")
+		node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
 	})
 }
 
@@ -98,8 +117,9 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 	m := New(Options{})
 	m.seen.Store(&table{Pins: []string{"locks/"}})
 	m.last.Store(newLayout(m.seen.Load(), nil))
+	m.extendLease(time.Now().Add(time.Hour))
 	if n := testing.AllocsPerRun(100, func() {
-		if m.CheckWritten("a", false) != nil ||
+		if m.CheckWritten(t.Context(), "a", false) != nil ||
 			m.Guarded().key(t.Context(), "a", writing, func() error { return nil }) != nil {
 			t.Error("the write is refused")
 		}

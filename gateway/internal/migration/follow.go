@@ -160,11 +160,15 @@ func (m *Migration) readShared(ctx context.Context) (*layout, error) {
 
 // refresh reads and publishes the table. It cancels a move that has held requests for too long.
 func (m *Migration) refresh(ctx context.Context) error {
+	began := time.Now()
 	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
 	if err != nil {
 		return tableError(err)
 	}
-	if err := m.publish(ctx, rec); err != nil {
+	if err = m.publish(ctx, rec); err == nil || m.last.Load() == nil { // without a layout, requests go by m.seen
+		m.extendLease(began)
+	}
+	if err != nil {
 		return err
 	}
 	if l := m.last.Load(); l.overdue(time.Now()) {
@@ -273,6 +277,15 @@ func (m *Migration) update(ctx context.Context, edit func(*table) bool) (record.
 		err = invalid
 	}
 	return after, err
+}
+
+// edit is update that returns the table.
+func (m *Migration) edit(ctx context.Context, edit func(*table) bool) (*table, error) {
+	rec, err := m.update(ctx, edit)
+	if err != nil {
+		return nil, err
+	}
+	return decodeTable(rec)
 }
 
 // cancelMove returns the edit that ends a move without a switch, if it is still under way.

@@ -94,9 +94,12 @@ func unknownOutcome(cause string) error {
 
 var errMoved = unknownOutcome("the key moved between Consul and ringkv during this write")
 
-// checkWritten follows a write outside this program's -from-consul, which may have begun without a guard. It goes by
-// the table that Run has seen last, and so costs no round trip.
-func (m *Migration) checkWritten(s span) error {
+// checkWritten follows a write, which may have begun without a guard if it is outside this program's -from-consul. As a
+// rule it costs no round trip: see lease.go.
+func (m *Migration) checkWritten(ctx context.Context, s span) error {
+	if err := m.awaitLease(ctx); err != nil {
+		return err
+	}
 	if !m.covers(s) || inAny(m.Folders, s.name) {
 		return nil
 	}

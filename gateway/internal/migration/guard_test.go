@@ -121,6 +121,7 @@ func TestRequestsShareOnlyLaterReadsOfTheTable(t *testing.T) {
 func TestOtherFoldersDoNotReadTheTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := w.gateway("app/")
+		g.ok("PUT /v1/kv/web/a 0") // renews the lease
 		g.count("")
 		for _, line := range []string{"PUT /v1/kv/web/a 1", "GET /v1/kv/web?recurse", "GET /kv/web/a",
 			"GET /export?prefix=web/", `PUT /v1/txn [{"KV":{"Verb":"get","Key":"web/a"}}]`} {

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/record"
 )
 
 // ServeKV implements consulkv.Migration.
@@ -57,12 +58,13 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 }
 
 // CheckWritten returns an error if ringkv must not acknowledge a write under /v1/ that it has stored, because its keys
-// have become Consul's meanwhile. It neither waits nor allocates.
-func (m *Migration) CheckWritten(key string, prefix bool) error {
-	if m.pinnedByOthers(key) {
+// have become Consul's meanwhile. While the lease lasts, it neither waits nor allocates.
+func (m *Migration) CheckWritten(ctx context.Context, key string, prefix bool) error {
+	err := m.checkWritten(ctx, span{key, prefix})
+	if err == nil && m.pinnedByOthers(key) {
 		return errMoved
 	}
-	return m.checkWritten(span{key, prefix})
+	return err
 }
 
 // indexOf returns the index of a blocking query, or 0. consulkv has refused an invalid one.
@@ -130,6 +132,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	for _, op := range ops {
 		if op.KV != nil && op.KV.Verb == consul.KVLock {
 			err = m.CheckAcquire(r, op.KV.Key, op.KV.Session)
+		} else if op.KV != nil && op.KV.Verb == consul.KVCAS && record.IsSemaphoreKey(op.KV.Key) {
+			err = m.CheckAcquire(r, op.KV.Key, "")
 		} else if op.KV != nil {
 			err = m.checkPins(r.Context(), op.KV.Key)
 		}

@@ -2,10 +2,8 @@ package migration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -57,28 +55,13 @@ func delayed(key string) error {
 		"passed, as a rule after 15 seconds", key)
 }
 
-// checkDelays refuses a lock delay that is running in Consul. Consul shows one only by the reason for which it refuses
-// an acquisition, so this tries some that can't succeed. A token that may not write the keys learns nothing.
+// checkDelays refuses the lock delays that are running in Consul.
 func (v *mover) checkDelays(ctx context.Context, keys []string) error {
-	for some := range slices.Chunk(keys, maxTxnOps) {
-		ops := make([]*consul.KVTxnOp, len(some))
-		for i, key := range some {
-			ops[i] = &consul.KVTxnOp{Verb: consul.KVLock, Key: key} // without a session
-		}
-		_, err := v.agent.txn(ctx, ops...)
-		if refused, ok := errors.AsType[*rollback](err); ok {
-			err = nil
-			for _, i := range refused.delayed() {
-				if err == nil && i < len(some) {
-					err = v.obstacle(delayed(some[i]))
-				}
-			}
-		}
-		if err != nil {
-			return err
-		}
+	keys, err := v.agent.delayed(ctx, keys)
+	for i := 0; i < len(keys) && err == nil; i++ {
+		err = v.obstacle(delayed(keys[i]))
 	}
-	return nil
+	return err
 }
 
 // checkTerraform refuses a move while Terraform runs. It saves its state by a compare-and-set with the index that it

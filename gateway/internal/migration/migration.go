@@ -25,6 +25,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/singleflight"
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/consulproxy"
@@ -52,15 +53,15 @@ type Consul interface {
 }
 
 // Options are the settings and dependencies of a Migration. One that only obeys the table, as in a node, needs
-// Store, Watcher, Consul, Router, Log and Dissenters.
+// Store, Watcher, Consul, ReadConsulKey, Sessions, Router, Log and Dissenters.
 type Options struct {
 	IsNode     bool
 	Folders    Folders          // -from-consul
 	ConsulKeys consulproxy.Keys // -consul-keys
 	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.
 	MoverKey string
-	// ReadMoverKey reads it with the gateway's own token. It returns nil if there is no such key.
-	ReadMoverKey func(context.Context) (*consul.KVPair, error)
+	// ReadConsulKey reads a key with the program's own token. It returns nil if there is no such key.
+	ReadConsulKey func(ctx context.Context, key string) (*consul.KVPair, error)
 	// Trusted names the clients that need no token here, such as "loopback". It is empty if all need one.
 	Trusted string
 
@@ -94,6 +95,9 @@ type Migration struct {
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
 	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
 	needed       atomic.Bool               // Consul says that some gateway leaves other keys to it than this program
+
+	lease    atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
+	renewing singleflight.Group
 
 	dropping sync.Mutex // held while dropPins asks Consul
 	askedAt  time.Time  // when it last did
@@ -196,10 +200,10 @@ func (m *Migration) covers(s span) bool {
 	var others Folders
 	if l := m.last.Load(); l != nil {
 		if others = l.refused; l.move != nil && s.overlaps(l.move.Folder) {
-			others = l.table.Enforced // which contain the refused folders outside the flag
+			others = l.table.binding() // which contain the refused folders outside the flag
 		}
 	} else if t := m.seen.Load(); t != nil {
-		others = t.Enforced
+		others = t.binding()
 	}
 	return (slices.ContainsFunc(m.Folders, s.overlaps) || slices.ContainsFunc(others, s.overlaps)) &&
 		!inAny(fixed, s.name) && !m.pinned(s.name)

@@ -39,15 +39,17 @@ type mover struct {
 	*Migration
 	agent agent
 	move
-	noCopy  bool // the operator says who owns the folder, and no key is copied
-	isEmpty bool // see findEmpty
-	splits  bool // the operator lets the move part keys that are tied to each other
+	noCopy   bool // the operator says who owns the folder, and no key is copied
+	isEmpty  bool // see findEmpty
+	splits   bool // the operator lets the move part keys that are tied to each other
+	replaces bool // the operator lets an adoption replace strays
 
 	obstacles *obstacles // nil unless this is a plan, which goes on after one
 
-	layout *layout // as of the claim. No owner changes while the move is this mover's
-	latest *table  // as of the last step
-	fence  uint64  // the index of MoverKey after this mover's last write of it
+	claimed time.Time // when the table had the move
+	layout  *layout   // as of the claim. No owner changes while the move is this mover's
+	latest  *table    // as of the last step
+	fence   uint64    // the index of MoverKey after this mover's last write of it
 
 	noted   moverNote // the value of that write of MoverKey
 	hasNote bool      // the last write of MoverKey has succeeded
@@ -79,18 +81,6 @@ type result struct {
 	// Unprotected is the gateway's -trust, if those clients need a token for the folder before its adoption only.
 	Unprotected string `json:"unprotected,omitempty"`
 	obstacles
-}
-
-// strays are the keys that were written in ringkv while Consul had their folder, and that an adoption replaces or deletes.
-type strays struct {
-	Replaced      []string `json:"replaced_in_ringkv,omitempty"` // of the first maxNames, those that the client may read
-	ReplacedCount int      `json:"replaced_in_ringkv_count,omitempty"`
-}
-
-func (s *strays) add(key string) {
-	if s.ReplacedCount++; s.ReplacedCount <= maxNames {
-		s.Replaced = append(s.Replaced, key)
-	}
 }
 
 // obstacles are the reasons for which a move would be refused.
@@ -211,6 +201,9 @@ func (v *mover) run(ctx context.Context) (result, error) {
 	if todo, err := v.prepare(ctx); !todo || err != nil {
 		return result{Already: true}, err
 	}
+	if err := v.checkStrays(ctx); err != nil {
+		return result{}, err
+	}
 	v.ID, v.Step = rand.Text(), copying
 	res, switching, err := v.steps(ctx)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
@@ -244,16 +237,18 @@ func (v *mover) run(ctx context.Context) (result, error) {
 func (v *mover) steps(ctx context.Context) (res result, switching bool, err error) {
 	t, err := v.edit(ctx, func(t *table) bool {
 		t.Move = &v.move
+		v.noteBegun(t)
 		return true
 	})
 	if err != nil {
 		return res, false, err
 	}
-	v.layout, v.noted.Folders = newLayout(t, v.Folders), v.whileMoving(t)
+	v.claimed, v.layout, v.noted.Folders = time.Now(), newLayout(t, v.Folders), v.whileMoving(t)
 	if err := v.takeFence(ctx); err != nil {
 		return res, false, err
 	}
 	if v.noCopy && v.isEmpty { // a write since the plan would be hidden
+		v.outlastLeases(ctx)
 		if err := v.close(ctx); err != nil {
 			return res, false, err
 		}
@@ -280,6 +275,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 			break
 		}
 	}
+	v.outlastLeases(ctx)
 	if err := v.check(ctx); err != nil { // a gateway may have started during the copy
 		return res, false, err
 	}
@@ -316,6 +312,14 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	return v.pass(ctx, v.write)
 }
 
+// outlastLeases returns when all programs that write in ringkv will know of the move at the end of close. Requests
+// don't wait meanwhile.
+func (v *mover) outlastLeases(ctx context.Context) {
+	if v.To == inConsul {
+		poll.Pause(ctx, time.Until(v.claimed.Add(leaseWait-drainTime)))
+	}
+}
+
 // close stops the requests for the folder.
 func (v *mover) close(ctx context.Context) error {
 	if err := v.advance(ctx, func(t *table) { t.Move.Step = draining }); err != nil {
@@ -330,13 +334,14 @@ func (v *mover) switchOwner(ctx context.Context) error {
 	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC()}
 	if v.To == inRingkv {
 		next.ConsulIndex, next.Locks = v.consulIndex, v.movedLocks
-		if v.newest.After(next.Since) { // history must begin after all copies, whatever the clocks say
-			next.Since = v.newest
-		}
+	}
+	if v.newest.After(next.Since) { // whatever the clocks say, history begins after all copies, and no old copy is a stray
+		next.Since = v.newest
 	}
 	parts := v.parts()
 	return v.advance(ctx, func(t *table) {
 		t.Move = nil
+		v.forgetBegun(t)
 		for _, folder := range parts {
 			t.Folders[folder] = next
 		}
@@ -363,15 +368,6 @@ func (v *mover) advance(ctx context.Context, change func(*table)) (err error) {
 		return errTakenOver
 	}
 	return err
-}
-
-// edit is update that returns the table.
-func (v *mover) edit(ctx context.Context, edit func(*table) bool) (*table, error) {
-	rec, err := v.update(ctx, edit)
-	if err != nil {
-		return nil, err
-	}
-	return decodeTable(rec)
 }
 
 // confirm returns an error unless the move is still this mover's.

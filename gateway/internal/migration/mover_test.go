@@ -26,9 +26,9 @@ func TestMoveThereAndBack(t *testing.T) {
 		w.consul.put(consul.KVPair{Key: "app/free", Flags: 7, LockIndex: 3})
 		w.inRingkv("left over", "app/stale")
 		var plan, done result
-		a.ok(adoptApp + "&plan").decode(&plan)
+		a.ok(adoptApp + "&replace&plan").decode(&plan)
 		a.want("GET /kv/app/a", http.StatusNotImplemented)
-		a.ok(adoptApp).decode(&done)
+		a.ok(adoptApp + "&replace").decode(&done)
 		for _, r := range []result{plan, done} {
 			if r.Keys != many+2 || r.Copies != many+2 || r.Deletes != 1 {
 				t.Errorf("result %+v, want %d keys to copy, and 1 to delete", r, many+2)
@@ -66,7 +66,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 			}
 			g.ok("PUT /v1/kv/app/db/a new")
 			w.inRingkv("left over", "app/db1")
-			g.ok(adoptApp, `"keys": 2`, `"deletes": 1`)
+			g.ok(adoptApp+"&replace", `"keys": 2`, `"deletes": 1`)
 			g.ok("POST /folders?folder=&to=ringkv", `"keys": 1`)
 			if now := w.table().Folders["app/db/"]; now != inner {
 				t.Errorf("with %s, the entry of app/db/ went from %+v to %+v", flag, inner, now)

@@ -1,7 +1,10 @@
 package migration
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -23,10 +26,13 @@ import (
 //
 //	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
 
-// lockInterval is how often clearPin looks whether a lock has ended.
-const lockInterval = 5 * time.Second
+const (
+	lockInterval = 5 * time.Second // how often clearPin looks whether a lock has ended
+	maxLockDelay = time.Minute     // as in Consul
+)
 
-// CheckAcquire returns an error if another session holds key in the store that had it before -consul-keys changed.
+// CheckAcquire returns an error if session couldn't acquire key in the store that had it before -consul-keys changed.
+// Without a session, it checks a compare-and-set, by which a client may take a slot of a semaphore.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	if m.ConsulKeys.Has(key) {
 		return m.checkFreeInRingkv(r, key, session)
@@ -36,6 +42,33 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 		return err
 	}
 	return m.checkFreeInConsul(r, key, session)
+}
+
+// isTaken reports whether the old copy of a key stands against CheckAcquire.
+func (m *Migration) isTaken(ctx context.Context, value []byte, holder, session string) (bool, error) {
+	if session != "" {
+		return holder != "" && !strings.EqualFold(holder, session), nil
+	}
+	for _, id := range semaphoreHolders(value) {
+		if _, alive, err := m.Sessions.Look(ctx, id); err != nil {
+			return false, notReady("can't tell whether this semaphore has holders from before -consul-keys changed: %v", err)
+		} else if alive {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// semaphoreHolders returns the sessions in the coordination key of a semaphore. Consul's client has them as the names
+// of an object, and Consul's guide as an array.
+func semaphoreHolders(value []byte) []string {
+	var named struct{ Holders map[string]bool }
+	if json.Unmarshal(value, &named) == nil {
+		return slices.Collect(maps.Keys(named.Holders))
+	}
+	var listed struct{ Holders []string }
+	_ = json.Unmarshal(value, &listed) // any other value names none
+	return listed.Holders
 }
 
 func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) error {
@@ -48,14 +81,15 @@ func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) erro
 		return err
 	}
 	rec, err := m.Store.Get(r.Context(), key, consistent)
-	switch {
-	case err != nil:
+	if err != nil {
 		return withoutEffect("can't tell whether this lock is still held in ringkv: ", err)
-	case rec.Locked(m.Router.Now()) && !strings.EqualFold(rec.Holder(), session):
-		return notReady("this lock was acquired in ringkv before -consul-keys named it: stop its holder, and try " +
-			"again when its session and its lock delay have ended")
 	}
-	return nil
+	taken, err := m.isTaken(r.Context(), rec.Value, rec.Holder(), session)
+	if taken || session != "" && rec.Delayed(m.Router.Now()) {
+		return notReady("this lock was acquired in ringkv before -consul-keys named it: stop its holders, and try " +
+			"again when their sessions and lock delays have ended")
+	}
+	return err
 }
 
 // awaitPins returns the layout once Run has entered -consul-keys, and other programs have had time to see that.
@@ -69,7 +103,7 @@ func (m *Migration) awaitPins(ctx context.Context) (*layout, error) {
 	for l.pinnedSince.IsZero() && ctx.Err() == nil {
 		l = m.after(ctx, l.replaced)
 	}
-	if poll.Pause(ctx, time.Until(l.pinnedSince.Add(drainTime))); ctx.Err() != nil {
+	if poll.Pause(ctx, time.Until(l.pinnedSince.Add(leaseWait))); ctx.Err() != nil {
 		return nil, notReady("this gateway hasn't entered its -consul-keys into %s yet, so ringkv could give this "+
 			"lock to another session: try again, or see ringkv status", record.FoldersKey)
 	}
@@ -106,6 +140,7 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 		return err
 	}
 	locked, err := m.locksUnder(ctx, l, pin, "")
+	listed := time.Now()
 	for err == nil && len(locked) > 0 {
 		var rec record.Record
 		if rec, err = m.Store.Get(ctx, locked[0], consistent); err == nil && rec.Locked(m.Router.Now()) {
@@ -115,8 +150,9 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 			locked = locked[1:]
 		}
 	}
-	if err != nil {
-		return err
+	// The list lacks keys that were deleted with their sessions, and whose lock delays may be running.
+	if poll.Pause(ctx, time.Until(listed.Add(maxLockDelay))); err != nil || ctx.Err() != nil {
+		return cmp.Or(err, ctx.Err())
 	}
 	_, err = m.update(ctx, func(t *table) bool {
 		// If the pin has ended meanwhile, ringkv may have new locks.
@@ -207,22 +243,49 @@ func (v *mover) checkLockLeftInConsul(theirs *consul.KVPair, ours *record.Record
 		"key in Consul", theirs.Key)
 }
 
-// checkFreeInConsul asks with the client's token. If that is denied, ringkv's own authorization decides.
 func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
 	if t := m.seen.Load(); t == nil || !t.leftInConsul(key, m.Folders) || len(key) > httpapi.MaxKey {
 		return nil
 	}
-	var found []struct{ Session string }
 	err := m.Router.May(r, access.Write, key)
-	if err == nil {
-		err = m.agentFor(r).get(r.Context(), keyURL(key), &found)
+	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		return nil // the handler refuses it in Consul's words
 	}
-	switch {
-	case err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden:
-		return withoutEffect("can't tell whether this lock is still held in Consul: ", err)
-	case len(found) > 0 && found[0].Session != "" && !strings.EqualFold(found[0].Session, session):
-		return notReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holder, or " +
+	var old consul.KVPair
+	if err == nil {
+		old, err = m.readLeftInConsul(r, key)
+	}
+	var delays []string
+	if err == nil && session != "" && old.Session == "" {
+		delays, err = m.agentFor(r).delayed(r.Context(), []string{key})
+	}
+	if err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden { // only the lock delay needs a right to write
+		return withoutEffect("can't tell whether this lock is still held in Consul, where -consul-keys kept it: ", err)
+	} else if len(delays) > 0 {
+		return notReady("this lock has just lost its session in Consul, where -consul-keys kept it: try again when its " +
+			"lock delay has passed, as a rule after 15 seconds")
+	}
+	taken, err := m.isTaken(r.Context(), old.Value, old.Session, session)
+	if taken {
+		return notReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holders, or " +
 			"delete the key in Consul")
 	}
-	return nil
+	return err
+}
+
+// readLeftInConsul reads a key with the client's token. A client of -trust may have none, and then ringkv's own is tried.
+func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair, error) {
+	var found []consul.KVPair
+	err := m.agentFor(r).get(r.Context(), keyURL(key), &found)
+	if len(found) > 0 {
+		return found[0], err
+	} else if err == nil || httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
+		return consul.KVPair{}, err
+	}
+	pair, err := m.ReadConsulKey(r.Context(), key)
+	if err != nil {
+		return consul.KVPair{}, notReady("send a token that may write the key there, or let ringkv's own token read it "+
+			"(%.150v)", err)
+	}
+	return *cmp.Or(pair, new(consul.KVPair)), nil
 }

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"errors"
 	"net/http"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/record"
 )
 
 func TestProgramsWithoutConsulKeysRefuseThem(t *testing.T) {
@@ -133,7 +135,7 @@ func TestANewPinGivesALockNoSecondHolder(t *testing.T) {
 
 			w.nodes.Remove("locks/a/.lock")
 			w.nodes.Remove("locks/b/.lock")
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute + lockInterval)
 			restarted := w.lazyGateway("").follow()
 			restarted.local = true
 			restarted.loseNodes()
@@ -172,6 +174,71 @@ func TestADroppedPinGivesALockNoSecondHolder(t *testing.T) {
 		g.trap("GET /v1/kv/locks/a", 0).result <- notReady("no leader")
 		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "no leader")
 		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+	})
+}
+
+func TestALockDelayOutlastsAChangeOfPins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.nodes.Seed(record.Record{Key: "locks/a", Deleted: true,
+			Lock: &record.Lock{Until: time.Now().Add(maxLockDelay).UnixMilli()}})
+		g := w.gateway("")
+		g.local = true
+		time.Sleep(maxLockDelay / 2)
+		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv", "lock delay")
+		time.Sleep(maxLockDelay / 2)
+		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+	})
+	inWorld(t, func(w *world) {
+		w.lazyGateway("").withPinsEntered()
+		w.pins, w.consul.delayed["locks/a"] = nil, true
+		g := w.gateway("")
+		for _, line := range acquisitions("locks/a", second) {
+			g.want(line, http.StatusInternalServerError, "in Consul", "lock delay")
+		}
+		delete(w.consul.delayed, "locks/a")
+		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+	})
+}
+
+// A contender that has been waiting takes its slot by a compare-and-set alone.
+func TestASemaphoreGetsNoFurtherHoldersAfterAChangeOfPins(t *testing.T) {
+	for _, holders := range []string{`{"` + first + `":true}`, `["` + first + `"]`} {
+		for _, added := range []bool{true, false} {
+			inWorld(t, func(w *world) {
+				value := `{"Limit":1,"Holders":` + holders + `}`
+				if added {
+					w.inRingkv(value, "locks/s/.lock")
+				} else {
+					w.inConsul(value, "locks/s/.lock")
+					w.lazyGateway("").withPinsEntered()
+					w.pins = nil
+				}
+				g := w.gateway("")
+				g.local = true
+				g.ok("PUT /v1/kv/locks/s/"+second+"?acquire="+second, "true")
+				g.want("PUT /v1/kv/locks/s/.lock?cas=0 {}", http.StatusInternalServerError, "-consul-keys")
+				g.want(`PUT /v1/txn [{"KV":{"Verb":"cas","Key":"locks/s/.lock"}}]`, http.StatusInternalServerError, "-consul-keys")
+				w.consul.ended[first] = true
+				g.ok("PUT /v1/kv/locks/s/.lock?cas=0 {}", "true")
+			})
+		}
+	}
+}
+
+func TestAClientThatCannotReadInConsulBecomesNoSecondHolder(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("").withPinsEntered()
+		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+		w.pins = nil
+		g := w.gateway("")
+		acquire := func(key string) *call {
+			g.trap("GET /v1/kv/"+key, 0).result <- httpapi.Forbidden.WithDetail("Permission denied")
+			return g.start("PUT /v1/kv/" + key + "?acquire=" + second)
+		}
+		acquire("locks/a").want(http.StatusInternalServerError, "another session holds")
+		g.trap("own read locks/b", 0).result <- errors.New("Permission denied")
+		acquire("locks/b").want(http.StatusInternalServerError, "send a token")
+		acquire("locks/b").want(http.StatusOK, "true")
 	})
 }
 

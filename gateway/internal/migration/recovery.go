@@ -19,7 +19,7 @@ import (
 
 // inherit returns the entries with which a new table begins: none, unless there was an earlier one.
 func (m *Migration) inherit(ctx context.Context) (owners, error) {
-	pair, err := m.ReadMoverKey(ctx)
+	pair, err := m.ReadConsulKey(ctx, m.MoverKey)
 	if err != nil {
 		return nil, notReady("can't tell whether folders were adopted before: read %s in Consul with ringkv's own "+
 			"token: %.150v", m.MoverKey, err)
@@ -130,13 +130,16 @@ func (v *mover) declare(t *table) (changed bool) {
 	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC()}
 	if v.To == inRingkv {
 		next.ConsulIndex = v.fence
+		// A gateway that was killed at its first start may have left these.
+		left := slices.DeleteFunc(slices.Clone(t.Entering), span{v.Folder, true}.overlaps)
+		t.Entering, changed = left, len(left) < len(t.Entering)
 	}
 	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
 		if strings.HasPrefix(folder, v.Folder) && present.In != v.To && (present.In != inRingkv || v.isEmpty) {
 			return next
 		}
 		return present
-	})
+	}) || changed
 }
 
 // findEmpty notes whether a release without a copy may take folders from ringkv, to undo such an adoption: ringkv has

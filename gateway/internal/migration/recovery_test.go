@@ -189,6 +189,7 @@ func TestInAClusterThatNeverMigratesRequestsDoNotReadTheTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("a client's value", record.FoldersKey)
 		g := w.gateway("")
+		g.ok("PUT /v1/kv/a 0") // renews the lease
 		g.count("")
 		g.ok("PUT /v1/kv/a 1")
 		g.ok("GET /kv/a")
@@ -206,7 +207,9 @@ func TestAProgramThatStartsWithoutTheTable(t *testing.T) {
 			node := w.lazyGateway("")
 			node.others = others
 			stop := node.trap("get "+record.FoldersKey, 0)
-			node.follow()
+			if node.follow(); status == http.StatusOK {
+				node.trap("get "+record.FoldersKey, 0).result <- errNoQuorum // to renew the lease
+			}
 			for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
 				began := time.Now()
 				if node.want("PUT /v1/kv/app/a 1", status); time.Since(began) > most {

@@ -73,7 +73,7 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 			quoted(requested.Folder, 2*shortName), m.Folders)
 	}
 	v := &mover{Migration: m, agent: m.agentFor(r), move: requested, noCopy: query.Has("no-copy"),
-		splits: query.Has("split")}
+		splits: query.Has("split"), replaces: query.Has("replace")}
 	v.agent.retries = moverRetries
 	run := v.run
 	if query.Has("plan") {
@@ -147,7 +147,7 @@ func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	}
 	rep := report{Folders: maps.Clone(l.owners), Move: l.move}
 	maps.DeleteFunc(rep.Folders, func(folder string, _ owner) bool {
-		return !inAny(m.Folders, folder) && !inAny(l.table.Enforced, folder) || inAny(fixed, folder)
+		return !inAny(m.Folders, folder) && !inAny(l.table.binding(), folder) || inAny(fixed, folder)
 	})
 	for _, folder := range m.Folders {
 		if rep.Stray == "" && l.move == nil {

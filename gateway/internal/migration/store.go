@@ -53,7 +53,7 @@ func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func
 	checked := func() error {
 		err := operation()
 		for i := 0; i < len(keys) && err == nil && k == writing; i++ {
-			err = g.m.checkWritten(span{name: keys[i]})
+			err = g.m.checkWritten(ctx, span{name: keys[i]})
 		}
 		return err
 	}

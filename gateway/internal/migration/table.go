@@ -30,6 +30,10 @@ type table struct {
 
 	// Enforced are the folders whose entries bind all programs, and not only gateways with -from-consul.
 	Enforced Folders `json:"enforced,omitempty"`
+	// Entering are the folders of -from-consul that bind all programs until a gateway has checked them: see enter.go.
+	Entering Folders `json:"entering,omitempty"`
+	// Begun are the folders in which ringkv may have copies of an adoption that hasn't ended: see strays.go.
+	Begun Folders `json:"begun,omitempty"`
 	// Pins are the entries of -consul-keys: see pins.go.
 	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
 	// ClearPins are those of them under which ringkv has no lock left: see pinlocks.go.
@@ -38,7 +42,12 @@ type table struct {
 	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
 	// Ties are the keys that must stay in one store: see ties.go.
 	Ties ties `json:"ties,omitempty"`
+
+	version record.Version // of the record that it was decoded from
 }
+
+// binding returns the folders in which all programs obey the table.
+func (t *table) binding() Folders { return slices.Concat(t.Enforced, t.Entering) }
 
 const (
 	tableFormat = 1
@@ -124,7 +133,7 @@ func decodeTable(rec record.Record) (*table, error) {
 	if !rec.Exists() {
 		return &table{Format: tableFormat, Folders: owners{}}, nil
 	}
-	t := new(table)
+	t := &table{version: versionOf(rec)}
 	err := json.Unmarshal(rec.Value, t)
 	if t.Format > tableFormat {
 		return nil, notReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)
@@ -177,7 +186,7 @@ type layout struct {
 func newLayout(t *table, flag Folders) *layout {
 	l := &layout{table: t, owners: owners{"": {In: inRingkv}}, lastTurn: t.Folders.lastTurn(), move: t.Move,
 		replaced: make(chan struct{})}
-	obeyed := slices.Concat(flag, t.Enforced)
+	obeyed := slices.Concat(flag, t.binding())
 	for _, folder := range obeyed {
 		_, entry, found := t.Folders.of(folder)
 		if !found {

@@ -101,7 +101,7 @@ type gateway struct {
 // gateway returns a gateway that follows the table.
 func (w *world) gateway(flag string) *gateway {
 	g := w.lazyGateway(flag).follow()
-	time.Sleep(2 * drainTime) // for the first entries of its flags
+	time.Sleep(2 * leaseWait) // for the first entries of its flags
 	synctest.Wait()
 	return g
 }
@@ -128,10 +128,13 @@ func (w *world) lazyGateway(flag string) *gateway {
 	pinned := consulproxy.Keys(w.pins).Has
 	g.Migration = New(Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Router: router, Log: log,
-		ReadMoverKey: func(context.Context) (*consul.KVPair, error) {
+		ReadConsulKey: func(_ context.Context, key string) (*consul.KVPair, error) {
+			if err := g.event("own read " + key); err != nil {
+				return nil, err
+			}
 			w.consul.mu.Lock()
 			defer w.consul.mu.Unlock()
-			if pair, found := w.consul.pairs[moverKey]; found {
+			if pair, found := w.consul.pairs[key]; found {
 				return &pair, nil
 			}
 			return nil, nil

@@ -1,0 +1,81 @@
+package migration
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/record"
+)
+
+// This file bounds the age of the table by which a program acknowledges writes that it doesn't guard. The watch of the
+// table can be late by any time, and a read after each write would cost all clusters a round trip. So a read is a lease:
+//
+//	a writer:                  read the table ─── acknowledge writes ───┤ leaseTime
+//	who gives keys to Consul:        change the table ─────── leaseWait ───────┤ look for keys in ringkv
+
+const (
+	leaseTime = time.Second
+	// leaseWait outlasts a lease, also if the clocks of two machines run at different rates.
+	leaseWait = leaseTime + leaseTime/10
+	// renewTimeout is how long a renewal waits for the table's replicas before it asks Consul.
+	renewTimeout = 200 * time.Millisecond
+)
+
+// leased reports whether the table is known as of less than leaseTime before t. The wall clock has to agree, since the
+// monotonic one stops while a machine is suspended.
+func (m *Migration) leased(t time.Time) bool {
+	began := m.lease.Load()
+	return began != nil && (!began.Before(t) || t.Sub(*began) < leaseTime && t.Round(0).Sub(began.Round(0)) < leaseTime)
+}
+
+// extendLease notes that this program knows all changes of the table from before began.
+func (m *Migration) extendLease(began time.Time) {
+	for old := m.lease.Load(); old == nil || began.After(*old); old = m.lease.Load() {
+		if m.lease.CompareAndSwap(old, &began) {
+			return
+		}
+	}
+}
+
+// awaitLease follows a write. It returns nil when this program knows of each change of the table whose author may not
+// see that write. Otherwise the write's outcome is unknown.
+func (m *Migration) awaitLease(ctx context.Context) error {
+	written := time.Now()
+	if m.leased(written) {
+		return nil
+	}
+	// Concurrent writes share a renewal. It has timeouts of its own.
+	_, _, _ = m.renewing.Do("", func() (any, error) {
+		m.renewLease(patience.With(context.WithoutCancel(ctx), 0))
+		return nil, nil
+	})
+	if m.leased(written) {
+		return nil
+	}
+	if _, err := m.read(ctx); err != nil && !m.leased(written) {
+		return unknownOutcome(httpapi.ProblemOf(err).Detail)
+	}
+	return nil
+}
+
+// renewLease extends the lease if the table is the known one. The table's replicas must not decide the availability of
+// all keys. So if they don't answer, it is enough that no running gateway has flags by which it would take keys away.
+func (m *Migration) renewLease(ctx context.Context) {
+	reading, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+	began := time.Now()
+	if rec, err := m.Store.Get(reading, record.FoldersKey, consistent); err == nil {
+		if l := m.last.Load(); l != nil && l.version == versionOf(rec) {
+			m.extendLease(began)
+		}
+		return
+	}
+	asking, cancel := context.WithTimeout(ctx, dissentInterval)
+	defer cancel()
+	began = time.Now()
+	if others, err := m.Dissenters(asking); err == nil && len(others) == 0 {
+		m.extendLease(began)
+	}
+}
