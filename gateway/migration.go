@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"path"
+	"slices"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
@@ -11,6 +15,7 @@ import (
 	"ringkv/gateway/program"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership"
+	"ringkv/hashring/registry"
 )
 
 // fromConsulMeta is the member of a gateway's registration that has its -from-consul.
@@ -34,14 +39,26 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	moverKey := path.Join(path.Dir(membership.Key(g.Service)), "mover")
 	opt := migration.Options{Folders: g.cfg.fromConsul, ConsulKeys: consulproxy.Keys(g.cfg.consulKeys), MoverKey: moverKey,
 		Store: requests, Watcher: changes, Consul: agent, Sessions: g.Sessions, Router: router, Log: g.Log,
-		OtherGateways: g.otherGateways, Dissenters: g.dissenters, Outdated: g.Outdated(),
-		ReadConsulKey: g.ReadConsulKey}
+		OtherGateways: g.otherGateways, Listed: g.isListed, Outdated: g.Outdated(), ReadConsulKey: g.ReadConsulKey,
+		Dissenters: func(ctx context.Context, pins consulproxy.Keys) ([]string, error) {
+			return g.Dissenters(ctx, program.OwnersHash(g.cfg.fromConsul, pins))
+		}}
 	if trusted := g.Trust.String(); trusted != "none" {
 		opt.Trusted = trusted
 	}
 	m := migration.New(opt)
 	router.InConsul = m.InConsul
 	return m
+}
+
+// isListed reports whether Consul's catalog has this gateway as running, with its present flags.
+func (g *gateway) isListed(ctx context.Context) bool {
+	self := registry.Desired{Service: program.GatewayService(g.Service), ID: g.id}
+	options := &api.QueryOptions{Filter: fmt.Sprintf("Service.ID == %q", self.ServiceID())}
+	found, _, _ := g.Consul.Health().Service(self.Service, "", false, options.WithContext(ctx)) // none after an error
+	return slices.ContainsFunc(found, func(e *api.ServiceEntry) bool {
+		return e.Service != nil && e.Service.Meta[program.OwnersMeta] == g.ownersHash() && !registry.HasEnded(e)
+	})
 }
 
 // otherGateways returns the registered gateways that may be running with another -from-consul.

@@ -176,8 +176,9 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 			return err
 		}
 	}
-	acquires := q.Has("acquire") || q.Has("cas") && record.IsSemaphoreKey(q.key)
-	if migration != nil && s.owners != nil && r.Method == http.MethodPut && acquires {
+	acquires := migration != nil && s.owners != nil && r.Method == http.MethodPut &&
+		(q.Has("acquire") || q.Has("cas") && record.IsSemaphoreKey(q.key))
+	if acquires {
 		if err := s.owners.CheckAcquire(r, q.key, q.Get("acquire")); err != nil {
 			return err
 		}
@@ -185,6 +186,8 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if s.InConsul(q.key) {
 		if q.Has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")
+		} else if acquires {
+			return s.owners.AcquireInConsul(w, r, q.key, q.Get("acquire"), s.toConsul)
 		}
 		return s.toConsul(w, r)
 	}

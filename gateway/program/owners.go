@@ -39,7 +39,9 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	}
 	m := migration.New(migration.Options{IsNode: true, Store: requests, Watcher: changes, Consul: agent, Log: p.Log,
 		Sessions: p.Sessions, ReadConsulKey: p.ReadConsulKey,
-		Dissenters: func(ctx context.Context) ([]string, error) { return p.Dissenters(ctx, OwnersHash(nil, nil)) }})
+		Dissenters: func(ctx context.Context, pins consulproxy.Keys) ([]string, error) {
+			return p.Dissenters(ctx, OwnersHash(nil, pins))
+		}})
 	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -191,6 +192,22 @@ func lockInConsul(t *testing.T, c *Cluster) {
 			})
 		}
 	}
+	enterSemaphore := func(name string) error {
+		semaphore, err := c.consulClient(t, name).SemaphoreOpts(&api.SemaphoreOptions{Prefix: "locks/slots", Limit: 1,
+			Session: map[string]string{"g2": holder, "g1": rival}[name]})
+		if err == nil {
+			_, err = semaphore.Acquire(t.Context().Done())
+		}
+		return err
+	}
+	if err := enterSemaphore("g2"); err != nil {
+		t.Error(err)
+	}
+	ended, _, err := c.Consul.Client.Session().CreateNoChecks(&api.SessionEntry{LockDelay: time.Minute}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tryLock("g2", "locks/delayed", ended, "")
 	awaitStatus(http.StatusNotImplemented)
 	c.Stop(t, "g2")
 	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=")
@@ -198,6 +215,15 @@ func lockInConsul(t *testing.T, c *Cluster) {
 	for _, name := range []string{"n1", "g1"} {
 		tryLock(name, "locks/during", rival, "holds this lock in Consul")
 		tryLock(name, "locks/after", rival, "")
+	}
+	if err := enterSemaphore("g1"); !strings.Contains(fmt.Sprint(err), "holds this lock in Consul") {
+		t.Errorf("entering a semaphore that is full in Consul: %v", err)
+	}
+	if _, err := c.Consul.Client.Session().Destroy(ended, nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"n1", "g1"} {
+		tryLock(name, "locks/delayed", rival, "lock delay")
 	}
 }
 

@@ -60,6 +60,12 @@ var migrationBugs = []testedBug{
 	{bug{"new pin checked within a lease", migration + "pinlocks.go",
 		"l.pinnedSince.Add(leaseWait)", "l.pinnedSince.Add(drainTime)"},
 		migrationTests + "TestALateWatchGivesALock"},
+	{bug{"former pin checked within a lease", migration + "formerpins.go",
+		"t.decoded.Add(leaseWait)", "t.decoded"},
+		migrationTests + "TestTheLastGatewayWithAPin"},
+	{bug{"lease from during a move trusted", migration + "guard.go",
+		"l != nil && l.locate(spans).moving {", "false {"},
+		migrationTests + "TestALeaseFromDuringARelease"},
 }
 
 func TestEachBugOfMigrationIsNoticed(t *testing.T) {

@@ -37,6 +37,7 @@ type fakeConsul struct {
 	sessionName   string          // of all sessions
 	ended         map[string]bool // sessions; all others are alive
 	delayed       map[string]bool // keys with a lock delay
+	latency       atomic.Int64    // how long the next request takes to arrive, in nanoseconds
 	busy          atomic.Int64    // responses that are neither closed nor read to their end
 }
 
@@ -79,7 +80,17 @@ func (c *connection) Read(b []byte) (n int, err error) {
 
 func (c *connection) Close() error { c.free(); return nil }
 
+// ServeHTTP holds no lock while it writes to w, which may ask Consul again.
 func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	response := httptest.NewRecorder()
+	c.serve(response, r)
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	_, _ = response.Body.WriteTo(w)
+}
+
+func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
+	time.Sleep(time.Duration(c.latency.Swap(0)))
 	key, isKV := strings.CutPrefix(r.URL.Path, "/v1/kv/")
 	query := r.URL.Query()
 	if index := indexOf(query); isKV && index != 0 {
@@ -118,6 +129,8 @@ func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			op.Verb = consul.KVDeleteTree
 		case r.Method == http.MethodDelete:
 			op.Verb = consul.KVDelete
+		case query.Has("acquire"):
+			op.Verb, op.Session = consul.KVLock, query.Get("acquire")
 		case query.Has("cas"):
 			op.Verb = consul.KVCAS
 		}

@@ -3,6 +3,7 @@ package migration
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -61,15 +62,15 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		}
 		return nil
 	}
-	entering := t
+	entering, announced := t, false
 	if unannounced := t.unannounced(m.Folders); len(unannounced) > 0 {
 		if err := checkEmpty(unannounced); err != nil {
 			return rec, err
 		}
 		entering, err = m.edit(ctx, func(t *table) bool {
 			more := t.unannounced(m.Folders)
-			t.Entering = append(t.Entering, more...)
-			return len(more) > 0
+			t.Entering, announced = append(t.Entering, more...), len(more) > 0
+			return announced
 		})
 		if err != nil {
 			return rec, tableError(err)
@@ -77,8 +78,12 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	}
 	var doubt error
 	if len(entering.lacks(m.Folders)) > 0 { // otherwise another gateway has entered them
+		m.awaitListed(ctx)
 		poll.Pause(ctx, leaseWait)
 		doubt = checkEmpty(added)
+	}
+	if _, found := errors.AsType[*hiddenKey](doubt); doubt != nil && !found && !announced {
+		return rec, doubt // one failed list must not make a whole fleet begin again
 	}
 	lacking := false
 	rec, err = m.update(ctx, func(now *table) bool {

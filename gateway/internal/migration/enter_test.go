@@ -92,10 +92,9 @@ func TestAnEntryThatWasWithdrawnIsCheckedAgain(t *testing.T) {
 		node, slow, other := w.gateway(""), w.lazyGateway("app/"), w.lazyGateway("app/")
 		entry := slow.trap("change "+record.FoldersKey, 1)
 		read := slow.startUntil(entry, "GET /v1/kv/app/a")
-		other.trap("list app/", 0).result <- errNoQuorum
-		if _, err := other.read(w.t.Context()); err == nil {
-			t.Fatal("the check has passed without a list")
-		}
+		w.inRingkv("of unknown outcome", "app/b")
+		other.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+		w.nodes.Remove("app/b")
 		time.Sleep(time.Second)
 		node.ok("PUT /v1/kv/app/a mine")
 		entry.resume()

@@ -32,7 +32,9 @@ func (m *Migration) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	asking.Go(func() { m.askWhetherNeeded(ctx) })
-	asking.Go(func() { m.clearPins(ctx) })
+	for _, pin := range m.ConsulKeys {
+		asking.Go(func() { m.keepClear(ctx, pin) })
+	}
 	logged := ""
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
@@ -70,7 +72,7 @@ func (m *Migration) askWhetherNeeded(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		asking, cancel := context.WithTimeout(ctx, dissentInterval)
-		others, err := m.Dissenters(asking)
+		others, err := m.Dissenters(asking, m.ConsulKeys)
 		if cancel(); err == nil {
 			m.needed.Store(len(others) > 0)
 		}
@@ -165,7 +167,8 @@ func (m *Migration) refresh(ctx context.Context) error {
 	if err != nil {
 		return tableError(err)
 	}
-	if err = m.publish(ctx, rec); err == nil || m.last.Load() == nil { // without a layout, requests go by m.seen
+	// Without a layout, requests go by m.seen. A table that was lost takes no keys away.
+	if err = m.publish(ctx, rec); err == nil || m.last.Load() == nil || !rec.Exists() {
 		m.extendLease(began)
 	}
 	if err != nil {

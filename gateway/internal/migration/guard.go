@@ -98,12 +98,19 @@ var errMoved = unknownOutcome("the key moved between Consul and ringkv during th
 // rule it costs no round trip: see lease.go.
 func (m *Migration) checkWritten(ctx context.Context, s span) error {
 	if err := m.awaitLease(ctx); err != nil {
-		return err
+		return unknownOutcome(httpapi.ProblemOf(err).Detail)
 	}
 	if !m.covers(s) || inAny(m.Folders, s.name) {
 		return nil
 	}
-	if l, spans := m.last.Load(), []span{s}; l == nil || l.locate(spans).refused || l.holds(spans, reading) {
+	l, spans := m.last.Load(), []span{s}
+	if l != nil && l.locate(spans).moving { // the mover doesn't wait for leases that began after its claim
+		var err error
+		if l, err = m.read(ctx); err != nil {
+			return unknownOutcome(httpapi.ProblemOf(err).Detail)
+		}
+	}
+	if l == nil || l.locate(spans).refused || l.holds(spans, reading) {
 		return errMoved
 	}
 	return nil

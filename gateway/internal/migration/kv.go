@@ -130,15 +130,24 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		return err
 	}
 	for _, op := range ops {
-		if op.KV != nil && op.KV.Verb == consul.KVLock {
-			err = m.CheckAcquire(r, op.KV.Key, op.KV.Session)
-		} else if op.KV != nil && op.KV.Verb == consul.KVCAS && record.IsSemaphoreKey(op.KV.Key) {
-			err = m.CheckAcquire(r, op.KV.Key, "")
-		} else if op.KV != nil {
-			err = m.checkPins(r.Context(), op.KV.Key)
+		if op.KV == nil {
+			continue
+		}
+		key, session, acquires := op.KV.Key, op.KV.Session, op.KV.Verb == consul.KVLock
+		if op.KV.Verb == consul.KVCAS && record.IsSemaphoreKey(key) {
+			session, acquires = "", true
+		}
+		if acquires {
+			err = m.CheckAcquire(r, key, session)
+		} else {
+			err = m.checkPins(r.Context(), key)
 		}
 		if err != nil {
 			return err
+		} else if forward := local; acquires && m.ConsulKeys.Has(key) {
+			local = func(w http.ResponseWriter, r *http.Request) error {
+				return m.AcquireInConsul(w, r, key, session, forward)
+			}
 		}
 	}
 	if m.idle() {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
 )
 
 // This file bounds the age of the table by which a program acknowledges writes that it doesn't guard. The watch of the
@@ -21,6 +21,8 @@ const (
 	leaseWait = leaseTime + leaseTime/10
 	// renewTimeout is how long a renewal waits for the table's replicas before it asks Consul.
 	renewTimeout = 200 * time.Millisecond
+	// listedTimeout is how long a gateway waits for its registration, which may fail for good.
+	listedTimeout = 2 * time.Second
 )
 
 // leased reports whether the table is known as of less than leaseTime before t. The wall clock has to agree, since the
@@ -39,8 +41,8 @@ func (m *Migration) extendLease(began time.Time) {
 	}
 }
 
-// awaitLease follows a write. It returns nil when this program knows of each change of the table whose author may not
-// see that write. Otherwise the write's outcome is unknown.
+// awaitLease returns nil when this program knows of each change of the table whose author may have missed a write
+// from before the call.
 func (m *Migration) awaitLease(ctx context.Context) error {
 	written := time.Now()
 	if m.leased(written) {
@@ -55,7 +57,7 @@ func (m *Migration) awaitLease(ctx context.Context) error {
 		return nil
 	}
 	if _, err := m.read(ctx); err != nil && !m.leased(written) {
-		return unknownOutcome(httpapi.ProblemOf(err).Detail)
+		return err
 	}
 	return nil
 }
@@ -72,10 +74,24 @@ func (m *Migration) renewLease(ctx context.Context) {
 		}
 		return
 	}
+	if time.Since(m.refusedAt) < dissentInterval {
+		return
+	}
 	asking, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
 	began = time.Now()
-	if others, err := m.Dissenters(asking); err == nil && len(others) == 0 {
+	if others, err := m.Dissenters(asking, m.pinsBelow("")); err == nil && len(others) == 0 {
 		m.extendLease(began)
+	} else {
+		m.refusedAt = time.Now()
+	}
+}
+
+// awaitListed precedes the wait for leases. Until Consul lists this gateway, it would renew them.
+func (m *Migration) awaitListed(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, listedTimeout)
+	defer cancel()
+	for !m.Listed(ctx) && ctx.Err() == nil {
+		poll.Pause(ctx, firstInterval)
 	}
 }

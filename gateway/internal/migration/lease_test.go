@@ -88,15 +88,38 @@ func TestWritesReadTheTableOnceForEachLease(t *testing.T) {
 	})
 }
 
+// The write begins before the node knows of the move, and ends within a lease that began during the move.
+func TestALeaseFromDuringAReleaseAcknowledgesNoWriteBehindIt(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.gateway("app/")
+		g.ok(adoptApp)
+		node, release := w.deafGateway(), g.start(releaseApp)
+		time.Sleep(leaseTime - 50*time.Millisecond)
+		slow := node.trap("put app/a", 0)
+		write := node.startUntil(slow, "PUT /v1/kv/app/a mine")
+		time.Sleep(60 * time.Millisecond)
+		node.ok("PUT /v1/kv/x 1")
+		release.want(http.StatusOK)
+		slow.resume()
+		write.wantUnknown()
+	})
+}
+
+func (g *gateway) loseTable() {
+	g.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+		if key == record.FoldersKey {
+			return errNoQuorum
+		}
+		return nil
+	})
+}
+
 func TestWithoutTheTablesReplicasConsulRenewsTheLease(t *testing.T) {
 	inWorld(t, func(w *world) {
+		w.gateway("")
 		g := w.deafGateway()
-		g.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
-			if key == record.FoldersKey {
-				return errNoQuorum
-			}
-			return nil
-		})
+		g.others, g.othersPins = []string{"g1"}, w.pins // which g knows from the table
+		g.loseTable()
 		time.Sleep(leaseTime)
 		g.ok("PUT /v1/kv/a 1")
 
@@ -104,8 +127,47 @@ func TestWithoutTheTablesReplicasConsulRenewsTheLease(t *testing.T) {
 		g.trap("dissenters", 0).result <- notReady("no leader")
 		g.start("PUT /v1/kv/a 2").wantUnknown()
 
-		g.others = []string{"g1"}
-		g.start("PUT /v1/kv/a 3").wantUnknown()
+		time.Sleep(leaseTime)
+		g.othersPins = nil
+		g.count("")
+		for range 10 {
+			g.want("PUT /kv/a 3", http.StatusGatewayTimeout, "outcome_unknown")
+		}
+		if n := g.count("dissenters"); n != 1 {
+			t.Errorf("Consul was asked %d times in one moment", n)
+		}
 		g.wantValue("a", "3")
+	})
+}
+
+func TestAGatewayWaitsForTheLeasesFromBeforeItsRegistration(t *testing.T) {
+	inWorld(t, func(w *world) {
+		node, g := w.deafGateway(), w.lazyGateway("app/")
+		node.loseTable()
+		g.unlisted.Store(true)
+		g.follow()
+		time.Sleep(listedTimeout * 3 / 4)
+		node.ok("PUT /v1/kv/app/a mine")
+		g.unlisted.Store(false)
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+	})
+}
+
+// Consul would go on renewing the leases of the other gateways, since they have the same flags.
+func TestAReleaseWithoutACopyTakesNoFolderOutsideTheFlag(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("app/").ok(adoptApp)
+		w.gateway("web/").ok(releaseApp+"&no-copy", `"already": true`)
+	})
+}
+
+func TestAFlagThatCannotBeEnteredAgainFailsNoOtherWrites(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.lazyGateway("app/")
+		g.ok("PUT /v1/kv/x 1")
+		w.nodes.Remove(record.FoldersKey)
+		w.inRingkv("restored", "app/a")
+		time.Sleep(leaseTime)
+		g.ok("PUT /v1/kv/x 2")
 	})
 }

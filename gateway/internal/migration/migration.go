@@ -74,8 +74,11 @@ type Options struct {
 
 	// OtherGateways returns the running gateways whose -from-consul differs.
 	OtherGateways func(context.Context) ([]string, error)
-	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
-	Dissenters func(context.Context) ([]string, error)
+	// Dissenters returns those whose -from-consul differs, or whose -consul-keys isn't pins, without gateways of
+	// release 0.4.
+	Dissenters func(ctx context.Context, pins consulproxy.Keys) ([]string, error)
+	// Listed reports whether Consul lists this gateway as running.
+	Listed func(context.Context) bool
 	// Outdated is as in consulkv.Options. While the cluster can't store locks, a held one doesn't move, and a key's
 	// LockIndex isn't copied.
 	Outdated func(context.Context) (string, error)
@@ -96,8 +99,9 @@ type Migration struct {
 	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
 	needed       atomic.Bool               // Consul says that some gateway leaves other keys to it than this program
 
-	lease    atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
-	renewing singleflight.Group
+	lease     atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
+	renewing  singleflight.Group
+	refusedAt time.Time // when Consul last failed to renew the lease; guarded by renewing
 
 	dropping sync.Mutex // held while dropPins asks Consul
 	askedAt  time.Time  // when it last did

@@ -59,6 +59,10 @@ type mover struct {
 	consulIndex  uint64    // the highest index of the lists of the last pass
 	newest       time.Time // time of the folder's newest version in ringkv
 
+	// These are for strays.go.
+	begunBefore map[string]int // the table's Begun without this move
+	hasCopied   bool           // this move may have written keys in ringkv
+
 	// These are for locks.go.
 	isLast       bool                   // the folder is closed
 	noLocks      string                 // why the cluster can't store locks; empty if it can
@@ -160,7 +164,7 @@ func (v *mover) isDone() bool {
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 	if v.layout, err = v.read(ctx); err == nil {
-		err = v.findEmpty(ctx)
+		v.begunBefore, err = v.layout.table.Begun, v.findEmpty(ctx)
 	}
 	if err != nil {
 		return false, err
@@ -214,7 +218,7 @@ func (v *mover) run(ctx context.Context) (result, error) {
 		return res, nil
 	}
 	// Cancelling also decides a switch whose outcome was unknown.
-	t, cancelErr := v.edit(ctx, cancelMove(v.ID))
+	t, cancelErr := v.edit(ctx, v.cancel)
 	if cancelErr == nil {
 		v.noteEnd(ctx, t)
 	}
@@ -269,7 +273,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 			return res, false, err
 		}
 		if copies == 1 { // later passes meet this mover's own copies
-			res.strays = copied.strays
+			res.strays, v.replaces = copied.strays, true
 		}
 		if copied.Copies+copied.Deletes <= manyWrites || copies == maxCopies {
 			break

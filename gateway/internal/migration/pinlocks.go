@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	consul "github.com/hashicorp/consul/api"
-
-	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
@@ -34,10 +31,16 @@ const (
 // CheckAcquire returns an error if session couldn't acquire key in the store that had it before -consul-keys changed.
 // Without a session, it checks a compare-and-set, by which a client may take a slot of a semaphore.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
-	if m.ConsulKeys.Has(key) {
+	pinned := m.ConsulKeys.Has(key)
+	if !pinned {
+		if err := m.admit(r.Context()); err != nil {
+			return err
+		}
+	}
+	if err := m.awaitLease(r.Context()); err != nil {
+		return withoutEffect("", err)
+	} else if pinned {
 		return m.checkFreeInRingkv(r, key, session)
-	} else if err := m.admit(r.Context()); err != nil {
-		return err
 	} else if err := m.checkPins(r.Context(), key); err != nil {
 		return err
 	}
@@ -77,7 +80,7 @@ func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) erro
 		return nil
 	}
 	l, err := m.awaitPins(r.Context())
-	if err != nil || l.storeOf(key) == inConsul { // then ringkv has an old copy at most
+	if err != nil || l.wasReleased(key) {
 		return err
 	}
 	rec, err := m.Store.Get(r.Context(), key, consistent)
@@ -90,6 +93,13 @@ func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) erro
 			"again when their sessions and lock delays have ended")
 	}
 	return err
+}
+
+// wasReleased reports whether ringkv has an old copy of key at most. The first entry of a folder says nothing of its
+// pinned keys.
+func (l *layout) wasReleased(key string) bool {
+	_, entry, _ := l.owners.of(key)
+	return entry.In == inConsul && entry.Turn > 0
 }
 
 // awaitPins returns the layout once Run has entered -consul-keys, and other programs have had time to see that.
@@ -119,18 +129,26 @@ func (m *Migration) after(ctx context.Context, published <-chan struct{}) *layou
 	return m.last.Load()
 }
 
-// clearPins marks this gateway's pins as clear, until ctx is done. From then on their locks don't need the nodes.
-func (m *Migration) clearPins(ctx context.Context) {
+// keepClear marks one of this gateway's pins as clear, until ctx is done. From then on its locks don't need the nodes.
+func (m *Migration) keepClear(ctx context.Context, pin string) {
 	backoff := poll.Backoff{First: retryInterval, Last: time.Minute, Random: rand.Float64}
 	for m.after(ctx, m.known); ctx.Err() == nil; {
 		l := m.last.Load()
-		pins := without(m.ConsulKeys, l.table.ClearPins)
-		if len(pins) == 0 || l.pinnedSince.IsZero() || m.clearPin(ctx, pins[0]) == nil {
+		if slices.Contains(l.table.ClearPins, pin) || l.pinnedSince.IsZero() || m.clearPin(ctx, pin) == nil {
 			m.after(ctx, l.replaced)
 		} else { // acquisitions go on looking in ringkv, and report what fails
 			poll.Pause(ctx, backoff.Next())
 		}
 	}
+}
+
+// isInUse reports whether ringkv's record is a lock or a semaphore that some session holds, or may hold.
+func (m *Migration) isInUse(ctx context.Context, rec *record.Record) bool {
+	if locked := rec.Locked(m.Router.Now()); locked || !record.IsSemaphoreKey(rec.Key) {
+		return locked
+	}
+	taken, err := m.isTaken(ctx, rec.Value, "", "")
+	return taken || err != nil
 }
 
 // clearPin waits until ringkv has no lock under a pin, and notes that in the table.
@@ -143,7 +161,7 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 	listed := time.Now()
 	for err == nil && len(locked) > 0 {
 		var rec record.Record
-		if rec, err = m.Store.Get(ctx, locked[0], consistent); err == nil && rec.Locked(m.Router.Now()) {
+		if rec, err = m.Store.Get(ctx, locked[0], consistent); err == nil && m.isInUse(ctx, &rec) {
 			poll.Pause(ctx, lockInterval)
 			err = ctx.Err()
 		} else {
@@ -193,7 +211,7 @@ func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder strin
 	prefix, _, _ := strings.Cut(pin, "*")
 	prefix = max(prefix, folder) // the longer one
 	scan, values := kv.Scanner{From: m.Store, Prefix: prefix}, kv.NewFetcher(m.Store, consistent, mem)
-	scan.Omit = func(key string) bool { return !consulproxy.Keys{pin}.Has(key) || l.storeOf(key) == inConsul }
+	scan.Omit = func(key string) bool { return !consulproxy.Keys{pin}.Has(key) || l.wasReleased(key) }
 	for page, err := range scan.Pages(ctx) {
 		if err != nil {
 			return nil, err
@@ -201,91 +219,10 @@ func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder strin
 		for rec, err := range values.Records(ctx, page.Keys) {
 			if err != nil {
 				return nil, err
-			} else if rec.Locked(m.Router.Now()) {
+			} else if m.isInUse(ctx, rec) {
 				locked = append(locked, rec.Key)
 			}
 		}
 	}
 	return locked, nil
-}
-
-// endPins notes pins as former ones. They stay so for good, since ringkv's own token may not list their keys in Consul.
-func (t *table) endPins(pins consulproxy.Keys) {
-	if t.ClearPins = without(t.ClearPins, pins); t.FormerPins == nil {
-		t.FormerPins = map[string]int{}
-	}
-	for _, pin := range pins {
-		t.FormerPins[pin] = t.Folders.lastTurn()
-	}
-}
-
-// leftInConsul reports whether ringkv has got key by the end of a pin. A later adoption has brought its lock along.
-func (t *table) leftInConsul(key string, flag Folders) bool {
-	for pin, turn := range t.FormerPins {
-		if (consulproxy.Keys{pin}).Has(key) {
-			if _, entry, _ := t.Folders.of(key); entry.Turn <= turn && (entry.In != inConsul || !inAny(flag, key)) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// checkLockLeftInConsul refuses a release that would take a lock from a holder that checkFreeInConsul protects. Either
-// copy may be nil.
-func (v *mover) checkLockLeftInConsul(theirs *consul.KVPair, ours *record.Record) error {
-	if theirs == nil || theirs.Session == "" || isMoversLock(theirs) ||
-		ours != nil && strings.EqualFold(theirs.Session, ours.Holder()) ||
-		!v.seen.Load().leftInConsul(theirs.Key, v.Folders) {
-		return nil
-	}
-	return refuseKey("the lock %s is still held in Consul, where -consul-keys kept it: stop its holder, or delete the "+
-		"key in Consul", theirs.Key)
-}
-
-func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
-	if t := m.seen.Load(); t == nil || !t.leftInConsul(key, m.Folders) || len(key) > httpapi.MaxKey {
-		return nil
-	}
-	err := m.Router.May(r, access.Write, key)
-	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
-		return nil // the handler refuses it in Consul's words
-	}
-	var old consul.KVPair
-	if err == nil {
-		old, err = m.readLeftInConsul(r, key)
-	}
-	var delays []string
-	if err == nil && session != "" && old.Session == "" {
-		delays, err = m.agentFor(r).delayed(r.Context(), []string{key})
-	}
-	if err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden { // only the lock delay needs a right to write
-		return withoutEffect("can't tell whether this lock is still held in Consul, where -consul-keys kept it: ", err)
-	} else if len(delays) > 0 {
-		return notReady("this lock has just lost its session in Consul, where -consul-keys kept it: try again when its " +
-			"lock delay has passed, as a rule after 15 seconds")
-	}
-	taken, err := m.isTaken(r.Context(), old.Value, old.Session, session)
-	if taken {
-		return notReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holders, or " +
-			"delete the key in Consul")
-	}
-	return err
-}
-
-// readLeftInConsul reads a key with the client's token. A client of -trust may have none, and then ringkv's own is tried.
-func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair, error) {
-	var found []consul.KVPair
-	err := m.agentFor(r).get(r.Context(), keyURL(key), &found)
-	if len(found) > 0 {
-		return found[0], err
-	} else if err == nil || httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
-		return consul.KVPair{}, err
-	}
-	pair, err := m.ReadConsulKey(r.Context(), key)
-	if err != nil {
-		return consul.KVPair{}, notReady("send a token that may write the key there, or let ringkv's own token read it "+
-			"(%.150v)", err)
-	}
-	return *cmp.Or(pair, new(consul.KVPair)), nil
 }

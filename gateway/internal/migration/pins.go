@@ -70,6 +70,7 @@ func (m *Migration) addPins(ctx context.Context, l *layout) error {
 	if len(without(m.ConsulKeys, l.table.Pins)) == 0 || l.table.Format == 0 { // 0: the key has a client's value
 		return nil
 	}
+	m.awaitListed(ctx)
 	_, err := m.update(ctx, func(t *table) bool {
 		missing := without(m.ConsulKeys, t.Pins)
 		t.Pins = append(t.Pins, missing...)
@@ -97,7 +98,7 @@ func (m *Migration) dropPins(ctx context.Context) {
 	defer func() { m.askedAt = time.Now() }()
 	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
-	if others, err := m.Dissenters(ctx); err != nil || len(others) > 0 {
+	if others, err := m.Dissenters(ctx, m.ConsulKeys); err != nil || len(others) > 0 {
 		return
 	}
 	// The read publishes whatever has come of the update.

@@ -3,11 +3,13 @@ package migration
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
@@ -222,6 +224,48 @@ func TestASemaphoreGetsNoFurtherHoldersAfterAChangeOfPins(t *testing.T) {
 				g.ok("PUT /v1/kv/locks/s/.lock?cas=0 {}", "true")
 			})
 		}
+	}
+}
+
+func TestAPinThatComesWithAFolderGivesALockNoSecondHolder(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deafGateway().ok("PUT /v1/kv/locks/a?acquire="+first, "true")
+		g := w.gateway("*")
+		g.local = true
+		time.Sleep(2 * maxLockDelay)
+		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv")
+	})
+}
+
+func TestAPinIsNotClearWhileASemaphoreHasHolders(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv(`{"Limit":1,"Holders":{"`+first+`":true}}`, "s/.lock")
+		w.pins = []string{"*/.lock", "locks/"}
+		w.gateway("")
+		if time.Sleep(2 * maxLockDelay); !slices.Equal(w.table().ClearPins, consulproxy.Keys{"locks/"}) {
+			t.Errorf("the clear pins are %q", w.table().ClearPins)
+		}
+	})
+}
+
+// A gateway that shuts down is no longer in Consul's catalog, and still serves.
+func TestTheLastGatewayWithAPinGivesALockNoSecondHolder(t *testing.T) {
+	for _, line := range acquisitions("locks/a", second) {
+		eachDelay(t, func(w *world, delay time.Duration) {
+			last := w.lazyGateway("")
+			last.local = true
+			last.withPinsEntered()
+			if err := last.clearPin(w.t.Context(), "locks/"); err != nil {
+				w.t.Fatal(err)
+			}
+			w.consul.latency.Store(int64(delay))
+			inConsul := last.start(line).wantWaiting()
+			w.pins = nil
+			inRingkv := w.lazyGateway("").follow().start("PUT /v1/kv/locks/a?acquire=" + first)
+			if a, b := inConsul.acknowledged(), inRingkv.acknowledged(); a && b {
+				w.t.Error("both stores have granted the lock")
+			}
+		})
 	}
 }
 

@@ -135,7 +135,8 @@ func (v *mover) declare(t *table) (changed bool) {
 		t.Entering, changed = left, len(left) < len(t.Entering)
 	}
 	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
-		if strings.HasPrefix(folder, v.Folder) && present.In != v.To && (present.In != inRingkv || v.isEmpty) {
+		if strings.HasPrefix(folder, v.Folder) && present.In != v.To &&
+			(present.In != inRingkv || v.isEmpty && inAny(v.Folders, folder)) {
 			return next
 		}
 		return present

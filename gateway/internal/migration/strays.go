@@ -2,8 +2,10 @@ package migration
 
 import (
 	"context"
-	"slices"
+	"maps"
+	"strings"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/record"
 )
 
@@ -39,12 +41,23 @@ func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (str
 func (l *layout) isStray(rec record.Record) bool {
 	_, entry, _ := l.owners.of(rec.Key)
 	freed := rec.Lock != nil && rec.Holder() == "" // the nodes do that to the old copy of a lock
+	for pin, turn := range l.table.FormerPins {
+		if turn >= entry.Turn && (consulproxy.Keys{pin}).Has(rec.Key) { // the release may have left it out
+			return true
+		}
+	}
 	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !freed
 }
 
 // protectsStrays reports whether strays are an obstacle. After an adoption that has failed, they are its own copies.
 func (v *mover) protectsStrays(key string) bool {
-	return v.To == inRingkv && !v.replaces && !inAny(v.layout.table.Begun, key)
+	_, entry, _ := v.layout.owners.of(key)
+	for folder, turn := range v.begunBefore {
+		if strings.HasPrefix(key, folder) && entry.Turn <= turn {
+			return false
+		}
+	}
+	return v.To == inRingkv && !v.replaces
 }
 
 // noteStray counts a stray that the move replaces, or refuses that.
@@ -58,7 +71,7 @@ func (v *mover) noteStray(key string, res *result) error {
 
 // checkStrays refuses a move before its first write if that would replace a stray.
 func (v *mover) checkStrays(ctx context.Context) error {
-	if v.noCopy || !v.protectsStrays(v.Folder) {
+	if v.noCopy || v.To != inRingkv || v.replaces {
 		return nil
 	}
 	key, err := v.strayKey(ctx, v.layout, v.Folder)
@@ -70,12 +83,24 @@ func (v *mover) checkStrays(ctx context.Context) error {
 
 // noteBegun marks the folder of an adoption before its first copy.
 func (v *mover) noteBegun(t *table) {
-	if v.To == inRingkv && !v.noCopy {
-		t.Begun = outermost(append(t.Begun, v.Folder))
+	if v.begunBefore = maps.Clone(t.Begun); v.To == inRingkv && !v.noCopy {
+		if t.Begun == nil {
+			t.Begun = map[string]int{}
+		}
+		t.Begun[v.Folder] = t.Folders.lastTurn()
 	}
 }
 
-// forgetBegun removes the marks of the folders that have switched.
+// forgetBegun removes the marks of the folders that an adoption has brought.
 func (v *mover) forgetBegun(t *table) {
-	t.Begun = slices.DeleteFunc(t.Begun, func(folder string) bool { return inAny([]string{v.Folder}, folder) })
+	maps.DeleteFunc(t.Begun, func(folder string, _ int) bool { return v.To == inRingkv && strings.HasPrefix(folder, v.Folder) })
+}
+
+// cancel is the edit that ends this move without a switch. If it has copied nothing, it leaves no mark.
+func (v *mover) cancel(t *table) bool {
+	own := cancelMove(v.ID)(t)
+	if own && !v.hasCopied {
+		t.Begun = v.begunBefore
+	}
+	return own
 }

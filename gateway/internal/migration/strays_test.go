@@ -57,3 +57,50 @@ func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
 		a.ok(adoptApp)
 	})
 }
+
+func TestAnAdoptionThatHasCopiedNothingLeavesStraysProtected(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.trap("GET /v1/kv/"+moverKey, 0).result <- notReady("no leader")
+		a.want(adoptApp, http.StatusServiceUnavailable)
+		w.inRingkv("only copy", "app/s")
+		a.want(adoptApp, http.StatusConflict, "-replace")
+	})
+}
+
+func TestAFailedAdoptionCountsUntilItsFolderSwitches(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("old", "app/x/a", "app/y/a")
+		g := w.gateway("*")
+		g.beforeStep(drainStep).result <- errNoQuorum
+		g.want("POST /folders?folder=&to=ringkv", http.StatusServiceUnavailable)
+		g.ok("POST /folders?folder=app/y/&to=ringkv")
+		g.ok("POST /folders?folder=&to=consul")
+		g.ok("PUT /v1/kv/app/x/a new")
+		g.ok("POST /folders?folder=app/x/&to=ringkv")
+		w.inRingkv("only copy", "app/y/s")
+		g.want(adoptApp, http.StatusConflict, "app/y/s")
+	})
+}
+
+func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		fence := a.trap("GET /v1/kv/"+moverKey, 0)
+		move := a.startUntil(fence, adoptApp)
+		w.inRingkv("only copy", "app/s")
+		fence.resume()
+		move.want(http.StatusConflict, "app/s")
+	})
+}
+
+func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = []string{"app/p/"}
+		g := w.lazyGateway("app/")
+		g.withPinsEntered()
+		g.ok(adoptApp)
+		g.ok("PUT /kv/app/p/a mine")
+		g.ok(releaseApp)
+		w.pins = nil
+		w.gateway("app/").want(adoptApp, http.StatusConflict, "app/p/a")
+	})
+}

@@ -32,8 +32,9 @@ type table struct {
 	Enforced Folders `json:"enforced,omitempty"`
 	// Entering are the folders of -from-consul that bind all programs until a gateway has checked them: see enter.go.
 	Entering Folders `json:"entering,omitempty"`
-	// Begun are the folders in which ringkv may have copies of an adoption that hasn't ended: see strays.go.
-	Begun Folders `json:"begun,omitempty"`
+	// Begun are the folders in which ringkv may have copies of an adoption that hasn't ended, each with the table's
+	// last turn at that time: see strays.go.
+	Begun map[string]int `json:"begun,omitempty"`
 	// Pins are the entries of -consul-keys: see pins.go.
 	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
 	// ClearPins are those of them under which ringkv has no lock left: see pinlocks.go.
@@ -43,7 +44,8 @@ type table struct {
 	// Ties are the keys that must stay in one store: see ties.go.
 	Ties ties `json:"ties,omitempty"`
 
-	version record.Version // of the record that it was decoded from
+	version record.Version // the version of the record that had this table
+	decoded time.Time      // when this program decoded that record
 }
 
 // binding returns the folders in which all programs obey the table.
@@ -133,7 +135,7 @@ func decodeTable(rec record.Record) (*table, error) {
 	if !rec.Exists() {
 		return &table{Format: tableFormat, Folders: owners{}}, nil
 	}
-	t := &table{version: versionOf(rec)}
+	t := &table{version: versionOf(rec), decoded: time.Now()}
 	err := json.Unmarshal(rec.Value, t)
 	if t.Format > tableFormat {
 		return nil, notReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)

@@ -7,8 +7,10 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,10 +90,12 @@ func (w *world) table() *table {
 // A gateway has the routes that the program mounts.
 type gateway struct {
 	*Migration
-	t      *testing.T
-	calls  *sync.WaitGroup
-	others []string // gateways with another flag
-	local  bool     // its clients are on its own machine
+	t          *testing.T
+	calls      *sync.WaitGroup
+	others     []string         // gateways with another flag
+	othersPins consulproxy.Keys // the -consul-keys of others, if that is all in which they differ
+	unlisted   atomic.Bool      // Consul lacks its registration
+	local      bool             // its clients are on its own machine
 
 	mu     sync.Mutex
 	events []string
@@ -140,8 +144,14 @@ func (w *world) lazyGateway(flag string) *gateway {
 			return nil, nil
 		},
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
-		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
-		Outdated:      func(context.Context) (string, error) { return "", nil }})
+		Dissenters: func(_ context.Context, pins consulproxy.Keys) ([]string, error) {
+			if g.othersPins != nil && slices.Equal(pins, g.othersPins) {
+				return nil, g.event("dissenters")
+			}
+			return g.others, g.event("dissenters")
+		},
+		Listed:   func(context.Context) bool { return !g.unlisted.Load() },
+		Outdated: func(context.Context) (string, error) { return "", nil }})
 	router.InConsul = g.InConsul
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
