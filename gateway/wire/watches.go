@@ -1,7 +1,8 @@
 package wire
 
 import (
-	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,56 +39,83 @@ type Watcher interface {
 // use.
 type Watches struct {
 	watcher Watcher
-	ctx     context.Context // parent context of all watches
-	end     context.CancelFunc
-	ending  sync.WaitGroup
 	limit   *limits.Limit // reports that maxWatches was reached; may be nil
 
-	mu   sync.Mutex                      // guards open
-	open map[*Request]context.CancelFunc // cancel function of each open watch
+	mu   sync.Mutex // guards open
+	open map[*Request]openWatch
+}
+
+type openWatch struct {
+	tell   func()
+	expiry *time.Timer
+	forget func() // nil while the Watcher is being asked
 }
 
 // NewWatches returns Watches that get their reports from w.
-func NewWatches(w Watcher) *Watches {
-	ws := &Watches{watcher: w, open: map[*Request]context.CancelFunc{}}
-	ws.ctx, ws.end = context.WithCancel(context.Background())
-	return ws
+func NewWatches(w Watcher) *Watches { return &Watches{watcher: w, open: map[*Request]openWatch{}} }
+
+// Add watches what req names. It calls tell once: see Watcher. tell must not block, since the goroutine that has stored
+// the change calls it. So a report leaves in one packet with the answer to that write.
+//
+// If there are too many watches, another one is answered, as if there were a change. Most are of clients that have
+// gone. A gateway whose clients still wait reads again, and sends a new watch.
+func (ws *Watches) Add(req *Request, tell func()) {
+	if other := ws.surplus(); other != nil {
+		ws.limit.Reached()
+		ws.end(other)()
+	}
+	changed := func() { ws.end(req)() }
+	ws.mu.Lock()
+	ws.open[req] = openWatch{tell: tell, expiry: time.AfterFunc(watchTime, changed)}
+	ws.mu.Unlock()
+
+	forget := ws.watcher.Watch(req, changed)
+	ws.mu.Lock()
+	w, open := ws.open[req]
+	if w.forget = forget; open {
+		ws.open[req] = w
+	}
+	ws.mu.Unlock()
+	if !open {
+		forget()
+	}
 }
 
-// Add watches what req names. It calls tell once: see Watcher. If there are too many watches,
-// another one is answered, as if there were a change. Most are of clients that have gone. A gateway
-// whose clients still wait reads again, and sends a new watch.
-func (ws *Watches) Add(req *Request, tell func()) {
-	ctx, changed := context.WithTimeout(ws.ctx, watchTime)
+// surplus returns some watch if there is no room for another, or else nil.
+func (ws *Watches) surplus() *Request {
 	ws.mu.Lock()
+	defer ws.mu.Unlock()
 	if len(ws.open) >= maxWatches {
-		ws.limit.Reached()
-		for other, end := range ws.open {
-			delete(ws.open, other)
-			end()
-			break
+		for req := range ws.open {
+			return req
 		}
 	}
-	ws.open[req] = changed
+	return nil
+}
+
+// end ends a watch, and returns its tell. If the watch has ended before, the result does nothing.
+func (ws *Watches) end(req *Request) (tell func()) {
+	ws.mu.Lock()
+	w, open := ws.open[req]
+	delete(ws.open, req)
 	ws.mu.Unlock()
-	forget := ws.watcher.Watch(req, changed)
-	ws.ending.Add(1)
-	context.AfterFunc(ctx, func() {
-		defer ws.ending.Done()
-		forget()
-		ws.mu.Lock()
-		delete(ws.open, req)
-		ws.mu.Unlock()
-		if ws.ctx.Err() == nil {
-			tell()
-		}
-	})
+	if !open {
+		return func() {}
+	}
+	if w.expiry.Stop(); w.forget != nil {
+		w.forget()
+	}
+	return w.tell
 }
 
 // forget ends all watches, and calls no tell. Add must not be called any more.
 func (ws *Watches) forget() {
-	ws.end()
-	ws.ending.Wait()
+	ws.mu.Lock()
+	all := slices.Collect(maps.Keys(ws.open))
+	ws.mu.Unlock()
+	for _, req := range all {
+		ws.end(req)
+	}
 }
 
 // watch takes an OpWatch, on the node's side.

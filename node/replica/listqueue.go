@@ -15,6 +15,8 @@ const (
 	// queue would outlast the gateways' timeouts, and all work would be in vain. Later pages have twice
 	// the room, so that lists which have begun come to an end.
 	maxNewLists = 1024
+	// fewChanges is how many keys of a change feed take less time to read than waking another goroutine does.
+	fewChanges = 4
 )
 
 // A listQueue bounds the pages of lists that wait. A fleet of gateways may ask at the same moment.
@@ -25,8 +27,13 @@ type listQueue struct {
 	full  *limits.Limit
 }
 
-// startList answers an OpList from another goroutine, since the connection has other requests.
+// startList answers an OpList. Unless that is quick, another goroutine does it, since the connection has other requests.
 func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
+	// Only a connection sets Brief here. The node's own coordinator must stay free to hedge if the disk is slow.
+	if req.Brief && req.List.Since != (wire.Cursor{}) && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
+		respond(r.changes(req))
+		return
+	}
 	work := func(context.Context) { respond(r.changes(req)) }
 	if req.List.Since == (wire.Cursor{}) {
 		most := int64(maxNewLists)

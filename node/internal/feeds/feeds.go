@@ -105,6 +105,16 @@ func (fs *Set) Since(prefix string, from wire.Cursor) (keys []string, next wire.
 	return keys, f.next
 }
 
+// Behind returns how many keys Since would return at most, if nothing is stored meanwhile.
+func (fs *Set) Behind(prefix string, from wire.Cursor) uint64 {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.byPrefix[prefix]; f != nil && f.next.Feed == from.Feed {
+		return f.next.Seq - from.Seq + uint64(len(fs.storing))
+	}
+	return 0
+}
+
 // Begin announces the records that the committer is about to store.
 func (fs *Set) Begin(recs []record.Record) {
 	fs.mu.Lock()
