@@ -132,6 +132,9 @@ func (c *Clock) Latest() time.Time {
 // that of a machine that was suspended. The error says that too few nodes answer to tell which time is right.
 // There is none if no node has answered since the start: requests then fail for lack of a quorum.
 func (c *Clock) Await(ctx context.Context) error {
+	if c.isChecked() && c.confirmed.Load() == 0 && c.Offset() == 0 { // the usual case reads the clock once
+		return nil
+	}
 	if !c.isChecked() || c.hasJumped() {
 		c.awaitComparison(ctx)
 	}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 	"sync"
@@ -55,14 +54,26 @@ type batch struct {
 	before, after verdicts
 }
 
-// buffers spares a stream a buffer of its own while it waits.
-var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 8<<10) }}
+// These spare a stream memory of its own while it waits.
+var (
+	batches = sync.Pool{New: func() any { return new(batch) }}
+	buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 8<<10) }}
+)
+
+func (b *batch) free() {
+	if b.out != nil {
+		b.out.Reset(nil)
+		buffers.Put(b.out)
+	}
+	*b = batch{}
+	batches.Put(b)
+}
 
 // open returns the writer for lines. Once it is called, the batch is sent, even if it stays empty.
 func (b *batch) open() *bufio.Writer {
 	if b.out == nil {
 		b.out = buffers.Get().(*bufio.Writer)
-		b.out.Reset(b.w)
+		b.out.Reset(b.body)
 	}
 	return b.out
 }
@@ -78,14 +89,9 @@ func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) err
 	if err == nil && (b.out != nil || b.Quiet && !b.isQuiet) {
 		b.isQuiet, err = b.Quiet, b.write(b.appendEnd(b.open().AvailableBuffer()))
 	}
-	if b.out == nil {
-		return err
+	if b.out != nil && (err == nil || httpapi.Begun(b.w)) { // an error gets a status, or a line of its own
+		err = cmp.Or(err, b.out.Flush())
 	}
-	if err == nil || httpapi.Begun(b.w) { // an error gets a status, or a line of its own
-		err = cmp.Or(err, b.out.Flush(), http.NewResponseController(b.w).Flush())
-	}
-	b.out.Reset(nil)
-	buffers.Put(b.out)
 	return err
 }
 

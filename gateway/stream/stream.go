@@ -13,6 +13,7 @@ package stream
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -28,6 +29,7 @@ import (
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/watch"
+	"ringkv/hashring/poll"
 )
 
 // Options are the dependencies of the route. Only Watcher and History are required.
@@ -76,7 +78,7 @@ func Mount(r *httpapi.Router, o Options) {
 }
 
 func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
-	st := &stream{server: s, w: w}
+	st := &stream{server: s, w: w, body: httpapi.Unbuffered(w, r)}
 	if r.URL.Path != route || httpapi.HasKeyInQuery(r, route) {
 		if st.folder, err = httpapi.PathKey(r, route); err != nil {
 			return err
@@ -110,6 +112,7 @@ type stream struct {
 	*server
 	request
 	w        http.ResponseWriter
+	body     io.Writer
 	folder   string
 	client   access.Client
 	turn     int // see Options.Owned; from before the first read
@@ -153,8 +156,9 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 		return err
 	}
 	defer s.Watcher.Keep(spec)()
-	heartbeats := time.NewTicker(s.heartbeat)
-	defer heartbeats.Stop()
+	due := make(chan struct{}, 1) // to select on a timer's own channel would cost each batch two changes of a heap
+	heartbeat := time.AfterFunc(s.heartbeat, func() { poll.Wake(due) })
+	defer heartbeat.Stop()
 	for {
 		fill := (*batch).difference
 		select {
@@ -162,7 +166,8 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 			return ctx.Err()
 		case <-s.changed:
 		case <-s.moved:
-		case <-heartbeats.C:
+		case <-due:
+			heartbeat.Reset(s.heartbeat)
 			if err := s.follower.Refresh(ctx, heartbeatAge); err != nil {
 				return err
 			}
@@ -190,7 +195,10 @@ func (s *stream) step(ctx context.Context, fill func(*batch, context.Context) er
 		return err
 	}
 	s.changed = step.Changed
-	if err := (&batch{stream: s, Step: step}).send(ctx, fill); err != nil {
+	b := batches.Get().(*batch)
+	*b = batch{stream: s, Step: step}
+	defer b.free()
+	if err := b.send(ctx, fill); err != nil {
 		return err
 	}
 	s.noteSent(consulkv.ListIndex(0, watch.Summary(step.To.Summary)))

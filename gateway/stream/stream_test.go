@@ -211,14 +211,14 @@ func TestASlowClientSkipsValuesOrIsCutOff(t *testing.T) {
 // Each client stops at another snapshot, and together these are several times the size of the cache.
 func TestClientsThatStopReadingDelayNobody(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
-		g.fill("a/%d", 100, 1500)
 		c := g.watch("a/")
 		c.next()
 		for i := range 60 {
 			g.watch("a/")
 			began := time.Now()
-			g.put("a/k", fmt.Sprint(i))
-			c.want(fmt.Sprint("a/k=", i))
+			value := fmt.Sprint(i, strings.Repeat("x", 150_000))
+			g.put("a/k", value)
+			c.want("a/k=" + value)
 			if used := g.metric("ringkv_folder_cache_bytes"); time.Since(began) > 60*time.Millisecond || used > cacheBytes {
 				t.Fatalf("change %d takes %v, and the cache has %d bytes", i, time.Since(began), used)
 			}

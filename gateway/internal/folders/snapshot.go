@@ -74,7 +74,9 @@ const (
 	// chunkBytes is the memory at which a chunk is split. With more, a change copies more; with
 	// less, an answer takes more system calls.
 	chunkBytes = 192 << 10
-	entryBytes = 80 // overhead per key, including the allocator's slack
+	// streamChunkBytes replaces that for a Stream, whose clients get whole chunks only in a reset.
+	streamChunkBytes = 24 << 10
+	entryBytes       = 80 // overhead per key, including the allocator's slack
 )
 
 // At returns the encoding of key i.
@@ -190,10 +192,14 @@ func (s *Snapshot) bytesWith(changes []item) int64 {
 
 // with returns a snapshot that has these changes, which are sorted, and shares all chunks that they
 // don't touch. It returns nil if the cache has no room.
-func (s *Snapshot) with(changes []item) *Snapshot {
+func (s *Snapshot) with(changes []item, format Format) *Snapshot {
+	most := int64(chunkBytes)
+	if format.Stream {
+		most = streamChunkBytes
+	}
 	next := s.cache.newSnapshot()
 	next.Chunks = make([]*Chunk, 0, len(s.Chunks)+1)
-	fits := len(s.Chunks) > 0 || next.pack(new(Chunk).itemsWith(changes))
+	fits := len(s.Chunks) > 0 || next.pack(new(Chunk).itemsWith(changes), most)
 	for i, c := range s.Chunks {
 		n := len(changes) // the last chunk takes all that are left
 		if i+1 < len(s.Chunks) {
@@ -201,7 +207,7 @@ func (s *Snapshot) with(changes []item) *Snapshot {
 		}
 		if n == 0 {
 			next.add(c)
-		} else if fits = next.pack(c.itemsWith(changes[:n])); !fits {
+		} else if fits = next.pack(c.itemsWith(changes[:n]), most); !fits {
 			break
 		}
 		changes = changes[n:]
@@ -232,15 +238,15 @@ func (c *Chunk) itemsWith(changes []item) []item {
 	return items
 }
 
-// pack appends items to s, in as few chunks of equal size as hold them. It reports whether the
-// cache had room.
-func (s *Snapshot) pack(items []item) bool {
+// pack appends items to s, in as few chunks of equal size as hold them with about most bytes each. It reports
+// whether the cache had room.
+func (s *Snapshot) pack(items []item, most int64) bool {
 	var left int64
 	for i := range items {
 		left += items[i].bytes()
 	}
 	for len(items) > 0 {
-		share := left / (1 + left/chunkBytes)
+		share := left / (1 + left/most)
 		n, size, encoded := 0, int64(0), 0
 		for ; n < len(items) && size < share; n++ {
 			size, encoded = size+items[n].bytes(), encoded+len(items[n].encoded)

@@ -186,8 +186,8 @@ func (u *update) store(changes []coordinator.Entry) error {
 	if u.next.bytesWith(items) > u.cache.maxBytes/2 {
 		return ErrTooLarge
 	}
-	next := u.next.with(items)
-	for ; next == nil; next = u.next.with(items) {
+	next := u.next.with(items, u.format)
+	for ; next == nil; next = u.next.with(items, u.format) {
 		if !u.cache.evictFollowers(u.spec) {
 			return ErrNoRoom
 		}

@@ -21,7 +21,12 @@ func (m *Migration) Owned(ctx context.Context, folder string) (turn int, changed
 	if err := m.admit(ctx); err != nil {
 		return 0, nil, err
 	}
-	l, spans := m.last.Load(), []span{{folder, true}}
+	l := m.last.Load()
+	// This is called for each batch and client, and most clusters keep nothing in Consul.
+	if l != nil && len(l.table.Folders)+len(l.table.Entering)+len(l.table.Pins)+len(m.Folders)+len(m.ConsulKeys) == 0 {
+		return 0, l.replaced, nil
+	}
+	spans := []span{{folder, true}}
 	if m.covers(spans[0]) {
 		if l, err = m.await(ctx, spans, reading); err != nil {
 			return 0, nil, err
@@ -34,8 +39,6 @@ func (m *Migration) Owned(ctx context.Context, folder string) (turn int, changed
 	}
 	if l == nil {
 		return 0, m.known, nil
-	} else if len(l.table.Folders) == 0 && len(m.Folders) == 0 { // this is called for each batch and client
-		return 0, l.replaced, nil
 	}
 	at := l.locate(spans)
 	if at.consul {
