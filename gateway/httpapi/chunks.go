@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -26,6 +27,8 @@ type unbuffered struct {
 	flushed time.Time // when the last write through w began, which has renewed the write deadline
 }
 
+var errClientGone = errors.New("the client is gone, or doesn't read")
+
 var chunks = sync.Pool{New: func() any { return new([]byte) }}
 
 func (u *unbuffered) Write(b []byte) (int, error) {
@@ -43,7 +46,7 @@ func (u *unbuffered) Write(b []byte) (int, error) {
 	*chunk = append(append(*chunk, b...), "\r\n"...)
 	if _, err := u.conn.Write(*chunk); err != nil {
 		_ = u.conn.Conn.Close() // nothing may follow a part of a chunk; it may be closed already
-		return 0, err
+		return 0, errClientGone
 	}
 	return len(b), nil
 }

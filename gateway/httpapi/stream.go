@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -45,7 +46,8 @@ func Stream(w http.ResponseWriter, r *http.Request, send func(ctx context.Contex
 		result = send(ctx, stop)
 		complete.Store(result == nil && waiting.Err() == nil)
 		switch {
-		case result == nil, r.Context().Err() != nil && Begun(w): // to hang up is how a client ends a stream
+		// To hang up is how a client ends a stream.
+		case result == nil, errors.Is(result, errClientGone), r.Context().Err() != nil && Begun(w):
 			result = nil
 			return
 		case waiting.Err() != nil:

@@ -74,8 +74,10 @@ const (
 	// chunkBytes is the memory at which a chunk is split. With more, a change copies more; with
 	// less, an answer takes more system calls.
 	chunkBytes = 192 << 10
-	// streamChunkBytes replaces that for a Stream, whose clients get whole chunks only in a reset.
+	// streamChunkBytes replaces that for a Stream, whose clients get whole chunks only in a reset. Beyond
+	// streamChunks of them they grow, since each change walks all, and a token's rights are checked for each.
 	streamChunkBytes = 24 << 10
+	streamChunks     = 32
 	entryBytes       = 80 // overhead per key, including the allocator's slack
 )
 
@@ -195,7 +197,7 @@ func (s *Snapshot) bytesWith(changes []item) int64 {
 func (s *Snapshot) with(changes []item, format Format) *Snapshot {
 	most := int64(chunkBytes)
 	if format.Stream {
-		most = streamChunkBytes
+		most = min(max(streamChunkBytes, s.bytes/streamChunks), chunkBytes)
 	}
 	next := s.cache.newSnapshot()
 	next.Chunks = make([]*Chunk, 0, len(s.Chunks)+1)
