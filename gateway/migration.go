@@ -41,7 +41,7 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 		Store: requests, Watcher: changes, Consul: agent, Sessions: g.Sessions, Router: router, Log: g.Log,
 		OtherGateways: g.otherGateways, Listed: g.isListed, Outdated: g.Outdated(), ReadConsulKey: g.ReadConsulKey,
 		Dissenters: func(ctx context.Context, pins consulproxy.Keys) ([]string, error) {
-			return g.Dissenters(ctx, program.OwnersHash(g.cfg.fromConsul, pins))
+			return g.Dissenters(ctx, program.OwnersHash(g.cfg.fromConsul, pins), g.ownersHash())
 		}}
 	if trusted := g.Trust.String(); trusted != "none" {
 		opt.Trusted = trusted

@@ -40,7 +40,7 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	m := migration.New(migration.Options{IsNode: true, Store: requests, Watcher: changes, Consul: agent, Log: p.Log,
 		Sessions: p.Sessions, ReadConsulKey: p.ReadConsulKey,
 		Dissenters: func(ctx context.Context, pins consulproxy.Keys) ([]string, error) {
-			return p.Dissenters(ctx, OwnersHash(nil, pins))
+			return p.Dissenters(ctx, OwnersHash(nil, pins), OwnersHash(nil, nil))
 		}})
 	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
 }
@@ -74,9 +74,9 @@ func OwnersHash(fromConsul, consulKeys []string) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprintf("%q %q", fromConsul, pins)))
 }
 
-// Dissenters returns the running gateways that have another OwnersHash than own.
-func (p *Program) Dissenters(ctx context.Context, own string) ([]string, error) {
-	return p.GatewaysWithout(ctx, OwnersMeta, own, "")
+// Dissenters returns the running gateways whose OwnersHash is none of the expected ones.
+func (p *Program) Dissenters(ctx context.Context, expected ...string) ([]string, error) {
+	return p.GatewaysWithout(ctx, OwnersMeta, append(slices.Clip(expected), "")...)
 }
 
 // GatewaysWithout returns the gateways that may be running, and whose registration has none of the values in a member.

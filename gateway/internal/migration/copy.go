@@ -205,7 +205,7 @@ func (v *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 	if err := v.note(ctx, keys); err != nil {
 		return err
 	}
-	v.hasCopied = true
+	v.needsMark = true
 	versions := make([]record.Version, len(batch))
 	writes, running := errgroup.WithContext(ctx)
 	writes.SetLimit(writesAtOnce)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,20 +53,31 @@ func (v *mover) checkLockLeftInConsul(theirs *consul.KVPair, ours *record.Record
 		"key in Consul", theirs.Key)
 }
 
-func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
+// leftInRingkv reports whether key may have a lock from before its former pin, in a folder that has never moved.
+func (t *table) leftInRingkv(key string) bool {
+	_, entry, _ := t.Folders.of(key)
+	return entry.In == inConsul && entry.Turn == 0 && consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
+}
+
+// checkFormerPins is CheckAcquire for a key that no gateway pins now.
+func (m *Migration) checkFormerPins(r *http.Request, key, session string) error {
 	t := m.seen.Load()
-	if t == nil || !t.leftInConsul(key, m.Folders) || len(key) > httpapi.MaxKey {
+	if t == nil || !t.leftInConsul(key, m.Folders) && !t.leftInRingkv(key) || len(key) > httpapi.MaxKey {
 		return nil
 	}
-	poll.Pause(r.Context(), time.Until(t.decoded.Add(leaseWait))) // the pin may have just ended: see AcquireInConsul
-	err := m.Router.May(r, access.Write, key)
-	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+	if err := m.Router.May(r, access.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
 		return nil // the handler refuses it in Consul's words
+	} else if err != nil {
+		return err
+	} else if t.leftInRingkv(key) {
+		return m.lookInRingkv(r, key, session)
 	}
-	var old consul.KVPair
-	if err == nil {
-		old, err = m.readLeftInConsul(r, key)
-	}
+	poll.Pause(r.Context(), time.Until(t.decoded.Add(leaseWait))) // the pin may have just ended: see AcquireInConsul
+	return m.checkFreeInConsul(r, key, session)
+}
+
+func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
+	old, err := m.readLeftInConsul(r, key)
 	var delays []string
 	if err == nil && session != "" && old.Session == "" {
 		delays, err = m.agentFor(r).delayed(r.Context(), []string{key})

@@ -129,6 +129,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	if err := m.admit(r.Context()); err != nil {
 		return err
 	}
+	serve := func(w http.ResponseWriter, r *http.Request) error { return m.routeTxn(w, r, body, ops, local) }
 	for _, op := range ops {
 		if op.KV == nil {
 			continue
@@ -144,12 +145,18 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		}
 		if err != nil {
 			return err
-		} else if forward := local; acquires && m.ConsulKeys.Has(key) {
-			local = func(w http.ResponseWriter, r *http.Request) error {
+		} else if forward := serve; acquires && m.ConsulKeys.Has(key) {
+			serve = func(w http.ResponseWriter, r *http.Request) error {
 				return m.AcquireInConsul(w, r, key, session, forward)
 			}
 		}
 	}
+	return serve(w, r)
+}
+
+// routeTxn has the store that owns the keys serve a transaction.
+func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
+	local httpapi.Handler) (err error) {
 	if m.idle() {
 		return local(w, r)
 	}

@@ -48,18 +48,22 @@ func (m *Migration) awaitLease(ctx context.Context) error {
 	if m.leased(written) {
 		return nil
 	}
-	// Concurrent writes share a renewal. It has timeouts of its own.
-	_, _, _ = m.renewing.Do("", func() (any, error) {
-		m.renewLease(patience.With(context.WithoutCancel(ctx), 0))
-		return nil, nil
+	var err error
+	patience.Retry(ctx, func() (stalled bool) {
+		// Concurrent writes share a renewal. It has timeouts of its own.
+		_, _, _ = m.renewing.Do("", func() (any, error) {
+			m.renewLease(patience.With(context.WithoutCancel(ctx), 0))
+			return nil, nil
+		})
+		if !m.leased(written) {
+			_, err = m.readShared(ctx)
+		}
+		return !m.leased(written)
 	})
 	if m.leased(written) {
 		return nil
 	}
-	if _, err := m.read(ctx); err != nil && !m.leased(written) {
-		return err
-	}
-	return nil
+	return err
 }
 
 // renewLease extends the lease if the table is the known one. The table's replicas must not decide the availability of

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
 )
@@ -125,7 +126,9 @@ func TestWithoutTheTablesReplicasConsulRenewsTheLease(t *testing.T) {
 
 		time.Sleep(leaseTime)
 		g.trap("dissenters", 0).result <- notReady("no leader")
-		g.start("PUT /v1/kv/a 2").wantUnknown()
+		g.want("PUT /kv/a 2", http.StatusGatewayTimeout, "outcome_unknown")
+		g.Router.Patience = httpapi.ConsulPatience
+		g.ok("PUT /v1/kv/a 2") // it asks Consul again after a second
 
 		time.Sleep(leaseTime)
 		g.othersPins = nil

@@ -74,8 +74,8 @@ type Options struct {
 
 	// OtherGateways returns the running gateways whose -from-consul differs.
 	OtherGateways func(context.Context) ([]string, error)
-	// Dissenters returns those whose -from-consul differs, or whose -consul-keys isn't pins, without gateways of
-	// release 0.4.
+	// Dissenters returns those whose -from-consul differs, or whose -consul-keys is neither this program's nor
+	// pins, without gateways of release 0.4.
 	Dissenters func(ctx context.Context, pins consulproxy.Keys) ([]string, error)
 	// Listed reports whether Consul lists this gateway as running.
 	Listed func(context.Context) bool

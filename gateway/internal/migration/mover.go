@@ -61,7 +61,7 @@ type mover struct {
 
 	// These are for strays.go.
 	begunBefore map[string]int // the table's Begun without this move
-	hasCopied   bool           // this move may have written keys in ringkv
+	needsMark   bool           // this move may have written keys in ringkv, and has met no stray
 
 	// These are for locks.go.
 	isLast       bool                   // the folder is closed

@@ -44,7 +44,7 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	} else if err := m.checkPins(r.Context(), key); err != nil {
 		return err
 	}
-	return m.checkFreeInConsul(r, key, session)
+	return m.checkFormerPins(r, key, session)
 }
 
 // isTaken reports whether the old copy of a key stands against CheckAcquire.
@@ -83,6 +83,10 @@ func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) erro
 	if err != nil || l.wasReleased(key) {
 		return err
 	}
+	return m.lookInRingkv(r, key, session)
+}
+
+func (m *Migration) lookInRingkv(r *http.Request, key, session string) error {
 	rec, err := m.Store.Get(r.Context(), key, consistent)
 	if err != nil {
 		return withoutEffect("can't tell whether this lock is still held in ringkv: ", err)

@@ -96,11 +96,14 @@ func (m *Migration) dropPins(ctx context.Context) {
 		return
 	}
 	defer func() { m.askedAt = time.Now() }()
-	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
+	asking, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
-	if others, err := m.Dissenters(ctx, m.ConsulKeys); err != nil || len(others) > 0 {
+	if others, err := m.Dissenters(asking, m.ConsulKeys); err != nil || len(others) > 0 {
 		return
 	}
+	m.awaitListed(ctx)
+	ctx, cancel = context.WithTimeout(ctx, dissentInterval)
+	defer cancel()
 	// The read publishes whatever has come of the update.
 	_, _ = m.update(ctx, func(t *table) bool {
 		changed := hasOthers(t)

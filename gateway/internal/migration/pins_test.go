@@ -234,6 +234,9 @@ func TestAPinThatComesWithAFolderGivesALockNoSecondHolder(t *testing.T) {
 		g.local = true
 		time.Sleep(2 * maxLockDelay)
 		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv")
+		g.stop()
+		w.pins = nil
+		w.gateway("*").want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv")
 	})
 }
 
@@ -250,9 +253,10 @@ func TestAPinIsNotClearWhileASemaphoreHasHolders(t *testing.T) {
 
 // A gateway that shuts down is no longer in Consul's catalog, and still serves.
 func TestTheLastGatewayWithAPinGivesALockNoSecondHolder(t *testing.T) {
-	for _, line := range acquisitions("locks/a", second) {
+	for _, line := range append(acquisitions("locks/a", second),
+		`PUT /v1/txn [{"KV":{"Verb":"lock","Key":"locks/a","Session":"`+second+`"}},{"KV":{"Verb":"set","Key":"app/a"}}]`) {
 		eachDelay(t, func(w *world, delay time.Duration) {
-			last := w.lazyGateway("")
+			last := w.lazyGateway("app/")
 			last.local = true
 			last.withPinsEntered()
 			if err := last.clearPin(w.t.Context(), "locks/"); err != nil {
@@ -261,7 +265,7 @@ func TestTheLastGatewayWithAPinGivesALockNoSecondHolder(t *testing.T) {
 			w.consul.latency.Store(int64(delay))
 			inConsul := last.start(line).wantWaiting()
 			w.pins = nil
-			inRingkv := w.lazyGateway("").follow().start("PUT /v1/kv/locks/a?acquire=" + first)
+			inRingkv := w.lazyGateway("app/").follow().start("PUT /v1/kv/locks/a?acquire=" + first)
 			if a, b := inConsul.acknowledged(), inRingkv.acknowledged(); a && b {
 				w.t.Error("both stores have granted the lock")
 			}

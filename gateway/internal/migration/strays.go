@@ -65,6 +65,7 @@ func (v *mover) noteStray(key string, res *result) error {
 	if res.strays.add(key); !v.protectsStrays(key) {
 		return nil
 	}
+	v.needsMark = false // or else the same command would drop the key the next time
 	return refuseKey("%s was written in ringkv while Consul had its folder, and would be lost: copy it into Consul, or "+
 		"add -replace to drop it", key)
 }
@@ -96,10 +97,10 @@ func (v *mover) forgetBegun(t *table) {
 	maps.DeleteFunc(t.Begun, func(folder string, _ int) bool { return v.To == inRingkv && strings.HasPrefix(folder, v.Folder) })
 }
 
-// cancel is the edit that ends this move without a switch. If it has copied nothing, it leaves no mark.
+// cancel is the edit that ends this move without a switch. It removes a mark that isn't needed.
 func (v *mover) cancel(t *table) bool {
 	own := cancelMove(v.ID)(t)
-	if own && !v.hasCopied {
+	if own && !v.needsMark {
 		t.Begun = v.begunBefore
 	}
 	return own

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"testing"
@@ -84,11 +85,15 @@ func TestAFailedAdoptionCountsUntilItsFolderSwitches(t *testing.T) {
 
 func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
+		for i := range batchKeys {
+			w.inConsul("1", fmt.Sprint("app/k", i))
+		}
 		fence := a.trap("GET /v1/kv/"+moverKey, 0)
 		move := a.startUntil(fence, adoptApp)
 		w.inRingkv("only copy", "app/s")
 		fence.resume()
 		move.want(http.StatusConflict, "app/s")
+		a.want(adoptApp, http.StatusConflict, "app/s")
 	})
 }
 

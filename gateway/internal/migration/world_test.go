@@ -92,10 +92,11 @@ type gateway struct {
 	*Migration
 	t          *testing.T
 	calls      *sync.WaitGroup
-	others     []string         // gateways with another flag
-	othersPins consulproxy.Keys // the -consul-keys of others, if that is all in which they differ
-	unlisted   atomic.Bool      // Consul lacks its registration
-	local      bool             // its clients are on its own machine
+	others     []string           // gateways with another flag
+	othersPins consulproxy.Keys   // the -consul-keys of others, if that is all in which they differ
+	unlisted   atomic.Bool        // Consul lacks its registration
+	local      bool               // its clients are on its own machine
+	stop       context.CancelFunc // ends what follow has begun
 
 	mu     sync.Mutex
 	events []string
@@ -111,7 +112,9 @@ func (w *world) gateway(flag string) *gateway {
 }
 
 func (g *gateway) follow() *gateway {
-	g.calls.Go(func() { _ = g.Run(g.t.Context()) }) // always nil
+	var ctx context.Context
+	ctx, g.stop = context.WithCancel(g.t.Context())
+	g.calls.Go(func() { _ = g.Run(ctx) }) // always nil
 	synctest.Wait()
 	return g
 }
