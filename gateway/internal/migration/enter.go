@@ -67,12 +67,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		if err := checkEmpty(unannounced); err != nil {
 			return rec, err
 		}
-		entering, err = m.edit(ctx, func(t *table) bool {
-			more := t.unannounced(m.Folders)
-			t.Entering, announced = append(t.Entering, more...), len(more) > 0
-			return announced
-		})
-		if err != nil {
+		if entering, announced, err = m.announce(ctx); err != nil {
 			return rec, tableError(err)
 		}
 	}
@@ -85,18 +80,36 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	if _, found := errors.AsType[*hiddenKey](doubt); doubt != nil && !found && !announced {
 		return rec, doubt // one failed list must not make a whole fleet begin again
 	}
-	lacking := false
-	rec, err = m.update(ctx, func(now *table) bool {
+	return m.endEntering(ctx, doubt, func(now *table) bool {
 		// After another change, other programs may have taken writes again.
-		overtaken := now.version != entering.version || !maps.Equal(now.Folders, t.Folders)
-		if lacking = len(now.lacks(m.Folders)) > 0; !lacking || doubt == nil && overtaken {
+		unchanged := now.version == entering.version && maps.Equal(now.Folders, t.Folders)
+		if unchanged {
+			now.enter(m.Folders, inherited, m.Router.Now())
+		}
+		return unchanged
+	})
+}
+
+// announce makes the new folders of -from-consul entering. It reports whether no other gateway has done so.
+func (m *Migration) announce(ctx context.Context) (t *table, announced bool, err error) {
+	t, err = m.edit(ctx, func(t *table) bool {
+		more := t.unannounced(m.Folders)
+		t.Entering, announced = append(t.Entering, more...), len(more) > 0
+		return announced
+	})
+	return t, announced, err
+}
+
+// endEntering withdraws the entering folders if there is a doubt, and otherwise tries enter. It returns the table's
+// record if that has all folders of -from-consul afterwards.
+func (m *Migration) endEntering(ctx context.Context, doubt error, enter func(*table) bool) (record.Record, error) {
+	lacking := false
+	rec, err := m.update(ctx, func(t *table) bool {
+		if lacking = len(t.lacks(m.Folders)) > 0; !lacking || doubt == nil && !enter(t) {
 			return false
 		}
-		now.Entering = slices.DeleteFunc(now.Entering, func(f string) bool { return slices.Contains(m.Folders, f) })
-		if doubt == nil {
-			now.enter(m.Folders, inherited, m.Router.Now())
-			lacking = false
-		}
+		t.Entering = slices.DeleteFunc(t.Entering, func(f string) bool { return slices.Contains(m.Folders, f) })
+		lacking = doubt != nil
 		return true
 	})
 	if err != nil {

@@ -105,7 +105,10 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	} else if err == nil || httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
 		return consul.KVPair{}, err
 	}
-	pair, err := m.ReadConsulKey(r.Context(), key)
+	var pair *consul.KVPair
+	if keyURL(key).RawPath == "" { // Consul would redirect ringkv's token to the clean path, which may be no key's
+		pair, err = m.ReadConsulKey(r.Context(), key)
+	}
 	if err != nil {
 		return consul.KVPair{}, notReady("send a token that may write the key there, or let ringkv's own token read it "+
 			"(%.150v)", err)

@@ -287,6 +287,9 @@ func TestAClientThatCannotReadInConsulBecomesNoSecondHolder(t *testing.T) {
 		g.trap("own read locks/b", 0).result <- errors.New("Permission denied")
 		acquire("locks/b").want(http.StatusInternalServerError, "send a token")
 		acquire("locks/b").want(http.StatusOK, "true")
+
+		g.trap("GET /v1/kv/locks", 0).result <- httpapi.Forbidden.WithDetail("Permission denied")
+		g.want(acquisitions("locks/../../agent/self", second)[1], http.StatusInternalServerError, "send a token")
 	})
 }
 
