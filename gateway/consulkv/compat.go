@@ -57,7 +57,7 @@ type folderCache interface {
 // ownerChecks are for keys that change their store by a flag. *migration.Migration has them, and documents the methods.
 type ownerChecks interface {
 	CheckAcquire(r *http.Request, key, session string) error
-	AcquireInConsul(w http.ResponseWriter, r *http.Request, key, session string, forward httpapi.Handler) error
+	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
 	CheckWritten(ctx context.Context, key string, prefix bool) error
 }
 

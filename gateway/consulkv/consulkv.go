@@ -186,8 +186,8 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if s.InConsul(q.key) {
 		if q.Has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")
-		} else if acquires {
-			return s.owners.AcquireInConsul(w, r, q.key, q.Get("acquire"), s.toConsul)
+		} else if migration != nil && s.owners != nil {
+			return s.owners.ServePinned(w, r, q.key, s.toConsul)
 		}
 		return s.toConsul(w, r)
 	}

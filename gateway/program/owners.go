@@ -3,6 +3,7 @@ package program
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -16,7 +17,11 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/sessions"
 	"ringkv/gateway/watch"
+	"ringkv/gateway/wire"
+	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
 )
 
@@ -37,12 +42,22 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	if err != nil {
 		return Owners{}, err
 	}
-	m := migration.New(migration.Options{IsNode: true, Store: requests, Watcher: changes, Consul: agent, Log: p.Log,
-		Sessions: p.Sessions, ReadConsulKey: p.ReadConsulKey,
-		Dissenters: func(ctx context.Context, pins consulproxy.Keys) ([]string, error) {
-			return p.Dissenters(ctx, OwnersHash(nil, pins), OwnersHash(nil, nil))
-		}})
+	opt := p.MigrationOptions(requests, changes, agent)
+	opt.IsNode = true
+	m := migration.New(opt)
 	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
+}
+
+// MigrationOptions returns the options that nodes and gateways have in common. The program must have a Consul.
+func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *watch.Watcher,
+	agent *consulproxy.Proxy) migration.Options {
+	return migration.Options{MoverKey: path.Join(path.Dir(membership.Key(p.Service)), "mover"), Store: requests,
+		Watcher: changes, Consul: agent, Own: ownConsul{p.Consul.Client.KV(), p.Sessions}, Sessions: p.Sessions, Log: p.Log,
+		NodesKeepCopy: func() bool {
+			view := p.Source.View()
+			return view == nil ||
+				slices.ContainsFunc(view.Nodes(), func(n placement.RingNode) bool { return n.Wire >= wire.ClusterVersion })
+		}}
 }
 
 // Obey follows the table of folders for the routes of router.
@@ -57,13 +72,25 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 // consulKeyTimeout outlasts an election in Consul.
 const consulKeyTimeout = 10 * time.Second
 
-// ReadConsulKey reads a key of Consul's KV with the program's own token. It returns nil if there is no such key.
-func (p *Program) ReadConsulKey(ctx context.Context, key string) (*api.KVPair, error) {
+// ownConsul implements migration.Own.
+type ownConsul struct {
+	kv       *api.KV
+	sessions *sessions.Consul
+}
+
+func (o ownConsul) Get(ctx context.Context, datacenter, key string) (*api.KVPair, error) {
 	ctx, cancel := context.WithTimeout(ctx, consulKeyTimeout)
 	defer cancel()
-	pair, _, err := p.Consul.Client.KV().Get(key, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	pair, _, err := o.kv.Get(key, (&api.QueryOptions{Datacenter: datacenter, RequireConsistent: true}).WithContext(ctx))
 	return pair, err
 }
+
+func (o ownConsul) CAS(ctx context.Context, pair *api.KVPair) (bool, error) {
+	stored, _, err := o.kv.CAS(pair, new(api.WriteOptions).WithContext(ctx))
+	return stored, err
+}
+
+func (o ownConsul) CheckCluster(ctx context.Context) error { return o.sessions.CheckCluster(ctx) }
 
 // OwnersMeta is the member of a gateway's registration that has its OwnersHash. Release 0.4 lacks it.
 const OwnersMeta = "owners"
@@ -74,18 +101,13 @@ func OwnersHash(fromConsul, consulKeys []string) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprintf("%q %q", fromConsul, pins)))
 }
 
-// Dissenters returns the running gateways whose OwnersHash is none of the expected ones.
-func (p *Program) Dissenters(ctx context.Context, expected ...string) ([]string, error) {
-	return p.GatewaysWithout(ctx, OwnersMeta, append(slices.Clip(expected), "")...)
-}
-
-// GatewaysWithout returns the gateways that may be running, and whose registration has none of the values in a member.
-// The empty value stands for a missing member.
-func (p *Program) GatewaysWithout(ctx context.Context, member string, values ...string) (ids []string, err error) {
+// GatewaysWithout returns the gateways that may be running in a datacenter, by default this one, and whose registration
+// has none of the values in a member. The empty value stands for a missing member.
+func (p *Program) GatewaysWithout(ctx context.Context, datacenter, member string, values ...string) (ids []string, err error) {
 	if p.Consul == nil {
 		return nil, nil
 	}
-	service, options := GatewayService(p.Service), new(api.QueryOptions)
+	service, options := GatewayService(p.Service), &api.QueryOptions{Datacenter: datacenter}
 	if values[0] != "" && !strings.ContainsAny(values[0], "`") { // a fleet has thousands
 		options.Filter = fmt.Sprintf("Service.Meta.%s != `%s`", member, values[0])
 	}

@@ -26,9 +26,27 @@ func WithoutAuthor(ctx context.Context) context.Context {
 	return context.WithValue(ctx, AuthorKey{}, nil)
 }
 
+// AsCopy returns the context for writes that copy the values of another store. Their versions say so: see IsCopy.
+func AsCopy(ctx context.Context) context.Context {
+	return context.WithValue(ctx, AuthorKey{}, copier{})
+}
+
+// A copier is the Author of AsCopy. Its tag replaces the upper half of a Writer.
+type copier struct{}
+
+const lowerHalf = 1<<32 - 1
+
+func (copier) Tag() uint64    { return 0xc0b1ed00 << 32 }
+func (copier) Writes(Version) {}
+
+// IsCopy reports whether v was made under AsCopy. That also holds for one in 2^32 of all other writers.
+func (v Version) IsCopy() bool { return v.Writer&^lowerHalf == copier{}.Tag() }
+
 // By returns v with the tag of an author, or v itself for nil.
 func (v Version) By(author Author) Version {
-	if author != nil {
+	if _, copies := author.(copier); copies {
+		v.Writer = v.Writer&lowerHalf | author.Tag()
+	} else if author != nil {
 		v.Writer ^= author.Tag()
 	}
 	return v

@@ -89,6 +89,9 @@ func OfCluster(client *api.Client, set *limits.Set, service string, of Membershi
 	return c
 }
 
+// CheckCluster returns an error unless the agent belongs to the cluster's Consul.
+func (c *Consul) CheckCluster(ctx context.Context) error { return c.own.checkConsul(ctx, true) }
+
 // checkConsul returns an error unless the agent belongs to the cluster's Consul. Without fresh, what the
 // program's watches of the nodes and the placement have seen last may be enough.
 func (c *cluster) checkConsul(ctx context.Context, fresh bool) error {

@@ -4,6 +4,7 @@ package processes
 
 import (
 	"bytes"
+	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/tier"
 )
 
 // Consul's clients follow the redirect from dc2 to dc1 with their body, and with a token that only dc1 knows.
@@ -57,4 +60,36 @@ func TestOtherDatacenter(t *testing.T) {
 		t.Errorf("the transaction failed: %v", err)
 	}
 	far.holds(t, key, "by txn")
+}
+
+// The flags of dc1 leave all keys to Consul, which passes requests on to dc2. The cluster there has taken some over.
+func TestOwnersInAnotherDatacenter(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	ports, err := process.FreePorts(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	start := func(name string, port int, flags ...string) migration {
+		consul := consultest.StartWith(t, fmt.Sprintf(`datacenter = %q ports { serf_wan = %d }`, name, port))
+		return migration{Cluster: NewCluster(t, Options{Nodes: 1, Replicas: 1, Consul: consul, GatewayEnv: flags})}
+	}
+	far := start("dc2", ports[1], "RINGKV_FROM_CONSUL=app/", "RINGKV_CONSUL_KEYS=both/")
+	near := start("dc1", ports[0], "RINGKV_CONSUL_KEYS=app/,both/,near/", "RINGKV_DATACENTERS=dc2=http://"+far.Address(t, "g1"))
+	if err := near.Consul.Client.Agent().Join(process.Loopback(ports[1]), true); err != nil {
+		t.Fatal(err)
+	}
+	addr := near.Address(t, "g1")
+	consultest.Await(t, "dc1 reaches dc2", func() bool { return near.ask(t, addr, "", "PUT /v1/kv/both/a?dc=dc2").Status == 200 })
+	acquire := "?dc=dc2&acquire=" + newSession(t, far.Consul.Client, api.SessionBehaviorRelease)
+	near.expect(t, addr, []question{{"", "PUT /v1/kv/app/a?dc=dc2", 200}, {"", "PUT /v1/kv/near/a" + acquire, 501},
+		{"", "GET /v1/kv/both/a?dc=dc3", 500}}...)
+	far.move(t, "adopt", "app/", "g1")
+	consultest.Await(t, "dc1 refuses the old copy", func() bool {
+		r := near.ask(t, addr, "", "GET /v1/kv/app/a?dc=dc2")
+		if r.Status == 200 {
+			t.Fatalf("the old copy is served: %v", r)
+		}
+		return r.Status == 501
+	})
 }

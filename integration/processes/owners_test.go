@@ -55,19 +55,9 @@ func TestOwnersOfFolders(t *testing.T) {
 			{"", "PUT /kv/new/data", 501}, {"", "GET /kv/app/a", 200}}...)
 	}
 
-	all := slices.Concat(m.Nodes(), m.Gateways())
-	m.Kill(t, all...)
-	for _, id := range m.Nodes() {
-		m.Wipe(t, id)
-	}
-	if _, err := m.Consul.Client.KV().Delete("ringkv/ringkv-node/placement", nil); err != nil {
-		t.Fatal(err)
-	}
+	m.Kill(t, "g3")
 	m.Forget("g3")
-	for _, name := range slices.DeleteFunc(all, func(name string) bool { return name == "g3" }) {
-		m.Start(t, name)
-	}
-	m.WaitWhole(t)
+	m.loseAllNodes(t)
 	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 501})
 	m.run(t, "backup "+place, 1, "ringkv restore")
 	m.run(t, "restore -gateway "+m.Address(t, "n1")+" "+place, 1, "1 keys stored", "ringkv doesn't own them: back/a")
@@ -76,6 +66,51 @@ func TestOwnersOfFolders(t *testing.T) {
 	for key, want := range map[string]string{"app/a": "saved", "back/a": "newest", "late/a": "old", "web/a": "old"} {
 		expectKey(t, m.keysAt(t, "g2"), key, want)
 	}
+}
+
+// loseAllNodes replaces the cluster by an empty one, as the manual describes it.
+func (c *Cluster) loseAllNodes(t *testing.T) {
+	t.Helper()
+	all := slices.Concat(c.Nodes(), c.Gateways())
+	c.Kill(t, all...)
+	for _, id := range c.Nodes() {
+		c.Wipe(t, id)
+	}
+	if _, err := c.Consul.Client.KV().Delete("ringkv/ringkv-node/placement", nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range all {
+		c.Start(t, name)
+	}
+	c.WaitWhole(t)
+}
+
+// With the package's policies, only nodes may write the copy of the table.
+func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c, root := newGuarded(t, "loopback", Options{}), "X-Consul-Token: "+consultest.Root
+	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=locks/")
+	c.WaitWhole(t)
+	holder := "?acquire=" + newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
+	rival := "?acquire=" + newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
+	c.expect(t, c.Address(t, "g2"), question{root, "PUT /v1/kv/locks/a" + holder, 200})
+	c.Stop(t, "g2")
+	c.Forget("g2")
+
+	c.loseAllNodes(t)
+	for _, name := range []string{"g1", "n1"} {
+		load.Eventually(t, patience, name+" finds the holder in Consul", func() error {
+			r := c.ask(t, c.Address(t, name), root, "PUT /v1/kv/locks/a"+rival)
+			if r.Status == 200 {
+				t.Fatalf("%s answers a second session with %v", name, r)
+			} else if !strings.Contains(r.Text, "another session holds this lock in Consul") {
+				return fmt.Errorf("the response is %v", r)
+			}
+			return nil
+		})
+	}
+	c.expect(t, c.Address(t, "g1"), question{root, "PUT /v1/kv/locks/b" + rival, 200})
 }
 
 // A move takes no rights away in silence, and a refused delete has changed neither store.

@@ -149,12 +149,15 @@ func (u *unlocker) round(ctx context.Context, began time.Time) error {
 func (u *unlocker) free(ctx context.Context, key, session string) error {
 	// Only this replica may lack that the key was freed. Change would write the key then, in each
 	// round, until this replica is repaired.
-	if present, err := u.c.Get(ctx, key, coordinator.ReadOptions{}); err != nil ||
-		!strings.EqualFold(present.Holder(), session) {
+	present, err := u.c.Get(ctx, key, coordinator.ReadOptions{})
+	if err != nil || !strings.EqualFold(present.Holder(), session) {
 		return err
 	}
+	if present.Known().IsCopy() { // its value is still no client's
+		ctx = record.AsCopy(ctx)
+	}
 	now := u.r.Options().Now()
-	_, _, err := u.c.Change(ctx, key, func(held record.Record) *record.Record {
+	_, _, err = u.c.Change(ctx, key, func(held record.Record) *record.Record {
 		if !strings.EqualFold(held.Holder(), session) {
 			return nil
 		}

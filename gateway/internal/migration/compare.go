@@ -50,10 +50,16 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 	for _, folder := range outermost(v.parts()) {
 		err := v.eachKey(ctx, folder, func(theirs *consul.KVPair, ours *record.Record) error {
 			change, err := v.changeFor(ctx, theirs, ours, &res)
+			if err == nil && change != nil && ours != nil {
+				err = v.checkReplaced(*ours, *change)
+			}
 			if change == nil || err != nil {
 				return v.obstacle(err)
 			} else if change.Holder() != "" && write != nil && !v.isLast {
 				return nil
+			}
+			if v.To == inRingkv && ours != nil && v.layout.isLostStray(*ours, *change) {
+				res.strays.add([]string{ours.Key}, 1)
 			}
 			if change.Deleted {
 				res.Deletes++
@@ -94,7 +100,9 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 			return &record.Record{Key: theirs.Key, Deleted: true}, nil
 		}
 		v.saw(ours.Known())
-		res.Keys++
+		if res.Keys++; v.isLast && ours.Holder() != "" {
+			v.movedLocks |= filterOfValue(*ours)
+		}
 		oldHolder := ""
 		if theirs != nil {
 			oldHolder = theirs.Session
@@ -109,11 +117,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		return rec, nil
 	}
 	if ours != nil {
-		if v.saw(ours.Version); !same && v.layout.isStray(*ours) {
-			if err := v.noteStray(ours.Key, res); err != nil {
-				return nil, err
-			}
-		}
+		v.saw(ours.Version)
 	}
 	if theirs == nil {
 		return &record.Record{Key: ours.Key, Deleted: true}, nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -39,6 +40,60 @@ type fakeConsul struct {
 	delayed       map[string]bool // keys with a lock delay
 	latency       atomic.Int64    // how long the next request takes to arrive, in nanoseconds
 	busy          atomic.Int64    // responses that are neither closed nor read to their end
+
+	far         *fakeConsul // that of the datacenter dc2
+	hasGateways bool        // it lists some
+	readOnly    bool        // the token of gateways may not write
+}
+
+func newFakeConsul() *fakeConsul {
+	return &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
+		changed: make(chan struct{}), ended: map[string]bool{}, delayed: map[string]bool{}}
+}
+
+var errDenied = consul.StatusError{Code: http.StatusForbidden, Body: "Permission denied"}
+
+// A fakeOwn is one gateway's Own. Its events are "own read KEY" and "own write KEY".
+type fakeOwn struct {
+	*fakeConsul
+	g *gateway
+}
+
+func (o fakeOwn) Get(_ context.Context, datacenter, key string) (*consul.KVPair, error) {
+	c := o.fakeConsul
+	if err := o.g.event("own read " + key); err != nil {
+		return nil, err
+	} else if datacenter == "dc2" {
+		c = c.far
+	} else if datacenter != "" {
+		return nil, consul.StatusError{Code: http.StatusInternalServerError, Body: "No path to datacenter"}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if pair, found := c.pairs[key]; found {
+		return &pair, nil
+	}
+	return nil, nil
+}
+
+func (o fakeOwn) CAS(_ context.Context, p *consul.KVPair) (bool, error) {
+	if err := o.g.event("own write " + p.Key); err != nil {
+		return false, err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.readOnly && !o.g.IsNode {
+		return false, errDenied
+	}
+	op := &consul.KVTxnOp{Verb: consul.KVCAS, Key: p.Key, Value: p.Value, Index: p.ModifyIndex}
+	return len(o.txn(consul.TxnOps{{KV: op}}).Errors) == 0, nil
+}
+
+func (o fakeOwn) CheckCluster(context.Context) error {
+	if o.g.foreign.Load() {
+		return errors.New("this is another Consul")
+	}
+	return nil
 }
 
 // A fakeAgent is one gateway's way to Consul. Its events are "METHOD PATH?QUERY", and the same after
@@ -82,6 +137,9 @@ func (c *connection) Close() error { c.free(); return nil }
 
 // ServeHTTP holds no lock while it writes to w, which may ask Consul again.
 func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Get("dc") == "dc2" && c.far != nil {
+		c = c.far
+	}
 	response := httptest.NewRecorder()
 	c.serve(response, r)
 	maps.Copy(w.Header(), response.Header())

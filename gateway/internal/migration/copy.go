@@ -205,15 +205,14 @@ func (v *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 	if err := v.note(ctx, keys); err != nil {
 		return err
 	}
-	v.needsMark = true
 	versions := make([]record.Version, len(batch))
 	writes, running := errgroup.WithContext(ctx)
 	writes.SetLimit(writesAtOnce)
 	for i, rec := range batch {
 		writes.Go(func() error {
-			var lost error
-			_, after, err := v.Store.Change(running, rec.Key, func(held record.Record) *record.Record {
-				if lost = v.confirm(running); lost != nil {
+			var refused error
+			_, after, err := v.Store.Change(record.AsCopy(running), rec.Key, func(held record.Record) *record.Record {
+				if refused = cmp.Or(refused, v.checkReplaced(held, rec), v.confirm(running)); refused != nil {
 					return nil
 				}
 				next := rec
@@ -223,7 +222,7 @@ func (v *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 				return &next
 			})
 			versions[i] = after.Version
-			return cmp.Or(err, lost)
+			return cmp.Or(err, refused)
 		})
 	}
 	err := writes.Wait()

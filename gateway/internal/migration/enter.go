@@ -73,16 +73,20 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	}
 	var doubt error
 	if len(entering.lacks(m.Folders)) > 0 { // otherwise another gateway has entered them
-		m.awaitListed(ctx)
-		poll.Pause(ctx, leaseWait)
-		doubt = checkEmpty(added)
+		if copied, err := m.awaitCopy(ctx, entering); err != nil {
+			doubt = m.copyError(err)
+		} else {
+			poll.Pause(ctx, leaseWait)
+			entering, doubt = copied, checkEmpty(added)
+		}
 	}
 	if _, found := errors.AsType[*hiddenKey](doubt); doubt != nil && !found && !announced {
 		return rec, doubt // one failed list must not make a whole fleet begin again
 	}
 	return m.endEntering(ctx, doubt, func(now *table) bool {
 		// After another change, other programs may have taken writes again.
-		unchanged := now.version == entering.version && maps.Equal(now.Folders, t.Folders)
+		unchanged := now.version == entering.version && len(now.unannounced(m.Folders)) == 0 &&
+			maps.Equal(now.Folders, t.Folders)
 		if unchanged {
 			now.enter(m.Folders, inherited, m.Router.Now())
 		}
@@ -184,8 +188,8 @@ func (m *Migration) enforce(ctx context.Context, l *layout) error {
 		} else if key == "" {
 			safe = append(safe, folder)
 		} else {
-			m.Log.Warn("ringkv has keys in a folder that is Consul's, from an unfinished move or from programs without "+
-				"-from-consul. Those programs still serve them, and ringkv adopt -replace drops them", "key", key)
+			m.Log.Warn("ringkv has keys in a folder that is Consul's, from programs without "+
+				"-from-consul or from a move that release 0.4 hasn't finished. Those programs still serve them, and ringkv adopt -replace drops them", "key", key)
 		}
 	}
 	if len(safe) == 0 {

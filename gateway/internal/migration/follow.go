@@ -20,8 +20,8 @@ import (
 // latter matters only if the watch of the table is late.
 const retryInterval = 500 * time.Millisecond
 
-// Until a program has read the table for the first time, requests wait for that. Then they go on without it, unless
-// Consul knows a gateway with other flags. The table's replicas must not decide the availability of every cluster.
+// Until a program has read the table for the first time, requests wait for that. Then they go by Consul's copy of it,
+// if there is one. The table's replicas must not decide the availability of every cluster.
 const (
 	maxFirstRead  = time.Second            // how long the first requests wait
 	firstInterval = 100 * time.Millisecond // how soon Run tries again; later requests wait for twice as long
@@ -31,7 +31,8 @@ const (
 func (m *Migration) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
-	asking.Go(func() { m.askWhetherNeeded(ctx) })
+	asking.Go(func() { m.awaitTable(ctx) })
+	asking.Go(func() { m.keepCopy(ctx) })
 	for _, pin := range m.ConsulKeys {
 		asking.Go(func() { m.keepClear(ctx, pin) })
 	}
@@ -58,9 +59,9 @@ func (m *Migration) Run(ctx context.Context) error {
 	return nil
 }
 
-// askWhetherNeeded keeps m.needed up to date until the table is known. Then it drops the pins that this gateway may
+// awaitTable looks for Consul's copy until the table is known. Then it drops the pins that this gateway may
 // have been the last to have before its restart.
-func (m *Migration) askWhetherNeeded(ctx context.Context) {
+func (m *Migration) awaitTable(ctx context.Context) {
 	backoff := poll.Backoff{First: dissentInterval, Last: time.Minute, Random: rand.Float64}
 	for pause := 2 * firstInterval; ; pause = backoff.Next() {
 		select {
@@ -71,16 +72,12 @@ func (m *Migration) askWhetherNeeded(ctx context.Context) {
 			return
 		case <-time.After(pause):
 		}
-		asking, cancel := context.WithTimeout(ctx, dissentInterval)
-		others, err := m.Dissenters(asking, m.ConsulKeys)
-		if cancel(); err == nil {
-			m.needed.Store(len(others) > 0)
-		}
+		m.agreesWithCopy(ctx)
 	}
 }
 
-var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv: other gateways have -from-consul "+
-	"or -consul-keys, and the nodes that store %s don't answer. See ringkv status", record.FoldersKey)
+var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv, since the nodes that store %s don't "+
+	"answer: try again, or see ringkv status", record.FoldersKey)
 
 // idle reports whether this program has no -from-consul, and the table has neither a move nor keys for it to refuse.
 // Then requests don't read the table: Run keeps it up to date.
@@ -100,7 +97,7 @@ func (m *Migration) admit(ctx context.Context) error {
 			return err
 		}
 	}
-	if m.seen.Load() == nil && m.needed.Load() {
+	if m.fromCopy.Load() != nil && m.seen.Load() == nil {
 		return errNoTable
 	}
 	return nil
@@ -165,8 +162,10 @@ func (m *Migration) refresh(ctx context.Context) error {
 	began := time.Now()
 	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
 	if err != nil {
+		m.goByCopy()
 		return tableError(err)
 	}
+	m.fromCopy.Store(nil)
 	// Without a layout, requests go by m.seen. A table that was lost takes no keys away.
 	if err = m.publish(ctx, rec); err == nil || m.last.Load() == nil || !rec.Exists() {
 		m.extendLease(began)
@@ -181,6 +180,21 @@ func (m *Migration) refresh(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// goByCopy publishes what agreesWithCopy has found, if that is later than the known table. Only refresh may call it:
+// a read from before must not replace the result.
+func (m *Migration) goByCopy() {
+	t, known := m.fromCopy.Load(), m.seen.Load()
+	if t == nil || known != nil && !t.version.After(known.version) {
+		return
+	}
+	// A gateway with -from-consul gets its first layout only once it has checked that flag.
+	if m.seen.Store(t); len(m.Folders) == 0 || m.last.Load() != nil && len(t.lacks(m.Folders)) == 0 {
+		l := newLayout(t, m.Folders)
+		l.fromCopy = true
+		m.install(l, t.version)
+	}
 }
 
 // tableError explains an error of the Store. It says nothing about the client's own write.
@@ -202,17 +216,25 @@ func (l *layout) overdue(now time.Time) bool {
 	return !l.heldSince.IsZero() && now.Sub(l.heldSince) >= l.move.Hold.Duration
 }
 
-// publish makes the table in rec the current layout, and wakes those who wait for one.
+// publish makes the table in rec the current layout.
 func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 	old := m.last.Load()
-	if old != nil && old.version == versionOf(rec) && !old.lost {
+	isKnown := func() bool { return old != nil && !old.fromCopy && old.version == versionOf(rec) }
+	if isKnown() && !old.lost {
 		return nil
 	}
 	l, rec, err := m.layoutOf(ctx, rec)
-	if err != nil || old != nil && old.version == versionOf(rec) {
+	if err != nil || isKnown() {
 		return err
 	}
-	if l.version = versionOf(rec); l.move != nil && l.move.Step != copying {
+	m.install(l, versionOf(rec))
+	return nil
+}
+
+// install makes l the current layout, and wakes those who wait for one. version is that of its record.
+func (m *Migration) install(l *layout, version record.Version) {
+	old := m.last.Load()
+	if l.version = version; l.move != nil && l.move.Step != copying {
 		l.heldSince = time.Now()
 		if old != nil && !old.heldSince.IsZero() && old.move.ID == l.move.ID {
 			l.heldSince = old.heldSince
@@ -232,7 +254,6 @@ func (m *Migration) publish(ctx context.Context, rec record.Record) error {
 			m.wake(l)
 		}
 	}
-	return nil
 }
 
 // layoutOf returns the layout of the table in rec, and the table's record. It first changes the table if that lacks

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -14,19 +13,28 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
 )
 
 // This file keeps a lock that was acquired in Consul from getting a second holder in ringkv when its pin ends.
 
 // endPins notes pins as former ones. They stay so for good, since ringkv's own token may not list their keys in Consul.
 func (t *table) endPins(pins consulproxy.Keys) {
-	if t.ClearPins = without(t.ClearPins, pins); t.FormerPins == nil {
+	t.ClearPins = without(t.ClearPins, pins)
+	for _, pin := range pins {
+		t.noteFormerPin(pin, t.Folders.lastTurn())
+	}
+}
+
+func (t *table) noteFormerPin(pin string, turn int) {
+	if t.FormerPins == nil {
 		t.FormerPins = map[string]int{}
 	}
-	for _, pin := range pins {
-		t.FormerPins[pin] = t.Folders.lastTurn()
-	}
+	t.FormerPins[pin] = turn
+}
+
+// wasPinned reports whether a former pin has key.
+func (t *table) wasPinned(key string) bool {
+	return consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
 }
 
 // leftInConsul reports whether ringkv has got key by the end of a pin. A later adoption has brought its lock along.
@@ -56,12 +64,11 @@ func (v *mover) checkLockLeftInConsul(theirs *consul.KVPair, ours *record.Record
 // leftInRingkv reports whether key may have a lock from before its former pin, in a folder that has never moved.
 func (t *table) leftInRingkv(key string) bool {
 	_, entry, _ := t.Folders.of(key)
-	return entry.In == inConsul && entry.Turn == 0 && consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
+	return entry.In == inConsul && entry.Turn == 0 && t.wasPinned(key)
 }
 
 // checkFormerPins is CheckAcquire for a key that no gateway pins now.
-func (m *Migration) checkFormerPins(r *http.Request, key, session string) error {
-	t := m.seen.Load()
+func (m *Migration) checkFormerPins(r *http.Request, t *table, key, session string) error {
 	if t == nil || !t.leftInConsul(key, m.Folders) && !t.leftInRingkv(key) || len(key) > httpapi.MaxKey {
 		return nil
 	}
@@ -72,7 +79,9 @@ func (m *Migration) checkFormerPins(r *http.Request, key, session string) error 
 	} else if t.leftInRingkv(key) {
 		return m.lookInRingkv(r, key, session)
 	}
-	poll.Pause(r.Context(), time.Until(t.decoded.Add(leaseWait))) // the pin may have just ended: see AcquireInConsul
+	if err := m.outlastLeases(r.Context(), t); err != nil { // the pin may have just ended: see acquireInConsul
+		return err
+	}
 	return m.checkFreeInConsul(r, key, session)
 }
 
@@ -107,7 +116,7 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	}
 	var pair *consul.KVPair
 	if keyURL(key).RawPath == "" { // Consul would redirect ringkv's token to the clean path, which may be no key's
-		pair, err = m.ReadConsulKey(r.Context(), key)
+		pair, err = m.Own.Get(r.Context(), "", key)
 	}
 	if err != nil {
 		return consul.KVPair{}, notReady("send a token that may write the key there, or let ringkv's own token read it "+
@@ -116,53 +125,10 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	return *cmp.Or(pair, new(consul.KVPair)), nil
 }
 
-// AcquireInConsul has forward pass on a request that CheckAcquire has admitted, and repeats the check before the client
+// acquireInConsul has forward pass on a request that CheckAcquire has admitted, and repeats the check before the client
 // gets Consul's response. The pin may have ended meanwhile: a gateway that shuts down serves on after its deregistration.
-func (m *Migration) AcquireInConsul(w http.ResponseWriter, r *http.Request, key, session string,
-	forward httpapi.Handler) error {
-	checked := &checkedWriter{to: w, header: http.Header{}, check: func() error { return m.CheckAcquire(r, key, session) }}
-	if err := forward(checked, r); checked.err == nil {
-		return err
-	}
-	return unknownOutcome(httpapi.ProblemOf(checked.err).Detail)
-}
-
-// A checkedWriter discards a successful response unless check passes at its start.
-type checkedWriter struct {
-	to     http.ResponseWriter
-	header http.Header
-	check  func() error
-	begun  bool
-	err    error // the result of check
-}
-
-func (c *checkedWriter) Header() http.Header { return c.header }
-
-func (c *checkedWriter) WriteHeader(status int) {
-	if c.begun || status < http.StatusOK {
-		return
-	}
-	if c.begun = true; status == http.StatusOK {
-		c.err = c.check()
-	}
-	if c.err == nil {
-		maps.Copy(c.to.Header(), c.header)
-		c.to.WriteHeader(status)
+func (m *Migration) acquireInConsul(key, session string, forward httpapi.Handler) httpapi.Handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		return checkAfter(w, r, forward, func() error { return m.CheckAcquire(r, key, session) })
 	}
 }
-
-func (c *checkedWriter) Write(b []byte) (int, error) {
-	if c.WriteHeader(http.StatusOK); c.err != nil {
-		return len(b), nil // an error would make the proxy abort the connection
-	}
-	return c.to.Write(b)
-}
-
-// Written is for httpapi.Begun.
-func (c *checkedWriter) Written() bool { return c.begun }
-
-// Flush keeps http.ResponseController from beginning a response that is discarded.
-func (c *checkedWriter) Flush() {}
-
-// Unwrap is for http.ResponseController, by which handlers set read deadlines.
-func (c *checkedWriter) Unwrap() http.ResponseWriter { return c.to }

@@ -47,8 +47,9 @@ type attempt struct {
 // the keys have switched meanwhile, a read is repeated, and a write has an unknown outcome. run must
 // not pass anything on to the client unless attempt.stands says so.
 func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*attempt) error) error {
-	l := m.last.Load()                                           // a read may start from any earlier layout, since it can be repeated
-	if l == nil || k == writing || l.lost || l.holds(spans, k) { // a restore keeps the turn
+	// A read may start from any earlier layout, since it can be repeated. But a loss and a restore keep the turn.
+	l := m.last.Load()
+	if l == nil || k == writing || l.lost || l.fromCopy || l.holds(spans, k) {
 		var err error
 		if l, err = m.await(ctx, spans, k); err != nil {
 			return err

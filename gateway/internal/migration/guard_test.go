@@ -229,8 +229,8 @@ func TestClientsReachOnlyTheMigratingKeysOfConsul(t *testing.T) {
 			}
 			g.want(lines[0], http.StatusForbidden)
 			g.want(lines[1], http.StatusForbidden)
-			if g.ok("DELETE /v1/kv/?recurse"); w.consul.keys() != spared {
-				t.Errorf("with %s, Consul is left with %s, want %s", flag, w.consul.keys(), spared)
+			if g.ok("DELETE /v1/kv/?recurse"); w.consul.keys() != copyKey+" "+spared {
+				t.Errorf("with %s, Consul is left with %s, want %s", flag, w.consul.keys(), copyKey+" "+spared)
 			}
 			g.want("GET /v1/kv/?recurse", http.StatusNotFound)
 		})

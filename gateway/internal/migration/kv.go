@@ -15,7 +15,6 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
-	"ringkv/gateway/record"
 )
 
 // ServeKV implements consulkv.Migration.
@@ -53,8 +52,21 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
 				"leave out ttl, or move its folder with ringkv adopt")
 		}
-		return m.forwardKV(w, r, s, a.turn > 0)
+		return m.inDatacenter(w, r, consul.TxnOps{{KV: opOf(r, key)}},
+			func(w http.ResponseWriter, r *http.Request) error { return m.forwardKV(w, r, s, a.turn > 0) })
 	})
+}
+
+// ServePinned has forward pass a request for a key of -consul-keys on to Consul. An acquisition needs CheckAcquire first.
+func (m *Migration) ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error {
+	if !httpapi.FromLoopback(r) { // which forward refuses
+		return forward(w, r)
+	}
+	op := opOf(r, key)
+	if session, acquires := acquisition(op); acquires {
+		forward = m.acquireInConsul(key, session, forward)
+	}
+	return m.inDatacenter(w, r, consul.TxnOps{{KV: op}}, forward)
 }
 
 // CheckWritten returns an error if ringkv must not acknowledge a write under /v1/ that it has stored, because its keys
@@ -134,10 +146,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		if op.KV == nil {
 			continue
 		}
-		key, session, acquires := op.KV.Key, op.KV.Session, op.KV.Verb == consul.KVLock
-		if op.KV.Verb == consul.KVCAS && record.IsSemaphoreKey(key) {
-			session, acquires = "", true
-		}
+		key := op.KV.Key
+		session, acquires := acquisition(op.KV)
 		if acquires {
 			err = m.CheckAcquire(r, key, session)
 		} else {
@@ -145,13 +155,19 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		}
 		if err != nil {
 			return err
-		} else if forward := serve; acquires && m.ConsulKeys.Has(key) {
-			serve = func(w http.ResponseWriter, r *http.Request) error {
-				return m.AcquireInConsul(w, r, key, session, forward)
-			}
+		} else if acquires && m.ConsulKeys.Has(key) {
+			serve = m.acquireInConsul(key, session, serve)
 		}
 	}
+	if httpapi.FromLoopback(r) && !slices.ContainsFunc(ops, m.isUnpinned) {
+		return m.inDatacenter(w, r, ops, serve)
+	}
 	return serve(w, r)
+}
+
+// isUnpinned reports whether an operation is about a key that this gateway's -consul-keys lacks.
+func (m *Migration) isUnpinned(op *consul.TxnOp) bool {
+	return op.KV != nil && !m.ConsulKeys.Has(op.KV.Key)
 }
 
 // routeTxn has the store that owns the keys serve a transaction.
@@ -202,6 +218,8 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		}
 		query := r.URL.Query()
 		query.Del("index") // transactions don't block
-		return m.forward(r.Context(), w, r, txnURL, query, body)
+		return m.inDatacenter(w, r, ops, func(w http.ResponseWriter, r *http.Request) error {
+			return m.forward(r.Context(), w, r, txnURL, query, body)
+		})
 	})
 }

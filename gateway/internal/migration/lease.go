@@ -12,8 +12,8 @@ import (
 // This file bounds the age of the table by which a program acknowledges writes that it doesn't guard. The watch of the
 // table can be late by any time, and a read after each write would cost all clusters a round trip. So a read is a lease:
 //
-//	a writer:                  read the table ─── acknowledge writes ───┤ leaseTime
-//	who gives keys to Consul:        change the table ─────── leaseWait ───────┤ look for keys in ringkv
+//	a writer:                  read the table, or its copy ─── acknowledge writes ───┤ leaseTime
+//	who gives keys to Consul:  change the table ── Consul has the copy ─── leaseWait ───┤ look for keys in ringkv
 
 const (
 	leaseTime = time.Second
@@ -21,8 +21,6 @@ const (
 	leaseWait = leaseTime + leaseTime/10
 	// renewTimeout is how long a renewal waits for the table's replicas before it asks Consul.
 	renewTimeout = 200 * time.Millisecond
-	// listedTimeout is how long a gateway waits for its registration, which may fail for good.
-	listedTimeout = 2 * time.Second
 )
 
 // leased reports whether the table is known as of less than leaseTime before t. The wall clock has to agree, since the
@@ -67,7 +65,7 @@ func (m *Migration) awaitLease(ctx context.Context) error {
 }
 
 // renewLease extends the lease if the table is the known one. The table's replicas must not decide the availability of
-// all keys. So if they don't answer, it is enough that no running gateway has flags by which it would take keys away.
+// all keys. So if they don't answer, Consul's copy will do: nobody takes keys away before it has the change.
 func (m *Migration) renewLease(ctx context.Context) {
 	reading, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -81,21 +79,45 @@ func (m *Migration) renewLease(ctx context.Context) {
 	if time.Since(m.refusedAt) < dissentInterval {
 		return
 	}
-	asking, cancel := context.WithTimeout(ctx, dissentInterval)
-	defer cancel()
-	began = time.Now()
-	if others, err := m.Dissenters(asking, m.pinsBelow("")); err == nil && len(others) == 0 {
+	if began = time.Now(); m.agreesWithCopy(ctx) {
 		m.extendLease(began)
 	} else {
 		m.refusedAt = time.Now()
 	}
 }
 
-// awaitListed precedes the wait for leases. Until Consul lists this gateway, it would renew them.
-func (m *Migration) awaitListed(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, listedTimeout)
+// agreesWithCopy reports whether Consul's copy is the table by which this program goes. Another one is left for refresh.
+func (m *Migration) agreesWithCopy(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
-	for !m.Listed(ctx) && ctx.Err() == nil {
-		poll.Pause(ctx, firstInterval)
+	c, err := m.readCopy(ctx, "")
+	if err != nil {
+		return false
 	}
+	var known record.Version
+	if l := m.last.Load(); l != nil {
+		known = l.table.version
+	} else if t := m.seen.Load(); t != nil {
+		known = t.version
+	}
+	if c.Version != known && !c.Version.IsZero() {
+		m.fromCopy.Store(c.Table)
+	}
+	return c.Version == known
+}
+
+// outlastLeases returns when every program that has a lease knows t, or a later table.
+func (m *Migration) outlastLeases(ctx context.Context, t *table) error {
+	var since time.Time
+	if last := m.copied.Load(); last != nil && last.version == t.version {
+		since = last.since
+	} else if _, err := m.awaitCopy(ctx, t); err != nil {
+		return m.copyError(err)
+	} else {
+		since = time.Now()
+	}
+	if poll.Pause(ctx, time.Until(since.Add(leaseWait))); ctx.Err() != nil {
+		return notReady("the request ended while other programs were learning of a change of -consul-keys")
+	}
+	return nil
 }

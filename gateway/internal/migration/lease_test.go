@@ -3,6 +3,7 @@ package migration
 import (
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,6 +68,7 @@ func TestALateWatchGivesALockNoSecondHolder(t *testing.T) {
 	eachDelay(t, func(w *world, delay time.Duration) {
 		node, g := w.deafGateway(), w.lazyGateway("")
 		g.local, node.others = true, []string{"g1"}
+		node.ok("PUT /v1/kv/b?acquire=" + first) // a first acquisition reads the copy, and would learn of the pin
 		inConsul := g.follow().start("PUT /v1/kv/locks/a?acquire=" + second)
 		time.Sleep(delay)
 		if inRingkv := node.start("PUT /v1/kv/locks/a?acquire=" + first).acknowledged(); inConsul.acknowledged() && inRingkv {
@@ -115,48 +117,109 @@ func (g *gateway) loseTable() {
 	})
 }
 
-func TestWithoutTheTablesReplicasConsulRenewsTheLease(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.gateway("")
-		g := w.deafGateway()
-		g.others, g.othersPins = []string{"g1"}, w.pins // which g knows from the table
-		g.loseTable()
-		time.Sleep(leaseTime)
-		g.ok("PUT /v1/kv/a 1")
+func TestWithoutTheTablesReplicasItsCopyRenewsTheLease(t *testing.T) {
+	for _, flag := range []string{"", "app/"} {
+		inWorld(t, func(w *world) {
+			w.gateway(flag)
+			g := w.deafGateway()
+			g.loseTable()
+			time.Sleep(leaseTime)
+			g.ok("PUT /v1/kv/a 1")
 
-		time.Sleep(leaseTime)
-		g.trap("dissenters", 0).result <- notReady("no leader")
-		g.want("PUT /kv/a 2", http.StatusGatewayTimeout, "outcome_unknown")
-		g.Router.Patience = httpapi.ConsulPatience
-		g.ok("PUT /v1/kv/a 2") // it asks Consul again after a second
-
-		time.Sleep(leaseTime)
-		g.othersPins = nil
-		g.count("")
-		for range 10 {
-			g.want("PUT /kv/a 3", http.StatusGatewayTimeout, "outcome_unknown")
-		}
-		if n := g.count("dissenters"); n != 1 {
-			t.Errorf("Consul was asked %d times in one moment", n)
-		}
-		g.wantValue("a", "3")
-	})
+			time.Sleep(leaseTime)
+			g.count("")
+			g.trap("own read "+copyKey, 0).result <- notReady("no leader")
+			for range 10 {
+				g.want("PUT /kv/a 2", http.StatusGatewayTimeout, "outcome_unknown")
+			}
+			if n := g.count("own read"); n != 1 {
+				t.Errorf("Consul was asked %d times in one moment", n)
+			}
+			g.Router.Patience = httpapi.ConsulPatience
+			g.ok("PUT /v1/kv/a 2") // it asks Consul again after a second
+		})
+	}
 }
 
-func TestAGatewayWaitsForTheLeasesFromBeforeItsRegistration(t *testing.T) {
-	inWorld(t, func(w *world) {
+// Consul lists no gateway in these tests.
+func TestAProgramThatIsCutOffFromTheTableHidesNoWrite(t *testing.T) {
+	eachDelay(t, func(w *world, delay time.Duration) {
 		node, g := w.deafGateway(), w.lazyGateway("app/")
 		node.loseTable()
-		g.unlisted.Store(true)
 		g.follow()
-		time.Sleep(listedTimeout * 3 / 4)
-		node.ok("PUT /v1/kv/app/a mine")
-		g.unlisted.Store(false)
-		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+		time.Sleep(delay)
+		if node.start("PUT /v1/kv/app/a mine").acknowledged() {
+			g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+		}
+	})
+	eachDelay(t, func(w *world, delay time.Duration) {
+		g := w.gateway("app/")
+		g.ok(adoptApp)
+		node, release := w.deafGateway(), g.start(releaseApp)
+		node.loseTable()
+		time.Sleep(delay)
+		acknowledged := node.start("PUT /v1/kv/app/a mine").acknowledged()
+		if release.want(http.StatusOK); acknowledged {
+			g.wantValue("app/a", "mine")
+		}
 	})
 }
 
-// Consul would go on renewing the leases of the other gateways, since they have the same flags.
+func TestAProgramThatHasMissedAChangeGoesByTheCopy(t *testing.T) {
+	inWorld(t, func(w *world) {
+		node := w.deafGateway()
+		node.loseTable()
+		w.gateway("app/").stop()
+		node.start("PUT /v1/kv/app/a mine").wantUnknown()
+		time.Sleep(dissentInterval)
+		node.ok("PUT /v1/kv/web/a 1")
+		node.want("PUT /v1/kv/app/b 1", http.StatusInternalServerError, "can't tell")
+		node.want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented)
+	})
+}
+
+// The gateway may not write the copy, and the only node that does is slow.
+func TestNoKeysAreTakenBeforeTheCopyHasTheChange(t *testing.T) {
+	const late = 2 * leaseTime
+	slowCopy := func(w *world) (resume func()) {
+		w.consul.readOnly = true
+		stop := w.node().trap("own write", 0)
+		return sync.OnceFunc(func() { stop.result <- nil })
+	}
+	cutOff := func(w *world) *gateway {
+		node := w.deafGateway()
+		node.loseTable()
+		return node
+	}
+	inWorld(t, func(w *world) {
+		resume, node, g := slowCopy(w), cutOff(w), w.lazyGateway("app/").follow()
+		time.Sleep(late)
+		node.ok("PUT /v1/kv/app/a mine")
+		resume()
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
+	})
+	inWorld(t, func(w *world) {
+		g := w.gateway("app/")
+		g.ok(adoptApp)
+		time.Sleep(leaseTime)
+		resume, node, release := slowCopy(w), cutOff(w), g.start(releaseApp)
+		time.Sleep(late)
+		node.ok("PUT /v1/kv/app/a mine")
+		resume()
+		release.want(http.StatusOK)
+		g.wantValue("app/a", "mine")
+	})
+	inWorld(t, func(w *world) {
+		resume, node, g := slowCopy(w), cutOff(w), w.lazyGateway("")
+		g.local = true
+		inConsul := g.follow().start("PUT /v1/kv/locks/a?acquire=" + second)
+		time.Sleep(late)
+		node.ok("PUT /v1/kv/locks/a?acquire="+first, "true")
+		resume()
+		inConsul.want(http.StatusInternalServerError, "in ringkv")
+	})
+}
+
 func TestAReleaseWithoutACopyTakesNoFolderOutsideTheFlag(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.lazyGateway("app/").ok(adoptApp)

@@ -77,14 +77,29 @@ func (v *mover) checkTerraform(key, holder string) error {
 	return nil
 }
 
-// A lockFilter is a Bloom filter of the locks that were held at an adoption. Consul frees its old copy of each when
+// A lockFilter is a Bloom filter of the locks that were held at a switch. The old store frees its copy of each when
 // the session ends, which must not pass for the write of a forgotten client.
 type lockFilter uint64
 
-func filterOf(p *consul.KVPair) lockFilter {
+func filterOfText(text string) lockFilter {
 	const bits = 48 // JSON's numbers are exact up to 2^53
-	hash := xxhash.Sum64String(p.Key + " " + strconv.FormatUint(p.LockIndex, 10))
+	hash := xxhash.Sum64String(text)
 	return 1<<(hash%bits) | 1<<(hash/bits%bits)
+}
+
+// filterOf is for the old copy that an adoption leaves.
+func filterOf(p *consul.KVPair) lockFilter {
+	return filterOfText(p.Key + " " + strconv.FormatUint(p.LockIndex, 10))
+}
+
+// filterOfValue is for the one that a release leaves.
+func filterOfValue(rec record.Record) lockFilter {
+	return filterOfText(rec.Key + " " + string(rec.Value))
+}
+
+// freedInRingkv reports whether rec looks as a lock of the filter does after the end of its session.
+func (f lockFilter) freedInRingkv(rec record.Record) bool {
+	return rec.Lock != nil && rec.Holder() == "" && f&filterOfValue(rec) == filterOfValue(rec)
 }
 
 // freed reports whether p looks as a lock of the filter does after the end of its session. A client's write would have

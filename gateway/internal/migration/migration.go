@@ -52,33 +52,46 @@ type Consul interface {
 	Send(r *http.Request) (*http.Response, error)
 }
 
+// Own is Consul with the program's own token.
+type Own interface {
+	// Get reads a key consistently, by default in this datacenter. It returns nil if there is no such key.
+	Get(ctx context.Context, datacenter, key string) (*consul.KVPair, error)
+	// CAS writes a key if it has pair.ModifyIndex.
+	CAS(ctx context.Context, pair *consul.KVPair) (stored bool, err error)
+	// CheckCluster returns an error unless this is the Consul of the program's cluster.
+	CheckCluster(ctx context.Context) error
+}
+
 // Options are the settings and dependencies of a Migration. One that only obeys the table, as in a node, needs
-// Store, Watcher, Consul, ReadConsulKey, Sessions, Router, Log and Dissenters.
+// MoverKey, Store, Watcher, Consul, Own, Sessions, Router, Log and NodesKeepCopy.
 type Options struct {
 	IsNode     bool
 	Folders    Folders          // -from-consul
 	ConsulKeys consulproxy.Keys // -consul-keys
 	// MoverKey is the key in Consul by which a mover fences off earlier ones. It lies below ringkv/.
 	MoverKey string
-	// ReadConsulKey reads a key with the program's own token. It returns nil if there is no such key.
-	ReadConsulKey func(ctx context.Context, key string) (*consul.KVPair, error)
+	// Datacenter and Datacenters are as in consulkv.Options.
+	Datacenter  func() string
+	Datacenters consulkv.Datacenters
 	// Trusted names the clients that need no token here, such as "loopback". It is empty if all need one.
 	Trusted string
 
 	Store    Store
 	Watcher  Watcher
 	Consul   Consul
+	Own      Own
 	Sessions consulkv.Sessions
 	Router   *httpapi.Router // authenticates clients, and has the budget for request bodies
 	Log      *slog.Logger
 
 	// OtherGateways returns the running gateways whose -from-consul differs.
 	OtherGateways func(context.Context) ([]string, error)
-	// Dissenters returns those whose -from-consul differs, or whose -consul-keys is neither this program's nor
-	// pins, without gateways of release 0.4.
-	Dissenters func(ctx context.Context, pins consulproxy.Keys) ([]string, error)
-	// Listed reports whether Consul lists this gateway as running.
-	Listed func(context.Context) bool
+	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
+	Dissenters func(context.Context) ([]string, error)
+	// HasGateways reports whether gateways that enter their flags into a table run in a datacenter.
+	HasGateways func(ctx context.Context, datacenter string) (bool, error)
+	// NodesKeepCopy reports whether some running node is recent enough to copy the table into Consul.
+	NodesKeepCopy func() bool
 	// Outdated is as in consulkv.Options. While the cluster can't store locks, a held one doesn't move, and a key's
 	// LockIndex isn't copied.
 	Outdated func(context.Context) (string, error)
@@ -97,7 +110,10 @@ type Migration struct {
 	known        chan struct{}             // closed once last is set
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
 	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
-	needed       atomic.Bool               // Consul says that some gateway leaves other keys to it than this program
+
+	fromCopy atomic.Pointer[table]     // what Consul's copy had while the table couldn't be read, until refresh takes it
+	copied   atomic.Pointer[copyCheck] // of the last table that awaitCopy was called for
+	recalled atomic.Pointer[table]     // the last table that recallPins has found complete
 
 	lease     atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
 	renewing  singleflight.Group

@@ -46,7 +46,7 @@ type mover struct {
 
 	obstacles *obstacles // nil unless this is a plan, which goes on after one
 
-	claimed time.Time // when the table had the move
+	claimed time.Time // when the table and its copy had the move
 	layout  *layout   // as of the claim. No owner changes while the move is this mover's
 	latest  *table    // as of the last step
 	fence   uint64    // the index of MoverKey after this mover's last write of it
@@ -58,10 +58,6 @@ type mover struct {
 	largestValue int       // the size of the largest value that Consul is known to take
 	consulIndex  uint64    // the highest index of the lists of the last pass
 	newest       time.Time // time of the folder's newest version in ringkv
-
-	// These are for strays.go.
-	begunBefore map[string]int // the table's Begun without this move
-	needsMark   bool           // this move may have written keys in ringkv, and has met no stray
 
 	// These are for locks.go.
 	isLast       bool                   // the folder is closed
@@ -164,7 +160,7 @@ func (v *mover) isDone() bool {
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 	if v.layout, err = v.read(ctx); err == nil {
-		v.begunBefore, err = v.layout.table.Begun, v.findEmpty(ctx)
+		err = v.findEmpty(ctx)
 	}
 	if err != nil {
 		return false, err
@@ -218,7 +214,7 @@ func (v *mover) run(ctx context.Context) (result, error) {
 		return res, nil
 	}
 	// Cancelling also decides a switch whose outcome was unknown.
-	t, cancelErr := v.edit(ctx, v.cancel)
+	t, cancelErr := v.edit(ctx, cancelMove(v.ID))
 	if cancelErr == nil {
 		v.noteEnd(ctx, t)
 	}
@@ -241,18 +237,21 @@ func (v *mover) run(ctx context.Context) (result, error) {
 func (v *mover) steps(ctx context.Context) (res result, switching bool, err error) {
 	t, err := v.edit(ctx, func(t *table) bool {
 		t.Move = &v.move
-		v.noteBegun(t)
 		return true
 	})
 	if err != nil {
 		return res, false, err
 	}
-	v.claimed, v.layout, v.noted.Folders = time.Now(), newLayout(t, v.Folders), v.whileMoving(t)
+	v.layout, v.noted.Folders = newLayout(t, v.Folders), v.whileMoving(t)
 	if err := v.takeFence(ctx); err != nil {
 		return res, false, err
 	}
+	if _, err := v.awaitCopy(ctx, t); err != nil {
+		return res, false, v.copyError(err)
+	}
+	v.claimed = time.Now()
 	if v.noCopy && v.isEmpty { // a write since the plan would be hidden
-		v.outlastLeases(ctx)
+		v.awaitLeases(ctx)
 		if err := v.close(ctx); err != nil {
 			return res, false, err
 		}
@@ -272,14 +271,11 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 		if res.add(copied); err != nil {
 			return res, false, err
 		}
-		if copies == 1 { // later passes meet this mover's own copies
-			res.strays, v.replaces = copied.strays, true
-		}
 		if copied.Copies+copied.Deletes <= manyWrites || copies == maxCopies {
 			break
 		}
 	}
-	v.outlastLeases(ctx)
+	v.awaitLeases(ctx)
 	if err := v.check(ctx); err != nil { // a gateway may have started during the copy
 		return res, false, err
 	}
@@ -300,6 +296,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 // add counts in a later pass.
 func (r *result) add(later result) {
 	r.Copies, r.Deletes = r.Copies+later.Copies, r.Deletes+later.Deletes
+	r.strays.add(later.Replaced, later.ReplacedCount)
 	if later.Keys > 0 {
 		r.Keys = later.Keys
 	}
@@ -316,9 +313,9 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	return v.pass(ctx, v.write)
 }
 
-// outlastLeases returns when all programs that write in ringkv will know of the move at the end of close. Requests
+// awaitLeases returns when all programs that write in ringkv will know of the move at the end of close. Requests
 // don't wait meanwhile.
-func (v *mover) outlastLeases(ctx context.Context) {
+func (v *mover) awaitLeases(ctx context.Context) {
 	if v.To == inConsul {
 		poll.Pause(ctx, time.Until(v.claimed.Add(leaseWait-drainTime)))
 	}
@@ -329,15 +326,19 @@ func (v *mover) close(ctx context.Context) error {
 	if err := v.advance(ctx, func(t *table) { t.Move.Step = draining }); err != nil {
 		return err
 	}
-	poll.Pause(ctx, drainTime)
+	drained := time.Now().Add(drainTime)
+	if _, err := v.awaitCopy(ctx, v.latest); err != nil { // for the writers of other datacenters
+		return v.copyError(err)
+	}
+	poll.Pause(ctx, time.Until(drained))
 	return v.advance(ctx, func(t *table) { t.Move.Step = closed })
 }
 
 // switchOwner gives the folder to the new store, and ends the move.
 func (v *mover) switchOwner(ctx context.Context) error {
-	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC()}
+	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC(), Locks: v.movedLocks}
 	if v.To == inRingkv {
-		next.ConsulIndex, next.Locks = v.consulIndex, v.movedLocks
+		next.ConsulIndex = v.consulIndex
 	}
 	if v.newest.After(next.Since) { // whatever the clocks say, history begins after all copies, and no old copy is a stray
 		next.Since = v.newest
@@ -345,7 +346,6 @@ func (v *mover) switchOwner(ctx context.Context) error {
 	parts := v.parts()
 	return v.advance(ctx, func(t *table) {
 		t.Move = nil
-		v.forgetBegun(t)
 		for _, folder := range parts {
 			t.Folders[folder] = next
 		}

@@ -45,7 +45,7 @@ func TestMoveThereAndBack(t *testing.T) {
 		a.ok("GET /folders", `"app/a"`, `"written_in_consul_count": 1`)
 		a.ok(releaseApp+"&plan", `"app/a"`, `"written_in_consul_count": 1`)
 		a.ok(releaseApp)
-		if want := "app/a app/free app/large " + moverKey + " " + placementKey; w.consul.keys() != want {
+		if want := "app/a app/free app/large " + copyKey + " " + moverKey + " " + placementKey; w.consul.keys() != want {
 			t.Errorf("Consul has %.200s, want %s", w.consul.keys(), want)
 		}
 		a.wantValue("app/a", "old")

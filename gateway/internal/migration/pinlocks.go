@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	consul "github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
@@ -32,7 +34,9 @@ const (
 // Without a session, it checks a compare-and-set, by which a client may take a slot of a semaphore.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	pinned := m.ConsulKeys.Has(key)
-	if !pinned {
+	if pinned && m.datacenterOf(r) != "" { // see inDatacenter
+		return nil
+	} else if !pinned {
 		if err := m.admit(r.Context()); err != nil {
 			return err
 		}
@@ -41,10 +45,25 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 		return withoutEffect("", err)
 	} else if pinned {
 		return m.checkFreeInRingkv(r, key, session)
-	} else if err := m.checkPins(r.Context(), key); err != nil {
+	}
+	t, err := m.recallPins(r.Context())
+	if err == nil && t != nil && t.Pins.Has(key) { // checkPins may end that pin
+		if err = m.checkPins(r.Context(), key); err == nil {
+			t, err = m.recallPins(r.Context())
+		}
+	}
+	if err != nil {
 		return err
 	}
-	return m.checkFormerPins(r, key, session)
+	return m.checkFormerPins(r, t, key, session)
+}
+
+// acquisition reports whether an operation needs CheckAcquire, and with which session.
+func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
+	if op.Verb == consul.KVLock {
+		return op.Session, true
+	}
+	return "", op.Verb == consul.KVCAS && record.IsSemaphoreKey(op.Key)
 }
 
 // isTaken reports whether the old copy of a key stands against CheckAcquire.
@@ -112,16 +131,16 @@ func (m *Migration) awaitPins(ctx context.Context) (*layout, error) {
 	if err != nil || l.table.Format == 0 { // see addPins
 		return l, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, httpapi.ConsulPatience)
+	entering, cancel := context.WithTimeout(ctx, httpapi.ConsulPatience)
 	defer cancel()
-	for l.pinnedSince.IsZero() && ctx.Err() == nil {
-		l = m.after(ctx, l.replaced)
+	for l.pinnedSince.IsZero() && entering.Err() == nil {
+		l = m.after(entering, l.replaced)
 	}
-	if poll.Pause(ctx, time.Until(l.pinnedSince.Add(leaseWait))); ctx.Err() != nil {
+	if l.pinnedSince.IsZero() {
 		return nil, notReady("this gateway hasn't entered its -consul-keys into %s yet, so ringkv could give this "+
 			"lock to another session: try again, or see ringkv status", record.FoldersKey)
 	}
-	return l, nil
+	return l, m.outlastLeases(ctx, l.table)
 }
 
 // after returns the latest layout when published is closed, or ctx is done.

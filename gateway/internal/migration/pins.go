@@ -14,7 +14,7 @@ import (
 // its flag into the table, and all other programs refuse those keys under /v1/. An entry, a pin, ends when no running
 // gateway has it.
 
-// dissentInterval is how often a program may ask Consul for the flags of the gateways, and how long that may take.
+// dissentInterval is how often a program may ask Consul for the gateways' flags or the table's copy, and how long that may take.
 const dissentInterval = time.Second
 
 var errPinned = httpapi.NotSupported.WithDetail("these keys are in Consul, by the -consul-keys of another gateway: " +
@@ -70,7 +70,6 @@ func (m *Migration) addPins(ctx context.Context, l *layout) error {
 	if len(without(m.ConsulKeys, l.table.Pins)) == 0 || l.table.Format == 0 { // 0: the key has a client's value
 		return nil
 	}
-	m.awaitListed(ctx)
 	_, err := m.update(ctx, func(t *table) bool {
 		missing := without(m.ConsulKeys, t.Pins)
 		t.Pins = append(t.Pins, missing...)
@@ -98,10 +97,9 @@ func (m *Migration) dropPins(ctx context.Context) {
 	defer func() { m.askedAt = time.Now() }()
 	asking, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
-	if others, err := m.Dissenters(asking, m.ConsulKeys); err != nil || len(others) > 0 {
+	if others, err := m.Dissenters(asking); err != nil || len(others) > 0 {
 		return
 	}
-	m.awaitListed(ctx)
 	ctx, cancel = context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
 	// The read publishes whatever has come of the update.

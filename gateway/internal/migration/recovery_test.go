@@ -199,28 +199,56 @@ func TestInAClusterThatNeverMigratesRequestsDoNotReadTheTable(t *testing.T) {
 	})
 }
 
-// The table's replicas decide the availability of all keys only if Consul knows a gateway with other flags.
-func TestAProgramThatStartsWithoutTheTable(t *testing.T) {
-	for status, others := range map[int][]string{http.StatusOK: nil, http.StatusInternalServerError: {"g1"}} {
-		inWorld(t, func(w *world) {
-			adoptAndChange(w)
-			node := w.lazyGateway("")
-			node.others = others
-			stop := node.trap("get "+record.FoldersKey, 0)
-			if node.follow(); status == http.StatusOK {
-				node.trap("get "+record.FoldersKey, 0).result <- errNoQuorum // to renew the lease
+func TestAProgramThatStartsWithoutTheTableGoesByItsCopy(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := w.gateway("app/,back/")
+		g.ok("POST /folders?to=ringkv&folder=")
+		g.ok("PUT /v1/kv/back/a copy")
+		g.ok("POST /folders?to=consul&folder=back/")
+		time.Sleep(time.Second)
+
+		node := w.lazyGateway("")
+		stop := node.trap("get "+record.FoldersKey, 0)
+		node.follow().want("GET /v1/kv/back/a", http.StatusInternalServerError, "can't tell")
+		node.loseTable()
+		stop.result <- errNoQuorum
+		node.want("GET /v1/kv/back/a", http.StatusInternalServerError, "can't tell")
+		node.ok("PUT /v1/kv/app/a 1")
+		node.wantValue("app/a", "1")
+	})
+}
+
+// An unknown folder keeps its turn, so a read by the old table would seem to stand.
+func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		time.Sleep(time.Second)
+		w = w.afterLoss()
+		node := w.lazyGateway("")
+		node.agreesWithCopy(w.t.Context())
+		node.trap("get "+record.FoldersKey, 0).result <- errNoQuorum
+		if _, err := node.read(w.t.Context()); err == nil || node.last.Load() == nil {
+			w.t.Fatalf("the node doesn't go by the copy (%v)", err)
+		}
+		w.gateway("*")
+		node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+	})
+}
+
+func TestInAClusterThatNeverMigratesAProgramNeedsNoTable(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		node := w.lazyGateway("")
+		node.loseTable()
+		node.follow()
+		for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
+			began := time.Now()
+			if node.ok("PUT /v1/kv/app/a 1"); time.Since(began) > most {
+				t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
 			}
-			for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
-				began := time.Now()
-				if node.want("PUT /v1/kv/app/a 1", status); time.Since(began) > most {
-					t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
-				}
-			}
-			stop.result <- errors.New("no quorum")
-			node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
-			node.ok("PUT /v1/kv/app/a 1")
-		})
-	}
+		}
+		node.ok("PUT /v1/kv/lock?acquire="+first, "true")
+	})
 }
 
 func TestAWriteDuringTheFirstStartWithTheFlagIsNotHidden(t *testing.T) {

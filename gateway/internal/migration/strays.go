@@ -1,9 +1,8 @@
 package migration
 
 import (
+	"bytes"
 	"context"
-	"maps"
-	"strings"
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/record"
@@ -18,14 +17,13 @@ type strays struct {
 	ReplacedCount int      `json:"replaced_in_ringkv_count,omitempty"`
 }
 
-func (s *strays) add(key string) {
-	if s.ReplacedCount++; s.ReplacedCount <= maxNames {
-		s.Replaced = append(s.Replaced, key)
-	}
+// add counts n more, of which keys are the first.
+func (s *strays) add(keys []string, n int) {
+	s.Replaced = append(s.Replaced, keys[:min(len(keys), maxNames-len(s.Replaced))]...)
+	s.ReplacedCount += n
 }
 
-// strayKey returns a key that was written in ringkv although Consul has its folder, "" if there is none. It may be a
-// copy of a move that has failed.
+// strayKey returns a key that was written in ringkv although Consul has its folder, "" if there is none.
 func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (string, error) {
 	return m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
 		func(key string, v record.Version) bool {
@@ -37,37 +35,34 @@ func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (str
 		})
 }
 
-// isStray reports whether ringkv's record of a key that is Consul's is more than the old copy that a release has left.
+// isStray reports whether ringkv's record of a key that is Consul's is more than a mover's copy, or the old one that a
+// release has left.
 func (l *layout) isStray(rec record.Record) bool {
+	if rec.Known().IsCopy() {
+		return false
+	}
 	_, entry, _ := l.owners.of(rec.Key)
-	freed := rec.Lock != nil && rec.Holder() == "" // the nodes do that to the old copy of a lock
 	for pin, turn := range l.table.FormerPins {
 		if turn >= entry.Turn && (consulproxy.Keys{pin}).Has(rec.Key) { // the release may have left it out
 			return true
 		}
 	}
-	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !freed
+	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !entry.Locks.freedInRingkv(rec)
 }
 
-// protectsStrays reports whether strays are an obstacle. After an adoption that has failed, they are its own copies.
-func (v *mover) protectsStrays(key string) bool {
-	_, entry, _ := v.layout.owners.of(key)
-	for folder, turn := range v.begunBefore {
-		if strings.HasPrefix(key, folder) && entry.Turn <= turn {
-			return false
-		}
-	}
-	return v.To == inRingkv && !v.replaces
+// isLostStray reports whether an adoption that replaces held by next would lose what a client has written.
+func (l *layout) isLostStray(held, next record.Record) bool {
+	same := !next.Deleted && next.Flags == held.Flags && bytes.Equal(next.Value, held.Value)
+	return held.Exists() && !same && l.isStray(held)
 }
 
-// noteStray counts a stray that the move replaces, or refuses that.
-func (v *mover) noteStray(key string, res *result) error {
-	if res.strays.add(key); !v.protectsStrays(key) {
+// checkReplaced refuses that, unless the operator has allowed it.
+func (v *mover) checkReplaced(held, next record.Record) error {
+	if v.To != inRingkv || v.replaces || !v.layout.isLostStray(held, next) {
 		return nil
 	}
-	v.needsMark = false // or else the same command would drop the key the next time
 	return refuseKey("%s was written in ringkv while Consul had its folder, and would be lost: copy it into Consul, or "+
-		"add -replace to drop it", key)
+		"add -replace to drop it", next.Key)
 }
 
 // checkStrays refuses a move before its first write if that would replace a stray.
@@ -80,28 +75,4 @@ func (v *mover) checkStrays(ctx context.Context) error {
 		_, err = v.pass(ctx, nil)
 	}
 	return err
-}
-
-// noteBegun marks the folder of an adoption before its first copy.
-func (v *mover) noteBegun(t *table) {
-	if v.begunBefore = maps.Clone(t.Begun); v.To == inRingkv && !v.noCopy {
-		if t.Begun == nil {
-			t.Begun = map[string]int{}
-		}
-		t.Begun[v.Folder] = t.Folders.lastTurn()
-	}
-}
-
-// forgetBegun removes the marks of the folders that an adoption has brought.
-func (v *mover) forgetBegun(t *table) {
-	maps.DeleteFunc(t.Begun, func(folder string, _ int) bool { return v.To == inRingkv && strings.HasPrefix(folder, v.Folder) })
-}
-
-// cancel is the edit that ends this move without a switch. It removes a mark that isn't needed.
-func (v *mover) cancel(t *table) bool {
-	own := cancelMove(v.ID)(t)
-	if own && !v.needsMark {
-		t.Begun = v.begunBefore
-	}
-	return own
 }

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/record"
 )
@@ -44,9 +47,57 @@ func TestTheCopiesOfAFailedAdoptionAreNoObstacle(t *testing.T) {
 	withApp(t, func(w *world, a, b *gateway) {
 		a.startUntil(a.beforeStep(drainStep), adoptApp)
 		b.ok("PUT /v1/kv/app/a new")
-		b.ok(adoptApp)
+		if got := b.ok(adoptApp).Body.String(); strings.Contains(got, "replaced") {
+			t.Errorf("the mover's copies count as a client's: %s", got)
+		}
 		b.wantValue("app/a", "new")
 	})
+}
+
+// A program of release 0.4 may write at any moment of an adoption, or after one that has failed.
+func TestAStrayAmongTheCopiesIsProtected(t *testing.T) {
+	for _, key := range []string{"app/a", "app/s"} {
+		for _, event := range []string{"change app/a", "change " + record.FoldersKey} {
+			for _, fails := range []error{nil, errNoQuorum} {
+				withApp(t, func(w *world, a, b *gateway) {
+					stop := a.trap(event, strings.Count(event, record.FoldersKey)*drainStep)
+					move := a.startUntil(stop, adoptApp)
+					w.inRingkv("only copy", key)
+					if stop.result <- fails; fails == nil {
+						move.want(http.StatusConflict, key)
+					} else {
+						move.want(http.StatusServiceUnavailable)
+					}
+					b.want(adoptApp, http.StatusConflict, key, "-replace")
+					b.ok(adoptApp+"&replace", key, `"replaced_in_ringkv_count": 1`)
+				})
+			}
+		}
+	}
+}
+
+func TestReplaceNamesAStrayFromAfterTheFirstCopy(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, adoptApp+"&replace")
+		w.inRingkv("only copy", "app/s")
+		drain.resume()
+		move.want(http.StatusOK, "app/s")
+	})
+}
+
+func TestTheOldCopyOfALockIsAStrayOnlyWithAnotherValue(t *testing.T) {
+	for value, status := range map[string]int{"leader": http.StatusOK, "a client's": http.StatusConflict} {
+		withApp(t, func(w *world, a, _ *gateway) {
+			a.ok(adoptApp)
+			a.ok("PUT /v1/kv/app/l?acquire=" + first + " leader")
+			a.ok(releaseApp)
+			w.consul.put(consul.KVPair{Key: "app/l", Value: []byte("successor")})
+			time.Sleep(time.Second)
+			w.nodes.Seed(record.Record{Key: "app/l", Value: []byte(value), Lock: &record.Lock{Index: 1}})
+			a.want(adoptApp, status)
+		})
+	}
 }
 
 func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
@@ -56,30 +107,6 @@ func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
 		a.ok(releaseApp)
 		a.ok("PUT /v1/kv/app/a new")
 		a.ok(adoptApp)
-	})
-}
-
-func TestAnAdoptionThatHasCopiedNothingLeavesStraysProtected(t *testing.T) {
-	withApp(t, func(w *world, a, _ *gateway) {
-		a.trap("GET /v1/kv/"+moverKey, 0).result <- notReady("no leader")
-		a.want(adoptApp, http.StatusServiceUnavailable)
-		w.inRingkv("only copy", "app/s")
-		a.want(adoptApp, http.StatusConflict, "-replace")
-	})
-}
-
-func TestAFailedAdoptionCountsUntilItsFolderSwitches(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.inConsul("old", "app/x/a", "app/y/a")
-		g := w.gateway("*")
-		g.beforeStep(drainStep).result <- errNoQuorum
-		g.want("POST /folders?folder=&to=ringkv", http.StatusServiceUnavailable)
-		g.ok("POST /folders?folder=app/y/&to=ringkv")
-		g.ok("POST /folders?folder=&to=consul")
-		g.ok("PUT /v1/kv/app/x/a new")
-		g.ok("POST /folders?folder=app/x/&to=ringkv")
-		w.inRingkv("only copy", "app/y/s")
-		g.want(adoptApp, http.StatusConflict, "app/y/s")
 	})
 }
 

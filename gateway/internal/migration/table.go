@@ -32,9 +32,6 @@ type table struct {
 	Enforced Folders `json:"enforced,omitempty"`
 	// Entering are the folders of -from-consul that bind all programs until a gateway has checked them: see enter.go.
 	Entering Folders `json:"entering,omitempty"`
-	// Begun are the folders in which ringkv may have copies of an adoption that hasn't ended, each with the table's
-	// last turn at that time: see strays.go.
-	Begun map[string]int `json:"begun,omitempty"`
 	// Pins are the entries of -consul-keys: see pins.go.
 	Pins consulproxy.Keys `json:"consul_keys,omitempty"`
 	// ClearPins are those of them under which ringkv has no lock left: see pinlocks.go.
@@ -45,7 +42,6 @@ type table struct {
 	Ties ties `json:"ties,omitempty"`
 
 	version record.Version // the version of the record that had this table
-	decoded time.Time      // when this program decoded that record
 }
 
 // binding returns the folders in which all programs obey the table.
@@ -76,7 +72,7 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
-	// Locks are those that were held then.
+	// Locks are those that were held at the switch.
 	Locks lockFilter `json:"locks,omitempty"`
 	// Was says of an unknown folder what the mover key had: ringkv, unknown during a move, or nothing.
 	Was store `json:"was,omitempty"`
@@ -135,7 +131,7 @@ func decodeTable(rec record.Record) (*table, error) {
 	if !rec.Exists() {
 		return &table{Format: tableFormat, Folders: owners{}}, nil
 	}
-	t := &table{version: versionOf(rec), decoded: time.Now()}
+	t := &table{version: versionOf(rec)}
 	err := json.Unmarshal(rec.Value, t)
 	if t.Format > tableFormat {
 		return nil, notReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)
@@ -179,6 +175,7 @@ type layout struct {
 	lastTurn int      // the highest turn in the table
 	move     *move
 
+	fromCopy    bool           // the table is Consul's copy, which may be from before the loss of all nodes
 	version     record.Version // version of the table that this layout was made from
 	heldSince   time.Time      // when this gateway first saw that the move holds requests
 	pinnedSince time.Time      // since when it has seen all of its -consul-keys in the table; zero if one is missing

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,6 +32,7 @@ import (
 
 const (
 	moverKey     = "ringkv/ringkv-node/mover"
+	copyKey      = "ringkv/ringkv-node/folders"
 	placementKey = "ringkv/ringkv-node/placement"
 	maxValue     = 1 << 20
 
@@ -47,15 +47,17 @@ type world struct {
 	consul *fakeConsul
 	pins   []string       // the -consul-keys of the gateways that start from now on
 	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
+
+	startsNodes bool                 // the programs that start from now on are nodes
+	hasOldNodes bool                 // all nodes are of release 0.4
+	datacenters consulkv.Datacenters // the -datacenters of the gateways that start from now on
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, pins: []string{"locks/"},
-			nodes: clustertest.NewStore(t),
-			consul: &fakeConsul{index: 10, pairs: map[string]consul.KVPair{}, written: map[string]uint64{},
-				changed: make(chan struct{}), ended: map[string]bool{}, delayed: map[string]bool{}}}
+			nodes: clustertest.NewStore(t), consul: newFakeConsul()}
 		t.Cleanup(w.calls.Wait)
 		w.inConsul("secret", placementKey)
 		test(w)
@@ -90,13 +92,12 @@ func (w *world) table() *table {
 // A gateway has the routes that the program mounts.
 type gateway struct {
 	*Migration
-	t          *testing.T
-	calls      *sync.WaitGroup
-	others     []string           // gateways with another flag
-	othersPins consulproxy.Keys   // the -consul-keys of others, if that is all in which they differ
-	unlisted   atomic.Bool        // Consul lacks its registration
-	local      bool               // its clients are on its own machine
-	stop       context.CancelFunc // ends what follow has begun
+	t       *testing.T
+	calls   *sync.WaitGroup
+	others  []string           // gateways with another flag
+	foreign atomic.Bool        // its agent belongs to the Consul of another cluster
+	local   bool               // its clients are on its own machine
+	stop    context.CancelFunc // ends what follow has begun
 
 	mu     sync.Mutex
 	events []string
@@ -109,6 +110,14 @@ func (w *world) gateway(flag string) *gateway {
 	time.Sleep(2 * leaseWait) // for the first entries of its flags
 	synctest.Wait()
 	return g
+}
+
+// node returns a node that follows the table.
+func (w *world) node() *gateway {
+	pins := w.pins
+	w.pins, w.startsNodes = nil, true
+	defer func() { w.pins, w.startsNodes = pins, false }()
+	return w.lazyGateway("").follow()
 }
 
 func (g *gateway) follow() *gateway {
@@ -135,26 +144,12 @@ func (w *world) lazyGateway(flag string) *gateway {
 	pinned := consulproxy.Keys(w.pins).Has
 	g.Migration = New(Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Router: router, Log: log,
-		ReadConsulKey: func(_ context.Context, key string) (*consul.KVPair, error) {
-			if err := g.event("own read " + key); err != nil {
-				return nil, err
-			}
-			w.consul.mu.Lock()
-			defer w.consul.mu.Unlock()
-			if pair, found := w.consul.pairs[key]; found {
-				return &pair, nil
-			}
-			return nil, nil
-		},
+		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepCopy: func() bool { return !w.hasOldNodes },
+		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
+		HasGateways:   func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
-		Dissenters: func(_ context.Context, pins consulproxy.Keys) ([]string, error) {
-			if g.othersPins != nil && slices.Equal(pins, g.othersPins) {
-				return nil, g.event("dissenters")
-			}
-			return g.others, g.event("dissenters")
-		},
-		Listed:   func(context.Context) bool { return !g.unlisted.Load() },
-		Outdated: func(context.Context) (string, error) { return "", nil }})
+		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
+		Outdated:      func(context.Context) (string, error) { return "", nil }})
 	router.InConsul = g.InConsul
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,

@@ -1,0 +1,57 @@
+package migration
+
+import (
+	"maps"
+	"net/http"
+
+	"ringkv/gateway/httpapi"
+)
+
+// checkAfter has forward pass a write on to Consul. Its outcome is unknown unless check passes after Consul's response.
+func checkAfter(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
+	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
+	if err := forward(checked, r); checked.err == nil {
+		return err
+	}
+	return unknownOutcome(httpapi.ProblemOf(checked.err).Detail)
+}
+
+// A checkedWriter discards a successful response unless check passes at its start.
+type checkedWriter struct {
+	to     http.ResponseWriter
+	header http.Header
+	check  func() error
+	begun  bool
+	err    error // the result of check
+}
+
+func (c *checkedWriter) Header() http.Header { return c.header }
+
+func (c *checkedWriter) WriteHeader(status int) {
+	if c.begun || status < http.StatusOK {
+		return
+	}
+	if c.begun = true; status == http.StatusOK {
+		c.err = c.check()
+	}
+	if c.err == nil {
+		maps.Copy(c.to.Header(), c.header)
+		c.to.WriteHeader(status)
+	}
+}
+
+func (c *checkedWriter) Write(b []byte) (int, error) {
+	if c.WriteHeader(http.StatusOK); c.err != nil {
+		return len(b), nil // an error would make the proxy abort the connection
+	}
+	return c.to.Write(b)
+}
+
+// Written is for httpapi.Begun.
+func (c *checkedWriter) Written() bool { return c.begun }
+
+// Flush keeps http.ResponseController from beginning a response that is discarded.
+func (c *checkedWriter) Flush() {}
+
+// Unwrap is for http.ResponseController, by which handlers set read deadlines.
+func (c *checkedWriter) Unwrap() http.ResponseWriter { return c.to }

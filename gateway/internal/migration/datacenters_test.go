@@ -1,0 +1,114 @@
+package migration
+
+import (
+	"net/http"
+	"net/url"
+	"testing"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/consulkv"
+)
+
+// withDatacenters runs a test with a gateway of dc1 that leaves all keys to Consul, and the world of dc2.
+func withDatacenters(t *testing.T, named bool, test func(near *gateway, far *world)) {
+	inWorld(t, func(w *world) {
+		far := w.afterLoss()
+		far.consul = newFakeConsul()
+		if w.consul.far = far.consul; named {
+			w.datacenters = consulkv.Datacenters{"dc2": &url.URL{}}
+		}
+		near := w.gateway("*")
+		near.local = true
+		test(near, far)
+	})
+}
+
+// inDC2 returns requests of all kinds for a key of dc2.
+func inDC2(key string) []string {
+	return []string{"GET /v1/kv/" + key + "?dc=dc2", "PUT /v1/kv/" + key + "?datacenter=dc2 1",
+		"PUT /v1/kv/" + key + "?dc=dc2&acquire=" + second, "GET /v1/kv/" + key + "?keys&dc=dc2",
+		`PUT /v1/txn?dc=dc2 [{"KV":{"Verb":"lock","Key":"` + key + `","Session":"` + second + `"}}]`}
+}
+
+func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		named  bool
+		setUp  func(far *world)
+		status int
+	}{
+		{"no cluster, or one of release 0.4", true, func(*world) {}, http.StatusOK},
+		{"a cluster without the pin", true, func(far *world) { far.consul.hasGateways = true }, http.StatusNotImplemented},
+		{"an unrelated cluster", false, func(far *world) { far.consul.hasGateways = true }, http.StatusOK},
+		{"the same pin", true, func(far *world) {
+			far.consul.hasGateways = true
+			far.gateway("")
+			time.Sleep(2 * maxLockDelay)
+		}, http.StatusOK},
+		{"a folder that is still in Consul", true, func(far *world) {
+			far.consul.hasGateways, far.pins = true, nil
+			far.gateway("*")
+		}, http.StatusOK},
+		{"a former pin", false, func(far *world) {
+			far.gateway("").stop()
+			far.pins = nil
+			far.gateway("")
+		}, http.StatusNotImplemented},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withDatacenters(t, c.named, func(near *gateway, far *world) {
+				far.inConsul("1", "locks/a")
+				c.setUp(far)
+				for _, line := range inDC2("locks/a") {
+					near.want(line, c.status)
+				}
+			})
+		})
+	}
+}
+
+func TestANewPinOfAnotherDatacenterGivesALockNoSecondHolder(t *testing.T) {
+	withDatacenters(t, true, func(near *gateway, far *world) {
+		far.deafGateway().ok("PUT /v1/kv/locks/a?acquire="+first, "true")
+		far.consul.put(consul.KVPair{Key: "locks/b", Session: second})
+		far.gateway("")
+		time.Sleep(2 * maxLockDelay)
+		near.want("PUT /v1/kv/locks/a?dc=dc2&acquire="+second, http.StatusInternalServerError, "held in ringkv")
+		near.ok("PUT /v1/kv/locks/b?dc=dc2&acquire="+second, "true")
+		near.ok("PUT /v1/kv/locks/a?dc=dc1&acquire="+second, "true")
+	})
+}
+
+func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
+	eachDelay(t, func(w *world, delay time.Duration) {
+		far := w.afterLoss()
+		far.consul = newFakeConsul()
+		w.consul.far = far.consul
+		near, there := w.gateway("*"), far.gateway("*")
+		far.consul.latency.Store(int64(delay))
+		write := near.start("PUT /v1/kv/app/a?dc=dc2 mine").wantWaiting()
+		if there.ok(adoptApp); write.acknowledged() {
+			there.wantValue("app/a", "mine")
+		}
+		if near.start("GET /v1/kv/app/a?dc=dc2").acknowledged() {
+			w.t.Error("the old copy is served")
+		}
+		time.Sleep(time.Second)
+		for _, line := range inDC2("app/a") {
+			near.want(line, http.StatusNotImplemented, "old copies")
+		}
+		near.ok("PUT /v1/kv/web/a?dc=dc2 1")
+	})
+}
+
+func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
+	withDatacenters(t, true, func(near *gateway, _ *world) {
+		near.want("PUT /v1/kv/locks/a?dc=dc3 1", http.StatusInternalServerError, "No path to datacenter")
+		near.trap("own read", 0).result <- errDenied
+		near.ok("PUT /v1/kv/locks/a?dc=dc2 1")
+		near.trap("own read", 1).result <- notReady("no leader")
+		near.start("PUT /v1/kv/locks/a?dc=dc2 2").wantUnknown()
+	})
+}

@@ -1,0 +1,226 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"path"
+	"slices"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file keeps a copy of the table in Consul. It stands in for the table while that has no quorum (lease.go), tells
+// other datacenters who owns a key (datacenters.go), and remembers the pins if the table is lost.
+//
+//	read the copy ──► read the table ──► put back the pins that it has lost ──► write the copy, by compare-and-set
+//
+// In that order, a copy is never replaced by an older one, whatever the clocks say.
+
+const (
+	// copyTimeout is how long a request waits for the copy. It outlasts an election in Consul.
+	copyTimeout = 10 * time.Second
+	// copyInterval is how often nodes check the copy, which Consul may have lost.
+	copyInterval = time.Minute
+)
+
+// A tableCopy is the value of the key "folders" beside MoverKey.
+type tableCopy struct {
+	Version record.Version `json:"version"` // of the table's record; zero if there is none
+	Table   *table         `json:"table"`
+
+	index uint64 // the key's ModifyIndex; 0 if Consul lacks it
+}
+
+func (m *Migration) copyKey() string { return path.Join(path.Dir(m.MoverKey), "folders") }
+
+// readCopy returns the copy in a datacenter, by default this one. Without a valid one, its table is empty.
+func (m *Migration) readCopy(ctx context.Context, datacenter string) (tableCopy, error) {
+	pair, err := m.Own.Get(ctx, datacenter, m.copyKey())
+	if err != nil {
+		return tableCopy{}, fmt.Errorf("read %s in Consul: %w", m.copyKey(), err)
+	}
+	var c tableCopy
+	if pair == nil {
+		pair = new(consul.KVPair)
+	}
+	if json.Unmarshal(pair.Value, &c) != nil || c.Table == nil || c.Table.check() != nil {
+		c = tableCopy{Table: &table{Format: tableFormat, Folders: owners{}}}
+	}
+	c.index, c.Table.version = pair.ModifyIndex, c.Version
+	return c, nil
+}
+
+// isDenied reports whether Consul has refused ringkv's own token.
+func isDenied(err error) bool {
+	refused, ok := errors.AsType[consul.StatusError](err)
+	return ok && refused.Code == http.StatusForbidden
+}
+
+// keepCopy brings the copy up to date after each change of the table, until ctx is done.
+func (m *Migration) keepCopy(ctx context.Context) {
+	backoff := poll.Backoff{First: retryInterval, Last: copyTimeout / 2, Random: rand.Float64}
+	for l := m.after(ctx, m.known); ctx.Err() == nil; l = m.last.Load() {
+		_, err := m.recallPins(ctx)
+		if err == nil {
+			_, err = m.awaitCopy(ctx, l.table)
+		}
+		switch {
+		case isDenied(err): // the requests that need the copy say so
+			poll.Await(ctx, copyInterval, l.replaced)
+		case err != nil:
+			poll.Await(ctx, backoff.Next(), l.replaced)
+		case m.IsNode && !l.table.version.IsZero():
+			backoff.Reset()
+			if poll.Await(ctx, copyInterval, l.replaced); l.overdue(time.Now()) {
+				_, _ = m.read(ctx) // it cancels the move, which requests from other datacenters can't
+			}
+		default:
+			backoff.Reset()
+			m.after(ctx, l.replaced)
+		}
+	}
+}
+
+// A copyCheck says since when Consul is known to have had a version of the table, or a later one.
+type copyCheck struct {
+	version record.Version
+	since   time.Time
+}
+
+// awaitCopy returns when Consul has t or a later table, and returns that.
+func (m *Migration) awaitCopy(ctx context.Context, t *table) (*table, error) {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	backoff := poll.Backoff{First: firstInterval / 4, Last: retryInterval, Random: rand.Float64}
+	var denied error
+	for try := 0; ; try++ {
+		// With ACLs only nodes may write the key, so a gateway first leaves it to them.
+		write := denied == nil && (m.IsNode || try > 1)
+		copied, err := m.syncCopy(ctx, t, write)
+		if isDenied(err) && !m.NodesKeepCopy() {
+			copied = t // the nodes of release 0.4 don't obey the table either
+		}
+		if copied != nil {
+			if last := m.copied.Load(); last == nil || last.version != t.version {
+				m.copied.Store(&copyCheck{t.version, time.Now()})
+			}
+			return copied, nil
+		} else if isDenied(err) && !write { // it may not even read
+			return nil, err
+		} else if isDenied(err) {
+			denied = err
+		}
+		if poll.Pause(ctx, backoff.Next()); ctx.Err() != nil {
+			return nil, cmp.Or(denied, err, ctx.Err())
+		}
+	}
+}
+
+// copyError explains an error of awaitCopy to a client.
+func (m *Migration) copyError(err error) error {
+	return notReady("Consul has no current copy of the table of folders: check that it is up, and that the nodes' "+
+		"token may write %s/ (%.180v)", path.Dir(m.MoverKey), err)
+}
+
+// syncCopy is one try of awaitCopy. It returns nil if the copy may still be older than t.
+func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table, error) {
+	c, err := m.readCopy(ctx, "")
+	if err != nil {
+		return nil, err
+	} else if c.Version == t.version {
+		return t, nil
+	}
+	if t, err = m.tableWithPinsOf(ctx, c.Table); err != nil || c.Version == t.version {
+		return t, err
+	} else if !write {
+		return nil, nil
+	}
+	value, err := json.Marshal(tableCopy{Version: t.version, Table: t})
+	if err == nil {
+		err = m.Own.CheckCluster(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if stored, err := m.Own.CAS(ctx, &consul.KVPair{Key: m.copyKey(), Value: value, ModifyIndex: c.index}); !stored {
+		return nil, err
+	}
+	return t, nil
+}
+
+// tableWithPinsOf reads the table, and first gives it the pins of an earlier one that it has lost.
+func (m *Migration) tableWithPinsOf(ctx context.Context, earlier *table) (*table, error) {
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return nil, err
+	}
+	if t, err := decodeTable(rec); err != nil || !t.hasLostPinsOf(earlier) {
+		return t, err
+	} else if err := m.Own.CheckCluster(ctx); err != nil {
+		return nil, err
+	}
+	return m.edit(ctx, func(t *table) bool {
+		lost := t.hasLostPinsOf(earlier)
+		t.takePinsOf(earlier)
+		return lost
+	})
+}
+
+// hasLostPinsOf reports whether t lacks a pin of an earlier table. A pin that ends becomes a former one for good, so
+// only the loss of all nodes, or a move by release 0.4, takes it away.
+func (t *table) hasLostPinsOf(earlier *table) bool {
+	for pin := range earlier.FormerPins {
+		if !t.hadPin(pin) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(without(earlier.Pins, t.Pins), func(pin string) bool { return !t.hadPin(pin) })
+}
+
+func (t *table) hadPin(pin string) bool {
+	_, had := t.FormerPins[pin]
+	return had
+}
+
+func (t *table) takePinsOf(earlier *table) {
+	t.Pins = append(t.Pins, slices.DeleteFunc(without(earlier.Pins, t.Pins), t.hadPin)...)
+	for pin, turn := range earlier.FormerPins {
+		if !t.hadPin(pin) {
+			t.noteFormerPin(pin, turn)
+		}
+	}
+}
+
+// recallPins returns the latest table once it has all pins of the copy, nil if none is known. Consul is asked once for
+// each table.
+func (m *Migration) recallPins(ctx context.Context) (*table, error) {
+	for try := 0; ; try++ {
+		t := m.seen.Load()
+		if t == m.recalled.Load() || t.Format == 0 { // see addPins
+			return t, nil
+		}
+		c, err := m.readCopy(ctx, "")
+		// The copy may also be the later of the two, and then the table lacks nothing.
+		if isDenied(err) || err == nil && !t.hasLostPinsOf(c.Table) {
+			m.recalled.Store(t)
+			return t, nil
+		} else if err == nil && try > 1 {
+			err = errors.New("they keep changing")
+		} else if err == nil {
+			_, err = m.tableWithPinsOf(ctx, c.Table)
+		}
+		if err != nil {
+			return nil, notReady("can't tell whether -consul-keys has named this key before: %.250v", err)
+		}
+		_, _ = m.read(ctx) // it sets m.seen also if the flag of this gateway is refused
+	}
+}
