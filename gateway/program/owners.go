@@ -53,11 +53,14 @@ func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *w
 	agent *consulproxy.Proxy) migration.Options {
 	return migration.Options{MoverKey: path.Join(path.Dir(membership.Key(p.Service)), "mover"), Store: requests,
 		Watcher: changes, Consul: agent, Own: ownConsul{p.Consul.Client.KV(), p.Sessions}, Sessions: p.Sessions, Log: p.Log,
-		NodesKeepCopy: func() bool {
-			view := p.Source.View()
-			return view == nil ||
-				slices.ContainsFunc(view.Nodes(), func(n placement.RingNode) bool { return n.Wire >= wire.ClusterVersion })
-		}}
+		NodesKeepCopy: p.hasRecentNode}
+}
+
+// hasRecentNode reports whether some node is later than release 0.4, or may be.
+func (p *Program) hasRecentNode() bool {
+	view := p.Source.View()
+	return view == nil || slices.ContainsFunc(slices.Concat(view.Nodes(), view.Down()),
+		func(n placement.RingNode) bool { return n.Wire >= wire.ClusterVersion })
 }
 
 // Obey follows the table of folders for the routes of router.
@@ -78,10 +81,11 @@ type ownConsul struct {
 	sessions *sessions.Consul
 }
 
-func (o ownConsul) Get(ctx context.Context, datacenter, key string) (*api.KVPair, error) {
+func (o ownConsul) Get(ctx context.Context, key string, opt api.QueryOptions) (*api.KVPair, error) {
 	ctx, cancel := context.WithTimeout(ctx, consulKeyTimeout)
 	defer cancel()
-	pair, _, err := o.kv.Get(key, (&api.QueryOptions{Datacenter: datacenter, RequireConsistent: true}).WithContext(ctx))
+	opt.RequireConsistent = !opt.AllowStale
+	pair, _, err := o.kv.Get(key, opt.WithContext(ctx))
 	return pair, err
 }
 

@@ -76,7 +76,7 @@ var migrationBugs = []testedBug{
 		"v.checkReplaced(held, rec), ", ""},
 		migrationTests + "TestAStrayAmongTheCopies"},
 	{bug{"write in another datacenter not checked afterwards", migration + "datacenters.go",
-		"return checkAfter(w, r, forward, check)", "return forward(w, r)"},
+		"} else if !writes {", "} else if !writes || err == nil {"},
 		migrationTests + "TestAnAdoptionInAnotherDatacenter"},
 	{bug{"lease from during a move trusted", migration + "guard.go",
 		"l != nil && l.locate(spans).moving {", "false {"},

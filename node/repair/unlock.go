@@ -160,6 +160,8 @@ func (u *unlocker) free(ctx context.Context, key, session string) error {
 	_, _, err = u.c.Change(ctx, key, func(held record.Record) *record.Record {
 		if !strings.EqualFold(held.Holder(), session) {
 			return nil
+		} else if present.Known().IsCopy() && !held.Known().IsCopy() { // it is left for the next round
+			return nil
 		}
 		return held.AfterSessionEnd(held.Holder(), now)
 	})

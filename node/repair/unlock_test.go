@@ -158,6 +158,26 @@ func TestKeysOfAnEndedSessionAreFreedAtOnce(t *testing.T) {
 	})
 }
 
+func TestACopyThatIsFreedStaysACopy(t *testing.T) {
+	withLocks(t, func(c *lockCluster) {
+		c.unlock(c.all...)
+		c.store("key0", record.Lock{Session: "s"}, c.all...)
+		copied := record.Record{Key: "key1", Value: []byte("v"), Lock: &record.Lock{Session: "s"},
+			Version: c.At(0).By(record.AuthorOf(record.AsCopy(c.T.Context())))}
+		for _, id := range c.all {
+			c.Want(id, &wire.Request{Op: wire.OpRepair, Key: copied.Key, Record: copied}, wire.OK)
+		}
+		c.consul.end("s")
+		time.Sleep(10 * time.Second)
+		for _, key := range []string{"key0", "key1"} {
+			rec, _, err := c.Nodes[c.all[0]].Data.Get(key)
+			if err != nil || rec.Holder() != "" || rec.Known().IsCopy() != (key == copied.Key) {
+				c.T.Errorf("%s has the holder %q and the version %v (%v)", key, rec.Holder(), rec.Known(), err)
+			}
+		}
+	})
+}
+
 func TestALongListOfSessionsIsFetchedLessOften(t *testing.T) {
 	withLocks(t, func(c *lockCluster) {
 		const churn = 1000 // sessions that end in ten seconds

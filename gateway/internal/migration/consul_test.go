@@ -59,13 +59,13 @@ type fakeOwn struct {
 	g *gateway
 }
 
-func (o fakeOwn) Get(_ context.Context, datacenter, key string) (*consul.KVPair, error) {
+func (o fakeOwn) Get(_ context.Context, key string, opt consul.QueryOptions) (*consul.KVPair, error) {
 	c := o.fakeConsul
 	if err := o.g.event("own read " + key); err != nil {
 		return nil, err
-	} else if datacenter == "dc2" {
+	} else if opt.Datacenter == "dc2" {
 		c = c.far
-	} else if datacenter != "" {
+	} else if opt.Datacenter != "" {
 		return nil, consul.StatusError{Code: http.StatusInternalServerError, Body: "No path to datacenter"}
 	}
 	c.mu.Lock()

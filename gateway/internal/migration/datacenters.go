@@ -2,7 +2,9 @@ package migration
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -17,16 +19,13 @@ import (
 // This file checks the requests that Consul passes on to another datacenter. This gateway's flags say nothing about who
 // owns a key there, but that Consul has a copy of its own cluster's table.
 
-// datacenterOf returns the other datacenter that a request names, "" for none.
+// datacenterOf returns the datacenter that a request names, unless that is known to be this one.
 func (m *Migration) datacenterOf(r *http.Request) string {
 	query := r.URL.Query()
-	asked := cmp.Or(query.Get("datacenter"), query.Get("dc"))
-	if asked == "" || m.IsNode {
-		return ""
-	} else if own := m.Datacenter(); own == "" || own == asked {
-		return ""
+	if asked := cmp.Or(query.Get("datacenter"), query.Get("dc")); asked != "" && !m.IsNode && asked != m.Datacenter() {
+		return asked
 	}
-	return asked
+	return ""
 }
 
 // opOf returns what a request for /v1/kv/ does, as an operation of a transaction.
@@ -57,48 +56,75 @@ func (m *Migration) inDatacenter(w http.ResponseWriter, r *http.Request, ops con
 	}
 	ops = slices.DeleteFunc(slices.Clone(ops), func(op *consul.TxnOp) bool { return op.KV == nil })
 	writes := slices.ContainsFunc(ops, func(op *consul.TxnOp) bool { return consulapi.Writes[op.KV.Verb] })
-	if len(ops) == 0 || !writes && r.URL.Query().Has("stale") { // that Consul may have no leader
+	if len(ops) == 0 {
 		return forward(w, r)
 	}
-	check := func() error { return m.checkInDatacenter(r, datacenter, ops) }
-	if err := check(); err != nil {
+	c := datacenterCheck{m, r, consul.QueryOptions{Datacenter: datacenter,
+		AllowStale: !writes && r.URL.Query().Has("stale")}} // that Consul may have no leader
+	before, err := c.check(ops)
+	if err != nil {
 		return err
 	} else if !writes {
 		return forward(w, r)
 	}
-	return checkAfter(w, r, forward, check)
+	return checkAfter(w, r, forward, func() error {
+		after, err := c.check(ops)
+		if err == nil && after != before {
+			return c.errMoving()
+		}
+		return err
+	})
 }
 
-func (m *Migration) checkInDatacenter(r *http.Request, datacenter string, ops consul.TxnOps) error {
-	c, err := m.readCopy(r.Context(), datacenter)
-	if refused, ok := errors.AsType[consul.StatusError](err); isDenied(err) {
-		return nil // ringkv's own token is local to this datacenter
-	} else if ok && refused.Body == "No path to datacenter" { // as Consul would respond to the request itself
-		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body}
+// A datacenterCheck is about one request for another datacenter.
+type datacenterCheck struct {
+	*Migration
+	r     *http.Request
+	there consul.QueryOptions
+}
+
+func (c datacenterCheck) name() string { return quoted(c.there.Datacenter, shortName) }
+
+func (c datacenterCheck) errMoving() error {
+	return notReady("these keys are moving between Consul and ringkv in %s: try again", c.name())
+}
+
+func (c datacenterCheck) unanswered(err error) error {
+	if refused, ok := errors.AsType[consul.StatusError](err); ok && refused.Body == "No path to datacenter" {
+		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body} // as in Consul
+	}
+	return notReady("can't tell whether %s keeps these keys in Consul: %.200v", c.name(), err)
+}
+
+// check returns an error unless the keys are Consul's there, and otherwise the turn of their last switch.
+func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
+	copied, err := c.readCopy(c.r.Context(), c.there)
+	if isDenied(err) {
+		return 0, nil // ringkv's own token is local to this datacenter
 	} else if err != nil {
-		return notReady("can't tell whether %s keeps these keys in Consul: %.200v", quoted(datacenter, shortName), err)
+		return 0, c.unanswered(err)
 	}
-	l := newLayout(c.Table, nil)
+	var spans []span
 	for _, op := range ops {
-		if l.table.Pins.Has(op.KV.Key) {
-			err = m.checkPinInDatacenter(r, datacenter, l.table, op.KV)
-		} else {
-			err = m.checkOwnerInDatacenter(r, datacenter, l, span{op.KV.Key, consulapi.IsTree(op.KV)})
-		}
-		if err != nil {
-			return err
+		if !copied.Table.Pins.Has(op.KV.Key) {
+			spans = append(spans, span{op.KV.Key, consulapi.IsTree(op.KV)})
+		} else if err := c.checkPin(copied.Table, op.KV); err != nil {
+			return 0, err
 		}
 	}
-	return nil
+	if len(spans) == 0 {
+		return 0, nil
+	}
+	return c.checkOwners(copied.Table, spans)
 }
 
-// checkPinInDatacenter admits no new holder while ringkv may have one there. Only its own gateways can look.
-func (m *Migration) checkPinInDatacenter(r *http.Request, datacenter string, t *table, op *consul.KVTxnOp) error {
+// checkPin admits no new holder while ringkv may have one there. Only its own gateways can look.
+func (c datacenterCheck) checkPin(t *table, op *consul.KVTxnOp) error {
 	session, acquires := acquisition(op)
 	if !acquires || t.ClearPins.Has(op.Key) {
 		return nil
 	}
-	list, err := m.agentFor(r).list(r.Context(), op.Key, url.Values{"dc": {datacenter}, "consistent": {""}})
+	list, err := c.agentFor(c.r).list(c.r.Context(), op.Key, url.Values{"dc": {c.there.Datacenter}, "consistent": {""}})
 	if err != nil {
 		return err
 	}
@@ -108,28 +134,40 @@ func (m *Migration) checkPinInDatacenter(r *http.Request, datacenter string, t *
 		return err
 	}
 	return notReady("-consul-keys has named this lock in %s only recently, so it may still be held in ringkv: ask a "+
-		"gateway there, or try again a minute after such locks have ended", quoted(datacenter, shortName))
+		"gateway there, or try again a minute after such locks have ended", c.name())
 }
 
-// checkOwnerInDatacenter refuses keys that ringkv has taken over in a datacenter. A cluster that has never had them
-// from Consul owns them only if -datacenters names it.
-func (m *Migration) checkOwnerInDatacenter(r *http.Request, datacenter string, l *layout, s span) error {
-	name, at := quoted(datacenter, shortName), l.locate([]span{s})
-	if l.holds([]span{s}, writing) { // the copy may lack the switch
-		return notReady("these keys are moving between Consul and ringkv in %s: try again", name)
-	} else if !at.ringkv && !at.lost {
-		return nil
+// checkOwners refuses keys that ringkv has taken over. A cluster that has never had them from Consul owns them only if
+// -datacenters names it.
+func (c datacenterCheck) checkOwners(t *table, spans []span) (turn int, err error) {
+	if len(t.Folders) == 0 { // the nodes there may have been lost after an adoption
+		pair, err := c.Own.Get(c.r.Context(), c.MoverKey, c.there)
+		if err != nil {
+			return 0, c.unanswered(err)
+		}
+		var note moverNote
+		if pair != nil && json.Unmarshal(pair.Value, &note) == nil {
+			t.Folders = note.Folders
+		}
 	}
-	taken := at.lost || !at.adopted.IsZero() || l.table.wasPinned(s.name)
-	if !taken && m.Datacenters[datacenter] != nil {
-		var err error
-		if taken, err = m.HasGateways(r.Context(), datacenter); err != nil {
-			return notReady("can't tell whether %s keeps these keys in Consul: %.200v", name, err)
+	// All entries count, also those of release 0.4 that aren't enforced.
+	l := newLayout(t, outermost(slices.Collect(maps.Keys(t.Folders))))
+	at := l.locate(spans)
+	if l.holds(spans, writing) { // the copy may lack the switch
+		return 0, c.errMoving()
+	} else if !at.ringkv && !at.lost {
+		return at.turn, nil
+	}
+	taken := at.lost || !at.adopted.IsZero() || slices.ContainsFunc(spans,
+		func(s span) bool { return t.wasPinned(s.name) && l.storeOf(s.name) == inRingkv })
+	if !taken && c.Datacenters[c.there.Datacenter] != nil {
+		if taken, err = c.HasGateways(c.r.Context(), c.there.Datacenter); err != nil {
+			return 0, c.unanswered(err)
 		}
 	}
 	if !taken {
-		return nil
+		return at.turn, nil
 	}
-	return httpapi.NotSupported.WithDetail("in " + name + " these keys are ringkv's, so its Consul has old copies at " +
-		"most: ask a gateway there, or give both datacenters the same -consul-keys and name them in -datacenters")
+	return 0, httpapi.NotSupported.WithDetail("in " + c.name() + " these keys are ringkv's, so its Consul has old copies " +
+		"at most: ask a gateway there, or give both datacenters the same -consul-keys and name them in -datacenters")
 }

@@ -9,6 +9,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulkv"
+	"ringkv/gateway/record"
 )
 
 // withDatacenters runs a test with a gateway of dc1 that leaves all keys to Consul, and the world of dc2.
@@ -28,7 +29,7 @@ func withDatacenters(t *testing.T, named bool, test func(near *gateway, far *wor
 // inDC2 returns requests of all kinds for a key of dc2.
 func inDC2(key string) []string {
 	return []string{"GET /v1/kv/" + key + "?dc=dc2", "PUT /v1/kv/" + key + "?datacenter=dc2 1",
-		"PUT /v1/kv/" + key + "?dc=dc2&acquire=" + second, "GET /v1/kv/" + key + "?keys&dc=dc2",
+		"PUT /v1/kv/" + key + "?dc=dc2&acquire=" + second, "GET /v1/kv/" + key + "?keys&stale&dc=dc2",
 		`PUT /v1/txn?dc=dc2 [{"KV":{"Verb":"lock","Key":"` + key + `","Session":"` + second + `"}}]`}
 }
 
@@ -51,6 +52,17 @@ func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
 			far.consul.hasGateways, far.pins = true, nil
 			far.gateway("*")
 		}, http.StatusOK},
+		{"an adoption by release 0.4", false, func(far *world) {
+			far.inRingkv(`{"format":1,"folders":{"":{"in":"ringkv","turn":1,"since":"1999-01-01T00:00:00Z"}}}`, record.FoldersKey)
+			far.node()
+		}, http.StatusNotImplemented},
+		{"an adoption by a cluster that was lost", false, func(far *world) {
+			far.pins = nil
+			g := far.gateway("*")
+			g.ok("POST /folders?folder=&to=ringkv")
+			g.stop()
+			far.afterLoss().node()
+		}, http.StatusNotImplemented},
 		{"a former pin", false, func(far *world) {
 			far.gateway("").stop()
 			far.pins = nil
@@ -103,8 +115,23 @@ func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
 	})
 }
 
+func TestAMoveThereAndBackInAnotherDatacenterLosesNoWrite(t *testing.T) {
+	withDatacenters(t, false, func(near *gateway, far *world) {
+		there := far.gateway("*")
+		send, answered := near.trap("PUT /v1/kv/app/a", 0), near.trap("answered PUT /v1/kv/app/a", 0)
+		write := near.startUntil(send, "PUT /v1/kv/app/a?dc=dc2 mine")
+		there.ok(adoptApp)
+		send.resume()
+		there.ok(releaseApp)
+		time.Sleep(time.Second)
+		answered.resume()
+		write.wantUnknown()
+	})
+}
+
 func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
-	withDatacenters(t, true, func(near *gateway, _ *world) {
+	withDatacenters(t, true, func(near *gateway, far *world) {
+		far.gateway("")
 		near.want("PUT /v1/kv/locks/a?dc=dc3 1", http.StatusInternalServerError, "No path to datacenter")
 		near.trap("own read", 0).result <- errDenied
 		near.ok("PUT /v1/kv/locks/a?dc=dc2 1")

@@ -70,6 +70,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		if entering, announced, err = m.announce(ctx); err != nil {
 			return rec, tableError(err)
 		}
+		m.seen.Store(entering) // by which other keys are served meanwhile
 	}
 	var doubt error
 	if len(entering.lacks(m.Folders)) > 0 { // otherwise another gateway has entered them
@@ -118,7 +119,10 @@ func (m *Migration) endEntering(ctx context.Context, doubt error, enter func(*ta
 	})
 	if err != nil {
 		return rec, tableError(err)
-	} else if lacking {
+	} else if t, err := decodeTable(rec); err == nil {
+		m.seen.Store(t)
+	}
+	if lacking {
 		return rec, cmp.Or(doubt, errEntering)
 	}
 	return rec, nil

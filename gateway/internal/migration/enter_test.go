@@ -126,3 +126,32 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestAGatewayThatHasWaitedToEnterItsFlagKnowsThePinsOfOthers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a := w.lazyGateway("app/")
+		w.pins = nil
+		b := w.lazyGateway("app/")
+		b.others = []string{"a"}
+		a.follow()
+		time.Sleep(leaseWait / 2)
+		b.follow()
+		time.Sleep(10 * time.Second)
+		b.want("PUT /v1/kv/locks/a mine", http.StatusNotImplemented, "-consul-keys")
+		b.ok("PUT /v1/kv/web/lock?acquire="+first, "true")
+	})
+}
+
+func TestAGatewayThatWaitsToEnterItsFlagServesOtherKeys(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.readOnly, w.pins = true, nil
+		g := w.lazyGateway("app/").follow()
+		for range 20 {
+			time.Sleep(leaseTime + 7*time.Millisecond) // a write at the very moment of a change may wait for the next try
+			began := time.Now()
+			if g.ok("PUT /v1/kv/web/a 1"); time.Since(began) > maxFirstRead {
+				w.t.Fatalf("a write took %v of fake time", time.Since(began))
+			}
+		}
+	})
+}

@@ -108,6 +108,8 @@ func (m *Migration) awaitFirstRead(ctx context.Context) {
 	left := maxFirstRead - time.Since(*m.firstRequest.Load())
 	if len(m.Folders) > 0 { // it retries more slowly, since each try may list those folders
 		if left > 0 {
+			ctx, cancel := context.WithTimeout(ctx, left)
+			defer cancel()
 			_, _ = m.readShared(ctx) // after an error, only those folders fail
 		}
 		return
@@ -279,6 +281,7 @@ func (m *Migration) layoutOf(ctx context.Context, rec record.Record) (*layout, r
 	if err != nil {
 		return nil, rec, err
 	}
+	m.seen.Store(t)
 	return newLayout(t, m.Folders), rec, nil
 }
 

@@ -116,7 +116,7 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	}
 	var pair *consul.KVPair
 	if keyURL(key).RawPath == "" { // Consul would redirect ringkv's token to the clean path, which may be no key's
-		pair, err = m.Own.Get(r.Context(), "", key)
+		pair, err = m.Own.Get(r.Context(), key, consul.QueryOptions{})
 	}
 	if err != nil {
 		return consul.KVPair{}, notReady("send a token that may write the key there, or let ringkv's own token read it "+

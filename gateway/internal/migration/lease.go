@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	consul "github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
@@ -71,7 +73,8 @@ func (m *Migration) renewLease(ctx context.Context) {
 	defer cancel()
 	began := time.Now()
 	if rec, err := m.Store.Get(reading, record.FoldersKey, consistent); err == nil {
-		if l := m.last.Load(); l != nil && l.version == versionOf(rec) {
+		if l, t := m.last.Load(), m.seen.Load(); l != nil && l.version == versionOf(rec) ||
+			l == nil && t != nil && t.version == versionOf(rec) { // a gateway that is entering its flag
 			m.extendLease(began)
 		}
 		return
@@ -79,7 +82,7 @@ func (m *Migration) renewLease(ctx context.Context) {
 	if time.Since(m.refusedAt) < dissentInterval {
 		return
 	}
-	if began = time.Now(); m.agreesWithCopy(ctx) {
+	if began = time.Now(); m.agreesWithCopy(ctx) && (m.IsNode || m.NodesKeepCopy() || m.agreesWithGateways(ctx)) {
 		m.extendLease(began)
 	} else {
 		m.refusedAt = time.Now()
@@ -90,7 +93,7 @@ func (m *Migration) renewLease(ctx context.Context) {
 func (m *Migration) agreesWithCopy(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
-	c, err := m.readCopy(ctx, "")
+	c, err := m.readCopy(ctx, consul.QueryOptions{})
 	if err != nil {
 		return false
 	}
@@ -104,6 +107,15 @@ func (m *Migration) agreesWithCopy(ctx context.Context) bool {
 		m.fromCopy.Store(c.Table)
 	}
 	return c.Version == known
+}
+
+// agreesWithGateways reports whether all running gateways have this one's flags. Among nodes of release 0.4, one with
+// other flags may have taken keys without a copy.
+func (m *Migration) agreesWithGateways(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
+	defer cancel()
+	others, err := m.Dissenters(ctx)
+	return err == nil && len(others) == 0
 }
 
 // outlastLeases returns when every program that has a lease knows t, or a later table.

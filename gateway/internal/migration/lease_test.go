@@ -237,3 +237,16 @@ func TestAFlagThatCannotBeEnteredAgainFailsNoOtherWrites(t *testing.T) {
 		g.ok("PUT /v1/kv/x 2")
 	})
 }
+
+func TestAmongOldNodesALeaseAlsoNeedsGatewaysThatAgree(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.readOnly, w.hasOldNodes, w.pins = true, true, nil
+		g := w.deafGateway()
+		g.loseTable()
+		time.Sleep(leaseTime)
+		g.ok("PUT /v1/kv/web/a 1")
+		g.others = []string{"g1"}
+		w.gateway("app/")
+		g.start("PUT /v1/kv/app/a mine").wantUnknown()
+	})
+}

@@ -54,8 +54,8 @@ type Consul interface {
 
 // Own is Consul with the program's own token.
 type Own interface {
-	// Get reads a key consistently, by default in this datacenter. It returns nil if there is no such key.
-	Get(ctx context.Context, datacenter, key string) (*consul.KVPair, error)
+	// Get reads a key, consistently unless opt allows a stale read. It returns nil if there is no such key.
+	Get(ctx context.Context, key string, opt consul.QueryOptions) (*consul.KVPair, error)
 	// CAS writes a key if it has pair.ModifyIndex.
 	CAS(ctx context.Context, pair *consul.KVPair) (stored bool, err error)
 	// CheckCluster returns an error unless this is the Consul of the program's cluster.
@@ -90,7 +90,7 @@ type Options struct {
 	Dissenters func(context.Context) ([]string, error)
 	// HasGateways reports whether gateways that enter their flags into a table run in a datacenter.
 	HasGateways func(ctx context.Context, datacenter string) (bool, error)
-	// NodesKeepCopy reports whether some running node is recent enough to copy the table into Consul.
+	// NodesKeepCopy reports whether some node is recent enough to copy the table into Consul.
 	NodesKeepCopy func() bool
 	// Outdated is as in consulkv.Options. While the cluster can't store locks, a held one doesn't move, and a key's
 	// LockIndex isn't copied.

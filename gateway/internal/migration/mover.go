@@ -46,10 +46,11 @@ type mover struct {
 
 	obstacles *obstacles // nil unless this is a plan, which goes on after one
 
-	claimed time.Time // when the table and its copy had the move
-	layout  *layout   // as of the claim. No owner changes while the move is this mover's
-	latest  *table    // as of the last step
-	fence   uint64    // the index of MoverKey after this mover's last write of it
+	claimed   time.Time // when the table and its copy had the move
+	layout    *layout   // as of the claim. No owner changes while the move is this mover's
+	latest    *table    // as of the last step
+	lacksCopy bool      // the move has failed for lack of the table's copy
+	fence     uint64    // the index of MoverKey after this mover's last write of it
 
 	noted   moverNote // the value of that write of MoverKey
 	hasNote bool      // the last write of MoverKey has succeeded
@@ -286,7 +287,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	}
 	held := time.Since(began)
 	res.Held = held.Seconds()
-	if held >= v.Hold.Duration && (errors.Is(err, errTakenOver) || err != nil && !switching) {
+	if held >= v.Hold.Duration && !v.lacksCopy && (errors.Is(err, errTakenOver) || err != nil && !switching) {
 		err = refuse("comparing the %d keys for the last time took longer than -hold %v, so requests go on "+
 			"as before: start again with a longer -hold, or move one subfolder at a time", res.Keys, v.Hold)
 	}
@@ -328,6 +329,7 @@ func (v *mover) close(ctx context.Context) error {
 	}
 	drained := time.Now().Add(drainTime)
 	if _, err := v.awaitCopy(ctx, v.latest); err != nil { // for the writers of other datacenters
+		v.lacksCopy = true
 		return v.copyError(err)
 	}
 	poll.Pause(ctx, time.Until(drained))

@@ -34,7 +34,7 @@ const (
 // Without a session, it checks a compare-and-set, by which a client may take a slot of a semaphore.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	pinned := m.ConsulKeys.Has(key)
-	if pinned && m.datacenterOf(r) != "" { // see inDatacenter
+	if pinned && m.datacenterOf(r) != "" && m.Datacenter() != "" { // see inDatacenter
 		return nil
 	} else if !pinned {
 		if err := m.admit(r.Context()); err != nil {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	consul "github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/record"
 )
 
@@ -19,7 +21,7 @@ import (
 
 // inherit returns the entries with which a new table begins: none, unless there was an earlier one.
 func (m *Migration) inherit(ctx context.Context) (owners, error) {
-	pair, err := m.Own.Get(ctx, "", m.MoverKey)
+	pair, err := m.Own.Get(ctx, m.MoverKey, consul.QueryOptions{})
 	if err != nil {
 		return nil, notReady("can't tell whether folders were adopted before: read %s in Consul with ringkv's own "+
 			"token: %.150v", m.MoverKey, err)

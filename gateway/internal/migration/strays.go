@@ -38,16 +38,17 @@ func (m *Migration) strayKey(ctx context.Context, l *layout, folder string) (str
 // isStray reports whether ringkv's record of a key that is Consul's is more than a mover's copy, or the old one that a
 // release has left.
 func (l *layout) isStray(rec record.Record) bool {
-	if rec.Known().IsCopy() {
+	_, entry, _ := l.owners.of(rec.Key)
+	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
+	if sinceSwitch && rec.Known().IsCopy() {
 		return false
 	}
-	_, entry, _ := l.owners.of(rec.Key)
 	for pin, turn := range l.table.FormerPins {
 		if turn >= entry.Turn && (consulproxy.Keys{pin}).Has(rec.Key) { // the release may have left it out
 			return true
 		}
 	}
-	return entry.Turn == 0 || rec.Known().Moment().After(entry.Since) && !entry.Locks.freedInRingkv(rec)
+	return sinceSwitch && !entry.Locks.freedInRingkv(rec)
 }
 
 // isLostStray reports whether an adoption that replaces held by next would lose what a client has written.

@@ -124,6 +124,21 @@ func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
 	})
 }
 
+func TestAnAdoptedKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		w.inConsul("only copy", "app/p/a")
+		w.lazyGateway("app/").ok(adoptApp)
+		delete(w.consul.pairs, "app/p/a")
+		w.pins = []string{"app/p/"}
+		g := w.lazyGateway("app/")
+		g.withPinsEntered()
+		g.ok(releaseApp)
+		w.pins = nil
+		w.gateway("app/").want(adoptApp, http.StatusConflict, "app/p/a")
+	})
+}
+
 func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pins = []string{"app/p/"}

@@ -42,9 +42,9 @@ type tableCopy struct {
 
 func (m *Migration) copyKey() string { return path.Join(path.Dir(m.MoverKey), "folders") }
 
-// readCopy returns the copy in a datacenter, by default this one. Without a valid one, its table is empty.
-func (m *Migration) readCopy(ctx context.Context, datacenter string) (tableCopy, error) {
-	pair, err := m.Own.Get(ctx, datacenter, m.copyKey())
+// readCopy returns the copy. Without a valid one, its table is empty.
+func (m *Migration) readCopy(ctx context.Context, opt consul.QueryOptions) (tableCopy, error) {
+	pair, err := m.Own.Get(ctx, m.copyKey(), opt)
 	if err != nil {
 		return tableCopy{}, fmt.Errorf("read %s in Consul: %w", m.copyKey(), err)
 	}
@@ -69,6 +69,11 @@ func isDenied(err error) bool {
 func (m *Migration) keepCopy(ctx context.Context) {
 	backoff := poll.Backoff{First: retryInterval, Last: copyTimeout / 2, Random: rand.Float64}
 	for l := m.after(ctx, m.known); ctx.Err() == nil; l = m.last.Load() {
+		if !m.IsNode { // there may be thousands, and by then a node has done the work
+			if poll.Await(ctx, retryInterval, l.replaced); l != m.last.Load() || ctx.Err() != nil {
+				continue
+			}
+		}
 		_, err := m.recallPins(ctx)
 		if err == nil {
 			_, err = m.awaitCopy(ctx, l.table)
@@ -133,7 +138,7 @@ func (m *Migration) copyError(err error) error {
 
 // syncCopy is one try of awaitCopy. It returns nil if the copy may still be older than t.
 func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table, error) {
-	c, err := m.readCopy(ctx, "")
+	c, err := m.readCopy(ctx, consul.QueryOptions{})
 	if err != nil {
 		return nil, err
 	} else if c.Version == t.version {
@@ -208,9 +213,10 @@ func (m *Migration) recallPins(ctx context.Context) (*table, error) {
 		if t == m.recalled.Load() || t.Format == 0 { // see addPins
 			return t, nil
 		}
-		c, err := m.readCopy(ctx, "")
-		// The copy may also be the later of the two, and then the table lacks nothing.
-		if isDenied(err) || err == nil && !t.hasLostPinsOf(c.Table) {
+		c, err := m.readCopy(ctx, consul.QueryOptions{})
+		if isDenied(err) { // under a policy that names only the placement, no copy is written either
+			return t, nil
+		} else if err == nil && !t.hasLostPinsOf(c.Table) {
 			m.recalled.Store(t)
 			return t, nil
 		} else if err == nil && try > 1 {
@@ -221,6 +227,7 @@ func (m *Migration) recallPins(ctx context.Context) (*table, error) {
 		if err != nil {
 			return nil, notReady("can't tell whether -consul-keys has named this key before: %.250v", err)
 		}
+		// The copy may just have been the later of the two.
 		_, _ = m.read(ctx) // it sets m.seen also if the flag of this gateway is refused
 	}
 }

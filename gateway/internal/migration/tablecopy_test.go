@@ -163,3 +163,41 @@ func TestAGatewayThatStartsWithoutNodesKnowsThatItsPinsAreClear(t *testing.T) {
 		g.ok("PUT /v1/kv/locks/a?acquire="+first, "true")
 	})
 }
+
+func TestADenialIsNotTakenForACopyWithoutPins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.gateway("").stop()
+		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+		w.pins = nil
+		g := w.afterLoss().lazyGateway("")
+		g.trap("own read "+copyKey, 0).result <- errDenied
+		g.ok("PUT /v1/kv/x?acquire="+second, "true")
+		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "another session holds")
+	})
+}
+
+func TestAMoveCostsOtherGatewaysFewReadsOfTheCopy(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		w.node()
+		mover, other := w.gateway("app/"), w.gateway("app/")
+		other.count("")
+		mover.ok(adoptApp)
+		time.Sleep(time.Hour)
+		if n := other.count("own "); n > 4 { // for the drain, and for the switch
+			t.Errorf("a gateway has sent %d requests to Consul", n)
+		}
+	})
+}
+
+func TestAMoveThatLacksTheCopySaysSo(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.readOnly = true
+		node, g := w.node(), w.gateway("app/")
+		drain := g.beforeStep(drainStep)
+		move := g.startUntil(drain, adoptApp)
+		node.trap("own write", 0)
+		drain.resume()
+		move.want(http.StatusServiceUnavailable, "no current copy")
+	})
+}
