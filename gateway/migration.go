@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"slices"
 
+	"ringkv/gateway/cluster"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -20,6 +22,24 @@ func (g *gateway) ownersHash() string { return program.OwnersHash(g.cfg.fromCons
 // dissenters returns the running gateways that leave other keys to Consul than this one.
 func (g *gateway) dissenters(ctx context.Context) ([]string, error) {
 	return g.GatewaysWithout(ctx, "", program.OwnersMeta, g.ownersHash(), "")
+}
+
+// allDissenters is dissenters with the gateways of release 0.4 whose -from-consul differs. It leaves it to the status to
+// name a Consul that is down.
+func (g *gateway) allDissenters(ctx context.Context) []string {
+	recent, _ := g.dissenters(ctx)
+	all, _ := g.otherGateways(ctx)
+	return slices.Compact(slices.Sorted(slices.Values(append(all, recent...))))
+}
+
+// foldersTodo returns what the status says about a migration.
+func (g *gateway) foldersTodo() []cluster.Todo {
+	if g.migration == nil {
+		return nil
+	} else if problem := g.migration.Problem(); problem != "" {
+		return []cluster.Todo{{Trouble: problem, Do: "see ringkv folders"}}
+	}
+	return nil
 }
 
 // hasGateways reports whether gateways later than release 0.4 run in a datacenter.

@@ -65,7 +65,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		asking.Go(func() { backup = o.backup.get(ctx, 0) })
 		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
-		asking.Go(func() { facts.Dissenters, _ = o.dissenters(ctx) }) // the status names a Consul that is down
+		asking.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
 		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
 		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
 		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })

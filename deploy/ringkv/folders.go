@@ -112,7 +112,7 @@ func (s strays) warn(tense string) {
 	if s.ReplacedCount == 0 {
 		return
 	}
-	hint("a program without -from-consul, or a move that failed, wrote %s in ringkv while Consul had the folder. "+
+	hint("a program without -from-consul, or a request that failed, wrote %s in ringkv while Consul had the folder. "+
 		"What it wrote %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
 	for _, key := range s.Replaced {
 		hint("  %s", printable(key))
@@ -242,8 +242,9 @@ func listFolders(ctx context.Context, c call) error {
 		rows += "gateway " + printable(id) + " has another -from-consul\n"
 	}
 	if report.Stray != "" {
-		hint("ringkv has keys in a folder that is Consul's, such as %s, and no gateway shows them. They are copies "+
-			"of a move that has failed, or a program without -from-consul has stored them. The plan of ringkv adopt names all", printable(report.Stray))
+		hint("ringkv has keys in a folder that is Consul's, such as %s, and no gateway shows them. A program "+
+			"without -from-consul has stored them, or a move by release 0.4 that has failed. The plan of ringkv adopt "+
+			"names all", printable(report.Stray))
 	}
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	_, err := io.WriteString(table, rows)
@@ -251,9 +252,10 @@ func listFolders(ctx context.Context, c call) error {
 	case err != nil:
 		return err
 	case lost:
-		return errors.New("the cluster has lost its nodes, and requests for the unknown folders fail: run ringkv " +
-			"restore. If a folder stays unknown, no backup knows where it was. Then take Consul's keys, which may be " +
-			"old, with ringkv release -no-copy FOLDER, or ringkv's with ringkv adopt -no-copy FOLDER")
+		return errors.New("requests for the unknown folders fail, since the cluster has lost its nodes, or Consul was " +
+			"restored to a snapshot from before their release. After a loss, run ringkv restore. If a folder stays " +
+			"unknown, take Consul's keys, which may be old, with ringkv release -no-copy FOLDER, or ringkv's with " +
+			"ringkv adopt -no-copy FOLDER")
 	case report.ConsulError != "":
 		return fmt.Errorf("writes in Consul and other gateways weren't checked: %s", printable(report.ConsulError))
 	case len(report.OtherGateways) > 0:

@@ -121,6 +121,8 @@ type Facts struct {
 	Refusing []string
 	// Dissenters has the ids of gateways whose -consul-keys or -from-consul differs from this one's.
 	Dissenters []string
+	// Folders says what keeps this gateway from serving the folders of a migration.
+	Folders []Todo
 
 	Service              string                // the nodes' service in Consul
 	Displaced, Contested *membership.Conflict  // see membership.Source
@@ -169,6 +171,7 @@ func Judge(f Facts) Status {
 	f.addLimits(&s)
 	f.addClocks(&s)
 	f.addDissenters(&s)
+	s.Todo = append(s.Todo, f.Folders...)
 	f.addConflicts(&s)
 	return s
 }

@@ -59,6 +59,8 @@ func TestOwnersOfFolders(t *testing.T) {
 	m.Forget("g3")
 	m.loseAllNodes(t)
 	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 501})
+	m.expect(t, m.Address(t, "n1"), question{"", "PUT /v1/kv/web/a", 501})
+	m.awaitStatusText(t, "g1", "it is unknown whether some folders")
 	m.run(t, "backup "+place, 1, "ringkv restore")
 	m.run(t, "restore -gateway "+m.Address(t, "n1")+" "+place, 1, "1 keys stored", "ringkv doesn't own them: back/a")
 	m.run(t, "folders", 1, "unknown", "-no-copy")

@@ -58,7 +58,7 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 			} else if change.Holder() != "" && write != nil && !v.isLast {
 				return nil
 			}
-			if v.To == inRingkv && ours != nil && v.layout.isLostStray(*ours, *change) {
+			if v.To == inRingkv && ours != nil && loses(*ours, *change) && v.layout.mayBeStray(*ours) {
 				res.strays.add([]string{ours.Key}, 1)
 			}
 			if change.Deleted {

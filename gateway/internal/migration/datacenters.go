@@ -2,7 +2,6 @@ package migration
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"maps"
 	"net/http"
@@ -141,14 +140,11 @@ func (c datacenterCheck) checkPin(t *table, op *consul.KVTxnOp) error {
 // -datacenters names it.
 func (c datacenterCheck) checkOwners(t *table, spans []span) (turn int, err error) {
 	if len(t.Folders) == 0 { // the nodes there may have been lost after an adoption
-		pair, err := c.Own.Get(c.r.Context(), c.MoverKey, c.there)
+		note, _, err := c.readNote(c.r.Context(), c.there)
 		if err != nil {
 			return 0, c.unanswered(err)
 		}
-		var note moverNote
-		if pair != nil && json.Unmarshal(pair.Value, &note) == nil {
-			t.Folders = note.Folders
-		}
+		t.Folders = note.Folders
 	}
 	// All entries count, also those of release 0.4 that aren't enforced.
 	l := newLayout(t, outermost(slices.Collect(maps.Keys(t.Folders))))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -40,7 +41,11 @@ func (m *Migration) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		l, err := m.read(ctx)
 		if err == nil && l.heldSince.IsZero() {
-			err = cmp.Or(m.addPins(ctx, l), m.enforce(ctx, l))
+			err = cmp.Or(m.addPins(ctx, l.table), m.enforce(ctx, l))
+		}
+		_, hides := errors.AsType[*hiddenKey](err)
+		if m.hides.Store(hides); hides {
+			_ = m.addPins(ctx, m.seen.Load()) // it is tried again with the flag
 		}
 		if err == nil {
 			logged = ""
@@ -57,6 +62,16 @@ func (m *Migration) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// Problem returns why requests for some folders fail until an operator acts, "" if none do.
+func (m *Migration) Problem() string {
+	if l := m.last.Load(); m.hides.Load() {
+		return "this gateway's -from-consul would hide keys that ringkv has, so requests for those folders fail"
+	} else if l != nil && l.lost {
+		return "it is unknown whether some folders are in Consul or in ringkv, so their requests fail"
+	}
+	return ""
 }
 
 // awaitTable looks for Consul's copy until the table is known. Then it drops the pins that this gateway may
@@ -258,15 +273,20 @@ func (m *Migration) install(l *layout, version record.Version) {
 	}
 }
 
-// layoutOf returns the layout of the table in rec, and the table's record. It first changes the table if that lacks
-// folders of -from-consul, or if a restore has brought owners back.
+// layoutOf returns the layout of the table in rec, and the table's record. It first changes the table if that was lost
+// or lacks folders of -from-consul, or if a restore has brought owners back.
 func (m *Migration) layoutOf(ctx context.Context, rec record.Record) (*layout, record.Record, error) {
 	t, err := decodeTable(rec)
 	if err != nil && len(m.Folders) == 0 { // a client of an early release may have stored that key
 		t, err = new(table), nil
 	}
+	if err == nil && t.Format != 0 && len(t.Folders) == 0 {
+		rec = m.afterLoss(ctx, rec)
+		t, err = decodeTable(rec)
+	}
 	if err == nil {
 		m.seen.Store(t)
+		m.fromCopy.Store(nil)
 	}
 	if err == nil && len(t.lacks(m.Folders)) > 0 {
 		if rec, err = m.addFolders(ctx, t); err == nil {

@@ -182,7 +182,9 @@ func TestAProgramThatHasMissedAChangeGoesByTheCopy(t *testing.T) {
 func TestNoKeysAreTakenBeforeTheCopyHasTheChange(t *testing.T) {
 	const late = 2 * leaseTime
 	slowCopy := func(w *world) (resume func()) {
+		w.consul.mu.Lock()
 		w.consul.readOnly = true
+		w.consul.mu.Unlock()
 		stop := w.node().trap("own write", 0)
 		return sync.OnceFunc(func() { stop.result <- nil })
 	}

@@ -111,6 +111,7 @@ type Migration struct {
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
 	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
 
+	hides    atomic.Bool               // the last try to enter -from-consul has met a hiddenKey
 	fromCopy atomic.Pointer[table]     // what Consul's copy had while the table couldn't be read, until refresh takes it
 	copied   atomic.Pointer[copyCheck] // of the last table that awaitCopy was called for
 	recalled atomic.Pointer[table]     // the last table that recallPins has found complete

@@ -131,8 +131,8 @@ func (v *mover) check(ctx context.Context) error {
 		return nil
 	}
 	if v.layout.locate([]span{{v.Folder, true}}).lost {
-		return refuse("the owner of some of these keys is unknown, since the cluster has lost its nodes: run " +
-			"ringkv restore first. ringkv folders says what to do without a backup")
+		return refuse("the owner of some of these keys is unknown, since the cluster has lost its nodes, or Consul has " +
+			"gone back to a snapshot. After a loss, run ringkv restore first. ringkv folders says more")
 	}
 	others, err := v.OtherGateways(ctx)
 	if err != nil {
@@ -160,7 +160,7 @@ func (v *mover) isDone() bool {
 
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
-	if v.layout, err = v.read(ctx); err == nil {
+	if v.layout, err = v.readForOperator(ctx); err == nil {
 		err = v.findEmpty(ctx)
 	}
 	if err != nil {
@@ -243,7 +243,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	if err != nil {
 		return res, false, err
 	}
-	v.layout, v.noted.Folders = newLayout(t, v.Folders), v.whileMoving(t)
+	v.layout, v.noted.Folders = newLayout(t, v.Folders), t.whileMoving(v.move)
 	if err := v.takeFence(ctx); err != nil {
 		return res, false, err
 	}
@@ -341,6 +341,8 @@ func (v *mover) switchOwner(ctx context.Context) error {
 	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC(), Locks: v.movedLocks}
 	if v.To == inRingkv {
 		next.ConsulIndex = v.consulIndex
+	} else {
+		next.Newest = cmp.Or(v.newest, time.Unix(0, 0).UTC())
 	}
 	if v.newest.After(next.Since) { // whatever the clocks say, history begins after all copies, and no old copy is a stray
 		next.Since = v.newest

@@ -66,8 +66,8 @@ func (v *mover) checkOthersPins() error {
 }
 
 // addPins enters -consul-keys into the table.
-func (m *Migration) addPins(ctx context.Context, l *layout) error {
-	if len(without(m.ConsulKeys, l.table.Pins)) == 0 || l.table.Format == 0 { // 0: the key has a client's value
+func (m *Migration) addPins(ctx context.Context, t *table) error {
+	if len(without(m.ConsulKeys, t.Pins)) == 0 || t.Format == 0 { // 0: the key has a client's value
 		return nil
 	}
 	_, err := m.update(ctx, func(t *table) bool {

@@ -365,7 +365,7 @@ func TestAReleaseEndsNoLockThatADroppedPinHasLeftInConsul(t *testing.T) {
 func (g *gateway) withPinsEntered() {
 	l, err := g.read(g.t.Context())
 	if err == nil {
-		err = g.addPins(g.t.Context(), l)
+		err = g.addPins(g.t.Context(), l.table)
 	}
 	if err != nil {
 		g.t.Fatal(err)

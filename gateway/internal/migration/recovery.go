@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"path"
 	"slices"
 	"strings"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -13,36 +15,148 @@ import (
 )
 
 // This file is about the loss of all nodes, and with them of the table. Consul still has old copies of the adopted
-// folders, which must not pass for their values. So movers keep a copy of the table in the mover key:
+// folders, which must not pass for their values. It also has the table's entries, in the copy and in the mover key:
 //
-//	Consul's, says the copy ──────────────────────────────────────► Consul's
+//	Consul's, says Consul ────────────────────────────────────────► Consul's
 //	adopted, or moving ──► unknown: requests fail ──► a restore ──► ringkv's
 //	                                              └─► adopt or release with -no-copy
 
-// inherit returns the entries with which a new table begins: none, unless there was an earlier one.
-func (m *Migration) inherit(ctx context.Context) (owners, error) {
-	pair, err := m.Own.Get(ctx, m.MoverKey, consul.QueryOptions{})
-	if err != nil {
-		return nil, notReady("can't tell whether folders were adopted before: read %s in Consul with ringkv's own "+
-			"token: %.150v", m.MoverKey, err)
+// readNote returns the value of the mover key, and its index: 0 if there is none. Without valid entries, as from
+// release 0.4, its Folders are nil.
+func (m *Migration) readNote(ctx context.Context, opt consul.QueryOptions) (note moverNote, index uint64, _ error) {
+	pair, err := m.Own.Get(ctx, m.MoverKey, opt)
+	if pair == nil {
+		return note, 0, err
 	}
-	if pair == nil { // this Consul has seen no move, but a backup may come from one that has
-		return m.restoredOwners(ctx)
-	}
-	var note moverNote
 	if json.Unmarshal(pair.Value, &note) != nil || (&table{Format: tableFormat, Folders: note.Folders}).check() != nil {
-		note.Folders = owners{"": {In: unknown}} // release 0.4 didn't say what it moved
+		note.Folders = nil
 	}
-	for folder, entry := range note.Folders {
+	return note, pair.ModifyIndex, nil
+}
+
+// earlierOwners returns the entries of a lost table by the later of the copy and the mover key, and the index of that.
+// They are nil if Consul has neither.
+func (m *Migration) earlierOwners(ctx context.Context, c tableCopy) (owners, uint64, error) {
+	note, index, err := m.readNote(ctx, consul.QueryOptions{})
+	switch t := c.Table; {
+	case err != nil:
+		return nil, 0, err
+	case c.index > index && len(t.Folders) > 0 && t.Move != nil:
+		return t.whileMoving(*t.Move), c.index, nil
+	case c.index > index && len(t.Folders) > 0:
+		return maps.Clone(t.Folders), c.index, nil
+	case index > 0 && note.Folders == nil: // release 0.4 didn't say what it moved
+		return owners{"": {In: unknown}}, index, nil
+	}
+	return note.Folders, index, nil
+}
+
+// lose makes ringkv's folders unknown. index is Consul's, from when they were last known.
+func (o owners) lose(now time.Time, index uint64) {
+	for folder, entry := range o {
 		if entry.In == inRingkv {
 			entry.In, entry.Was = unknown, inRingkv
 		}
 		if entry.In == unknown {
-			entry.Since, entry.ConsulIndex = m.Router.Now().UTC(), max(entry.ConsulIndex, pair.ModifyIndex)
+			entry.Since, entry.ConsulIndex = now.UTC(), max(entry.ConsulIndex, index)
 		}
-		note.Folders[folder] = entry
+		o[folder] = entry
 	}
-	return note.Folders, nil
+}
+
+// inherit returns the entries with which a gateway's -from-consul begins a table: none, unless there was an earlier one.
+func (m *Migration) inherit(ctx context.Context) (folders owners, _ error) {
+	var index uint64
+	c, err := m.readCopy(ctx, consul.QueryOptions{})
+	if err == nil {
+		folders, index, err = m.earlierOwners(ctx, c)
+	}
+	if err != nil {
+		return nil, notReady("can't tell whether folders were adopted before: ringkv's own token must read %s/ in "+
+			"Consul: %.200v", path.Dir(m.MoverKey), err)
+	} else if folders == nil { // this Consul has seen no move, but a backup may come from one that has
+		return m.restoredOwners(ctx)
+	}
+	folders.lose(m.Router.Now(), index)
+	return folders, nil
+}
+
+// recallFolders gives a table without folders those of a migration that hadn't ended. So nodes refuse Consul's keys
+// before the first gateway runs. It hides no key: if ringkv has one there, the table stays as it is.
+func (m *Migration) recallFolders(ctx context.Context, c tableCopy) error {
+	if len(c.Table.Enforced) == 0 {
+		return nil
+	}
+	folders, index, err := m.earlierOwners(ctx, c)
+	earlier := &table{Folders: folders, Enforced: c.Table.Enforced}
+	if err != nil || len(newLayout(earlier, nil).refused) == 0 {
+		return err
+	} else if err := m.Own.CheckCluster(ctx); err != nil {
+		return err
+	}
+	folders.lose(m.Router.Now(), index)
+	l := newLayout(earlier, nil)
+	for _, folder := range earlier.Enforced {
+		key, err := m.firstKey(ctx, l, folder, func(key string) bool { return l.storeOf(key) == inConsul },
+			func(string, record.Version) bool { return true })
+		if key != "" || err != nil {
+			return err
+		}
+	}
+	_, err = m.update(ctx, func(t *table) bool {
+		if len(t.Folders) > 0 {
+			return false
+		}
+		t.Folders, t.Enforced, t.Ties = folders, earlier.Enforced, c.Table.Ties
+		t.Entering = t.lacks(t.Entering)
+		t.takePinsOf(c.Table)
+		return true
+	})
+	return err
+}
+
+// afterLoss is recallFolders for a program that has just read a table without folders, in rec. It returns the record
+// afterwards. A cluster that has lost nothing must not need Consul, so after an error it leaves the work to keepCopy.
+func (m *Migration) afterLoss(ctx context.Context, rec record.Record) record.Record {
+	asking, cancel := context.WithTimeout(ctx, dissentInterval)
+	defer cancel()
+	c, err := m.readCopy(asking, consul.QueryOptions{})
+	if err != nil || len(c.Table.Enforced) == 0 {
+		return rec
+	}
+	m.fromCopy.Store(c.Table) // no request is served without a table meanwhile
+	ctx, cancel = context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	_ = m.recallFolders(ctx, c)
+	if now, err := m.Store.Get(ctx, record.FoldersKey, consistent); err == nil {
+		return now
+	}
+	return rec
+}
+
+// noticeSnapshot makes a released folder unknown if the mover key has it as adopted. Consul has then been restored to a
+// snapshot from before the release, and has the old copies again. t must have been read before the call.
+func (m *Migration) noticeSnapshot(ctx context.Context, t *table) error {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(t.Folders)), func(o owner) bool { return o.In == inConsul && o.Turn > 0 }) {
+		return nil
+	}
+	note, _, err := m.readNote(ctx, consul.QueryOptions{})
+	doubt := func(t *table) bool {
+		next := owner{In: unknown, Was: unknown, Turn: t.Folders.lastTurn() + 1, Since: m.Router.Now().UTC()}
+		return t.reassign(slices.Collect(maps.Keys(note.Folders)), func(folder string, present owner) owner {
+			if _, then, _ := note.Folders.of(folder); present.In == inConsul && then.In == inRingkv && then.Turn < present.Turn {
+				return next
+			}
+			return present
+		})
+	}
+	if trial := *t; err != nil || !doubt(&trial) {
+		return err
+	} else if err := m.Own.CheckCluster(ctx); err != nil {
+		return err
+	}
+	_, err = m.update(ctx, func(now *table) bool { return now.version == t.version && doubt(now) })
+	return err
 }
 
 // restoredOwners returns the table of the last backup that was restored, which is empty if there is none.
@@ -114,12 +228,12 @@ func (t *table) reassign(more []string, choose func(folder string, present owner
 	return changed
 }
 
-// whileMoving returns the entries of t for the mover key. The mover may die before or after the switch, so they
-// don't say where its folder is.
-func (v *mover) whileMoving(t *table) owners {
+// whileMoving returns the entries of t as Consul has to remember them. The mover may die before or after the switch, so
+// they don't say where its folder is.
+func (t *table) whileMoving(m move) owners {
 	during := *t
-	during.reassign([]string{v.Folder}, func(folder string, present owner) owner {
-		if strings.HasPrefix(folder, v.Folder) && present.In != v.To {
+	during.reassign([]string{m.Folder}, func(folder string, present owner) owner {
+		if strings.HasPrefix(folder, m.Folder) && present.In != m.To {
 			return owner{In: unknown, Was: unknown, Turn: t.Folders.lastTurn() + 1}
 		}
 		return present

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -141,9 +142,10 @@ func TestTheLossOfAllNodesAfterMovesOfRelease04(t *testing.T) {
 
 func TestARestoreBeforeTheFlagInANewConsul(t *testing.T) {
 	inWorld(t, func(w *world) {
-		adoptAndChange(w)
+		adoptAndChange(w).stop()
 		restore := w.restoreOwners()
 		delete(w.consul.pairs, moverKey)
+		delete(w.consul.pairs, copyKey)
 		w = w.afterLoss()
 		node := w.gateway("")
 		node.ok(restore)
@@ -299,11 +301,12 @@ func TestARequestThatHasWaitedForTheTableIsAdmittedAgain(t *testing.T) {
 	})
 }
 
-func TestARestoreAfterConsulHasLostTheMoverKey(t *testing.T) {
+func TestARestoreAfterConsulHasLostItsOwnKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
-		adoptAndChange(w)
+		adoptAndChange(w).stop()
 		restore := w.restoreOwners()
 		delete(w.consul.pairs, moverKey)
+		delete(w.consul.pairs, copyKey)
 		g := w.afterLoss().gateway("*")
 		g.ok(restore)
 		g.ok(`POST /import {"key":"app/a","value":"new"}`, `"stored":1`)
@@ -329,7 +332,8 @@ func TestTheFlagHidesNothingAfterARestoreWithoutIt(t *testing.T) {
 	inWorld(t, func(w *world) {
 		adoptAndChange(w).ok(releaseApp)
 		w = w.afterLoss()
-		w.gateway("").ok("PUT /v1/kv/app/a acknowledged")
+		w.inRingkv("acknowledged by release 0.4", "app/a")
+		w.gateway("").wantValue("app/a", "acknowledged by release 0.4")
 		w.gateway("*").want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide")
 	})
 }
@@ -417,6 +421,91 @@ func TestResponsesNameWhatTheyLeaveOut(t *testing.T) {
 			if got := g.ok(line).Header().Get(httpapi.InConsulHeader); got != want {
 				t.Errorf("%s leaves out %q, want %q", line, got, want)
 			}
+		}
+	})
+}
+
+func TestNewNodesRefuseConsulsKeysBeforeTheFirstGatewayRuns(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w).stop()
+		restore := w.restoreOwners()
+		for range 2 {
+			w = w.afterLoss()
+			w.startsNodes = true
+			node := w.deafGateway()
+			node.want("PUT /v1/kv/web/l?acquire="+first, http.StatusNotImplemented, "-from-consul")
+			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+			if node.follow(); !strings.Contains(node.Problem(), "unknown") {
+				t.Errorf("the problem is %q", node.Problem())
+			}
+			node.ok(restore)
+			node.ok("PUT /v1/kv/app/a restored")
+			node.stop()
+		}
+	})
+}
+
+func TestAfterTheEndOfAMigrationALossNeedsNoDecision(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		g.ok("POST /folders?to=ringkv&folder=")
+		time.Sleep(time.Second)
+		g.stop()
+		w = w.afterLoss()
+		w.node().ok("PUT /v1/kv/app/a anew")
+		wantUnknownOwner(w.gateway("*"), "app/")
+	})
+}
+
+func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		snapshot := w.consul.pairs[moverKey]
+		g.ok("POST /folders?to=ringkv&folder=web/")
+		g.stop()
+		w.consul.pairs[moverKey] = snapshot
+		w.node().stop()
+		wantUnknownOwner(w.afterLoss().gateway("*"), "web/")
+	})
+}
+
+func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) {
+	for _, hasNode := range []bool{true, false} {
+		inWorld(t, func(w *world) {
+			if hasNode {
+				w.node()
+			}
+			g := adoptAndChange(w)
+			snapshot := maps.Clone(w.consul.pairs)
+			g.ok(releaseApp)
+			time.Sleep(2 * copyInterval)
+			g.wantValue("app/a", "new")
+
+			w.consul.mu.Lock()
+			w.consul.pairs = snapshot
+			w.consul.mu.Unlock()
+			if time.Sleep(copyInterval); !hasNode {
+				g.want(adoptApp, http.StatusConflict, "snapshot")
+			}
+			wantUnknownOwner(g, "app/")
+			g.wantValue("web/a", "old")
+			g.ok(adoptApp + "&no-copy")
+			g.wantValue("app/a", "new")
+		})
+	}
+}
+
+func TestAGatewayWhoseFlagIsRefusedEntersItsPins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("1", "app/a")
+		node, g := w.node(), w.gateway("app/")
+		node.want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented, "-consul-keys")
+		if !strings.Contains(g.Problem(), "would hide") {
+			t.Errorf("the problem is %q", g.Problem())
+		}
+		node.ok("DELETE /v1/kv/app/a")
+		if time.Sleep(5 * time.Second); g.Problem() != "" {
+			t.Errorf("the problem is still %q", g.Problem())
 		}
 	})
 }

@@ -140,8 +140,17 @@ func (w *lostWrites) note(l *layout, p *consul.KVPair) {
 	}
 }
 
+// readForOperator is read, without waiting for a node to notice a snapshot. While Consul is down, the request says so itself.
+func (m *Migration) readForOperator(ctx context.Context) (*layout, error) {
+	l, err := m.read(ctx)
+	if err != nil || m.noticeSnapshot(ctx, l.table) != nil {
+		return l, err
+	}
+	return m.read(ctx)
+}
+
 func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
-	l, err := m.read(r.Context())
+	l, err := m.readForOperator(r.Context())
 	if err != nil {
 		return err
 	}

@@ -51,15 +51,22 @@ func (l *layout) isStray(rec record.Record) bool {
 	return sinceSwitch && !entry.Locks.freedInRingkv(rec)
 }
 
-// isLostStray reports whether an adoption that replaces held by next would lose what a client has written.
-func (l *layout) isLostStray(held, next record.Record) bool {
-	same := !next.Deleted && next.Flags == held.Flags && bytes.Equal(next.Value, held.Value)
-	return held.Exists() && !same && l.isStray(held)
+// mayBeStray is isStray, and also holds for a record that a release hasn't seen although it is dated before the switch.
+// Either its write has ended as unknown, or clocks differ.
+func (l *layout) mayBeStray(rec record.Record) bool {
+	_, entry, _ := l.owners.of(rec.Key)
+	return l.isStray(rec) || !entry.Newest.IsZero() && rec.Known().Moment().After(entry.Newest) && !rec.Known().IsCopy() &&
+		!entry.Locks.freedInRingkv(rec)
 }
 
-// checkReplaced refuses that, unless the operator has allowed it.
+// loses reports whether held has a value that next hasn't.
+func loses(held, next record.Record) bool {
+	return held.Exists() && (next.Deleted || next.Flags != held.Flags || !bytes.Equal(next.Value, held.Value))
+}
+
+// checkReplaced refuses to replace a stray by another value, unless the operator has allowed it.
 func (v *mover) checkReplaced(held, next record.Record) error {
-	if v.To != inRingkv || v.replaces || !v.layout.isLostStray(held, next) {
+	if v.To != inRingkv || v.replaces || !loses(held, next) || !v.layout.isStray(held) {
 		return nil
 	}
 	return refuseKey("%s was written in ringkv while Consul had its folder, and would be lost: copy it into Consul, or "+

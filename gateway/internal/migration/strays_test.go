@@ -151,3 +151,13 @@ func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 		w.gateway("app/").want(adoptApp, http.StatusConflict, "app/p/a")
 	})
 }
+
+func TestAWriteThatAReleaseHasNotSeenIsNamedThoughItIsDatedEarlier(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		a.ok(releaseApp)
+		a.ok("PUT /v1/kv/app/a new")
+		w.nodes.Seed(record.Record{Key: "app/s", Value: []byte("behind"), Origin: record.At(time.Now().Add(-time.Second))})
+		a.ok(adoptApp+"&plan", "app/s", `"replaced_in_ringkv_count": 1`)
+	})
+}

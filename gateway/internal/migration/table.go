@@ -72,6 +72,8 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
+	// Newest is the time of the newest old copy that a release has left in ringkv.
+	Newest time.Time `json:"newest,omitzero"`
 	// Locks are those that were held at the switch.
 	Locks lockFilter `json:"locks,omitempty"`
 	// Was says of an unknown folder what the mover key had: ringkv, unknown during a move, or nothing.
@@ -251,8 +253,8 @@ type location struct {
 }
 
 var (
-	errLost = httpapi.NotSupported.WithDetail("the cluster has lost its nodes, and Consul may have only old copies " +
-		"of these keys: run ringkv restore. ringkv folders says what to do without a backup")
+	errLost = httpapi.NotSupported.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
+		"lost its nodes, or Consul has gone back to a snapshot. After a loss, run ringkv restore. ringkv folders says more")
 	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
 		"names them. To end the migration, run ringkv adopt there. ringkv folders shows what is left")
 )

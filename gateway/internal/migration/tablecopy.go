@@ -19,17 +19,17 @@ import (
 )
 
 // This file keeps a copy of the table in Consul. It stands in for the table while that has no quorum (lease.go), tells
-// other datacenters who owns a key (datacenters.go), and remembers the pins if the table is lost.
+// other datacenters who owns a key (datacenters.go), and remembers the table if that is lost (recovery.go).
 //
-//	read the copy ──► read the table ──► put back the pins that it has lost ──► write the copy, by compare-and-set
+//	read the copy ──► read the table ──► put back what it has lost ──► write the copy, by compare-and-set
 //
 // In that order, a copy is never replaced by an older one, whatever the clocks say.
 
 const (
 	// copyTimeout is how long a request waits for the copy. It outlasts an election in Consul.
 	copyTimeout = 10 * time.Second
-	// copyInterval is how often nodes check the copy, which Consul may have lost.
-	copyInterval = time.Minute
+	// copyInterval is how often nodes check the copy, since Consul may have lost it, or gone back to a snapshot.
+	copyInterval = 10 * time.Second
 )
 
 // A tableCopy is the value of the key "folders" beside MoverKey.
@@ -75,12 +75,15 @@ func (m *Migration) keepCopy(ctx context.Context) {
 			}
 		}
 		_, err := m.recallPins(ctx)
+		if err == nil && m.IsNode {
+			err = m.noticeSnapshot(ctx, l.table)
+		}
 		if err == nil {
 			_, err = m.awaitCopy(ctx, l.table)
 		}
 		switch {
 		case isDenied(err): // the requests that need the copy say so
-			poll.Await(ctx, copyInterval, l.replaced)
+			poll.Await(ctx, time.Minute, l.replaced)
 		case err != nil:
 			poll.Await(ctx, backoff.Next(), l.replaced)
 		case m.IsNode && !l.table.version.IsZero():
@@ -144,7 +147,7 @@ func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table,
 	} else if c.Version == t.version {
 		return t, nil
 	}
-	if t, err = m.tableWithPinsOf(ctx, c.Table); err != nil || c.Version == t.version {
+	if t, err = m.recall(ctx, c); err != nil || c.Version == t.version {
 		return t, err
 	} else if !write {
 		return nil, nil
@@ -162,22 +165,33 @@ func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table,
 	return t, nil
 }
 
-// tableWithPinsOf reads the table, and first gives it the pins of an earlier one that it has lost.
-func (m *Migration) tableWithPinsOf(ctx context.Context, earlier *table) (*table, error) {
-	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
-	if err != nil {
-		return nil, err
+// recall reads the table, and first gives it what it has lost since the copy was made.
+func (m *Migration) recall(ctx context.Context, c tableCopy) (*table, error) {
+	t, err := m.readTable(ctx)
+	if err == nil && len(t.Folders) == 0 && len(c.Table.Enforced) > 0 {
+		if err = m.recallFolders(ctx, c); err == nil {
+			t, err = m.readTable(ctx)
+		}
 	}
-	if t, err := decodeTable(rec); err != nil || !t.hasLostPinsOf(earlier) {
+	if err != nil || !t.hasLostPinsOf(c.Table) {
 		return t, err
 	} else if err := m.Own.CheckCluster(ctx); err != nil {
 		return nil, err
 	}
 	return m.edit(ctx, func(t *table) bool {
-		lost := t.hasLostPinsOf(earlier)
-		t.takePinsOf(earlier)
+		lost := t.hasLostPinsOf(c.Table)
+		t.takePinsOf(c.Table)
 		return lost
 	})
+}
+
+// readTable reads the table without publishing it.
+func (m *Migration) readTable(ctx context.Context) (*table, error) {
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return nil, err
+	}
+	return decodeTable(rec)
 }
 
 // hasLostPinsOf reports whether t lacks a pin of an earlier table. A pin that ends becomes a former one for good, so
@@ -222,7 +236,7 @@ func (m *Migration) recallPins(ctx context.Context) (*table, error) {
 		} else if err == nil && try > 1 {
 			err = errors.New("they keep changing")
 		} else if err == nil {
-			_, err = m.tableWithPinsOf(ctx, c.Table)
+			_, err = m.recall(ctx, c)
 		}
 		if err != nil {
 			return nil, notReady("can't tell whether -consul-keys has named this key before: %.250v", err)
