@@ -41,6 +41,8 @@ type moverNote struct {
 	Doubt []string `json:"doubt,omitempty"` // keys whose writes to ringkv may still be on their way
 	// Folders are the entries of the table, for the case that it is lost. Release 0.4 leaves them out.
 	Folders owners `json:"folders,omitempty"`
+	// Copied says that a release has written its last key.
+	Copied bool `json:"copied,omitempty"`
 }
 
 // takeFence makes sure that no write of an earlier mover takes effect from now on.

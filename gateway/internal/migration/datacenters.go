@@ -114,6 +114,9 @@ func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 	if len(spans) == 0 {
 		return 0, nil
 	}
+	if len(copied.Table.Folders) == 0 { // the nodes there may have been lost after an adoption
+		copied.Table.Folders = copied.Lost
+	}
 	return c.checkOwners(copied.Table, spans)
 }
 
@@ -139,13 +142,6 @@ func (c datacenterCheck) checkPin(t *table, op *consul.KVTxnOp) error {
 // checkOwners refuses keys that ringkv has taken over. A cluster that has never had them from Consul owns them only if
 // -datacenters names it.
 func (c datacenterCheck) checkOwners(t *table, spans []span) (turn int, err error) {
-	if len(t.Folders) == 0 { // the nodes there may have been lost after an adoption
-		note, _, err := c.readNote(c.r.Context(), c.there)
-		if err != nil {
-			return 0, c.unanswered(err)
-		}
-		t.Folders = note.Folders
-	}
 	// All entries count, also those of release 0.4 that aren't enforced.
 	l := newLayout(t, outermost(slices.Collect(maps.Keys(t.Folders))))
 	at := l.locate(spans)

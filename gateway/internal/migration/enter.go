@@ -67,7 +67,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		if err := checkEmpty(unannounced); err != nil {
 			return rec, err
 		}
-		if entering, announced, err = m.announce(ctx); err != nil {
+		if entering, announced, err = m.announce(ctx, m.Folders); err != nil {
 			return rec, tableError(err)
 		}
 		m.seen.Store(entering) // by which other keys are served meanwhile
@@ -95,10 +95,10 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 	})
 }
 
-// announce makes the new folders of -from-consul entering. It reports whether no other gateway has done so.
-func (m *Migration) announce(ctx context.Context) (t *table, announced bool, err error) {
+// announce makes the new folders of a -from-consul entering. It reports whether no other program has done so.
+func (m *Migration) announce(ctx context.Context, flag Folders) (t *table, announced bool, err error) {
 	t, err = m.edit(ctx, func(t *table) bool {
-		more := t.unannounced(m.Folders)
+		more := t.unannounced(flag)
 		t.Entering, announced = append(t.Entering, more...), len(more) > 0
 		return announced
 	})

@@ -70,6 +70,8 @@ func (m *Migration) Problem() string {
 		return "this gateway's -from-consul would hide keys that ringkv has, so requests for those folders fail"
 	} else if l != nil && l.lost {
 		return "it is unknown whether some folders are in Consul or in ringkv, so their requests fail"
+	} else if l != nil && len(l.refused) > 0 {
+		return "some folders are Consul's, and this gateway's -from-consul lacks them, so their requests fail here"
 	}
 	return ""
 }
@@ -91,8 +93,8 @@ func (m *Migration) awaitTable(ctx context.Context) {
 	}
 }
 
-var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv, since the nodes that store %s don't "+
-	"answer: try again, or see ringkv status", record.FoldersKey)
+var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
+	"yet: try again, or see ringkv status", record.FoldersKey)
 
 // idle reports whether this program has no -from-consul, and the table has neither a move nor keys for it to refuse.
 // Then requests don't read the table: Run keeps it up to date.
@@ -112,8 +114,10 @@ func (m *Migration) admit(ctx context.Context) error {
 			return err
 		}
 	}
-	if m.fromCopy.Load() != nil && m.seen.Load() == nil {
-		return errNoTable
+	for began := time.Now(); m.fromCopy.Load() != nil && m.seen.Load() == nil; poll.Pause(ctx, firstInterval) {
+		if time.Since(began) >= 2*leaseWait || ctx.Err() != nil { // enough for afterLoss
+			return errNoTable
+		}
 	}
 	return nil
 }
@@ -182,9 +186,11 @@ func (m *Migration) refresh(ctx context.Context) error {
 		m.goByCopy()
 		return tableError(err)
 	}
-	m.fromCopy.Store(nil)
-	// Without a layout, requests go by m.seen. A table that was lost takes no keys away.
-	if err = m.publish(ctx, rec); err == nil || m.last.Load() == nil || !rec.Exists() {
+	// Without a layout, requests go by m.seen. A table that was lost takes no keys away, unless afterLoss is at work.
+	if err = m.publish(ctx, rec); err == nil {
+		m.fromCopy.Store(nil)
+	}
+	if err == nil || (m.last.Load() == nil || !rec.Exists()) && m.fromCopy.Load() == nil {
 		m.extendLease(began)
 	}
 	if err != nil {
@@ -281,8 +287,9 @@ func (m *Migration) layoutOf(ctx context.Context, rec record.Record) (*layout, r
 		t, err = new(table), nil
 	}
 	if err == nil && t.Format != 0 && len(t.Folders) == 0 {
-		rec = m.afterLoss(ctx, rec)
-		t, err = decodeTable(rec)
+		if rec, err = m.afterLoss(ctx, rec); err == nil {
+			t, err = decodeTable(rec)
+		}
 	}
 	if err == nil {
 		m.seen.Store(t)

@@ -160,7 +160,7 @@ func (v *mover) isDone() bool {
 
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
-	if v.layout, err = v.readForOperator(ctx); err == nil {
+	if v.layout, err = v.readForMove(ctx); err == nil {
 		err = v.findEmpty(ctx)
 	}
 	if err != nil {
@@ -282,7 +282,11 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	}
 	began := time.Now()
 	last, err := v.lastCopy(ctx)
-	if res.add(last); err == nil {
+	if res.add(last); err == nil && v.To == inConsul {
+		v.noted.Copied = true
+		err = v.note(ctx, nil)
+	}
+	if err == nil {
 		switching, err = true, v.switchOwner(ctx)
 	}
 	held := time.Since(began)

@@ -458,15 +458,36 @@ func TestAfterTheEndOfAMigrationALossNeedsNoDecision(t *testing.T) {
 }
 
 func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
-	inWorld(t, func(w *world) {
-		g := adoptAndChange(w)
-		snapshot := w.consul.pairs[moverKey]
-		g.ok("POST /folders?to=ringkv&folder=web/")
-		g.stop()
-		w.consul.pairs[moverKey] = snapshot
-		w.node().stop()
-		wantUnknownOwner(w.afterLoss().gateway("*"), "web/")
-	})
+	for _, folder := range []string{"web/", ""} {
+		inWorld(t, func(w *world) {
+			g := adoptAndChange(w)
+			snapshot := w.consul.pairs[moverKey]
+			g.ok("POST /folders?to=ringkv&folder=" + folder)
+			g.stop()
+			w.consul.pairs[moverKey] = snapshot
+			w.node().stop()
+			w = w.afterLoss()
+			w.node()
+			time.Sleep(copyInterval)
+			wantUnknownOwner(w.gateway("*"), "web/")
+		})
+	}
+}
+
+// A mover that dies after the switch leaves a similar note, and its folder stays Consul's.
+func TestASnapshotFromTheMiddleOfARelease(t *testing.T) {
+	for step, want := range map[int]string{drainStep: `"in": "unknown"`, switchStep: `"turn": 2`} {
+		inWorld(t, func(w *world) {
+			g := adoptAndChange(w)
+			stop := g.beforeStep(step)
+			move := g.startUntil(stop, releaseApp)
+			snapshot := w.consul.pairs[moverKey]
+			stop.resume()
+			move.want(http.StatusOK)
+			w.consul.put(snapshot)
+			g.ok("GET /folders", want)
+		})
+	}
 }
 
 func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) {
@@ -507,5 +528,66 @@ func TestAGatewayWhoseFlagIsRefusedEntersItsPins(t *testing.T) {
 		if time.Sleep(5 * time.Second); g.Problem() != "" {
 			t.Errorf("the problem is still %q", g.Problem())
 		}
+	})
+}
+
+func TestANewNodeThatMeetsAnErrorGivesALockNoSecondHolder(t *testing.T) {
+	for _, event := range []string{"own read " + copyKey, "own read " + moverKey, "list ", "change " + record.FoldersKey} {
+		inWorld(t, func(w *world) {
+			adoptAndChange(w).stop()
+			w = w.afterLoss()
+			w.pins, w.startsNodes = nil, true
+			node := w.lazyGateway("")
+			for skip := range 2 {
+				node.trap(event, skip).result <- errNoQuorum
+			}
+			if node.follow().start("PUT /v1/kv/web/l?acquire=" + first).acknowledged() {
+				t.Errorf("after errors of %q, the node grants a lock of Consul", event)
+			}
+			time.Sleep(copyTimeout)
+			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+		})
+	}
+}
+
+func TestANewNodeRecallsTheFoldersOnceConsulListsItsCluster(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w).stop()
+		w = w.afterLoss()
+		w.pins, w.startsNodes = nil, true
+		node := w.lazyGateway("")
+		node.foreign.Store(true)
+		node.follow().want("PUT /v1/kv/web/a 1", http.StatusInternalServerError, "can't tell")
+		node.foreign.Store(false)
+		node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented)
+	})
+}
+
+// The first node hasn't reached Consul, so it takes the cluster for one that has never had a table.
+func TestRecalledFoldersHideNoWrite(t *testing.T) {
+	eachDelay(t, func(w *world, delay time.Duration) {
+		adoptAndChange(w).stop()
+		w = w.afterLoss()
+		w.pins = nil
+		early := w.lazyGateway("")
+		early.trap("own read "+copyKey, 0).result <- notReady("no leader")
+		early.ok("GET /export")
+		w.node()
+		time.Sleep(delay)
+		if early.start("PUT /v1/kv/web/a mine").acknowledged() {
+			w.gateway("*").want("GET /v1/kv/web/a", http.StatusInternalServerError, "would hide")
+		}
+	})
+}
+
+func TestASnapshotFromAfterAnAdoptionByRelease04(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		g.ok(releaseApp)
+		w.inConsul(`{"id":"X"}`, moverKey)
+		g.trap("own read "+moverKey, 0).result <- notReady("no leader")
+		g.want(adoptApp, http.StatusServiceUnavailable, "no leader")
+		g.ok("GET /folders", `"in": "unknown"`)
+		wantUnknownOwner(g, "app/")
 	})
 }

@@ -140,17 +140,22 @@ func (w *lostWrites) note(l *layout, p *consul.KVPair) {
 	}
 }
 
-// readForOperator is read, without waiting for a node to notice a snapshot. While Consul is down, the request says so itself.
-func (m *Migration) readForOperator(ctx context.Context) (*layout, error) {
+// readForMove is read, without waiting for a node to notice a snapshot of Consul.
+func (m *Migration) readForMove(ctx context.Context) (*layout, error) {
 	l, err := m.read(ctx)
-	if err != nil || m.noticeSnapshot(ctx, l.table) != nil {
-		return l, err
+	if err != nil {
+		return nil, err
+	} else if err := m.noticeSnapshot(ctx, l.table); err != nil && !isDenied(err) {
+		return nil, notReady("can't tell whether Consul has gone back to a snapshot: %.200v", err)
 	}
 	return m.read(ctx)
 }
 
 func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
-	l, err := m.readForOperator(r.Context())
+	l, err := m.readForMove(r.Context())
+	if err != nil { // the report says if Consul is down
+		l, err = m.read(r.Context())
+	}
 	if err != nil {
 		return err
 	}

@@ -256,7 +256,8 @@ var (
 	errLost = httpapi.NotSupported.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
 		"lost its nodes, or Consul has gone back to a snapshot. After a loss, run ringkv restore. ringkv folders says more")
 	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
-		"names them. To end the migration, run ringkv adopt there. ringkv folders shows what is left")
+		"names them. To end the migration, run ringkv adopt there, or ringkv adopt -no-copy -all to leave them behind. " +
+		"ringkv folders shows what is left")
 )
 
 // refusal returns the error for a request that needs all of the keys, nil if this program can reach them.

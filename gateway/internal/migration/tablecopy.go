@@ -36,8 +36,21 @@ const (
 type tableCopy struct {
 	Version record.Version `json:"version"` // of the table's record; zero if there is none
 	Table   *table         `json:"table"`
+	// Lost are the entries of an earlier table, while this one has none. LostIndex is the ModifyIndex of their copy.
+	Lost      owners `json:"lost,omitempty"`
+	LostIndex uint64 `json:"lost_index,omitempty"`
 
 	index uint64 // the key's ModifyIndex; 0 if Consul lacks it
+}
+
+// lastOwners returns the latest entries that the copy has had, and when it got them. A move may have ended either way.
+func (c tableCopy) lastOwners() (owners, uint64) {
+	if t := c.Table; len(t.Folders) == 0 {
+		return c.Lost, c.LostIndex
+	} else if t.Move != nil {
+		return t.whileMoving(*t.Move), c.index
+	}
+	return c.Table.Folders, c.index
 }
 
 func (m *Migration) copyKey() string { return path.Join(path.Dir(m.MoverKey), "folders") }
@@ -52,7 +65,8 @@ func (m *Migration) readCopy(ctx context.Context, opt consul.QueryOptions) (tabl
 	if pair == nil {
 		pair = new(consul.KVPair)
 	}
-	if json.Unmarshal(pair.Value, &c) != nil || c.Table == nil || c.Table.check() != nil {
+	if json.Unmarshal(pair.Value, &c) != nil || c.Table == nil || c.Table.check() != nil ||
+		c.Lost != nil && (&table{Format: tableFormat, Folders: c.Lost}).check() != nil {
 		c = tableCopy{Table: &table{Format: tableFormat, Folders: owners{}}}
 	}
 	c.index, c.Table.version = pair.ModifyIndex, c.Version
@@ -152,7 +166,11 @@ func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table,
 	} else if !write {
 		return nil, nil
 	}
-	value, err := json.Marshal(tableCopy{Version: t.version, Table: t})
+	next := tableCopy{Version: t.version, Table: t}
+	if len(t.Folders) == 0 {
+		next.Lost, next.LostIndex = c.lastOwners()
+	}
+	value, err := json.Marshal(next)
 	if err == nil {
 		err = m.Own.CheckCluster(ctx)
 	}
@@ -168,10 +186,11 @@ func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table,
 // recall reads the table, and first gives it what it has lost since the copy was made.
 func (m *Migration) recall(ctx context.Context, c tableCopy) (*table, error) {
 	t, err := m.readTable(ctx)
-	if err == nil && len(t.Folders) == 0 && len(c.Table.Enforced) > 0 {
-		if err = m.recallFolders(ctx, c); err == nil {
-			t, err = m.readTable(ctx)
+	if err == nil && t.mayHaveLostFoldersOf(c.Table) {
+		if err := m.recallFolders(ctx, c); err != nil {
+			return nil, err
 		}
+		t, err = m.readTable(ctx)
 	}
 	if err != nil || !t.hasLostPinsOf(c.Table) {
 		return t, err
@@ -219,7 +238,7 @@ func (t *table) takePinsOf(earlier *table) {
 	}
 }
 
-// recallPins returns the latest table once it has all pins of the copy, nil if none is known. Consul is asked once for
+// recallPins returns the latest table once it has all pins of the copy, and its folders, nil if none is known. Consul is asked once for
 // each table.
 func (m *Migration) recallPins(ctx context.Context) (*table, error) {
 	for try := 0; ; try++ {
@@ -230,16 +249,16 @@ func (m *Migration) recallPins(ctx context.Context) (*table, error) {
 		c, err := m.readCopy(ctx, consul.QueryOptions{})
 		if isDenied(err) { // under a policy that names only the placement, no copy is written either
 			return t, nil
-		} else if err == nil && !t.hasLostPinsOf(c.Table) {
+		} else if err == nil && !t.hasLostPinsOf(c.Table) && (try > 0 || !t.mayHaveLostFoldersOf(c.Table)) {
 			m.recalled.Store(t)
 			return t, nil
 		} else if err == nil && try > 1 {
-			err = errors.New("they keep changing")
+			err = errors.New("the table of folders keeps changing: try again")
 		} else if err == nil {
 			_, err = m.recall(ctx, c)
 		}
 		if err != nil {
-			return nil, notReady("can't tell whether -consul-keys has named this key before: %.250v", err)
+			return nil, notReady("can't tell whether Consul has had this key before: %.250v", err)
 		}
 		// The copy may just have been the later of the two.
 		_, _ = m.read(ctx) // it sets m.seen also if the flag of this gateway is refused
