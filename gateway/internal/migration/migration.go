@@ -114,7 +114,7 @@ type Migration struct {
 	hides    atomic.Bool               // the last try to enter -from-consul has met a hiddenKey
 	fromCopy atomic.Pointer[table]     // what Consul's copy had while the table couldn't be read, until refresh takes it
 	copied   atomic.Pointer[copyCheck] // of the last table that awaitCopy was called for
-	recalled atomic.Pointer[table]     // the last table that recallPins has found complete
+	recalled atomic.Pointer[table]     // the last table that recalledTable has found complete
 
 	lease     atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
 	renewing  singleflight.Group

@@ -46,10 +46,10 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	} else if pinned {
 		return m.checkFreeInRingkv(r, key, session)
 	}
-	t, err := m.recallPins(r.Context())
+	t, err := m.recalledTable(r.Context())
 	if err == nil && t != nil && t.Pins.Has(key) { // checkPins may end that pin
 		if err = m.checkPins(r.Context(), key); err == nil {
-			t, err = m.recallPins(r.Context())
+			t, err = m.recalledTable(r.Context())
 		}
 	}
 	if err != nil {

@@ -1,10 +1,8 @@
 package migration
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -14,7 +12,6 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
 )
 
 // This file is about the loss of all nodes, and with them of the table. Consul still has old copies of the adopted
@@ -80,130 +77,6 @@ func (m *Migration) inherit(ctx context.Context) (folders owners, _ error) {
 	}
 	folders.lose(m.Router.Now(), index)
 	return folders, nil
-}
-
-// mayHaveLostFoldersOf reports whether recallFolders may have something to do.
-func (t *table) mayHaveLostFoldersOf(earlier *table) bool {
-	return len(t.Folders) == 0 && len(earlier.Enforced) > 0
-}
-
-// recallFolders gives a table without folders those of a migration that hadn't ended. So nodes refuse Consul's keys
-// before the first gateway runs. As in enter.go, the folders are entering first, and are withdrawn if they would hide a
-// key. The copy isn't replaced meanwhile, and renews no lease of the new table.
-func (m *Migration) recallFolders(ctx context.Context, c tableCopy) error {
-	folders, index, err := m.earlierOwners(ctx, c)
-	earlier := &table{Folders: folders, Enforced: c.Table.Enforced}
-	if err != nil || len(newLayout(earlier, nil).refused) == 0 {
-		return err
-	} else if err := m.Own.CheckCluster(ctx); err != nil {
-		return err
-	}
-	folders.lose(m.Router.Now(), index)
-	entering := new(table)
-	hidden, err := m.keyHiddenBy(ctx, earlier)
-	if err == nil && hidden == "" {
-		if entering, _, err = m.announce(ctx, earlier.Enforced); err != nil || len(entering.Folders) > 0 {
-			return err
-		}
-		poll.Pause(ctx, leaseWait)
-		hidden, err = m.keyHiddenBy(ctx, earlier)
-	}
-	if err = cmp.Or(err, ctx.Err()); err != nil {
-		return err
-	}
-	t, err := m.edit(ctx, func(t *table) bool {
-		if len(t.Folders) > 0 || hidden == "" && t.version != entering.version {
-			return false
-		}
-		announced := len(t.Entering)
-		t.Entering = slices.DeleteFunc(t.Entering, func(folder string) bool { return slices.Contains(earlier.Enforced, folder) })
-		if hidden != "" {
-			return len(t.Entering) < announced
-		}
-		t.Folders, t.Enforced, t.Ties = folders, earlier.Enforced, c.Table.Ties
-		t.Entering = t.lacks(t.Entering)
-		t.takePinsOf(c.Table)
-		return true
-	})
-	if err == nil && hidden == "" && len(t.Folders) == 0 {
-		return errors.New("the table has changed meanwhile")
-	}
-	return err
-}
-
-// keyHiddenBy returns a key of ringkv in the enforced folders that t gives to Consul, "" if there is none.
-func (m *Migration) keyHiddenBy(ctx context.Context, t *table) (key string, err error) {
-	l := newLayout(t, nil)
-	for i := 0; i < len(t.Enforced) && key == "" && err == nil; i++ {
-		key, err = m.firstKey(ctx, l, t.Enforced[i], func(key string) bool { return l.storeOf(key) == inConsul },
-			func(string, record.Version) bool { return true })
-	}
-	return key, err
-}
-
-// afterLoss is recallFolders for a program that has just read a table without folders, in rec. It returns the record
-// afterwards. A cluster that has lost nothing must not need Consul, so if that doesn't answer, keepCopy does the work.
-func (m *Migration) afterLoss(ctx context.Context, rec record.Record) (record.Record, error) {
-	if l := m.last.Load(); l != nil && !l.fromCopy && len(l.table.Folders) == 0 {
-		return rec, nil
-	}
-	asking, cancel := context.WithTimeout(ctx, dissentInterval)
-	defer cancel()
-	c, err := m.readCopy(asking, consul.QueryOptions{})
-	if err != nil && m.fromCopy.Load() == nil || err == nil && len(c.Table.Enforced) == 0 {
-		return rec, nil
-	} else if err == nil {
-		m.fromCopy.Store(c.Table) // no request is served without a table meanwhile
-		ctx, cancel = context.WithTimeout(ctx, copyTimeout)
-		defer cancel()
-		if err = m.recallFolders(ctx, c); err == nil {
-			rec, err = m.Store.Get(ctx, record.FoldersKey, consistent)
-		}
-	}
-	if err != nil {
-		return rec, notReady("an earlier cluster has left folders in Consul, and they can't be entered into %s yet: %.200v",
-			record.FoldersKey, err)
-	}
-	return rec, nil
-}
-
-// precedes reports whether the note is from when ringkv had a folder that has been released since.
-func (n moverNote) precedes(folder string, present owner) bool {
-	_, then, _ := n.Folders.of(folder)
-	switch {
-	case present.In != inConsul:
-		return false
-	case then.In == inRingkv:
-		return then.Turn < present.Turn
-	case present.Newest.IsZero(): // the release has copied nothing, or release 0.4 has written the table since
-		return false
-	}
-	return n.Folders == nil || then.In == unknown && then.Turn == present.Turn && !n.Copied
-}
-
-// noticeSnapshot makes a released folder unknown if the mover key is from before that. Consul has then been restored to a
-// snapshot, and has the old copies again. t must have been read before the call.
-func (m *Migration) noticeSnapshot(ctx context.Context, t *table) error {
-	if !slices.ContainsFunc(slices.Collect(maps.Values(t.Folders)), func(o owner) bool { return o.In == inConsul && o.Turn > 0 }) {
-		return nil
-	}
-	note, index, err := m.readNote(ctx)
-	doubt := func(t *table) bool {
-		next := owner{In: unknown, Was: unknown, Turn: t.Folders.lastTurn() + 1, Since: m.Router.Now().UTC()}
-		return t.reassign(slices.Collect(maps.Keys(note.Folders)), func(folder string, present owner) owner {
-			if index > 0 && note.precedes(folder, present) {
-				return next
-			}
-			return present
-		})
-	}
-	if trial := *t; err != nil || !doubt(&trial) {
-		return err
-	} else if err := m.Own.CheckCluster(ctx); err != nil {
-		return err
-	}
-	_, err = m.update(ctx, func(now *table) bool { return now.version == t.version && doubt(now) })
-	return err
 }
 
 // restoredOwners returns the table of the last backup that was restored, which is empty if there is none.

@@ -140,17 +140,6 @@ func (w *lostWrites) note(l *layout, p *consul.KVPair) {
 	}
 }
 
-// readForMove is read, without waiting for a node to notice a snapshot of Consul.
-func (m *Migration) readForMove(ctx context.Context) (*layout, error) {
-	l, err := m.read(ctx)
-	if err != nil {
-		return nil, err
-	} else if err := m.noticeSnapshot(ctx, l.table); err != nil && !isDenied(err) {
-		return nil, notReady("can't tell whether Consul has gone back to a snapshot: %.200v", err)
-	}
-	return m.read(ctx)
-}
-
 func (m *Migration) showFolders(w http.ResponseWriter, r *http.Request) error {
 	l, err := m.readForMove(r.Context())
 	if err != nil { // the report says if Consul is down

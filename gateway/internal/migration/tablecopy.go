@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"path"
-	"slices"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
@@ -19,7 +18,7 @@ import (
 )
 
 // This file keeps a copy of the table in Consul. It stands in for the table while that has no quorum (lease.go), tells
-// other datacenters who owns a key (datacenters.go), and remembers the table if that is lost (recovery.go).
+// other datacenters who owns a key (datacenters.go), and remembers the table if that is lost (recall.go).
 //
 //	read the copy ──► read the table ──► put back what it has lost ──► write the copy, by compare-and-set
 //
@@ -88,7 +87,7 @@ func (m *Migration) keepCopy(ctx context.Context) {
 				continue
 			}
 		}
-		_, err := m.recallPins(ctx)
+		_, err := m.recalledTable(ctx)
 		if err == nil && m.IsNode {
 			err = m.noticeSnapshot(ctx, l.table)
 		}
@@ -181,86 +180,4 @@ func (m *Migration) syncCopy(ctx context.Context, t *table, write bool) (*table,
 		return nil, err
 	}
 	return t, nil
-}
-
-// recall reads the table, and first gives it what it has lost since the copy was made.
-func (m *Migration) recall(ctx context.Context, c tableCopy) (*table, error) {
-	t, err := m.readTable(ctx)
-	if err == nil && t.mayHaveLostFoldersOf(c.Table) {
-		if err := m.recallFolders(ctx, c); err != nil {
-			return nil, err
-		}
-		t, err = m.readTable(ctx)
-	}
-	if err != nil || !t.hasLostPinsOf(c.Table) {
-		return t, err
-	} else if err := m.Own.CheckCluster(ctx); err != nil {
-		return nil, err
-	}
-	return m.edit(ctx, func(t *table) bool {
-		lost := t.hasLostPinsOf(c.Table)
-		t.takePinsOf(c.Table)
-		return lost
-	})
-}
-
-// readTable reads the table without publishing it.
-func (m *Migration) readTable(ctx context.Context) (*table, error) {
-	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
-	if err != nil {
-		return nil, err
-	}
-	return decodeTable(rec)
-}
-
-// hasLostPinsOf reports whether t lacks a pin of an earlier table. A pin that ends becomes a former one for good, so
-// only the loss of all nodes, or a move by release 0.4, takes it away.
-func (t *table) hasLostPinsOf(earlier *table) bool {
-	for pin := range earlier.FormerPins {
-		if !t.hadPin(pin) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(without(earlier.Pins, t.Pins), func(pin string) bool { return !t.hadPin(pin) })
-}
-
-func (t *table) hadPin(pin string) bool {
-	_, had := t.FormerPins[pin]
-	return had
-}
-
-func (t *table) takePinsOf(earlier *table) {
-	t.Pins = append(t.Pins, slices.DeleteFunc(without(earlier.Pins, t.Pins), t.hadPin)...)
-	for pin, turn := range earlier.FormerPins {
-		if !t.hadPin(pin) {
-			t.noteFormerPin(pin, turn)
-		}
-	}
-}
-
-// recallPins returns the latest table once it has all pins of the copy, and its folders, nil if none is known. Consul is asked once for
-// each table.
-func (m *Migration) recallPins(ctx context.Context) (*table, error) {
-	for try := 0; ; try++ {
-		t := m.seen.Load()
-		if t == m.recalled.Load() || t.Format == 0 { // see addPins
-			return t, nil
-		}
-		c, err := m.readCopy(ctx, consul.QueryOptions{})
-		if isDenied(err) { // under a policy that names only the placement, no copy is written either
-			return t, nil
-		} else if err == nil && !t.hasLostPinsOf(c.Table) && (try > 0 || !t.mayHaveLostFoldersOf(c.Table)) {
-			m.recalled.Store(t)
-			return t, nil
-		} else if err == nil && try > 1 {
-			err = errors.New("the table of folders keeps changing: try again")
-		} else if err == nil {
-			_, err = m.recall(ctx, c)
-		}
-		if err != nil {
-			return nil, notReady("can't tell whether Consul has had this key before: %.250v", err)
-		}
-		// The copy may just have been the later of the two.
-		_, _ = m.read(ctx) // it sets m.seen also if the flag of this gateway is refused
-	}
 }
