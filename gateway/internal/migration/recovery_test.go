@@ -433,7 +433,7 @@ func TestNewNodesRefuseConsulsKeysBeforeTheFirstGatewayRuns(t *testing.T) {
 			w = w.afterLoss()
 			w.startsNodes = true
 			node := w.deafGateway()
-			node.want("PUT /v1/kv/web/l?acquire="+first, http.StatusNotImplemented, "-from-consul")
+			node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented, "-from-consul")
 			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
 			if node.follow(); !strings.Contains(node.Problem(), "unknown") {
 				t.Errorf("the problem is %q", node.Problem())
@@ -571,7 +571,9 @@ func TestRecalledFoldersHideNoWrite(t *testing.T) {
 		w.pins = nil
 		early := w.lazyGateway("")
 		early.trap("own read "+copyKey, 0).result <- notReady("no leader")
-		early.ok("GET /export")
+		if _, err := early.read(w.t.Context()); err != nil {
+			w.t.Fatal(err)
+		}
 		w.node()
 		time.Sleep(delay)
 		if early.start("PUT /v1/kv/web/a mine").acknowledged() {
