@@ -153,14 +153,14 @@ func (u *unlocker) free(ctx context.Context, key, session string) error {
 	if err != nil || !strings.EqualFold(present.Holder(), session) {
 		return err
 	}
-	if present.Known().IsCopy() { // its value is still no client's
+	if present.Known().IsCopy() { // freeing keeps the value, so an adoption must not take it for a client's write
 		ctx = record.AsCopy(ctx)
 	}
 	now := u.r.Options().Now()
 	_, _, err = u.c.Change(ctx, key, func(held record.Record) *record.Record {
 		if !strings.EqualFold(held.Holder(), session) {
 			return nil
-		} else if present.Known().IsCopy() && !held.Known().IsCopy() { // it is left for the next round
+		} else if present.Known().IsCopy() && !held.Known().IsCopy() { // a client has written since: retry without the mark
 			return nil
 		}
 		return held.AfterSessionEnd(held.Holder(), now)

@@ -139,3 +139,15 @@ func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
 		near.start("PUT /v1/kv/locks/a?dc=dc2 2").wantUnknown()
 	})
 }
+
+// No request of its own cluster makes a program read the table, and so cancel the move.
+func TestADeadMoverBlocksAnotherDatacenterOnlyUntilANodeCancelsItsMove(t *testing.T) {
+	withDatacenters(t, false, func(near *gateway, far *world) {
+		far.node()
+		there := far.gateway("*")
+		there.startUntil(there.beforeStep(switchStep), adoptApp)
+		near.want("PUT /v1/kv/app/a?dc=dc2 1", http.StatusInternalServerError, "moving")
+		time.Sleep(2 * copyInterval)
+		near.ok("PUT /v1/kv/app/a?dc=dc2 1")
+	})
+}

@@ -70,7 +70,7 @@ func (m *Migration) addFolders(ctx context.Context, t *table) (rec record.Record
 		if entering, announced, err = m.announce(ctx, m.Folders); err != nil {
 			return rec, tableError(err)
 		}
-		m.seen.Store(entering) // by which other keys are served meanwhile
+		m.seen.Store(entering) // so that writes outside the flag can renew their lease during the wait
 	}
 	var doubt error
 	if len(entering.lacks(m.Folders)) > 0 { // otherwise another gateway has entered them
@@ -193,7 +193,8 @@ func (m *Migration) enforce(ctx context.Context, l *layout) error {
 			safe = append(safe, folder)
 		} else {
 			m.Log.Warn("ringkv has keys in a folder that is Consul's, from programs without "+
-				"-from-consul or from a move that release 0.4 hasn't finished. Those programs still serve them, and ringkv adopt -replace drops them", "key", key)
+				"-from-consul or from a move that release 0.4 hasn't finished. Those programs still serve them, and "+
+				"ringkv adopt -replace drops them", "key", key)
 		}
 	}
 	if len(safe) == 0 {

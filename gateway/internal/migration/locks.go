@@ -87,12 +87,12 @@ func filterOfText(text string) lockFilter {
 	return 1<<(hash%bits) | 1<<(hash/bits%bits)
 }
 
-// filterOf is for the old copy that an adoption leaves.
+// filterOf returns the filter of a lock that an adoption leaves in Consul, by its key and LockIndex.
 func filterOf(p *consul.KVPair) lockFilter {
 	return filterOfText(p.Key + " " + strconv.FormatUint(p.LockIndex, 10))
 }
 
-// filterOfValue is for the one that a release leaves.
+// filterOfValue returns the filter of a lock that a release leaves in ringkv, by its key and value.
 func filterOfValue(rec record.Record) lockFilter {
 	return filterOfText(rec.Key + " " + string(rec.Value))
 }

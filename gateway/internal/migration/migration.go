@@ -111,10 +111,14 @@ type Migration struct {
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
 	seen         atomic.Pointer[table]     // the latest table, also if it can't be published because of a hiddenKey
 
-	hides    atomic.Bool               // the last try to enter -from-consul has met a hiddenKey
-	fromCopy atomic.Pointer[table]     // what Consul's copy had while the table couldn't be read, until refresh takes it
-	copied   atomic.Pointer[copyCheck] // of the last table that awaitCopy was called for
-	recalled atomic.Pointer[table]     // the last table that recalledTable has found complete
+	// hides is set while -from-consul is refused because it would hide a key of ringkv.
+	hides atomic.Bool
+	// fromCopy is the table in Consul's copy, if that has differed from the known one. A successful read clears it.
+	fromCopy atomic.Pointer[table]
+	// copied caches the last success of awaitCopy, so that outlastLeases waits only once for each version of the table.
+	copied atomic.Pointer[copyCheck]
+	// recalled is the last table that lacked nothing of Consul's copy, so that acquisitions needn't read that again.
+	recalled atomic.Pointer[table]
 
 	lease     atomic.Pointer[time.Time] // when the lease began; nil before the first: see lease.go
 	renewing  singleflight.Group

@@ -110,6 +110,30 @@ func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
 	})
 }
 
+func TestAnAdoptionThatHasCopiedNothingLeavesStraysProtected(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.trap("GET /v1/kv/"+moverKey, 0).result <- notReady("no leader")
+		a.want(adoptApp, http.StatusServiceUnavailable)
+		w.inRingkv("only copy", "app/s")
+		a.want(adoptApp, http.StatusConflict, "-replace")
+	})
+}
+
+func TestAFailedAdoptionOfAllKeysLeavesOnlyStraysAsObstacles(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("old", "app/x/a", "app/y/a")
+		g := w.gateway("*")
+		g.beforeStep(drainStep).result <- errNoQuorum
+		g.want("POST /folders?folder=&to=ringkv", http.StatusServiceUnavailable)
+		g.ok("POST /folders?folder=app/y/&to=ringkv")
+		g.ok("POST /folders?folder=&to=consul")
+		g.ok("PUT /v1/kv/app/x/a new")
+		g.ok("POST /folders?folder=app/x/&to=ringkv")
+		w.inRingkv("only copy", "app/y/s")
+		g.want(adoptApp, http.StatusConflict, "app/y/s")
+	})
+}
+
 func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		for i := range batchKeys {
