@@ -112,8 +112,8 @@ func (s strays) warn(tense string) {
 	if s.ReplacedCount == 0 {
 		return
 	}
-	hint("a program without -from-consul, or a request that failed, wrote %s in ringkv while Consul had the folder. "+
-		"What it wrote %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
+	hint("a program without -from-consul, or a request that failed, may have written %s in ringkv while Consul had the "+
+		"folder. What ringkv has there %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
 	for _, key := range s.Replaced {
 		hint("  %s", printable(key))
 	}

@@ -21,7 +21,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file compares a folder in both stores, in constant memory.
+// This file compares a folder in both stores. It holds only a batch of keys and values at a time.
 
 const (
 	// A batch of writes ends at one of these limits. Its keys have to fit into MoverKey.
@@ -99,7 +99,9 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		if ours == nil {
 			return &record.Record{Key: theirs.Key, Deleted: true}, nil
 		}
-		v.saw(ours.Known())
+		if v.saw(ours.Known()); v.isLast && !ours.Known().IsCopy() {
+			v.unmarked = append(v.unmarked, ours.Known())
+		}
 		if res.Keys++; v.isLast && ours.Holder() != "" {
 			v.movedLocks |= filterOfValue(*ours)
 		}

@@ -60,6 +60,9 @@ type mover struct {
 	consulIndex  uint64    // the highest index of the lists of the last pass
 	newest       time.Time // time of the folder's newest version in ringkv
 
+	// unmarked are the versions that the last pass of a release has seen, and that markOldCopies has to replace.
+	unmarked []record.Version
+
 	// These are for locks.go.
 	isLast       bool                   // the folder is closed
 	noLocks      string                 // why the cluster can't store locks; empty if it can
@@ -206,6 +209,18 @@ func (v *mover) run(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 	v.ID, v.Step = rand.Text(), copying
+	res, err := v.switchOrCancel(ctx)
+	if err == nil && v.To == inConsul && !v.noCopy {
+		if err := v.markOldCopies(ctx); err != nil {
+			v.Log.Warn("can't mark the old copies of a released folder, so its next adoption may name them as written "+
+				"in ringkv", "folder", v.Folder, "error", err)
+		}
+	}
+	return res, err
+}
+
+// switchOrCancel takes the steps of the move, and cancels it if one fails.
+func (v *mover) switchOrCancel(ctx context.Context) (result, error) {
 	res, switching, err := v.steps(ctx)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 	defer cancel()
@@ -346,7 +361,7 @@ func (v *mover) switchOwner(ctx context.Context) error {
 	if v.To == inRingkv {
 		next.ConsulIndex = v.consulIndex
 	} else {
-		next.Newest = cmp.Or(v.newest, time.Unix(0, 0).UTC())
+		next.Release = v.ID
 	}
 	if v.newest.After(next.Since) { // whatever the clocks say, history begins after all copies, and no old copy is a stray
 		next.Since = v.newest

@@ -163,7 +163,7 @@ func (t *table) whileMoving(m move) owners {
 
 // declare changes the owner in t for a move without a copy. It never hides keys of ringkv, which may be the only ones.
 func (v *mover) declare(t *table) (changed bool) {
-	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC()}
+	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC(), Marked: v.isEmpty}
 	if v.To == inRingkv {
 		next.ConsulIndex = v.fence
 		// A gateway that was killed at its first start may have left these.

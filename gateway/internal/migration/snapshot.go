@@ -17,7 +17,7 @@ func (n moverNote) precedes(folder string, present owner) bool {
 		return false
 	case then.In == inRingkv:
 		return then.Turn < present.Turn
-	case present.Newest.IsZero(): // the release has copied nothing, or release 0.4 has written the table since
+	case present.Release == "": // the release has copied nothing, or release 0.4 has written the table since
 		return false
 	}
 	return n.Folders == nil || then.In == unknown && then.Turn == present.Turn && !n.Copied

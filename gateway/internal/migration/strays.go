@@ -2,14 +2,19 @@ package migration
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/record"
 )
 
 // This file keeps an adoption from destroying keys that were written in ringkv while Consul had their folder. Programs
-// of release 0.4 without -from-consul acknowledge such writes, and so does /kv/ under an entry of -consul-keys.
+// of release 0.4 without -from-consul acknowledge such writes, and so does /kv/ under an entry of -consul-keys. Their
+// clocks may be wrong, so movers mark all that is only a copy: what an adoption writes, and what a release leaves.
 
 // strays are the keys that were written in ringkv while Consul had their folder, and that an adoption replaces or deletes.
 type strays struct {
@@ -48,15 +53,62 @@ func (l *layout) isStray(rec record.Record) bool {
 			return true
 		}
 	}
-	return sinceSwitch && !entry.Locks.freedInRingkv(rec)
+	return (sinceSwitch || entry.Marked) && !entry.knowsAsCopy(rec)
 }
 
-// mayBeStray is isStray, and also holds for a record that a release hasn't seen although it is dated before the switch.
-// Either its write has ended as unknown, or clocks differ.
+// mayBeStray is isStray, and also holds for the old copies of a release that has ended before it had marked them.
 func (l *layout) mayBeStray(rec record.Record) bool {
 	_, entry, _ := l.owners.of(rec.Key)
-	return l.isStray(rec) || !entry.Newest.IsZero() && rec.Known().Moment().After(entry.Newest) && !rec.Known().IsCopy() &&
-		!entry.Locks.freedInRingkv(rec)
+	return l.isStray(rec) || entry.Release != "" && !entry.knowsAsCopy(rec)
+}
+
+// knowsAsCopy reports whether rec has a mover's mark, or may have lost it by the end of its lock.
+func (o owner) knowsAsCopy(rec record.Record) bool {
+	return rec.Known().IsCopy() || o.Locks.freedInRingkv(rec)
+}
+
+// markOldCopies stores what a release has left in ringkv again, with the mark, and then notes that in the table. It
+// runs after the switch, so that clients see no new version. It needs no fence, since it changes no value.
+func (v *mover) markOldCopies(ctx context.Context) error {
+	slices.SortFunc(v.unmarked, record.Version.Compare)
+	writes, running := errgroup.WithContext(ctx)
+	writes.SetLimit(writesAtOnce)
+	for keys, err := range v.listed(running, v.layout, v.Folder, v.moves, consistent) {
+		if err != nil {
+			return cmp.Or(writes.Wait(), err)
+		}
+		for _, k := range keys {
+			if _, seen := slices.BinarySearchFunc(v.unmarked, k.Version, record.Version.Compare); seen {
+				writes.Go(func() error { return v.mark(running, k.Key, k.Version) })
+			}
+		}
+	}
+	if err := writes.Wait(); err != nil {
+		return err
+	}
+	_, err := v.update(ctx, func(t *table) (changed bool) {
+		for folder, entry := range t.Folders {
+			if entry.Release == v.ID {
+				entry.Marked, changed = true, true
+				t.Folders[folder] = entry
+			}
+		}
+		return changed
+	})
+	return err
+}
+
+// mark gives a key the mark if it still has that version, and hasn't been adopted again.
+func (v *mover) mark(ctx context.Context, key string, version record.Version) error {
+	var unread error
+	_, _, err := v.Store.Change(record.AsCopy(ctx), key, func(held record.Record) *record.Record {
+		var l *layout
+		if l, unread = v.read(ctx); unread != nil || l.storeOf(key) != inConsul || held.Known() != version {
+			return nil
+		}
+		return &record.Record{Key: key, Type: held.Type, Flags: held.Flags, Value: held.Value, Lock: held.Lock}
+	})
+	return cmp.Or(err, unread)
 }
 
 // loses reports whether held has a value that next hasn't.

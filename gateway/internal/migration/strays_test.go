@@ -176,12 +176,75 @@ func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	})
 }
 
-func TestAWriteThatAReleaseHasNotSeenIsNamedThoughItIsDatedEarlier(t *testing.T) {
+// backdate stores a key as a program of release 0.4 would whose clock is a minute behind.
+func (w *world) backdate(key string) {
+	w.nodes.Seed(record.Record{Key: key, Value: []byte("only copy"), Origin: record.At(time.Now().Add(-time.Minute))})
+}
+
+func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
+	for _, key := range []string{"app/b", "app/s"} {
+		for _, stop := range []struct {
+			event string
+			skip  int
+		}{{"change " + record.FoldersKey, switchStep}, {"change app/b", 0}, {"change " + record.FoldersKey, switchStep + 1}} {
+			withApp(t, func(w *world, a, b *gateway) {
+				a.ok(adoptApp)
+				b.ok("PUT /v1/kv/app/b left behind")
+				b.ok("PUT /v1/kv/app/c left behind")
+				paused := a.trap(stop.event, stop.skip)
+				move := a.startUntil(paused, releaseApp)
+				w.backdate(key)
+				paused.resume()
+				move.want(http.StatusOK)
+				b.ok("DELETE /v1/kv/app/?recurse")
+				b.want(adoptApp, http.StatusConflict, key, "-replace")
+				b.ok(adoptApp+"&replace", key, `"replaced_in_ringkv_count": 1`)
+			})
+		}
+	}
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp + "&no-copy")
+		a.ok(releaseApp + "&no-copy")
+		w.backdate("app/s")
+		a.want(adoptApp, http.StatusConflict, "app/s")
+	})
+}
+
+func TestAfterAReleaseThatCouldNotMarkAnAdoptionNamesWhatItCannotTell(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		a.ok(adoptApp)
+		b.ok("PUT /v1/kv/app/b left behind")
+		a.trap("change app/b", 0).result <- errNoQuorum
+		a.ok(releaseApp)
+		w.backdate("app/s")
+		b.ok("PUT /v1/kv/app/b new")
+		b.ok(adoptApp, "app/b", "app/s")
+	})
+}
+
+func TestALateMarkChangesNoAdoptedKey(t *testing.T) {
+	withApp(t, func(_ *world, a, b *gateway) {
+		a.ok(adoptApp)
+		b.ok("PUT /v1/kv/app/b left behind")
+		late := a.trap("change app/b", 0)
+		move := a.startUntil(late, releaseApp)
+		b.ok(adoptApp)
+		index := b.ok("GET /v1/kv/app/b").index()
+		late.resume()
+		move.want(http.StatusOK)
+		b.ok("PUT /v1/kv/app/b?cas="+index+" next", "true")
+	})
+}
+
+func TestAMarkKeepsAllOfARecord(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
+		lock := record.Lock{Session: first, Index: 3, Delete: true, Delay: time.Second}
+		w.nodes.Seed(record.Record{Key: "app/l", Type: "text/csv", Flags: 7, Value: []byte("leader"), Lock: &lock})
 		a.ok(releaseApp)
-		a.ok("PUT /v1/kv/app/a new")
-		w.nodes.Seed(record.Record{Key: "app/s", Value: []byte("behind"), Origin: record.At(time.Now().Add(-time.Second))})
-		a.ok(adoptApp+"&plan", "app/s", `"replaced_in_ringkv_count": 1`)
+		if got := w.nodes.Held("app/l"); !got.Known().IsCopy() || got.Type != "text/csv" || got.Flags != 7 ||
+			string(got.Value) != "leader" || *got.Lock != lock {
+			t.Errorf("the old copy is %+v, with the lock %+v", got, got.Lock)
+		}
 	})
 }

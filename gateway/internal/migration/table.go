@@ -72,8 +72,10 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
-	// Newest is the time of the newest old copy that a release has left in ringkv.
-	Newest time.Time `json:"newest,omitzero"`
+	// Release is the ID of the move that has copied the folder into Consul. Release 0.4 drops it.
+	Release string `json:"release,omitempty"`
+	// Marked says that all old copies which ringkv has of a released folder are marked as such: see strays.go.
+	Marked bool `json:"marked,omitempty"`
 	// Locks are those that were held at the switch.
 	Locks lockFilter `json:"locks,omitempty"`
 	// Was says of an unknown folder what the mover key had: ringkv, unknown during a move, or nothing.
