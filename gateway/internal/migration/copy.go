@@ -43,6 +43,8 @@ type moverNote struct {
 	Folders owners `json:"folders,omitempty"`
 	// Copied says that a release has written its last key.
 	Copied bool `json:"copied,omitempty"`
+
+	index uint64 // the key's ModifyIndex when it was read; 0 if Consul lacks it
 }
 
 // takeFence makes sure that no write of an earlier mover takes effect from now on.
@@ -57,9 +59,12 @@ func (v *mover) takeFence(ctx context.Context) (err error) {
 			return err
 		}
 		var last moverNote
-		if v.fence = 0; len(found) > 0 {
-			v.fence = found[0].ModifyIndex
-			_ = json.Unmarshal(found[0].Value, &last) // if no mover wrote it, it names no keys
+		if len(found) > 0 {
+			last = decodeNote(&found[0])
+		}
+		if v.fence = last.index; v.showsSnapshot(v.layout.table, last) { // the next note would hide that
+			_ = v.afterSnapshot(ctx, v.layout.table, last) // the next request tries again
+			return refuse("Consul has gone back to a snapshot from before a release: see ringkv folders")
 		}
 		if err := v.settle(ctx, last.Doubt); err != nil {
 			return err

@@ -158,22 +158,10 @@ func (m *Migration) read(ctx context.Context) (l *layout, err error) {
 	return l, err
 }
 
-// readShared is one try of read. Concurrent callers share it, so a gateway has at most one in flight,
-// however busy it is. It has no patience, since some of them may have none.
+// readShared is one try of read, which concurrent callers share.
 func (m *Migration) readShared(ctx context.Context) (*layout, error) {
-	before := m.reads.Load()
-	select {
-	case m.reading <- struct{}{}:
-		defer func() { <-m.reading }()
-	case <-ctx.Done():
-		return nil, notReady("the request ended while it waited for the table of folders")
-	}
-	if m.reads.Load() == before {
-		m.reads.Add(1)
-		m.readErr = m.refresh(patience.With(context.WithoutCancel(ctx), 0)) // the Store has a timeout
-	}
-	if m.readErr != nil {
-		return nil, m.readErr
+	if err := m.tableReads.do(ctx, m.refresh); err != nil {
+		return nil, err
 	}
 	return m.last.Load(), nil
 }

@@ -70,8 +70,10 @@ func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*a
 		}
 		l = a.latest
 	}
-	return notReady("these keys keep moving between Consul and ringkv: try again")
+	return errKeepsMoving
 }
+
+var errKeepsMoving = notReady("these keys keep moving between Consul and ringkv: try again")
 
 func (a *attempt) run(k kind, run func(*attempt) error) error {
 	if k == blocking {
@@ -125,7 +127,9 @@ func (a *attempt) stands() bool {
 		if a.cancel != nil { // a later switch must not cut off a response that stands
 			a.m.unblock(a)
 		}
-		a.latest, a.err = a.m.await(a.parent, a.spans, reading)
+		if a.err == nil {
+			a.latest, a.err = a.m.await(a.parent, a.spans, reading)
+		}
 		a.valid = a.err == nil && a.latest.locate(a.spans).turn == a.turn
 	}
 	return a.valid
@@ -196,7 +200,7 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []sp
 		if k == blocking {
 			in = r.WithContext(a.ctx)
 		}
-		last = &guardedWriter{ResponseWriter: w, attempt: a, header: http.Header{}}
+		last = &guardedWriter{ResponseWriter: w, attempt: a, request: r, kind: k, header: http.Header{}}
 		return serve(a, last, in)
 	})
 	if last != nil && last.attempt.valid && !last.begun { // the router responds, with the handler's headers
@@ -209,6 +213,8 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []sp
 type guardedWriter struct {
 	http.ResponseWriter
 	attempt *attempt
+	request *http.Request
+	kind    kind
 	header  http.Header
 	begun   bool
 	status  int // the status that the client has got
@@ -219,6 +225,10 @@ var errDiscarded = errors.New("the response is not needed any more")
 func (g *guardedWriter) Header() http.Header { return g.header }
 
 func (g *guardedWriter) WriteHeader(status int) {
+	// If Consul is overloaded or has failed, the client has to learn that, and the check would fail too.
+	if a := g.attempt; !g.begun && a.released && status < http.StatusTooManyRequests {
+		a.err = a.m.checkReleased(a.parent, g.request, g.kind)
+	}
 	if !g.begun && g.attempt.stands() {
 		maps.Copy(g.ResponseWriter.Header(), g.header)
 		g.header = g.ResponseWriter.Header()

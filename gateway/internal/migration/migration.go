@@ -102,10 +102,10 @@ type Options struct {
 type Migration struct {
 	Options
 
-	last    atomic.Pointer[layout] // from the latest successful read; nil before the first
-	reads   atomic.Uint64          // number of table reads that have begun
-	reading chan struct{}          // held during a table read; guards readErr and the writes of last
-	readErr error                  // result of the latest read
+	last       atomic.Pointer[layout] // from the latest successful read; nil before the first
+	tableReads *sharedRead            // guards the writes of last
+
+	noteReads, staleNoteReads *sharedRead // see checkReleased
 
 	known        chan struct{}             // closed once last is set
 	firstRequest atomic.Pointer[time.Time] // when the first request came that had to wait for that
@@ -137,8 +137,8 @@ type Migration struct {
 
 // New returns a Migration.
 func New(o Options) *Migration {
-	return &Migration{Options: o, reading: make(chan struct{}, 1), known: make(chan struct{}),
-		blocked: map[*attempt]struct{}{}}
+	return &Migration{Options: o, tableReads: newSharedRead(), noteReads: newSharedRead(), staleNoteReads: newSharedRead(),
+		known: make(chan struct{}), blocked: map[*attempt]struct{}{}}
 }
 
 // Folders are the folders that are Consul's until they are adopted: sorted, and none inside another.

@@ -122,7 +122,7 @@ func (m *Migration) lookInRingkv(r *http.Request, key, session string) error {
 // pinned keys.
 func (l *layout) wasReleased(key string) bool {
 	_, entry, _ := l.owners.of(key)
-	return entry.In == inConsul && entry.Turn > 0
+	return entry.isReleased()
 }
 
 // awaitPins returns the layout once Run has entered -consul-keys, and other programs have had time to see that.

@@ -21,32 +21,36 @@ import (
 //	adopted, or moving ──► unknown: requests fail ──► a restore ──► ringkv's
 //	                                              └─► adopt or release with -no-copy
 
-// readNote returns the value of the mover key, and its index: 0 if there is none. Without valid entries, as from
-// release 0.4, its Folders are nil.
-func (m *Migration) readNote(ctx context.Context) (note moverNote, index uint64, _ error) {
-	pair, err := m.Own.Get(ctx, m.MoverKey, consul.QueryOptions{})
+func (m *Migration) readNote(ctx context.Context, opt consul.QueryOptions) (moverNote, error) {
+	pair, err := m.Own.Get(ctx, m.MoverKey, opt)
 	if pair == nil {
-		return note, 0, err
+		return moverNote{}, err
 	}
+	return decodeNote(pair), nil
+}
+
+// decodeNote returns the value of the mover key. Without valid entries, as from release 0.4, its Folders are nil.
+func decodeNote(pair *consul.KVPair) moverNote {
+	note := moverNote{index: pair.ModifyIndex}
 	if json.Unmarshal(pair.Value, &note) != nil || (&table{Format: tableFormat, Folders: note.Folders}).check() != nil {
 		note.Folders = nil
 	}
-	return note, pair.ModifyIndex, nil
+	return note
 }
 
 // earlierOwners returns the entries of a lost table by the later of the copy and the mover key, and the index of that.
 // They are nil if Consul has neither.
 func (m *Migration) earlierOwners(ctx context.Context, c tableCopy) (owners, uint64, error) {
-	note, index, err := m.readNote(ctx)
+	note, err := m.readNote(ctx, consul.QueryOptions{})
 	switch copied, copiedAt := c.lastOwners(); {
 	case err != nil:
 		return nil, 0, err
-	case copiedAt > index && len(copied) > 0:
+	case copiedAt > note.index && len(copied) > 0:
 		return maps.Clone(copied), copiedAt, nil
-	case index > 0 && note.Folders == nil: // release 0.4 didn't say what it moved
-		return owners{"": {In: unknown}}, index, nil
+	case note.index > 0 && note.Folders == nil: // release 0.4 didn't say what it moved
+		return owners{"": {In: unknown}}, note.index, nil
 	}
-	return note.Folders, index, nil
+	return note.Folders, note.index, nil
 }
 
 // lose makes ringkv's folders unknown. index is Consul's, from when they were last known.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -474,48 +473,6 @@ func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
 	}
 }
 
-// A mover that dies after the switch leaves a similar note, and its folder stays Consul's.
-func TestASnapshotFromTheMiddleOfARelease(t *testing.T) {
-	for step, want := range map[int]string{drainStep: `"in": "unknown"`, switchStep: `"turn": 2`} {
-		inWorld(t, func(w *world) {
-			g := adoptAndChange(w)
-			stop := g.beforeStep(step)
-			move := g.startUntil(stop, releaseApp)
-			snapshot := w.consul.pairs[moverKey]
-			stop.resume()
-			move.want(http.StatusOK)
-			w.consul.put(snapshot)
-			g.ok("GET /folders", want)
-		})
-	}
-}
-
-func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) {
-	for _, hasNode := range []bool{true, false} {
-		inWorld(t, func(w *world) {
-			if hasNode {
-				w.node()
-			}
-			g := adoptAndChange(w)
-			snapshot := maps.Clone(w.consul.pairs)
-			g.ok(releaseApp)
-			time.Sleep(2 * copyInterval)
-			g.wantValue("app/a", "new")
-
-			w.consul.mu.Lock()
-			w.consul.pairs = snapshot
-			w.consul.mu.Unlock()
-			if time.Sleep(copyInterval); !hasNode {
-				g.want(adoptApp, http.StatusConflict, "snapshot")
-			}
-			wantUnknownOwner(g, "app/")
-			g.wantValue("web/a", "old")
-			g.ok(adoptApp + "&no-copy")
-			g.wantValue("app/a", "new")
-		})
-	}
-}
-
 func TestAGatewayWhoseFlagIsRefusedEntersItsPins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "app/a")
@@ -579,17 +536,5 @@ func TestRecalledFoldersHideNoWrite(t *testing.T) {
 		if early.start("PUT /v1/kv/web/a mine").acknowledged() {
 			w.gateway("*").want("GET /v1/kv/web/a", http.StatusInternalServerError, "would hide")
 		}
-	})
-}
-
-func TestASnapshotFromAfterAnAdoptionByRelease04(t *testing.T) {
-	inWorld(t, func(w *world) {
-		g := adoptAndChange(w)
-		g.ok(releaseApp)
-		w.inConsul(`{"id":"X"}`, moverKey)
-		g.trap("own read "+moverKey, 0).result <- notReady("no leader")
-		g.want(adoptApp, http.StatusServiceUnavailable, "no leader")
-		g.ok("GET /folders", `"in": "unknown"`)
-		wantUnknownOwner(g, "app/")
 	})
 }

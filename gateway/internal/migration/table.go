@@ -82,6 +82,8 @@ type owner struct {
 	Was store `json:"was,omitempty"`
 }
 
+func (o owner) isReleased() bool { return o.In == inConsul && o.Turn > 0 }
+
 // owners has entries by folder. A key belongs to the longest folder that contains it.
 type owners map[string]owner
 
@@ -249,6 +251,7 @@ type location struct {
 	consul, ringkv bool      // the store owns some of the keys
 	turn           int       // grows with every switch of one of the keys
 	adopted        time.Time // the latest time at which some of ringkv's keys came from Consul
+	released       bool      // some of Consul's keys have been ringkv's
 	moving         bool      // the layout's move may concern some of the keys
 	lost           bool      // the owner of some keys is unknown. They count as Consul's
 	refused        bool      // that, or some are Consul's and this program lacks the flag for them
@@ -275,7 +278,7 @@ func (at location) refusal() error {
 
 func (l *layout) locate(spans []span) (at location) {
 	add := func(folder string, entry owner) {
-		at.turn = max(at.turn, entry.Turn)
+		at.turn, at.released = max(at.turn, entry.Turn), at.released || entry.isReleased()
 		if entry.In != inRingkv {
 			_, refused := slices.BinarySearch(l.refused, folder)
 			at.consul, at.lost, at.refused = true, at.lost || entry.In == unknown, at.refused || refused

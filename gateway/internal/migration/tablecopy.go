@@ -78,6 +78,12 @@ func isDenied(err error) bool {
 	return ok && refused.Code == http.StatusForbidden
 }
 
+// isOverloaded reports whether Consul has refused a request of Own because of one of its limits.
+func isOverloaded(err error) bool {
+	refused, ok := errors.AsType[consul.StatusError](err)
+	return ok && (refused.Code == http.StatusTooManyRequests || refused.Code == http.StatusServiceUnavailable)
+}
+
 // keepCopy brings the copy up to date after each change of the table, until ctx is done.
 func (m *Migration) keepCopy(ctx context.Context) {
 	backoff := poll.Backoff{First: retryInterval, Last: copyTimeout / 2, Random: rand.Float64}
@@ -89,7 +95,7 @@ func (m *Migration) keepCopy(ctx context.Context) {
 		}
 		_, err := m.recalledTable(ctx)
 		if err == nil && m.IsNode {
-			err = m.noticeSnapshot(ctx, l.table)
+			err = m.checkSnapshot(ctx, false)
 		}
 		if err == nil {
 			_, err = m.awaitCopy(ctx, l.table)
