@@ -119,7 +119,7 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 	m.extendLease(time.Now().Add(time.Hour))
 	if n := testing.AllocsPerRun(100, func() {
 		if m.CheckWritten(t.Context(), "a", false) != nil ||
-			m.Guarded().key(t.Context(), "a", writing, func() error { return nil }) != nil {
+			m.Guarded().write(t.Context(), "a", func() error { return nil }) != nil {
 			t.Error("the write is refused")
 		}
 	}); n > 0 {

@@ -21,13 +21,6 @@ import (
 // latter matters only if the watch of the table is late.
 const retryInterval = 500 * time.Millisecond
 
-// Until a program has read the table for the first time, requests wait for that. Then they go by Consul's copy of it,
-// if there is one. The table's replicas must not decide the availability of every cluster.
-const (
-	maxFirstRead  = time.Second            // how long the first requests wait
-	firstInterval = 100 * time.Millisecond // how soon Run tries again; later requests wait for twice as long
-)
-
 // Run follows the table until ctx is done, so that waiting requests learn of each step of a move.
 func (m *Migration) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
@@ -91,49 +84,6 @@ func (m *Migration) awaitTable(ctx context.Context) {
 		}
 		m.agreesWithCopy(ctx)
 	}
-}
-
-var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
-	"yet: try again, or see ringkv status", record.FoldersKey)
-
-// idle reports whether this program has no -from-consul, and the table has neither a move nor keys for it to refuse.
-// Then requests don't read the table: Run keeps it up to date.
-func (m *Migration) idle() bool {
-	l := m.last.Load()
-	return len(m.Folders) == 0 && (l == nil || len(l.refused) == 0 && l.move == nil)
-}
-
-// admit is the first call for each request. It waits for the first read of the table. The program may learn meanwhile
-// that it must not serve its cluster, so the router's check of that is repeated.
-func (m *Migration) admit(ctx context.Context) error {
-	if m.last.Load() != nil {
-		return nil
-	}
-	if m.awaitFirstRead(ctx); m.Router.Cluster != nil {
-		if err := m.Router.Cluster.Admit(ctx); err != nil {
-			return err
-		}
-	}
-	for began := time.Now(); m.fromCopy.Load() != nil && m.seen.Load() == nil; poll.Pause(ctx, firstInterval) {
-		if time.Since(began) >= 2*leaseWait || ctx.Err() != nil { // enough for afterLoss
-			return errNoTable
-		}
-	}
-	return nil
-}
-
-func (m *Migration) awaitFirstRead(ctx context.Context) {
-	m.firstRequest.CompareAndSwap(nil, new(time.Now()))
-	left := maxFirstRead - time.Since(*m.firstRequest.Load())
-	if len(m.Folders) > 0 { // it retries more slowly, since each try may list those folders
-		if left > 0 {
-			ctx, cancel := context.WithTimeout(ctx, left)
-			defer cancel()
-			_, _ = m.readShared(ctx) // after an error, only those folders fail
-		}
-		return
-	}
-	poll.Await(ctx, max(left, 2*firstInterval), m.known)
 }
 
 // versionOf returns the version of the table in rec, zero if there is none.

@@ -94,6 +94,9 @@ func (m *Migration) agreesWithCopy(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
 	c, err := m.readCopy(ctx, consul.QueryOptions{})
+	if err == nil || isDenied(err) { // under a policy that names only the placement, no copy is written either
+		defer m.knowsCopy.Store(true)
+	}
 	if err != nil {
 		return false
 	}

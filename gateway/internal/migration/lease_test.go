@@ -252,3 +252,39 @@ func TestAmongOldNodesALeaseAlsoNeedsGatewaysThatAgree(t *testing.T) {
 		g.start("PUT /v1/kv/app/a mine").wantUnknown()
 	})
 }
+
+func TestANodeWithALateWatchShowsNoOldCopy(t *testing.T) {
+	for _, read := range []string{"GET /v1/kv/app/a", "GET /kv/app/a", "GET /v1/kv/app/?recurse"} {
+		for _, isCutOff := range []bool{false, true} {
+			withApp(t, func(w *world, a, _ *gateway) {
+				a.ok(adoptApp)
+				a.ok("POST /folders?to=ringkv&folder=") // so the node has nothing to refuse
+				w.startsNodes = true
+				node := w.deafGateway()
+				if node.ok(read); isCutOff {
+					node.loseTable()
+				}
+				a.ok(releaseApp)
+				a.ok("PUT /v1/kv/app/a new")
+				if node.start(read).acknowledged() {
+					t.Errorf("%s shows the old copy (cut off: %t)", read, isCutOff)
+				}
+			})
+		}
+	}
+}
+
+func TestAProgramThatReachesNeitherTheTableNorConsulServesOnlyStaleReads(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		w.inRingkv("perhaps an old copy", "app/a")
+		node := w.lazyGateway("")
+		node.loseTable()
+		node.trap("own read "+copyKey, 0).result <- notReady("no leader")
+		node.want("GET /kv/app/a", http.StatusServiceUnavailable, "quorum_unavailable", "can't tell")
+		node.want("PUT /kv/app/a 1", http.StatusServiceUnavailable, `"outcome":"none"`)
+		node.ok("GET /kv/app/a?stale", "old copy")
+		time.Sleep(dissentInterval)
+		node.ok("GET /kv/app/a") // Consul has no copy
+	})
+}

@@ -115,6 +115,8 @@ type Migration struct {
 	hides atomic.Bool
 	// fromCopy is the table in Consul's copy, if that has differed from the known one. A successful read clears it.
 	fromCopy atomic.Pointer[table]
+	// knowsCopy is set once Consul has answered a read of the copy, if only that there is none.
+	knowsCopy atomic.Bool
 	// copied caches the last success of awaitCopy, so that outlastLeases waits only once for each version of the table.
 	copied atomic.Pointer[copyCheck]
 	// recalled is the last table that lacked nothing of Consul's copy, so that acquisitions needn't read that again.

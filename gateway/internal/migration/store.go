@@ -30,10 +30,10 @@ func (m *Migration) Guarded() Guarded { return Guarded{m} }
 var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
 	"/v1/kv/ reaches it, and no history is kept: use that, or move the folder with ringkv adopt")
 
-// key runs an operation on a key that ringkv owns.
-func (g Guarded) key(ctx context.Context, key string, k kind, operation func() error) error {
-	err := g.keys(ctx, []string{key}, k, operation)
-	if err == nil && k == writing && key == record.RestoredKey {
+// write runs an operation that writes a key which ringkv owns.
+func (g Guarded) write(ctx context.Context, key string, operation func() error) error {
+	err := g.keys(ctx, []string{key}, writing, operation)
+	if err == nil && key == record.RestoredKey {
 		err = g.m.afterRestore(ctx)
 	}
 	return err
@@ -44,6 +44,11 @@ func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func
 	if err := g.m.admit(ctx); err != nil {
 		return err
 	}
+	return g.admitted(ctx, keys, k, operation)
+}
+
+// admitted is keys for a request that has passed admit.
+func (g Guarded) admitted(ctx context.Context, keys []string, k kind, operation func() error) error {
 	var spans []span
 	for _, key := range keys {
 		if s := (span{name: key}); !g.m.idle() && g.m.covers(s) {
@@ -72,7 +77,10 @@ func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func
 func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
 	rec record.Record, err error,
 ) {
-	err = g.key(ctx, key, reading, func() (err error) {
+	if err := g.m.admitFor(ctx, opt); err != nil {
+		return rec, err
+	}
+	err = g.admitted(ctx, []string{key}, reading, func() (err error) {
 		rec, err = g.m.Store.Get(ctx, key, opt)
 		return err
 	})
@@ -84,7 +92,7 @@ func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOption
 
 // Put implements kv.Store.
 func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, err error) {
-	err = g.key(ctx, rec.Key, writing, func() (err error) {
+	err = g.write(ctx, rec.Key, func() (err error) {
 		v, err = g.m.Store.Put(ctx, rec)
 		return err
 	})
@@ -95,7 +103,7 @@ func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, 
 func (g Guarded) Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (
 	v record.Version, err error,
 ) {
-	err = g.key(ctx, rec.Key, writing, func() (err error) {
+	err = g.write(ctx, rec.Key, func() (err error) {
 		v, err = g.m.Store.Replace(ctx, rec, keep)
 		return err
 	})
@@ -106,7 +114,7 @@ func (g Guarded) Replace(ctx context.Context, rec record.Record, keep func(prese
 func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
 	v record.Version, err error,
 ) {
-	err = g.key(ctx, rec.Key, writing, func() (err error) {
+	err = g.write(ctx, rec.Key, func() (err error) {
 		v, err = g.m.Store.PutIf(ctx, rec, holds)
 		return err
 	})
@@ -115,7 +123,7 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 
 // Delete implements kv.Store.
 func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
-	err = g.key(ctx, key, writing, func() (err error) {
+	err = g.write(ctx, key, func() (err error) {
 		v, deleted, err = g.m.Store.Delete(ctx, key)
 		return err
 	})
@@ -126,7 +134,7 @@ func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, dele
 func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (
 	v record.Version, deleted bool, err error,
 ) {
-	err = g.key(ctx, key, writing, func() (err error) {
+	err = g.write(ctx, key, func() (err error) {
 		v, deleted, err = g.m.Store.DeleteIf(ctx, key, holds)
 		return err
 	})
