@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -128,6 +129,11 @@ func (l *layout) wasReleased(key string) bool {
 // awaitPins returns the layout once Run has entered -consul-keys, and other programs have had time to see that.
 func (m *Migration) awaitPins(ctx context.Context) (*layout, error) {
 	l, err := m.read(ctx)
+	if _, refused := errors.AsType[*hiddenKey](err); refused { // Run enters the pins all the same
+		if t := m.seen.Load(); len(without(m.ConsulKeys, t.Pins)) == 0 {
+			return newLayout(t, nil), m.outlastLeases(ctx, t)
+		}
+	}
 	if err != nil || l.table.Format == 0 { // see addPins
 		return l, err
 	}

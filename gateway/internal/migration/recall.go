@@ -79,6 +79,9 @@ func (m *Migration) recalledTable(ctx context.Context) (*table, error) {
 			return t, nil
 		}
 		c, err := m.readCopy(ctx, consul.QueryOptions{})
+		if last := m.recalled.Load(); err == nil && last != nil { // among nodes of release 0.4, nobody may write the copy
+			c.Table.takePinsOf(last)
+		}
 		if isDenied(err) { // under a policy that names only the placement, no copy is written either
 			return t, nil
 		} else if err == nil && !t.hasLostPinsOf(c.Table) && (try > 0 || !t.mayHaveLostFoldersOf(c.Table)) {

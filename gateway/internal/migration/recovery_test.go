@@ -476,8 +476,13 @@ func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
 func TestAGatewayWhoseFlagIsRefusedEntersItsPins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "app/a")
-		node, g := w.node(), w.gateway("app/")
+		node := w.node()
+		node.ok("PUT /v1/kv/locks/held?acquire="+first, "true")
+		g := w.gateway("app/")
 		node.want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented, "-consul-keys")
+		g.local = true
+		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
+		g.want("PUT /v1/kv/locks/held?acquire="+second, http.StatusInternalServerError, "acquired in ringkv")
 		if !strings.Contains(g.Problem(), "would hide") {
 			t.Errorf("the problem is %q", g.Problem())
 		}

@@ -201,3 +201,21 @@ func TestAMoveThatLacksTheCopySaysSo(t *testing.T) {
 		move.want(http.StatusServiceUnavailable, "no current copy")
 	})
 }
+
+func TestWithoutACopyARunningGatewayPutsLostPinsBack(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.readOnly, w.hasOldNodes = true, true
+		w.gateway("").stop()
+		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+		w.pins = nil
+		g, acquire := w.gateway(""), "PUT /v1/kv/locks/a?acquire="+second
+		losses["a move by release 0.4"](w)
+		synctest.Wait()
+		g.want(acquire, http.StatusInternalServerError, "another session holds")
+
+		losses["a move by release 0.4"](w)
+		time.Sleep(2 * retryInterval)
+		g.stop()
+		w.gateway("").want(acquire, http.StatusInternalServerError, "another session holds")
+	})
+}
