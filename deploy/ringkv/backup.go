@@ -130,7 +130,7 @@ func (b *backupRun) run(ctx context.Context) error {
 		count(b.note.Keys, "key"), moment); err != nil {
 		return err
 	}
-	if err := writeOwnKey(ctx, b.gateway, record.BackupKey, b.note); err != nil {
+	if err := putJSON(ctx, b.gateway, "/kv/"+record.BackupKey, b.note); err != nil {
 		return fmt.Errorf("the backup is whole, but the cluster doesn't know of it, and no older one was "+
 			"deleted: put %s: %w", record.BackupKey, err)
 	}

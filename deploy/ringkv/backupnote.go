@@ -30,15 +30,17 @@ type folderTable struct {
 	Folders json.RawMessage `json:"folders"`
 }
 
-// stores returns the store of each folder: ringkv, consul or unknown.
-func (t folderTable) stores() map[string]string {
-	var folders map[string]struct{ In string }
-	_ = json.Unmarshal(t.Folders, &folders) // an invalid table has no folders
-	stores := map[string]string{}
-	for folder, entry := range folders {
-		stores[folder] = entry.In
-	}
-	return stores
+// A folderOwner is the entry of one folder.
+type folderOwner struct {
+	In   string // ringkv, consul or unknown
+	Turn int    // 0 if the folder has never moved
+}
+
+type folderOwners map[string]folderOwner
+
+func (t folderTable) owners() (o folderOwners) {
+	_ = json.Unmarshal(t.Folders, &o) // an invalid table has no folders
+	return o
 }
 
 // leaveToConsul makes a folder Consul's. The table is valid.
@@ -49,12 +51,12 @@ func (t *folderTable) leaveToConsul(folder string) {
 	t.Folders, _ = json.Marshal(folders)
 }
 
-// storeOf returns the store of the longest folder that contains a name, "" if none does.
-func storeOf(stores map[string]string, name string) string {
-	for name != "" && stores[name] == "" {
+// of returns the entry of the longest folder that contains a name. It is zero if none does.
+func (o folderOwners) of(name string) folderOwner {
+	for name != "" && o[name].In == "" {
 		name = name[:len(name)-1]
 	}
-	return stores[name]
+	return o[name]
 }
 
 // readOwnKey returns the value of one of ringkv's own keys. It is zero if the key has none, or one that isn't a T.
@@ -66,12 +68,12 @@ func readOwnKey[T backupNote | folderTable](ctx context.Context, gateway *client
 	return value, err
 }
 
-func writeOwnKey[T backupNote | folderTable](ctx context.Context, gateway *client.Client, key string, value T) error {
+func putJSON[T backupNote | folderTable](ctx context.Context, gateway *client.Client, path string, value T) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
-	return gateway.Call(ctx, client.Request{Method: http.MethodPut, Path: "/kv/" + key,
+	return gateway.Call(ctx, client.Request{Method: http.MethodPut, Path: path,
 		Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
 }
 

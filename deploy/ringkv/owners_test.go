@@ -33,7 +33,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 				}
 				_, _ = io.WriteString(w, before)
 				return
-			case "/kv/" + record.RestoredKey:
+			case "/folders/restored":
 				before = after
 				restored, _ = io.ReadAll(r.Body)
 			case "/v1/kv/app/":
@@ -77,8 +77,14 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 			t.Errorf("with %s in Consul, restore writes %s, and says %q (%v)", names, restored, text, err)
 		}
 	}
+	const released = `{"folders":{"":{"in":"consul"},"app/":{"in":"consul","turn":2}}}`
+	inConsul = `["app/a"]`
+	_, _, err := playOver(t, cluster(released, released), restoreCommand, dir)
+	if text := said(); err != nil || strings.Contains(text, "-no-copy") || !strings.Contains(text, "ringkv adopt app/") {
+		t.Errorf("after a release, restore says %q (%v)", text, err)
+	}
 	restored = nil
-	_, _, err := playOver(t, cluster(unreadable, consuls), restoreCommand, dir)
+	_, _, err = playOver(t, cluster(unreadable, consuls), restoreCommand, dir)
 	if text := said(); err != nil || restored != nil || !strings.Contains(text, "can't restore which folders") {
 		t.Errorf("without the present table, restore writes %s, and says %q (%v)", restored, text, err)
 	}

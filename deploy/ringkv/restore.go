@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -188,10 +189,10 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 		hint("can't restore which folders were adopted: get %s: %v", record.FoldersKey, err)
 		return
 	}
-	here, then := present.stores(), table.stores()
+	here, then := present.owners(), table.owners()
 	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
 	changes := func(name string) bool {
-		return storeOf(here, name) == "consul" && storeOf(then, name) == "ringkv" &&
+		return here.of(name).In == "consul" && then.of(name).In == "ringkv" &&
 			!strings.HasPrefix(name, record.ReservedPrefix) && !strings.HasPrefix(name, "ringkv/")
 	}
 	all := slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(then))
@@ -208,25 +209,32 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 			continue
 		}
 		table.leaveToConsul(folder)
-		hint("%s was ringkv's in the backup, and stays Consul's, which may have keys there. If those are only old "+
-			"copies, run ringkv adopt -no-copy %s, and restore again", printable(cmp.Or(folder, "*")),
-			printable(cmp.Or(folder, "-all")))
+		name, arg := printable(cmp.Or(folder, "*")), printable(cmp.Or(folder, "-all"))
+		if here.of(folder).Turn > 0 {
+			hint("%s was ringkv's in the backup, and has been released to Consul. To restore it, run ringkv adopt %s, "+
+				"and restore again", name, arg)
+		} else {
+			hint("%s was ringkv's in the backup, and stays Consul's, which may have keys there. If those are only old "+
+				"copies, run ringkv adopt -no-copy %s, and restore again", name, arg)
+		}
 	}
-	if err := writeOwnKey(ctx, r.gateway, record.RestoredKey, table); err != nil {
-		hint("can't restore which folders were adopted: put %s: %v", record.RestoredKey, err)
+	err = putJSON(ctx, r.gateway, "/folders/restored", table)
+	// Programs of release 0.4, and those without Consul, lack the route. checkOwners says what is left to do then.
+	if f, failed := errors.AsType[*client.Failure](err); err != nil && (!failed || f.Status != http.StatusNotFound) {
+		hint("can't restore which folders were adopted: %v", err)
 	}
 }
 
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.
 func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
 	table, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
-	onlyConsulKeys := about.Folders != nil && len(folderTable{Folders: about.Folders}.stores()) == 0
+	onlyConsulKeys := about.Folders != nil && len(folderTable{Folders: about.Folders}.owners()) == 0
 	switch {
 	case err != nil: // the token may be for one folder
-	case len(table.stores()) == 0 && about.InConsul != "" && !onlyConsulKeys:
+	case len(table.owners()) == 0 && about.InConsul != "" && !onlyConsulKeys:
 		hint("this cluster has no -from-consul. If it replaces the one of the backup, start its gateways with that " +
 			"flag before clients write")
-	case !slices.Contains(slices.Collect(maps.Values(table.stores())), "unknown"):
+	case !slices.ContainsFunc(slices.Collect(maps.Values(table.owners())), func(o folderOwner) bool { return o.In == "unknown" }):
 	case r.only != "":
 		hint("only a restore without -only gives folders of unknown owner back to ringkv")
 	default:

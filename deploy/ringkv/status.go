@@ -19,7 +19,8 @@ var statusCommand = command{
 The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated,
 2 if some can't be read or written, and 3 if no gateway answers. A node that is down
 stays listed until it is restarted or removed with kvnode remove, even after the
-other nodes have replaced its replicas.`,
+other nodes have replaced its replicas. Folders of a migration that need attention are
+named, but count only for the exit status of ringkv folders.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		asJSON := flags.Bool("json", false, "print JSON, for scripts")
 		return func(ctx context.Context, c call) error { return status(ctx, c, *asJSON) }

@@ -69,6 +69,7 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 		return
 	}
 	o.table.Router, router.InConsul = router, o.table.InConsul
+	migration.MountRestore(router, o.table)
 	p.Go(o.table.Run)
 }
 

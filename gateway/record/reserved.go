@@ -10,8 +10,6 @@ const (
 	FoldersKey = ReservedPrefix + "folders"
 	// BackupKey describes the last successful backup.
 	BackupKey = ReservedPrefix + "backup"
-	// RestoredKey holds the ownership table of the last backup that was restored, if it had one.
-	RestoredKey = ReservedPrefix + "restored-folders"
 	// WritersPrefix is the folder whose keys say which client is behind the Writer of a version.
 	WritersPrefix = ReservedPrefix + "writers/"
 )
@@ -19,12 +17,11 @@ const (
 // Reserved reports whether key holds ringkv's own state.
 func Reserved(key string) bool {
 	return strings.HasPrefix(key, ReservedPrefix) &&
-		(key == FoldersKey || key == BackupKey || key == RestoredKey ||
-			strings.HasPrefix(key, WritersPrefix) || IsDecisionKey(key))
+		(key == FoldersKey || key == BackupKey || strings.HasPrefix(key, WritersPrefix) || IsDecisionKey(key))
 }
 
 // Protected reports whether only gateways may write key.
-func Protected(key string) bool { return Reserved(key) && key != BackupKey && key != RestoredKey }
+func Protected(key string) bool { return Reserved(key) && key != BackupKey }
 
 // Hidden reports whether a list, export or log of prefix leaves key out. Reserved keys show only to
 // those who ask for their folder, and decisions, which have the values of other keys, to nobody.

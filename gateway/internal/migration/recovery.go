@@ -1,9 +1,11 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
+	"net/http"
 	"path"
 	"slices"
 	"strings"
@@ -11,6 +13,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/access"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/record"
 )
 
@@ -20,6 +24,10 @@ import (
 //	Consul's, says Consul ────────────────────────────────────────► Consul's
 //	adopted, or moving ──► unknown: requests fail ──► a restore ──► ringkv's
 //	                                              └─► adopt or release with -no-copy
+
+// restoredKey holds the table of the last backup that was restored. It lies in a folder that release 0.4 has reserved,
+// since clients may have stored any other name.
+const restoredKey = record.WritersPrefix + "restored-folders"
 
 func (m *Migration) readNote(ctx context.Context, opt consul.QueryOptions) (moverNote, error) {
 	pair, err := m.Own.Get(ctx, m.MoverKey, opt)
@@ -85,11 +93,11 @@ func (m *Migration) inherit(ctx context.Context) (folders owners, _ error) {
 
 // restoredOwners returns the table of the last backup that was restored, which is empty if there is none.
 func (m *Migration) restoredOwners(ctx context.Context) (owners, error) {
-	rec, err := m.Store.Get(ctx, record.RestoredKey, consistent)
+	rec, err := m.Store.Get(ctx, restoredKey, consistent)
 	if err != nil {
 		return nil, tableError(err)
 	}
-	if t, err := decodeTable(rec); err == nil { // clients can write that key
+	if t, err := decodeTable(rec); err == nil { // clients of release 0.3 can write that key
 		return t.Folders, nil
 	}
 	return nil, nil
@@ -124,16 +132,36 @@ func (m *Migration) takeRestored(ctx context.Context, rec record.Record) (record
 	return rec, nil
 }
 
-// afterRestore applies record.RestoredKey, which a client has just written.
-func (m *Migration) afterRestore(ctx context.Context) error {
-	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
-	if err != nil {
-		return tableError(err)
+// restoreOwners takes the table of a backup that is being restored.
+func (m *Migration) restoreOwners(w http.ResponseWriter, r *http.Request) error {
+	ctx := r.Context()
+	if err := m.Router.May(r, access.Write, record.FoldersKey); err != nil {
+		return err
+	} else if err := m.admit(ctx); err != nil {
+		return err
 	}
-	if _, invalid := decodeTable(rec); invalid == nil {
+	values := m.Router.Values()
+	mem := values.Open()
+	defer mem.Close()
+	body, err := values.ReadInto(mem, w, r, values.MaxValue)
+	if err != nil {
+		return err
+	}
+	var t table
+	if err := cmp.Or(json.Unmarshal(body, &t), t.check()); err != nil {
+		return httpapi.BadRequest.WithDetail("want a table of folders, as ringkv restore sends it: " + quoted(err.Error(), longName))
+	}
+	if _, err := m.Store.Put(ctx, record.Record{Key: restoredKey, Type: "application/json", Value: body}); err != nil {
+		return err
+	}
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if _, invalid := decodeTable(rec); err == nil && invalid == nil {
 		_, err = m.takeRestored(ctx, rec)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return httpapi.JSON(w, http.StatusOK, map[string]bool{"success": true})
 }
 
 // reassign gives each folder of the table, and each of more, the entry that choose returns. It copies no keys. If that

@@ -29,7 +29,7 @@ func (w *world) restoreOwners() string {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return "PUT /kv/" + record.RestoredKey + " " + string(text)
+	return "PUT /folders/restored " + string(text)
 }
 
 // adoptAndChange leaves an old copy of app/a in Consul. web/a stays there.
@@ -541,5 +541,18 @@ func TestRecalledFoldersHideNoWrite(t *testing.T) {
 		if early.start("PUT /v1/kv/web/a mine").acknowledged() {
 			w.gateway("*").want("GET /v1/kv/web/a", http.StatusInternalServerError, "would hide")
 		}
+	})
+}
+
+func TestOnlyAValidTableIsRestored(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		restore := w.restoreOwners()
+		g := w.afterLoss().gateway("*")
+		for _, body := range []string{"text", "{}", `{"format":1,"folders":{"app":{"in":"ringkv"}}}`} {
+			g.want("PUT /folders/restored "+body, http.StatusBadRequest)
+		}
+		g.want(strings.Replace(restore, "/folders/restored", "/kv/"+restoredKey, 1), http.StatusForbidden)
+		wantUnknownOwner(g, "app/")
 	})
 }

@@ -30,6 +30,9 @@ const (
 //	GET  /folders                                  which store owns what, and what needs attention
 //	POST /folders?folder=app/&to=ringkv&hold=5s    moves a folder; with &plan, says what that would do
 func Mount(r *httpapi.Router, m *Migration) {
+	if m != nil {
+		MountRestore(r, m)
+	}
 	for method, serve := range map[string]httpapi.Handler{http.MethodGet: m.showFolders, http.MethodPost: m.moveFolder} {
 		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
 			if m == nil {
@@ -46,6 +49,13 @@ func Mount(r *httpapi.Router, m *Migration) {
 			return err
 		})
 	}
+}
+
+// MountRestore adds the route that nodes have, too.
+//
+//	PUT /folders/restored    takes the table of a backup
+func MountRestore(r *httpapi.Router, m *Migration) {
+	r.Handle(http.MethodPut, foldersPath+"/restored", m.restoreOwners)
 }
 
 var errNoConsul = refuse("this cluster runs without Consul (-nodes), so all keys are ringkv's. " +

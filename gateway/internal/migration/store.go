@@ -32,11 +32,7 @@ var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-fro
 
 // write runs an operation that writes a key which ringkv owns.
 func (g Guarded) write(ctx context.Context, key string, operation func() error) error {
-	err := g.keys(ctx, []string{key}, writing, operation)
-	if err == nil && key == record.RestoredKey {
-		err = g.m.afterRestore(ctx)
-	}
-	return err
+	return g.keys(ctx, []string{key}, writing, operation)
 }
 
 // keys runs an operation on keys that ringkv owns, all under one guard.
