@@ -74,7 +74,7 @@ type drill struct {
 	rng *rand.Rand
 
 	inConsul     map[string]bool      // by folder
-	lost         map[string]bool      // folders that were adopted by a cluster that is gone
+	lost         map[string]bool      // folders whose owner is unknown
 	moved        map[string]time.Time // when a folder last changed its owner
 	historySince map[string]time.Time // when a folder last moved, or the cluster was founded
 	moments      []drillSnapshot      // the latest times to which an undo may go back
@@ -87,6 +87,8 @@ type drill struct {
 	sessions oracle.Sessions
 	turns    map[string][]oracle.Turn // by the key of the lock
 	serial   int                      // makes values unique
+
+	pinHolder string // the session that holds pinnedLock
 
 	diary  []string // the latest commands with their output, and the requests of clients
 	events map[string]int
@@ -261,7 +263,7 @@ func (d *drill) readKeys() drillKeys {
 			r := d.client.Do(d.t.Context(), "GET", gateway, "/v1/kv/"+folder+"?recurse", nil)
 			switch answered := r.Status == 200 || r.Status == 404; {
 			case d.lost[folder] && answered:
-				d.t.Fatalf("%s was lost with the cluster that had adopted it, but its list is %.500v", folder, r)
+				d.t.Fatalf("Consul has only old copies of %s, but its list is %.500v", folder, r)
 			case r.Status == 200:
 				return keys.addList(r.Text)
 			case r.Status == 404, d.lost[folder] && r.Status >= 500:

@@ -125,11 +125,7 @@ func (d *drill) contend(folder string) {
 		name, behavior = memberName, api.SessionBehaviorDelete
 	}
 	key, v := folder+name, d.newValue()
-	d.retry("a new session", func(string) (err error) {
-		v.Session, _, err = d.Consul.Client.Session().CreateNoChecks(
-			&api.SessionEntry{Behavior: behavior, LockDelay: time.Millisecond}, nil)
-		return err
-	})
+	v.Session = d.newSession(behavior)
 	acquired := false
 	d.retry("an attempt to acquire "+key, func(gateway string) (err error) {
 		acquired, _, err = d.kv[gateway].Acquire(
@@ -175,6 +171,15 @@ func (d *drill) unlock(key string) {
 		v = drillValue{}
 	}
 	d.wrote(key, v)
+}
+
+func (d *drill) newSession(behavior string) (id string) {
+	d.retry("a new session", func(string) (err error) {
+		id, _, err = d.Consul.Client.Session().CreateNoChecks(
+			&api.SessionEntry{Behavior: behavior, LockDelay: time.Millisecond}, nil)
+		return err
+	})
+	return id
 }
 
 func (d *drill) endSession(id string) {

@@ -42,6 +42,8 @@ var drillSteps = []drillStep{
 	{"undo of a ttl", (*drill).undoTTL},
 	{"restart a node", func(d *drill) bool { return d.restartOne(d.Nodes()) }},
 	{"restart a gateway", func(d *drill) bool { return d.restartOne(d.Gateways()) }},
+	{"restore a snapshot of Consul", (*drill).restoreConsul},
+	{"change -consul-keys", (*drill).changePins},
 	{"lose all nodes, now and then", func(d *drill) bool { return d.rng.IntN(3) == 0 && d.loseCluster() }},
 }
 
@@ -340,28 +342,39 @@ func (d *drill) moveFolder(folder string) {
 	d.work(folder, allClients, 3)
 	d.expectKeys()
 	fromConsul := d.inConsul[folder]
-	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
-	c := drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "has just|ttl",
-		clients: append([]drillClient{(*drill).contend, (*drill).resign, (*drill).deleteSetting}, movableClients...),
-		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
-			if folderOf(key) == folder && found.exists() && d.inConsul[folder] == fromConsul {
-				return found, countMoved
-			}
-			return found, notCounted
-		}}
+	c := d.moving(folder)
+	c.clients = append([]drillClient{(*drill).contend, (*drill).resign, (*drill).deleteSetting}, movableClients...)
 	if d.carryOut(c); d.inConsul[folder] == fromConsul {
-		for _, name := range settingNames {
-			if d.keys[folder+name].Expires != 0 {
-				d.put(folder+name, d.newValue(), 0)
-			}
-		}
-		d.expectKeys()
+		d.dropTTLs(folder)
 		c.clients, c.refusal = movableClients, ""
 		d.carryOut(c)
 	}
 	if d.inConsul[folder] == fromConsul {
 		d.t.Fatalf("%s has not moved", folder)
 	}
+}
+
+// moving returns the command that moves a folder to the other store.
+func (d *drill) moving(folder string) drillCommand {
+	fromConsul := d.inConsul[folder]
+	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
+	return drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "has just|ttl",
+		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
+			if folderOf(key) == folder && found.exists() && d.inConsul[folder] == fromConsul {
+				return found, countMoved
+			}
+			return found, notCounted
+		}}
+}
+
+// dropTTLs writes the keys that would keep a folder from being released anew.
+func (d *drill) dropTTLs(folder string) {
+	for _, name := range settingNames {
+		if d.keys[folder+name].Expires != 0 {
+			d.put(folder+name, d.newValue(), 0)
+		}
+	}
+	d.expectKeys()
 }
 
 // undoTTL changes nothing of a key but its expiry time, and undoes that.

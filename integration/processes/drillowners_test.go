@@ -1,0 +1,104 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+
+	"github.com/hashicorp/consul/api"
+)
+
+// This file has the steps of the drill that take keys from their store without a move.
+
+// restoreConsul releases a folder, and restores Consul to a snapshot from before that. The old copies must not show,
+// and adopt -no-copy has to bring the values back.
+func (d *drill) restoreConsul() bool {
+	folder := pick(d.rng, movingFolders)
+	if d.inConsul[folder] {
+		d.moveFolder(folder)
+	}
+	d.work(folder, allClients, 6)
+	d.dropTTLs(folder)
+
+	var snapshot []byte
+	d.retry("a snapshot of Consul", func(string) error {
+		body, _, err := d.Consul.Client.Snapshot().Save(nil)
+		if err == nil {
+			defer body.Close()
+			snapshot, err = io.ReadAll(body)
+		}
+		return err
+	})
+	// Without clients, since the snapshot would take their sessions and later writes back.
+	if d.carryOut(d.moving(folder)); !d.inConsul[folder] {
+		return false
+	}
+	d.note("Consul is restored to its snapshot")
+	if err := d.Consul.Client.Snapshot().Restore(nil, bytes.NewReader(snapshot)); err != nil {
+		d.t.Fatal(err)
+	}
+	released := maps.Clone(d.keys)
+	maps.DeleteFunc(d.keys, func(key string, _ drillValue) bool { return folderOf(key) == folder })
+	d.lost[folder] = true
+	d.expectKeys()
+
+	d.keys, d.lost[folder] = released, false
+	d.carryOut(drillCommand{line: "adopt -no-copy -yes " + folder, moves: folder, effect: noEffect})
+	return true
+}
+
+// The lock that changePins moves between the stores lies outside of the drill's folders.
+const pinnedFolder, pinnedLock = "pinned/", "pinned/leader"
+
+// changePins adds an entry to -consul-keys while its lock is held in ringkv, and removes it while that is held in Consul.
+// It stays held until the next call, so other steps come in between.
+func (d *drill) changePins() bool {
+	gateway := pick(d.rng, d.Gateways())
+	if d.pinHolder != "" {
+		d.expectOneHolder()
+		d.endSession(d.pinHolder)
+	}
+	for _, flag := range []string{pinnedFolder, ""} {
+		d.pinHolder = d.newSession(api.SessionBehaviorDelete)
+		d.retry("the acquisition of "+pinnedLock, func(string) error {
+			acquired, _, err := d.kv[d.Address(d.t, gateway)].Acquire(&api.KVPair{Key: pinnedLock, Session: d.pinHolder}, nil)
+			if err == nil && !acquired {
+				return errors.New("it is refused")
+			}
+			return err
+		})
+		d.note("restart %s with -consul-keys %q", gateway, flag)
+		d.Stop(d.t, gateway)
+		d.Start(d.t, gateway, "RINGKV_CONSUL_KEYS="+flag)
+		d.WaitWhole(d.t)
+		if d.expectOneHolder(); flag != "" {
+			d.endSession(d.pinHolder)
+		}
+	}
+	d.expectKeys()
+	return true
+}
+
+// expectOneHolder has another session ask all programs for pinnedLock, until one of them names the holder in the other store.
+func (d *drill) expectOneHolder() {
+	rival := d.newSession(api.SessionBehaviorDelete)
+	defer d.endSession(rival)
+	d.retry("the refusal of "+pinnedLock, func(string) error {
+		var responses string
+		for _, name := range append(d.Gateways(), d.Nodes()...) {
+			r := d.client.Do(d.t.Context(), "PUT", d.Address(d.t, name), "/v1/kv/"+pinnedLock+"?acquire="+rival, nil)
+			if responses += r.Text; strings.TrimSpace(r.Text) == "true" {
+				d.t.Fatalf("%s gives %s a second holder", name, pinnedLock)
+			}
+		}
+		if !strings.Contains(responses, "stop its holders") {
+			return fmt.Errorf("the responses are %s", responses)
+		}
+		return nil
+	})
+}
