@@ -43,8 +43,8 @@ func (m *Migration) admitFor(ctx context.Context, opt coordinator.ReadOptions) e
 	return m.awaitStart(ctx) // the renewal may have found a copy
 }
 
-// needsLease reports whether a read without a lease could show an old copy. A release makes sure that all gateways
-// have the flag, and so guard their reads. Nodes only watch the table.
+// needsLease reports whether a read without a lease could show an old copy. A release makes sure that the gateways
+// in Consul's catalog have the flag, and so guard their reads. Nodes only watch the table.
 func (m *Migration) needsLease() bool {
 	t := m.seen.Load()
 	return t == nil && !m.knowsCopy.Load() || t != nil && m.IsNode && len(t.Folders) > 0
@@ -81,4 +81,12 @@ func (m *Migration) awaitFirstRead(ctx context.Context) {
 		return
 	}
 	poll.Await(ctx, max(left, 2*firstInterval), m.known)
+}
+
+// checkStillOwned returns an error if some keys of s have become Consul's since a request was admitted.
+func (m *Migration) checkStillOwned(ctx context.Context, s span) error {
+	if err := m.admit(ctx); err != nil || !m.covers(s) {
+		return err
+	}
+	return m.guard(ctx, []span{s}, reading, func(a *attempt) error { return a.refusal() })
 }

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"maps"
 	"net/http"
 
@@ -9,14 +10,22 @@ import (
 
 // checkAfter has forward pass a write on to Consul. Its outcome is unknown unless check passes after Consul's response.
 func checkAfter(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
-	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
-	if err := forward(checked, r); checked.err == nil {
-		return err
-	}
-	return unknownOutcome(httpapi.ProblemOf(checked.err).Detail)
+	return serveChecked(w, r, forward, func() error {
+		if err := check(); err != nil {
+			return unknownOutcome(httpapi.ProblemOf(err).Detail)
+		}
+		return nil
+	})
 }
 
-// A checkedWriter discards a successful response unless check passes at its start.
+// serveChecked returns the error of check in place of the handler's response.
+func serveChecked(w http.ResponseWriter, r *http.Request, serve httpapi.Handler, check func() error) error {
+	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
+	err := serve(checked, r)
+	return cmp.Or(checked.err, err)
+}
+
+// A checkedWriter discards a response about keys unless check passes at its start.
 type checkedWriter struct {
 	to     http.ResponseWriter
 	header http.Header
@@ -31,7 +40,7 @@ func (c *checkedWriter) WriteHeader(status int) {
 	if c.begun || status < http.StatusOK {
 		return
 	}
-	if c.begun = true; status == http.StatusOK {
+	if c.begun = true; status == http.StatusOK || status == http.StatusNotFound {
 		c.err = c.check()
 	}
 	if c.err == nil {

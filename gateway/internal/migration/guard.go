@@ -37,6 +37,8 @@ type attempt struct {
 	parent context.Context
 	cancel context.CancelFunc // ends ctx; nil unless the attempt is in Migration.blocked
 
+	snapshotErr error // the result of checkReleased, which counts only if the keys are still Consul's
+
 	checked bool
 	valid   bool    // the check found the same turn
 	latest  *layout // what the check read
@@ -127,10 +129,10 @@ func (a *attempt) stands() bool {
 		if a.cancel != nil { // a later switch must not cut off a response that stands
 			a.m.unblock(a)
 		}
-		if a.err == nil {
-			a.latest, a.err = a.m.await(a.parent, a.spans, reading)
+		a.latest, a.err = a.m.await(a.parent, a.spans, reading)
+		if a.err == nil && a.latest.locate(a.spans).turn == a.turn {
+			a.valid, a.err = a.snapshotErr == nil, a.snapshotErr
 		}
-		a.valid = a.err == nil && a.latest.locate(a.spans).turn == a.turn
 	}
 	return a.valid
 }
@@ -227,7 +229,7 @@ func (g *guardedWriter) Header() http.Header { return g.header }
 func (g *guardedWriter) WriteHeader(status int) {
 	// If Consul is overloaded or has failed, the client has to learn that, and the check would fail too.
 	if a := g.attempt; !g.begun && a.released && status < http.StatusTooManyRequests {
-		a.err = a.m.checkReleased(a.parent, g.request, g.kind)
+		a.snapshotErr = a.m.checkReleased(a.parent, g.request, g.kind)
 	}
 	if !g.begun && g.attempt.stands() {
 		maps.Copy(g.ResponseWriter.Header(), g.header)

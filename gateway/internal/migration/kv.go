@@ -23,7 +23,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		return err
 	} else if err := m.checkPins(r.Context(), key); err != nil {
 		return err
-	} else if m.idle() {
+	} else if m.idle() && !m.needsLease() {
 		return local(w, r)
 	}
 	query, s, k := r.URL.Query(), span{name: key}, writing
@@ -35,7 +35,9 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	case http.MethodDelete:
 		s.prefix = query.Has("recurse")
 	}
-	if !m.covers(s) {
+	if covered := m.covers(s); !covered && k == blocking && m.needsLease() { // it outlasts the lease of its start
+		return serveChecked(w, r, local, func() error { return m.checkStillOwned(r.Context(), s) })
+	} else if !covered {
 		return local(w, r)
 	}
 	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {

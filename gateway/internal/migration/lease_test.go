@@ -288,3 +288,22 @@ func TestAProgramThatReachesNeitherTheTableNorConsulServesOnlyStaleReads(t *test
 		node.ok("GET /kv/app/a") // Consul has no copy
 	})
 }
+
+func TestABlockingQueryAtANodeEndsWithNoOldCopy(t *testing.T) {
+	for _, key := range []string{"app/b", "app/missing"} {
+		withApp(t, func(w *world, a, _ *gateway) {
+			a.ok("POST /folders?to=ringkv&folder=")
+			a.ok("PUT /v1/kv/app/b 1")
+			node := w.node()
+			first := node.start("GET /v1/kv/" + key)
+			<-first.done
+			wait := "GET /v1/kv/" + key + "?wait=10s&index=" + first.index()
+			if again := node.want(wait, first.Code); again.index() == "" {
+				t.Errorf("%s has no index", wait)
+			}
+			query := node.start(wait).wantWaiting()
+			a.ok(releaseApp)
+			query.want(http.StatusNotImplemented, "in Consul")
+		})
+	}
+}

@@ -226,6 +226,7 @@ func (v *mover) switchOrCancel(ctx context.Context) (result, error) {
 	defer cancel()
 	if err == nil {
 		v.Log.Info("moved a folder", "folder", v.Folder, "to", v.To, "keys", res.Keys, "held", res.Held)
+		v.noted.Doubt = nil // all writes have ended, and requests for released folders read the note
 		v.noteEnd(ctx, v.latest)
 		return res, nil
 	}
@@ -328,6 +329,11 @@ func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	defer cancel()
 	if err := v.close(ctx); err != nil {
 		return result{}, err
+	}
+	if v.To == inConsul { // a snapshot of Consul from before the earlier copies must fail the fence
+		if err := v.note(ctx, nil); err != nil {
+			return result{}, err
+		}
 	}
 	v.isLast = true
 	return v.pass(ctx, v.write)

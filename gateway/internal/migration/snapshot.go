@@ -8,6 +8,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/hashring/poll"
 )
 
@@ -73,6 +74,9 @@ func (m *Migration) checkSnapshot(ctx context.Context, stale bool) error {
 		case isOverloaded(err) && try < maxAttempts-1: // an error would make the outcome of a write unknown
 			poll.Pause(ctx, retryInterval)
 			err = ctx.Err()
+		case isOverloaded(err):
+			return httpapi.Overloaded.WithDetail("Consul refuses the read of " + m.MoverKey + " that a released folder " +
+				"needs: raise its limits.request_limits, or limits.http_max_conns_per_client")
 		case err == nil && stale: // that server may just be behind
 			stale = false
 		case err == nil:

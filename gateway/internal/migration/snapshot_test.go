@@ -170,7 +170,10 @@ func TestOnlyReleasedFoldersNeedTheMoverKey(t *testing.T) {
 			t.Errorf("the mover key was read %d times, want once for all that have waited", n)
 		}
 
-		g.trap("own read "+moverKey, 0).result <- consul.StatusError{Code: http.StatusTooManyRequests}
+		for skip := range maxAttempts + 1 {
+			g.trap("own read "+moverKey, skip).result <- consul.StatusError{Code: http.StatusTooManyRequests}
+		}
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "overloaded", "request_limits")
 		g.ok("PUT /v1/kv/app/a 1")
 	})
 }
@@ -187,5 +190,31 @@ func TestAServerOfConsulThatIsBehindMakesNoFolderUnknown(t *testing.T) {
 		leader.resume()
 		read.want(http.StatusOK)
 		g.wantValue("app/a", "new")
+	})
+}
+
+func TestASnapshotThatIsRestoredDuringAReleaseFailsIt(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		first, last := g.trap("GET /v1/kv/app/", 0), g.trap("answered GET /v1/kv/app/", 1)
+		move := g.startUntil(first, releaseApp)
+		restore := w.consul.snapshot()
+		first.resume()
+		<-last.reached
+		restore()
+		last.resume()
+		move.want(http.StatusConflict)
+		g.wantValue("app/a", "new")
+	})
+}
+
+func TestAFolderThatIsAdoptedAgainDoesNotNeedTheMoverKey(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g, late := adoptAndChange(w), w.lazyGateway("*")
+		g.ok(releaseApp)
+		late.wantValue("app/a", "new")
+		g.ok(adoptApp)
+		late.trap("own read "+moverKey, 0).result <- notReady("no leader")
+		late.wantValue("app/a", "new")
 	})
 }

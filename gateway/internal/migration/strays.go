@@ -121,8 +121,8 @@ func (v *mover) checkReplaced(held, next record.Record) error {
 	if v.To != inRingkv || v.replaces || !loses(held, next) || !v.layout.isStray(held) {
 		return nil
 	}
-	return refuseKey("%s was written in ringkv while Consul had its folder, and would be lost: copy it into Consul, or "+
-		"add -replace to drop it", next.Key)
+	return refuseKey("%s was written in ringkv while Consul had its folder, by a program without -from-consul or a "+
+		"request that failed. It would be lost: copy it into Consul if you need it, or add -replace to drop it", next.Key)
 }
 
 // checkStrays refuses a move before its first write if that would replace a stray.
