@@ -93,15 +93,18 @@ type backupRun struct {
 	recipients backups.Recipients
 	keepDays   int // 0 keeps all
 
-	cluster      string // ID of the cluster that is backed up
+	isFirst      bool // the cluster knows of no backup, as after it was lost and founded again
+	about        backups.Manifest
 	note         backupNote
 	ephemeral    someKeys // were left out, since they end with their sessions
 	notOneMoment string   // why the keys are not of one moment; empty if they are
 }
 
 func (b *backupRun) run(ctx context.Context) error {
-	err := b.findPredecessor(ctx)
-	last := b.note
+	last, err := readOwnKey[backupNote](ctx, b.gateway, record.BackupKey)
+	if b.note, b.isFirst = last, last.Name == ""; err != nil {
+		err = b.readError(err)
+	}
 	for attempt := 1; err == nil; attempt++ {
 		err = b.save(ctx)
 		if attempt == backupAttempts || !errors.Is(err, fs.ErrExist) && !errors.Is(err, errFolderMoved) {
@@ -143,36 +146,20 @@ func (b *backupRun) run(ctx context.Context) error {
 			now.Sub(here).Round(time.Second))
 		now = here
 	}
-	keep := ""
-	if now.Before(b.note.Since.AddDate(0, 0, b.keepDays)) {
-		keep = b.note.Predecessor
-	}
-	pruned, err := backups.Prune(ctx, b.place, b.note.Name, keep, now, b.keepDays)
+	pruned, err := backups.Prune(ctx, backups.Source{Place: b.place, Name: b.note.Name}, b.about, now, b.keepDays)
 	if pruned.Deleted > 0 {
 		hint("deleted %s", count(pruned.Deleted, "older backup"))
 	}
 	for _, name := range pruned.Spared {
-		hint("keeping %s, which is more than twice as large as this backup. If the cluster has lost keys, "+
-			"restore it. Otherwise delete it", name)
+		hint("keeping %s, which is more than twice as large as this backup, in keys or bytes. If the cluster has "+
+			"lost keys, restore it. Otherwise delete it", name)
 	}
-	if pruned.Kept {
-		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", keep,
-			b.note.Since.AddDate(0, 0, b.keepDays).Format(time.DateOnly))
+	if pruned.Predecessor != "" {
+		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", pruned.Predecessor,
+			b.note.First.AddDate(0, 0, b.keepDays).Format(time.DateOnly))
 	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)
-	}
-	return nil
-}
-
-// findPredecessor notes the last backup of an earlier cluster in the same place. A cluster that was lost and founded
-// again knows of no backup.
-func (b *backupRun) findPredecessor(ctx context.Context) (err error) {
-	if b.note, err = readOwnKey[backupNote](ctx, b.gateway, record.BackupKey); err != nil {
-		return b.readError(err)
-	}
-	if b.cluster = clusterID(ctx, b.gateway); b.note.Name == "" {
-		b.note.Predecessor = backups.LastOfAnother(ctx, b.place, b.cluster)
 	}
 	return nil
 }
@@ -203,12 +190,12 @@ func (b *backupRun) save(ctx context.Context) error {
 	} else if !bytes.Equal(before.Folders, after.Folders) { // the export may have a part of that folder
 		return errFolderMoved
 	}
-	if b.note.Keys = draft.Keys(); b.note.Predecessor != "" && b.note.Since.IsZero() {
-		b.note.Since = b.note.Time
+	if b.note.Keys, b.note.InConsul = draft.Keys(), b.gateway.LeftOut() != ""; b.isFirst {
+		b.note.First = b.note.Time
 	}
-	b.note.Name, err = draft.Publish(ctx, b.place, backups.Manifest{Cluster: b.cluster, Time: b.note.Time,
-		NotOneMoment: b.notOneMoment, InConsul: b.gateway.LeftOut(), Folders: after.Folders,
-		Predecessor: b.note.Predecessor})
+	b.about = backups.Manifest{Cluster: clusterID(ctx, b.gateway), Time: b.note.Time, NotOneMoment: b.notOneMoment,
+		InConsul: b.gateway.LeftOut(), Folders: after.Folders, FirstBackup: b.note.First}
+	b.note.Name, err = draft.Publish(ctx, b.place, b.about)
 	return err
 }
 

@@ -85,9 +85,10 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 	}
 	const (
 		at   = "/at/2000-01-01T12:00:01Z/export"
-		note = ` /kv/.ringkv/backup{"time":"2000-01-01T12:00:01Z","name":"` + noonBackup + `","keys":2}`
-		own  = `{"key":".ringkv/backup","value":"{}"}` + "\n"
-		cut  = `{"time":"2000-01-01T12:00:01Z"}`
+		note = ` /kv/.ringkv/backup{"time":"2000-01-01T12:00:01Z","name":"` + noonBackup + `","keys":2,` +
+			`"first":"2000-01-01T12:00:01Z"}`
+		own = `{"key":".ringkv/backup","value":"{}"}` + "\n"
+		cut = `{"time":"2000-01-01T12:00:01Z"}`
 	)
 	both := line(1) + line(2)
 	future := record.At(time.Date(2000, 1, 2, 0, 0, 0, 0, time.UTC)).String()
@@ -187,12 +188,16 @@ func TestTheLastBackupOfAnEarlierClusterStays(t *testing.T) {
 			t.Fatalf("the folder has %q (%v), want %q", got, err, want)
 		}
 	}
-	backUp(rebuiltCluster(strings.Repeat("lost", 20)), 0, noonBackup)
-	writeFile(t, filepath.Join(dir, oldBackup), readFile(t, filepath.Join(dir, noonBackup)))
-	if err := os.Rename(filepath.Join(dir, noonBackup), filepath.Join(dir, earlier)); err != nil {
+	const first = "ringkv-20000101T100001Z.jsonl.gz"
+	backUp(rebuiltCluster(strings.Repeat("lost", 20)), -2*time.Hour, first)
+	writeFile(t, filepath.Join(dir, oldBackup), readFile(t, filepath.Join(dir, first)))
+	if err := os.Rename(filepath.Join(dir, first), filepath.Join(dir, earlier)); err != nil {
 		t.Fatal(err)
 	}
 	rebuilt := rebuiltCluster("new")
+	if _, _, err := playOver(t, clockedGateway{rebuilt, -time.Hour}, backupCommand, t.TempDir()); err != nil { // another place
+		t.Fatal(err)
+	}
 	backUp(rebuilt, 0, earlier, noonBackup)
 	backUp(rebuilt, time.Second, earlier, noonBackup, "ringkv-20000101T120002Z.jsonl.gz")
 }
@@ -520,7 +525,7 @@ func TestBackupsOfACluster(t *testing.T) {
 			t.Errorf("%s has the first key at %d and the last at %d; %d was acknowledged before it",
 				name, first, last, before)
 		}
-		run(`"name":"`+name+`","keys":2503}`, "get", ".ringkv/backup")
+		run(`"name":"`+name+`","keys":2503,`, "get", ".ringkv/backup")
 	}
 	stop()
 	client.Wait()

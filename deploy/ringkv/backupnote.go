@@ -19,9 +19,10 @@ type backupNote struct {
 	Time time.Time `json:"time"`
 	Name string    `json:"name"`
 	Keys int       `json:"keys"`
-	// Predecessor is the last backup that another cluster had made in the place before this one's first, at Since.
-	Predecessor string    `json:"predecessor,omitempty"`
-	Since       time.Time `json:"since,omitzero"`
+	// First is the time of the cluster's first backup. Older ones in any place are another cluster's.
+	First time.Time `json:"first,omitzero"`
+	// InConsul says that the backup lacks keys because Consul has them.
+	InConsul bool `json:"in_consul,omitempty"`
 }
 
 // A folderTable is what a backup keeps of record.FoldersKey. Package migration defines the folders.

@@ -14,6 +14,8 @@ type Backup struct {
 	Time time.Time `json:"time"` // the point in time that the backup shows
 	Name string    `json:"name"` // the name of its file
 	Keys int64     `json:"keys"`
+	// InConsul says that it lacks keys because Consul has them.
+	InConsul bool `json:"in_consul,omitempty"`
 }
 
 const (
@@ -42,5 +44,9 @@ func (b *Backup) sentence(now time.Time) string {
 		keys = "key"
 	}
 	age := strings.ToLower(units.HumanDuration(now.Sub(b.Time)))
-	return fmt.Sprintf("Last backup: %s ago, %d %s.", age, b.Keys, keys)
+	text := fmt.Sprintf("Last backup: %s ago, %d %s.", age, b.Keys, keys)
+	if b.InConsul {
+		text += " It lacks the keys that were in Consul."
+	}
+	return text
 }

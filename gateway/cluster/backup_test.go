@@ -13,6 +13,7 @@ func TestParseBackup(t *testing.T) {
 	const at = `"time":"2026-12-24T15:05:00+01:00"`
 	for value, want := range map[string]string{
 		`{` + at + `,"name":"\u001b[2J","keys":110005}`: "Last backup: 12 minutes ago, 110005 keys.",
+		`{` + at + `,"keys":2,"in_consul":true}`:        "Last backup: 12 minutes ago, 2 keys. It lacks the keys that were in Consul.",
 		`{"time":"2026-12-24T14:17:03Z","keys":1}`:      "Last backup: less than a second ago, 1 key.",
 
 		``: "", `null`: "", `{}`: "", `[]`: "", `{"time":5}`: "",

@@ -148,7 +148,7 @@ func parseIdentities(text string) (all Identities, _ error) {
 
 // encrypt encrypts for the recipients and for one more key, which it returns. With that key, a backup
 // can be read back on a machine that stores no private key.
-func (to Recipients) encrypt(out io.Writer) (io.WriteCloser, Identities, error) {
+func (to Recipients) encrypt(out io.Writer, l label) (io.WriteCloser, Identities, error) {
 	var private age.Identity
 	var public age.Recipient
 	if isPostQuantum(to[0]) {
@@ -164,7 +164,7 @@ func (to Recipients) encrypt(out io.Writer) (io.WriteCloser, Identities, error) 
 		}
 		private, public = key, key.Recipient()
 	}
-	encrypted, err := age.Encrypt(out, append(Recipients{public}, to...)...)
+	encrypted, err := age.Encrypt(out, append(Recipients{labelStanza{l, isPostQuantum(public)}, public}, to...)...)
 	return encrypted, Identities{private}, err
 }
 

@@ -23,8 +23,8 @@ type Manifest struct {
 	InConsul     string    `json:"in_consul,omitempty"` // names the folders that it leaves out
 	// Folders is that member of the cluster's table of folders, if it has one.
 	Folders json.RawMessage `json:"folders,omitempty"`
-	// Predecessor is the last backup of the cluster that used the place before this one, if it is still there.
-	Predecessor string `json:"predecessor,omitempty"`
+	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 has made that.
+	FirstBackup time.Time `json:"first_backup,omitzero"`
 }
 
 const (
@@ -35,6 +35,10 @@ const (
 	maxManifest                             = 4 << 20
 )
 
+func subfield(id string, data []byte) []byte {
+	return append(append([]byte(id), byte(len(data)), byte(len(data)>>8)), data...)
+}
+
 // writeTo appends the members. gzip has no checksum for headers, so the JSON is followed by its SHA-256.
 func (m Manifest) writeTo(out io.Writer) error {
 	text, err := json.Marshal(m)
@@ -44,7 +48,7 @@ func (m Manifest) writeTo(out io.Writer) error {
 	sum := sha256.Sum256(text)
 	for part := range slices.Chunk(append(text, sum[:]...), maxSubfield) {
 		member := gzip.NewWriter(out)
-		member.Extra = append(append([]byte(subfieldID), byte(len(part)), byte(len(part)>>8)), part...)
+		member.Extra = subfield(subfieldID, part)
 		if err := member.Close(); err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
-	"fmt"
 	"io"
 	"reflect"
 	"strings"
@@ -37,16 +36,5 @@ func TestTheManifestComesBackAndStaysOutOfTheText(t *testing.T) {
 	}
 	if text, err := io.ReadAll(plain); err != nil || string(text) != line {
 		t.Errorf("gzip reads %.100q (%v), want only the key", text, err)
-	}
-}
-
-func TestDoubtOfSuccessor(t *testing.T) {
-	earlier, newest := nameAt(noon.AddDate(0, 0, -1), false), nameAt(noon, false)
-	for size, want := range map[int]bool{0: false, 10: false, 11: true} {
-		in := &memory{files: map[string][]byte{earlier: make([]byte, size), newest: make([]byte, 10)}}
-		doubt := fmt.Sprint(Doubts(t.Context(), Source{Place: in, Name: newest}, Manifest{Predecessor: earlier}, noon))
-		if strings.Contains(doubt, earlier) != want {
-			t.Errorf("after a backup of %d bytes, the doubt is %q", size, doubt)
-		}
 	}
 }

@@ -39,6 +39,7 @@ type Draft struct {
 	finish           []func() error // flushes the layers, from the lines down to the file
 	about            Manifest
 	textSum, fileSum hash.Hash
+	to               Recipients
 	ownKey           Identities // nil if the backup is not encrypted
 	keys             int
 }
@@ -49,12 +50,12 @@ func NewDraft(to Recipients) (*Draft, error) {
 	if err != nil {
 		return nil, tempError(err)
 	}
-	d := &Draft{file: file, textSum: sha256.New(), fileSum: sha256.New()}
-	buffered := bufio.NewWriterSize(io.MultiWriter(file, d.fileSum), bufferSize)
+	d := &Draft{file: file, to: to, textSum: sha256.New(), fileSum: sha256.New()}
+	buffered := bufio.NewWriterSize(file, bufferSize)
 	var out io.Writer = buffered
 	d.finish = []func() error{buffered.Flush}
 	if len(to) > 0 {
-		encrypted, ownKey, err := to.encrypt(out)
+		encrypted, ownKey, err := to.encrypt(out, label{})
 		if err != nil {
 			d.Close()
 			return nil, fmt.Errorf("encrypt: %w", err)
@@ -62,7 +63,9 @@ func NewDraft(to Recipients) (*Draft, error) {
 		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close, buffered.Flush}
 	}
 	zipped := gzip.NewWriter(out)
-	zipped.Comment = hasManifest
+	if zipped.Comment = hasManifest; len(to) == 0 {
+		zipped.Extra = label{}.gzipExtra()
+	}
 	d.lines = bufio.NewWriterSize(io.MultiWriter(zipped, d.textSum), bufferSize)
 	d.finish = append([]func() error{d.lines.Flush, zipped.Close, func() error { return d.about.writeTo(out) }},
 		d.finish...)
@@ -108,7 +111,15 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 		}
 	}
 	size, err := d.file.Seek(0, io.SeekCurrent)
-	if err != nil {
+	if err == nil {
+		err = d.setLabel(ctx, label{max(about.FirstBackup.Unix(), 0), d.keys, size})
+	}
+	if err == nil {
+		_, err = io.Copy(d.fileSum, input.Track(ctx, d.file, size, nil))
+	}
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
+	} else if err != nil {
 		return "", tempError(err)
 	}
 	name = nameAt(about.Time, d.ownKey != nil)
@@ -119,6 +130,26 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 		return "", fmt.Errorf("store %s in %s: %w", name, in, err)
 	}
 	return name, d.readBack(ctx, in, name)
+}
+
+// setLabel replaces the empty label with which the file has begun. age authenticates its header, so an encrypted file
+// is encrypted again. That works in place: all lengths stay the same, and a chunk is written after it was read.
+func (d *Draft) setLabel(ctx context.Context, l label) error {
+	if len(d.to) == 0 {
+		_, err := d.file.WriteAt(l.gzipExtra(), gzipExtraOffset)
+		return err
+	}
+	zipped, err := d.ownKey.decrypt(input.Track(ctx, d.file, l.size, nil))
+	if err != nil {
+		return err
+	}
+	encrypted, ownKey, err := d.to.encrypt(io.NewOffsetWriter(d.file, 0), l)
+	if err != nil {
+		return err
+	}
+	d.ownKey = ownKey
+	_, err = io.Copy(encrypted, zipped)
+	return errors.Join(err, encrypted.Close())
 }
 
 // readBack reads the stored file as a restore does, and removes it if it differs from what was written.

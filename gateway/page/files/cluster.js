@@ -59,7 +59,8 @@ function showBackup(backup) {
   line.hidden = !backup;
   if (backup) {
     const keys = `${integer.format(backup.keys)} ${backup.keys === 1 ? 'key' : 'keys'}`;
-    const text = `Last backup: ${ago(new Date(backup.time))}, ${keys}.`;
+    const text = `Last backup: ${ago(new Date(backup.time))}, ${keys}.` +
+      (backup.in_consul ? ' It lacks the keys that were in Consul.' : '');
     line.title = backup.name;
     if (changed(line, text)) {
       line.textContent = text;

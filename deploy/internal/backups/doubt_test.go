@@ -1,0 +1,111 @@
+package backups
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A timeline makes backups of different days in one place.
+type timeline struct {
+	t      *testing.T
+	in     *memory
+	to     Recipients
+	newest Source
+	about  Manifest // that of the newest
+}
+
+// eachTimeline runs a test with plain backups, and with encrypted ones whose private key it lacks.
+func eachTimeline(t *testing.T, test func(*testing.T, *timeline)) {
+	public, _ := newKey(t)
+	for name, to := range map[string]Recipients{"plain": nil, "encrypted": public} {
+		t.Run(name, func(t *testing.T) { test(t, &timeline{t: t, in: newMemory(), to: to}) })
+	}
+}
+
+// add makes a backup some days ago, of a cluster whose first one was firstAgo days ago. One value fills most of each
+// file, so sizes tell nothing.
+func (l *timeline) add(ago, firstAgo, keys int) (name string) {
+	draft, err := NewDraft(l.to)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	defer draft.Close()
+	value := make([]byte, 300<<10) // more than the buffers, for the encryption in place
+	_, _ = rand.Read(value)        // it never fails
+	for i := 0; i < keys && err == nil; i++ {
+		err, value = draft.Add(fmt.Appendf(nil, `{"key":"%04d","value":"-%x"}`+"\n", i, value)), nil
+	}
+	l.about = Manifest{Time: noon.AddDate(0, 0, -ago), FirstBackup: noon.AddDate(0, 0, -firstAgo), Keys: keys}
+	if err == nil {
+		name, err = draft.Publish(l.t.Context(), l.in, l.about)
+	}
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.newest = Source{Place: l.in, Name: name}
+	return name
+}
+
+func (l *timeline) wantKept(names ...string) {
+	l.t.Helper()
+	_, err := Prune(l.t.Context(), l.newest, l.about, noon, 7)
+	if got := slices.Sorted(maps.Keys(l.in.files)); err != nil || !slices.Equal(got, names) {
+		l.t.Errorf("the place has %q (%v), want %q", got, err, names)
+	}
+}
+
+func (l *timeline) wantDoubt(name string, want bool) {
+	l.t.Helper()
+	if got := fmt.Sprint(Doubts(l.t.Context(), l.newest, l.about, noon)); strings.Contains(got, name) != want {
+		l.t.Errorf("the doubts are %s; want them to name %s: %t", got, name, want)
+	}
+}
+
+func TestTheLastWholeBackupWithManyMoreKeysStays(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		l.add(10, 10, 300)
+		good, cut, newest := l.add(9, 10, 300), l.add(8, 10, 300), l.add(0, 10, 1)
+		l.in.files[cut] = l.in.files[cut][:len(l.in.files[cut])-1]
+		l.wantDoubt(good, true)
+		l.wantKept(good, newest)
+	})
+}
+
+func TestTheLastBackupOfAPredecessor(t *testing.T) {
+	for _, keys := range []int{9, 10, 11} {
+		eachTimeline(t, func(_ *testing.T, l *timeline) {
+			l.add(10, 10, keys)
+			last, newest := l.add(9, 10, keys), l.add(0, 6, 10) // the first one went to another place
+			l.wantDoubt(last, keys > 10)
+			l.wantKept(last, newest)
+			l.wantKept(l.add(0, 7, 10))
+		})
+	}
+}
+
+func TestABackupOfTheSameClusterIsNoPredecessorWhateverItsDate(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		l.add(9, 1, 10)
+		l.wantKept(l.add(0, 1, 10))
+	})
+}
+
+func TestABackupThatCannotBeReadJustNowIsNotDeleted(t *testing.T) {
+	l := &timeline{t: t, in: newMemory()}
+	unread := nameAt(noon.AddDate(0, 0, -9), false)
+	l.in.files[unread] = zip(twoKeys)
+	newest := l.add(0, 10, 1)
+	l.in.readErr = errors.New("connection reset")
+	_, err := Prune(t.Context(), l.newest, l.about, noon, 7)
+	if wantError(t, "Prune", err, "connection reset. No backup was deleted"); l.in.files[unread] == nil {
+		t.Error("it was deleted")
+	}
+	l.in.readErr = fs.ErrPermission
+	l.wantKept(newest)
+}

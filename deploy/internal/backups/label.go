@@ -1,0 +1,73 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"filippo.io/age"
+
+	"ringkv/deploy/internal/place"
+)
+
+// A label is what retention has to know of a backup. It stands in the header of gzip or age, whose readers skip it. So
+// it takes neither a private key nor more than the file's first bytes. Backups of release 0.4 have none.
+type label struct {
+	firstBackup int64 // Manifest.FirstBackup in Unix seconds, or 0. It tells clusters apart
+	keys        int
+	size        int64 // of the whole file
+}
+
+const (
+	labelName = "ringkv-label"
+	// labelEnd is an offset that lies behind the label in both kinds of header.
+	labelEnd = 128
+)
+
+// String has the same length for all labels, so that one can replace another.
+func (l label) String() string {
+	return fmt.Sprintf("%s %019d %019d %019d", labelName, l.firstBackup, l.keys, l.size)
+}
+
+// gzipExtra returns the label as the Extra field of a gzip header.
+func (l label) gzipExtra() []byte { return subfield("RL", []byte(l.String())) }
+
+// gzipExtraOffset is where that field begins in a file, by RFC 1952.
+const gzipExtraOffset = 12
+
+// A labelStanza is a recipient that adds a label to the header of age, and can decrypt nothing.
+type labelStanza struct {
+	label
+	postQuantum bool // age wants all recipients to agree on that
+}
+
+// Wrap implements age.Recipient.
+func (s labelStanza) Wrap([]byte) ([]*age.Stanza, error) {
+	return []*age.Stanza{{Type: labelName, Args: strings.Fields(s.String())[1:]}}, nil
+}
+
+// WrapWithLabels implements age.RecipientWithLabels.
+func (s labelStanza) WrapWithLabels(fileKey []byte) (stanzas []*age.Stanza, properties []string, err error) {
+	if stanzas, err = s.Wrap(fileKey); s.postQuantum {
+		properties = []string{"postquantum"}
+	}
+	return stanzas, properties, err
+}
+
+// readLabel returns the label of a backup, which is zero if it has none.
+func readLabel(ctx context.Context, in place.Place, name string) (label, error) {
+	file, _, err := in.Get(ctx, name)
+	if err != nil {
+		return label{}, err
+	}
+	defer file.Close()
+	start, err := io.ReadAll(io.LimitReader(file, labelEnd))
+	_, numbers, _ := bytes.Cut(start, []byte(labelName))
+	var l label
+	if _, invalid := fmt.Sscanf(string(numbers), " %19d %19d %19d", &l.firstBackup, &l.keys, &l.size); invalid != nil {
+		return label{}, err
+	}
+	return l, err
+}
