@@ -62,9 +62,6 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	opt.Folders, opt.ConsulKeys, opt.Router = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys), router
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.Dissenters, opt.Outdated = g.otherGateways, g.dissenters, g.Outdated()
-	if trusted := g.Trust.String(); trusted != "none" {
-		opt.Trusted = trusted
-	}
 	m := migration.New(opt)
 	router.InConsul = m.InConsul
 	return m

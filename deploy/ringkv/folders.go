@@ -38,9 +38,14 @@ A folder with a ttl, or a value that is too large for Consul doesn't move.`)
 
 var noCopyHelp = map[string]string{
 	"ringkv": "copy nothing, and declare that the keys which ringkv has now are the values, even if it has none or " +
-		"old ones. Consul's keys and locks there are ignored from then on",
+		"old ones. Consul's keys there are ignored from then on",
 	"consul": "copy nothing, and declare that Consul's keys are the values, even if they are old. This changes only " +
 		"folders whose owner is unknown after the loss of a cluster, or else a FOLDER in which ringkv has no keys",
+}
+
+var replaceHelp = map[string]string{
+	"ringkv": "move FOLDER although that replaces or deletes keys which were written in ringkv while Consul had it",
+	"consul": "move FOLDER although that replaces or deletes keys which ringkv adopt -no-copy has left in Consul",
 }
 
 func moveCommand(name, to, about, more string) command {
@@ -54,10 +59,10 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
 			split := flags.Bool("split", false, "move FOLDER although transactions use some of its keys with a lock "+
 				"outside, or the other way round. They fail until the rest has moved")
-			replace := new(bool)
+			replace, includeLocked := flags.Bool("replace", false, replaceHelp[to]), new(bool)
 			if to == "ringkv" {
-				flags.BoolVar(replace, "replace", false, "move FOLDER although that replaces or deletes keys which were "+
-					"written in ringkv while Consul had it")
+				flags.BoolVar(includeLocked, "include-locked", false, "with -no-copy: move FOLDER although locks are held "+
+					"there in Consul. A second session can then acquire them in ringkv")
 			}
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
@@ -72,14 +77,11 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
 				}
 				query := url.Values{"folder": {c.arg()}, "to": {to}, "hold": {hold.String()}}
-				if *noCopy {
-					query.Set("no-copy", "")
-				}
-				if *split {
-					query.Set("split", "")
-				}
-				if *replace {
-					query.Set("replace", "")
+				for name, set := range map[string]bool{"no-copy": *noCopy, "split": *split, "replace": *replace,
+					"include-locked": *includeLocked} {
+					if set {
+						query.Set(name, "")
+					}
 				}
 				return moveFolder(ctx, c, query, ask)
 			}
@@ -128,6 +130,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Keys, Copies, Deletes int
 		lostWrites
 		Held          float64 `json:"held_seconds"`
+		LeftInConsul  int     `json:"left_in_consul"`
 		Unprotected   string
 		Obstacles     []string
 		ObstacleCount int `json:"obstacle_count"`
@@ -160,6 +163,11 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			count(result.Keys, "key"), result.Copies, result.Deletes, store)
 		if query.Has("no-copy") {
 			plan = fmt.Sprintf("Nothing is copied. The keys that %s has now become the values, however old they are.\n", store)
+			if result.LeftInConsul > 0 {
+				hint("clients of gateways will no longer see %s that Consul has there", count(result.LeftInConsul, "key"))
+			} else if store == "ringkv" {
+				hint("Consul has no key in %s: is the name right?", folder)
+			}
 		} else if result.Keys+result.Deletes == 0 {
 			hint("neither store has a key in %s: is the name right?", folder)
 		}

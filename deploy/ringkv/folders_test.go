@@ -47,6 +47,8 @@ func TestAdoptAndRelease(t *testing.T) {
 		moved   = `200 {"keys":3,"held_seconds":0.52}`
 		strays  = `200 {"keys":3,"copies":2,"deletes":1,"replaced_in_ringkv":["a/\n"],"replaced_in_ringkv_count":2}`
 		refused = `409 {"error":"conflict","outcome":"none","detail":"a lock is held"}`
+
+		declared = "Nothing is copied. The keys that ringkv has now become the values, however old they are.\n"
 	)
 	for _, tt := range []struct {
 		args      string
@@ -74,6 +76,11 @@ func TestAdoptAndRelease(t *testing.T) {
 			out: planned + "a/ is in ringkv. Requests waited 0.0 s.\n"},
 		{args: "adopt -replace a/", responses: []string{plan}, status: 1, out: planned, says: "Add -yes",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&replace=&to=ringkv"},
+		{args: "adopt -no-copy -include-locked a/", responses: []string{`200 {"left_in_consul":2}`}, status: 1, out: declared,
+			says: "no longer see 2 keys", last: "folder=a%2F&hold=5s&include-locked=&no-copy=&obstacles=&plan=&to=ringkv"},
+		{args: "adopt -no-copy a/", responses: []string{`200 {}`}, status: 1, out: declared, says: "is the name right?"},
+		{args: "release -replace a/", responses: []string{refused}, status: 1,
+			last: "folder=a%2F&hold=5s&obstacles=&plan=&replace=&to=consul"},
 		{args: "adopt -yes -split a/", responses: []string{`200 {"obstacles":["one","two"],"obstacle_count":3}`},
 			status: 1, says: "one\nringkv: two\nringkv: … and 1 more\n",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&split=&to=ringkv"},

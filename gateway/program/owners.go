@@ -53,7 +53,30 @@ func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *w
 	agent *consulproxy.Proxy) migration.Options {
 	return migration.Options{MoverKey: path.Join(path.Dir(membership.Key(p.Service)), "mover"), Store: requests,
 		Watcher: changes, Consul: agent, Own: ownConsul{p.Consul.Client.KV(), p.Sessions}, Sessions: p.Sessions, Log: p.Log,
-		NodesKeepCopy: p.hasRecentNode}
+		NodesKeepCopy: p.hasRecentNode, Trusted: p.trusted}
+}
+
+// trustMeta is the member of a registration that has the program's -trust. Release 0.4 lacks it.
+const trustMeta = "trust"
+
+// trusted returns the entries of -trust of this program, and of all that may be running.
+func (p *Program) trusted(ctx context.Context) (string, error) {
+	entries := strings.Split(p.Trust.String(), ",")
+	for _, service := range []string{p.Service, GatewayService(p.Service)} {
+		options := &api.QueryOptions{Filter: fmt.Sprintf("Service.Meta.%s != none", trustMeta)}
+		all, _, err := p.Consul.Health().Service(service, "", false, options.WithContext(ctx))
+		if err != nil {
+			return "", fmt.Errorf("ask Consul for the -trust of gateways and nodes: %w", err)
+		}
+		for _, e := range all {
+			if e.Service != nil && !registry.HasEnded(e) {
+				entries = append(entries, strings.Split(e.Service.Meta[trustMeta], ",")...)
+			}
+		}
+	}
+	slices.Sort(entries)
+	entries = slices.DeleteFunc(slices.Compact(entries), func(entry string) bool { return entry == "" || entry == "none" })
+	return strings.Join(entries, ","), nil
 }
 
 // hasRecentNode reports whether some node is later than release 0.4, or may be.

@@ -211,9 +211,13 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 }
 
 // Register prepares the registration in Consul, which Serve then maintains. It sets the address of
-// self, the hash of the key for mutual TLS, and WireVersion unless self names one. For seen, see
+// self, -trust, the hash of the key for mutual TLS, and WireVersion unless self names one. For seen, see
 // registry.Options.
 func (p *Program) Register(self *registry.Desired, seen func() bool) (err error) {
+	if self.Meta == nil {
+		self.Meta = map[string]string{}
+	}
+	self.Meta[trustMeta] = fmt.Sprintf("%.400s", p.Trust.String()) // Consul takes 512 bytes
 	if p.Identity != nil {
 		self.Meta["key"] = p.Identity.Hash
 	}

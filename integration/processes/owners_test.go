@@ -125,6 +125,15 @@ func TestRightsDuringAMigration(t *testing.T) {
 	m.run(t, "put app/secret/k ours", 0)
 	m.expect(t, m.Away(t, "g1"), question{tokenHeader(m.Consul.Grant(appRules)), "DELETE /v1/kv/app/?recurse", 403})
 	expectKey(t, m.Consul.Client.KV(), "app/c/k", "theirs")
+	m.Stop(t, "g1")
+	m.Start(t, "g1", "RINGKV_TRUST=none") // the nodes keep theirs
+	load.Eventually(t, patience, "g1 is back", func() error {
+		if r := m.ask(t, m.Address(t, "g1"), "X-Consul-Token: "+m.token, "GET /folders"); r.Status != 200 {
+			return fmt.Errorf("the response is %v", r)
+		}
+		return nil
+	})
+	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/secret/k", 403})
 	m.run(t, "adopt -yes -hold 2m app/c/", 0, "-trust loopback can read and write them without a token")
 }
 

@@ -92,12 +92,16 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 	if v.To == inConsul {
 		if theirs != nil && !same {
 			res.note(v.layout, theirs)
+			if err := v.checkLeftBehind(theirs); err != nil {
+				return nil, err
+			}
 		}
 		if err := v.checkLockLeftInConsul(theirs, ours); err != nil {
 			return nil, err
 		}
 		if ours == nil {
-			return &record.Record{Key: theirs.Key, Deleted: true}, nil
+			deletion := &record.Record{Key: theirs.Key, Deleted: true}
+			return deletion, v.checkOldHolder(ctx, deletion, theirs)
 		}
 		if v.saw(ours.Known()); v.isLast && !ours.Known().IsCopy() {
 			v.unmarked = append(v.unmarked, ours.Known())

@@ -150,9 +150,6 @@ func txnError(err error) error {
 // With ACLs, it also notes who will no longer need a token.
 func (v *mover) checkACLs(ctx context.Context) error {
 	isAnonymous := v.agent.header.Get(tokenHeader) == anonymous
-	if !isAnonymous && v.Trusted == "" {
-		return nil
-	}
 	resp, err := v.agent.send(ctx, http.MethodGet, url.URL{Path: "/v1/acl/token/self"}, nil, nil)
 	if err != nil {
 		return err
@@ -164,7 +161,9 @@ func (v *mover) checkACLs(ctx context.Context) error {
 	case resp.StatusCode >= http.StatusInternalServerError:
 		return refusalOf(resp)
 	case !isAnonymous:
-		v.unprotected = v.Trusted
+		if v.unprotected, err = v.Trusted(ctx); err != nil {
+			return notReady("%v", err)
+		}
 		return nil
 	}
 	return httpapi.Forbidden.WithDetail("Consul has ACLs, and wouldn't say which keys it hides from a " +

@@ -73,8 +73,6 @@ type Options struct {
 	// Datacenter and Datacenters are as in consulkv.Options.
 	Datacenter  func() string
 	Datacenters consulkv.Datacenters
-	// Trusted names the clients that need no token here, such as "loopback". It is empty if all need one.
-	Trusted string
 
 	Store    Store
 	Watcher  Watcher
@@ -88,6 +86,8 @@ type Options struct {
 	OtherGateways func(context.Context) ([]string, error)
 	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
 	Dissenters func(context.Context) ([]string, error)
+	// Trusted names the clients that need no token at some gateway or node, such as "loopback". It returns "" if all need one.
+	Trusted func(context.Context) (string, error)
 	// HasGateways reports whether gateways that enter their flags into a table run in a datacenter.
 	HasGateways func(ctx context.Context, datacenter string) (bool, error)
 	// NodesKeepCopy reports whether some node is recent enough to copy the table into Consul.

@@ -1,7 +1,6 @@
 package migration
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -39,10 +38,11 @@ type mover struct {
 	*Migration
 	agent agent
 	move
-	noCopy   bool // the operator says who owns the folder, and no key is copied
-	isEmpty  bool // see findEmpty
-	splits   bool // the operator lets the move part keys that are tied to each other
-	replaces bool // the operator lets an adoption replace strays
+	noCopy    bool // the operator says who owns the folder, and no key is copied
+	isEmpty   bool // see findEmpty
+	splits    bool // the operator lets the move part keys that are tied to each other
+	replaces  bool // the operator lets the move replace strays, or what an adoption without a copy has left in Consul
+	endsLocks bool // the operator lets an adoption without a copy leave held locks behind
 
 	obstacles *obstacles // nil unless this is a plan, which goes on after one
 
@@ -79,10 +79,12 @@ type result struct {
 	Keys    int  `json:"keys"`
 	Copies  int  `json:"copies"`  // keys that are missing or different in the new store
 	Deletes int  `json:"deletes"` // keys that only the new store has
+	// LeftInConsul counts the keys that an adoption without a copy hides. Only a plan has it.
+	LeftInConsul int `json:"left_in_consul,omitempty"`
 	lostWrites
 	strays
 	Held float64 `json:"held_seconds"` // how long requests may have waited
-	// Unprotected is the gateway's -trust, if those clients need a token for the folder before its adoption only.
+	// Unprotected is the -trust of gateways and nodes, if those clients need a token for the folder before its adoption only.
 	Unprotected string `json:"unprotected,omitempty"`
 	obstacles
 }
@@ -195,6 +197,8 @@ func (v *mover) plan(ctx context.Context) (res result, err error) {
 	}
 	if !v.noCopy {
 		res, err = v.pass(ctx, nil)
+	} else if v.To == inRingkv {
+		res, err = v.leaveBehind(ctx)
 	}
 	res.Unprotected, res.obstacles = v.unprotected, *v.obstacles
 	return res, err
@@ -267,23 +271,7 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 		return res, false, v.copyError(err)
 	}
 	v.claimed = time.Now()
-	if v.noCopy && v.isEmpty { // a write since the plan would be hidden
-		v.awaitLeases(ctx)
-		if err := v.close(ctx); err != nil {
-			return res, false, err
-		}
-		if err := v.findEmpty(ctx); err != nil || !v.isEmpty {
-			return res, false, cmp.Or(err, refuse("a client has just written to this folder in ringkv, so it stays "+
-				"there: move it with its keys, by ringkv release"))
-		}
-	}
-	if v.noCopy {
-		return res, true, v.advance(ctx, func(t *table) {
-			v.declare(t)
-			t.Move = nil
-		})
-	}
-	for copies := 1; ; copies++ {
+	for copies := 1; !v.noCopy; copies++ {
 		copied, err := v.pass(ctx, v.write)
 		if res.add(copied); err != nil {
 			return res, false, err
@@ -308,8 +296,8 @@ func (v *mover) steps(ctx context.Context) (res result, switching bool, err erro
 	held := time.Since(began)
 	res.Held = held.Seconds()
 	if held >= v.Hold.Duration && !v.lacksCopy && (errors.Is(err, errTakenOver) || err != nil && !switching) {
-		err = refuse("comparing the %d keys for the last time took longer than -hold %v, so requests go on "+
-			"as before: start again with a longer -hold, or move one subfolder at a time", res.Keys, v.Hold)
+		err = refuse("checking the keys for the last time took longer than -hold %v, so requests go on "+
+			"as before: start again with a longer -hold, or move one subfolder at a time", v.Hold)
 	}
 	return res, switching, err
 }
@@ -327,7 +315,9 @@ func (r *result) add(later result) {
 func (v *mover) lastCopy(ctx context.Context) (result, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.Hold.Duration)
 	defer cancel()
-	if err := v.close(ctx); err != nil {
+	if v.noCopy {
+		return v.closeWithoutCopy(ctx)
+	} else if err := v.close(ctx); err != nil {
 		return result{}, err
 	}
 	if v.To == inConsul { // a snapshot of Consul from before the earlier copies must fail the fence
@@ -363,6 +353,12 @@ func (v *mover) close(ctx context.Context) error {
 
 // switchOwner gives the folder to the new store, and ends the move.
 func (v *mover) switchOwner(ctx context.Context) error {
+	if v.noCopy {
+		return v.advance(ctx, func(t *table) {
+			v.declare(t)
+			t.Move = nil
+		})
+	}
 	next := owner{In: v.To, Turn: v.layout.lastTurn + 1, Since: v.Router.Now().UTC(), Locks: v.movedLocks}
 	if v.To == inRingkv {
 		next.ConsulIndex = v.consulIndex

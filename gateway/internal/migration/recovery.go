@@ -120,7 +120,7 @@ func (m *Migration) takeRestored(ctx context.Context, rec record.Record) (record
 				return present
 			}
 			return owner{In: inRingkv, Turn: then.Turn, Since: m.Router.Now().UTC(),
-				ConsulIndex: max(then.ConsulIndex, present.ConsulIndex), Locks: then.Locks}
+				ConsulIndex: max(then.ConsulIndex, present.ConsulIndex), Locks: then.Locks, NoCopy: then.NoCopy}
 		})
 	}
 	if t, err := decodeTable(rec); err != nil || !take(t) { // a ballot would be a write for each request
@@ -191,36 +191,4 @@ func (t *table) whileMoving(m move) owners {
 		return present
 	})
 	return during.Folders
-}
-
-// declare changes the owner in t for a move without a copy. It never hides keys of ringkv, which may be the only ones.
-func (v *mover) declare(t *table) (changed bool) {
-	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC(), Marked: v.isEmpty}
-	if v.To == inRingkv {
-		next.ConsulIndex = v.fence
-		// A gateway that was killed at its first start may have left these.
-		left := slices.DeleteFunc(slices.Clone(t.Entering), span{v.Folder, true}.overlaps)
-		t.Entering, changed = left, len(left) < len(t.Entering)
-	}
-	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
-		if strings.HasPrefix(folder, v.Folder) && present.In != v.To &&
-			(present.In != inRingkv || v.isEmpty && inAny(v.Folders, folder)) {
-			return next
-		}
-		return present
-	}) || changed
-}
-
-// findEmpty notes whether a release without a copy may take folders from ringkv, to undo such an adoption: ringkv has
-// no key in them, and the operator can't mean folders of unknown owner.
-func (v *mover) findEmpty(ctx context.Context) error {
-	if !v.noCopy || v.To != inConsul || v.layout.locate([]span{{v.Folder, true}}).lost {
-		return nil
-	}
-	key, err := v.firstKey(ctx, v.layout, v.Folder, func(key string) bool { return v.layout.storeOf(key) == inRingkv },
-		func(string, record.Version) bool { return true })
-	if v.isEmpty = key == "" && err == nil; v.isEmpty { // but for the keys of pins
-		return v.checkLocksLeftInRingkv(ctx)
-	}
-	return err
 }

@@ -83,7 +83,7 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 			quoted(requested.Folder, 2*shortName), m.Folders)
 	}
 	v := &mover{Migration: m, agent: m.agentFor(r), move: requested, noCopy: query.Has("no-copy"),
-		splits: query.Has("split"), replaces: query.Has("replace")}
+		splits: query.Has("split"), replaces: query.Has("replace"), endsLocks: query.Has("include-locked")}
 	v.agent.retries = moverRetries
 	run := v.run
 	if query.Has("plan") {

@@ -72,6 +72,8 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
+	// NoCopy says that the adoption has left values in Consul which ringkv has never had: see nocopy.go.
+	NoCopy bool `json:"no_copy,omitempty"`
 	// Release is the ID of the move that has copied the folder into Consul. Release 0.4 drops it.
 	Release string `json:"release,omitempty"`
 	// Marked says that all old copies which ringkv has of a released folder are marked as such: see strays.go.

@@ -147,6 +147,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepCopy: func() bool { return !w.hasOldNodes },
 		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
 		HasGateways:   func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
+		Trusted:       func(context.Context) (string, error) { return "", nil },
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
 		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
 		Outdated:      func(context.Context) (string, error) { return "", nil }})

@@ -1,0 +1,75 @@
+package migration
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+)
+
+func TestAnAdoptionWithoutACopyGivesALockNoSecondHolder(t *testing.T) {
+	const adopt = adoptApp + "&no-copy"
+	withApp(t, func(w *world, a, b *gateway) {
+		w.consul.put(consul.KVPair{Key: "web/l", Session: first})
+		a.ok(adopt+"&plan", `"left_in_consul": 1`)
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, adopt)
+		b.ok("PUT /v1/kv/app/l?acquire="+first, "true")
+		drain.resume()
+		move.want(http.StatusConflict, "app/l", "-include-locked")
+		a.want(adopt+"&plan", http.StatusConflict, "app/l")
+		b.wantValue("app/a", "old")
+		a.ok(adopt+"&include-locked&plan", `"left_in_consul": 2`)
+		a.ok(adopt + "&include-locked")
+		b.wantValue("app/a", "")
+	})
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.consul.filters = true
+		a.want(adopt, http.StatusConflict, "can't read all keys")
+	})
+	withApp(t, func(_ *world, a, b *gateway) {
+		slow := a.trap("GET /v1/kv/app/", 0)
+		move := a.startUntil(slow, adopt)
+		time.Sleep(defaultHold)
+		b.ok("PUT /v1/kv/app/l?acquire="+first, "true")
+		b.ok("DELETE /v1/kv/app/l")
+		slow.resume()
+		move.want(http.StatusConflict, "longer -hold")
+	})
+}
+
+func TestAReleaseDropsWhatWasLeftInConsulOnlyIfItIsTold(t *testing.T) {
+	for _, write := range []string{"PUT /v1/kv/app/a ours", "PUT /v1/kv/app/b ours"} {
+		withApp(t, func(w *world, a, _ *gateway) {
+			a.ok(adoptApp + "&no-copy")
+			a.ok(write)
+			a.want(releaseApp, http.StatusConflict, "app/a", "-replace")
+			if got := string(w.consul.pairs["app/a"].Value); got != "old" {
+				t.Errorf("after the refusal, Consul has %q", got)
+			}
+			a.ok(releaseApp + "&replace")
+		})
+	}
+}
+
+func TestItsOwnCopiesAreNoObstacleToSuchARelease(t *testing.T) {
+	withApp(t, func(_ *world, a, b *gateway) {
+		a.ok(adoptApp + "&no-copy")
+		b.ok("PUT /v1/kv/app/a old")
+		b.ok("PUT /v1/kv/app/b 1")
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, releaseApp)
+		b.ok("PUT /v1/kv/app/b 2")
+		drain.resume()
+		move.want(http.StatusOK)
+	})
+}
+
+func TestAReleaseDeletesNoLockOfADirectClient(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		w.consul.put(consul.KVPair{Key: "app/l", Session: first})
+		a.want(releaseApp, http.StatusConflict, first, "app/l")
+	})
+}
