@@ -97,9 +97,9 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 		}
 	case strings.HasPrefix(args[0], "@"):
 		file, err := os.Open(args[0][1:])
-		if err != nil {
-			return nil, fmt.Errorf("%w. To store a value that begins with @, pipe it in: "+
-				"printf %%s @text | ringkv put KEY", err)
+		if err != nil { // without the name, which may be a password
+			return nil, fmt.Errorf("open the file behind the @: %w. To store a value that begins with @, pipe it in: "+
+				"printf %%s @text | ringkv put KEY", errors.Unwrap(err))
 		}
 		defer func() { _ = file.Close() }() // it was only read
 		from = file

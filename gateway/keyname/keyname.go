@@ -95,7 +95,11 @@ func CheckConsul(name string) error {
 	case hasSegment(name, "."):
 		return errors.New(`it has the path segment "."`)
 	}
-	return ValidateAsConsul(name)
+	err := ValidateAsConsul(name)
+	if err != nil && ValidateAsConsul(strings.ReplaceAll(name, "%", "_")) == nil {
+		return fmt.Errorf("Consul decodes its percent signs again, finds a space or two dots, and says that %w", err)
+	}
+	return err
 }
 
 // Unprintable returns the first character of a name for which Consul refuses a path.
@@ -138,7 +142,11 @@ func ValidateAsConsul(name string) error {
 // Warning returns what to tell whoever stores a key, in printable ASCII. It is empty for an ordinary name.
 func Warning(key string) string {
 	if err := CheckConsul(key); err != nil {
-		return fmt.Sprintf("Consul's clients can't name the key %+.200q: %v. ringkv get and ringkv rm can", key, err)
+		who := "ringkv get and ringkv rm"
+		if strings.Contains(key, "\x00") { // no argument of a command can have it
+			who = "A request for /kv/?key=, with %00,"
+		}
+		return fmt.Sprintf("Consul's clients can't name the key %+.200q: %v. %s can", key, err, who)
 	}
 	if !norm.NFC.IsNormalString(key) {
 		return fmt.Sprintf("the key %+.200q is not in Unicode's composed form (NFC), and only looks like the key "+

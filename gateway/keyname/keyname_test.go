@@ -17,6 +17,7 @@ func TestRules(t *testing.T) {
 		"app//host":  {2, "two slashes"}, "/app": {2, "begins with a slash"}, "host ": {2, "spaces"},
 		"My%20Report": {2, "spaces"}, "%2e%2e": {2, "traversal"}, "a\u00a0b": {2, "U+00A0"},
 		"o/./b": {1, `"."`}, "../a": {1, "traversal"}, "host\r": {1, `"host\r": it has the character U+000D`},
+		"a%20b": {2, "percent signs"}, "a\x00": {1, "?key="},
 		"\xff": {0, "UTF-8"}, strings.Repeat("k", MaxLen+1): {0, "1024"},
 	} {
 		for i, check := range []func(string) error{Check, CheckPath, CheckConsul} {

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -55,7 +56,7 @@ type Consul struct {
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
 	c := &Consul{log: log, single: single, refused: map[string]string{}}
-	err := c.loadCertificate()
+	err := cmp.Or(checkTokenFile(), c.loadCertificate())
 	config := c.Config()
 	if err == nil {
 		c.Client, err = api.NewClient(config)
@@ -163,7 +164,7 @@ func ClientToken() (string, error) {
 	if file := os.Getenv(api.HTTPTokenFileEnvName); file != "" {
 		text, err := os.ReadFile(file)
 		if err != nil {
-			return "", fmt.Errorf("read the token that %s names: %w", api.HTTPTokenFileEnvName, err)
+			return "", cmp.Or(checkTokenFile(), fmt.Errorf("read the token that %s names: %w", api.HTTPTokenFileEnvName, err))
 		}
 		if len(bytes.TrimSpace(text)) > 0 {
 			token, from = string(text), file
@@ -173,6 +174,18 @@ func ClientToken() (string, error) {
 		return "", fmt.Errorf("the token in %s has a line break, or another control character", from)
 	}
 	return token, nil
+}
+
+var hasToken = regexp.MustCompile(`[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`).MatchString
+
+// checkTokenFile refuses a token in place of its file's name, which other errors would repeat.
+func checkTokenFile() error {
+	name := os.Getenv(api.HTTPTokenFileEnvName)
+	if _, err := os.Stat(name); err != nil && hasToken(name) && !strings.Contains(name, "/") {
+		return fmt.Errorf("%s has a token, and not the name of a file: set %s instead", api.HTTPTokenFileEnvName,
+			api.HTTPTokenEnvName)
+	}
+	return nil
 }
 
 // Token returns the current ACL token. A token file is read on every call, so that tokens can be

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"bufio"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -84,8 +85,16 @@ func isPostQuantum(r age.Recipient) bool {
 	return is
 }
 
-// HasPrivateKey reports whether a private key stands anywhere in a text, such as the content of its file.
-func HasPrivateKey(text string) bool { return privateKey.MatchString(text) }
+// HasPrivateKey reports whether a private key stands anywhere in a text, such as the content of its file. That may be
+// in base64, as in a Secret of Kubernetes.
+func HasPrivateKey(text string) bool {
+	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(`="' `, r) }) {
+		if decoded, _ := base64.RawStdEncoding.DecodeString(word); privateKey.Match(decoded) { // a part will do
+			return true
+		}
+	}
+	return privateKey.MatchString(text)
+}
 
 var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1|AGE-PLUGIN-[A-Z0-9-]+-1|PRIVATE KEY-----`)
 

@@ -123,6 +123,10 @@ func parseAddress(address string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		if at := strings.LastIndex(address, "@"); at >= 0 { // what precedes it may be a password
+			return nil, fmt.Errorf("%q is no address such as https://user:password@host:8001. Percent-encode the password, "+
+				"or set %s", "…"+address[at:], api.HTTPAuthEnvName)
+		}
 		return nil, fmt.Errorf("%q is no address such as localhost:8001 or https://host:8001", address)
 	}
 	secure, err := boolVariable(api.HTTPSSLEnvName, false)

@@ -25,6 +25,9 @@ const temporaryVariable = "RINGKV_TEMPORARY_DIRS"
 // request. S3's credentials come from the environment, or from the machine's role if useRole is set.
 func Open(location string, useRole bool) (Place, error) {
 	if path, ok := strings.CutPrefix(location, "s3://"); ok {
+		if matches(unresolved + "|//.")(path) { // earlier backups may be there, so it isn't refused
+			output.Hint("PLACE has two slashes in a row, or a variable that no shell has resolved, and is taken as it is")
+		}
 		return openBucket(path, useRole, (&net.Dialer{Timeout: 30 * time.Second}).DialContext)
 	}
 	if err := checkFolder(location); err != nil {
@@ -43,6 +46,9 @@ var (
 	hostPort  = regexp.MustCompile(`:\d+$`)
 )
 
+// unresolved matches what a shell or a template would have replaced.
+const unresolved = `\$[\w{(]|{{|` + "`"
+
 const remoteAdvice = "For S3, write s3://BUCKET/FOLDER, and name the service's address in AWS_ENDPOINT_URL. " +
 	"Mount any other storage, or copy the files to or from there"
 
@@ -54,7 +60,7 @@ var otherMeanings = []struct {
 	{stray.MatchString, "has white space at an end, or a control character", "Remove that"},
 	{matches(`^-$`), "stands for standard input or output", "For those, use ringkv export and ringkv import"},
 	{matches(`^~`), "begins with a ~ that no shell has expanded", "Write the whole path"},
-	{matches("^([-\"'`|<>]|%\\w+%)|^[^/]*(\\$[\\w{(]|{{)"), "has quotes, a variable or other syntax that no " +
+	{matches("^([-\"'`|<>]|%\\w+%)|" + unresolved), "has quotes, a variable or other syntax that no " +
 		"shell has resolved", "Write the path itself"},
 	{isRemote, "looks like another machine or a storage service", remoteAdvice},
 	{fileName.MatchString, "is named like a file", "Name a folder: each backup is a new file in it"},

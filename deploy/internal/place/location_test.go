@@ -16,7 +16,7 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 		"sftp:user@host:/srv", "rclone:remote:path", "b2:bucket", "arn:aws:s3:::backups", `C:\backups`, `\\nas\share`,
 		"~", "~/backups", "~ringkv/x", "$HOME/x", "${DIR}", "%TEMP%/x", "{{ dir }}", `"/var/backups"`, "|gzip",
 		"backups\r", " backups", "s3.amazonaws.com/backups", "b.s3.eu-west-1.amazonaws.com", "s3//backups",
-		"backup.jsonl.gz", "dir/consul.snap"} {
+		"backup.jsonl.gz", "dir/consul.snap", "b/${ENV}", "b/$(date +%F)", "b/`hostname`/x"} {
 		if _, err := Open(location, false); !strings.Contains(fmt.Sprint(err), "write ./ before it") {
 			t.Errorf("Open(%q): %v, want a refusal", location, err)
 		}
@@ -55,6 +55,21 @@ func TestS3Locations(t *testing.T) {
 		p, err := Open(location, false)
 		if got := fmt.Sprintf("%v%v", p, err); !strings.Contains(got, want) || strings.Contains(got, "secret") {
 			t.Errorf("Open(%q) = %s, want %s", location, got, want)
+		}
+	}
+}
+
+func TestAnOddFolderInS3GetsAWarning(t *testing.T) {
+	fakeS3(t, nil)
+	defer func(before *os.File) { os.Stderr = before }(os.Stderr)
+	for folder, warns := range map[string]bool{"$ENV": true, "/prod": true, "prod/": false} {
+		said, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
+		if os.Stderr = said; err != nil {
+			t.Fatal(err)
+		}
+		_, err = Open("s3://backups/"+folder, false)
+		if text, _ := os.ReadFile(said.Name()); errors.Join(err, said.Close()) != nil || (len(text) > 0) != warns {
+			t.Errorf("for %s, Open says %q (%v)", folder, text, err)
 		}
 	}
 }
