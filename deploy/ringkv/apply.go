@@ -227,5 +227,5 @@ func (a *applyRun) describe(ctx context.Context, s checkout.Step) (*step[int], e
 	} else if !s.Now.Exists() {
 		do, why, text = "create", "has no key", file.String()
 	}
-	return &step[int]{Change: s.Change, action: do, reason: why, values: text}, nil
+	return &step[int]{Change: s.Change, endsLock: s.Delete && s.Now.Holder() != "", action: do, reason: why, values: text}, nil
 }

@@ -96,8 +96,8 @@ type backupRun struct {
 	isFirst      bool // the cluster knows of no backup, as after it was lost and founded again
 	about        backups.Manifest
 	note         backupNote
-	ephemeral    someKeys // were left out, since they end with their sessions
-	notOneMoment string   // why the keys are not of one moment; empty if they are
+	remarks      exportRemarks
+	notOneMoment string // why the keys are not of one moment; empty if they are
 }
 
 func (b *backupRun) run(ctx context.Context) error {
@@ -122,8 +122,8 @@ func (b *backupRun) run(ctx context.Context) error {
 		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. "+
 			"restore PLACE takes the latest name", printable(last.Name))
 	}
-	if b.ephemeral.n > 0 {
-		hint("left out what has to end with its session: %s", b.ephemeral)
+	if b.remarks.printShadowed(); b.remarks.ephemeral.n > 0 {
+		hint("left out what has to end with its session: %s", b.remarks.ephemeral)
 	}
 	moment := " of one moment"
 	if b.notOneMoment != "" {
@@ -180,6 +180,7 @@ func (b *backupRun) save(ctx context.Context) error {
 	b.gateway.ForgetLeftOut()
 	var before, after folderTable
 	if before, err = readOwnKey[folderTable](ctx, b.gateway, record.FoldersKey); err == nil {
+		b.remarks = exportRemarks{table: before}
 		err = b.export(ctx, draft)
 	}
 	if err == nil {
@@ -209,11 +210,9 @@ func (b *backupRun) cut(ctx context.Context, query url.Values) (cut past.Cut, er
 // export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
 // ones. Either way they have all writes that were acknowledged before.
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
-	b.ephemeral = someKeys{}
 	e := exporter{gateway: b.gateway, bar: output.NewKeyCounter(nil),
 		write: func(line []byte, holder keyfile.Holder) error {
-			if holder.EndsWithSession { // restored without it, the key would stay for ever
-				b.ephemeral.addLine(line)
+			if b.remarks.addLine(line, holder); holder.EndsWithSession { // restored without it, the key would stay for ever
 				return nil
 			}
 			return draft.Add(line)

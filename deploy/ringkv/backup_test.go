@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -269,10 +270,27 @@ func TestTheLastGoodBackupStays(t *testing.T) {
 func TestNoErrorRepeatsAPrivateKey(t *testing.T) {
 	file := string(readFile(t, "testdata/backups/identity.txt"))
 	for _, args := range [][]string{{"-identity", file, "place"}, {"-identity=" + file, "place"}, {"-check", file},
+		{"-identity=" + base64.StdEncoding.EncodeToString([]byte(file)), "place"},
 		append([]string{"place", "-identity"}, strings.Fields(file)...)} {
 		status, out, errs := ringkv(append([]string{"restore"}, args...)...)
 		if status != 2 || strings.Contains(out+errs, "AGE-SECRET") || !strings.Contains(errs, "name of its file") {
 			t.Errorf("restore %.12q ends with %d, and prints %q", args, status, out+errs)
+		}
+	}
+}
+
+func TestNoErrorRepeatsAPasswordOrAToken(t *testing.T) {
+	const secret = "4a1b2c3d-0000-4000-8000-00000000beef"
+	t.Setenv("RINGKV_GATEWAY", startNode(t))
+	for _, tt := range []struct{ args, tokenFile, says string }{
+		{"get -gateway http://u:%zz" + secret + "@127.0.0.1:1 a", "", "Percent-encode"},
+		{"put a @" + secret, "", "no such file"},
+		{"import AGE-SECRET-KEY-1" + secret, "", "has a private key"},
+		{"get a", secret, "set CONSUL_HTTP_TOKEN instead"},
+	} {
+		t.Setenv("CONSUL_HTTP_TOKEN_FILE", tt.tokenFile)
+		if _, _, errs := ringkv(strings.Fields(tt.args)...); strings.Contains(errs, secret) || !strings.Contains(errs, tt.says) {
+			t.Errorf("%s says %q", tt.args, errs)
 		}
 	}
 }

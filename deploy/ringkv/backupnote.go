@@ -6,9 +6,12 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/record"
 )
 
 // This file reads and writes the keys in which a cluster keeps what its backups need to know. It uses /kv/, which
@@ -25,10 +28,21 @@ type backupNote struct {
 	InConsul bool `json:"in_consul,omitempty"`
 }
 
-// A folderTable is what a backup keeps of record.FoldersKey. Package migration defines the folders.
+// A folderTable is what commands need of record.FoldersKey. Package migration defines the folders.
 type folderTable struct {
 	Format  int             `json:"format"`
 	Folders json.RawMessage `json:"folders"`
+	// Enforced are the folders whose entries all programs obey.
+	Enforced []string `json:"enforced,omitempty"`
+	Pins     []string `json:"consul_keys,omitempty"`
+}
+
+// isPinned is consulproxy.Keys.Has, whose package would link the HTTP server.
+func (t folderTable) isPinned(key string) bool {
+	return slices.ContainsFunc(t.Pins, func(pin string) bool {
+		suffix, isSuffix := strings.CutPrefix(pin, "*")
+		return isSuffix && strings.HasSuffix(key, suffix) || strings.HasPrefix(key, pin)
+	})
 }
 
 // A folderOwner is the entry of one folder.
@@ -52,8 +66,11 @@ func (t *folderTable) leaveToConsul(folder string) {
 	t.Folders, _ = json.Marshal(folders)
 }
 
-// of returns the entry of the longest folder that contains a name. It is zero if none does.
+// of returns the entry of the longest folder that contains a name. It is zero if none does, or the name never moves.
 func (o folderOwners) of(name string) folderOwner {
+	if len(o) == 0 || strings.HasPrefix(name, record.ReservedPrefix) || strings.HasPrefix(name, "ringkv/") {
+		return folderOwner{}
+	}
 	for name != "" && o[name].In == "" {
 		name = name[:len(name)-1]
 	}

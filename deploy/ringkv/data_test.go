@@ -12,9 +12,9 @@ import (
 	"ringkv/node/store/jsonstore"
 )
 
-// Nobody has answered for any slot here, so nobody knows whether other nodes have more.
-func TestExportOfData(t *testing.T) {
-	path := t.TempDir()
+// dataDir returns a data directory with some records. The caller closes it.
+func dataDir(t *testing.T, records ...record.Record) (path string, _ io.Closer) {
+	path = t.TempDir()
 	dir, err := datadir.Open(path, "n1")
 	if err != nil {
 		t.Fatal(err)
@@ -24,9 +24,11 @@ func TestExportOfData(t *testing.T) {
 		t.Fatal(err)
 	}
 	var b store.Batch
-	for i, key := range []string{"a/1", "a/2", "b"} {
-		b.Records = append(b.Records, record.Record{Key: key, Value: []byte("v"),
-			Version: record.Version{HLC: uint64(i + 1), Writer: 1}})
+	for i, rec := range records {
+		if rec.Version = (record.Version{HLC: uint64(i + 1), Writer: 1}); rec.Value == nil {
+			rec.Value = []byte("v")
+		}
+		b.Records = append(b.Records, rec)
 	}
 	if err := s.Apply(b); err != nil {
 		t.Fatal(err)
@@ -34,6 +36,12 @@ func TestExportOfData(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+	return path, dir
+}
+
+// Nobody has answered for any slot here, so nobody knows whether other nodes have more.
+func TestExportOfData(t *testing.T) {
+	path, dir := dataDir(t, record.Record{Key: "a/1"}, record.Record{Key: "a/2"}, record.Record{Key: "b"})
 	expect := func(want int, part string, args ...string) {
 		t.Helper()
 		status, out, errs := ringkv(append([]string{"export", "-data", path}, args...)...)
@@ -52,9 +60,10 @@ func TestExportOfData(t *testing.T) {
 	expect(0, `{"key":"b",`, "-incomplete")
 	expect(0, `{"key":"b",`, "-incomplete", "-data", path+"/, ")
 	expect(1, "with a comma before it", "-incomplete", t.TempDir())
+	expect(1, "there is no key that begins with", "-incomplete", "c/")
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
-	err = exportData(stopped, call{out: io.Discard}, []string{path}, true)
+	err := exportData(stopped, call{out: io.Discard}, []string{path}, true)
 	if err == nil || err.Error() != "stopped before the end, so keys are missing: export them again" {
 		t.Errorf("an interrupted export says %v", err)
 	}
@@ -63,5 +72,24 @@ func TestExportOfData(t *testing.T) {
 	}
 	if _, out, _ := ringkv("export", "-data", path, "-incomplete", "a/"); strings.Count(out, "\n") != 2 {
 		t.Errorf("ringkv export -data … a/ = %s, want the two keys below a/", out)
+	}
+}
+
+func TestExportOfDataNamesWhatIsNotAsItSeems(t *testing.T) {
+	const table = `{"folders":{"":{"in":"consul"},"app/":{"in":"ringkv"}},"consul_keys":["app/pin/"]}`
+	path, dir := dataDir(t, record.Record{Key: record.FoldersKey, Value: []byte(table)}, record.Record{Key: "web/a"},
+		record.Record{Key: "app/a"}, record.Record{Key: "app/pin/a"}, record.Record{Key: "ringkv/a"},
+		record.Record{Key: "app/l", Lock: &record.Lock{Session: "4a1b2c3d-0000-0000-0000-000000000001", Delete: true}})
+	if err := dir.Close(); err != nil {
+		t.Fatal(err)
+	}
+	said := hints(t)
+	for prefix, want := range map[string]string{"app/a": "", "ringkv/": "", "app/l": "end with its session: app/l",
+		"app/pin/": "Consul's: app/pin/a", "web/": "Consul's: web/a", "db/": "doesn't see the keys that are in Consul: db/",
+		"": "in Consul: all folders that are not adopted, app/pin/"} {
+		_, _, errs := ringkv("export", "-incomplete", "-data", path, prefix)
+		if got := said() + errs; !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("an export of %q says %q, want %q", prefix, got, want)
+		}
 	}
 }

@@ -34,7 +34,7 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		if err != nil {
 			return fmt.Errorf("find out whether %s exists: %w", printable(c.arg()), err)
 		} else if !known && c.gateway.LeftOut() != "" {
-			return c.allInConsul()
+			return allInConsul(c.gateway.LeftOut())
 		} else if !known {
 			return fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
 				c.leadingSlashAdvice(), c.folderAdvice())
@@ -86,16 +86,20 @@ func (c call) explainEmptyList(found int, err error) error {
 	case c.arg() == "":
 		hint("there are no keys")
 		return nil
-	case c.gateway.LeftOut() != "":
-		return c.allInConsul()
+	case c.gateway != nil && c.gateway.LeftOut() != "":
+		return allInConsul(c.gateway.LeftOut())
 	}
 	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), c.leadingSlashAdvice())
 }
 
 var errAllInConsul = errors.New("this command doesn't see the keys that are in Consul")
 
-func (c call) allInConsul() error {
-	return fmt.Errorf("%w: %s. ringkv itself has none here. Use consul kv", errAllInConsul, c.gateway.LeftOut())
+func hintLeftOut(names string) {
+	hint("this leaves out the keys that are in Consul: %s. Use consul kv for them", names)
+}
+
+func allInConsul(names string) error {
+	return fmt.Errorf("%w: %s. ringkv itself has none here. Use consul kv", errAllInConsul, names)
 }
 
 // unchanged returns the message that nothing has changed since the requested time.

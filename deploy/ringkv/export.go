@@ -7,12 +7,14 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
+	"sync"
 
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -43,7 +45,8 @@ earlier versions, and needs no gateway.`,
 			return nil
 		})
 		incomplete := flags.Bool("incomplete", false,
-			"with -data: export even if too few directories are given, so keys may be missing or stale")
+			"with -data: export even if too few directories are given, so keys may be missing or stale. "+
+				"Also export the old copies of folders that are in Consul")
 		return func(ctx context.Context, c call) error {
 			if len(dirs) == 0 {
 				return export(ctx, c)
@@ -66,12 +69,16 @@ type exporter struct {
 
 func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
-	var ephemeral someKeys
+	var remarks exportRemarks
+	readTable := sync.OnceFunc(func() {
+		if c.gateway.LeftOut() != "" { // that is named in any case, also if the token may not read the table
+			remarks.table, _ = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		}
+	})
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
 		write: func(line []byte, holder keyfile.Holder) error {
-			if holder.EndsWithSession {
-				ephemeral.addLine(line)
-			}
+			readTable()
+			remarks.addLine(line, holder)
 			_, err := out.Write(output.EscapeJSON(line, c.out))
 			return err
 		}}
@@ -79,10 +86,8 @@ func export(ctx context.Context, c call) error {
 	if err = c.explainEmptyList(e.keys, err); err != nil && e.keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.keys, err)
 	}
-	if _ = e.bar.Finish(); ephemeral.n > 0 {
-		hint("an import would make permanent what has to end with its session: %s. ringkv backup leaves "+
-			"such keys out", ephemeral)
-	}
+	_ = e.bar.Finish()
+	remarks.print()
 	return errors.Join(err, flush(out, err))
 }
 

@@ -117,6 +117,10 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 		hint(`all values could be base64, and are stored as text. To decode them, rename "value" to ` +
 			`"value_base64", and import again with -replace`)
 	}
+	if survey.Held > 0 {
+		hint("no import brings a lock back, so no session's end will delete %s. To leave such keys out, pipe the file "+
+			"through jq 'map(select(.Session | not))'", someKeys{survey.Held, survey.HeldKey})
+	}
 	return survey, nil
 }
 
@@ -171,8 +175,8 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 			"left alone")
 	}
 	if i.consul.n > 0 {
-		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's by "+
-			"-from-consul or -consul-keys, or their owner is unknown: see ringkv folders. Adopt their folder and %s, with "+
+		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's, or "+
+			"their owner is unknown: see ringkv folders. Adopt their folder, or take it out of -consul-keys. Then %s, with "+
 			"-replace if these values shall win over Consul's. Or use consul kv import", i.consul, i.again))
 	}
 	if i.locked.n > 0 {

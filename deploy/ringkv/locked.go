@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
-
-	"ringkv/gateway/keyfile"
 )
 
 // This file has what the commands on many keys share to deal with locks. changeset.Spared is the rule.
@@ -28,12 +26,6 @@ type someKeys struct {
 }
 
 func (k *someKeys) add(n int, key string) { k.n, k.first = k.n+n, cmp.Or(k.first, key) }
-
-// addLine adds the key of a line of an export.
-func (k *someKeys) addLine(line []byte) {
-	rec, _ := keyfile.ParseLine(line) // without its name, the key still counts
-	k.add(1, rec.Key)
-}
 
 // String implements fmt.Stringer.
 func (k someKeys) String() string {

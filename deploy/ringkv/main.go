@@ -128,7 +128,7 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 
 // start parses the arguments of a command, and returns the function that runs it.
 func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
-	if (c.name == "backup" || c.name == "restore") && slices.ContainsFunc(args, backups.HasPrivateKey) {
+	if slices.Contains([]string{"backup", "restore", "import"}, c.name) && slices.ContainsFunc(args, backups.HasPrivateKey) {
 		// Most errors repeat their argument.
 		return nil, errors.New("an argument has a private key. -identity takes the name of its file, and " +
 			"-encrypt-to the public key, as age-keygen -y prints it")
@@ -161,7 +161,7 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	return func(ctx context.Context) error {
 		err := run(ctx, call{gateway, named, out})
 		if gateway != nil && gateway.LeftOut() != "" && !errors.Is(err, errAllInConsul) {
-			hint("this leaves out the keys that are in Consul: %s. Use consul kv for them", gateway.LeftOut())
+			hintLeftOut(gateway.LeftOut())
 		}
 		return err
 	}, err

@@ -136,3 +136,16 @@ func TestUndoInOneStep(t *testing.T) {
 		}
 	}
 }
+
+func TestAPlanThatGoesKeyByKeyCountsWhatIsUnknown(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("a", []byte("2"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for reply, want := range map[string]string{"lost": "were changed, and perhaps up to 1 more: ", "403": "were changed: "} {
+		_, _, err := playOver(t, &stepper{commits: []string{reply}}, applyCommand, "-yes", "-key-by-key", ".", "app")
+		if text := fmt.Sprint(err); !strings.Contains(text, want) || strings.Contains(text, "or none") {
+			t.Errorf("apply says %q, want %q", text, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -97,5 +98,31 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	_, _, err = playOver(t, cluster("{}", "{}"), restoreCommand, dir)
 	if text := said(); err != nil || strings.Contains(text, "has no -from-consul") {
 		t.Errorf("restore says %q (%v)", text, err)
+	}
+}
+
+func TestCommandsNameTheKeysThatAPinHides(t *testing.T) {
+	pinned := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
+		switch w.Header().Set("Content-Type", "application/json"); r.URL.Path {
+		case "/cut":
+			http.NotFound(w, r)
+		case "/kv/" + record.FoldersKey:
+			_, _ = io.WriteString(w, `{"folders":{},"consul_keys":["*2"]}`)
+		case "/export":
+			w.Header().Set("Ringkv-In-Consul", "*2")
+			_, _ = io.WriteString(w, line(1)+line(2))
+		default:
+			_, _ = io.WriteString(w, "{}")
+		}
+	})
+	said := hints(t)
+	for _, c := range []command{exportCommand, backupCommand} {
+		_, _, err := playOver(t, pinned, c, t.TempDir())
+		if text := said(); err != nil || !strings.Contains(text, "Consul's: 2. Those values may be old") {
+			t.Errorf("%s says %q (%v)", c.name, text, err)
+		}
+	}
+	if _, _, err := playOver(t, pinned, readersCommand, "32"); !errors.Is(err, errAllInConsul) {
+		t.Errorf("readers says %v", err)
 	}
 }

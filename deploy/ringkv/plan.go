@@ -31,6 +31,7 @@ type plan[K any] struct {
 	atomic  bool           // commit sends request, and doesn't call writeKey
 	request client.OneStep // print adds as many changes as it can take
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
+	// After an error, the key is unchanged, unless that is client.ErrUnknown.
 	writeKey       func(context.Context, *step[K]) (whyNot string, err error)
 	includeLocked  bool   // see changeset.Spared
 	replan, resume string // advice after a failure of request, and of writeKey
@@ -39,6 +40,7 @@ type plan[K any] struct {
 	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before print
 	todo, done, skipped int                    // keys that are to be changed, were changed, and are left alone
 	spared              int                    // keys that are left alone because of locks, whether they count as skipped or not
+	endedLocks          someKeys               // held keys that are to be deleted
 	replaced            int64                  // bytes of the values that the steps replace
 }
 
@@ -50,6 +52,7 @@ type step[K any] struct {
 	replaces int64  // the size of that value
 	skip     bool   // the change is needed, but not possible
 	spared   bool   // the key is left to its session; without skip, that is no failure
+	endsLock bool   // it deletes a key that a session holds
 
 	action, reason, values string // the columns of its row
 }
@@ -61,6 +64,9 @@ func (p *plan[K]) print(ctx context.Context, concurrency int, list func(add func
 	defer func() {
 		if p.spared > 0 {
 			hint("leaving %s alone because of locks: see -include-locked", count(p.spared, "key"))
+		}
+		if p.endedLocks.n > 0 {
+			hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
 		}
 	}()
 	return output.PrintRows(ctx, p.out, "", concurrency, list, func(ctx context.Context, k K) (string, error) {
@@ -84,7 +90,9 @@ func (p *plan[K]) add(s *step[K]) error {
 	if s.spared || s.skip {
 		return nil
 	}
-	p.replaced += s.replaces
+	if p.replaced += s.replaces; s.endsLock {
+		p.endedLocks.add(1, s.Key)
+	}
 	if p.todo++; p.todo <= changeset.MaxKeys {
 		p.request.Changes = append(p.request.Changes, s.Change)
 	}
@@ -119,7 +127,7 @@ func (p *plan[K]) commitAtomically(ctx context.Context) error {
 	conflicts, err := p.gateway.Commit(ctx, p.request)
 	switch {
 	case errors.Is(err, client.ErrUnknown):
-		return fmt.Errorf("%w. Look at ringkv log, or %s", err, p.replan)
+		return fmt.Errorf("%w. Either all keys were changed, or none: look at ringkv log, or %s", err, p.replan)
 	case err != nil:
 		return fmt.Errorf("nothing was changed: %w", err)
 	case len(conflicts) == 0:
@@ -136,15 +144,19 @@ func (p *plan[K]) commitAtomically(ctx context.Context) error {
 
 func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
+	unknown := 0
 	_, err := p.steps.Print(ctx, p.out, "", keyByKeyConcurrency,
 		func(ctx context.Context, s *step[K]) (line string, err error) {
 			whyNot, err := p.writeKey(ctx, s)
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			if errors.Is(err, client.ErrUnknown) {
+				unknown++
+			}
 			if err != nil {
 				return "", fmt.Errorf("%s: %w", printable(s.Key), err)
 			}
 			_ = bar.Add(1) // fails only if the terminal is gone
-			p.mu.Lock()
-			defer p.mu.Unlock()
 			if whyNot == "" {
 				p.done++
 				return "", nil
@@ -153,8 +165,11 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 			return staysLine(s.Key, whyNot), nil
 		})
 	if _ = bar.Finish(); err != nil {
-		return fmt.Errorf("stopped when %d of %s were changed: %w. %s",
-			p.done, count(p.todo, "key"), err, p.resume)
+		more := ""
+		if unknown > 0 {
+			more = fmt.Sprintf(", and perhaps up to %d more", unknown)
+		}
+		return fmt.Errorf("stopped when %d of %s were changed%s: %w. %s", p.done, count(p.todo, "key"), more, err, p.resume)
 	}
 	return p.printOutcome()
 }

@@ -36,7 +36,9 @@ func listReaders(ctx context.Context, c call) error {
 		return err
 	}
 	if len(page.Readers) == 0 && len(page.Silent) == 0 {
-		if c.isMissing(ctx) {
+		if missing := c.isMissing(ctx); missing && c.gateway.LeftOut() != "" {
+			return allInConsul(c.gateway.LeftOut())
+		} else if missing {
 			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
 				c.leadingSlashAdvice(), c.folderAdvice())
 		}

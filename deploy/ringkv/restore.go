@@ -177,13 +177,16 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)
 	}
-	return i.report(ctx, r.out)
+	if err = i.report(ctx, r.out); err == nil && i.locked.n > 0 && i.locked.first == r.only {
+		return &settings.Exit{Status: 1} // that very key was asked for
+	}
+	return err
 }
 
 // restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own
 // table, or has never moved a folder. If it fails there, the keys are counted as skipped.
 func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) {
-	table := folderTable{1, folders}
+	table := folderTable{Format: 1, Folders: folders}
 	present, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
 	if err != nil { // the token may be for one folder
 		hint("can't restore which folders were adopted: get %s: %v", record.FoldersKey, err)
@@ -192,8 +195,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 	here, then := present.owners(), table.owners()
 	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
 	changes := func(name string) bool {
-		return here.of(name).In == "consul" && then.of(name).In == "ringkv" &&
-			!strings.HasPrefix(name, record.ReservedPrefix) && !strings.HasPrefix(name, "ringkv/")
+		return here.of(name).In == "consul" && then.of(name).In == "ringkv"
 	}
 	all := slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(then))
 	slices.Sort(all)

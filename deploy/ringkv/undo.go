@@ -187,7 +187,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
-		Tag: is.tag, replaces: is.size, skip: do == "leave alone", action: do, reason: why, values: text}, nil
+		Tag: is.tag, replaces: is.size, skip: do == "leave alone", endsLock: do == "delete" && ch.Is.Session != "",
+		action: do, reason: why, values: text}, nil
 }
 
 // restoreKey is the plan's writeKey.
@@ -197,14 +198,19 @@ func (u *undoRun) restoreKey(ctx context.Context, s *step[change]) (whyNot strin
 	if s.Tag == "" {
 		r.Header = http.Header{"If-None-Match": {"*"}}
 	}
+	uncertain := false
 	err = u.gateway.Retry(ctx, func() (bool, error) {
 		_, err := u.gateway.FetchJSON(context.WithoutCancel(ctx), r, new(client.Answer))
+		f, failed := errors.AsType[*client.Failure](err)
+		uncertain = uncertain || !failed || !f.NoEffect
 		return false, err
 	})
 	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "precondition_failed" {
 		return u.explainConflict(ctx, s.Item.Was, f.Present), nil
 	} else if ok && f.Answer.Error == "conflict" {
 		return "its ttl is over", nil
+	} else if err != nil && uncertain {
+		return "", fmt.Errorf("%w. The cause: %w", client.ErrUnknown, err)
 	}
 	return "", err
 }

@@ -21,7 +21,12 @@ func (r *Router) NoteLeftOut(w http.ResponseWriter, req *http.Request, prefix st
 		return false, nil
 	}
 	moving, pinned, err := r.InConsul(req.Context(), prefix)
-	names := slices.Concat(moving, pinned)
+	SetLeftOut(w, slices.Concat(moving, pinned))
+	return len(moving) > 0, err
+}
+
+// SetLeftOut sets InConsulHeader, unless there are no names. It overwrites them.
+func SetLeftOut(w http.ResponseWriter, names []string) {
 	if len(names) > maxLeftOut {
 		names = append(names[:maxLeftOut], "...")
 	}
@@ -33,5 +38,4 @@ func (r *Router) NoteLeftOut(w http.ResponseWriter, req *http.Request, prefix st
 	if len(names) > 0 {
 		w.Header().Set(InConsulHeader, strings.Join(names, ","))
 	}
-	return len(moving) > 0, err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 
 	"ringkv/gateway/record"
 )
@@ -27,6 +28,7 @@ type Reader struct {
 
 	inLines, inArrays ambiguity
 	last              evidence // what the last object has shown
+	held              bool     // the last object is an entry of Consul's API whose lock is held
 
 	at       int  // how many bytes of the next object split has scanned
 	quoted   bool // split is inside a string
@@ -94,7 +96,11 @@ func (r *Reader) scan() []byte {
 	return r.in.Bytes()
 }
 
+// sessionMember can't match within a string, where the quotes would be escaped.
+var sessionMember = regexp.MustCompile(`"Session"\s*:\s*"[^"]`)
+
 func (r *Reader) parse(object []byte) (record.Record, error) {
+	r.held = false
 	form := &r.inLines
 	if object[0] != '{' && (isUTF16(object) || bytes.HasPrefix(object, []byte(gzipMagic))) {
 		return record.Record{}, errors.New("another file begins here, in UTF-16 or compressed: import the " +
@@ -111,7 +117,7 @@ func (r *Reader) parse(object []byte) (record.Record, error) {
 		return rec, nil
 	}
 	rec, found, err := parseAny(object, r.array)
-	r.last = found
+	r.last, r.held = found, r.array && err == nil && sessionMember.Match(object)
 	form.add(found, r.line)
 	return rec, err
 }

@@ -23,6 +23,10 @@ type Survey struct {
 	// one decodes to readable text, which a random secret doesn't.
 	PossiblyBase64, LikelyBase64 bool
 
+	// Held counts the entries of Consul's API that name a session, and HeldKey is the last of them.
+	Held    int
+	HeldKey string
+
 	seeds [2]maphash.Seed
 	last  map[[2]uint64]int // by the hash of a key, its last index; nil if no key is there twice
 }
@@ -42,6 +46,9 @@ func NewSurvey(open func() *Reader, check func(*record.Record) error) *Survey {
 		} else if err == nil {
 			if file.last == textLine {
 				base64.add(rec)
+			}
+			if file.held {
+				s.Held, s.HeldKey = s.Held+1, rec.Key
 			}
 			err = check(&rec)
 		}

@@ -57,6 +57,11 @@ func TestOwnersOfFolders(t *testing.T) {
 
 	m.Kill(t, "g3")
 	m.Forget("g3")
+	m.Kill(t, m.Nodes()...)
+	offline := "export -data " + m.NodeData("n1") + "," + m.NodeData("n2") + "," + m.NodeData("n3")
+	m.run(t, offline, 0, `"key":"app/a"`, "left out the old copies of keys that are in Consul: back/a", leftOut)
+	m.run(t, offline+" back/", 1, "doesn't see the keys that are in Consul")
+	m.run(t, offline+" -incomplete back/", 0, `"key":"back/a"`, "may be old")
 	m.loseAllNodes(t)
 	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 501})
 	m.expect(t, m.Address(t, "n1"), question{"", "PUT /v1/kv/web/a", 501})

@@ -5,6 +5,8 @@ package processes
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -54,6 +56,21 @@ func TestUndoKnowsMoreThanValues(t *testing.T) {
 		run(0, "1 of 1 key changed", "undo", "-yes", "-to", withTTL, "ttl/")
 		send(t, "PUT", "/v1/kv/ttl/k", "v")
 		run(0, `"v" (no ttl)`, "diff", "-since", withTTL, "ttl/")
+	})
+
+	t.Run("a held lock", func(t *testing.T) {
+		run, then, dir, place := c.commandRunner(t), now(), t.TempDir(), t.TempDir()
+		send(t, "PUT", "/v1/kv/held/l?acquire="+newSession(t, c.Consul.Client, api.SessionBehaviorRelease), "v")
+		list, file := c.client.Do(t.Context(), "GET", c.Address(t, "g1"), "/v1/kv/held/?recurse", nil), filepath.Join(dir, "list")
+		if err := os.WriteFile(file, []byte(list.Text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		run(0, "no session's end will delete held/l", "import", file)
+		run(0, "whole", "backup", place)
+		run(0, "belongs to a lock", "restore", "-replace", "-only", "held/", place)
+		run(1, "belongs to a lock", "restore", "-replace", "-only", "held/l", place)
+		run(1, "ends the lock of held/l", "apply", "-dry-run", "-delete", "-include-locked", dir, "held/")
+		run(0, "ends the lock of held/l", "undo", "-yes", "-include-locked", "-to", then, "held/")
 	})
 
 	t.Run("odd names", func(t *testing.T) {

@@ -30,8 +30,15 @@ func (c *Client) LeftOut() string {
 	names := strings.Split(*list, ",")
 	for i, name := range names {
 		if decoded, err := url.PathUnescape(name); err == nil {
-			name = decoded
+			names[i] = decoded
 		}
+	}
+	return NameFolders(names)
+}
+
+// NameFolders returns the entries of such a list as printable text. It overwrites them.
+func NameFolders(names []string) string {
+	for i, name := range names {
 		if names[i] = output.Printable(name); name == "*" {
 			names[i] = "all folders that are not adopted"
 		}

@@ -21,7 +21,7 @@ type OneStep struct {
 }
 
 // ErrUnknown says that a OneStep may have taken effect, or may yet.
-var ErrUnknown = errors.New("the outcome is unknown: either all keys were changed, or none")
+var ErrUnknown = errors.New("the outcome is unknown")
 
 func (s OneStep) request() Request {
 	query := url.Values{}

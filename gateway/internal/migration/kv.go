@@ -23,7 +23,8 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		return err
 	} else if err := m.checkPins(r.Context(), key); err != nil {
 		return err
-	} else if m.idle() && !m.needsLease() {
+	}
+	if m.notePins(w, r, key); m.idle() && !m.needsLease() {
 		return local(w, r)
 	}
 	query, s, k := r.URL.Query(), span{name: key}, writing

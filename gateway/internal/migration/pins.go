@@ -3,9 +3,12 @@ package migration
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"time"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 )
@@ -52,6 +55,22 @@ func (m *Migration) pinsBelow(prefix string) []string {
 		pins = slices.Concat(pins, without(t.Pins, pins))
 	}
 	return pins.Below(prefix)
+}
+
+// notePins has a list name the pins whose keys it lacks. It is for lists with pages, as from ringkv ls: Consul's own
+// clients wouldn't look at the header.
+func (m *Migration) notePins(w http.ResponseWriter, r *http.Request, prefix string) {
+	if r.Method != http.MethodGet || !strings.Contains(r.URL.RawQuery, "per_page=") {
+		return
+	}
+	l := m.last.Load()
+	pins := slices.DeleteFunc(m.pinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
+		start, _, _ := strings.Cut(pin, "*")
+		return l != nil && !l.locate([]span{{max(start, prefix), true}}).ringkv
+	})
+	if len(pins) > 0 && m.Router.May(r, access.Read, prefix) == nil {
+		httpapi.SetLeftOut(w, pins)
+	}
 }
 
 // checkOthersPins refuses a move that has left keys out because of another gateway's pin. That ends with its gateway,

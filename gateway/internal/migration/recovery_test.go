@@ -415,6 +415,7 @@ func TestResponsesNameWhatTheyLeaveOut(t *testing.T) {
 		g := w.gateway("mix/r/,mix/c/,mix/d e/")
 		g.ok("POST /folders?to=ringkv&folder=mix/r/")
 		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/,locks/",
+			"GET /v1/kv/?keys&per_page=9": "locks/", "GET /v1/kv/mix/?keys&per_page=9": "",
 			"GET /du?prefix=mix/c":       "mix/c/",
 			"GET /export?prefix=mix/c/x": "mix/c/x", "GET /export?prefix=mix/r/": "", "GET /du?prefix=app/": ""} {
 			if got := g.ok(line).Header().Get(httpapi.InConsulHeader); got != want {

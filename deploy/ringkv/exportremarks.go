@@ -1,0 +1,40 @@
+package main
+
+import "ringkv/gateway/keyfile"
+
+// exportRemarks collect the keys of an export or a backup that aren't what they seem.
+type exportRemarks struct {
+	table     folderTable
+	ephemeral someKeys // keys that have to end with their sessions
+	shadowed  someKeys // keys of which clients of Consul's API see Consul's value
+}
+
+func (r *exportRemarks) add(key string, endsWithSession bool) {
+	if endsWithSession {
+		r.ephemeral.add(1, key)
+	} else if r.table.isPinned(key) {
+		r.shadowed.add(1, key)
+	}
+}
+
+// addLine is add for a line of an export, which as a rule needn't be parsed.
+func (r *exportRemarks) addLine(line []byte, holder keyfile.Holder) {
+	if holder.EndsWithSession || len(r.table.Pins) > 0 {
+		rec, _ := keyfile.ParseLine(line) // without its name, the key still counts
+		r.add(rec.Key, holder.EndsWithSession)
+	}
+}
+
+func (r *exportRemarks) print() {
+	if r.ephemeral.n > 0 {
+		hint("an import would make permanent what has to end with its session: %s. ringkv backup leaves "+
+			"such keys out", r.ephemeral)
+	}
+	r.printShadowed()
+}
+
+func (r *exportRemarks) printShadowed() {
+	if r.shadowed.n > 0 {
+		hint("this includes what ringkv has under names that are, or may be, Consul's: %s. Those values may be old", r.shadowed)
+	}
+}
