@@ -113,11 +113,12 @@ func (f lockFilter) freed(p *consul.KVPair) bool {
 // creates it, which no client has a reason to do. That mark needs no note, and outlasts a mover that dies.
 func isMoversLock(p *consul.KVPair) bool { return p.LockIndex == 2 && p.CreateIndex == p.ModifyIndex }
 
-// checkOldHolder refuses to replace a lock that a client of Consul itself has acquired since the adoption.
+// checkOldHolder refuses to replace a lock that a client of Consul itself has acquired since the adoption, or
+// that an adoption without a copy has left there.
 func (v *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
 	_, entry, _ := v.layout.owners.of(rec.Key)
 	if old == nil || old.Session == "" || strings.EqualFold(old.Session, rec.Holder()) ||
-		old.ModifyIndex <= entry.ConsulIndex || isMoversLock(old) {
+		old.ModifyIndex <= entry.ConsulIndex && !entry.NoCopy || isMoversLock(old) {
 		return nil
 	}
 	var found []struct{ Name, Node string }

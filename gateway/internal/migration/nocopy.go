@@ -85,7 +85,7 @@ func (v *mover) declare(t *table) (changed bool) {
 	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
 		if strings.HasPrefix(folder, v.Folder) && present.In != v.To &&
 			(present.In != inRingkv || v.isEmpty && inAny(v.Folders, folder)) {
-			next.NoCopy = present.In == inConsul
+			next.NoCopy = v.To == inRingkv && (present.In == inConsul || present.NoCopy)
 			return next
 		}
 		return present

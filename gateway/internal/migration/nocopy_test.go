@@ -23,6 +23,7 @@ func TestAnAdoptionWithoutACopyGivesALockNoSecondHolder(t *testing.T) {
 		a.ok(adopt+"&include-locked&plan", `"left_in_consul": 2`)
 		a.ok(adopt + "&include-locked")
 		b.wantValue("app/a", "")
+		a.want(releaseApp+"&replace", http.StatusConflict, first, "app/l")
 	})
 	withApp(t, func(w *world, a, _ *gateway) {
 		w.consul.filters = true
@@ -71,5 +72,17 @@ func TestAReleaseDeletesNoLockOfADirectClient(t *testing.T) {
 		a.ok(adoptApp)
 		w.consul.put(consul.KVPair{Key: "app/l", Session: first})
 		a.want(releaseApp, http.StatusConflict, first, "app/l")
+	})
+}
+
+func TestWhatWasLeftInConsulIsProtectedAfterTheLossOfAllNodes(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("only copy", "app/a")
+		g := w.gateway("*")
+		g.ok(adoptApp + "&no-copy")
+		g.stop()
+		g = w.afterLoss().gateway("*")
+		g.ok(adoptApp+"&no-copy", `"already": false`)
+		g.want(releaseApp, http.StatusConflict, "app/a", "-replace")
 	})
 }
