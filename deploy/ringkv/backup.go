@@ -154,9 +154,9 @@ func (b *backupRun) run(ctx context.Context) error {
 		hint("keeping %s, which is more than twice as large as this backup, in keys or bytes. If the cluster has "+
 			"lost keys, restore it. Otherwise delete it", name)
 	}
-	if pruned.Predecessor != "" {
-		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", pruned.Predecessor,
-			b.note.First.AddDate(0, 0, b.keepDays).Format(time.DateOnly))
+	for _, kept := range pruned.Kept {
+		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", kept.Name,
+			kept.Until.Format(time.DateOnly))
 	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)

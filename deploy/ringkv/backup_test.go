@@ -282,7 +282,10 @@ func TestNoErrorRepeatsAPrivateKey(t *testing.T) {
 func TestNoErrorRepeatsAPasswordOrAToken(t *testing.T) {
 	const secret = "4a1b2c3d-0000-4000-8000-00000000beef"
 	t.Setenv("RINGKV_GATEWAY", startNode(t))
+	t.Setenv("CONSUL_CLIENT_CERT", "cert.pem")
+	t.Setenv("CONSUL_CLIENT_KEY", "-----BEGIN PRIVATE KEY-----"+secret)
 	for _, tt := range []struct{ args, tokenFile, says string }{
+		{"get -gateway https://127.0.0.1:1 a", "", "name its file"},
 		{"get -gateway http://u:%zz" + secret + "@127.0.0.1:1 a", "", "Percent-encode"},
 		{"put a @" + secret, "", "no such file"},
 		{"import AGE-SECRET-KEY-1" + secret, "", "has a private key"},

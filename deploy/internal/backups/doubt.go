@@ -18,8 +18,6 @@ const (
 	maxDateAhead = time.Hour
 	// maxCounted bounds the bytes that are read to count the keys of backups without a label.
 	maxCounted = 16 << 20
-	// maxDamaged is how many damaged backups a search for a whole one reads before it gives up.
-	maxDamaged = 5
 	// doubtTimeout bounds the reads for Doubts, which keep a restore waiting. Names and sizes count in any case.
 	doubtTimeout = 10 * time.Second
 )
@@ -72,7 +70,7 @@ func (inv *inventory) keysOf(ctx context.Context, b *backup) int {
 	if b.label, err = readLabel(ctx, inv.from.Place, b.name); err != nil {
 		inv.noteFailure(&readError{Source{Place: inv.from.Place, Name: b.name}, err})
 	} else if b.label.keys > 0 {
-		b.keys, b.isDamaged = b.label.keys, b.label.size > b.size
+		b.keys, b.isDamaged = b.label.keys, b.label.size != b.size
 	} else if inv.counted+b.size <= maxCounted {
 		inv.counted += b.size
 		inv.parse(ctx, b)
@@ -89,21 +87,23 @@ func (inv *inventory) parse(ctx context.Context, b *backup) {
 	b.isParsed, b.keys, b.cluster = true, cmp.Or(found.Keys, b.keys), found.About.Cluster
 	if _, unread := errors.AsType[*readError](err); unread {
 		inv.noteFailure(err)
+		b.isDamaged = errors.Is(err, fs.ErrNotExist)
+	} else {
+		b.isDamaged = err != nil && !errors.Is(err, errNoIdentity) && !errors.Is(err, errWrongIdentity)
 	}
-	_, b.isDamaged = errors.AsType[*damageError](err)
 }
 
 // lastWhole returns the index of the newest backup before end that matches and isn't known to be damaged. If all
 // that match are damaged, it returns the newest of them. It returns -1 if none matches.
 func (inv *inventory) lastWhole(ctx context.Context, end int, matches func(*backup) bool) int {
-	newest, damaged := -1, 0
-	for i := end - 1; i >= 0 && damaged < maxDamaged; i-- {
+	newest := -1
+	for i := end - 1; i >= 0; i-- {
 		if b := inv.all[i]; matches(b) {
 			inv.keysOf(ctx, b)
 			if inv.parse(ctx, b); !b.isDamaged {
 				return i
 			}
-			newest, damaged = max(newest, i), damaged+1
+			newest = max(newest, i)
 		}
 	}
 	return newest

@@ -109,3 +109,21 @@ func TestABackupThatCannotBeReadJustNowIsNotDeleted(t *testing.T) {
 	l.in.readErr = fs.ErrPermission
 	l.wantKept(newest)
 }
+
+func TestNoNumberOfBadFilesDisplacesAWholeBackup(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		good := l.add(30, 30, 300)
+		file := l.in.files[good]
+		bad := [][]byte{file[:1500], append(slices.Clone(file), "junk"...), []byte(strings.Repeat(twoKeys, 20_000))}
+		for i := range 9 {
+			l.in.files[nameAt(noon.AddDate(0, 0, i-20), l.to != nil)] = bad[i%len(bad)]
+		}
+		l.wantKept(good, l.add(0, 30, 1))
+	})
+}
+
+func TestAPredecessorOutlastsASecondLoss(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		l.wantKept(l.add(9, 9, 300), l.add(1, 1, 200), l.add(0, 0, 200))
+	})
+}

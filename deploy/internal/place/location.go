@@ -60,13 +60,22 @@ var otherMeanings = []struct {
 	{stray.MatchString, "has white space at an end, or a control character", "Remove that"},
 	{matches(`^-$`), "stands for standard input or output", "For those, use ringkv export and ringkv import"},
 	{matches(`^~`), "begins with a ~ that no shell has expanded", "Write the whole path"},
-	{matches("^([-\"'`|<>]|%\\w+%)|" + unresolved), "has quotes, a variable or other syntax that no " +
-		"shell has resolved", "Write the path itself"},
+	{isUnresolved, "has quotes, a variable or other syntax that no shell has resolved", "Write the path itself"},
 	{isRemote, "looks like another machine or a storage service", remoteAdvice},
 	{fileName.MatchString, "is named like a file", "Name a folder: each backup is a new file in it"},
 }
 
 func matches(pattern string) func(string) bool { return regexp.MustCompile(pattern).MatchString }
+
+// isUnresolved looks at the beginning of a path, and at the folders that it would create.
+func isUnresolved(location string) bool {
+	for path := filepath.Clean(location); path != filepath.Dir(path) && !isDir(path); path = filepath.Dir(path) {
+		if matches(unresolved)(filepath.Base(path)) {
+			return true
+		}
+	}
+	return matches(`^([-"'|<>]|%\w+%)|^[^/]*(` + unresolved + ")")(location)
+}
 
 var isServiceAddress = matches(`^(\\\\|s3//|([^/]*\.)?s3\.[^/]+\.[a-z]+(/|$)|` +
 	`[^/]*\.(amazonaws\.com|googleapis\.com|windows\.net|cloudflarestorage\.com|digitaloceanspaces\.com)(/|$))`)

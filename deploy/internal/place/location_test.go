@@ -27,11 +27,11 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 	if _, err := Open("//no-such-server/share", false); !strings.Contains(fmt.Sprint(err), "another machine") {
 		t.Errorf("a share: %v", err)
 	}
-	if err := os.MkdirAll("host:/srv", 0o700); err != nil {
+	if err := errors.Join(os.MkdirAll("host:/srv", 0o700), os.MkdirAll("d/e$f", 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for _, location := range []string{"host:/srv", "backups", ".", "../x:y", "a/b:c", "/var/a:b", "/" + t.TempDir(),
-		"2026-12-24T14:05:00+01:00", "before-14:05", "kv.example.com", "s3-copies", "prod@2026", "a b", "x.gz/"} {
+		"2026-12-24T14:05:00+01:00", "before-14:05", "kv.example.com", "s3-copies", "prod@2026", "a b", "x.gz/", "d/e$f/2026"} {
 		if p, err := Open(location, false); err != nil || p != folder(location) {
 			t.Errorf("Open(%q) = %v, %v", location, p, err)
 		}
