@@ -52,7 +52,7 @@ type step[K any] struct {
 	replaces int64  // the size of that value
 	skip     bool   // the change is needed, but not possible
 	spared   bool   // the key is left to its session; without skip, that is no failure
-	endsLock bool   // it deletes a key that a session holds
+	endsLock bool   // the step deletes a key that a session holds
 
 	action, reason, values string // the columns of its row
 }

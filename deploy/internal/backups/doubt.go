@@ -24,7 +24,7 @@ const (
 
 // An inventory has the backups of a place, and reads what it needs of each, once.
 type inventory struct {
-	from    Source    // its name doesn't count
+	from    Source    // the place and the private keys; Name is ignored
 	all     []*backup // oldest first
 	counted int64     // see maxCounted
 	err     error     // the first failure of a read that may succeed another time

@@ -17,7 +17,7 @@ import (
 type label struct {
 	firstBackup int64 // Manifest.FirstBackup in Unix seconds, or 0. It tells clusters apart
 	keys        int
-	size        int64 // of the whole file
+	size        int64 // bytes of the whole file
 }
 
 const (
