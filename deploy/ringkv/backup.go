@@ -94,7 +94,6 @@ type backupRun struct {
 	keepDays   int // 0 keeps all
 
 	isFirst      bool // the cluster knows of no backup, as after it was lost and founded again
-	about        backups.Manifest
 	note         backupNote
 	remarks      exportRemarks
 	notOneMoment string // why the keys are not of one moment; empty if they are
@@ -146,7 +145,7 @@ func (b *backupRun) run(ctx context.Context) error {
 			now.Sub(here).Round(time.Second))
 		now = here
 	}
-	pruned, err := backups.Prune(ctx, backups.Source{Place: b.place, Name: b.note.Name}, b.about, now, b.keepDays)
+	pruned, err := backups.Prune(ctx, backups.Source{Place: b.place, Name: b.note.Name}, now, b.keepDays)
 	if pruned.Deleted > 0 {
 		hint("deleted %s", count(pruned.Deleted, "older backup"))
 	}
@@ -155,7 +154,7 @@ func (b *backupRun) run(ctx context.Context) error {
 			"lost keys, restore it. Otherwise delete it", name)
 	}
 	for _, kept := range pruned.Kept {
-		hint("keeping %s until %s: it is the last backup of the cluster that used this place before", kept.Name,
+		hint("keeping %s until %s: it may be the last good backup of a cluster that used this place before", kept.Name,
 			kept.Until.Format(time.DateOnly))
 	}
 	if err != nil {
@@ -194,9 +193,9 @@ func (b *backupRun) save(ctx context.Context) error {
 	if b.note.Keys, b.note.InConsul = draft.Keys(), b.gateway.LeftOut() != ""; b.isFirst {
 		b.note.First = b.note.Time
 	}
-	b.about = backups.Manifest{Cluster: clusterID(ctx, b.gateway), Time: b.note.Time, NotOneMoment: b.notOneMoment,
+	about := backups.Manifest{Cluster: clusterID(ctx, b.gateway), Time: b.note.Time, NotOneMoment: b.notOneMoment,
 		InConsul: b.gateway.LeftOut(), Folders: after.Folders, FirstBackup: b.note.First}
-	b.note.Name, err = draft.Publish(ctx, b.place, b.about)
+	b.note.Name, err = draft.Publish(ctx, b.place, about)
 	return err
 }
 

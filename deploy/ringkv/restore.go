@@ -122,7 +122,7 @@ func (r *restoreRun) checkSelection() error {
 // remark says what is missing or doubtful. about is zero if the backup couldn't be read.
 func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
 	if r.newest {
-		for _, doubt := range backups.Doubts(ctx, r.from, about, time.Now()) {
+		for _, doubt := range backups.Doubts(ctx, r.from, time.Now()) {
 			hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
 		}
 	}

@@ -272,7 +272,7 @@ func TestPrune(t *testing.T) {
 		for i, at := range strings.Fields(tt.deleted) {
 			in.files[name(at)+[]string{".age", ""}[i%2]] = nil
 		}
-		p, err := Prune(t.Context(), Source{Place: in, Name: name("24T1200")}, Manifest{}, noon.In(time.FixedZone("", 13*3600)), tt.days)
+		p, err := Prune(t.Context(), Source{Place: in, Name: name("24T1200")}, noon.In(time.FixedZone("", 13*3600)), tt.days)
 		n, got := p.Deleted, slices.Sorted(maps.Keys(in.files))
 		if slices.Sort(want); err != nil || n != len(strings.Fields(tt.deleted)) || !slices.Equal(got, want) {
 			t.Errorf("%d days: deleted %d (%v), and kept %q, want %q", tt.days, n, err, got, want)

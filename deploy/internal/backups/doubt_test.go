@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -13,11 +14,11 @@ import (
 
 // A timeline makes backups of different days in one place.
 type timeline struct {
-	t      *testing.T
-	in     *memory
-	to     Recipients
-	newest Source
-	about  Manifest // that of the newest
+	t       *testing.T
+	in      *memory
+	to      Recipients
+	newest  Source
+	cluster string // the ID in the next backups; empty as from a gateway of release 0.4
 }
 
 // eachTimeline runs a test with plain backups, and with encrypted ones whose private key it lacks.
@@ -27,6 +28,9 @@ func eachTimeline(t *testing.T, test func(*testing.T, *timeline)) {
 		t.Run(name, func(t *testing.T) { test(t, &timeline{t: t, in: newMemory(), to: to}) })
 	}
 }
+
+// forgotten stands for the age of a first backup that the cluster no longer knows.
+const forgotten = -1
 
 // add makes a backup some days ago, of a cluster whose first one was firstAgo days ago. One value fills most of each
 // file, so sizes tell nothing.
@@ -41,9 +45,12 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 	for i := 0; i < keys && err == nil; i++ {
 		err, value = draft.Add(fmt.Appendf(nil, `{"key":"%04d","value":"-%x"}`+"\n", i, value)), nil
 	}
-	l.about = Manifest{Time: noon.AddDate(0, 0, -ago), FirstBackup: noon.AddDate(0, 0, -firstAgo), Keys: keys}
+	about := Manifest{Cluster: l.cluster, Time: noon.AddDate(0, 0, -ago)}
+	if firstAgo != forgotten {
+		about.FirstBackup = noon.AddDate(0, 0, -firstAgo)
+	}
 	if err == nil {
-		name, err = draft.Publish(l.t.Context(), l.in, l.about)
+		name, err = draft.Publish(l.t.Context(), l.in, about)
 	}
 	if err != nil {
 		l.t.Fatal(err)
@@ -54,7 +61,7 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 
 func (l *timeline) wantKept(names ...string) {
 	l.t.Helper()
-	_, err := Prune(l.t.Context(), l.newest, l.about, noon, 7)
+	_, err := Prune(l.t.Context(), l.newest, noon, 7)
 	if got := slices.Sorted(maps.Keys(l.in.files)); err != nil || !slices.Equal(got, names) {
 		l.t.Errorf("the place has %q (%v), want %q", got, err, names)
 	}
@@ -62,14 +69,13 @@ func (l *timeline) wantKept(names ...string) {
 
 func (l *timeline) wantDoubt(name string, want bool) {
 	l.t.Helper()
-	if got := fmt.Sprint(Doubts(l.t.Context(), l.newest, l.about, noon)); strings.Contains(got, name) != want {
+	if got := fmt.Sprint(Doubts(l.t.Context(), l.newest, noon)); strings.Contains(got, name) != want {
 		l.t.Errorf("the doubts are %s; want them to name %s: %t", got, name, want)
 	}
 }
 
 func TestTheLastWholeBackupWithManyMoreKeysStays(t *testing.T) {
 	eachTimeline(t, func(_ *testing.T, l *timeline) {
-		l.add(10, 10, 300)
 		good, cut, newest := l.add(9, 10, 300), l.add(8, 10, 300), l.add(0, 10, 1)
 		l.in.files[cut] = l.in.files[cut][:len(l.in.files[cut])-1]
 		l.wantDoubt(good, true)
@@ -77,16 +83,70 @@ func TestTheLastWholeBackupWithManyMoreKeysStays(t *testing.T) {
 	})
 }
 
+func TestOnlyAVerifiedBackupDisplacesAllEarlierOnes(t *testing.T) {
+	for _, keys := range []int{1, 300} { // as much larger ones, and as predecessors
+		eachTimeline(t, func(_ *testing.T, l *timeline) {
+			l.add(11, 11, 300)
+			earlier, good, rotten, newest := l.add(10, 11, 300), l.add(9, 11, 300), l.add(8, 11, 300), l.add(0, 0, keys)
+			if l.in.files[rotten][5000]++; l.to == nil {
+				l.wantKept(good, newest)
+			} else {
+				l.wantKept(earlier, good, rotten, newest)
+			}
+		})
+	}
+}
+
 func TestTheLastBackupOfAPredecessor(t *testing.T) {
 	for _, keys := range []int{9, 10, 11} {
 		eachTimeline(t, func(_ *testing.T, l *timeline) {
-			l.add(10, 10, keys)
-			last, newest := l.add(9, 10, keys), l.add(0, 6, 10) // the first one went to another place
+			last, second, newest := l.add(9, 10, keys), l.add(6, 7, 10), l.add(0, 7, 10)
 			l.wantDoubt(last, keys > 10)
-			l.wantKept(last, newest)
-			l.wantKept(l.add(0, 7, 10))
+			l.wantKept(last, second, newest)
+			first := l.add(7, 7, 10)
+			l.newest.Name = newest
+			l.wantKept(first, second, newest)
 		})
 	}
+}
+
+func TestAPredecessorStaysWhateverItsSuccessorKnowsOfItsFirstBackup(t *testing.T) {
+	for _, firstAgo := range []int{forgotten, 400} { // by release 0.4, or with a clock that was behind
+		l := &timeline{t: t, in: newMemory(), cluster: "lost"}
+		last := l.add(9, 9, 11)
+		l.cluster = "new"
+		l.add(400, 400, 10)
+		l.wantKept(last, l.add(0, firstAgo, 10))
+		l.wantDoubt(last, true)
+	}
+}
+
+func TestAPredecessorWithoutALabelOutlastsABackupByRelease04(t *testing.T) {
+	l := &timeline{t: t, in: newMemory(), cluster: "new"}
+	last, between := nameAt(noon.AddDate(0, 0, -9), false), nameAt(noon.AddDate(0, 0, -1), false)
+	l.in.files[last], l.in.files[between] = zip(twoKeys), zip(twoKeys)
+	l.wantKept(last, l.add(2, 2, 2), between, l.add(0, forgotten, 2))
+}
+
+// A lagging place doesn't list one of its files yet.
+type lagging struct {
+	*memory
+	missing string
+}
+
+func (p lagging) List(ctx context.Context, do func(string, int64)) error {
+	return p.memory.List(ctx, func(name string, size int64) {
+		if name != p.missing {
+			do(name, size)
+		}
+	})
+}
+
+func TestPruneBeforeTheNewBackupIsListed(t *testing.T) {
+	l := &timeline{t: t, in: newMemory()}
+	large, _, last, newest := l.add(10, 10, 300), l.add(9, 10, 1), l.add(8, 10, 1), l.add(0, 0, 1)
+	l.newest.Place = lagging{l.in, newest}
+	l.wantKept(large, last, newest)
 }
 
 func TestABackupOfTheSameClusterIsNoPredecessorWhateverItsDate(t *testing.T) {
@@ -102,7 +162,7 @@ func TestABackupThatCannotBeReadJustNowIsNotDeleted(t *testing.T) {
 	l.in.files[unread] = zip(twoKeys)
 	newest := l.add(0, 10, 1)
 	l.in.readErr = errors.New("connection reset")
-	_, err := Prune(t.Context(), l.newest, l.about, noon, 7)
+	_, err := Prune(t.Context(), l.newest, noon, 7)
 	if wantError(t, "Prune", err, "connection reset. No backup was deleted"); l.in.files[unread] == nil {
 		t.Error("it was deleted")
 	}

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"strings"
+	"time"
 
 	"filippo.io/age"
 
@@ -15,9 +17,31 @@ import (
 // A label is what retention has to know of a backup. It stands in the header of gzip or age, whose readers skip it. So
 // it takes neither a private key nor more than the file's first bytes. Backups of release 0.4 have none.
 type label struct {
-	firstBackup int64 // Manifest.FirstBackup in Unix seconds, or 0. It tells clusters apart
-	keys        int
-	size        int64 // bytes of the whole file
+	origin
+	keys int
+	size int64 // bytes of the whole file
+}
+
+// An origin tells clusters apart. Either field is 0 if release 0.4 was involved: its gateways have no cluster ID, and
+// its ringkv backup makes the cluster forget the time.
+type origin struct {
+	cluster     uint32 // a hash of Manifest.Cluster
+	firstBackup int64  // Manifest.FirstBackup in Unix seconds
+}
+
+func originOf(m Manifest) origin {
+	return origin{crc32.ChecksumIEEE([]byte(m.Cluster)), max(m.FirstBackup.Unix(), 0)}
+}
+
+// mayHaveMade reports whether a backup with that origin and time counts as one of this cluster.
+func (o origin) mayHaveMade(other origin, at time.Time) bool {
+	switch {
+	case o.cluster != 0 && other.cluster != 0:
+		return o.cluster == other.cluster
+	case o.firstBackup != 0 && other.firstBackup != 0:
+		return o.firstBackup == other.firstBackup
+	}
+	return at.Unix() >= o.firstBackup
 }
 
 const (
@@ -28,7 +52,7 @@ const (
 
 // String has the same length for all labels, so that one can replace another.
 func (l label) String() string {
-	return fmt.Sprintf("%s %019d %019d %019d", labelName, l.firstBackup, l.keys, l.size)
+	return fmt.Sprintf("%s %019d %019d %019d %08x", labelName, l.firstBackup, l.keys, l.size, l.cluster)
 }
 
 // gzipExtra returns the label as the Extra field of a gzip header.
@@ -66,7 +90,8 @@ func readLabel(ctx context.Context, in place.Place, name string) (label, error) 
 	start, err := io.ReadAll(io.LimitReader(file, labelEnd))
 	_, numbers, _ := bytes.Cut(start, []byte(labelName))
 	var l label
-	if _, invalid := fmt.Sscanf(string(numbers), " %19d %19d %19d", &l.firstBackup, &l.keys, &l.size); invalid != nil {
+	_, invalid := fmt.Sscanf(string(numbers), " %19d %19d %19d %8x", &l.firstBackup, &l.keys, &l.size, &l.cluster)
+	if invalid != nil {
 		return label{}, err
 	}
 	return l, err

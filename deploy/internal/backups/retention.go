@@ -15,41 +15,33 @@ type Pruned struct {
 	Kept    []Predecessor // those that are too old, too
 }
 
-// A Predecessor is the last backup of an earlier cluster.
+// A Predecessor is one of the last backups of an earlier cluster.
 type Predecessor struct {
 	Name  string
 	Until time.Time // when it may be deleted
 }
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
-// are older than a day to the first of each day, by UTC. newest is the backup that was just made, and about its manifest.
-// The age of an earlier cluster's last backup counts from its successor's first one.
-func Prune(ctx context.Context, newest Source, about Manifest, now time.Time, keepDays int) (p Pruned, err error) {
+// are older than a day to the first of each day, by UTC. newest is the backup that was just made.
+func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p Pruned, err error) {
 	inv, err := newInventory(ctx, newest)
 	if err != nil {
 		return p, err
 	}
 	old, at := expired(inv.all, now, keepDays), inv.indexOf(newest.Name)
 	if at < 0 { // the lists of some services lag
-		b := &backup{stored: stored{name: newest.Name, time: about.Time}}
-		inv.keysOf(ctx, b)
-		b.size, at, inv.all = b.label.size, len(inv.all), append(inv.all, b)
+		b := &backup{stored: stored{name: newest.Name, time: now}}
+		b.size, at, inv.all = inv.labelOf(ctx, b).size, len(inv.all), append(inv.all, b)
 	}
+	// As a rule, only the new backup and the old ones have to be opened.
+	made := inv.all[at]
 	var lastGood []*backup
-	for _, b := range slices.Backward(old) { // as a rule, no other backup has to be opened
-		if inv.isMuchLarger(ctx, b, inv.all[at]) {
-			lastGood = inv.larger(ctx, at)
-			break
-		}
+	if slices.ContainsFunc(old, func(b *backup) bool { return inv.isMuchLarger(ctx, b, made) }) {
+		lastGood = slices.Concat(inv.larger(ctx, made)...)
 	}
-	keptUntil := map[*backup]time.Time{}
-	for len(old) > 0 && now.Before(about.FirstBackup.AddDate(0, 0, keepDays)) { // a cluster may be lost twice in a row
-		b := inv.predecessor(ctx, about)
-		if b == nil || !keptUntil[b].IsZero() {
-			break
-		}
-		keptUntil[b] = about.FirstBackup.AddDate(0, 0, keepDays)
-		about = Manifest{Cluster: b.cluster, FirstBackup: time.Unix(b.label.firstBackup, 0).UTC()}
+	var keptUntil map[*backup]time.Time
+	if slices.ContainsFunc(old, func(b *backup) bool { return inv.labelOf(ctx, b).origin != inv.labelOf(ctx, made).origin }) {
+		keptUntil = inv.predecessors(ctx, made, keepDays)
 	}
 	if err := cmp.Or(ctx.Err(), inv.err); err != nil {
 		return p, fmt.Errorf("%w. No backup was deleted, since it might be the last good one", err)
@@ -57,7 +49,7 @@ func Prune(ctx context.Context, newest Source, about Manifest, now time.Time, ke
 	for _, b := range old {
 		if slices.Contains(lastGood, b) {
 			p.Spared = append(p.Spared, b.name)
-		} else if until, kept := keptUntil[b]; kept {
+		} else if until := keptUntil[b]; now.Before(until) {
 			p.Kept = append(p.Kept, Predecessor{b.name, until})
 		} else if err := newest.Place.Remove(ctx, b.name); err != nil {
 			return p, fmt.Errorf("delete %s in %s: %w", b.name, newest.Place, err)
@@ -66,6 +58,20 @@ func Prune(ctx context.Context, newest Source, about Manifest, now time.Time, ke
 		}
 	}
 	return p, nil
+}
+
+// predecessors returns the last backups of earlier clusters, and when each may be deleted. Their age counts from the
+// next backup of a later cluster, since the outage may have lasted longer than keepDays.
+func (inv *inventory) predecessors(ctx context.Context, newest *backup, keepDays int) map[*backup]time.Time {
+	until := map[*backup]time.Time{}
+	for _, s := range inv.byCluster(ctx, newest)[1:] {
+		later := inv.all[slices.Index(inv.all, s.backups[len(s.backups)-1])+1:]
+		next := later[slices.IndexFunc(later, func(b *backup) bool { return b.label != label{} || b == newest })]
+		for _, b := range inv.lastOf(ctx, s) {
+			until[b] = next.time.AddDate(0, 0, keepDays)
+		}
+	}
+	return until
 }
 
 // expired returns the backups that are too old to keep.

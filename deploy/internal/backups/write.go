@@ -112,7 +112,7 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 	}
 	size, err := d.file.Seek(0, io.SeekCurrent)
 	if err == nil {
-		err = d.setLabel(ctx, label{max(about.FirstBackup.Unix(), 0), d.keys, size})
+		err = d.setLabel(ctx, label{originOf(about), d.keys, size})
 	}
 	if err == nil {
 		_, err = io.Copy(d.fileSum, input.Track(ctx, d.file, size, nil))
