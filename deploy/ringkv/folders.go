@@ -62,7 +62,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			replace, includeLocked := flags.Bool("replace", false, replaceHelp[to]), new(bool)
 			if to == "ringkv" {
 				flags.BoolVar(includeLocked, "include-locked", false, "with -no-copy: move FOLDER although locks are held "+
-					"there in Consul. A second session can then acquire them in ringkv")
+					"there in Consul, or by their old copies in ringkv. They may then get another holder")
 			}
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
@@ -73,6 +73,8 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 				case !*all && !strings.HasSuffix(c.arg(), "/"): // an unset variable must not mean all keys
 					return &settings.UsageError{Problem: "name a folder with its slash, as in ringkv " + name +
 						" app/. For all keys, write ringkv " + name + " -all"}
+				case *includeLocked && !*noCopy:
+					return &settings.UsageError{Problem: "-include-locked is only for -no-copy: otherwise locks move with their holders"}
 				case *hold < time.Second || *hold > 5*time.Minute:
 					return &settings.UsageError{Problem: "-hold: want 1s to 5m"}
 				}

@@ -96,6 +96,7 @@ func TestAdoptAndRelease(t *testing.T) {
 		{args: "release -yes app", status: 2, says: "with its slash"},
 		{args: "adopt -all a/", status: 2, says: "leave out FOLDER"},
 		{args: "adopt a/ b/", status: 2, says: "unexpected argument"},
+		{args: "adopt -include-locked a/", status: 2, says: "only for -no-copy"},
 		{args: "adopt -hold 10ms a/", status: 2, says: "1s to 5m"},
 	} {
 		t.Run(tt.args, func(t *testing.T) {

@@ -358,6 +358,11 @@ func (d *drill) moveFolder(folder string) {
 func (d *drill) moving(folder string) drillCommand {
 	fromConsul := d.inConsul[folder]
 	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
+	if fromConsul {
+		delete(d.leftBehind, folder)
+	} else if d.leftBehind[folder] {
+		verb += " -replace"
+	}
 	return drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "has just|ttl",
 		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
 			if folderOf(key) == folder && found.exists() && d.inConsul[folder] == fromConsul {
@@ -455,19 +460,24 @@ func (d *drill) loseCluster() bool {
 // begins anew in ringkv.
 func (d *drill) settle(folder string) {
 	verb, keys := pick(d.rng, []string{"release", "adopt"}), drillKeys{}
-	if verb == "release" {
-		d.retry("Consul's copies", func(string) error {
-			pairs, _, err := d.Consul.Client.KV().List(folder, nil)
-			for _, p := range pairs {
-				keys[p.Key] = drillValue{Value: string(p.Value), Flags: p.Flags, Session: p.Session}
-			}
-			return err
-		})
+	d.retry("Consul's copies", func(string) error {
+		pairs, _, err := d.Consul.Client.KV().List(folder, nil)
+		for _, p := range pairs {
+			keys[p.Key] = drillValue{Value: string(p.Value), Flags: p.Flags, Session: p.Session}
+		}
+		return err
+	})
+	if d.lost[folder], d.moved[folder] = false, time.Now(); verb == "release" {
+		maps.Copy(d.keys, keys)
 	}
-	d.lost[folder], d.moved[folder] = false, time.Now()
-	maps.Copy(d.keys, keys)
 	d.carryOut(drillCommand{line: verb + " -no-copy -yes " + folder, moves: folder, effect: noEffect})
-	if d.events["folders that no backup had"]++; len(keys) == 0 {
+	if d.leftBehind[folder] = verb == "adopt" && len(keys) > 0; d.leftBehind[folder] {
+		d.carryOut(drillCommand{line: "release -yes " + folder, moves: folder, refusal: "-replace", effect: noEffect})
+		if d.inConsul[folder] {
+			d.t.Fatalf("release has dropped the only copies of %s unasked", folder)
+		}
+	}
+	if d.events["folders that no backup had"]++; verb == "adopt" || len(keys) == 0 {
 		d.fill(folder)
 		d.expectKeys()
 	}

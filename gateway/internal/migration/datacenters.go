@@ -98,8 +98,12 @@ func (c datacenterCheck) unanswered(err error) error {
 // check returns an error unless the keys are Consul's there, and otherwise the turn of their last switch.
 func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 	copied, err := c.readCopy(c.r.Context(), c.there)
-	if isDenied(err) {
-		return 0, nil // ringkv's own token is local to this datacenter
+	if isDenied(err) { // ringkv's own token is local to this datacenter
+		c.warnedOfToken.Do(func() {
+			c.Log.Warn("requests with ?dc= go to Consul unchecked, and may get old copies if ringkv runs there, too: give "+
+				"this gateway a global token", "datacenter", c.name(), "error", err)
+		})
+		return 0, nil
 	} else if err != nil {
 		return 0, c.unanswered(err)
 	}

@@ -126,6 +126,8 @@ type Migration struct {
 	renewing  singleflight.Group
 	refusedAt time.Time // when Consul last failed to renew the lease; guarded by renewing
 
+	warnedOfToken sync.Once // see datacenterCheck.check
+
 	dropping sync.Mutex // held while dropPins asks Consul
 	askedAt  time.Time  // when it last did
 

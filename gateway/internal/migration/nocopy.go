@@ -9,6 +9,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -45,10 +47,40 @@ func (v *mover) leaveBehind(ctx context.Context) (res result, _ error) {
 		return res, v.obstacle(refuse("the token can't read all keys of this folder in Consul, so locks may be held " +
 			"there: use a token that can, or add -include-locked"))
 	}
-	return res, nil
+	return res, v.checkRevivedLocks(ctx)
 }
 
-// checkLeftBehind refuses a release that would replace or delete such a key, whose value ringkv has never had.
+// checkRevivedLocks refuses the old copies that a release has left in ringkv with their holders. Those may have given
+// the locks up in Consul since, and wouldn't do so again.
+func (v *mover) checkRevivedLocks(ctx context.Context) error {
+	if v.endsLocks {
+		return nil
+	}
+	mem := v.Router.Values().Open()
+	defer mem.Close()
+	values := kv.NewFetcher(v.Store, consistent, mem)
+	hadLocks := func(key string) bool {
+		_, entry, _ := v.layout.owners.of(key)
+		return entry.isReleased() && entry.Locks != 0
+	}
+	for keys, err := range v.listed(ctx, v.layout, v.Folder, hadLocks, coordinator.ReadOptions{Values: true}) {
+		if err != nil {
+			return err
+		}
+		for rec, err := range values.Records(ctx, keys) {
+			if err == nil && rec.Holder() != "" {
+				err = v.obstacle(refuseKey("the lock %s would go back to the session %s, which held it at the release: "+
+					"leave out -no-copy, end that session, or add -include-locked", rec.Key, rec.Holder()))
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkLeftBehind refuses a release that would replace or delete a value which an adoption without a copy has hidden.
 func (v *mover) checkLeftBehind(theirs *consul.KVPair) error {
 	if _, entry, _ := v.layout.owners.of(theirs.Key); !entry.NoCopy || v.replaces || theirs.ModifyIndex > entry.ConsulIndex {
 		return nil
@@ -85,7 +117,7 @@ func (v *mover) declare(t *table) (changed bool) {
 	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
 		if strings.HasPrefix(folder, v.Folder) && present.In != v.To &&
 			(present.In != inRingkv || v.isEmpty && inAny(v.Folders, folder)) {
-			next.NoCopy = v.To == inRingkv && (present.In == inConsul || present.NoCopy)
+			next.NoCopy = v.To == inRingkv && (present.In == inConsul || present.NoCopy || present.hasLostNodes())
 			return next
 		}
 		return present

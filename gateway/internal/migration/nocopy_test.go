@@ -76,13 +76,28 @@ func TestAReleaseDeletesNoLockOfADirectClient(t *testing.T) {
 }
 
 func TestWhatWasLeftInConsulIsProtectedAfterTheLossOfAllNodes(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.inConsul("only copy", "app/a")
-		g := w.gateway("*")
-		g.ok(adoptApp + "&no-copy")
-		g.stop()
-		g = w.afterLoss().gateway("*")
-		g.ok(adoptApp+"&no-copy", `"already": false`)
-		g.want(releaseApp, http.StatusConflict, "app/a", "-replace")
+	for _, adopt := range []string{adoptApp, adoptApp + "&no-copy"} {
+		inWorld(t, func(w *world) {
+			w.inConsul("only copy", "app/a")
+			g := w.gateway("*")
+			g.ok(adopt)
+			g.stop()
+			g = w.afterLoss().gateway("*")
+			g.ok(adoptApp+"&no-copy", `"already": false`)
+			g.want(releaseApp, http.StatusConflict, "app/a", "-replace")
+			g.ok(releaseApp + "&replace")
+		})
+	}
+}
+
+func TestAnAdoptionWithoutACopyRevivesNoLock(t *testing.T) {
+	withApp(t, func(_ *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		a.ok("PUT /v1/kv/app/l?acquire="+first, "true")
+		a.ok(releaseApp)
+		a.ok("DELETE /v1/kv/app/l")
+		a.want(adoptApp+"&no-copy&plan", http.StatusConflict, "app/l", first)
+		a.want(adoptApp+"&no-copy", http.StatusConflict, "app/l", "-include-locked")
+		a.ok(adoptApp + "&no-copy&include-locked")
 	})
 }

@@ -72,7 +72,7 @@ type owner struct {
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index of an adopted folder at the switch. Later writes there are lost.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
-	// NoCopy says that the adoption has left values in Consul which ringkv has never had: see nocopy.go.
+	// NoCopy says that the adoption has left values in Consul which ringkv has never had, or has lost: see nocopy.go.
 	NoCopy bool `json:"no_copy,omitempty"`
 	// Release is the ID of the move that has copied the folder into Consul. Release 0.4 drops it.
 	Release string `json:"release,omitempty"`
@@ -85,6 +85,9 @@ type owner struct {
 }
 
 func (o owner) isReleased() bool { return o.In == inConsul && o.Turn > 0 }
+
+// hasLostNodes tells what owners.lose makes unknown from what a snapshot of Consul does, after which ringkv has its keys.
+func (o owner) hasLostNodes() bool { return o.In == unknown && o.ConsulIndex > 0 }
 
 // owners has entries by folder. A key belongs to the longest folder that contains it.
 type owners map[string]owner
