@@ -153,7 +153,7 @@ func TestGetPutLsRm(t *testing.T) {
 		s.expect(2, "", "with its unit", "put", "-ttl", "60", "k", "v")
 		s.expect(2, "", "write -- before it", "put", "k", "-Xmx1g")
 		s.expect(2, "", "write -- before it", "put", "k", "-----BEGIN KEY")
-		s.expect(2, "", `unexpected argument "words"`, "put", "k", "two", "words")
+		s.expect(2, "", "unexpected argument after VALUE", "put", "k", "two", "words")
 		s.expect(0, "@text", "", "get", "k")
 	})
 

@@ -150,6 +150,8 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, fmt.Errorf("%s: %w", c.name, err)
 	case len(named) == 0 && most > 0 && c.args[0] != '[':
 		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.argName(0), c.name)
+	case len(named) > most && c.name == "put": // the rest of a value may be a secret
+		return nil, errors.New("unexpected argument after VALUE: put a value with spaces in quotes")
 	case len(named) > most:
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}

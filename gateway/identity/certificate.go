@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,9 +33,15 @@ type Certificate struct {
 
 // LoadCertificate reads a certificate and its private key from PEM files.
 func LoadCertificate(certFile, keyFile string, log *slog.Logger) (*Certificate, error) {
+	if HasPrivateKey(certFile + keyFile) {
+		return nil, errors.New("name the file that has the private key, and not the key itself")
+	}
 	c := &Certificate{certFile: certFile, keyFile: keyFile, log: log}
 	return c, c.read()
 }
+
+// HasPrivateKey reports whether a text has a private key in PEM, so that no error may repeat it.
+func HasPrivateKey(text string) bool { return strings.Contains(text, "PRIVATE KEY-----") }
 
 // get is a tls.Config.GetCertificate. A handshake doesn't wait for a reload that another one does.
 func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -108,3 +108,10 @@ func TestWithoutACertificateClientsSeeTheProgramsOwn(t *testing.T) {
 		t.Error("a server without any key takes TLS")
 	}
 }
+
+func TestAKeyInPlaceOfItsFileIsNotRepeated(t *testing.T) {
+	_, err := LoadCertificate("cert.pem", "-----BEGIN EC PRIVATE KEY-----\nhunter2", slog.New(slog.DiscardHandler))
+	if err == nil || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("the error is %v", err)
+	}
+}

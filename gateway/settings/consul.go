@@ -56,7 +56,7 @@ type Consul struct {
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
 	c := &Consul{log: log, single: single, refused: map[string]string{}}
-	err := cmp.Or(checkTokenFile(), c.loadCertificate())
+	err := cmp.Or(checkAddress(), checkTokenFile(), CheckTLSVariables(), c.loadCertificate())
 	config := c.Config()
 	if err == nil {
 		c.Client, err = api.NewClient(config)
@@ -184,6 +184,28 @@ func checkTokenFile() error {
 	if _, err := os.Stat(name); err != nil && hasToken(name) && !strings.Contains(name, "/") {
 		return fmt.Errorf("%s has a token, and not the name of a file: set %s instead", api.HTTPTokenFileEnvName,
 			api.HTTPTokenEnvName)
+	}
+	return nil
+}
+
+// checkAddress refuses credentials in the agent's address. Consul's client would take them for a part of the host name,
+// and repeat them in each error.
+func checkAddress() error {
+	if hasCredentials(os.Getenv(api.HTTPAddrEnvName)) {
+		return fmt.Errorf("%s has a user or password: set them in %s instead", api.HTTPAddrEnvName, api.HTTPAuthEnvName)
+	}
+	return nil
+}
+
+// hasCredentials doesn't match an @ in the path of a socket or a proxy.
+var hasCredentials = regexp.MustCompile(`^(https?://)?[^/]*@`).MatchString
+
+// CheckTLSVariables refuses a private key in place of a file's name, which other errors would repeat.
+func CheckTLSVariables() error {
+	for _, name := range []string{api.HTTPClientKey, api.HTTPClientCert, api.HTTPCAFile, api.HTTPCAPath} {
+		if identity.HasPrivateKey(os.Getenv(name)) {
+			return fmt.Errorf("%s has a private key: name its file instead", name)
+		}
 	}
 	return nil
 }

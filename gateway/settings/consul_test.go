@@ -202,3 +202,19 @@ func TestClientToken(t *testing.T) {
 		}
 	}
 }
+
+func TestASecretInTheWrongVariableIsNotRepeated(t *testing.T) {
+	const key = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----"
+	ended, cancel := context.WithCancel(t.Context()) // so that no request is sent in any case
+	cancel()
+	for name, value := range map[string]string{"CONSUL_HTTP_ADDR": "http://u:hunter2@127.0.0.1:1",
+		"CONSUL_CLIENT_KEY": key, "CONSUL_CLIENT_CERT": key, "CONSUL_CACERT": key} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(name, value)
+			_, err := settings.NewConsul(ended, slog.New(slog.DiscardHandler), prometheus.NewRegistry(), false)
+			if err == nil || !strings.Contains(err.Error(), name+" has") || strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("the error is %v", err)
+			}
+		})
+	}
+}

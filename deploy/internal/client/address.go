@@ -191,8 +191,8 @@ func consulTLS() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if strings.Contains(os.Getenv(api.HTTPClientKey), "PRIVATE KEY-----") { // the next error would repeat it
-		return nil, fmt.Errorf("%s has a private key: name its file instead", api.HTTPClientKey)
+	if err := settings.CheckTLSVariables(); err != nil {
+		return nil, err
 	}
 	config, err := api.SetupTLSConfig(&api.TLSConfig{Address: os.Getenv(api.HTTPTLSServerName),
 		CAFile: os.Getenv(api.HTTPCAFile), CAPath: os.Getenv(api.HTTPCAPath),
