@@ -47,8 +47,9 @@ func (t folderTable) isPinned(key string) bool {
 
 // A folderOwner is the entry of one folder.
 type folderOwner struct {
-	In   string // ringkv, consul or unknown
-	Turn int    // 0 if the folder has never moved
+	In    string // ringkv, consul or unknown
+	Turn  int    // 0 if the folder has never moved
+	Since time.Time
 }
 
 type folderOwners map[string]folderOwner

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,18 +55,34 @@ func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 	}
 	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/log/", Key: c.arg(), Query: query})
 	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
-		err = &tooOldError{f.Since}
+		err = &tooOldError{f.Since, c.adoptedAt(ctx, f.Since)}
 	}
 	return resp, err
 }
 
+// adoptedAt names the folder that came from Consul at that time, "" if none did or the token may not know.
+func (c call) adoptedAt(ctx context.Context, t time.Time) string {
+	table, _ := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+	owners := table.owners()
+	maps.DeleteFunc(owners, func(_ string, o folderOwner) bool { return o.In != "ringkv" || !o.Since.Equal(t) })
+	if len(owners) == 0 {
+		return ""
+	}
+	return printable(cmp.Or(slices.Min(slices.Collect(maps.Keys(owners))), "*"))
+}
+
 // A tooOldError says that the requested time lies before the retained history.
 type tooOldError struct {
-	known time.Time // where the retained history begins
+	known   time.Time // where the retained history begins
+	adopted string    // the folder whose adoption is the reason, if any
 }
 
 func (e *tooOldError) Error() string {
-	return "the history of these keys doesn't reach that far back: name " + e.next() + " or a later time"
+	text := "the history of these keys doesn't reach that far back: name " + e.next() + " or a later time"
+	if e.adopted != "" {
+		text += ". That is when " + e.adopted + " was adopted or restored; other folders may reach further"
+	}
+	return text
 }
 
 // next returns the first full second of the retained history, in a form that -since and -to take.

@@ -99,7 +99,7 @@ func hintLeftOut(names string) {
 }
 
 func allInConsul(names string) error {
-	return fmt.Errorf("%w: %s. ringkv itself has none here. Use consul kv", errAllInConsul, names)
+	return fmt.Errorf("%w: %s. ringkv itself has none here. If the name is right, use consul kv", errAllInConsul, names)
 }
 
 // unchanged returns the message that nothing has changed since the requested time.

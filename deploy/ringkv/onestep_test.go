@@ -149,3 +149,37 @@ func TestAPlanThatGoesKeyByKeyCountsWhatIsUnknown(t *testing.T) {
 		}
 	}
 }
+
+// lostUndos is a gateway whose responses to the undo of one key never arrive.
+type lostUndos struct{ *stepper }
+
+func (g lostUndos) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodPost || r.ContentLength > 0 {
+		return g.stepper.RoundTrip(r)
+	}
+	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{})
+	return nil, io.ErrUnexpectedEOF
+}
+
+func TestAnUndoThatGoesKeyByKeyCountsWhatIsUnknown(t *testing.T) {
+	gateway := lostUndos{&stepper{fakeHistory: aDay()}}
+	_, _, err := playOver(t, gateway, undoCommand, "-yes", "-key-by-key", "-to", "1h", "app/db/")
+	if !strings.Contains(fmt.Sprint(err), "0 of 2 keys were changed, and perhaps up to 2 more") {
+		t.Errorf("undo says %v", err)
+	}
+}
+
+func TestAnUndoAcrossAnAdoptionNamesTheFolder(t *testing.T) {
+	const since = `"since":"2000-01-01T11:30:00.5Z"`
+	for entry, named := range map[string]bool{since: true, `"since":"1999-01-01T00:00:00Z"`: false} {
+		_, _, err := play(t, undoCommand, []string{"-to", "1h", "app/"}, func(r *http.Request, _ string) (int, io.Reader) {
+			if r.URL.Path == "/kv/"+record.FoldersKey {
+				return 200, strings.NewReader(`{"folders":{"app/db/":{"in":"ringkv",` + entry + `}}}`)
+			}
+			return 410, strings.NewReader(`{"error":"gone","detail":"gone",` + since + `}`)
+		})
+		if text := fmt.Sprint(err); !strings.Contains(text, "that far back") || strings.Contains(text, "app/db/") != named {
+			t.Errorf("with %s, undo says %s", entry, text)
+		}
+	}
+}
