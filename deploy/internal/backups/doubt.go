@@ -18,21 +18,25 @@ const (
 	doubtTimeout = 10 * time.Second
 )
 
-// isMuchLarger reports whether b has more than twice the bytes or the keys of another backup.
-func (inv *inventory) isMuchLarger(ctx context.Context, b, than *backup) bool {
-	return b.size > 2*than.size || inv.keysOf(ctx, than) > 0 && inv.keysOf(ctx, b) > 2*than.keys
+// isMuchLarger reports whether b has more than twice the bytes of each of some backups, or twice their keys.
+func (inv *inventory) isMuchLarger(ctx context.Context, b *backup, than ...*backup) bool {
+	size, keys := int64(0), 0
+	for _, other := range than {
+		size, keys = max(size, other.size), max(keys, inv.keysOf(ctx, other))
+	}
+	return b.size > 2*size || keys > 0 && inv.keysOf(ctx, b) > 2*keys
 }
 
-// larger returns the lastGood of the earlier backups that are much larger than one, then the same for the first of
-// those, and so on. A cluster that was lost and set up again has few keys, so each may be the last before a loss.
-func (inv *inventory) larger(ctx context.Context, than *backup) (losses [][]*backup) {
-	for {
-		earlier := inv.all[:slices.Index(inv.all, than)]
-		found := inv.lastGood(ctx, earlier, func(b *backup) bool { return inv.isMuchLarger(ctx, b, than) })
+// larger returns the lastGood of the earlier backups that are much larger than one, then of those that are much larger
+// still, and so on. A cluster that was lost and set up again has few keys, so each may be the last before a loss.
+func (inv *inventory) larger(ctx context.Context, last *backup) (losses [][]*backup) {
+	for than := []*backup{last}; ; than = append(than, last) {
+		earlier := inv.all[:slices.Index(inv.all, last)]
+		found := inv.lastGood(ctx, earlier, func(b *backup) bool { return inv.isMuchLarger(ctx, b, than...) })
 		if found == nil {
 			return losses
 		}
-		losses, than = append(losses, found), found[0]
+		losses, last = append(losses, found), found[0]
 	}
 }
 
@@ -60,10 +64,14 @@ func (inv *inventory) byCluster(ctx context.Context, last *backup) (all []*serie
 	return all
 }
 
-// lastOf returns the lastGood of a series, or nothing if all of its files are damaged.
-func (inv *inventory) lastOf(ctx context.Context, s *series) []*backup {
+// lastOf returns the lastGood of a series, and then the larger ones, since the cluster may have lost keys before its end.
+// It returns nothing if all files of the series are damaged.
+func (inv *inventory) lastOf(ctx context.Context, s *series) [][]*backup {
 	found := inv.lastGood(ctx, s.backups, func(*backup) bool { return true })
-	return slices.DeleteFunc(found, func(b *backup) bool { return b.isDamaged })
+	if found[0].isDamaged {
+		return nil
+	}
+	return append([][]*backup{found}, inv.larger(ctx, found[0])...)
 }
 
 // Doubts says what speaks against the backup that Choose has taken.
@@ -86,14 +94,15 @@ func Doubts(ctx context.Context, from Source, now time.Time) (doubts []string) {
 		doubts = append(doubts, fmt.Sprintf("%s is less than half as large as %s, in keys or bytes, so the cluster may "+
 			"have lost keys before it", from.Name, before[0].name))
 	}
+	named := slices.Concat(losses...)
 	for _, s := range inv.byCluster(ctx, taken)[1:] {
-		found := inv.lastOf(ctx, s)
-		if len(found) == 0 || slices.Contains(slices.Concat(losses...), found[0]) {
-			continue
-		}
-		if last := found[0]; last.keys > inv.keysOf(ctx, taken) || last.keys == 0 && last.size > taken.size {
-			doubts = append(doubts, fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, the last "+
-				"backup of a cluster before it", from.Name, last.name))
+		for _, found := range inv.lastOf(ctx, s) {
+			last := found[0]
+			if !slices.Contains(named, last) && (last.keys > inv.keysOf(ctx, taken) || last.keys == 0 && last.size > taken.size) {
+				named = append(named, last)
+				doubts = append(doubts, fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, which "+
+					"is of a cluster before it", from.Name, last.name))
+			}
 		}
 	}
 	return doubts

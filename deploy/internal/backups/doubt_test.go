@@ -18,6 +18,7 @@ type timeline struct {
 	in      *memory
 	to      Recipients
 	newest  Source
+	padding int    // bytes of the large value in the next backups, besides the usual ones
 	cluster string // the ID in the next backups; empty as from a gateway of release 0.4
 }
 
@@ -40,8 +41,8 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 		l.t.Fatal(err)
 	}
 	defer draft.Close()
-	value := make([]byte, 300<<10) // more than the buffers, for the encryption in place
-	_, _ = rand.Read(value)        // it never fails
+	value := make([]byte, 300<<10+l.padding) // more than the buffers, for the encryption in place
+	_, _ = rand.Read(value)                  // it never fails
 	for i := 0; i < keys && err == nil; i++ {
 		err, value = draft.Add(fmt.Appendf(nil, `{"key":"%04d","value":"-%x"}`+"\n", i, value)), nil
 	}
@@ -186,4 +187,34 @@ func TestAPredecessorOutlastsASecondLoss(t *testing.T) {
 	eachTimeline(t, func(_ *testing.T, l *timeline) {
 		l.wantKept(l.add(9, 9, 300), l.add(1, 1, 200), l.add(0, 0, 200))
 	})
+}
+
+func TestPeaksOfKeysAndOfBytesInTurnSpareOnlyOneBackup(t *testing.T) {
+	l := &timeline{t: t, in: newMemory()}
+	var many string
+	for ago := 14; ago > 8; ago -= 2 {
+		l.padding = 400 << 10
+		l.add(ago, 14, 1)
+		l.padding = 0
+		many = l.add(ago-1, 14, 10)
+	}
+	l.padding = 400 << 10
+	l.wantKept(many, l.add(0, 14, 1))
+}
+
+func TestAPredecessorThatWasWipedBeforeItsLoss(t *testing.T) {
+	l := &timeline{t: t, in: newMemory()}
+	full, wiped, newest := l.add(9, 9, 300), l.add(8, 9, 1), l.add(0, 0, 200)
+	l.wantDoubt(full, true)
+	l.wantKept(full, wiped, newest)
+}
+
+func TestAStandInForABackupThatHasNotExpiredStaysQuietly(t *testing.T) {
+	public, _ := newKey(t)
+	l := &timeline{t: t, in: newMemory(), to: public}
+	names := []string{l.add(9, 9, 300), l.add(2, 9, 300), l.add(0, 9, 1)}
+	if p, err := Prune(t.Context(), l.newest, noon, 7); err != nil || p.Spared != nil {
+		t.Errorf("Prune names %q (%v)", p.Spared, err)
+	}
+	l.wantKept(names...)
 }

@@ -35,9 +35,13 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	}
 	// As a rule, only the new backup and the old ones have to be opened.
 	made := inv.all[at]
-	var lastGood []*backup
+	spared := map[*backup]bool{} // says whether to name it: not while a later one that it stands in for has yet to expire
 	if slices.ContainsFunc(old, func(b *backup) bool { return inv.isMuchLarger(ctx, b, made) }) {
-		lastGood = slices.Concat(inv.larger(ctx, made)...)
+		for _, found := range inv.larger(ctx, made) {
+			for _, b := range found {
+				spared[b] = spared[b] || slices.Contains(old, found[0])
+			}
+		}
 	}
 	var keptUntil map[*backup]time.Time
 	if slices.ContainsFunc(old, func(b *backup) bool { return inv.labelOf(ctx, b).origin != inv.labelOf(ctx, made).origin }) {
@@ -47,8 +51,10 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 		return p, fmt.Errorf("%w. No backup was deleted, since it might be the last good one", err)
 	}
 	for _, b := range old {
-		if slices.Contains(lastGood, b) {
-			p.Spared = append(p.Spared, b.name)
+		if isNamed, isSpared := spared[b]; isSpared {
+			if isNamed {
+				p.Spared = append(p.Spared, b.name)
+			}
 		} else if until := keptUntil[b]; now.Before(until) {
 			p.Kept = append(p.Kept, Predecessor{b.name, until})
 		} else if err := newest.Place.Remove(ctx, b.name); err != nil {
@@ -67,8 +73,8 @@ func (inv *inventory) predecessors(ctx context.Context, newest *backup, keepDays
 	for _, s := range inv.byCluster(ctx, newest)[1:] {
 		later := inv.all[slices.Index(inv.all, s.backups[len(s.backups)-1])+1:]
 		next := later[slices.IndexFunc(later, func(b *backup) bool { return b.label != label{} || b == newest })]
-		for _, b := range inv.lastOf(ctx, s) {
-			until[b] = next.time.AddDate(0, 0, keepDays)
+		for _, b := range slices.Concat(inv.lastOf(ctx, s)...) {
+			until[b] = cmp.Or(until[b], next.time.AddDate(0, 0, keepDays))
 		}
 	}
 	return until
