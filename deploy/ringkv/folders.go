@@ -62,7 +62,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			replace, includeLocked := flags.Bool("replace", false, replaceHelp[to]), new(bool)
 			if to == "ringkv" {
 				flags.BoolVar(includeLocked, "include-locked", false, "with -no-copy: move FOLDER although locks are held "+
-					"there in Consul, or by their old copies in ringkv. They may then get another holder")
+					"there in Consul. A second session can then acquire them in ringkv")
 			}
 			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
 				"the switch, from 1s to 5m. A large folder needs more")
@@ -118,10 +118,15 @@ func (s strays) warn(tense string) {
 	}
 	hint("a program without -from-consul, or a request that failed, may have written %s in ringkv while Consul had the "+
 		"folder. What ringkv has there %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
-	for _, key := range s.Replaced {
+	hintKeys(s.Replaced, s.ReplacedCount)
+}
+
+// hintKeys lists some of so many keys.
+func hintKeys(some []string, total int) {
+	for _, key := range some {
 		hint("  %s", printable(key))
 	}
-	if more := s.ReplacedCount - len(s.Replaced); more > 0 {
+	if more := total - len(some); more > 0 {
 		hint("  … and %d more", more)
 	}
 }
@@ -135,7 +140,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		LeftInConsul  int     `json:"left_in_consul"`
 		Unprotected   string
 		Obstacles     []string
-		ObstacleCount int `json:"obstacle_count"`
+		ObstacleCount int      `json:"obstacle_count"`
+		Revived       []string `json:"revived_locks"`
+		RevivedCount  int      `json:"revived_locks_count"`
 		strays
 	}
 	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
@@ -178,6 +185,11 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		}
 		planned := result.strays
 		planned.warn("will be")
+		if result.RevivedCount > 0 {
+			hint("these locks go back to the sessions that hold their copies in %s. If a session has given its lock up "+
+				"since, end that session, or delete the key afterwards:", store)
+			hintKeys(result.Revived, result.RevivedCount)
+		}
 		if result.Unprotected != "" {
 			hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
 				"without a token. To prevent that, first start all gateways and nodes with -trust none",

@@ -3,6 +3,7 @@ package consulkv
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"ringkv/gateway/access"
@@ -33,6 +34,7 @@ type visibleFolder struct {
 
 	hidden         bool // the client may not read some key
 	hidesSubfolder bool // a hidden key stands for a subfolder
+	omits          bool // some key is left out for -consul-keys
 }
 
 // filter finds out which keys of a snapshot the client may read now.
@@ -52,17 +54,33 @@ func filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visible
 				v.may[n], v.size = may, v.size-len(c.At(i))
 			}
 		}
+		for i := 0; len(q.pins) > 0 && i < len(c.Keys); i++ {
+			if q.omits(c.Keys[i]) {
+				v.omit(n, i)
+			}
+		}
 	}
 	return v, nil
 }
 
+// omit leaves out key i of chunk n.
+func (v *visibleFolder) omit(n, i int) {
+	c := v.snapshot.Chunks[n]
+	if v.omits = true; v.may[n] == nil {
+		v.may[n] = slices.Repeat(access.Verdicts{true}, len(c.Keys))
+	}
+	if v.may[n][i] {
+		v.may[n][i], v.size = false, v.size-len(c.At(i))
+	}
+}
+
 // send answers with the keys. If the client may read all, the cached bytes go out as they are.
 func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
-	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden)
+	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden, v.omits)
 	if v.snapshot.Unordered {
 		markUnordered(w)
 	}
-	if v.size == 0 || v.hidden || q.Has("pretty") {
+	if v.size == 0 || v.hidden || v.omits || q.Has("pretty") {
 		return v.sendEach(consulapi.NewList(w, q.key, q.Values))
 	}
 	w.Header().Set("Content-Type", "application/json")

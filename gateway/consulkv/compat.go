@@ -59,6 +59,7 @@ type ownerChecks interface {
 	CheckAcquire(r *http.Request, key, session string) error
 	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
 	CheckWritten(ctx context.Context, key string, prefix bool) error
+	PinsBelow(prefix string) []string
 }
 
 // checkWritten has to pass before a write is acknowledged.

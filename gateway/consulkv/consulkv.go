@@ -192,7 +192,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		return s.toConsul(w, r)
 	}
 	if migration != nil || s.Migration == nil { // once, and also for a list of both stores
-		q.pauseForKeyIndex(r)
+		q.pauseForOtherKind(r)
 	}
 	if migration == nil {
 		return s.serveHere(w, r, q)

@@ -3,8 +3,8 @@ package consulkv
 import (
 	"context"
 	"net/http"
-	"time"
 
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 )
@@ -37,19 +37,15 @@ func ownIndex(client uint64) uint64 {
 	return client
 }
 
-// foreignPause is how long a blocking query waits whose index says nothing of what the client has seen, and
-// which Consul would keep waiting. To wait for a change could miss one that came before, such as a deletion, and
-// to answer at once makes a busy loop of a client that sends the same index again.
-const foreignPause = time.Second
-
-// pauseForKeyIndex delays a list whose client sends the index of a key. Consul documents the index of a list as
-// its highest ModifyIndex, and some client libraries don't show the header.
-func (q *query) pauseForKeyIndex(r *http.Request) {
-	if r.Method != http.MethodGet || !q.prefix || q.index < endOfLists {
+// pauseForOtherKind delays a list whose client sends the index of a key, and the other way round. Consul documents the
+// index of a list as its highest ModifyIndex, and some client libraries don't show the header.
+func (q *query) pauseForOtherKind(r *http.Request) {
+	ofKey, ofList := q.index >= endOfLists, FirstIndex < q.index && q.index < endOfLists && q.index%2 == 0
+	if r.Method != http.MethodGet || q.prefix && !ofKey || !q.prefix && !ofList {
 		return
 	}
-	rest := q.wait - foreignPause
-	q.wait = min(q.wait, foreignPause)
+	rest := q.wait - consulapi.ForeignPause
+	q.wait = min(q.wait, consulapi.ForeignPause)
 	q.waitFor(r, func(ctx context.Context) { <-ctx.Done() })
 	q.wait = max(rest, 0)
 }

@@ -7,7 +7,9 @@ import (
 	"net/http"
 	"net/url"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/watch"
@@ -32,7 +34,12 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := s.router.CheckList(r, q.client, q.key); err != nil {
 		return err
 	}
-	if s.cache == nil || q.Has("per_page") || q.Has("next_token") {
+	if s.ReadOnly != "" && q.client.May(r.Context(), access.Read, q.key) == nil { // Consul's keys have no history
+		if _, err := s.router.NoteLeftOut(w, r, q.key); err != nil {
+			return err
+		}
+	}
+	if q.pins = s.pinsBelow(q.key); s.cache == nil || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
@@ -108,7 +115,9 @@ func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, sn
 }
 
 // listChanged reports whether a list is not the one that the client's index stands for.
-func (q *query) listChanged(list watch.Summary) bool { return ListIndex(q.index, list) != q.index }
+func (q *query) listChanged(list watch.Summary) bool {
+	return ListIndex(q.index, list) != q.index && ListIndex(q.index, q.withPins(list)) != q.index
+}
 
 // awaitFolder returns the folder once it has changed, or at once if the client doesn't wait. It may
 // return nil then: see watch.Watcher.Cached.
@@ -117,10 +126,17 @@ func (s *server) awaitFolder(r *http.Request, q *query, spec folders.Spec) (
 ) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
 		snapshot, err = s.cache.Folder(ctx, spec, q.listChanged)
-	}); waited {
-		return snapshot, err
+	}); !waited {
+		return s.cache.Cached(r.Context(), spec)
 	}
-	return s.cache.Cached(r.Context(), spec)
+	if seen := q.index - 1; snapshot != nil && seen%2 == 0 && ListIndex(seen, watch.Summary(snapshot.Summary)) == seen {
+		q.wait = min(q.wait, consulapi.ForeignPause) // the client has added 1 to the list's index
+		q.waitFor(r, func(ctx context.Context) {
+			snapshot.Release()
+			snapshot, err = s.cache.Folder(ctx, spec, func(list watch.Summary) bool { return ListIndex(seen, list) != seen })
+		})
+	}
+	return snapshot, err
 }
 
 // needsAllKeys reports whether the client may not read the first key of some subfolder.
@@ -149,8 +165,12 @@ func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *quer
 	return s.newLister(r, q, false, snapshot).stream(w)
 }
 
-// setListMeta sets the headers of a list. hidden says that the client may not read some of its keys.
-func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden bool) {
+// setListMeta sets the headers of a list. hidden says that the client may not read some of its keys, and omits
+// that some are left out for -consul-keys.
+func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden, omits bool) {
+	if omits {
+		list = q.withPins(list)
+	}
 	setMeta(w, ListIndex(q.index, list))
 	if hidden && !q.client.Anonymous() { // Consul hides this from anonymous clients, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}

@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -69,7 +70,7 @@ func (s *server) read(r *http.Request, q *query) (rec record.Record, err error) 
 		return s.Store.Get(r.Context(), q.key, consistent)
 	}
 	if seen := keyIndex(q.index, rec); err == nil && seen < q.index { // the index is of another key
-		q.wait = min(q.wait, foreignPause)
+		q.wait = min(q.wait, consulapi.ForeignPause)
 		q.waitFor(r, func(ctx context.Context) {
 			rec, err = s.Watcher.Key(ctx, q.key, func(r record.Record) bool { return keyIndex(q.index, r) != seen })
 		})

@@ -15,6 +15,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 )
@@ -26,7 +27,8 @@ type query struct {
 	header http.Header
 	client access.Client // the sender, for authorization
 	key    string
-	prefix bool // key stands for all keys that begin with it
+	prefix bool             // key stands for all keys that begin with it
+	pins   consulproxy.Keys // for a list: see pinned.go
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most

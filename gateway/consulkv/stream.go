@@ -43,6 +43,7 @@ type lister struct {
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
+	omits   bool   // some are left out for -consul-keys
 	names   int    // number of names found so far
 	last    string // the last name found
 	more    bool   // there are names beyond most
@@ -103,7 +104,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 	if l.more {
 		w.Header().Set("X-Consul-NextToken", base64.RawURLEncoding.EncodeToString([]byte(l.last)))
 	}
-	setListMeta(w, q, l.summary, l.hidden)
+	setListMeta(w, q, l.summary, l.hidden, l.omits)
 	a := consulapi.NewList(w, q.key, q.Values)
 	if err := l.send(a); err != nil {
 		return err
@@ -157,7 +158,7 @@ func (l *lister) count(after string) error {
 // planPage says what the next page of the first pass is to bring.
 func (l *lister) planPage(scan *kv.Scanner) {
 	scan.Options.Values = !l.q.Has("keys") && l.wantsHead()
-	if l.q.client.Free() { // with ACLs, most keys of a page may be filtered out
+	if l.q.client.Free() && !l.omits { // otherwise most keys of a page may be filtered out
 		scan.Limit = min(kv.PageSize, l.most-l.names)
 	}
 }
@@ -183,6 +184,10 @@ func (l *lister) List(ctx context.Context, prefix, after string, limit int, opt 
 // visible returns one key for each name that the client may see, except for the name last. A
 // subfolder shows once one of its keys is readable, and Consul isn't asked about the others.
 func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.Listed, error) {
+	if all := len(keys); len(l.q.pins) > 0 {
+		keys = slices.DeleteFunc(keys, func(k coordinator.Listed) bool { return l.q.omits(k.Key) })
+		l.omits = l.omits || len(keys) < all
+	}
 	if l.q.client.Free() && l.separator == "" {
 		return keys, nil
 	}

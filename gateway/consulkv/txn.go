@@ -18,6 +18,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -40,6 +41,7 @@ type transaction struct {
 	client     access.Client
 	written    map[string]record.Record // the new records, after apply
 	unreadable map[string]bool          // keys of get-tree that the client may not see
+	pins       consulproxy.Keys         // select the keys that get-tree leaves out: see pinned.go
 	filtered   bool                     // get-tree has left out one of those
 
 	expires  int64                  // expiry time of a written value, from ?ttl of a lock request
@@ -155,6 +157,7 @@ func (t *transaction) apply(held map[string]record.Record) []record.Record {
 		for _, key := range keys[first:end] {
 			switch now := current(key); {
 			case !now.Exists() || record.Hidden(op.KV.Key, key):
+			case op.KV.Verb == consul.KVGetTree && t.pins.Has(key):
 			case op.KV.Verb == consul.KVGetTree && t.unreadable[key]:
 				t.filtered = true
 			case op.KV.Verb == consul.KVGetTree:

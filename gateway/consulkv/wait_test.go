@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/readers"
 )
 
@@ -149,12 +151,28 @@ func TestAnIndexOfAnotherKeyIsAnsweredAfterAPause(t *testing.T) {
 		highest := c.do("GET", "x/b", "").index
 		for _, path := range []string{"x/?recurse&", "x/?keys&", "x/?keys&separator=/&", "x/a?"} {
 			want := c.do("GET", path, "")
-			if got := c.do("GET", path+"wait=3s&index="+highest, ""); got.took != foreignPause ||
+			if got := c.do("GET", path+"wait=3s&index="+highest, ""); got.took != consulapi.ForeignPause ||
 				got.body != want.body || got.index != want.index {
-				t.Errorf("%s = %+v, want %+v after %v", path, got, want, foreignPause)
+				t.Errorf("%s = %+v, want %+v after %v", path, got, want, consulapi.ForeignPause)
 			}
 			if got := c.do("GET", path+"wait=100ms&index="+highest, ""); got.took > 110*time.Millisecond {
 				t.Errorf("%s takes %v, which is longer than its wait", path, got.took)
+			}
+		}
+	})
+}
+
+func TestAClientThatAddsOneToItsIndexDoesNotSpin(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
+		c.do("PUT", "x/a", "1")
+		for _, path := range []string{"x/?recurse&", "x/?keys&", "x/a?", "missing?"} {
+			got, began := c.do("GET", path, ""), time.Now()
+			for range 10 {
+				index, _ := strconv.ParseUint(got.index, 10, 64)
+				got = c.do("GET", path+"wait=3s&index="+strconv.FormatUint(index+1, 10), "")
+			}
+			if took := time.Since(began); took < 9*consulapi.ForeignPause {
+				t.Errorf("ten requests for %s took %v", path, took)
 			}
 		}
 	})

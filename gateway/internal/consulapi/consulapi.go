@@ -34,3 +34,8 @@ func Wait(query url.Values) (time.Duration, error) {
 	}
 	return min(wait, MaxWait), err
 }
+
+// ForeignPause is how long a blocking query waits whose index says nothing of what the client has seen, and
+// which Consul would keep waiting. To wait for a change could miss one that came before, such as a deletion, and
+// to answer at once makes a busy loop of a client that sends the same index again.
+const ForeignPause = time.Second

@@ -120,7 +120,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 		if oldHolder != "" || ours.Holder() != "" { // see opsFor
 			rec.Lock = &record.Lock{Session: ours.Holder()}
 		}
-		return rec, nil
+		return rec, checkWritable(*rec)
 	}
 	if ours != nil {
 		v.saw(ours.Version)

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
 
@@ -254,9 +255,7 @@ func (v *mover) writeToConsul(ctx context.Context, batch []record.Record) error 
 		ops, size = nil, 0
 	}
 	for _, rec := range batch {
-		more := opsFor(rec)
-		// As JSON, a byte of a key takes up to six.
-		encoded := len(more)*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
+		more, encoded := opsFor(rec), encodedSize(rec)
 		if encoded > maxTxnBytes {
 			txns.Go(func() error { return v.writeLarge(ctx, rec) })
 			continue
@@ -268,6 +267,21 @@ func (v *mover) writeToConsul(ctx context.Context, batch []record.Record) error 
 	}
 	flush()
 	return txns.Wait()
+}
+
+// encodedSize bounds the bytes that rec takes in a transaction. As JSON, a byte of a key takes up to six.
+func encodedSize(rec record.Record) int {
+	return len(opsFor(rec))*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
+}
+
+// checkWritable refuses a value for writeLarge whose key no path can name. That includes a name which only Consul's
+// optional validation refuses.
+func checkWritable(rec record.Record) error {
+	if encodedSize(rec) > maxTxnBytes && keyname.CheckConsul(rec.Key) != nil {
+		return refuseKey("Consul takes the name %s only in a transaction, and its value is too large for one: "+
+			"rename it, or make it smaller", rec.Key)
+	}
+	return nil
 }
 
 // opsFor returns the operations that write rec. A Lock says that the holder changes. Consul's old one would survive a

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -41,6 +42,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	} else if !covered {
 		return local(w, r)
 	}
+	began := time.Now()
 	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
 		switch {
 		case !a.consul:
@@ -50,7 +52,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		case a.ringkv && k == writing:
 			return m.deleteInBoth(w, r, a.layout, key, local)
 		case a.ringkv || s.prefix && k != writing && query.Has("next_token"): // Consul has no pages
-			return (&mergedList{attempt: a, r: r, prefix: key, local: local}).serve(w)
+			return (&mergedList{attempt: a, r: r, prefix: key, local: local, began: began}).serve(w)
 		case query.Has("ttl"):
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
 				"leave out ttl, or move its folder with ringkv adopt")
@@ -153,8 +155,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		session, acquires := acquisition(op.KV)
 		if acquires {
 			err = m.CheckAcquire(r, key, session)
-		} else {
-			err = m.checkPins(r.Context(), key)
+		} else if err = m.checkPins(r.Context(), key); consulapi.IsTree(op.KV) {
+			m.dropPins(r.Context())
 		}
 		if err != nil {
 			return err

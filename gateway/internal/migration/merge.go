@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -20,6 +21,7 @@ import (
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/poll"
 )
 
 // A mergedList serves ?keys or ?recurse for a prefix that has keys in both stores. That is common:
@@ -32,6 +34,7 @@ type mergedList struct {
 	r      *http.Request
 	prefix string
 	local  httpapi.Handler
+	began  time.Time // of the request, which may have waited in Consul before a switch
 
 	query     url.Values // the client's
 	separator string
@@ -47,6 +50,12 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(
 			"next_token is what X-Consul-NextToken said with the page before")
+	}
+	if index := indexOf(l.query); 1 < index && index < consulkv.FirstIndex { // perhaps the highest ModifyIndex
+		wait, _ := consulapi.Wait(l.query) // consulkv has refused an invalid one
+		httpapi.Wait(l.r, func(ctx context.Context) {
+			poll.Pause(ctx, time.Until(l.began.Add(min(wait, consulapi.ForeignPause))))
+		})
 	}
 	for waited := false; ; waited = true {
 		ours, theirs, err := l.open()

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -157,6 +158,16 @@ func TestMergedListWaitsOnBothStores(t *testing.T) {
 		w.consul.filters = true
 		if a.ok(list+"0").Header().Get(filteredHeader) != "true" {
 			t.Error("the list doesn't say that Consul has hidden keys")
+		}
+	})
+}
+
+func TestAListOfBothStoresDoesNotSpinOnAnIndexOfConsul(t *testing.T) {
+	withApp(t, func(_ *world, g, _ *gateway) {
+		g.ok("POST /folders?to=ringkv&folder=app/empty/")
+		began := time.Now()
+		if g.ok("GET /v1/kv/app/?recurse&index=2", "app/a"); time.Since(began) < time.Second {
+			t.Errorf("the list took %v", time.Since(began))
 		}
 	})
 }

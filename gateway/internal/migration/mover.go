@@ -81,6 +81,7 @@ type result struct {
 	Deletes int  `json:"deletes"` // keys that only the new store has
 	// LeftInConsul counts the keys that an adoption without a copy hides. Only a plan has it.
 	LeftInConsul int `json:"left_in_consul,omitempty"`
+	revivedLocks
 	lostWrites
 	strays
 	Held float64 `json:"held_seconds"` // how long requests may have waited
@@ -195,10 +196,10 @@ func (v *mover) plan(ctx context.Context) (res result, err error) {
 	if todo, err := v.prepare(ctx); !todo || err != nil {
 		return result{Already: true}, err
 	}
-	if !v.noCopy {
+	if v.noCopy {
+		res, err = v.planWithoutCopy(ctx)
+	} else {
 		res, err = v.pass(ctx, nil)
-	} else if v.To == inRingkv {
-		res, err = v.leaveBehind(ctx)
 	}
 	res.Unprotected, res.obstacles = v.unprotected, *v.obstacles
 	return res, err

@@ -171,6 +171,7 @@ func TestRefusals(t *testing.T) {
 		}, 409, "-all"},
 		{releaseApp, inRingkv(record.Record{Key: key, Expires: 1 << 40}), 409, "has a ttl"},
 		{releaseApp, inRingkv(record.Record{Key: key, Value: make([]byte, maxConsulValue+1)}), 409, "512 KB"},
+		{releaseApp, inRingkv(record.Record{Key: key + "//a", Value: make([]byte, maxConsulValue)}), 409, "make it smaller"},
 		{releaseApp, func(w *world, _ *gateway) {
 			w.nodes.Seed(record.Record{Key: key, Lock: &record.Lock{Session: session}})
 			w.consul.ended[session] = true

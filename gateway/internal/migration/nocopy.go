@@ -16,9 +16,9 @@ import (
 
 // This file has the moves without a copy, by which an operator says who owns a folder.
 
-// leaveBehind counts the keys of Consul that an adoption without a copy hides. A lock among them would get a second
-// holder in ringkv. Those of an unknown folder are old copies.
-func (v *mover) leaveBehind(ctx context.Context) (res result, _ error) {
+// surveyConsul counts the keys of Consul that an adoption without a copy hides. A lock among them would get a second
+// holder in ringkv. Those of an unknown folder are old copies. For a release, it counts the locks that come back.
+func (v *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 	list, err := v.agent.list(ctx, v.Folder, url.Values{"recurse": {""}, "consistent": {""}})
 	if err != nil {
 		return res, err
@@ -32,57 +32,73 @@ func (v *mover) leaveBehind(ctx context.Context) (res result, _ error) {
 		} else if !more {
 			break
 		}
-		in := v.layout.storeOf(p.Key)
-		if in == inRingkv || v.pinned(p.Key) {
-			continue
-		}
-		if res.LeftInConsul++; in == inConsul && p.Session != "" && !v.endsLocks {
+		switch in := v.layout.storeOf(p.Key); {
+		case v.pinned(p.Key) || !v.declares(p.Key, in):
+		case v.To == inConsul:
+			res.revive(p.Key, p.Session)
+		case in == inConsul && p.Session != "" && !v.endsLocks:
 			if err := v.obstacle(refuseKey("the lock %s is held in Consul, and another session could acquire it in ringkv: "+
 				"stop its holder, or add -include-locked if no client of a gateway uses it", p.Key)); err != nil {
 				return res, err
 			}
+		default:
+			res.LeftInConsul++
 		}
 	}
-	if list.filtered() && !v.endsLocks {
+	if list.filtered() && v.To == inRingkv && !v.endsLocks {
 		return res, v.obstacle(refuse("the token can't read all keys of this folder in Consul, so locks may be held " +
 			"there: use a token that can, or add -include-locked"))
 	}
-	return res, v.checkRevivedLocks(ctx)
+	return res, nil
 }
 
-// checkRevivedLocks refuses the old copies that a release has left in ringkv with their holders. Those may have given
-// the locks up in Consul since, and wouldn't do so again.
-func (v *mover) checkRevivedLocks(ctx context.Context) error {
-	if v.endsLocks {
-		return nil
+// revivedLocks are the old copies that still have a holder in the new store. That session may have given the lock up in
+// the other store since, and wouldn't do so again.
+type revivedLocks struct {
+	Revived      []string `json:"revived_locks,omitempty"` // of the first maxNames, those that the client may read
+	RevivedCount int      `json:"revived_locks_count,omitempty"`
+}
+
+func (r *revivedLocks) revive(key, holder string) {
+	if holder == "" {
+		return
+	} else if r.RevivedCount++; r.RevivedCount <= maxNames {
+		r.Revived = append(r.Revived, key)
+	}
+}
+
+// planWithoutCopy returns the plan of a move without a copy.
+func (v *mover) planWithoutCopy(ctx context.Context) (result, error) {
+	res, err := v.surveyConsul(ctx)
+	if err != nil || v.To == inConsul {
+		return res, err
 	}
 	mem := v.Router.Values().Open()
 	defer mem.Close()
 	values := kv.NewFetcher(v.Store, consistent, mem)
-	hadLocks := func(key string) bool {
-		_, entry, _ := v.layout.owners.of(key)
-		return entry.isReleased() && entry.Locks != 0
-	}
-	for keys, err := range v.listed(ctx, v.layout, v.Folder, hadLocks, coordinator.ReadOptions{Values: true}) {
+	moves := func(key string) bool { return v.declares(key, v.layout.storeOf(key)) }
+	for keys, err := range v.listed(ctx, v.layout, v.Folder, moves, coordinator.ReadOptions{Values: true}) {
 		if err != nil {
-			return err
+			return res, err
 		}
 		for rec, err := range values.Records(ctx, keys) {
-			if err == nil && rec.Holder() != "" {
-				err = v.obstacle(refuseKey("the lock %s would go back to the session %s, which held it at the release: "+
-					"leave out -no-copy, end that session, or add -include-locked", rec.Key, rec.Holder()))
-			}
 			if err != nil {
-				return err
+				return res, err
 			}
+			res.revive(rec.Key, rec.Holder())
 		}
 	}
-	return nil
+	return res, nil
 }
 
 // checkLeftBehind refuses a release that would replace or delete a value which an adoption without a copy has hidden.
 func (v *mover) checkLeftBehind(theirs *consul.KVPair) error {
-	if _, entry, _ := v.layout.owners.of(theirs.Key); !entry.NoCopy || v.replaces || theirs.ModifyIndex > entry.ConsulIndex {
+	_, entry, _ := v.layout.owners.of(theirs.Key)
+	written := theirs.ModifyIndex
+	if theirs.Session == "" && theirs.LockIndex > 0 { // the end of a session has raised that, and kept the value
+		written = theirs.CreateIndex
+	}
+	if !entry.NoCopy || v.replaces || written > entry.ConsulIndex {
 		return nil
 	}
 	return refuseKey("adopt -no-copy has left %s in Consul, and its value would be lost: copy it into ringkv if you need "+
@@ -96,7 +112,7 @@ func (v *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	} else if err := v.close(ctx); err != nil {
 		return result{}, err
 	} else if v.To == inRingkv {
-		return v.leaveBehind(ctx)
+		return v.surveyConsul(ctx)
 	}
 	if err := v.findEmpty(ctx); err != nil || !v.isEmpty {
 		return result{}, cmp.Or(err, refuse("a client has just written to this folder in ringkv, so it stays "+
@@ -105,7 +121,14 @@ func (v *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	return result{}, nil
 }
 
-// declare changes the owner in t for a move without a copy. It never hides keys of ringkv, which may be the only ones.
+// declares reports whether a move without a copy takes a key or folder from its present store. It never hides keys of
+// ringkv, which may be the only ones.
+func (v *mover) declares(name string, present store) bool {
+	return strings.HasPrefix(name, v.Folder) && present != v.To &&
+		(present != inRingkv || v.isEmpty && inAny(v.Folders, name))
+}
+
+// declare changes the owner in t for a move without a copy.
 func (v *mover) declare(t *table) (changed bool) {
 	next := owner{In: v.To, Turn: t.Folders.lastTurn() + 1, Since: v.Router.Now().UTC(), Marked: v.isEmpty}
 	if v.To == inRingkv {
@@ -115,8 +138,7 @@ func (v *mover) declare(t *table) (changed bool) {
 		t.Entering, changed = left, len(left) < len(t.Entering)
 	}
 	return t.reassign([]string{v.Folder}, func(folder string, present owner) owner {
-		if strings.HasPrefix(folder, v.Folder) && present.In != v.To &&
-			(present.In != inRingkv || v.isEmpty && inAny(v.Folders, folder)) {
+		if v.declares(folder, present.In) {
 			next.NoCopy = v.To == inRingkv && (present.In == inConsul || present.NoCopy || present.hasLostNodes())
 			return next
 		}

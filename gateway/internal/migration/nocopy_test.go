@@ -90,14 +90,39 @@ func TestWhatWasLeftInConsulIsProtectedAfterTheLossOfAllNodes(t *testing.T) {
 	}
 }
 
-func TestAnAdoptionWithoutACopyRevivesNoLock(t *testing.T) {
-	withApp(t, func(_ *world, a, _ *gateway) {
-		a.ok(adoptApp)
-		a.ok("PUT /v1/kv/app/l?acquire="+first, "true")
-		a.ok(releaseApp)
-		a.ok("DELETE /v1/kv/app/l")
-		a.want(adoptApp+"&no-copy&plan", http.StatusConflict, "app/l", first)
-		a.want(adoptApp+"&no-copy", http.StatusConflict, "app/l", "-include-locked")
-		a.ok(adoptApp + "&no-copy&include-locked")
+func TestAMoveWithoutACopyNamesTheLocksThatComeBack(t *testing.T) {
+	for _, moves := range [][]string{{adoptApp, releaseApp}, {releaseApp, adoptApp}} {
+		inWorld(t, func(w *world) {
+			g := w.gateway("*")
+			g.ok(moves[0])
+			g.ok("PUT /v1/kv/app/l?acquire="+first, "true")
+			g.ok("PUT /v1/kv/app/free 1")
+			g.ok(moves[1])
+			g.ok("DELETE /v1/kv/app/l")
+			g.ok("DELETE /v1/kv/app/free")
+			g.ok(moves[0]+"&no-copy&plan", `"app/l"`, `"revived_locks_count": 1`)
+		})
+	}
+}
+
+func TestWhatWasLeftInConsulIsProtectedAfterASnapshot(t *testing.T) {
+	withApp(t, func(w *world, g, _ *gateway) {
+		g.ok(adoptApp + "&no-copy")
+		restore := w.consul.snapshot()
+		g.ok(releaseApp + "&no-copy")
+		restore()
+		g.want("GET /v1/kv/app/a", http.StatusNotImplemented)
+		g.ok(adoptApp + "&no-copy")
+		g.want(releaseApp, http.StatusConflict, "app/a", "-replace")
+	})
+}
+
+func TestWhatWasLeftInConsulIsProtectedAfterTheEndOfItsSession(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.put(consul.KVPair{Key: "app/l", Value: []byte("only"), Session: first, LockIndex: 1})
+		g := w.gateway("*")
+		g.ok(adoptApp + "&no-copy&include-locked")
+		w.consul.put(consul.KVPair{Key: "app/l", Value: []byte("only"), LockIndex: 1})
+		g.want(releaseApp, http.StatusConflict, "app/l", "-replace")
 	})
 }

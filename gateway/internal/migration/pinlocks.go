@@ -217,7 +217,7 @@ func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	if v.To != inConsul {
 		return nil
 	}
-	for _, pin := range without(v.pinsBelow(v.Folder), v.seen.Load().ClearPins) {
+	for _, pin := range without(v.PinsBelow(v.Folder), v.seen.Load().ClearPins) {
 		locked, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
 		for i := 0; i < len(locked) && err == nil; i++ {
 			if v.noCopy || v.moves(locked[i]) {

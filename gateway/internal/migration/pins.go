@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 )
 
 // This file makes -consul-keys a fact of the cluster, so that a lock can't be taken in both stores. A gateway enters
@@ -48,8 +49,8 @@ func (m *Migration) checkPins(ctx context.Context, key string) error {
 	return nil
 }
 
-// pinsBelow returns the pins that select some of the keys with a prefix.
-func (m *Migration) pinsBelow(prefix string) []string {
+// PinsBelow returns the pins that select some of the keys with a prefix.
+func (m *Migration) PinsBelow(prefix string) []string {
 	pins := m.ConsulKeys
 	if t := m.seen.Load(); t != nil {
 		pins = slices.Concat(pins, without(t.Pins, pins))
@@ -57,14 +58,14 @@ func (m *Migration) pinsBelow(prefix string) []string {
 	return pins.Below(prefix)
 }
 
-// notePins has a list name the pins whose keys it lacks. It is for lists with pages, as from ringkv ls: Consul's own
-// clients wouldn't look at the header.
+// notePins has a list or a recursive delete name the pins whose keys it leaves out.
 func (m *Migration) notePins(w http.ResponseWriter, r *http.Request, prefix string) {
-	if r.Method != http.MethodGet || !strings.Contains(r.URL.RawQuery, "per_page=") {
+	if r.URL.RawQuery == "" || len(m.PinsBelow(prefix)) == 0 || !consulapi.IsTree(opOf(r, prefix)) {
 		return
 	}
+	m.dropPins(r.Context())
 	l := m.last.Load()
-	pins := slices.DeleteFunc(m.pinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
+	pins := slices.DeleteFunc(m.PinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
 		start, _, _ := strings.Cut(pin, "*")
 		return l != nil && !l.locate([]span{{max(start, prefix), true}}).ringkv
 	})

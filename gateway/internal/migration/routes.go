@@ -99,8 +99,8 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	} else if res.ObstacleCount > 0 && !query.Has("obstacles") { // an error has room for one
 		return httpapi.Conflict.WithDetail(res.Obstacles[0])
 	}
-	res.Replaced = slices.DeleteFunc(res.Replaced,
-		func(key string) bool { return m.Router.May(r, access.Read, key) != nil })
+	denied := func(key string) bool { return m.Router.May(r, access.Read, key) != nil }
+	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
 	return httpapi.JSON(w, http.StatusOK, res)
 }
 

@@ -38,6 +38,8 @@ func (m *Migration) disown(t *table, note moverNote) bool {
 	next := owner{In: unknown, Was: unknown, Turn: t.Folders.lastTurn() + 1, Since: m.Router.Now().UTC()}
 	return note.index > 0 && t.reassign(slices.Collect(maps.Keys(note.Folders)), func(folder string, present owner) owner {
 		if note.precedes(folder, present) {
+			_, then, _ := note.Folders.of(folder)
+			next.NoCopy = then.NoCopy
 			return next
 		}
 		return present

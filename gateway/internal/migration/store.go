@@ -28,7 +28,7 @@ type Guarded struct{ m *Migration }
 func (m *Migration) Guarded() Guarded { return Guarded{m} }
 
 var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
-	"/v1/kv/ reaches it, and no history is kept: use that, or move the folder with ringkv adopt")
+	"/v1/kv/ and /v1/txn reach it, and no history is kept: use those, or move the folder with ringkv adopt")
 
 // write runs an operation that writes a key which ringkv owns.
 func (g Guarded) write(ctx context.Context, key string, operation func() error) error {
@@ -204,7 +204,7 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned
 		return nil, nil, err
 	}
 	m.dropPins(ctx)
-	if pinned = m.pinsBelow(prefix); !m.covers(span{prefix, true}) {
+	if pinned = m.PinsBelow(prefix); !m.covers(span{prefix, true}) {
 		return nil, pinned, nil
 	}
 	l, err := m.read(ctx)

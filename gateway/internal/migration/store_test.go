@@ -15,8 +15,9 @@ func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
 		now := fmt.Sprint(time.Now().Unix() + 1)
 		for _, path := range []string{"/export", "/du", "/log/", "/at/" + now + "/export",
 			"/at/" + now + "/v1/kv/?keys", "/at/" + now + "/v1/kv/?recurse"} {
-			if text := a.ok("GET "+path, "app/").Body.String(); strings.Contains(text, "web/") {
-				t.Errorf("%s = %s, want only app/", path, text)
+			got := a.ok("GET "+path, "app/")
+			if strings.Contains(got.Body.String(), "web/") || got.Header().Get("Ringkv-In-Consul") == "" {
+				t.Errorf("%s = %s, %v, want only app/, and a header that says so", path, got.Body, got.Header())
 			}
 		}
 		for _, line := range []string{"GET /kv/web/a", "PUT /kv/web/a 1", "DELETE /kv/web/a",
