@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -79,6 +80,8 @@ func TestAdoptAndRelease(t *testing.T) {
 		{args: "adopt -no-copy -include-locked a/", responses: []string{`200 {"left_in_consul":2}`}, status: 1, out: declared,
 			says: "no longer see 2 keys", last: "folder=a%2F&hold=5s&include-locked=&no-copy=&obstacles=&plan=&to=ringkv"},
 		{args: "adopt -no-copy a/", responses: []string{`200 {}`}, status: 1, out: declared, says: "is the name right?"},
+		{args: "adopt -no-copy a/", responses: []string{`200 {"revived_locks":["a/l"],"revived_locks_count":1}`},
+			status: 1, out: declared, says: "delete the key afterwards:\nringkv:   a/l\n"},
 		{args: "release -replace a/", responses: []string{refused}, status: 1,
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&replace=&to=consul"},
 		{args: "adopt -yes -split a/", responses: []string{`200 {"obstacles":["one","two"],"obstacle_count":3}`},
@@ -136,4 +139,28 @@ func TestFolders(t *testing.T) {
 		})
 	}
 	session{t, hints(t)}.expect(2, "", "unexpected argument", "folders", "app/")
+}
+
+func TestRmReachesAnOddNameInConsul(t *testing.T) {
+	for status, want := range map[int]string{200: "<nil>", 409: "no such key in Consul"} {
+		sent := ""
+		_, _, err := play(t, rmCommand, []string{"m//a"}, func(r *http.Request, body string) (int, io.Reader) {
+			if r.URL.Path != "/v1/txn" {
+				return 501, strings.NewReader(`{"error":"not_supported","outcome":"none","detail":"still in Consul"}`)
+			}
+			sent = body
+			return status, strings.NewReader(`{"Results":null}`)
+		})
+		if !strings.Contains(fmt.Sprint(err), want) || !strings.Contains(sent, `"Verb":"delete","Key":"m//a"`) {
+			t.Errorf("with %d, rm sends %s and says %v", status, sent, err)
+		}
+	}
+}
+
+func TestARestoreOfOneFolderIgnoresOthersInConsul(t *testing.T) {
+	for name, want := range map[string]bool{"a/": true, "a/b/c/": true, "*/.lock": true, "...": true, "m/": false} {
+		if got := (&restoreRun{only: "a/b/"}).mayOverlap(name); got != want {
+			t.Errorf("mayOverlap(%q) = %t", name, got)
+		}
+	}
 }

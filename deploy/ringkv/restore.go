@@ -95,6 +95,12 @@ func (r *restoreRun) selects(key string) bool {
 	return r.only == "" || key == r.only || strings.HasSuffix(r.only, "/") && strings.HasPrefix(key, r.only)
 }
 
+// mayOverlap reports whether -only may select keys of a name from client.NameFolders, which need not be a folder's.
+func (r *restoreRun) mayOverlap(name string) bool {
+	isFolder := strings.HasSuffix(name, "/") && !strings.HasPrefix(name, "*")
+	return !isFolder || r.selects(name) || strings.HasPrefix(r.only, name)
+}
+
 // tally takes each key of the backup.
 func (r *restoreRun) tally(key string) {
 	if r.selects(key) {
@@ -126,7 +132,7 @@ func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
 			hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
 		}
 	}
-	if about.InConsul != "" {
+	if about.InConsul != "" && slices.ContainsFunc(strings.Split(about.InConsul, ", "), r.mayOverlap) {
 		hint("%s lacks the keys that were in Consul: %s", r.from.Name, output.Line(about.InConsul))
 	}
 	if about.NotOneMoment != "" {

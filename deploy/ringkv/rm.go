@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/internal/client"
 )
@@ -35,12 +38,29 @@ func runRm(ctx context.Context, c call) error {
 	if err == nil {
 		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyRoute(c.arg()),
 			Key: c.arg()})
+	} else if f, ok := errors.AsType[*client.Failure](err); ok && f.Status == http.StatusNotImplemented &&
+		!client.IsConsulName(c.arg()) {
+		err = c.deleteByTransaction(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
 	hint("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
 	return nil
+}
+
+// deleteByTransaction deletes a key that Consul has, and that no path can name there.
+func (c call) deleteByTransaction(ctx context.Context) error {
+	body, err := json.Marshal(api.TxnOps{{KV: &api.KVTxnOp{Verb: api.KVGet, Key: c.arg()}},
+		{KV: &api.KVTxnOp{Verb: api.KVDelete, Key: c.arg()}}})
+	if err != nil {
+		return err
+	}
+	err = c.gateway.Write(ctx, client.Request{Method: http.MethodPut, Path: "/v1/txn", Body: body})
+	if f, ok := errors.AsType[*client.Failure](err); ok && f.Status == http.StatusConflict {
+		return errors.New("there is no such key in Consul, or the token may not delete it")
+	}
+	return err
 }
 
 // refuseFolder returns an error if the argument, with or without its slash, is a folder with keys.
@@ -56,5 +76,6 @@ func (c call) refuseFolder(ctx context.Context) error {
 	}
 	all := c.gateway.URLOf(client.Request{Path: client.ConsulKV + folder})
 	all.User = nil
-	return fmt.Errorf(refusal+"To delete all keys in it: curl -X DELETE '%s?recurse'", &all)
+	return fmt.Errorf(refusal+"To delete all keys in it: curl -X DELETE '%s?recurse'. Without ?recurse, that deletes "+
+		"only a key with the folder's name", &all)
 }

@@ -152,5 +152,13 @@ func Warning(key string) string {
 		return fmt.Sprintf("the key %+.200q is not in Unicode's composed form (NFC), and only looks like the key "+
 			"%+.200q that people type", key, norm.NFC.String(key))
 	}
+	previous := rune(0)
+	for _, r := range key { // a variation selector belongs behind an emoji or an ideograph
+		if r > unicode.MaxLatin1 && (unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r) ||
+			previous <= unicode.MaxASCII && unicode.Is(unicode.Variation_Selector, r)) {
+			return fmt.Sprintf("the key %+.200q has the invisible character %U, and only looks like the key without it", key, r)
+		}
+		previous = r
+	}
 	return ""
 }

@@ -96,7 +96,7 @@ func HasPrivateKey(text string) bool {
 	return privateKey.MatchString(text)
 }
 
-var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1|AGE-PLUGIN-[A-Z0-9-]+-1|PRIVATE KEY-----`)
+var privateKey = regexp.MustCompile(`(?i)AGE-SECRET-KEY-(PQ-)?1|AGE-PLUGIN-[A-Z0-9-]+-1|PRIVATE KEY-----|^1[A-Z0-9]{58}$`)
 
 // ReadIdentities reads files of private keys. An empty path stands for no file. Its errors never repeat what
 // a file holds.
@@ -149,7 +149,10 @@ func parseIdentities(text string) (all Identities, _ error) {
 			}
 		}
 	}
-	if len(all) == 0 {
+	if len(all) == 0 && HasPrivateKey(text) && !otherKind.MatchString(text) && !strings.Contains(text, "AGE-PLUGIN-") {
+		return nil, errors.New("its key is in base64, or behind a #, as if the lines were joined: put " + prefix +
+			"1… into a line of its own")
+	} else if len(all) == 0 {
 		return nil, whyNone
 	}
 	return all, nil

@@ -81,3 +81,8 @@ func TestABackupInASCIIArmor(t *testing.T) {
 		t.Errorf("restored %q (%v)", got, err)
 	}
 }
+
+func TestAKeyFileWhoseLinesWereJoined(t *testing.T) {
+	_, err := parseIdentities("# created: today # public key: age1a AGE-SECRET-KEY-1A\n")
+	wantError(t, "parseIdentities", err, "a line of its own")
+}

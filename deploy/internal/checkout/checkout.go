@@ -36,6 +36,8 @@ type Checkout struct {
 	// leftOut has the keys and folders, without their slash, whose files Git has left out. standIns has the keys
 	// whose files, by Git's index, don't have their content. Both say why.
 	leftOut, standIns map[string]string
+	notArchived       []attribute // these count unless isWorkTree is set
+	isWorkTree        bool
 	lookalikes        lookalikes
 	difference
 }
@@ -160,6 +162,7 @@ func (c *Checkout) walk(ctx context.Context, dir, as string) error {
 			return err
 		}
 	}
+	c.inspectBare(path.Join(c.folder, as) + "/")
 	return nil
 }
 

@@ -53,17 +53,63 @@ func (c *Checkout) inspectAbove() {
 	}
 }
 
-// submodulePath matches a path in .gitmodules, which may be quoted.
-var submodulePath = regexp.MustCompile(`(?im)^\s*path\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
+var (
+	// submodulePath matches a path in .gitmodules, which may be quoted.
+	submodulePath = regexp.MustCompile(`(?im)^\s*path\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
+	// exportIgnore matches a pattern in .gitattributes whose files git archive leaves out.
+	exportIgnore  = regexp.MustCompile(`(?m)^[ \t]*([^#\s]\S*).*[ \t]export-ignore(?:\s|$)`)
+	sparseSetting = regexp.MustCompile(`(?im)^\s*sparseCheckout\s*=\s*true`)
+)
 
-// inspect notes what Git has left out or replaced, if top is the top of a work tree. Without an index, as in an
-// archive of a repository, only the submodules are known.
+// An attribute is a pattern of the .gitattributes in a directory.
+type attribute struct{ dir, pattern string }
+
+// matches reports whether the pattern selects a file, or a directory above it. It knows ** only at the pattern's ends.
+func (a attribute) matches(file string) bool {
+	pattern := strings.TrimSuffix(strings.TrimPrefix(a.pattern, "**/"), "/")
+	name, err := filepath.Rel(a.dir, file)
+	for ; err == nil && name != "." && filepath.IsLocal(name); name = filepath.Dir(name) {
+		whole, _ := filepath.Match(strings.TrimPrefix(pattern, "/"), name) // an invalid pattern selects nothing
+		if base, _ := filepath.Match(pattern, filepath.Base(name)); whole || base {
+			return true
+		}
+	}
+	return false
+}
+
+// inspectSettings stands in for an index that is missing, as in an archive of a repository, or split. It returns the
+// submodules.
+func (c *Checkout) inspectSettings(top string) (entries []indexEntry) {
+	for _, m := range submodulePath.FindAllSubmatch(readRegular(top+"/.gitmodules"), -1) {
+		entries = append(entries, indexEntry{path: string(m[1]) + string(m[2]), kind: kindSubmodule})
+	}
+	for _, m := range exportIgnore.FindAllSubmatch(readRegular(top+"/.gitattributes"), -1) {
+		c.notArchived = append(c.notArchived, attribute{top, string(m[1])})
+	}
+	config := gitDirOf(top) + "/config"
+	if sparseSetting.Match(readRegular(config)) || sparseSetting.Match(readRegular(config+".worktree")) {
+		c.leftOut[strings.TrimSuffix(c.folder, "/")] = "this sparse checkout may leave out any file: run git " +
+			"sparse-checkout disable"
+	}
+	return entries
+}
+
+// inspectBare notes the files by which a bare repository would be refused. Its config may have a token in a URL.
+func (c *Checkout) inspectBare(prefix string) {
+	if _, hasHead := c.files[prefix+"HEAD"]; hasHead && c.dirs[prefix+"objects/"] && c.dirs[prefix+"refs/"] {
+		const is = "Git's own, of a bare repository: apply a clone of that"
+		c.standIns[prefix+"HEAD"], c.standIns[prefix+"config"] = is, is
+	}
+}
+
+// inspect notes what Git has left out or replaced, if top is the top of a work tree or an archive.
 func (c *Checkout) inspect(top string) {
+	if _, err := os.Lstat(filepath.Join(top, ".git")); err == nil {
+		c.isWorkTree = true
+	}
 	entries, ok := readIndex(top)
 	if !ok {
-		for _, m := range submodulePath.FindAllStringSubmatch(string(readRegular(top+"/.gitmodules")), -1) {
-			entries = append(entries, indexEntry{path: m[1] + m[2], kind: kindSubmodule})
-		}
+		entries = c.inspectSettings(top)
 	}
 	for _, e := range entries {
 		if !e.sparse && !e.unmerged && e.kind != kindSubmodule && e.kind != kindLink {
@@ -113,6 +159,11 @@ func (c *Checkout) whyLeftOut(key string) string {
 	for end := len(key); end > 0; end = strings.LastIndexByte(key[:end], '/') {
 		if why := c.leftOut[key[:end]]; why != "" {
 			return why
+		}
+	}
+	for _, a := range c.notArchived {
+		if !c.isWorkTree && a.matches(filepath.Join(c.dir, strings.TrimPrefix(key, c.folder))) {
+			return fmt.Sprintf("git archive leaves out %q, by export-ignore in .gitattributes: apply a clone", a.pattern)
 		}
 	}
 	return ""

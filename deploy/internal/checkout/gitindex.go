@@ -36,8 +36,8 @@ func readRegular(path string) []byte {
 	return content
 }
 
-// readIndex returns the entries of the work tree whose top is dir. ok is false if there is no complete index.
-func readIndex(dir string) (_ []indexEntry, ok bool) {
+// gitDirOf returns Git's own directory for the work tree whose top is dir.
+func gitDirOf(dir string) string {
 	gitDir := filepath.Join(dir, ".git")
 	// In a submodule or a linked work tree, .git is a file that names the directory.
 	if named, ok := strings.CutPrefix(string(readRegular(gitDir)), "gitdir:"); ok {
@@ -45,7 +45,12 @@ func readIndex(dir string) (_ []indexEntry, ok bool) {
 			gitDir = filepath.Join(dir, gitDir)
 		}
 	}
-	index := readRegular(filepath.Join(gitDir, "index"))
+	return gitDir
+}
+
+// readIndex returns the entries of the work tree whose top is dir. ok is false if there is no complete index.
+func readIndex(dir string) (_ []indexEntry, ok bool) {
+	index := readRegular(filepath.Join(gitDirOf(dir), "index"))
 	for _, hashSize := range []int{20, 32} { // SHA-1 or SHA-256: with the wrong one, no path has its length
 		if entries, ok := parseIndex(index, hashSize); ok {
 			return entries, true

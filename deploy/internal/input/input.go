@@ -86,14 +86,26 @@ func PartlyRead(file *os.File) bool {
 }
 
 // SharedWithShell reports whether a pipe is also the standard input of a shell that has started this program, as in a
-// loop. It isn't if the pipe leads to this program alone. Only Linux tells.
+// loop, perhaps by way of a command such as timeout. It isn't if the pipe leads to this program alone. Only Linux tells.
 func SharedWithShell(pipe *os.File) bool {
-	parent := fmt.Sprint("/proc/", os.Getppid())
-	program, _ := os.Readlink(parent + "/exe")
-	theirs, _ := os.Stat(parent + "/fd/0")
 	ours, err := pipe.Stat()
-	isShell := strings.HasSuffix(program, "sh") || strings.HasSuffix(program, "/busybox")
-	return isShell && err == nil && !ours.Mode().IsRegular() && os.SameFile(ours, theirs)
+	if err != nil || ours.Mode().IsRegular() {
+		return false
+	}
+	for pid := os.Getppid(); ; {
+		process := fmt.Sprint("/proc/", pid)
+		if theirs, _ := os.Stat(process + "/fd/0"); !os.SameFile(ours, theirs) {
+			return false
+		}
+		if program, _ := os.Readlink(process + "/exe"); strings.HasSuffix(program, "sh") || strings.HasSuffix(program, "/busybox") {
+			return true
+		}
+		status, _ := os.ReadFile(process + "/status")
+		_, parent, _ := strings.Cut(string(status), "\nPPid:")
+		if _, err := fmt.Sscan(parent, &pid); err != nil {
+			return false
+		}
+	}
 }
 
 // copyFrom buffers everything that comes from a pipe or a terminal.

@@ -47,7 +47,7 @@ var (
 )
 
 // unresolved matches what a shell or a template would have replaced.
-const unresolved = `\$[\w{(]|{{|` + "`"
+const unresolved = `\$[\w{(]|{{|%[A-Z_]{3,}%|%Y|%F\b|\*|` + "`"
 
 const remoteAdvice = "For S3, write s3://BUCKET/FOLDER, and name the service's address in AWS_ENDPOINT_URL. " +
 	"Mount any other storage, or copy the files to or from there"
@@ -61,6 +61,7 @@ var otherMeanings = []struct {
 	{matches(`^-$`), "stands for standard input or output", "For those, use ringkv export and ringkv import"},
 	{matches(`^~`), "begins with a ~ that no shell has expanded", "Write the whole path"},
 	{isUnresolved, "has quotes, a variable or other syntax that no shell has resolved", "Write the path itself"},
+	{matches(` --?(keep-days|encrypt-to|gateway|s3-role)`), "has a flag in it", "Leave out the quotes around the arguments"},
 	{isRemote, "looks like another machine or a storage service", remoteAdvice},
 	{fileName.MatchString, "is named like a file", "Name a folder: each backup is a new file in it"},
 }
@@ -74,7 +75,7 @@ func isUnresolved(location string) bool {
 			return true
 		}
 	}
-	return matches(`^([-"'|<>]|%\w+%)|^[^/]*(` + unresolved + ")")(location)
+	return matches(`^([-–—"'“”„‘’|<>]|%\w+%|[A-Z_]+=/)|^[^/]*(` + unresolved + ")")(location)
 }
 
 var isServiceAddress = matches(`^(\\\\|s3//|([^/]*\.)?s3\.[^/]+\.[a-z]+(/|$)|` +
@@ -157,7 +158,7 @@ func realPath(path string) string {
 func IsLocalFile(location string) bool {
 	info, err := os.Stat(location)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fileName.MatchString(location) && !strings.Contains(location, "://")
+		return fileName.MatchString(location) && !strings.Contains(location, "://") && !isRemote(location)
 	}
 	return err == nil && !info.IsDir()
 }
