@@ -38,10 +38,14 @@ type visibleFolder struct {
 }
 
 // filter finds out which keys of a snapshot the client may read now.
-func filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visibleFolder, error) {
+func (s *server) filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visibleFolder, error) {
 	v := &visibleFolder{snapshot: snapshot, may: make([]access.Verdicts, len(snapshot.Chunks))}
 	separator := q.separator()
+	_, others := s.pinsBelow(q.key)
 	for n, c := range snapshot.Chunks {
+		if err := s.checkPins(ctx, q, others, c.Keys); err != nil {
+			return nil, err
+		}
 		may, err := q.client.Which(ctx, access.Read, c.Keys)
 		if err != nil {
 			return nil, err

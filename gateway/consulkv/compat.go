@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
@@ -59,7 +60,8 @@ type ownerChecks interface {
 	CheckAcquire(r *http.Request, key, session string) error
 	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
 	CheckWritten(ctx context.Context, key string, prefix bool) error
-	PinsBelow(prefix string) []string
+	Pins() (own, others consulproxy.Keys)
+	CheckPins(ctx context.Context, key string) error
 }
 
 // checkWritten has to pass before a write is acknowledged.

@@ -39,7 +39,7 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 			return err
 		}
 	}
-	if q.pins = s.pinsBelow(q.key); s.cache == nil || q.Has("per_page") || q.Has("next_token") {
+	if q.pins, _ = s.pinsBelow(q.key); s.cache == nil || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
@@ -103,7 +103,7 @@ func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, s
 
 // listCached answers with the keys of a snapshot that the client may read.
 func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, snapshot *folders.Snapshot) error {
-	v, err := filter(r.Context(), q, snapshot)
+	v, err := s.filter(r.Context(), q, snapshot)
 	if err != nil {
 		return err
 	}

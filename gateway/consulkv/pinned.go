@@ -1,31 +1,71 @@
 package consulkv
 
 import (
+	"context"
 	"hash/crc32"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 )
 
-// Lists and trees leave out the keys of -consul-keys. What ringkv has under those names, from before the flag or by
-// /kv/, is not what a client gets for the single key.
+// What ringkv has under a name of -consul-keys, from before the flag or by /kv/, is not what a client gets for the single
+// key. So a list or tree leaves it out. A program without that flag refuses instead, as it does for the single key: the
+// flag may be one gateway's mistake, and an empty folder would be believed.
 
-// pinsBelow returns the entries of -consul-keys that select keys with a prefix.
-func (e *extras) pinsBelow(prefix string) consulproxy.Keys {
-	if e.owners == nil {
-		return nil
+// pinsBelow returns the entries of -consul-keys that select keys with a prefix: this gateway's, and those of others.
+func (e *extras) pinsBelow(prefix string) (own, others consulproxy.Keys) {
+	if e.owners != nil {
+		own, others = e.owners.Pins()
 	}
-	return e.owners.PinsBelow(prefix)
+	return own.Below(prefix), others.Below(prefix)
 }
 
-// omits reports whether a list leaves a key out. One that stands for its subfolder stays, since that may have others.
-func (q *query) omits(key string) bool {
-	if !q.pins.Has(key) {
+// shows reports whether pins select a key that a list would show by itself. A subfolder may have other keys.
+func (q *query) shows(pins consulproxy.Keys, key string) bool {
+	if !pins.Has(key) {
 		return false
 	}
 	_, nested := wire.Subfolder(key, q.key, q.separator())
 	return !nested
+}
+
+// omits reports whether a list leaves a key out.
+func (q *query) omits(key string) bool { return q.shows(q.pins, key) }
+
+// checkPins refuses a list that has one of the keys of other gateways' pins.
+func (e *extras) checkPins(ctx context.Context, q *query, others consulproxy.Keys, keys []string) error {
+	for i := 0; len(others) > 0 && i < len(keys); i++ {
+		if q.shows(others, keys[i]) {
+			if err := e.owners.CheckPins(ctx, keys[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkTreePins is checkPins for the get-trees of a transaction.
+func (e *extras) checkTreePins(ctx context.Context, t *transaction, held map[string]record.Record) error {
+	for _, op := range t.ops {
+		if op.KV.Verb != consul.KVGetTree {
+			continue
+		} else if _, others := e.pinsBelow(op.KV.Key); len(others) == 0 {
+			continue
+		}
+		for key, rec := range held {
+			if rec.Exists() && strings.HasPrefix(key, op.KV.Key) {
+				if err := e.owners.CheckPins(ctx, key); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // withPins returns the summary for the index of a list that omits keys. So the index changes when they show again.

@@ -127,7 +127,7 @@ func (l *lister) count(after string) error {
 		for _, k := range page.Keys {
 			l.summary.Add(k.Key, k.Version)
 			if rest := k.Key[len(l.q.key):]; page.Ordered && (rest == ".lock" || rest == "/.lock") {
-				l.semaphore = true
+				l.semaphore = l.semaphore || !l.q.omits(k.Key)
 			}
 		}
 		keys, err := l.visible(page.Keys, l.last)
@@ -184,6 +184,11 @@ func (l *lister) List(ctx context.Context, prefix, after string, limit int, opt 
 // visible returns one key for each name that the client may see, except for the name last. A
 // subfolder shows once one of its keys is readable, and Consul isn't asked about the others.
 func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.Listed, error) {
+	if _, others := l.pinsBelow(l.q.key); len(others) > 0 {
+		if err := l.checkPins(l.ctx, l.q, others, coordinator.Keys(keys)); err != nil {
+			return nil, err
+		}
+	}
 	if all := len(keys); len(l.q.pins) > 0 {
 		keys = slices.DeleteFunc(keys, func(k coordinator.Listed) bool { return l.q.omits(k.Key) })
 		l.omits = l.omits || len(keys) < all

@@ -62,8 +62,8 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		r.TransferEncoding = nil
 		return s.toConsul(w, r)
 	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.Open(),
-		pins: s.pinsBelow("")}
+	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.Open()}
+	t.pins, _ = s.pinsBelow("")
 	defer t.mem.Close()
 	for _, op := range ops {
 		if len(op.KV.Key) > httpapi.MaxKey { // before the key goes to Consul or into an error

@@ -128,7 +128,9 @@ func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.Read
 		return nil, errTreeGrew
 	}
 	maps.Copy(now, held)
-	if err := t.authorizeGetTrees(ctx, now); err != nil {
+	if err := s.checkTreePins(ctx, t, now); err != nil {
+		return nil, err
+	} else if err := t.authorizeGetTrees(ctx, now); err != nil {
 		return nil, err
 	}
 	return t.apply(now), nil

@@ -22,7 +22,7 @@ import (
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
 	if err := m.admit(r.Context()); err != nil {
 		return err
-	} else if err := m.checkPins(r.Context(), key); err != nil {
+	} else if err := m.CheckPins(r.Context(), key); err != nil {
 		return err
 	}
 	if m.notePins(w, r, key); m.idle() && !m.needsLease() {
@@ -155,8 +155,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		session, acquires := acquisition(op.KV)
 		if acquires {
 			err = m.CheckAcquire(r, key, session)
-		} else if err = m.checkPins(r.Context(), key); consulapi.IsTree(op.KV) {
-			m.dropPins(r.Context())
+		} else {
+			err = m.CheckPins(r.Context(), key)
 		}
 		if err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
@@ -70,7 +71,9 @@ func (r *revivedLocks) revive(key, holder string) {
 // planWithoutCopy returns the plan of a move without a copy.
 func (v *mover) planWithoutCopy(ctx context.Context) (result, error) {
 	res, err := v.surveyConsul(ctx)
-	if err != nil || v.To == inConsul {
+	if err != nil && v.To == inConsul && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		return res, nil // the move itself needs no list
+	} else if err != nil || v.To == inConsul {
 		return res, err
 	}
 	mem := v.Router.Values().Open()

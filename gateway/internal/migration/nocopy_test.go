@@ -126,3 +126,11 @@ func TestWhatWasLeftInConsulIsProtectedAfterTheEndOfItsSession(t *testing.T) {
 		g.want(releaseApp, http.StatusConflict, "app/l", "-replace")
 	})
 }
+
+func TestAReleaseWithoutACopyNeedsNoRightToList(t *testing.T) {
+	withApp(t, func(w *world, g, _ *gateway) {
+		g.ok(adoptApp + "&no-copy")
+		w.consul.acls = true
+		g.ok(releaseApp+"&no-copy&plan", `"already": false`)
+	})
+}

@@ -48,8 +48,8 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 		return m.checkFreeInRingkv(r, key, session)
 	}
 	t, err := m.recalledTable(r.Context())
-	if err == nil && t != nil && t.Pins.Has(key) { // checkPins may end that pin
-		if err = m.checkPins(r.Context(), key); err == nil {
+	if err == nil && t != nil && t.Pins.Has(key) { // CheckPins may end that pin
+		if err = m.CheckPins(r.Context(), key); err == nil {
 			t, err = m.recalledTable(r.Context())
 		}
 	}
@@ -217,7 +217,7 @@ func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	if v.To != inConsul {
 		return nil
 	}
-	for _, pin := range without(v.PinsBelow(v.Folder), v.seen.Load().ClearPins) {
+	for _, pin := range without(v.pinsBelow(v.Folder), v.seen.Load().ClearPins) {
 		locked, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
 		for i := 0; i < len(locked) && err == nil; i++ {
 			if v.noCopy || v.moves(locked[i]) {

@@ -38,8 +38,8 @@ func (m *Migration) pinned(key string) bool {
 // pinnedByOthers reports whether only other gateways keep key in Consul.
 func (m *Migration) pinnedByOthers(key string) bool { return m.pinned(key) && !m.ConsulKeys.Has(key) }
 
-// checkPins returns an error if this program would look for key in ringkv, and other gateways in Consul.
-func (m *Migration) checkPins(ctx context.Context, key string) error {
+// CheckPins returns an error if this program would look for key in ringkv, and other gateways in Consul.
+func (m *Migration) CheckPins(ctx context.Context, key string) error {
 	if !m.pinnedByOthers(key) {
 		return nil
 	}
@@ -49,23 +49,26 @@ func (m *Migration) checkPins(ctx context.Context, key string) error {
 	return nil
 }
 
-// PinsBelow returns the pins that select some of the keys with a prefix.
-func (m *Migration) PinsBelow(prefix string) []string {
-	pins := m.ConsulKeys
+// Pins returns this gateway's -consul-keys, and the pins that only others have.
+func (m *Migration) Pins() (own, others consulproxy.Keys) {
 	if t := m.seen.Load(); t != nil {
-		pins = slices.Concat(pins, without(t.Pins, pins))
+		others = without(t.Pins, m.ConsulKeys)
 	}
-	return pins.Below(prefix)
+	return m.ConsulKeys, others
+}
+
+// pinsBelow returns the pins that select some of the keys with a prefix.
+func (m *Migration) pinsBelow(prefix string) []string {
+	return slices.Concat(m.Pins()).Below(prefix)
 }
 
 // notePins has a list or a recursive delete name the pins whose keys it leaves out.
 func (m *Migration) notePins(w http.ResponseWriter, r *http.Request, prefix string) {
-	if r.URL.RawQuery == "" || len(m.PinsBelow(prefix)) == 0 || !consulapi.IsTree(opOf(r, prefix)) {
+	if r.URL.RawQuery == "" || len(m.pinsBelow(prefix)) == 0 || !consulapi.IsTree(opOf(r, prefix)) {
 		return
 	}
-	m.dropPins(r.Context())
 	l := m.last.Load()
-	pins := slices.DeleteFunc(m.PinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
+	pins := slices.DeleteFunc(m.pinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
 		start, _, _ := strings.Cut(pin, "*")
 		return l != nil && !l.locate([]span{{max(start, prefix), true}}).ringkv
 	})

@@ -376,23 +376,35 @@ func (g *gateway) withPinsEntered() {
 
 func TestAWiderListHasNoOldCopyOfAPinnedKey(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.inRingkv("old", "locks/a", "locks/b", "log/.lock", "log/x")
+		w.inRingkv("old", "locks/a", "locks/b", "log/.lock", "log/x", "web/a")
 		w.pins = []string{"locks/", "*/.lock"}
+		w.lazyGateway("").withPinsEntered()
 		pinning := w.gateway("")
-		for _, g := range []*gateway{pinning, w.node()} {
-			for _, line := range []string{"GET /v1/kv/l?recurse", "GET /v1/kv/l?keys", "GET /v1/kv/l?keys&per_page=1",
-				"GET /v1/kv/l?recurse&index=1", "GET /v1/kv/log/?keys&separator=/",
-				`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"l"}}]`} {
-				got := g.ok(line, "log/x")
-				if strings.Contains(got.Body.String(), "lock") || !json.Valid(got.Body.Bytes()) ||
-					got.Header().Get(filteredHeader) != "" {
-					t.Errorf("%s has %s, %v", line, got.Body, got.Header())
-				}
-				if line[0] == 'G' && !strings.Contains(got.Header().Get(httpapi.InConsulHeader), "*/.lock") {
-					t.Errorf("%s doesn't say what it lacks", line)
-				}
+		w.pins = nil
+		other := w.lazyGateway("")
+		other.others = []string{"g1"}
+		other.follow()
+		for _, line := range []string{"GET /v1/kv/l?recurse", "GET /v1/kv/l?keys", "GET /v1/kv/l?keys&per_page=1",
+			"GET /v1/kv/l?recurse&index=1", "GET /v1/kv/log/?keys&separator=/",
+			`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"l"}}]`} {
+			got := pinning.ok(line, "log/x")
+			if strings.Contains(got.Body.String(), "lock") || !json.Valid(got.Body.Bytes()) ||
+				got.Header().Get(filteredHeader) != "" {
+				t.Errorf("%s has %s, %v", line, got.Body, got.Header())
 			}
+			if line[0] == 'G' && !strings.Contains(got.Header().Get(httpapi.InConsulHeader), "*/.lock") {
+				t.Errorf("%s doesn't say what it lacks", line)
+			}
+			other.want(line, http.StatusNotImplemented, "-consul-keys of another gateway")
+		}
+		time.Sleep(dissentInterval)
+		other.count("")
+		for _, g := range []*gateway{pinning, other} {
 			g.ok("GET /v1/kv/?keys&separator=/", `"log/"`)
+			g.ok("GET /v1/kv/web/?keys", "web/a")
+		}
+		if other.count("dissenters") > 0 {
+			t.Error("a list without an old copy has asked Consul")
 		}
 		if got := pinning.ok("DELETE /v1/kv/l?recurse").Header().Get(httpapi.InConsulHeader); got != "locks/,*/.lock" {
 			t.Errorf("a recursive delete says that it leaves out %q", got)
@@ -403,17 +415,15 @@ func TestAWiderListHasNoOldCopyOfAPinnedKey(t *testing.T) {
 func TestAWatchOfAWiderListSeesTheKeysOfAPinThatHasEnded(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "locks/a", "log/x")
-		w.lazyGateway("").withPinsEntered()
-		w.pins = nil
-		g := w.lazyGateway("")
-		g.others = []string{"g1"}
-		index := g.follow().ok("GET /v1/kv/l?keys").Header().Get(indexHeader)
+		g := w.gateway("")
+		index := g.ok("GET /v1/kv/l?keys").Header().Get(indexHeader)
 		watch, began := "GET /v1/kv/l?keys&wait=3s&index="+index, time.Now()
 		if got := g.ok(watch).Header().Get(indexHeader); got != index || time.Since(began) < 3*time.Second {
 			t.Errorf("the watch has ended after %v with the index %s, want %s", time.Since(began), got, index)
 		}
-		g.others = nil
-		if g.ok(watch, "locks/a").Header().Get(indexHeader) == index {
+		g.stop()
+		w.pins = nil
+		if w.gateway("").ok(watch, "locks/a").Header().Get(indexHeader) == index {
 			t.Error("the list has more keys, and the same index")
 		}
 	})

@@ -204,7 +204,7 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned
 		return nil, nil, err
 	}
 	m.dropPins(ctx)
-	if pinned = m.PinsBelow(prefix); !m.covers(span{prefix, true}) {
+	if pinned = m.pinsBelow(prefix); !m.covers(span{prefix, true}) {
 		return nil, pinned, nil
 	}
 	l, err := m.read(ctx)
