@@ -47,7 +47,8 @@ func FuzzRules(f *testing.F) {
 }
 
 func TestAnInvisibleCharacterGetsAWarning(t *testing.T) {
-	for key, want := range map[string]bool{"host\ufe0f": true, "\u3164host": true, "\u2764\ufe0f": false, "설정": false} {
+	for key, want := range map[string]bool{"host\ufe0f": true, "\u3164host": true, "\u2764\ufe0f": false, "설정": false,
+		"1\ufe0f\u20e3": false} {
 		if got := Warning(key); (got != "") != want {
 			t.Errorf("Warning(%+q) = %q", key, got)
 		}

@@ -58,20 +58,22 @@ var (
 	submodulePath = regexp.MustCompile(`(?im)^\s*path\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
 	// exportIgnore matches a pattern in .gitattributes whose files git archive leaves out.
 	exportIgnore  = regexp.MustCompile(`(?m)^[ \t]*([^#\s]\S*).*[ \t]export-ignore(?:\s|$)`)
-	sparseSetting = regexp.MustCompile(`(?im)^\s*sparseCheckout\s*=\s*true`)
+	sparseSetting = regexp.MustCompile(`(?im)^\s*sparseCheckout\s*=\s*(\w+)`)
 )
 
 // An attribute is a pattern of the .gitattributes in a directory.
 type attribute struct{ dir, pattern string }
 
-// matches reports whether the pattern selects a file, or a directory above it. It knows ** only at the pattern's ends.
-func (a attribute) matches(file string) bool {
+// explains reports whether the pattern selects a missing file, or a missing directory above it. It knows ** only at the
+// pattern's ends.
+func (a attribute) explains(file string) bool {
 	pattern := strings.TrimSuffix(strings.TrimPrefix(a.pattern, "**/"), "/")
 	name, err := filepath.Rel(a.dir, file)
 	for ; err == nil && name != "." && filepath.IsLocal(name); name = filepath.Dir(name) {
 		whole, _ := filepath.Match(strings.TrimPrefix(pattern, "/"), name) // an invalid pattern selects nothing
 		if base, _ := filepath.Match(pattern, filepath.Base(name)); whole || base {
-			return true
+			_, err := os.Lstat(filepath.Join(a.dir, name))
+			return err != nil
 		}
 	}
 	return false
@@ -87,9 +89,13 @@ func (c *Checkout) inspectSettings(top string) (entries []indexEntry) {
 		c.notArchived = append(c.notArchived, attribute{top, string(m[1])})
 	}
 	config := gitDirOf(top) + "/config"
-	if sparseSetting.Match(readRegular(config)) || sparseSetting.Match(readRegular(config+".worktree")) {
-		c.leftOut[strings.TrimSuffix(c.folder, "/")] = "this sparse checkout may leave out any file: run git " +
-			"sparse-checkout disable"
+	sparse := sparseSetting.FindSubmatch(slices.Concat(readRegular(config+".worktree"), readRegular(config)))
+	if sparse != nil && string(sparse[1]) == "true" {
+		folder := strings.TrimSuffix(c.folder, "/")
+		if below, isBelow := strings.CutPrefix(top, c.dir); isBelow {
+			folder += filepath.ToSlash(below)
+		}
+		c.leftOut[folder] = "this sparse checkout may leave out any file: run git sparse-checkout disable"
 	}
 	return entries
 }
@@ -162,7 +168,7 @@ func (c *Checkout) whyLeftOut(key string) string {
 		}
 	}
 	for _, a := range c.notArchived {
-		if !c.isWorkTree && a.matches(filepath.Join(c.dir, strings.TrimPrefix(key, c.folder))) {
+		if !c.isWorkTree && a.explains(filepath.Join(c.dir, strings.TrimPrefix(key, c.folder))) {
 			return fmt.Sprintf("git archive leaves out %q, by export-ignore in .gitattributes: apply a clone", a.pattern)
 		}
 	}

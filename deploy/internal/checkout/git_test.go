@@ -49,12 +49,14 @@ func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 		"version 4":      {all + "git sparse-checkout set config/other; git update-index --index-version 4", sparse},
 		"sparse and split": {all + "git sparse-checkout set config/other; git update-index --split-index",
 			"would be deleted, but this sparse checkout may leave out any"},
-		"no longer sparse": {all + "git sparse-checkout set config/other; git sparse-checkout disable; " +
+		"no longer sparse": {all + "git config core.sparseCheckout true; git sparse-checkout disable; " +
 			"git update-index --split-index", "spared 0"},
 		"export-ignore": {all + "echo '/config/dir/ export-ignore' >.gitattributes; rm -rf .git config/*/.git config/dir",
 			`git archive leaves out "/config/dir/"`},
 		"by a name": {all + "echo 'b* text export-ignore' >config/.gitattributes; rm -rf .git config/*/.git config/dir",
 			`git archive leaves out "b*"`},
+		"not left out": {all + "echo '/* export-ignore' >.gitattributes; rm -rf .git config/*/.git config/dir",
+			`app/dir/b@1="" spared 0`},
 		"no archive": {all + "echo 'dir export-ignore' >config/.gitattributes; git rm -r config/dir",
 			`app/dir/b@1="" spared 0`},
 		"bare": {"rm -rf .git* config; git init --bare --template= config", `"HEAD" is Git's own`},
