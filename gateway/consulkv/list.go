@@ -34,10 +34,8 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := s.router.CheckList(r, q.client, q.key); err != nil {
 		return err
 	}
-	if s.ReadOnly != "" && q.client.May(r.Context(), access.Read, q.key) == nil { // Consul's keys have no history
-		if _, err := s.router.NoteLeftOut(w, r, q.key); err != nil {
-			return err
-		}
+	if err := s.noteLeftOut(w, r, q); err != nil {
+		return err
 	}
 	if q.pins, _ = s.pinsBelow(q.key); s.cache == nil || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
@@ -63,6 +61,16 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 		return s.listInOrder(w, r, q, spec)
 	}
 	return s.listCached(w, r, q, snapshot)
+}
+
+// noteLeftOut has a point-in-time list name Consul's keys, which have no history. Other lists leave that to the Migration.
+func (s *server) noteLeftOut(w http.ResponseWriter, r *http.Request, q *query) (err error) {
+	if s.ReadOnly == "" {
+		return nil
+	} else if _, denied := q.client.AuthorizePrefix(r.Context(), access.Read, q.key, nil); denied == nil {
+		_, err = s.router.NoteLeftOut(w, r, q.key)
+	}
+	return err
 }
 
 // listUncached streams a page of a list, or a list of a Watcher without a cache. The index of that covers all

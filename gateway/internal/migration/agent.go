@@ -67,16 +67,23 @@ func (a agent) send(ctx context.Context, method string, to url.URL, query url.Va
 	sent.Del("token")
 	sent.Set("via", "ringkv")
 	target := url.URL{Path: to.Path, RawPath: to.RawPath, RawQuery: sent.Encode()}
-	backoff := poll.Backoff{First: 100 * time.Millisecond, Last: 2 * time.Second, Random: rand.Float64}
-	for left := a.retries; ; left-- {
+	return outlastLimits(ctx, a, func(ctx context.Context) (*http.Response, error) {
 		req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
 		}
 		req.Header = a.header
-		resp, err := a.consul.Send(req)
-		if err == nil || left == 0 || httpapi.ProblemOf(err).Outcome != httpapi.Overloaded {
-			return resp, err
+		return a.consul.Send(req)
+	})
+}
+
+// outlastLimits repeats a call to Consul up to a.retries times, whichever token it uses.
+func outlastLimits[T any](ctx context.Context, a agent, call func(context.Context) (T, error)) (T, error) {
+	backoff := poll.Backoff{First: 100 * time.Millisecond, Last: 2 * time.Second, Random: rand.Float64}
+	for left := a.retries; ; left-- {
+		result, err := call(ctx)
+		if err == nil || left == 0 || !isOverloaded(err) && httpapi.ProblemOf(err).Outcome != httpapi.Overloaded {
+			return result, err
 		}
 		poll.Pause(ctx, backoff.Next())
 	}

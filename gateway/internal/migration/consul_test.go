@@ -35,6 +35,7 @@ type fakeConsul struct {
 
 	acls, filters bool            // it has ACLs; they hide keys from the token
 	maxValue      int             // kv_max_value_size; 0 for the default
+	maxTxn        int             // txn_max_req_len, if it is below the default
 	sessionName   string          // of all sessions
 	ended         map[string]bool // sessions; all others are alive
 	delayed       map[string]bool // keys with a lock delay
@@ -162,6 +163,8 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 	defer c.mu.Unlock()
 	respond := func(v any) { _ = json.NewEncoder(w).Encode(v) }
 	switch {
+	case r.URL.Path == "/v1/txn" && c.maxTxn > 0 && len(body) > c.maxTxn:
+		w.WriteHeader(http.StatusRequestEntityTooLarge)
 	case r.URL.Path == "/v1/txn":
 		var ops consul.TxnOps
 		_ = json.Unmarshal(body, &ops)

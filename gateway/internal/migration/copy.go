@@ -162,7 +162,7 @@ func (v *mover) checkACLs(ctx context.Context) error {
 	case resp.StatusCode >= http.StatusInternalServerError:
 		return refusalOf(resp)
 	case !isAnonymous:
-		if v.unprotected, err = v.Trusted(ctx); err != nil {
+		if v.unprotected, err = outlastLimits(ctx, v.agent, v.Trusted); err != nil {
 			return notReady("%v", err)
 		}
 		return nil
@@ -243,30 +243,47 @@ func (v *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 func (v *mover) writeToConsul(ctx context.Context, batch []record.Record) error {
 	txns, ctx := errgroup.WithContext(ctx)
 	txns.SetLimit(txnsAtOnce)
-	var ops []*consul.KVTxnOp
-	size := 0
+	var next []record.Record
+	ops, size := 0, 0
 	flush := func() {
-		if some := ops; len(some) > 0 {
-			txns.Go(func() error {
-				_, err := v.fenced(ctx, some...)
-				return err
-			})
+		if some := next; len(some) > 0 {
+			txns.Go(func() error { return v.writeSome(ctx, some) })
 		}
-		ops, size = nil, 0
+		next, ops, size = nil, 0, 0
 	}
 	for _, rec := range batch {
-		more, encoded := opsFor(rec), encodedSize(rec)
+		more, encoded := len(opsFor(rec)), encodedSize(rec)
 		if encoded > maxTxnBytes {
 			txns.Go(func() error { return v.writeLarge(ctx, rec) })
 			continue
 		}
-		if len(ops)+len(more) >= maxTxnOps || size+encoded > maxTxnBytes {
+		if ops+more >= maxTxnOps || size+encoded > maxTxnBytes {
 			flush()
 		}
-		ops, size = append(ops, more...), size+encoded
+		next, ops, size = append(next, rec), ops+more, size+encoded
 	}
 	flush()
 	return txns.Wait()
+}
+
+// writeSome writes by one transaction, or by several if Consul's txn_max_req_len is below its default.
+func (v *mover) writeSome(ctx context.Context, some []record.Record) error {
+	var ops []*consul.KVTxnOp
+	for _, rec := range some {
+		ops = append(ops, opsFor(rec)...)
+	}
+	_, err := v.fenced(ctx, ops...)
+	switch half := len(some) / 2; {
+	case err == nil || httpapi.ProblemOf(err).Status != http.StatusRequestEntityTooLarge:
+	case half > 0:
+		if err = v.writeSome(ctx, some[:half]); err == nil {
+			err = v.writeSome(ctx, some[half:])
+		}
+	default:
+		err = refuseKey("the value of %s is too large for Consul: make it smaller, or raise limits.txn_max_req_len and "+
+			"limits.kv_max_value_size", some[0].Key)
+	}
+	return err
 }
 
 // encodedSize bounds the bytes that rec takes in a transaction. As JSON, a byte of a key takes up to six.

@@ -25,7 +25,10 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	} else if err := m.CheckPins(r.Context(), key); err != nil {
 		return err
 	}
-	if m.notePins(w, r, key); m.idle() && !m.needsLease() {
+	if r.URL.RawQuery != "" && len(m.pinsBelow(key)) > 0 && consulapi.IsTree(opOf(r, key)) {
+		m.notePins(w, r, key)
+	}
+	if m.idle() && !m.needsLease() {
 		return local(w, r)
 	}
 	query, s, k := r.URL.Query(), span{name: key}, writing
@@ -162,6 +165,8 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 			return err
 		} else if acquires && m.ConsulKeys.Has(key) {
 			serve = m.acquireInConsul(key, session, serve)
+		} else if consulapi.IsTree(op.KV) && m.isUnpinned(op) {
+			m.notePins(w, r, key)
 		}
 	}
 	if httpapi.FromLoopback(r) && !slices.ContainsFunc(ops, m.isUnpinned) {

@@ -236,3 +236,31 @@ func TestMoverOutlastsConsulsRateLimit(t *testing.T) {
 		g.wantValue("app/a", "new")
 	})
 }
+
+func TestAMoverOutlastsALimitOnRingkvsOwnRequests(t *testing.T) {
+	withApp(t, func(_ *world, g, _ *gateway) {
+		calls := 0
+		g.OtherGateways = func(context.Context) ([]string, error) {
+			if calls++; calls%3 != 0 {
+				return nil, fmt.Errorf("ask Consul: %w", consul.StatusError{Code: http.StatusTooManyRequests})
+			}
+			return nil, nil
+		}
+		g.ok(adoptApp)
+	})
+}
+
+func TestAReleaseSplitsWhatConsulFindsTooLarge(t *testing.T) {
+	withApp(t, func(w *world, g, _ *gateway) {
+		g.ok(adoptApp)
+		value, keys := strings.Repeat("v", 1000), []string{"app/a", "app/b", "app/c", "app/d", "app/e"}
+		w.inRingkv(value, keys...)
+		w.consul.maxTxn = 1000
+		g.want(releaseApp, http.StatusConflict, "app/a", "txn_max_req_len")
+		w.consul.maxTxn = 4000
+		g.ok(releaseApp)
+		for _, key := range keys {
+			g.wantValue(key, value)
+		}
+	})
+}

@@ -186,7 +186,11 @@ func (m *Migration) clearPin(ctx context.Context, pin string) error {
 	if err != nil {
 		return err
 	}
-	locked, err := m.locksUnder(ctx, l, pin, "")
+	locked, example, err := m.locksUnder(ctx, l, pin, "")
+	if example != "" {
+		m.Log.Warn("-consul-keys hides keys that ringkv has from the clients of /v1/: copy them into Consul if they are "+
+			"needed. ringkv export has them", "entry", pin, "example", example)
+	}
 	listed := time.Now()
 	for err == nil && len(locked) > 0 {
 		var rec record.Record
@@ -218,7 +222,7 @@ func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 		return nil
 	}
 	for _, pin := range without(v.pinsBelow(v.Folder), v.seen.Load().ClearPins) {
-		locked, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
+		locked, _, err := v.locksUnder(ctx, v.layout, pin, v.Folder)
 		for i := 0; i < len(locked) && err == nil; i++ {
 			if v.noCopy || v.moves(locked[i]) {
 				err = v.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
@@ -233,8 +237,8 @@ func (v *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 }
 
 // locksUnder returns the keys of a pin that are locked in ringkv, within a folder that overlaps the pin. For a suffix,
-// it lists all names in the folder.
-func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder string) (locked []string, _ error) {
+// it lists all names in the folder. example is the first of its keys, locked or not.
+func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder string) (locked []string, example string, _ error) {
 	mem := m.Router.Values().Open()
 	defer mem.Close()
 	prefix, _, _ := strings.Cut(pin, "*")
@@ -243,15 +247,15 @@ func (m *Migration) locksUnder(ctx context.Context, l *layout, pin, folder strin
 	scan.Omit = func(key string) bool { return !consulproxy.Keys{pin}.Has(key) || l.wasReleased(key) }
 	for page, err := range scan.Pages(ctx) {
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		for rec, err := range values.Records(ctx, page.Keys) {
 			if err != nil {
-				return nil, err
-			} else if m.isInUse(ctx, rec) {
+				return nil, "", err
+			} else if example = cmp.Or(example, rec.Key); m.isInUse(ctx, rec) {
 				locked = append(locked, rec.Key)
 			}
 		}
 	}
-	return locked, nil
+	return locked, example, nil
 }

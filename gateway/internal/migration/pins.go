@@ -11,7 +11,6 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/consulapi"
 )
 
 // This file makes -consul-keys a fact of the cluster, so that a lock can't be taken in both stores. A gateway enters
@@ -62,17 +61,21 @@ func (m *Migration) pinsBelow(prefix string) []string {
 	return slices.Concat(m.Pins()).Below(prefix)
 }
 
-// notePins has a list or a recursive delete name the pins whose keys it leaves out.
+// notePins has a request for all keys with a prefix name the pins whose keys it leaves out.
 func (m *Migration) notePins(w http.ResponseWriter, r *http.Request, prefix string) {
-	if r.URL.RawQuery == "" || len(m.pinsBelow(prefix)) == 0 || !consulapi.IsTree(opOf(r, prefix)) {
-		return
-	}
 	l := m.last.Load()
 	pins := slices.DeleteFunc(m.pinsBelow(prefix), func(pin string) bool { // Consul's part of the list has them
 		start, _, _ := strings.Cut(pin, "*")
 		return l != nil && !l.locate([]span{{max(start, prefix), true}}).ringkv
 	})
-	if len(pins) > 0 && m.Router.May(r, access.Read, prefix) == nil {
+	if len(pins) == 0 {
+		return
+	}
+	client, err := m.Router.Client(r)
+	if err == nil {
+		_, err = client.AuthorizePrefix(r.Context(), access.Read, prefix, nil)
+	}
+	if err == nil {
 		httpapi.SetLeftOut(w, pins)
 	}
 }

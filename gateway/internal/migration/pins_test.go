@@ -392,7 +392,7 @@ func TestAWiderListHasNoOldCopyOfAPinnedKey(t *testing.T) {
 				got.Header().Get(filteredHeader) != "" {
 				t.Errorf("%s has %s, %v", line, got.Body, got.Header())
 			}
-			if line[0] == 'G' && !strings.Contains(got.Header().Get(httpapi.InConsulHeader), "*/.lock") {
+			if !strings.Contains(got.Header().Get(httpapi.InConsulHeader), "*/.lock") {
 				t.Errorf("%s doesn't say what it lacks", line)
 			}
 			other.want(line, http.StatusNotImplemented, "-consul-keys of another gateway")
