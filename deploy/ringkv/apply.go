@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -81,7 +80,7 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	a.atomic, a.request.Path, a.replan = !a.scope.KeyByKey, "/apply/"+a.folder, "apply again to see a new plan"
 	a.writeKey, a.resume = a.applyKey, "Apply again to go on"
 	defer a.steps.Close()
-	err := a.prepare(ctx, 1, nil)
+	err := a.prepare(ctx, nil)
 	switch {
 	case err != nil:
 	case a.todo == 0 && a.skipped > 0:
@@ -105,15 +104,8 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	return a.commit(ctx)
 }
 
-// maxPasses is how often a plan is made at most. Keys that change during every pass would make its commit fail, too.
-const maxPasses = 6
-
-// prepare prints the plan, if the gateway would take it. last is the plan of the pass before.
-//
-// Passes make a snapshot without any history. An export reads key by key, so it may show a part of a transaction. But
-// the next one then shows all of it, so two plans in a row that agree take back all of a transaction, or nothing. A key
-// outside of the plan may change as often as it likes.
-func (a *applyRun) prepare(ctx context.Context, pass int, last []checkout.Step) error {
+// prepare prints the plan, if the gateway would take it.
+func (a *applyRun) prepare(ctx context.Context, earlier passes) error {
 	files, err := checkout.Open(ctx, a.arg(), a.folder)
 	if err != nil {
 		return err
@@ -143,13 +135,18 @@ func (a *applyRun) prepare(ctx context.Context, pass int, last []checkout.Step) 
 	if err != nil {
 		return err
 	}
-	same := func(a, b checkout.Step) bool { return a.Key == b.Key && a.Version == b.Version }
-	switch {
-	case !a.atomic, pass > 1 && slices.EqualFunc(steps, last, same):
-	case pass < maxPasses:
-		return a.prepare(ctx, pass+1, steps)
+	switch settled, ok := earlier.settle(steps); {
+	case !a.atomic:
+	case ok:
+		if n := len(steps) - len(settled); n > 0 {
+			hint("keeping %s that somebody has created while the plan was made", count(n, "key"))
+		}
+		steps = settled
+	case len(earlier)+1 < maxPasses:
+		return a.prepare(ctx, append(earlier, steps))
 	case !a.dryRun:
-		return errors.New("somebody keeps changing keys of the plan: ringkv log shows who")
+		return errors.New("somebody keeps changing keys of the plan: ringkv log shows who. With -key-by-key, such a " +
+			"key doesn't hold up the others")
 	}
 	if err := a.try(ctx, steps, maxBytes); err != nil {
 		return err
@@ -227,5 +224,6 @@ func (a *applyRun) describe(ctx context.Context, s checkout.Step) (*step[int], e
 	} else if !s.Now.Exists() {
 		do, why, text = "create", "has no key", file.String()
 	}
-	return &step[int]{Change: s.Change, endsLock: s.Delete && s.Now.Holder() != "", action: do, reason: why, values: text}, nil
+	return &step[int]{Change: s.Change, endsLock: s.Delete && s.Now.Holder() != "", newTTL: file.hidesTTL,
+		action: do, reason: why, values: text}, nil
 }

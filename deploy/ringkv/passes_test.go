@@ -29,6 +29,10 @@ func (g *racedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 		rec := record.Record{Key: "app/" + name, Value: []byte("1"), Version: ago(5)}
 		if name == "busy" {
 			rec.Version = ago(50 - g.asked)
+		} else if name == "lease" {
+			rec.Expires = 1 << 32
+		} else if len(name) == 2 { // created by the transaction with that digit
+			rec.Version = ago(int(name[1]))
 		}
 		_, _ = w.Write(keyfile.AppendLine(nil, rec))
 	}
@@ -47,6 +51,8 @@ func TestApplyPlansFromOneMoment(t *testing.T) {
 		says    string
 	}{
 		{"-delete", []string{"m z", "a m z"}, "3 of 3 keys changed"}, // a transaction has created a and z
+		{"-delete", []string{"m", "m z1", "m z2", "m z3", "m z4", "a4 m z4 z5"}, "3 of 3 keys changed"},
+		{"-delete", []string{"m", "m z1", "m z2", "m z3", "z3", "a4 z3"}, "somebody keeps changing"}, // 4 has deleted m
 		{"", []string{"busy m"}, "1 of 1 key changed"},
 		{"-delete", []string{"busy m"}, "nothing was changed: somebody keeps changing"},
 		{"-delete -dry-run", []string{"busy m"}, "app/busy\tdelete"},
@@ -55,6 +61,20 @@ func TestApplyPlansFromOneMoment(t *testing.T) {
 		out, _, err := playOver(t, g, applyCommand, strings.Fields(tt.flags+" -yes . app")...)
 		if !strings.Contains(fmt.Sprint(out, err), tt.says) {
 			t.Errorf("%+v:\n%s%v", tt, out, err)
+		}
+	}
+}
+
+func TestAPlanSaysThatAKeyLosesItsTTL(t *testing.T) {
+	for name, want := range map[string]bool{"lease": true, "m": false} {
+		t.Chdir(t.TempDir())
+		if err := os.WriteFile(name, []byte("2"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		said, g := hints(t), &racedGateway{stepper: stepper{commits: []string{"200"}}, exports: []string{name}}
+		_, _, err := playOver(t, g, applyCommand, "-yes", ".", "app")
+		if text := said(); err != nil || strings.Contains(text, "removes the ttl of") != want {
+			t.Errorf("for %s, apply says %q (%v)", name, text, err)
 		}
 	}
 }

@@ -41,6 +41,7 @@ type plan[K any] struct {
 	todo, done, skipped int                    // keys that are to be changed, were changed, and are left alone
 	spared              int                    // keys that are left alone because of locks, whether they count as skipped or not
 	endedLocks          someKeys               // held keys that are to be deleted
+	newTTLs             someKeys               // keys whose rows don't show that their expiry changes
 	replaced            int64                  // bytes of the values that the steps replace
 }
 
@@ -53,6 +54,7 @@ type step[K any] struct {
 	skip     bool   // the change is needed, but not possible
 	spared   bool   // the key is left to its session; without skip, that is no failure
 	endsLock bool   // the step deletes a key that a session holds
+	newTTL   bool   // see value.hidesTTL
 
 	action, reason, values string // the columns of its row
 }
@@ -67,6 +69,9 @@ func (p *plan[K]) print(ctx context.Context, concurrency int, list func(add func
 		}
 		if p.endedLocks.n > 0 {
 			hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
+		}
+		if p.newTTLs.n > 0 {
+			hint("this also adds or removes the ttl of %s", p.newTTLs)
 		}
 	}()
 	return output.PrintRows(ctx, p.out, "", concurrency, list, func(ctx context.Context, k K) (string, error) {
@@ -92,6 +97,9 @@ func (p *plan[K]) add(s *step[K]) error {
 	}
 	if p.replaced += s.replaces; s.endsLock {
 		p.endedLocks.add(1, s.Key)
+	}
+	if s.newTTL {
+		p.newTTLs.add(1, s.Key)
 	}
 	if p.todo++; p.todo <= changeset.MaxKeys {
 		p.request.Changes = append(p.request.Changes, s.Change)

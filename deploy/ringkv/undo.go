@@ -188,7 +188,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
 		Tag: is.tag, replaces: is.size, skip: do == "leave alone", endsLock: do == "delete" && ch.Is.Session != "",
-		action: do, reason: why, values: text}, nil
+		newTTL: was.hidesTTL, action: do, reason: why, values: text}, nil
 }
 
 // restoreKey is the plan's writeKey.

@@ -28,6 +28,8 @@ type value struct {
 	tag      string    // the ETag; empty if there was no value
 	metadata [3]string // type, flags and TTL as text; empty if there was no value
 	expired  bool      // the TTL has run out
+	hasTTL   bool
+	hidesTTL bool // only one of the compared values has a TTL, and their previews don't say so
 	size     int64
 	body     io.ReadCloser
 	text     string // the preview: the value or a part of it, quoted
@@ -91,7 +93,7 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	if v.tag == "" {
 		v.tag = `"` + cmp.Or(e.Known, e.Version).String() + `"`
 	}
-	v.expired = e.Expired
+	v.expired, v.hasTTL = e.Expired, e.Expires != 0
 	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
 		"no ttl"}
 	if e.Expires != 0 {
@@ -121,6 +123,8 @@ func compareBodies(v, w *value) (same bool, err error) {
 			if equal && v.tag != "" && w.tag != "" {
 				v.text += v.metadataDiff(w)
 				w.text += w.metadataDiff(v)
+			} else if v.tag != "" && w.tag != "" {
+				v.hidesTTL = v.hasTTL != w.hasTTL
 			}
 			return equal && v.metadata == w.metadata, nil // every value has a type
 		}
