@@ -65,7 +65,7 @@ func (c *Consul) Ask(_ context.Context, token string, questions []access.Questio
 				rule, longest = p, len(prefix)
 			}
 		}
-		a.Allowed = append(a.Allowed, rule == access.Write || rule == q.Permission)
+		a.Allowed = append(a.Allowed, q.Key != "" && (rule == access.Write || rule == q.Permission)) // "Must provide key"
 	}
 	return a, nil
 }

@@ -11,6 +11,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
@@ -425,6 +427,21 @@ func TestAWatchOfAWiderListSeesTheKeysOfAPinThatHasEnded(t *testing.T) {
 		w.pins = nil
 		if w.gateway("").ok(watch, "locks/a").Header().Get(indexHeader) == index {
 			t.Error("the list has more keys, and the same index")
+		}
+	})
+}
+
+func TestAListOfAllKeysNamesThePinsToATokenThatMayReadAll(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("1", "app/a")
+		g := w.lazyGateway("")
+		g.Router.Access = accesstest.Start(w.t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+			"all": {"": access.Read}, "app": {"app/": access.Read}}))
+		g.follow()
+		for token, want := range map[string]string{"all": "locks/", "app": ""} {
+			if got := g.ok("GET /v1/kv/?keys&token=" + token).Header().Get(httpapi.InConsulHeader); got != want {
+				t.Errorf("with the token %s, the list leaves out %q, want %q", token, got, want)
+			}
 		}
 	})
 }
