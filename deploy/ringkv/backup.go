@@ -154,8 +154,11 @@ func (b *backupRun) run(ctx context.Context) error {
 			"lost keys, restore it. Otherwise delete it", name)
 	}
 	for _, kept := range pruned.Kept {
-		hint("keeping %s until %s: it may be the last good backup of a cluster that used this place before", kept.Name,
-			kept.Until.Format(time.DateOnly))
+		until := kept.Until.Format(time.DateOnly)
+		if kept.Until.IsZero() {
+			until = "you delete it, or a new backup has as many keys"
+		}
+		hint("keeping %s until %s: it may be the last good backup of a cluster that used this place before", kept.Name, until)
 	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)

@@ -36,7 +36,7 @@ func (p passes) settle(next []checkout.Step) (_ []checkout.Step, ok bool) {
 			return nil, false
 		}
 	}
-	return settled, agreeOnFiles(p[len(p)-2], last) && agreeOnFiles(last, next)
+	return settled, len(settled) > 0 && agreeOnFiles(p[len(p)-2], last) && agreeOnFiles(last, next)
 }
 
 func isSameStep(a, b checkout.Step) bool { return a.Key == b.Key && a.Version == b.Version }

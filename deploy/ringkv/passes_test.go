@@ -78,3 +78,16 @@ func TestAPlanSaysThatAKeyLosesItsTTL(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyDoesNotCallAFolderWithNewKeysUpToDate(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("m", []byte("1"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, flag := range []string{"-yes", "-dry-run"} {
+		g := &racedGateway{exports: []string{"m z1", "m z2", "m z3", "m z4", "m z5", "m z6"}}
+		if _, _, err := playOver(t, g, applyCommand, flag, "-delete", ".", "app"); err == nil {
+			t.Errorf("apply %s succeeds, although each pass has found a key without a file", flag)
+		}
+	}
+}

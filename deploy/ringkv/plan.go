@@ -54,7 +54,7 @@ type step[K any] struct {
 	skip     bool   // the change is needed, but not possible
 	spared   bool   // the key is left to its session; without skip, that is no failure
 	endsLock bool   // the step deletes a key that a session holds
-	newTTL   bool   // see value.hidesTTL
+	newTTL   bool   // the step adds or removes a TTL, and its row doesn't show that
 
 	action, reason, values string // the columns of its row
 }

@@ -28,7 +28,7 @@ type query struct {
 	client access.Client // the sender, for authorization
 	key    string
 	prefix bool             // key stands for all keys that begin with it
-	pins   consulproxy.Keys // for a list, those of this gateway: see pinned.go
+	pins   consulproxy.Keys // this gateway's entries of -consul-keys that overlap the listed prefix
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most

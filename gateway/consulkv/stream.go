@@ -43,7 +43,7 @@ type lister struct {
 
 	summary watch.Summary
 	hidden  bool   // the client may not read some of the keys
-	omits   bool   // some are left out for -consul-keys
+	omits   bool   // the list leaves out some keys because of -consul-keys
 	names   int    // number of names found so far
 	last    string // the last name found
 	more    bool   // there are names beyond most

@@ -41,7 +41,7 @@ type transaction struct {
 	client     access.Client
 	written    map[string]record.Record // the new records, after apply
 	unreadable map[string]bool          // keys of get-tree that the client may not see
-	pins       consulproxy.Keys         // select the keys that get-tree leaves out: see pinned.go
+	pins       consulproxy.Keys         // this gateway's -consul-keys, which get-tree leaves out
 	filtered   bool                     // get-tree has left out one of those
 
 	expires  int64                  // expiry time of a written value, from ?ttl of a lock request

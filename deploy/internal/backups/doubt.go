@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 )
@@ -17,6 +18,11 @@ const (
 	// doubtTimeout bounds the reads for Doubts, which keep a restore waiting. Names and sizes count in any case.
 	doubtTimeout = 10 * time.Second
 )
+
+// isLarger compares two backups by their keys, or by their bytes if those of b can't be counted.
+func (inv *inventory) isLarger(ctx context.Context, b, than *backup) bool {
+	return b.keys > inv.keysOf(ctx, than) || b.keys == 0 && b.size > than.size
+}
 
 // isMuchLarger reports whether b has more than twice the bytes of each of some backups, or twice their keys.
 func (inv *inventory) isMuchLarger(ctx context.Context, b *backup, than ...*backup) bool {
@@ -50,6 +56,9 @@ type series struct {
 func (inv *inventory) byCluster(ctx context.Context, last *backup) (all []*series) {
 	for _, b := range slices.Backward(inv.all[:slices.Index(inv.all, last)+1]) {
 		o := inv.labelOf(ctx, b).origin
+		if b == last && b.label.keys > 0 && o == (origin{}) { // nothing says that it is of an earlier backup's cluster
+			o.cluster = math.MaxUint32
+		}
 		at := slices.IndexFunc(all, func(s *series) bool { return s.mayHaveMade(o, b.time) })
 		if at < 0 {
 			at, all = len(all), append(all, new(series))
@@ -98,7 +107,7 @@ func Doubts(ctx context.Context, from Source, now time.Time) (doubts []string) {
 	for _, s := range inv.byCluster(ctx, taken)[1:] {
 		for _, found := range inv.lastOf(ctx, s) {
 			last := found[0]
-			if !slices.Contains(named, last) && (last.keys > inv.keysOf(ctx, taken) || last.keys == 0 && last.size > taken.size) {
+			if !slices.Contains(named, last) && inv.isLarger(ctx, last, taken) {
 				named = append(named, last)
 				doubts = append(doubts, fmt.Sprintf("%s is of a cluster that was founded anew, and smaller than %s, which "+
 					"is of a cluster before it", from.Name, last.name))

@@ -105,7 +105,11 @@ func TestTheLastBackupOfAPredecessor(t *testing.T) {
 			l.wantDoubt(last, keys > 10)
 			l.wantKept(last, second, newest)
 			first := l.add(7, 7, 10)
-			l.newest.Name = newest
+			if l.newest.Name = newest; keys > 10 {
+				l.wantKept(last, first, second, newest)
+				delete(l.in.files, newest)
+				newest = l.add(0, 7, keys)
+			}
 			l.wantKept(first, second, newest)
 		})
 	}
@@ -217,4 +221,20 @@ func TestAStandInForABackupThatHasNotExpiredStaysQuietly(t *testing.T) {
 		t.Errorf("Prune names %q (%v)", p.Spared, err)
 	}
 	l.wantKept(names...)
+}
+
+// The successor's first backup looks like one that was made just after the loss.
+func TestAPredecessorWithMoreKeysOutlastsAClockThatWasBehind(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		last, _, newest := l.add(9, 9, 300), l.add(8, 8, 200), l.add(0, 8, 200)
+		l.wantKept(last, newest)
+		l.wantDoubt(last, true)
+	})
+}
+
+func TestABackupThatKnowsNothingOfItsClusterDisplacesNoPredecessor(t *testing.T) {
+	l := &timeline{t: t, in: newMemory(), cluster: "lost"}
+	last := l.add(9, 9, 300)
+	l.cluster = ""
+	l.wantKept(last, l.add(0, forgotten, 200))
 }

@@ -12,13 +12,13 @@ import (
 type Pruned struct {
 	Deleted int
 	Spared  []string      // backups that are too old, but much larger than the new one
-	Kept    []Predecessor // those that are too old, too
+	Kept    []Predecessor // backups that are too old, but the last ones of earlier clusters
 }
 
 // A Predecessor is one of the last backups of an earlier cluster.
 type Predecessor struct {
 	Name  string
-	Until time.Time // when it may be deleted
+	Until time.Time // the earliest time of its deletion; zero if only its size keeps it
 }
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
@@ -35,7 +35,8 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	}
 	// As a rule, only the new backup and the old ones have to be opened.
 	made := inv.all[at]
-	spared := map[*backup]bool{} // says whether to name it: not while a later one that it stands in for has yet to expire
+	// The value says whether to name the backup. A fallback for an unexpired backup stays without a remark.
+	spared := map[*backup]bool{}
 	if slices.ContainsFunc(old, func(b *backup) bool { return inv.isMuchLarger(ctx, b, made) }) {
 		for _, found := range inv.larger(ctx, made) {
 			for _, b := range found {
@@ -57,6 +58,8 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 			}
 		} else if until := keptUntil[b]; now.Before(until) {
 			p.Kept = append(p.Kept, Predecessor{b.name, until})
+		} else if !until.IsZero() && inv.isLarger(ctx, b, made) { // until may come from a clock that was behind
+			p.Kept = append(p.Kept, Predecessor{Name: b.name})
 		} else if err := newest.Place.Remove(ctx, b.name); err != nil {
 			return p, fmt.Errorf("delete %s in %s: %w", b.name, newest.Place, err)
 		} else {

@@ -36,7 +36,7 @@ type Checkout struct {
 	// leftOut has the keys and folders, without their slash, whose files Git has left out. standIns has the keys
 	// whose files, by Git's index, don't have their content. Both say why.
 	leftOut, standIns map[string]string
-	notArchived       []attribute // these count unless isWorkTree is set
+	notArchived       []attribute // the export-ignore patterns, which mean nothing in a work tree
 	isWorkTree        bool
 	lookalikes        lookalikes
 	difference

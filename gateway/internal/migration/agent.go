@@ -67,7 +67,7 @@ func (a agent) send(ctx context.Context, method string, to url.URL, query url.Va
 	sent.Del("token")
 	sent.Set("via", "ringkv")
 	target := url.URL{Path: to.Path, RawPath: to.RawPath, RawQuery: sent.Encode()}
-	return outlastLimits(ctx, a, func(ctx context.Context) (*http.Response, error) {
+	return retryOverloaded(ctx, a, func(ctx context.Context) (*http.Response, error) {
 		req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
@@ -77,8 +77,8 @@ func (a agent) send(ctx context.Context, method string, to url.URL, query url.Va
 	})
 }
 
-// outlastLimits repeats a call to Consul up to a.retries times, whichever token it uses.
-func outlastLimits[T any](ctx context.Context, a agent, call func(context.Context) (T, error)) (T, error) {
+// retryOverloaded repeats a call that Consul has refused as overloaded, up to a.retries times.
+func retryOverloaded[T any](ctx context.Context, a agent, call func(context.Context) (T, error)) (T, error) {
 	backoff := poll.Backoff{First: 100 * time.Millisecond, Last: 2 * time.Second, Random: rand.Float64}
 	for left := a.retries; ; left-- {
 		result, err := call(ctx)

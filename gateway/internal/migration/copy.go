@@ -162,7 +162,7 @@ func (v *mover) checkACLs(ctx context.Context) error {
 	case resp.StatusCode >= http.StatusInternalServerError:
 		return refusalOf(resp)
 	case !isAnonymous:
-		if v.unprotected, err = outlastLimits(ctx, v.agent, v.Trusted); err != nil {
+		if v.unprotected, err = retryOverloaded(ctx, v.agent, v.Trusted); err != nil {
 			return notReady("%v", err)
 		}
 		return nil

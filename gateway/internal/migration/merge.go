@@ -34,7 +34,7 @@ type mergedList struct {
 	r      *http.Request
 	prefix string
 	local  httpapi.Handler
-	began  time.Time // of the request, which may have waited in Consul before a switch
+	began  time.Time // when the request arrived; it may have waited in Consul before a switch
 
 	query     url.Values // the client's
 	separator string

@@ -126,7 +126,7 @@ type Migration struct {
 	renewing  singleflight.Group
 	refusedAt time.Time // when Consul last failed to renew the lease; guarded by renewing
 
-	warnedOfToken sync.Once // see datacenterCheck.check
+	warnedOfToken sync.Once // limits the warning that another datacenter denies ringkv's token
 
 	dropping sync.Mutex // held while dropPins asks Consul
 	askedAt  time.Time  // when it last did

@@ -140,7 +140,7 @@ func (v *mover) check(ctx context.Context) error {
 		return refuse("the owner of some of these keys is unknown, since the cluster has lost its nodes, or Consul has " +
 			"gone back to a snapshot. After a loss, run ringkv restore first. ringkv folders says more")
 	}
-	others, err := outlastLimits(ctx, v.agent, v.OtherGateways)
+	others, err := retryOverloaded(ctx, v.agent, v.OtherGateways)
 	if err != nil {
 		return notReady("%v", err)
 	}
@@ -166,7 +166,7 @@ func (v *mover) isDone() bool {
 
 // prepare reads the table, and reports whether anything is left to move.
 func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
-	if v.layout, err = outlastLimits(ctx, v.agent, v.readForMove); err == nil {
+	if v.layout, err = retryOverloaded(ctx, v.agent, v.readForMove); err == nil {
 		err = v.findEmpty(ctx)
 	}
 	if err != nil {
@@ -179,7 +179,7 @@ func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 		return false, nil
 	}
 	if v.To == inRingkv {
-		if v.noLocks, err = outlastLimits(ctx, v.agent, v.Outdated); err != nil {
+		if v.noLocks, err = retryOverloaded(ctx, v.agent, v.Outdated); err != nil {
 			v.noLocks = err.Error()
 		}
 		v.sessions, v.mayBeDelayed = map[string]record.Lock{}, map[string]bool{}

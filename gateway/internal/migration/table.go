@@ -86,7 +86,7 @@ type owner struct {
 
 func (o owner) isReleased() bool { return o.In == inConsul && o.Turn > 0 }
 
-// hasLostNodes tells what owners.lose makes unknown from what a snapshot of Consul does, after which ringkv has its keys.
+// hasLostNodes reports whether the owner is unknown because all nodes were lost, and not because of a snapshot of Consul.
 func (o owner) hasLostNodes() bool { return o.In == unknown && o.ConsulIndex > 0 }
 
 // owners has entries by folder. A key belongs to the longest folder that contains it.
