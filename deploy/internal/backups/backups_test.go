@@ -21,12 +21,14 @@ import (
 
 	"filippo.io/age"
 
+	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
 )
 
 // A memory is a place with faults.
 type memory struct {
 	files                      map[string][]byte
+	modified                   map[string]time.Time
 	alter                      func([]byte) []byte // changes what Put stores
 	putErr, readErr, removeErr error
 }
@@ -57,9 +59,9 @@ func (m *memory) Get(_ context.Context, name string) (io.ReadCloser, int64, erro
 	return io.NopCloser(content), int64(len(file)), nil
 }
 
-func (m *memory) List(_ context.Context, found func(string, int64)) error {
+func (m *memory) List(_ context.Context, found func(place.File)) error {
 	for name, content := range m.files {
-		found(name, int64(len(content)))
+		found(place.File{Name: name, Size: int64(len(content)), Modified: m.modified[name]})
 	}
 	return nil
 }

@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"ringkv/deploy/internal/place"
 )
 
 // A timeline makes backups of different days in one place.
@@ -41,7 +44,7 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 		l.t.Fatal(err)
 	}
 	defer draft.Close()
-	value := make([]byte, 300<<10+l.padding) // more than the buffers, for the encryption in place
+	value := make([]byte, 300<<10+l.padding) // more than the buffers
 	_, _ = rand.Read(value)                  // it never fails
 	for i := 0; i < keys && err == nil; i++ {
 		err, value = draft.Add(fmt.Appendf(nil, `{"key":"%04d","value":"-%x"}`+"\n", i, value)), nil
@@ -87,12 +90,15 @@ func TestTheLastWholeBackupWithManyMoreKeysStays(t *testing.T) {
 func TestOnlyAVerifiedBackupDisplacesAllEarlierOnes(t *testing.T) {
 	for _, keys := range []int{1, 300} { // as much larger ones, and as predecessors
 		eachTimeline(t, func(_ *testing.T, l *timeline) {
-			l.add(11, 11, 300)
-			earlier, good, rotten, newest := l.add(10, 11, 300), l.add(9, 11, 300), l.add(8, 11, 300), l.add(0, 0, keys)
-			if l.in.files[rotten][5000]++; l.to == nil {
+			l.add(17, 17, 300)
+			first, second, good := l.add(16, 17, 300), l.add(15, 17, 300), l.add(14, 17, 300)
+			for i, offset := range []int{150, 400, 5000, 100_000, 300_000} { // in age's header, too
+				l.in.files[l.add(13-i, 17, 300)][offset]++
+			}
+			if newest := l.add(0, 0, keys); l.to == nil {
 				l.wantKept(good, newest)
 			} else {
-				l.wantKept(earlier, good, rotten, newest)
+				l.wantKept(first, second, good, newest)
 			}
 		})
 	}
@@ -139,10 +145,10 @@ type lagging struct {
 	missing string
 }
 
-func (p lagging) List(ctx context.Context, do func(string, int64)) error {
-	return p.memory.List(ctx, func(name string, size int64) {
-		if name != p.missing {
-			do(name, size)
+func (p lagging) List(ctx context.Context, do func(place.File)) error {
+	return p.memory.List(ctx, func(f place.File) {
+		if f.Name != p.missing {
+			do(f)
 		}
 	})
 }
@@ -237,4 +243,17 @@ func TestABackupThatKnowsNothingOfItsClusterDisplacesNoPredecessor(t *testing.T)
 	last := l.add(9, 9, 300)
 	l.cluster = ""
 	l.wantKept(last, l.add(0, forgotten, 200))
+}
+
+// The successor's first backup is named a day after the loss, and was stored just now.
+func TestThePlacesClockStartsTheAgeOfAPredecessor(t *testing.T) {
+	eachTimeline(t, func(_ *testing.T, l *timeline) {
+		last, first, newest := l.add(9, 9, 300), l.add(8, 8, 300), l.add(0, 8, 300)
+		l.in.modified = map[string]time.Time{first: noon.Add(-time.Hour)}
+		for range 2 {
+			l.wantKept(last, first, newest)
+		}
+		l.in.modified[first] = noon.AddDate(0, 0, -7)
+		l.wantKept(newest)
+	})
 }

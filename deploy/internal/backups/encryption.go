@@ -160,7 +160,7 @@ func parseIdentities(text string) (all Identities, _ error) {
 
 // encrypt encrypts for the recipients and for one more key, which it returns. With that key, a backup
 // can be read back on a machine that stores no private key.
-func (to Recipients) encrypt(out io.Writer, l label) (io.WriteCloser, Identities, error) {
+func (to Recipients) encrypt(out io.Writer, first *labelStanza) (io.WriteCloser, Identities, error) {
 	var private age.Identity
 	var public age.Recipient
 	if isPostQuantum(to[0]) {
@@ -176,7 +176,8 @@ func (to Recipients) encrypt(out io.Writer, l label) (io.WriteCloser, Identities
 		}
 		private, public = key, key.Recipient()
 	}
-	encrypted, err := age.Encrypt(out, append(Recipients{labelStanza{l, isPostQuantum(public)}, public}, to...)...)
+	first.postQuantum = isPostQuantum(public)
+	encrypted, err := age.Encrypt(out, append(Recipients{first, public}, to...)...)
 	return encrypted, Identities{private}, err
 }
 

@@ -11,7 +11,8 @@ import (
 const (
 	// maxCounted bounds the bytes that are read to count the keys of backups without a label.
 	maxCounted = 16 << 20
-	// maxUnverified is how many backups stand in for a whole one if they can't be verified, as without their private key.
+	// maxUnverified is how many backups stand in for a whole one if they can't be verified. Without the private key,
+	// nothing tells damage in the MAC of age's header, or anywhere in a backup of release 0.4.
 	maxUnverified = 3
 )
 
@@ -76,18 +77,24 @@ func (inv *inventory) keysOf(ctx context.Context, b *backup) int {
 	return b.keys
 }
 
-// parse reads all of a backup, unless it lacks the private key.
+// parse reads all of a backup. Without its private key, that takes a label, and can only show damage.
 func (inv *inventory) parse(ctx context.Context, b *backup) {
 	if inv.labelOf(ctx, b); b.isParsed || b.isDamaged || ctx.Err() != nil {
 		return
 	}
-	found, err := Check(ctx, Source{inv.from.Place, b.name, inv.from.Identities}, nil)
+	from := Source{inv.from.Place, b.name, inv.from.Identities}
+	found, err := Check(ctx, from, nil)
 	b.isParsed, b.isWhole, b.keys = true, err == nil, cmp.Or(found.Keys, b.keys)
+	if errors.Is(err, errNoIdentity) || errors.Is(err, errWrongIdentity) {
+		if err = nil; b.label.keys > 0 {
+			err = checkEncrypted(ctx, from)
+		}
+	}
 	if _, unread := errors.AsType[*readError](err); unread {
 		inv.noteFailure(err)
 		b.isDamaged = errors.Is(err, fs.ErrNotExist)
 	} else {
-		b.isDamaged = err != nil && !errors.Is(err, errNoIdentity) && !errors.Is(err, errWrongIdentity)
+		b.isDamaged = err != nil
 	}
 }
 

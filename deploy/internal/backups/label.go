@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"strings"
 	"time"
-
-	"filippo.io/age"
 
 	"ringkv/deploy/internal/place"
 )
@@ -45,7 +42,7 @@ func (o origin) mayHaveMade(other origin, at time.Time) bool {
 }
 
 const (
-	labelName = "ringkv-label"
+	labelName = "ringkv-backup"
 	// labelEnd is an offset that lies behind the label in both kinds of header.
 	labelEnd = 128
 )
@@ -60,25 +57,6 @@ func (l label) gzipExtra() []byte { return subfield("RL", []byte(l.String())) }
 
 // gzipExtraOffset is where that field begins in a file, by RFC 1952.
 const gzipExtraOffset = 12
-
-// A labelStanza is a recipient that adds a label to the header of age, and can decrypt nothing.
-type labelStanza struct {
-	label
-	postQuantum bool // age wants all recipients to agree on that
-}
-
-// Wrap implements age.Recipient.
-func (s labelStanza) Wrap([]byte) ([]*age.Stanza, error) {
-	return []*age.Stanza{{Type: labelName, Args: strings.Fields(s.String())[1:]}}, nil
-}
-
-// WrapWithLabels implements age.RecipientWithLabels.
-func (s labelStanza) WrapWithLabels(fileKey []byte) (stanzas []*age.Stanza, properties []string, err error) {
-	if stanzas, err = s.Wrap(fileKey); s.postQuantum {
-		properties = []string{"postquantum"}
-	}
-	return stanzas, properties, err
-}
 
 // readLabel returns the label of a backup, which is zero if it has none.
 func readLabel(ctx context.Context, in place.Place, name string) (label, error) {

@@ -37,14 +37,16 @@ func timeOf(name string) (t time.Time, ok bool) {
 type stored struct {
 	name string
 	size int64
-	time time.Time
+	time time.Time // the time in the name, which is by the cluster's clock
+	// modified is when the place has got the file, by its own clock. A copy has a later time than its original.
+	modified time.Time
 }
 
 // list returns the backups in a place, oldest first.
 func list(ctx context.Context, in place.Place) (all []stored, err error) {
-	err = in.List(ctx, func(name string, size int64) {
-		if t, ok := timeOf(name); ok {
-			all = append(all, stored{name, size, t})
+	err = in.List(ctx, func(f place.File) {
+		if t, ok := timeOf(f.Name); ok {
+			all = append(all, stored{f.Name, f.Size, t, f.Modified})
 		}
 	})
 	if err != nil {

@@ -91,6 +91,23 @@ func check(ctx context.Context, from Source, seen func(string), keep io.Writer) 
 	return contents, nil
 }
 
+// checkEncrypted compares an encrypted backup with the checksum in its label.
+func checkEncrypted(ctx context.Context, from Source) error {
+	stored, size, err := from.Place.Get(ctx, from.Name)
+	if err != nil {
+		return &readError{from, err}
+	}
+	defer stored.Close()
+	file := &trackedReader{ctx: ctx, in: stored, bar: newBar("checking", size)}
+	matches := matchesChecksum(file)
+	if _ = file.bar.Finish(); file.err != nil {
+		return &readError{from, file.err}
+	} else if !matches {
+		return &damageError{from, errors.New("its checksum is wrong")}
+	}
+	return nil
+}
+
 // parse reads all keys of a file. The checksum of gzip and the last tag of age come at its very end.
 func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err error) {
 	text, err := unpack(file, keys)

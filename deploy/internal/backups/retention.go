@@ -44,9 +44,17 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 			}
 		}
 	}
-	var keptUntil map[*backup]time.Time
+	var successors map[*backup]*backup
 	if slices.ContainsFunc(old, func(b *backup) bool { return inv.labelOf(ctx, b).origin != inv.labelOf(ctx, made).origin }) {
-		keptUntil = inv.predecessors(ctx, made, keepDays)
+		successors = inv.successors(ctx, made)
+	}
+	keptUntil := map[*backup]time.Time{}
+	for b, next := range successors {
+		// The cluster's clock may have been behind.
+		keptUntil[b] = slices.MaxFunc([]time.Time{next.time, next.modified}, time.Time.Compare).AddDate(0, 0, keepDays)
+		if _, isSpared := spared[next]; !isSpared && successors[next] == nil && now.Before(keptUntil[b]) {
+			spared[next] = false // or the age would count from a later backup next time, and so on for ever
+		}
 	}
 	if err := cmp.Or(ctx.Err(), inv.err); err != nil {
 		return p, fmt.Errorf("%w. No backup was deleted, since it might be the last good one", err)
@@ -58,7 +66,7 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 			}
 		} else if until := keptUntil[b]; now.Before(until) {
 			p.Kept = append(p.Kept, Predecessor{b.name, until})
-		} else if !until.IsZero() && inv.isLarger(ctx, b, made) { // until may come from a clock that was behind
+		} else if !until.IsZero() && inv.isLarger(ctx, b, made) { // all clocks may have been behind
 			p.Kept = append(p.Kept, Predecessor{Name: b.name})
 		} else if err := newest.Place.Remove(ctx, b.name); err != nil {
 			return p, fmt.Errorf("delete %s in %s: %w", b.name, newest.Place, err)
@@ -69,18 +77,18 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	return p, nil
 }
 
-// predecessors returns the last backups of earlier clusters, and when each may be deleted. Their age counts from the
-// next backup of a later cluster, since the outage may have lasted longer than keepDays.
-func (inv *inventory) predecessors(ctx context.Context, newest *backup, keepDays int) map[*backup]time.Time {
-	until := map[*backup]time.Time{}
+// successors maps the last backups of earlier clusters to the next backup of a later one. Their age counts from that,
+// since the outage may have lasted longer than keepDays.
+func (inv *inventory) successors(ctx context.Context, newest *backup) map[*backup]*backup {
+	successors := map[*backup]*backup{}
 	for _, s := range inv.byCluster(ctx, newest)[1:] {
 		later := inv.all[slices.Index(inv.all, s.backups[len(s.backups)-1])+1:]
 		next := later[slices.IndexFunc(later, func(b *backup) bool { return b.label != label{} || b == newest })]
 		for _, b := range slices.Concat(inv.lastOf(ctx, s)...) {
-			until[b] = cmp.Or(until[b], next.time.AddDate(0, 0, keepDays))
+			successors[b] = cmp.Or(successors[b], next)
 		}
 	}
-	return until
+	return successors
 }
 
 // expired returns the backups that are too old to keep.

@@ -39,7 +39,7 @@ type Draft struct {
 	finish           []func() error // flushes the layers, from the lines down to the file
 	about            Manifest
 	textSum, fileSum hash.Hash
-	to               Recipients
+	stanza           labelStanza
 	ownKey           Identities // nil if the backup is not encrypted
 	keys             int
 }
@@ -50,12 +50,12 @@ func NewDraft(to Recipients) (*Draft, error) {
 	if err != nil {
 		return nil, tempError(err)
 	}
-	d := &Draft{file: file, to: to, textSum: sha256.New(), fileSum: sha256.New()}
+	d := &Draft{file: file, textSum: sha256.New(), fileSum: sha256.New()}
 	buffered := bufio.NewWriterSize(file, bufferSize)
 	var out io.Writer = buffered
 	d.finish = []func() error{buffered.Flush}
 	if len(to) > 0 {
-		encrypted, ownKey, err := to.encrypt(out, label{})
+		encrypted, ownKey, err := to.encrypt(out, &d.stanza)
 		if err != nil {
 			d.Close()
 			return nil, fmt.Errorf("encrypt: %w", err)
@@ -132,24 +132,17 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 	return name, d.readBack(ctx, in, name)
 }
 
-// setLabel replaces the empty label with which the file has begun. age authenticates its header, so an encrypted file
-// is encrypted again. That works in place: all lengths stay the same, and a chunk is written after it was read.
+// setLabel replaces the empty label with which the file has begun.
 func (d *Draft) setLabel(ctx context.Context, l label) error {
-	if len(d.to) == 0 {
+	if d.ownKey == nil {
 		_, err := d.file.WriteAt(l.gzipExtra(), gzipExtraOffset)
 		return err
 	}
-	zipped, err := d.ownKey.decrypt(input.Track(ctx, d.file, l.size, nil))
-	if err != nil {
-		return err
+	header, err := d.stanza.header(input.Track(ctx, d.file, l.size, nil), l)
+	if err == nil {
+		_, err = d.file.WriteAt(header, 0)
 	}
-	encrypted, ownKey, err := d.to.encrypt(io.NewOffsetWriter(d.file, 0), l)
-	if err != nil {
-		return err
-	}
-	d.ownKey = ownKey
-	_, err = io.Copy(encrypted, zipped)
-	return errors.Join(err, encrypted.Close())
+	return err
 }
 
 // readBack reads the stored file as a restore does, and removes it if it differs from what was written.

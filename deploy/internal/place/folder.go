@@ -63,12 +63,9 @@ func renameToNew(from, to string) error {
 
 // removeAbandoned ignores errors: a part that stays costs only space, and the next Put tries again.
 func (f folder) removeAbandoned(ctx context.Context) {
-	_ = f.List(ctx, func(name string, _ int64) {
-		if !strings.HasPrefix(name, partPrefix) {
-			return
-		}
-		if info, err := os.Lstat(f.path(name)); err == nil && time.Since(info.ModTime()) > abandonedAfter {
-			_ = os.Remove(f.path(name))
+	_ = f.List(ctx, func(file File) {
+		if strings.HasPrefix(file.Name, partPrefix) && !file.Modified.IsZero() && time.Since(file.Modified) > abandonedAfter {
+			_ = os.Remove(f.path(file.Name))
 		}
 	})
 }
@@ -111,17 +108,17 @@ func (f folder) Get(_ context.Context, name string) (io.ReadCloser, int64, error
 	return file, info.Size(), nil
 }
 
-func (f folder) List(_ context.Context, found func(string, int64)) error {
+func (f folder) List(_ context.Context, found func(File)) error {
 	entries, err := os.ReadDir(string(f))
 	for _, entry := range entries {
 		if entry.IsDir() {
 			continue
 		}
-		size := int64(0) // of a file that can't be examined: reading it tells why
-		if info, err := os.Stat(f.path(entry.Name())); err == nil {
-			size = info.Size()
+		file := File{Name: entry.Name()} // if it can't be examined, reading it tells why
+		if info, err := os.Stat(f.path(file.Name)); err == nil {
+			file.Size, file.Modified = info.Size(), info.ModTime()
 		}
-		found(entry.Name(), size)
+		found(file)
 	}
 	return err
 }

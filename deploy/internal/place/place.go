@@ -5,6 +5,7 @@ package place
 import (
 	"context"
 	"io"
+	"time"
 )
 
 // A Place holds files, by names without a slash.
@@ -14,10 +15,17 @@ type Place interface {
 	Put(ctx context.Context, name string, content *io.SectionReader) error
 	// Get opens a file, which the caller closes. If there is none, the error is fs.ErrNotExist.
 	Get(ctx context.Context, name string) (content io.ReadCloser, size int64, err error)
-	// List calls found with the name and size of each file, in any order. It leaves out subfolders.
-	List(ctx context.Context, found func(name string, size int64)) error
+	// List calls found with each file, in any order. It leaves out subfolders.
+	List(ctx context.Context, found func(File)) error
 	// Remove deletes a file. It is no error if there is none.
 	Remove(ctx context.Context, name string) error
 	// String returns the place as users write it.
 	String() string
+}
+
+// A File is an entry of a Place's list.
+type File struct {
+	Name     string
+	Size     int64
+	Modified time.Time // when the file was stored, by the clock of the place
 }

@@ -96,7 +96,7 @@ func wantFile(t *testing.T, p Place, name, want string) {
 func wantNames(t *testing.T, p Place, want ...string) {
 	t.Helper()
 	var got []string
-	err := p.List(t.Context(), func(name string, _ int64) { got = append(got, name) })
+	err := p.List(t.Context(), func(f File) { got = append(got, f.Name) })
 	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 		t.Errorf("%s has %q (%v), want %q", p, got, err, want)
 	}
@@ -118,6 +118,13 @@ func TestPlaces(t *testing.T) {
 			put(t, p, "large", large)
 			wantFile(t, p, "large", large)
 			wantNames(t, open(""), "z")
+			if err := p.List(t.Context(), func(f File) {
+				if f.Size != int64(len(large)) || time.Since(f.Modified).Abs() > 24*time.Hour {
+					t.Errorf("a file that was stored just now is listed as %+v", f)
+				}
+			}); err != nil {
+				t.Error(err)
+			}
 
 			var winners atomic.Int32
 			var writers sync.WaitGroup

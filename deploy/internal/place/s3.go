@@ -154,14 +154,14 @@ func AsObject(ctx context.Context, p Place) (in Place, name string, ok bool) {
 	return b, name, err == nil
 }
 
-func (b bucket) List(ctx context.Context, found func(string, int64)) error {
+func (b bucket) List(ctx context.Context, found func(File)) error {
 	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
 		if object.Err != nil {
 			return b.explain(object.Err, mayList)
 		}
 		name, ok := strings.CutPrefix(object.Key, b.prefix)
 		if ok && name != "" && !strings.Contains(name, "/") {
-			found(name, object.Size)
+			found(File{name, object.Size, object.LastModified})
 		}
 	}
 	return ctx.Err() // the iterator may end early without an error

@@ -1,0 +1,46 @@
+package backups
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+)
+
+func encryptedBackup(t testing.TB) []byte {
+	public, _ := newKey(t)
+	in := newMemory()
+	name, err := publish(t, in, public, twoKeys)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return in.files[name]
+}
+
+func TestTheChecksumCoversAllButTheMAC(t *testing.T) {
+	whole := encryptedBackup(t)
+	if !matchesChecksum(bytes.NewReader(whole)) {
+		t.Fatal("a whole backup doesn't match its checksum")
+	}
+	mac := bytes.Index(whole, []byte("\n--- ")) + len("\n--- ")
+	for i := range whole {
+		if matchesChecksum(bytes.NewReader(whole[:i])) {
+			t.Errorf("a cut at %d goes unnoticed", i)
+		}
+		flipped := slices.Clone(whole)
+		flipped[i] ^= 1 << (i % 8)
+		if inMAC := mac <= i && i < mac+macLength; !inMAC && matchesChecksum(bytes.NewReader(flipped)) {
+			t.Errorf("a flipped bit at %d goes unnoticed", i)
+		}
+	}
+}
+
+// Anything may lie in a place under a backup's name.
+func FuzzMatchesChecksum(f *testing.F) {
+	f.Add(encryptedBackup(f))
+	f.Add([]byte("--- \n"))
+	f.Fuzz(func(t *testing.T, file []byte) {
+		if matchesChecksum(bytes.NewReader(file)) && matchesChecksum(bytes.NewReader(append(slices.Clip(file), 1))) {
+			t.Error("a file matches with and without one more byte")
+		}
+	})
+}
