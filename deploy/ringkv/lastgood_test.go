@@ -108,3 +108,18 @@ func TestAWrongClockHidesNoLargerBackup(t *testing.T) {
 		t.Errorf("restore says %q (%v)", text, err)
 	}
 }
+
+func TestAnExportInGzipDoesNotPassForABackup(t *testing.T) {
+	const osOffset, unix = 9, 3
+	repacked := backupOf04(3)
+	repacked[osOffset] = unix
+	said, path := hints(t), filepath.Join(t.TempDir(), lastGood)
+	for file, warns := range map[string]bool{string(repacked): true,
+		string(readFile(t, releasedBackups+"/plain/ringkv-20261227T115116Z.jsonl.gz")): false} {
+		writeFile(t, path, []byte(file))
+		_, _, err := play(t, restoreCommand, []string{"-check", path}, nil)
+		if text := said(); err != nil || strings.Contains(text, "not written by ringkv backup") != warns {
+			t.Errorf("restore says %q (%v), want a warning: %t", text, err, warns)
+		}
+	}
+}

@@ -33,6 +33,7 @@ func TestPutWarnsInALoopThatReadsAPipe(t *testing.T) {
 	}
 	for script, warns := range map[string]bool{
 		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k $v; done`: true,
+		`printf 'a\nb 2' | while read k v; do ./ringkv put $k $v; done`:   true,
 		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k -; done`:  false,
 		`printf 'a\nb 2\n' | ./ringkv put k`:                              false,
 	} {

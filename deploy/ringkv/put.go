@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -118,7 +117,7 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	case len(value) == 0 && len(args) == 0:
 		return nil, errors.New("there is no VALUE, and standard input is empty: a variable isn't set, " +
 			"or the command before the pipe has failed. For an empty value, write ''")
-	case len(args) == 0 && bytes.Contains(value, []byte("\n")) && input.SharedWithShell(from):
+	case len(args) == 0 && input.SharedWithShell(from):
 		hint("there is no VALUE, so the value is the rest of the shell's own input. In a while read loop, those are " +
 			"its further lines: quote the variable. If you mean this, write -")
 	}

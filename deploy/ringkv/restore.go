@@ -125,8 +125,13 @@ func (r *restoreRun) checkSelection() error {
 	return nil
 }
 
-// remark says what is missing or doubtful. about is zero if the backup couldn't be read.
-func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
+// remark says what is missing or doubtful. found is zero if the backup couldn't be read.
+func (r *restoreRun) remark(ctx context.Context, found backups.Contents) {
+	about := found.About
+	if found.Foreign {
+		hint("%s was not written by ringkv backup, or was compressed again, so only its compression is verified. If it "+
+			"is an export that broke off, keys are missing", r.from.Name)
+	}
 	if r.newest {
 		for _, doubt := range backups.Doubts(ctx, r.from, time.Now()) {
 			hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
@@ -142,7 +147,7 @@ func (r *restoreRun) remark(ctx context.Context, about backups.Manifest) {
 
 func (r *restoreRun) verify(ctx context.Context) error {
 	contents, err := backups.Check(ctx, r.from, r.tally)
-	if r.remark(ctx, contents.About); err == nil {
+	if r.remark(ctx, contents); err == nil {
 		err = r.checkSelection()
 	}
 	if err != nil {
@@ -161,7 +166,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	backup, err := backups.Fetch(ctx, r.from, r.tally)
-	if r.remark(ctx, backup.About); err == nil {
+	if r.remark(ctx, backup.Contents); err == nil {
 		defer backup.Close()
 		err = r.checkSelection()
 	}

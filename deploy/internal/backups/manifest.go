@@ -61,6 +61,7 @@ type members struct {
 	file     *bufio.Reader
 	zipped   *gzip.Reader
 	promised bool
+	foreign  bool // the first header is not one that ringkv backup has ever written
 	extra    []byte
 }
 
@@ -70,7 +71,10 @@ func newMembers(file io.Reader) (m *members, err error) {
 		return nil, err
 	}
 	m.zipped.Multistream(false)
-	m.promised = m.zipped.Comment == hasManifest
+	const unknownOS = 255 // Go's default; gzip and zlib name theirs
+	h := m.zipped.Header
+	m.promised = h.Comment == hasManifest
+	m.foreign = !m.promised && (h.OS != unknownOS || h.Name != "" || !h.ModTime.IsZero())
 	return m, nil
 }
 

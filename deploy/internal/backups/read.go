@@ -25,9 +25,11 @@ type Source struct {
 
 // Contents describe a backup that is whole.
 type Contents struct {
-	Keys             int
-	About            Manifest // zero for a backup of release 0.4
-	size             int64    // bytes of the stored file
+	Keys  int
+	About Manifest // zero for a backup of release 0.4
+	// Foreign says that another program has compressed the file. It may be an export that has broken off.
+	Foreign          bool
+	size             int64 // bytes of the stored file
 	textSum, fileSum [sha256.Size]byte
 }
 
@@ -121,7 +123,7 @@ func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err 
 		case err == io.EOF && c.Keys == 0:
 			return c, errors.New("it has no keys")
 		case err == io.EOF:
-			c.textSum = sum(textSum)
+			c.textSum, c.Foreign = sum(textSum), text.foreign
 			c.About, err = text.manifest(c.Keys)
 			return c, err
 		case err != nil:

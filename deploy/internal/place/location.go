@@ -82,7 +82,7 @@ var isServiceAddress = matches(`^(\\\\|s3//|([^/]*\.)?s3\.[^/]+\.[a-z]+(/|$)|` +
 	`[^/]*\.(amazonaws\.com|googleapis\.com|windows\.net|cloudflarestorage\.com|digitaloceanspaces\.com)(/|$))`)
 
 // isRemote recognizes HOST:PATH as scp, rsync, rclone and restic do, by a colon before the first slash. It also
-// knows network shares, and the host names of storage services.
+// knows network shares, the host names of storage services, and the aliases that MinIO's client begins with.
 func isRemote(location string) bool {
 	if share, ok := strings.CutPrefix(location, "//"); ok {
 		server, _, _ := strings.Cut(share, "/")
@@ -90,7 +90,10 @@ func isRemote(location string) bool {
 	} else if filepath.IsAbs(location) {
 		return false
 	}
-	first, _, _ := strings.Cut(location, "/")
+	first, rest, _ := strings.Cut(location, "/")
+	if (first == "s3" || first == "gcs") && rest != "" && !isDir(first) {
+		return true
+	}
 	return strings.Contains(first, ":") && !timeOfDay.MatchString(first) || isServiceAddress(location)
 }
 

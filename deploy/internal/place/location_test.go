@@ -16,6 +16,7 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 		"sftp:user@host:/srv", "rclone:remote:path", "b2:bucket", "arn:aws:s3:::backups", `C:\backups`, `\\nas\share`,
 		"~", "~/backups", "~ringkv/x", "$HOME/x", "${DIR}", "%TEMP%/x", "{{ dir }}", `"/var/backups"`, "|gzip",
 		"backups\r", " backups", "s3.amazonaws.com/backups", "b.s3.eu-west-1.amazonaws.com", "s3//backups",
+		"s3/backups/prod", "gcs/backups",
 		"backup.jsonl.gz", "dir/consul.snap", "b/${ENV}", "b/$(date +%F)", "b/`hostname`/x",
 		"bk -keep-days 7", "–keep-days=7", "RINGKV_BACKUP=/x", "b/%DATE%", "b/%Y-%m-%d", "b/*", "“b”"} {
 		if _, err := Open(location, false); !strings.Contains(fmt.Sprint(err), "write ./ before it") {
@@ -31,12 +32,12 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 	if _, err := Open("//no-such-server/share", false); !strings.Contains(fmt.Sprint(err), "another machine") {
 		t.Errorf("a share: %v", err)
 	}
-	if err := errors.Join(os.MkdirAll("host:/srv", 0o700), os.MkdirAll("d/e$f", 0o700)); err != nil {
+	if err := errors.Join(os.MkdirAll("host:/srv", 0o700), os.MkdirAll("d/e$f", 0o700), os.Mkdir("s3", 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for _, location := range []string{"host:/srv", "backups", ".", "../x:y", "a/b:c", "/var/a:b", "/" + t.TempDir(),
 		"2026-12-24T14:05:00+01:00", "before-14:05", "kv.example.com", "s3-copies", "prod@2026", "a b", "x.gz/", "d/e$f/2026",
-		"a%20b%AB%F0", "env=prod/b", "kv - copy"} {
+		"a%20b%AB%F0", "env=prod/b", "kv - copy", "s3/2026", "gcs"} {
 		if p, err := Open(location, false); err != nil || p != folder(location) {
 			t.Errorf("Open(%q) = %v, %v", location, p, err)
 		}

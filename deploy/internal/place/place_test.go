@@ -351,3 +351,23 @@ func TestOpenRefuses(t *testing.T) {
 		}
 	}
 }
+
+func TestAListThatBreaksOffIsResumed(t *testing.T) {
+	var breaks atomic.Int32
+	fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		if !r.URL.Query().Has("list-type") || breaks.Add(-1) < 0 {
+			return false
+		}
+		w.Header().Set("Content-Length", "1000")
+		_, _ = io.WriteString(w, "<ListBucketResult>")
+		return true
+	})
+	p := openFake(t, "backups/prod", false)
+	put(t, p, "a", "1")
+	breaks.Store(maxResumes)
+	wantNames(t, p, "a")
+	breaks.Store(maxResumes + 1)
+	if err := p.List(t.Context(), func(File) {}); err == nil {
+		t.Error("a list that keeps breaking off passes for an empty one")
+	}
+}

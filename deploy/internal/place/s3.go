@@ -1,6 +1,7 @@
 package place
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -154,17 +156,26 @@ func AsObject(ctx context.Context, p Place) (in Place, name string, ok bool) {
 	return b, name, err == nil
 }
 
-func (b bucket) List(ctx context.Context, found func(File)) error {
-	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
-		if object.Err != nil {
-			return b.explain(object.Err, mayList)
+// List resumes behind the last name if a response breaks off. The client retries all other failures.
+func (b bucket) List(ctx context.Context, found func(File)) (err error) {
+	options := minio.ListObjectsOptions{Prefix: b.prefix}
+	for range 1 + maxResumes {
+		err = nil
+		for object := range b.client.ListObjectsIter(ctx, b.name, options) {
+			if err = object.Err; err != nil {
+				break
+			}
+			name, ok := strings.CutPrefix(object.Key, b.prefix)
+			if ok && name != "" && !strings.Contains(name, "/") {
+				options.StartAfter = object.Key
+				found(File{name, object.Size, object.LastModified})
+			}
 		}
-		name, ok := strings.CutPrefix(object.Key, b.prefix)
-		if ok && name != "" && !strings.Contains(name, "/") {
-			found(File{name, object.Size, object.LastModified})
+		if !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, syscall.ECONNRESET) {
+			break
 		}
 	}
-	return ctx.Err() // the iterator may end early without an error
+	return cmp.Or(b.explain(err, mayList), ctx.Err()) // the iterator may end early without an error
 }
 
 func (b bucket) Remove(ctx context.Context, name string) error {
