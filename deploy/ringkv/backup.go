@@ -197,7 +197,7 @@ func (b *backupRun) save(ctx context.Context) error {
 		b.note.First = b.note.Time
 	}
 	about := backups.Manifest{Cluster: clusterID(ctx, b.gateway), Time: b.note.Time, NotOneMoment: b.notOneMoment,
-		InConsul: b.gateway.LeftOut(), Folders: after.Folders, FirstBackup: b.note.First}
+		InConsul: b.gateway.LeftOut(), Folders: after.Folders, ConsulKeys: before.Pins, FirstBackup: b.note.First}
 	b.note.Name, err = draft.Publish(ctx, b.place, about)
 	return err
 }

@@ -7,14 +7,12 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
-	"sync"
 
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -70,14 +68,10 @@ type exporter struct {
 func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
 	var remarks exportRemarks
-	readTable := sync.OnceFunc(func() {
-		if c.gateway.LeftOut() != "" { // that is named in any case, also if the token may not read the table
-			remarks.table, _ = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
-		}
-	})
+	table := c.tableIfLeftOut(ctx)
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
 		write: func(line []byte, holder keyfile.Holder) error {
-			readTable()
+			remarks.table = table()
 			remarks.addLine(line, holder)
 			_, err := out.Write(output.EscapeJSON(line, c.out))
 			return err

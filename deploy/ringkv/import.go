@@ -49,13 +49,15 @@ be repeated.`,
 	},
 }
 
-// A replaceMode says which existing keys an import overwrites.
-type replaceMode struct{ existing, locked bool }
+// A replaceMode says which keys an import writes, besides the new ones.
+type replaceMode struct{ existing, locked, shadowed bool }
 
 func replaceFlags(flags *flag.FlagSet) *replaceMode {
 	var mode replaceMode
 	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except those of locks")
 	includeLockedFlag(flags, &mode.locked, holderStays)
+	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys of -consul-keys in ringkv. "+
+		"Consul's clients go on seeing Consul's values as long as gateways have that flag")
 	return &mode
 }
 
@@ -150,6 +152,9 @@ func newImporter(gateway *client.Client, replace replaceMode, again string) *imp
 		i.query.Set("replace", "")
 		i.query.Set("include-locked", fmt.Sprint(replace.locked))
 	}
+	if replace.shadowed {
+		i.query.Set("shadowed", "") // the prefix of all keys
+	}
 	return i
 }
 
@@ -177,7 +182,8 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	if i.consul.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's, or "+
 			"their owner is unknown: see ringkv folders. Adopt their folder, or take it out of -consul-keys. Then %s, with "+
-			"-replace if these values shall win over Consul's. Or use consul kv import", i.consul, i.again))
+			"-replace if these values shall win over Consul's. Or use consul kv import. For keys of -consul-keys that "+
+			"were written at /kv/, add -include-shadowed", i.consul, i.again))
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)

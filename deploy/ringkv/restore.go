@@ -182,9 +182,19 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
-	i.selects = r.selects
+	if !r.replace.shadowed { // what was shadowed goes back to where it was
+		i.query["shadowed"] = backup.About.ConsulKeys
+	}
+	remarks := exportRemarks{table: folderTable{Pins: backup.About.ConsulKeys}}
+	i.selects = func(key string) bool {
+		if r.selects(key) {
+			remarks.add(key, false)
+		}
+		return r.selects(key)
+	}
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
+	remarks.printShadowed()
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)
 	}

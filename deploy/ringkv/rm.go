@@ -32,14 +32,18 @@ func runRm(ctx context.Context, c call) error {
 	if missing || err == nil && strings.HasSuffix(c.arg(), "/") {
 		err = c.refuseFolder(ctx)
 	}
-	if missing && err == nil {
+	f, failed := errors.AsType[*client.Failure](err)
+	switch isOdd := !client.IsConsulName(c.arg()); {
+	case missing && err == nil && !isOdd:
 		return c.explainNoKey(ctx)
-	}
-	if err == nil {
+	case missing && err == nil: // Consul may have it, by -consul-keys
+		if err = c.deleteByTransaction(ctx); errors.Is(err, errNotInConsul) {
+			return c.explainNoKey(ctx)
+		}
+	case err == nil:
 		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyRoute(c.arg()),
 			Key: c.arg()})
-	} else if f, ok := errors.AsType[*client.Failure](err); ok && f.Status == http.StatusNotImplemented &&
-		!client.IsConsulName(c.arg()) {
+	case isOdd && failed && f.Status == http.StatusNotImplemented:
 		err = c.deleteByTransaction(ctx)
 	}
 	if err != nil {
@@ -48,6 +52,8 @@ func runRm(ctx context.Context, c call) error {
 	hint("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
 	return nil
 }
+
+var errNotInConsul = errors.New("there is no such key in Consul, or the token may not delete it")
 
 // deleteByTransaction deletes a key that Consul has, and that no path can name there.
 func (c call) deleteByTransaction(ctx context.Context) error {
@@ -58,7 +64,7 @@ func (c call) deleteByTransaction(ctx context.Context) error {
 	}
 	err = c.gateway.Write(ctx, client.Request{Method: http.MethodPut, Path: "/v1/txn", Body: body})
 	if f, ok := errors.AsType[*client.Failure](err); ok && f.Status == http.StatusConflict {
-		return errors.New("there is no such key in Consul, or the token may not delete it")
+		return errNotInConsul
 	}
 	return err
 }

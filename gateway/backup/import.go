@@ -17,10 +17,10 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -36,12 +36,13 @@ const (
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
-// With skip-consul, keys that are Consul's are counted, and no error. The first line with an error ends the import.
+// With skip-consul, keys that are Consul's are counted, and no error. Each parameter shadowed selects keys of
+// -consul-keys that are stored all the same, as /kv/ would. The first line with an error ends the import.
 // All lines before that one are done, unless the error puts their encoding in doubt. If a key occurs twice, the
 // last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
-	b := batch{server: s}
 	query := r.URL.Query()
+	b := batch{server: s, shadowed: query["shadowed"]}
 	err := cmp.Or(parseFlag(query, "replace", &b.overwrite), parseFlag(query, "include-locked", &b.includeLocked),
 		parseFlag(query, "skip-consul", &b.skipConsul))
 	if err != nil {
@@ -77,7 +78,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	}
 	b.store(r.Context(), text)
 	if key := b.examples[stored]; key != "" {
-		httpapi.WarnOfName(w, key)
+		s.router.WarnOfKey(w, key)
 	}
 	if b.err != nil {
 		return b.problem()
@@ -135,6 +136,7 @@ type batch struct {
 	client                   access.Client
 	overwrite, includeLocked bool
 	skipConsul               bool
+	shadowed                 consulproxy.Keys
 	results                  []lineResult // the result for each key in the file, by index
 	warning                  string       // a JSON member for a successful response, or empty
 	metExisting              atomic.Bool  // some key had a value already
@@ -142,7 +144,7 @@ type batch struct {
 	mu    sync.Mutex // guards what follows
 	first parsed     // the earliest line that failed; valid if err is set
 	err   error
-	// examples has the least key of each result that an answer names. That of stored deserves a keyname.Warning.
+	// examples has the least key of each result that an answer names. That of stored has a Router.KeyWarning.
 	examples [expired + 1]string
 }
 
@@ -307,7 +309,7 @@ func (b *batch) check(rec *record.Record) (err error) {
 		return err
 	}
 	switch {
-	case !b.skipConsul && b.inConsul(rec.Key):
+	case !b.skipConsul && b.isPinned(rec.Key):
 		return errPinned
 	case int64(len(rec.Value)) > b.values.MaxValue:
 		return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf(
@@ -324,12 +326,15 @@ func (b *batch) check(rec *record.Record) (err error) {
 	return err
 }
 
+// isPinned reports whether -consul-keys keeps a key out of this import.
+func (b *batch) isPinned(key string) bool { return b.inConsul(key) && !b.shadowed.Has(key) }
+
 var errPinned = httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
 	"Import it with consul kv import, and leave it out here")
 
 // write stores a record, unless it has expired or the key is to be kept.
 func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
-	if b.inConsul(rec.Key) {
+	if b.isPinned(rec.Key) {
 		return notDone, errPinned
 	}
 	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
@@ -368,7 +373,7 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 // note records the result of a line.
 func (b *batch) note(l parsed, result lineResult) {
 	b.results[l.index] = result
-	if result == locked || result == inConsul || result == stored && keyname.Warning(l.Key) != "" {
+	if result == locked || result == inConsul || result == stored && b.router.KeyWarning(l.Key) != "" {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)

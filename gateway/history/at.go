@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -110,16 +111,19 @@ func (s *pointInTimeStore) Get(ctx context.Context, key string, _ coordinator.Re
 }
 
 // A reader serves /at/TIME/kv/. Its 404 says that the key had no value then, so that nobody
-// concludes that it has none now.
+// concludes that it has none now. Like /kv/, it also shows a value that -consul-keys shadows.
 type reader struct{ *pointInTimeStore }
 
 // Get implements httpapi.Reader.
-func (r reader) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
-	record.Record, error,
+func (r reader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
+	rec record.Record, err error,
 ) {
-	rec, err := r.pointInTimeStore.Get(ctx, key, opt)
-	if err == nil && !rec.Exists() {
-		err = httpapi.NotFound.WithDetail("this key had no value at that time")
+	at, err := requestTime(ctx)
+	if err == nil {
+		rec, err = r.readAt(ctx, key, at)
+	}
+	if err == nil && !rec.Exists() { // Consul may have had one
+		err = cmp.Or(r.refuseConsulKey(key), error(httpapi.NotFound.WithDetail("this key had no value at that time")))
 	}
 	return rec, err
 }

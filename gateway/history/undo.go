@@ -37,7 +37,7 @@ func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to"},
+	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to"}, TakesShadowed: true,
 		Records: func(changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
 			return s.readAllAt(r.Context(), changes, at, reserve)
 		}})
@@ -60,7 +60,7 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at r
 			if ctx.Err() != nil {
 				return apply.About(c.Key, ctx.Err())
 			}
-			if records[i], err = s.restoring(ctx, c.Key, at); err != nil {
+			if records[i], err = s.restoring(ctx, c.Key, at, !c.Version.IsZero()); err != nil {
 				return apply.About(c.Key, err)
 			}
 			return reserve(len(records[i].Value))
@@ -71,9 +71,14 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at r
 
 // restoring returns the record that restores a key to a point in time: a value, or a deletion. It names no
 // lock, so the Store treats the present one as for any other write, and no old one returns.
-func (s *server) restoring(ctx context.Context, key string, at record.Version) (record.Record, error) {
+//
+// Under -consul-keys, it restores the shadowed key that /kv/ has stored. If that had no value, and the client expects none
+// now, it must mean Consul's key.
+func (s *server) restoring(ctx context.Context, key string, at record.Version, expectsValue bool) (record.Record, error) {
 	old, err := s.readAt(ctx, key, at)
 	switch {
+	case err == nil && !old.Exists() && !expectsValue:
+		return record.Record{Key: key, Deleted: true}, s.refuseConsulKey(key)
 	case err != nil || !old.Exists():
 		return record.Record{Key: key, Deleted: true}, err
 	case old.Expires != 0 && old.Expires <= s.router.Now().Unix():
@@ -98,14 +103,11 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 			"say what the key holds now, so that nobody's change is lost: " +
 				"send its ETag as If-Match, or If-None-Match: * if it has no value")
 	}
-	if err := s.refuseConsulKey(key); err != nil {
-		return err
-	}
 	at, err := s.parsePointInTime(r.URL.Query().Get("to"))
 	if err != nil {
 		return err
 	}
-	old, err := s.restoring(r.Context(), key, at)
+	old, err := s.restoring(r.Context(), key, at, !holds(record.Record{}))
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"path"
@@ -67,11 +68,27 @@ func validKey(key string, rule func(string) error) (string, error) {
 
 // WarnOfName tells a client that stores a key if its name will cause trouble. A response has the first such
 // warning only.
-func WarnOfName(w http.ResponseWriter, key string) {
-	if warning := keyname.Warning(key); warning != "" && w.Header().Get(keyname.WarningHeader) == "" {
+func WarnOfName(w http.ResponseWriter, key string) { warn(w, keyname.Warning(key)) }
+
+func warn(w http.ResponseWriter, warning string) {
+	if warning != "" && w.Header().Get(keyname.WarningHeader) == "" {
 		w.Header().Set(keyname.WarningHeader, warning)
 	}
 }
+
+// KeyWarning returns what a client has to know that stores a key by a route which only ringkv has, or "". Under
+// -consul-keys such a key is shadowed: the same name means Consul's key in Consul's API.
+func (r *Router) KeyWarning(key string) string {
+	warning := keyname.Warning(key)
+	if warning == "" && r.IsPinned != nil && r.IsPinned(key) {
+		return fmt.Sprintf("the key %+.200q is stored in ringkv, where only /kv/ reaches it: by -consul-keys, "+
+			"Consul's clients and ringkv get see Consul's value", key)
+	}
+	return warning
+}
+
+// WarnOfKey is WarnOfName with the KeyWarning.
+func (r *Router) WarnOfKey(w http.ResponseWriter, key string) { warn(w, r.KeyWarning(key)) }
 
 // CleanPath is path.Clean for clients of Consul, but a slash at the end stays: foo/ and foo are two
 // keys. Paths below /kv/ are never cleaned.

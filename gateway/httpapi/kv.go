@@ -113,7 +113,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if err != nil {
 		return err
 	}
-	WarnOfName(w, key)
+	k.router.WarnOfKey(w, key)
 	return Stored(w, key, version)
 }
 

@@ -5,6 +5,8 @@ package processes
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -90,6 +92,62 @@ func (c *Cluster) loseAllNodes(t *testing.T) {
 		c.Start(t, name)
 	}
 	c.WaitWhole(t)
+}
+
+// Under -consul-keys, /kv/ stores another key than Consul's. That one can be undone and restored, too.
+func TestShadowedKeys(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	m := migration{Cluster: NewCluster(t, Options{Gateways: 1, GatewayEnv: []string{"RINGKV_CONSUL_KEYS=locks/"}})}
+	place, gateway, large := t.TempDir(), m.Address(t, "g1"), strings.Repeat("ringkv's ", 200) // no line of /log/ has it
+	write := func(method, path, value string) {
+		t.Helper()
+		if r := m.client.Do(t.Context(), method, gateway, path, &value); r.Status != 200 {
+			t.Fatalf("%s %s: %v", method, path, r)
+		}
+	}
+	expectSaved := func() {
+		t.Helper()
+		expectKey(t, m.keysAt(t, "g1"), "locks/a", "Consul's")
+		expectKey(t, m.keysAt(t, "g1"), "app/a", "saved")
+		if r := m.client.Do(t.Context(), "GET", gateway, "/kv/locks/a?raw", nil); r.Text != large {
+			t.Errorf("/kv/locks/a is %.100v", r)
+		}
+		m.expect(t, gateway, question{"", "GET /kv/locks/new", 404})
+	}
+	write("PUT", "/v1/kv/locks/a", "Consul's")
+	write("PUT", "/kv/locks/a", large)
+	write("PUT", "/kv/app/a", "saved")
+	m.run(t, "backup "+place, 0, "2 keys", "locks/a. Those values may be old")
+
+	before := time.Now().Format(time.RFC3339Nano)
+	for _, how := range []string{"", " -key-by-key"} {
+		write("DELETE", "/kv/locks/a", "")
+		write("PUT", "/kv/locks/new", "1")
+		write("PUT", "/kv/app/a", "changed")
+		m.run(t, "undo -yes -to "+before+" locks/a", 1, "no history")
+		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", "not Consul's values: 2 keys")
+		expectSaved()
+	}
+
+	m.loseAllNodes(t)
+	gateway = m.Address(t, "g1")
+	m.run(t, "restore "+place, 0, "2 keys stored", "only /kv/ reaches it", "locks/a. Those values may be old")
+	expectSaved()
+
+	// No file but a backup says that a key was shadowed.
+	file := filepath.Join(t.TempDir(), "keys")
+	if err := os.WriteFile(file, []byte(`{"key":"locks/b","value":"imported"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m.run(t, "import "+file, 1, "0 keys stored", "-include-shadowed")
+	m.run(t, "import -include-shadowed "+file, 0, "1 keys stored", "only /kv/ reaches it")
+	m.run(t, "import -replace -gateway "+m.Address(t, "n1")+" "+file, 0, "1 keys stored", "only /kv/ reaches it")
+	expectKey(t, m.keysAt(t, "g1"), "locks/b", "")
+
+	write("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"locks//odd"}}]`)
+	m.run(t, "rm locks//odd", 0, "deleted")
+	m.run(t, "rm locks//odd", 1, "no key")
 }
 
 // With the package's policies, only nodes may write the copy of the table.

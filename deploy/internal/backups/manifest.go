@@ -23,6 +23,8 @@ type Manifest struct {
 	InConsul     string    `json:"in_consul,omitempty"` // names the folders that it leaves out
 	// Folders is that member of the cluster's table of folders, if it has one.
 	Folders json.RawMessage `json:"folders,omitempty"`
+	// ConsulKeys has the entries of -consul-keys. The backup's keys under them were shadowed by Consul's.
+	ConsulKeys []string `json:"consul_keys,omitempty"`
 	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 has made that.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 }

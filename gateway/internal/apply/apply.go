@@ -60,6 +60,8 @@ type Route struct {
 	Records func(changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)
 	// KeepsMetadata gives each new value the type and flags of the one that it replaces.
 	KeepsMetadata bool
+	// TakesShadowed leaves it to Records to refuse the keys of -consul-keys.
+	TakesShadowed bool
 }
 
 // Mount adds POST /apply/ to r. The routes of /kv/ must be mounted first, since all share their limits.
@@ -110,7 +112,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	keys, err := s.checkKeys(r.Context(), client, folder, changes)
+	keys, err := s.checkKeys(r.Context(), client, route, folder, changes)
 	if err == nil {
 		err = s.checkUpgraded(r.Context())
 	}
@@ -201,7 +203,7 @@ func tooLarge(most int64, have string) error {
 
 // checkKeys returns the keys of the changes, if the client may write all of them here. Authorization comes
 // last, so that a dry run tells a client that can only read about keys in Consul, too.
-func (s *Server) checkKeys(ctx context.Context, client access.Client, folder string,
+func (s *Server) checkKeys(ctx context.Context, client access.Client, route Route, folder string,
 	changes []changeset.Change) ([]string, error) {
 	keys := make([]string, len(changes))
 	for i, c := range changes {
@@ -211,7 +213,7 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, folder str
 			return nil, httpapi.CheckKey(c.Key)
 		case !strings.HasPrefix(c.Key, folder):
 			err = httpapi.BadKey.WithDetail("this key isn't in the folder of the path: name keys in full")
-		case s.InConsul(c.Key):
+		case !route.TakesShadowed && s.InConsul(c.Key):
 			err = httpapi.NotSupported.WithDetail("this key is stored in Consul (-consul-keys), and can't " +
 				"change in one step with ringkv's keys: leave it out")
 		}

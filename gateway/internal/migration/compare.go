@@ -214,7 +214,7 @@ func (v *mover) eachKey(ctx context.Context, folder string,
 				theirs = nil
 				return err
 			}
-			if v.moves(next.Key) && !v.pinned(next.Key) {
+			if v.moves(next.Key) && !v.IsPinned(next.Key) {
 				theirs = next
 				return nil
 			}
@@ -267,7 +267,7 @@ func (m *Migration) listed(ctx context.Context, l *layout, folder string, wanted
 	opt coordinator.ReadOptions) iter.Seq2[[]coordinator.Listed, error] {
 	return func(yield func([]coordinator.Listed, error) bool) {
 		scan := kv.Scanner{From: m.Store, Prefix: folder, Options: opt,
-			Omit: func(key string) bool { return !wanted(key) || m.pinned(key) }}
+			Omit: func(key string) bool { return !wanted(key) || m.IsPinned(key) }}
 		for page, err := range scan.Pages(ctx) {
 			if !yield(page.Keys, err) {
 				return

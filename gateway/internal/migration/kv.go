@@ -194,7 +194,7 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		} else if writes, known := consulapi.Writes[op.KV.Verb]; writes || !known {
 			k = writing
 		}
-		if op.KV == nil || m.pinned(op.KV.Key) {
+		if op.KV == nil || m.IsPinned(op.KV.Key) {
 			localOnly = true
 			continue
 		}

@@ -235,7 +235,7 @@ func (m *Migration) covers(s span) bool {
 		others = t.binding()
 	}
 	return (slices.ContainsFunc(m.Folders, s.overlaps) || slices.ContainsFunc(others, s.overlaps)) &&
-		!inAny(fixed, s.name) && !m.pinned(s.name)
+		!inAny(fixed, s.name) && !m.IsPinned(s.name)
 }
 
 // An error's detail is cut at 400 bytes. Names get this much of it, so that the next step always fits.

@@ -34,7 +34,7 @@ func (v *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 			break
 		}
 		switch in := v.layout.storeOf(p.Key); {
-		case v.pinned(p.Key) || !v.declares(p.Key, in):
+		case v.IsPinned(p.Key) || !v.declares(p.Key, in):
 		case v.To == inConsul:
 			res.revive(p.Key, p.Session)
 		case in == inConsul && p.Session != "" && !v.endsLocks:

@@ -28,14 +28,14 @@ func without(a, b consulproxy.Keys) consulproxy.Keys {
 	return slices.DeleteFunc(slices.Clone(a), func(entry string) bool { return slices.Contains(b, entry) })
 }
 
-// pinned reports whether some gateway keeps key in Consul. Such keys never move.
-func (m *Migration) pinned(key string) bool {
+// IsPinned reports whether some gateway keeps key in Consul. Such keys never move.
+func (m *Migration) IsPinned(key string) bool {
 	t := m.seen.Load()
 	return m.ConsulKeys.Has(key) || t != nil && t.Pins.Has(key)
 }
 
 // pinnedByOthers reports whether only other gateways keep key in Consul.
-func (m *Migration) pinnedByOthers(key string) bool { return m.pinned(key) && !m.ConsulKeys.Has(key) }
+func (m *Migration) pinnedByOthers(key string) bool { return m.IsPinned(key) && !m.ConsulKeys.Has(key) }
 
 // CheckPins returns an error if this program would look for key in ringkv, and other gateways in Consul.
 func (m *Migration) CheckPins(ctx context.Context, key string) error {

@@ -72,7 +72,7 @@ func (m *Migration) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	}
 	m.dropPins(r.Context())
 	switch noCopy := query.Has("no-copy"); {
-	case m.pinned(requested.Folder):
+	case m.IsPinned(requested.Folder):
 		return refuse("-consul-keys keeps %s in Consul, so it never moves",
 			quoted(requested.Folder, longName))
 	case !noCopy && len(m.Folders) == 0:
@@ -200,7 +200,7 @@ func (m *Migration) findLostWrites(r *http.Request, l *layout, folder string, lo
 		} else if !more {
 			return nil
 		}
-		if !m.pinned(p.Key) {
+		if !m.IsPinned(p.Key) {
 			lost.note(l, &p)
 		}
 	}

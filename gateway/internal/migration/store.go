@@ -18,7 +18,7 @@ import (
 
 // owns reports whether the copy of key in a store is the one that clients see.
 func (m *Migration) owns(l *layout, in store, key string) bool {
-	return l.storeOf(key) == in || in == inRingkv && m.pinned(key)
+	return l.storeOf(key) == in || in == inRingkv && m.IsPinned(key)
 }
 
 // Guarded is a kv.Store for the routes that only ringkv has.

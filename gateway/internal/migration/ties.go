@@ -102,7 +102,7 @@ func (v *mover) checkTies() error {
 		for _, name := range names {
 			switch {
 			case inAny(fixed, name):
-			case v.pinned(name):
+			case v.IsPinned(name):
 				stores[inConsul] = true
 			case v.moves(name):
 				stores[v.To], touched = true, true
