@@ -104,6 +104,7 @@ type server struct {
 	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
 
 	snapshots *limits.Queue // admits transactions that read several keys
+	streaks   streaks
 }
 
 const kvPath = "/v1/kv/"
@@ -192,6 +193,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		return s.toConsul(w, r)
 	}
 	if migration != nil || s.Migration == nil { // once, and also for a list of both stores
+		defer s.streaks.throttle(w, r, q)()
 		q.pauseForOtherKind(r)
 	}
 	if migration == nil {

@@ -1,7 +1,6 @@
 package consulkv
 
 import (
-	"context"
 	"net/http"
 
 	"ringkv/gateway/internal/consulapi"
@@ -41,13 +40,9 @@ func ownIndex(client uint64) uint64 {
 // index of a list as its highest ModifyIndex, and some client libraries don't show the header.
 func (q *query) pauseForOtherKind(r *http.Request) {
 	ofKey, ofList := q.index >= endOfLists, FirstIndex < q.index && q.index < endOfLists && q.index%2 == 0
-	if r.Method != http.MethodGet || q.prefix && !ofKey || !q.prefix && !ofList {
-		return
+	if r.Method == http.MethodGet && (q.prefix && ofKey || !q.prefix && ofList) {
+		q.pause(r, consulapi.ForeignPause)
 	}
-	rest := q.wait - consulapi.ForeignPause
-	q.wait = min(q.wait, consulapi.ForeignPause)
-	q.waitFor(r, func(ctx context.Context) { <-ctx.Done() })
-	q.wait = max(rest, 0)
 }
 
 // keyIndex returns the index of what a key holds, for a client that has the index `client`. If that

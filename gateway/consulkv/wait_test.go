@@ -178,6 +178,71 @@ func TestAClientThatAddsOneToItsIndexDoesNotSpin(t *testing.T) {
 	})
 }
 
+// No single one of these requests can be told from that of a client which has missed a change.
+func TestNoIndexMakesABusyLoop(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
+		indexOf := func(got answer) uint64 {
+			index, _ := strconv.ParseUint(got.index, 10, 64)
+			return index
+		}
+		for _, key := range []string{"x/a", "x/sub/b", "gone/a"} {
+			c.do("PUT", key, "1")
+		}
+		folder, sibling := indexOf(c.do("GET", "x/?recurse", "")), indexOf(c.do("GET", "x/a", ""))
+		deleted, emptied := indexOf(c.do("GET", "gone/a", "")), indexOf(c.do("GET", "gone/?keys", ""))
+		c.do("DELETE", "gone/a", "")
+		for _, tt := range []struct {
+			path    string
+			index   uint64
+			addsOne bool
+		}{
+			{"x/a?", 99_999_999, false}, {"x/?recurse&", 99_999_999, false}, {"missing?", 99_999_999, false},
+			{"x/sub/?recurse&", folder, false}, {"x/missing?", sibling, false},
+			{"gone/a?", deleted, true}, {"gone/?keys&", emptied, true},
+		} {
+			want, requests := c.do("GET", tt.path, ""), 0
+			for began := time.Now(); time.Since(began) < 10*time.Second && requests < 100; requests++ {
+				time.Sleep(5 * time.Millisecond) // the round trip, in fake time
+				got := c.do("GET", tt.path+"wait=3s&index="+strconv.FormatUint(tt.index, 10), "")
+				if got.body != want.body || got.took > consulapi.ForeignPause {
+					t.Fatalf("%s = %+v, want %+v within the pause", tt.path, got, want)
+				} else if tt.addsOne {
+					tt.index = indexOf(got) + 1
+				}
+			}
+			if requests > 20 {
+				t.Errorf("%+v: %d requests in ten seconds or less", tt, requests)
+			}
+		}
+	})
+}
+
+func TestABusyLoopDelaysNoOtherClientOfItsMachine(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *pipeClient) {
+		c.do("PUT", "x/a", "1")
+		index := c.do("GET", "x/a", "").index
+		for range 15 {
+			time.Sleep(5 * time.Millisecond)
+			c.do("GET", "x/a?index=812", "")
+		}
+		const changeAfter = 10 * time.Millisecond
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			time.Sleep(changeAfter)
+			c.do("PUT", "x/a", "2")
+		})
+		if got := c.do("GET", "x/a?index="+index, ""); got.took > changeAfter+wakeUp || got.index == index {
+			t.Errorf("a client with the right index gets %+v", got)
+		}
+		writer.Wait()
+		for range 100 { // these have missed that change
+			if got := c.do("GET", "x/a?index="+index, ""); got.took != 0 {
+				t.Fatalf("one of many late clients gets %+v", got)
+			}
+		}
+	})
+}
+
 // Each change wakes who waits for it, and gives another index.
 func TestAChangeEndsAWait(t *testing.T) {
 	steps := []struct{ wait, method, path, status string }{
