@@ -1,0 +1,56 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"ringkv/gateway/past"
+	"ringkv/integration/tier"
+)
+
+var recordWith = flag.String("record-with", "", "`directory` with the programs of "+lastRelease+
+	", whose output TestAScriptOfTheLastRelease records")
+
+// varying matches versions, times and durations, and the padding of columns that they widen.
+var varying = regexp.MustCompile(`\b[0-9a-f]{16}-[0-9a-f]{16}\b|\d{8}T\d{6}Z|` +
+	`(\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d(\.\d+)?([+-]\d\d:\d\d)?|[\d.]+ s\b| {2,}`)
+
+// Scripts read the standard output and the exit status of commands. The transcript is that of the released programs.
+func TestAScriptOfTheLastRelease(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	const transcript = "testdata/script-" + lastRelease + ".txt"
+	programs := program("")
+	if *recordWith != "" {
+		programs = *recordWith
+	}
+	c := NewCluster(t, Options{Gateways: 1, Programs: programs, GatewayEnv: []string{"RINGKV_FROM_CONSUL=m/"}})
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	putKey(t, c.Consul.Client.KV(), "m/a", "1")
+	script, err := filepath.Abs("testdata/script.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var remarks bytes.Buffer
+	shell := exec.CommandContext(t.Context(), "sh", script)
+	shell.Dir, shell.Stderr = t.TempDir(), &remarks
+	shell.Env = append(os.Environ(), "TZ=UTC", "PATH="+programs+":"+os.Getenv("PATH"), "RINGKV_GATEWAY="+c.Address(t, "g1"))
+	out, err := shell.Output()
+	if out = varying.ReplaceAll(out, []byte("~")); err == nil && *recordWith != "" {
+		err = os.WriteFile(transcript, out, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want, err := os.ReadFile(transcript); err != nil || !bytes.Equal(out, want) {
+		t.Errorf("the output differs from %s (%v):\n%s\nstandard error:\n%s", transcript, err, out, &remarks)
+	}
+}
