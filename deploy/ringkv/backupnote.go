@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"ringkv/deploy/internal/client"
@@ -86,17 +85,6 @@ func readOwnKey[T backupNote | folderTable](ctx context.Context, gateway *client
 		return *new(T), nil
 	}
 	return value, err
-}
-
-// tableIfLeftOut returns a function that reads the table once, if a response has left out Consul's keys by then. The
-// table is zero if the token may not read it: the command names what is left out in any case.
-func (c call) tableIfLeftOut(ctx context.Context) func() folderTable {
-	return sync.OnceValue(func() (table folderTable) {
-		if c.gateway.LeftOut() != "" {
-			table, _ = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
-		}
-		return table
-	})
 }
 
 func putJSON[T backupNote | folderTable](ctx context.Context, gateway *client.Client, path string, value T) error {

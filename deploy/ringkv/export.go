@@ -7,12 +7,14 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
+	"sync"
 
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -68,10 +70,14 @@ type exporter struct {
 func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
 	var remarks exportRemarks
-	table := c.tableIfLeftOut(ctx)
+	readTable := sync.OnceFunc(func() {
+		if c.gateway.LeftOut() != "" { // that is named in any case, also if the token may not read the table
+			remarks.table, _ = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		}
+	})
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
 		write: func(line []byte, holder keyfile.Holder) error {
-			remarks.table = table()
+			readTable()
 			remarks.addLine(line, holder)
 			_, err := out.Write(output.EscapeJSON(line, c.out))
 			return err

@@ -62,9 +62,7 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 // An undoRun is one invocation of undo.
 type undoRun struct {
 	plan[change]
-	to       record.Version
-	table    func() folderTable // is read once the log has begun
-	shadowed someKeys           // the plan's keys of -consul-keys; guarded by mu
+	to record.Version
 }
 
 func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocked bool, ask askFunc) error {
@@ -79,7 +77,7 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocke
 	if keyname.CheckPath(c.arg()) != nil { // the body names its keys in full anyway
 		u.request.Path = "/undo/"
 	}
-	u.writeKey, u.table = u.restoreKey, c.tableIfLeftOut(ctx)
+	u.writeKey = u.restoreKey
 	defer u.steps.Close()
 	err := u.prepare(ctx, keyByKey)
 	if err == nil {
@@ -95,9 +93,6 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocke
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	printed, err := u.print(ctx, requestConcurrency,
 		func(add func(change) error) error { return u.changes(ctx, u.to, asSnapshot, add) }, u.revert)
-	if u.shadowed.n > 0 {
-		hint("this changes only what ringkv has under names of -consul-keys, and not Consul's values: %s", u.shadowed)
-	}
 	switch err = u.explainEmptyHistory(ctx, u.to, printed, err); {
 	case err != nil:
 		return err
@@ -189,11 +184,6 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
 		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
-	}
-	if u.table().isPinned(ch.Is.Key) {
-		u.mu.Lock()
-		u.shadowed.add(1, ch.Is.Key)
-		u.mu.Unlock()
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},

@@ -20,17 +20,20 @@ import (
 // so only the repetition tells.
 
 const (
+	// maxGap is how soon after an answer the next request of a streak arrives. Clients that have missed a change
+	// because they were at work come back with longer gaps.
+	maxGap = 100 * time.Millisecond
 	// A streak is taken for a busy loop once it has minRepeats and has lasted for minStreak. Clients on one machine
-	// that have all missed the same change are through before that, as a rule.
-	minRepeats = 3
+	// that have all just missed the same change are through before that, as a rule.
+	minRepeats = 4
 	minStreak  = 20 * time.Millisecond
-	// streakTimeout ends a streak that gets no further answer. It outlasts the longest delay.
-	streakTimeout = 2 * consulapi.ForeignPause
+	// driftBits are the low bits of an index that don't tell queries apart, since a client may add one each time.
+	driftBits = 10
 )
 
 // A streak is a series of equal answers that one host has got for one query without waiting.
 type streak struct {
-	query       uint64 // a hash of the host and of what it reads
+	query       uint64 // a hash of the host, of what it reads, and of its index
 	state       uint64 // see stateOf
 	repeats     int
 	first, last time.Time
@@ -60,13 +63,15 @@ func (s *streaks) throttle(w http.ResponseWriter, r *http.Request, q *query) (an
 		return func() {}
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	hash := xxhash.Sum64String(fmt.Sprint(host, " ", q.key, q.Has("recurse"), q.Has("keys"), q.separator()))
+	hash := xxhash.Sum64String(fmt.Sprint(host, " ", q.key, q.Has("recurse"), q.Has("keys"), q.separator(),
+		" ", q.index>>driftBits))
 	entry := &s.byHash[hash%uint64(len(s.byHash))]
 	s.mu.Lock()
 	before := *entry
 	s.mu.Unlock()
-	if lasted := before.last.Sub(before.first); before.query == hash && before.state != stateOf(q.index) &&
-		before.repeats >= minRepeats && lasted >= minStreak && time.Since(before.last) < streakTimeout {
+	goesOn := before.query == hash && time.Since(before.last) < maxGap
+	if lasted := before.last.Sub(before.first); goesOn && before.state != stateOf(q.index) &&
+		before.repeats >= minRepeats && lasted >= minStreak {
 		q.pause(r, min(lasted, consulapi.ForeignPause))
 	}
 	began := time.Now()
@@ -79,7 +84,7 @@ func (s *streaks) throttle(w http.ResponseWriter, r *http.Request, q *query) (an
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		switch {
-		case entry.query != hash || entry.state != stateOf(index) || now.Sub(entry.last) >= streakTimeout ||
+		case !goesOn || entry.query != hash || entry.state != stateOf(index) ||
 			index == q.index || now.Sub(began) >= consulapi.ForeignPause:
 			*entry = streak{query: hash, state: stateOf(index), first: now, last: now}
 		case !began.Before(entry.first): // not one of those that the change has woken

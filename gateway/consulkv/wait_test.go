@@ -219,13 +219,14 @@ func TestNoIndexMakesABusyLoop(t *testing.T) {
 
 func TestABusyLoopDelaysNoOtherClientOfItsMachine(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *pipeClient) {
-		c.do("PUT", "x/a", "1")
-		index := c.do("GET", "x/a", "").index
+		c.do("PUT", "x/a", "0")
 		for range 15 {
 			time.Sleep(5 * time.Millisecond)
 			c.do("GET", "x/a?index=812", "")
 		}
-		const changeAfter = 10 * time.Millisecond
+		c.do("PUT", "x/a", "1")
+		index := c.do("GET", "x/a", "").index
+		const changeAfter = 100 * time.Millisecond // a watcher reads a key every 50 ms at most
 		var writer sync.WaitGroup
 		writer.Go(func() {
 			time.Sleep(changeAfter)
@@ -235,7 +236,8 @@ func TestABusyLoopDelaysNoOtherClientOfItsMachine(t *testing.T) {
 			t.Errorf("a client with the right index gets %+v", got)
 		}
 		writer.Wait()
-		for range 100 { // these have missed that change
+		for i := range 100 { // these have missed that change, some of them by long
+			time.Sleep(time.Duration(i/90) * maxGap)
 			if got := c.do("GET", "x/a?index="+index, ""); got.took != 0 {
 				t.Fatalf("one of many late clients gets %+v", got)
 			}
