@@ -153,7 +153,7 @@ func newImporter(gateway *client.Client, replace replaceMode, again string) *imp
 		i.query.Set("include-locked", fmt.Sprint(replace.locked))
 	}
 	if replace.shadowed {
-		i.query.Set("shadowed", "") // the prefix of all keys
+		i.query.Set("include-shadowed", "")
 	}
 	return i
 }
@@ -180,10 +180,13 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 			"left alone")
 	}
 	if i.consul.n > 0 {
+		orShadowed := ". If they are of -consul-keys, and meant for /kv/, add -include-shadowed"
+		if i.query.Has("include-shadowed") {
+			orShadowed = ""
+		}
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's, or "+
 			"their owner is unknown: see ringkv folders. Adopt their folder, or take it out of -consul-keys. Then %s, with "+
-			"-replace if these values shall win over Consul's. Or use consul kv import. For keys of -consul-keys that "+
-			"were written at /kv/, add -include-shadowed", i.consul, i.again))
+			"-replace if these values shall win over Consul's. Or use consul kv import%s", i.consul, i.again, orShadowed))
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)

@@ -110,11 +110,11 @@ func TestAWrongClockHidesNoLargerBackup(t *testing.T) {
 }
 
 func TestAnExportInGzipDoesNotPassForABackup(t *testing.T) {
-	const osOffset, unix = 9, 3
-	repacked := backupOf04(3)
-	repacked[osOffset] = unix
+	const levelOffset, best, osOffset, unix = 8, 2, 9, 3
+	byGzip, byPython := backupOf04(3), backupOf04(3)
+	byGzip[osOffset], byPython[levelOffset] = unix, best
 	said, path := hints(t), filepath.Join(t.TempDir(), lastGood)
-	for file, warns := range map[string]bool{string(repacked): true,
+	for file, warns := range map[string]bool{string(byGzip): true, string(byPython): true,
 		string(readFile(t, releasedBackups+"/plain/ringkv-20261227T115116Z.jsonl.gz")): false} {
 		writeFile(t, path, []byte(file))
 		_, _, err := play(t, restoreCommand, []string{"-check", path}, nil)

@@ -32,10 +32,12 @@ func TestPutWarnsInALoopThatReadsAPipe(t *testing.T) {
 		t.Fatal(err)
 	}
 	for script, warns := range map[string]bool{
-		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k $v; done`: true,
-		`printf 'a\nb 2' | while read k v; do ./ringkv put $k $v; done`:   true,
-		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k -; done`:  false,
-		`printf 'a\nb 2\n' | ./ringkv put k`:                              false,
+		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k $v; done`:     true,
+		`printf 'a\nb 2' | while read k v; do ./ringkv put $k $v; done`:       true,
+		`printf 'a\nb=2' | while IFS== read k v; do ./ringkv put $k $v; done`: true,
+		`put() { ./ringkv put "$@"; true; }; printf c2VjcmV0cw== | put k`:     false,
+		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k -; done`:      false,
+		`printf 'a\nb 2\n' | ./ringkv put k`:                                  false,
 	} {
 		shell := exec.CommandContext(t.Context(), "sh", "-c", script)
 		shell.Dir, shell.Env = dir, []string{"RINGKV_GATEWAY=" + gateway.URL}

@@ -182,19 +182,20 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
-	if !r.replace.shadowed { // what was shadowed goes back to where it was
-		i.query["shadowed"] = backup.About.ConsulKeys
-	}
-	remarks := exportRemarks{table: folderTable{Pins: backup.About.ConsulKeys}}
+	i.query["was-shadowed"] = backup.About.ConsulKeys
+	then, shadowed := folderTable{Pins: backup.About.ConsulKeys}, someKeys{}
 	i.selects = func(key string) bool {
-		if r.selects(key) {
-			remarks.add(key, false)
+		if r.selects(key) && then.isPinned(key) {
+			shadowed.add(1, key)
 		}
 		return r.selects(key)
 	}
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
-	remarks.printShadowed()
+	if shadowed.n > 0 && !r.replace.shadowed {
+		hint("the backup has what ringkv had under names of -consul-keys: %s. Those values may be old, so without "+
+			"-include-shadowed they replace no key that has left that flag", shadowed)
+	}
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)
 	}

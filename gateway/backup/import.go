@@ -21,6 +21,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -36,15 +37,16 @@ const (
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
-// With skip-consul, keys that are Consul's are counted, and no error. Each parameter shadowed selects keys of
-// -consul-keys that are stored all the same, as /kv/ would. The first line with an error ends the import.
-// All lines before that one are done, unless the error puts their encoding in doubt. If a key occurs twice, the
-// last value wins.
+// With skip-consul, keys that are Consul's are counted, and no error. With include-shadowed, those of -consul-keys are
+// stored as /kv/ would. So are those that a parameter was-shadowed selects, but they replace no key that has left that flag.
+//
+// The first line with an error ends the import. All lines before that one are done, unless the error puts their
+// encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
-	b := batch{server: s, shadowed: query["shadowed"]}
+	b := batch{server: s, wasShadowed: query["was-shadowed"]}
 	err := cmp.Or(parseFlag(query, "replace", &b.overwrite), parseFlag(query, "include-locked", &b.includeLocked),
-		parseFlag(query, "skip-consul", &b.skipConsul))
+		parseFlag(query, "skip-consul", &b.skipConsul), parseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {
 		return err
 	}
@@ -78,7 +80,8 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	}
 	b.store(r.Context(), text)
 	if key := b.examples[stored]; key != "" {
-		s.router.WarnOfKey(w, key)
+		s.router.WarnIfShadowed(w, key)
+		httpapi.WarnOfName(w, key)
 	}
 	if b.err != nil {
 		return b.problem()
@@ -133,18 +136,18 @@ func parseFlag(query url.Values, name string, set *bool) (err error) {
 // A batch is the lines of one request, and what became of them.
 type batch struct {
 	*server
-	client                   access.Client
-	overwrite, includeLocked bool
-	skipConsul               bool
-	shadowed                 consulproxy.Keys
-	results                  []lineResult // the result for each key in the file, by index
-	warning                  string       // a JSON member for a successful response, or empty
-	metExisting              atomic.Bool  // some key had a value already
+	client                      access.Client
+	overwrite, includeLocked    bool
+	skipConsul, includeShadowed bool
+	wasShadowed                 consulproxy.Keys // entries of -consul-keys at the time of a backup
+	results                     []lineResult     // the result for each key in the file, by index
+	warning                     string           // a JSON member for a successful response, or empty
+	metExisting                 atomic.Bool      // some key had a value already
 
 	mu    sync.Mutex // guards what follows
 	first parsed     // the earliest line that failed; valid if err is set
 	err   error
-	// examples has the least key of each result that an answer names. That of stored has a Router.KeyWarning.
+	// examples has the least key of each result that an answer names. That of stored deserves a warning.
 	examples [expired + 1]string
 }
 
@@ -327,7 +330,15 @@ func (b *batch) check(rec *record.Record) (err error) {
 }
 
 // isPinned reports whether -consul-keys keeps a key out of this import.
-func (b *batch) isPinned(key string) bool { return b.inConsul(key) && !b.shadowed.Has(key) }
+func (b *batch) isPinned(key string) bool {
+	return b.inConsul(key) && !b.includeShadowed && !b.wasShadowed.Has(key)
+}
+
+// mayBeOldCopy reports whether a line's value was shadowed, and its key isn't any more. The key may have got Consul's
+// value since.
+func (b *batch) mayBeOldCopy(key string) bool {
+	return b.wasShadowed.Has(key) && !b.includeShadowed && !b.inConsul(key) && !b.router.Shadows(key)
+}
 
 var errPinned = httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
 	"Import it with consul kv import, and leave it out here")
@@ -340,7 +351,7 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
 		return expired, nil
 	}
-	if b.overwrite {
+	if b.overwrite && !b.mayBeOldCopy(rec.Key) {
 		return b.writeOver(ctx, rec)
 	}
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
@@ -373,7 +384,7 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 // note records the result of a line.
 func (b *batch) note(l parsed, result lineResult) {
 	b.results[l.index] = result
-	if result == locked || result == inConsul || result == stored && b.router.KeyWarning(l.Key) != "" {
+	if result == locked || result == inConsul || result == stored && (keyname.Warning(l.Key) != "" || b.router.Shadows(l.Key)) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)

@@ -111,7 +111,7 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err != nil {
 		return err
 	}
-	if old.Deleted {
+	if s.router.WarnIfShadowed(w, key); old.Deleted {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo
 		})

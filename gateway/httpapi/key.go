@@ -76,19 +76,17 @@ func warn(w http.ResponseWriter, warning string) {
 	}
 }
 
-// KeyWarning returns what a client has to know that stores a key by a route which only ringkv has, or "". Under
-// -consul-keys such a key is shadowed: the same name means Consul's key in Consul's API.
-func (r *Router) KeyWarning(key string) string {
-	warning := keyname.Warning(key)
-	if warning == "" && r.IsPinned != nil && r.IsPinned(key) {
-		return fmt.Sprintf("the key %+.200q is stored in ringkv, where only /kv/ reaches it: by -consul-keys, "+
-			"Consul's clients and ringkv get see Consul's value", key)
-	}
-	return warning
-}
+// Shadows reports whether -consul-keys leaves a name to Consul. Routes that only ringkv has then serve another key of that
+// name, which clients of Consul's API don't see.
+func (r *Router) Shadows(key string) bool { return r.IsPinned != nil && r.IsPinned(key) }
 
-// WarnOfKey is WarnOfName with the KeyWarning.
-func (r *Router) WarnOfKey(w http.ResponseWriter, key string) { warn(w, r.KeyWarning(key)) }
+// WarnIfShadowed tells the client of such a route. Call it before WarnOfName, whose warning matters less.
+func (r *Router) WarnIfShadowed(w http.ResponseWriter, key string) {
+	if r.Shadows(key) {
+		warn(w, fmt.Sprintf("-consul-keys leaves the key %+.200q to Consul. This is about another key of that name, "+
+			"in ringkv, which only /kv/ shows", key))
+	}
+}
 
 // CleanPath is path.Clean for clients of Consul, but a slash at the end stays: foo/ and foo are two
 // keys. Paths below /kv/ are never cleaned.

@@ -113,7 +113,8 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if err != nil {
 		return err
 	}
-	k.router.WarnOfKey(w, key)
+	k.router.WarnIfShadowed(w, key)
+	WarnOfName(w, key)
 	return Stored(w, key, version)
 }
 
@@ -140,6 +141,7 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
 	if err != nil {
 		return err
 	}
+	k.router.WarnIfShadowed(w, key)
 	return Deleted(w, key, deleted)
 }
 

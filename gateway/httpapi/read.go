@@ -18,6 +18,7 @@ type Reader interface {
 
 // getter serves GET and HEAD of /kv/.
 type getter struct {
+	router  *Router
 	from    Reader
 	now     func(*http.Request) time.Time // the time against which the remaining TTL is computed
 	values  *Values
@@ -27,7 +28,7 @@ type getter struct {
 // MountReads adds the read-only routes of /kv/. It is for a subrouter, which shares the limits of
 // its parent. now returns the time as of which a request reads.
 func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
-	g := &getter{from: from, now: now, values: r.values}
+	g := &getter{router: r, from: from, now: now, values: r.values}
 	r.Keys(kvPrefix).Get(kvPrefix, Keyed(kvPrefix, g.read))
 }
 
@@ -52,6 +53,7 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 	case !rec.Exists():
 		return NotFound.WithDetail("no value is stored under this key")
 	}
+	g.router.WarnIfShadowed(w, key)
 	g.observeSize(int64(len(rec.Value)))
 	if more := len(rec.Value) - mem.Held(); more > 0 {
 		if err := mem.Grow(more); err != nil {

@@ -100,6 +100,7 @@ func TestShadowedKeys(t *testing.T) {
 	t.Parallel()
 	m := migration{Cluster: NewCluster(t, Options{Gateways: 1, GatewayEnv: []string{"RINGKV_CONSUL_KEYS=locks/"}})}
 	place, gateway, large := t.TempDir(), m.Address(t, "g1"), strings.Repeat("ringkv's ", 200) // no line of /log/ has it
+	const shadowed = "another key of that name, in ringkv"
 	write := func(method, path, value string) {
 		t.Helper()
 		if r := m.client.Do(t.Context(), method, gateway, path, &value); r.Status != 200 {
@@ -126,13 +127,13 @@ func TestShadowedKeys(t *testing.T) {
 		write("PUT", "/kv/locks/new", "1")
 		write("PUT", "/kv/app/a", "changed")
 		m.run(t, "undo -yes -to "+before+" locks/a", 1, "no history")
-		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", "not Consul's values: 2 keys")
+		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", shadowed)
 		expectSaved()
 	}
 
 	m.loseAllNodes(t)
 	gateway = m.Address(t, "g1")
-	m.run(t, "restore "+place, 0, "2 keys stored", "only /kv/ reaches it", "locks/a. Those values may be old")
+	m.run(t, "restore "+place, 0, "2 keys stored", shadowed, "locks/a. Those values may be old")
 	expectSaved()
 
 	// No file but a backup says that a key was shadowed.
@@ -141,13 +142,25 @@ func TestShadowedKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.run(t, "import "+file, 1, "0 keys stored", "-include-shadowed")
-	m.run(t, "import -include-shadowed "+file, 0, "1 keys stored", "only /kv/ reaches it")
-	m.run(t, "import -replace -gateway "+m.Address(t, "n1")+" "+file, 0, "1 keys stored", "only /kv/ reaches it")
+	m.run(t, "import -include-shadowed "+file, 0, "1 keys stored", shadowed)
+	m.run(t, "import -replace -gateway "+m.Address(t, "n1")+" "+file, 0, "1 keys stored", shadowed)
 	expectKey(t, m.keysAt(t, "g1"), "locks/b", "")
 
 	write("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"locks//odd"}}]`)
 	m.run(t, "rm locks//odd", 0, "deleted")
 	m.run(t, "rm locks//odd", 1, "no key")
+
+	m.Stop(t, "g1")
+	m.Start(t, "g1", "RINGKV_CONSUL_KEYS=")
+	m.WaitWhole(t)
+	load.Eventually(t, patience, "the key has left the flag", func() error {
+		_, err := m.keysAt(t, "g1").Put(&api.KVPair{Key: "locks/a", Value: []byte("live")}, nil)
+		return err
+	})
+	m.run(t, "restore -replace "+place, 0, "1 keys stored, 1 left alone", "-include-shadowed")
+	expectKey(t, m.keysAt(t, "g1"), "locks/a", "live")
+	m.run(t, "restore -replace -include-shadowed "+place, 0, "2 keys stored")
+	expectKey(t, m.keysAt(t, "g1"), "locks/a", large)
 }
 
 // With the package's policies, only nodes may write the copy of the table.

@@ -253,7 +253,10 @@ func TestThePlacesClockStartsTheAgeOfAPredecessor(t *testing.T) {
 		for range 2 {
 			l.wantKept(last, first, newest)
 		}
-		l.in.modified[first] = noon.AddDate(0, 0, -7)
-		l.wantKept(newest)
+		files := maps.Clone(l.in.files)
+		for _, modified := range []time.Time{noon.AddDate(0, 0, -7), noon.AddDate(1, 0, 0)} {
+			l.in.files, l.in.modified[first] = maps.Clone(files), modified
+			l.wantKept(newest)
+		}
 	})
 }

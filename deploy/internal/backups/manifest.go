@@ -32,6 +32,8 @@ type Manifest struct {
 const (
 	// hasManifest is the comment of the first member, so that a file can't lose its last members unnoticed.
 	hasManifest = "ringkv backup with manifest"
+	// headerOf04 begins each backup of release 0.4. Other programs add a name, a time, their level or their system.
+	headerOf04 = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
 	// A subfield of Extra has two letters, a length of two bytes, and its data.
 	subfieldID, subfieldHeader, maxSubfield = "RK", 4, 60_000
 	maxManifest                             = 4 << 20
@@ -69,14 +71,14 @@ type members struct {
 
 func newMembers(file io.Reader) (m *members, err error) {
 	m = &members{file: bufio.NewReaderSize(file, bufferSize)}
+	start, _ := m.file.Peek(len(headerOf04)) // the next read fails again
+	isOf04 := string(start) == headerOf04
 	if m.zipped, err = gzip.NewReader(m.file); err != nil {
 		return nil, err
 	}
 	m.zipped.Multistream(false)
-	const unknownOS = 255 // Go's default; gzip and zlib name theirs
-	h := m.zipped.Header
-	m.promised = h.Comment == hasManifest
-	m.foreign = !m.promised && (h.OS != unknownOS || h.Name != "" || !h.ModTime.IsZero())
+	m.promised = m.zipped.Comment == hasManifest
+	m.foreign = !m.promised && !isOf04
 	return m, nil
 }
 

@@ -50,8 +50,11 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	}
 	keptUntil := map[*backup]time.Time{}
 	for b, next := range successors {
-		// The cluster's clock may have been behind.
-		keptUntil[b] = slices.MaxFunc([]time.Time{next.time, next.modified}, time.Time.Compare).AddDate(0, 0, keepDays)
+		since := next.time
+		if next.modified.After(since) && next.modified.Before(now.AddDate(0, 0, 1)) { // the cluster's clock was behind
+			since = next.modified
+		}
+		keptUntil[b] = since.AddDate(0, 0, keepDays)
 		if _, isSpared := spared[next]; !isSpared && successors[next] == nil && now.Before(keptUntil[b]) {
 			spared[next] = false // or the age would count from a later backup next time, and so on for ever
 		}

@@ -145,6 +145,9 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	}); err != nil || conflict != nil {
 		return cmp.Or(err, conflict)
 	}
+	for _, key := range keys {
+		s.router.WarnIfShadowed(w, key)
+	}
 	for i, rec := range records {
 		if !rec.Deleted && changes[i].Version.IsZero() {
 			httpapi.WarnOfName(w, rec.Key)
