@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/record"
 )
 
 var rmCommand = command{
@@ -34,9 +35,9 @@ func runRm(ctx context.Context, c call) error {
 	}
 	f, failed := errors.AsType[*client.Failure](err)
 	switch isOdd := !client.IsConsulName(c.arg()); {
-	case missing && err == nil && !isOdd:
+	case missing && err == nil && (!isOdd || !c.mayBePinned(ctx)):
 		return c.explainNoKey(ctx)
-	case missing && err == nil: // Consul may have it, by -consul-keys
+	case missing && err == nil:
 		if err = c.deleteByTransaction(ctx); errors.Is(err, errNotInConsul) {
 			return c.explainNoKey(ctx)
 		}
@@ -51,6 +52,12 @@ func runRm(ctx context.Context, c call) error {
 	}
 	hint("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
 	return nil
+}
+
+// mayBePinned reports whether -consul-keys leaves the key to Consul, or the token may not know.
+func (c call) mayBePinned(ctx context.Context) bool {
+	table, err := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+	return err != nil || table.isPinned(c.arg())
 }
 
 var errNotInConsul = errors.New("there is no such key in Consul, or the token may not delete it")

@@ -127,6 +127,7 @@ func TestShadowedKeys(t *testing.T) {
 		write("PUT", "/kv/locks/new", "1")
 		write("PUT", "/kv/app/a", "changed")
 		m.run(t, "undo -yes -to "+before+" locks/a", 1, "no history")
+		m.run(t, "diff -since "+before, 0, `the key "locks/a" to Consul`) // it reads that value at /at/
 		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", shadowed)
 		expectSaved()
 	}
