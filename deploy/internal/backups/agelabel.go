@@ -7,9 +7,11 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"strings"
 
 	"filippo.io/age"
@@ -19,12 +21,13 @@ import (
 // retention finds damage without a private key:
 //
 //	age-encryption.org/v1
-//	-> ringkv-backup FIRST KEYS SIZE CLUSTER CHECKSUM
+//	-> ringkv-backup FIRST KEYS SIZE CLUSTER SALT CHECKSUM
 //	…
 //	--- MAC
 //	PAYLOAD
 //
-// The checksum covers all but itself and the MAC, which depends on it. The format is https://age-encryption.org/v1.
+// The checksum can't cover the MAC, which depends on it. So the salt is chosen to give the MAC a parity of 0, which no
+// change of one character keeps. The format is https://age-encryption.org/v1.
 
 const (
 	ageLabelOffset = len(ageMagic + "v1\n-> ")
@@ -32,10 +35,14 @@ const (
 )
 
 var (
-	checksumOffset = ageLabelOffset + len(label{}.String()+" ")
+	saltOffset     = ageLabelOffset + len(label{}.String()+" ")
+	checksumOffset = saltOffset + len(formatSalt(0)+" ")
 	macLength      = base64.RawStdEncoding.EncodedLen(sha256.Size)
 	macLineLength  = len(macPrefix+" \n") + macLength
+	castagnoli     = crc32.MakeTable(crc32.Castagnoli)
 )
+
+func formatSalt(salt uint16) string { return fmt.Sprintf("%04x", salt) }
 
 func formatChecksum(sum uint32) string { return fmt.Sprintf("%08x", sum) }
 
@@ -48,7 +55,8 @@ type labelStanza struct {
 // Wrap implements age.Recipient.
 func (s *labelStanza) Wrap(fileKey []byte) ([]*age.Stanza, error) {
 	s.fileKey = bytes.Clone(fileKey)
-	return []*age.Stanza{{Type: labelName, Args: append(strings.Fields(label{}.String())[1:], formatChecksum(0))}}, nil
+	args := append(strings.Fields(label{}.String())[1:], formatSalt(0), formatChecksum(0))
+	return []*age.Stanza{{Type: labelName, Args: args}}, nil
 }
 
 // WrapWithLabels implements age.RecipientWithLabels.
@@ -61,60 +69,70 @@ func (s *labelStanza) WrapWithLabels(fileKey []byte) (stanzas []*age.Stanza, pro
 
 // header returns the header of a complete file with the label filled in. It has the same length as before. age can't
 // change a header, so this computes the MAC again.
-func (s *labelStanza) header(file io.Reader, l label) ([]byte, error) {
-	header, payload, err := splitHeader(file)
+func (s *labelStanza) header(file io.Reader, l label) (ageHeader, error) {
+	header, payloadSum, err := readAgeFile(file)
 	if err != nil {
 		return nil, err
 	}
-	copy(header[ageLabelOffset:], l.String())
-	sum, err := checksumOf(header, payload)
-	if err != nil {
-		return nil, err
-	}
-	copy(header[checksumOffset:], sum)
 	key, err := hkdf.Key(sha256.New, s.fileKey, nil, "header", sha256.Size)
 	if err != nil {
 		return nil, err
 	}
-	mac, signed := hmac.New(sha256.New, key), header[:len(header)-macLineLength+len(macPrefix)]
-	mac.Write(signed)
-	base64.RawStdEncoding.Encode(header[len(signed)+len(" "):], mac.Sum(nil))
-	return header, nil
+	copy(header[ageLabelOffset:], l.String())
+	for salt := range uint16(math.MaxUint16) { // about one in 128 will do
+		copy(header[saltOffset:], formatSalt(salt))
+		copy(header[checksumOffset:], header.checksum(payloadSum))
+		mac := hmac.New(sha256.New, key)
+		mac.Write(header[:len(header)-macLineLength+len(macPrefix)])
+		if base64.RawStdEncoding.Encode(header.mac(), mac.Sum(nil)); parity(header.mac()) == 0 {
+			return header, nil
+		}
+	}
+	return nil, errors.New("no salt suits the label")
 }
 
-// splitHeader reads the header of age, up to the end of the line with its MAC.
-func splitHeader(file io.Reader) (header []byte, payload io.Reader, _ error) {
-	// Each post-quantum recipient takes 1.6 KB.
-	const maxHeader = 4 << 20
+// An ageHeader has a label, and ends with the line of its MAC.
+type ageHeader []byte
+
+func (h ageHeader) mac() []byte { return h[len(h)-macLength-1 : len(h)-1] }
+
+// checksum continues that of the payload with the header, but for the checksum itself and the MAC.
+func (h ageHeader) checksum(payloadSum uint32) string {
+	sum := crc32.Update(payloadSum, castagnoli, h[:checksumOffset])
+	return formatChecksum(crc32.Update(sum, castagnoli, h[checksumOffset+len(formatChecksum(0)):len(h)-macLength-1]))
+}
+
+func parity(text []byte) (xor byte) {
+	for _, b := range text {
+		xor ^= b
+	}
+	return xor
+}
+
+// readAgeFile returns the header of a file, and the checksum of the rest.
+func readAgeFile(file io.Reader) (header ageHeader, payloadSum uint32, _ error) {
+	const maxHeader = 4 << 20 // each post-quantum recipient takes 1.6 KB
 	in := bufio.NewReaderSize(file, bufferSize)
 	for len(header) < maxHeader {
 		line, err := in.ReadSlice('\n')
 		if err != nil {
-			return nil, nil, err
+			return nil, 0, err
 		}
-		isLast := len(header) > labelEnd && len(line) == macLineLength && bytes.HasPrefix(line, []byte(macPrefix+" "))
+		isLast := len(header) > checksumOffset+len(formatChecksum(0)) && len(line) == macLineLength &&
+			bytes.HasPrefix(line, []byte(macPrefix+" "))
 		if header = append(header, line...); isLast {
-			return header, in, nil
+			sum := crc32.New(castagnoli)
+			_, err := io.Copy(sum, in)
+			return header, sum.Sum32(), err
 		}
 	}
-	return nil, nil, bufio.ErrTooLong
+	return nil, 0, bufio.ErrTooLong
 }
 
-func checksumOf(header []byte, payload io.Reader) (string, error) {
-	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	sum.Write(header[:checksumOffset])
-	sum.Write(header[checksumOffset+len(formatChecksum(0)) : len(header)-macLength-len("\n")])
-	_, err := io.Copy(sum, payload)
-	return formatChecksum(sum.Sum32()), err
-}
-
-// matchesChecksum reports whether an encrypted file with a label is as it was written, but for its MAC. It is false
-// after an error of the reader, too.
+// matchesChecksum reports whether an encrypted file with a label is as it was written. It is false after an error of the
+// reader, too.
 func matchesChecksum(file io.Reader) bool {
-	header, payload, err := splitHeader(file)
-	if err != nil {
-		return false
-	}
-	sum, err := checksumOf(header, payload)
-	return err == nil && bytes.HasPrefix(header[checksumOffset:], []byte(sum))
+	header, payloadSum, err := readAgeFile(file)
+	return err == nil && parity(header.mac()) == 0 &&
+		bytes.HasPrefix(header[checksumOffset:], []byte(header.checksum(payloadSum)))
 }

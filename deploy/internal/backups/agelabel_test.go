@@ -16,19 +16,18 @@ func encryptedBackup(t testing.TB) []byte {
 	return in.files[name]
 }
 
-func TestTheChecksumCoversAllButTheMAC(t *testing.T) {
+func TestDamageShowsWithoutThePrivateKey(t *testing.T) {
 	whole := encryptedBackup(t)
 	if !matchesChecksum(bytes.NewReader(whole)) {
 		t.Fatal("a whole backup doesn't match its checksum")
 	}
-	mac := bytes.Index(whole, []byte("\n--- ")) + len("\n--- ")
 	for i := range whole {
 		if matchesChecksum(bytes.NewReader(whole[:i])) {
 			t.Errorf("a cut at %d goes unnoticed", i)
 		}
 		flipped := slices.Clone(whole)
 		flipped[i] ^= 1 << (i % 8)
-		if inMAC := mac <= i && i < mac+macLength; !inMAC && matchesChecksum(bytes.NewReader(flipped)) {
+		if matchesChecksum(bytes.NewReader(flipped)) {
 			t.Errorf("a flipped bit at %d goes unnoticed", i)
 		}
 	}

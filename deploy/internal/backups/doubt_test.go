@@ -91,16 +91,30 @@ func TestOnlyAVerifiedBackupDisplacesAllEarlierOnes(t *testing.T) {
 	for _, keys := range []int{1, 300} { // as much larger ones, and as predecessors
 		eachTimeline(t, func(_ *testing.T, l *timeline) {
 			l.add(17, 17, 300)
-			first, second, good := l.add(16, 17, 300), l.add(15, 17, 300), l.add(14, 17, 300)
+			good := l.add(14, 17, 300)
 			for i, offset := range []int{150, 400, 5000, 100_000, 300_000} { // in age's header, too
 				l.in.files[l.add(13-i, 17, 300)][offset]++
 			}
-			if newest := l.add(0, 0, keys); l.to == nil {
-				l.wantKept(good, newest)
-			} else {
-				l.wantKept(first, second, good, newest)
-			}
+			l.wantKept(good, l.add(0, 0, keys))
 		})
+	}
+}
+
+// Without their labels, encrypted files look like backups of release 0.4.
+func TestFilesThatCannotBeVerifiedDisplaceNoWholeBackup(t *testing.T) {
+	public, _ := newKey(t)
+	for _, keys := range []int{1, 321} {
+		l := &timeline{t: t, in: newMemory(), to: public, cluster: "lost"}
+		l.add(15, 15, 300)
+		names := []string{l.add(14, 15, 300)}
+		for ago := 13; ago > 8; ago-- {
+			name := l.add(ago, 15, 300)
+			if l.in.files[name][ageLabelOffset]++; ago < 9+maxUnverified {
+				names = append(names, name)
+			}
+		}
+		l.cluster = "new"
+		l.wantKept(append(names, l.add(0, 0, keys))...)
 	}
 }
 
@@ -222,7 +236,13 @@ func TestAPredecessorThatWasWipedBeforeItsLoss(t *testing.T) {
 func TestAStandInForABackupThatHasNotExpiredStaysQuietly(t *testing.T) {
 	public, _ := newKey(t)
 	l := &timeline{t: t, in: newMemory(), to: public}
-	names := []string{l.add(9, 9, 300), l.add(2, 9, 300), l.add(0, 9, 1)}
+	l.padding = 400 << 10
+	names := []string{l.add(9, 9, 300), l.add(2, 9, 300)}
+	for _, name := range names {
+		l.in.files[name][ageLabelOffset]++ // so they can't be verified
+	}
+	l.padding = 0
+	names = append(names, l.add(0, 9, 1))
 	if p, err := Prune(t.Context(), l.newest, noon, 7); err != nil || p.Spared != nil {
 		t.Errorf("Prune names %q (%v)", p.Spared, err)
 	}

@@ -11,8 +11,8 @@ import (
 const (
 	// maxCounted bounds the bytes that are read to count the keys of backups without a label.
 	maxCounted = 16 << 20
-	// maxUnverified is how many backups stand in for a whole one if they can't be verified. Without the private key,
-	// nothing tells damage in the MAC of age's header, or anywhere in a backup of release 0.4.
+	// maxUnverified is how many backups stand in for a whole one if they can't be verified, as encrypted ones of
+	// release 0.4 without their private key.
 	maxUnverified = 3
 )
 
@@ -77,7 +77,7 @@ func (inv *inventory) keysOf(ctx context.Context, b *backup) int {
 	return b.keys
 }
 
-// parse reads all of a backup. Without its private key, that takes a label, and can only show damage.
+// parse reads all of a backup. Without its private key, that takes a label.
 func (inv *inventory) parse(ctx context.Context, b *backup) {
 	if inv.labelOf(ctx, b); b.isParsed || b.isDamaged || ctx.Err() != nil {
 		return
@@ -88,6 +88,7 @@ func (inv *inventory) parse(ctx context.Context, b *backup) {
 	if errors.Is(err, errNoIdentity) || errors.Is(err, errWrongIdentity) {
 		if err = nil; b.label.keys > 0 {
 			err = checkEncrypted(ctx, from)
+			b.isWhole = err == nil
 		}
 	}
 	if _, unread := errors.AsType[*readError](err); unread {
@@ -98,18 +99,19 @@ func (inv *inventory) parse(ctx context.Context, b *backup) {
 	}
 }
 
-// lastGood returns the newest whole backup among those that match, preceded by the newer ones that can't be verified.
-// It stops after maxUnverified of those. If all that match are damaged, it returns the newest of them.
+// lastGood returns the newest whole backup among those that match, preceded by up to maxUnverified newer ones that can't
+// be verified. A damaged label makes a file look like one of those, so they don't end the search. If all that match are
+// damaged, it returns the newest of them.
 func (inv *inventory) lastGood(ctx context.Context, among []*backup, matches func(*backup) bool) (found []*backup) {
 	var newest *backup
 	for _, b := range slices.Backward(among) {
 		if !matches(b) {
 			continue
 		}
-		if inv.parse(ctx, b); !b.isDamaged {
+		if inv.parse(ctx, b); b.isWhole || !b.isDamaged && len(found) < maxUnverified {
 			found = append(found, b)
 		}
-		if newest = cmp.Or(newest, b); b.isWhole || len(found) == maxUnverified {
+		if newest = cmp.Or(newest, b); b.isWhole {
 			break
 		}
 	}
