@@ -25,6 +25,7 @@ type event struct {
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
 	By      author         // zero if the gateway doesn't know
 	keyfile.Holder
+	Shadowed bool // -consul-keys leaves the name to Consul
 
 	// The gateway sends these only with small values.
 	Value       *string
@@ -124,11 +125,22 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
 	}
+	var shadowed someKeys
+	defer func() {
+		if shadowed.n > 0 {
+			hint("this includes what ringkv has under names of -consul-keys, and not Consul's values: %s", shadowed)
+		}
+	}()
+	previous := ""
 	return client.EachLine(resp, func(line []byte) error {
 		var e event
 		if err := client.Decode(line, &e); err != nil {
 			return err
 		}
+		if e.Shadowed && e.Key != previous {
+			shadowed.add(1, e.Key)
+		}
+		previous = e.Key
 		e.At = record.Later(e.Version, since)
 		e.Expired = hasExpired(e.Expires, resp)
 		return do(e)

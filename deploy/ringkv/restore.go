@@ -193,8 +193,8 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
 	if shadowed.n > 0 && !r.replace.shadowed {
-		hint("the backup has what ringkv had under names of -consul-keys: %s. Those values may be old, so without "+
-			"-include-shadowed they replace no key that has left that flag", shadowed)
+		hint("the backup has what ringkv had under names of -consul-keys: %s. Those values may be old. Where a "+
+			"name has left that flag, clients now see them, unless its key existed: to replace that takes -include-shadowed", shadowed)
 	}
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)

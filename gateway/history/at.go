@@ -53,6 +53,8 @@ func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
 	at, err := s.parsePointInTime(text)
 	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
+		_, name, _ := strings.Cut(r.URL.Path, "/kv/")
+		s.router.WarnIfWasShadowed(w, cmp.Or(name, r.URL.Query().Get("prefix")), at.Time())
 	}
 	var future record.Version
 	if err == nil && strings.HasSuffix(r.URL.Path, "/export") {

@@ -37,6 +37,7 @@ func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	s.router.WarnIfWasShadowed(w, strings.TrimPrefix(r.URL.Path, undoPath), at.Time())
 	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to"}, TakesShadowed: true,
 		Records: func(changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
 			return s.readAllAt(r.Context(), changes, at, reserve)
@@ -111,7 +112,9 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err != nil {
 		return err
 	}
-	if s.router.WarnIfShadowed(w, key); old.Deleted {
+	s.router.WarnIfShadowed(w, key)
+	s.router.WarnIfWasShadowed(w, key, at.Time())
+	if old.Deleted {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo
 		})

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"time"
 
 	"ringkv/gateway/keyname"
 )
@@ -85,6 +86,17 @@ func (r *Router) WarnIfShadowed(w http.ResponseWriter, key string) {
 	if r.Shadows(key) {
 		warn(w, fmt.Sprintf("-consul-keys leaves the key %+.200q to Consul. This is about another key of that name, "+
 			"in ringkv, which only /kv/ shows", key))
+	}
+}
+
+// WarnIfWasShadowed tells a client that reads the history of a prefix from a time when Consul may have had its keys.
+func (r *Router) WarnIfWasShadowed(w http.ResponseWriter, prefix string, at time.Time) {
+	if r.PinnedUntil == nil {
+		return
+	}
+	if until := r.PinnedUntil(prefix); at.Before(until) {
+		warn(w, fmt.Sprintf("until %s, -consul-keys may have left some of these keys to Consul. Their history has "+
+			"only what ringkv had under their names, and not the values that Consul's clients saw", until.UTC().Format(time.RFC3339)))
 	}
 }
 

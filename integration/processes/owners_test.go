@@ -5,6 +5,7 @@ package processes
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -128,7 +129,8 @@ func TestShadowedKeys(t *testing.T) {
 		write("PUT", "/kv/app/a", "changed")
 		m.run(t, "undo -yes -to "+before+" locks/a", 1, "no history")
 		m.run(t, "diff -since "+before, 0, `the key "locks/a" to Consul`) // it reads that value at /at/
-		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", shadowed)
+		m.run(t, "undo -yes -all -to "+before+how, 0, "3 of 3 keys changed", shadowed,
+			"not Consul's values: 2 keys")
 		expectSaved()
 	}
 
@@ -151,6 +153,7 @@ func TestShadowedKeys(t *testing.T) {
 	m.run(t, "rm locks//odd", 0, "deleted")
 	m.run(t, "rm locks//odd", 1, "no key")
 
+	before = time.Now().Format(time.RFC3339Nano)
 	m.Stop(t, "g1")
 	m.Start(t, "g1", "RINGKV_CONSUL_KEYS=")
 	m.WaitWhole(t)
@@ -158,6 +161,19 @@ func TestShadowedKeys(t *testing.T) {
 		_, err := m.keysAt(t, "g1").Put(&api.KVPair{Key: "locks/a", Value: []byte("live")}, nil)
 		return err
 	})
+	const wasShadowed = "not the values that Consul's clients saw"
+	m.run(t, "undo -to "+before+" locks/", 1, wasShadowed, "no terminal")
+	for path, warns := range map[string]bool{before + "/v1/kv/locks/a": true, before + "/v1/kv/app/a": false,
+		time.Now().Format(time.RFC3339Nano) + "/v1/kv/locks/a": false} {
+		resp, err := http.Get("http://" + m.Address(t, "g1") + "/at/" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if got := resp.Header.Get("Ringkv-Warning"); resp.StatusCode != 200 || strings.Contains(got, wasShadowed) != warns {
+			t.Errorf("/at/%s = %s, with the warning %q", path, resp.Status, got)
+		}
+	}
 	m.run(t, "restore -replace "+place, 0, "1 keys stored, 1 left alone", "-include-shadowed")
 	expectKey(t, m.keysAt(t, "g1"), "locks/a", "live")
 	m.run(t, "restore -replace -include-shadowed "+place, 0, "2 keys stored")

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -18,7 +19,8 @@ import (
 // This file keeps a lock that was acquired in Consul from getting a second holder in ringkv when its pin ends.
 
 // endPins notes pins as former ones. They stay so for good, since ringkv's own token may not list their keys in Consul.
-func (t *table) endPins(pins consulproxy.Keys) {
+func (t *table) endPins(pins consulproxy.Keys, now time.Time) {
+	t.LastPinEnded = now
 	t.ClearPins = without(t.ClearPins, pins)
 	for _, pin := range pins {
 		t.noteFormerPin(pin, t.Folders.lastTurn())
@@ -35,6 +37,15 @@ func (t *table) noteFormerPin(pin string, turn int) {
 // wasPinned reports whether a former pin has key.
 func (t *table) wasPinned(key string) bool {
 	return consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
+}
+
+// PinnedUntil implements httpapi.Whom.PinnedUntil.
+func (m *Migration) PinnedUntil(prefix string) time.Time {
+	t := m.seen.Load()
+	if t == nil || len(consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Below(prefix)) == 0 {
+		return time.Time{}
+	}
+	return t.LastPinEnded
 }
 
 // leftInConsul reports whether ringkv has got key by the end of a pin. A later adoption has brought its lock along.

@@ -131,7 +131,7 @@ func (m *Migration) dropPins(ctx context.Context) {
 	// The read publishes whatever has come of the update.
 	_, _ = m.update(ctx, func(t *table) bool {
 		changed := hasOthers(t)
-		t.endPins(without(t.Pins, m.ConsulKeys))
+		t.endPins(without(t.Pins, m.ConsulKeys), m.Router.Now())
 		t.Pins = m.ConsulKeys
 		return changed
 	})
