@@ -33,6 +33,18 @@ func TestDamageShowsWithoutThePrivateKey(t *testing.T) {
 	}
 }
 
+func TestTheChecksumCoversAFileBeyondItsBuffers(t *testing.T) {
+	public, _ := newKey(t)
+	l := &timeline{t: t, in: newMemory(), to: public, padding: 2 * bufferSize}
+	file := l.in.files[l.add(0, 0, 1)]
+	if !matchesChecksum(bytes.NewReader(file)) {
+		t.Error("a whole backup doesn't match its checksum")
+	}
+	if file[len(file)-1]++; matchesChecksum(bytes.NewReader(file)) {
+		t.Error("a change of its last byte goes unnoticed")
+	}
+}
+
 // Anything may lie in a place under a backup's name.
 func FuzzMatchesChecksum(f *testing.F) {
 	f.Add(encryptedBackup(f))

@@ -44,8 +44,8 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 		l.t.Fatal(err)
 	}
 	defer draft.Close()
-	value := make([]byte, 300<<10+l.padding) // more than the buffers
-	_, _ = rand.Read(value)                  // it never fails
+	value := make([]byte, 15<<10+l.padding)
+	_, _ = rand.Read(value) // it never fails
 	for i := 0; i < keys && err == nil; i++ {
 		err, value = draft.Add(fmt.Appendf(nil, `{"key":"%04d","value":"-%x"}`+"\n", i, value)), nil
 	}
@@ -92,7 +92,7 @@ func TestOnlyAVerifiedBackupDisplacesAllEarlierOnes(t *testing.T) {
 		eachTimeline(t, func(_ *testing.T, l *timeline) {
 			l.add(17, 17, 300)
 			good := l.add(14, 17, 300)
-			for i, offset := range []int{150, 400, 5000, 100_000, 300_000} { // in age's header, too
+			for i, offset := range []int{150, 250, 400, 5000, 15_000} { // in age's header, too
 				l.in.files[l.add(13-i, 17, 300)][offset]++
 			}
 			l.wantKept(good, l.add(0, 0, keys))
@@ -199,7 +199,7 @@ func TestNoNumberOfBadFilesDisplacesAWholeBackup(t *testing.T) {
 	eachTimeline(t, func(_ *testing.T, l *timeline) {
 		good := l.add(30, 30, 300)
 		file := l.in.files[good]
-		bad := [][]byte{file[:1500], append(slices.Clone(file), "junk"...), []byte(strings.Repeat(twoKeys, 20_000))}
+		bad := [][]byte{file[:1500], append(slices.Clone(file), "junk"...), []byte(strings.Repeat(twoKeys, 1000))}
 		for i := range 9 {
 			l.in.files[nameAt(noon.AddDate(0, 0, i-20), l.to != nil)] = bad[i%len(bad)]
 		}
@@ -217,12 +217,12 @@ func TestPeaksOfKeysAndOfBytesInTurnSpareOnlyOneBackup(t *testing.T) {
 	l := &timeline{t: t, in: newMemory()}
 	var many string
 	for ago := 14; ago > 8; ago -= 2 {
-		l.padding = 400 << 10
+		l.padding = 20 << 10
 		l.add(ago, 14, 1)
 		l.padding = 0
 		many = l.add(ago-1, 14, 10)
 	}
-	l.padding = 400 << 10
+	l.padding = 20 << 10
 	l.wantKept(many, l.add(0, 14, 1))
 }
 
@@ -236,7 +236,7 @@ func TestAPredecessorThatWasWipedBeforeItsLoss(t *testing.T) {
 func TestAStandInForABackupThatHasNotExpiredStaysQuietly(t *testing.T) {
 	public, _ := newKey(t)
 	l := &timeline{t: t, in: newMemory(), to: public}
-	l.padding = 400 << 10
+	l.padding = 20 << 10
 	names := []string{l.add(9, 9, 300), l.add(2, 9, 300)}
 	for _, name := range names {
 		l.in.files[name][ageLabelOffset]++ // so they can't be verified
