@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"filippo.io/age"
 
 	"ringkv/deploy/internal/place"
 )
@@ -108,14 +111,32 @@ func TestFilesThatCannotBeVerifiedDisplaceNoWholeBackup(t *testing.T) {
 		l.add(15, 15, 300)
 		names := []string{l.add(14, 15, 300)}
 		for ago := 13; ago > 8; ago-- {
-			name := l.add(ago, 15, 300)
-			if l.in.files[name][ageLabelOffset]++; ago < 9+maxUnverified {
-				names = append(names, name)
-			}
+			names = append(names, l.add(ago, 15, 300))
+			l.in.files[names[len(names)-1]][ageLabelOffset]++
 		}
 		l.cluster = "new"
 		l.wantKept(append(names, l.add(0, 0, keys))...)
 	}
+}
+
+// Any one of them may be the only whole one.
+func TestAllEncryptedBackupsOfRelease04OutlastALoss(t *testing.T) {
+	public, _ := newKey(t)
+	l := &timeline{t: t, in: newMemory(), to: public, cluster: "new"}
+	var names []string
+	for ago := 14; ago > 8; ago-- {
+		var file bytes.Buffer
+		encrypted, err := age.Encrypt(&file, public...)
+		if err == nil {
+			_, err = encrypted.Write(zip(twoKeys))
+		}
+		if err != nil || encrypted.Close() != nil {
+			t.Fatal("can't encrypt:", err)
+		}
+		name := nameAt(noon.AddDate(0, 0, -ago), true)
+		l.in.files[name], names = file.Bytes(), append(names, name)
+	}
+	l.wantKept(append(names, l.add(0, 0, 2))...)
 }
 
 func TestTheLastBackupOfAPredecessor(t *testing.T) {

@@ -8,13 +8,8 @@ import (
 	"slices"
 )
 
-const (
-	// maxCounted bounds the bytes that are read to count the keys of backups without a label.
-	maxCounted = 16 << 20
-	// maxUnverified is how many backups stand in for a whole one if they can't be verified, as encrypted ones of
-	// release 0.4 without their private key.
-	maxUnverified = 3
-)
+// maxCounted bounds the bytes that are read to count the keys of backups without a label.
+const maxCounted = 16 << 20
 
 // An inventory has the backups of a place, and reads what it needs of each, once.
 type inventory struct {
@@ -99,16 +94,15 @@ func (inv *inventory) parse(ctx context.Context, b *backup) {
 	}
 }
 
-// lastGood returns the newest whole backup among those that match, preceded by up to maxUnverified newer ones that can't
-// be verified. A damaged label makes a file look like one of those, so they don't end the search. If all that match are
-// damaged, it returns the newest of them.
+// lastGood returns the newest whole backup among those that match, preceded by all newer ones that can't be verified, such
+// as encrypted ones of release 0.4. If all that match are damaged, it returns the newest of them.
 func (inv *inventory) lastGood(ctx context.Context, among []*backup, matches func(*backup) bool) (found []*backup) {
 	var newest *backup
 	for _, b := range slices.Backward(among) {
 		if !matches(b) {
 			continue
 		}
-		if inv.parse(ctx, b); b.isWhole || !b.isDamaged && len(found) < maxUnverified {
+		if inv.parse(ctx, b); !b.isDamaged {
 			found = append(found, b)
 		}
 		if newest = cmp.Or(newest, b); b.isWhole {
