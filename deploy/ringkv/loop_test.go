@@ -35,7 +35,8 @@ func TestPutWarnsInALoopThatReadsAPipe(t *testing.T) {
 		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k $v; done`:     true,
 		`printf 'a\nb 2' | while read k v; do ./ringkv put $k $v; done`:       true,
 		`printf 'a\nb=2' | while IFS== read k v; do ./ringkv put $k $v; done`: true,
-		`put() { ./ringkv put "$@"; true; }; printf c2VjcmV0cw== | put k`:     false,
+		`printf 'a\nb' | while read k v; do ./ringkv put $k $v; done`:         true,
+		`put() { ./ringkv put "$@"; true; }; printf c2VjcmV0cw== | put k -`:   false,
 		`printf 'a\nb 2\n' | while read k v; do ./ringkv put $k -; done`:      false,
 		`printf 'a\nb 2\n' | ./ringkv put k`:                                  false,
 	} {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -118,15 +117,9 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	case len(value) == 0 && len(args) == 0:
 		return nil, errors.New("there is no VALUE, and standard input is empty: a variable isn't set, " +
 			"or the command before the pipe has failed. For an empty value, write ''")
-	case len(args) == 0 && looksLikeLines(value) && input.SharedWithShell(from):
+	case len(args) == 0 && input.SharedWithShell(from):
 		hint("there is no VALUE, so the value is the rest of the shell's own input. In a while read loop, those are " +
 			"its further lines: quote the variable. If you mean this, write -")
 	}
 	return value, nil
-}
-
-// looksLikeLines reports whether a value could be further lines of keys and values, of which the last may lack its
-// newline. A single word, such as a token in base64, is rather piped through a script on purpose.
-func looksLikeLines(value []byte) bool {
-	return bytes.ContainsAny(bytes.TrimRight(value, "="), "\n \t=,;")
 }
