@@ -149,16 +149,12 @@ func (b *backupRun) run(ctx context.Context) error {
 	if pruned.Deleted > 0 {
 		hint("deleted %s", count(pruned.Deleted, "older backup"))
 	}
-	for _, name := range pruned.Spared {
+	for _, kept := range pruned.Larger {
 		hint("keeping %s, which is more than twice as large as this backup, in keys or bytes. If the cluster has "+
-			"lost keys, restore it. Otherwise delete it", name)
+			"lost keys, restore it. Otherwise delete it", kept)
 	}
-	for _, kept := range pruned.Kept {
-		until := kept.Until.Format(time.DateOnly)
-		if kept.Until.IsZero() {
-			until = "you delete it, or a new backup has as many keys"
-		}
-		hint("keeping %s until %s: it may be the last good backup of a cluster that used this place before", kept.Name, until)
+	for _, kept := range pruned.Predecessors {
+		hint("keeping %s until you delete it: it may be the last good backup of a cluster that used this place before", kept)
 	}
 	if err != nil {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)

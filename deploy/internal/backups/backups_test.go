@@ -28,7 +28,6 @@ import (
 // A memory is a place with faults.
 type memory struct {
 	files                      map[string][]byte
-	modified                   map[string]time.Time
 	alter                      func([]byte) []byte // changes what Put stores
 	putErr, readErr, removeErr error
 }
@@ -61,7 +60,7 @@ func (m *memory) Get(_ context.Context, name string) (io.ReadCloser, int64, erro
 
 func (m *memory) List(_ context.Context, found func(place.File)) error {
 	for name, content := range m.files {
-		found(place.File{Name: name, Size: int64(len(content)), Modified: m.modified[name]})
+		found(place.File{Name: name, Size: int64(len(content))})
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"filippo.io/age"
 
@@ -137,21 +136,18 @@ func TestAllEncryptedBackupsOfRelease04OutlastALoss(t *testing.T) {
 		l.in.files[name], names = file.Bytes(), append(names, name)
 	}
 	l.wantKept(append(names, l.add(0, 0, 2))...)
+	if p, _ := Prune(t.Context(), l.newest, noon, 7); !slices.Equal(p.Predecessors, []Spared{{names[5], 5}}) {
+		t.Errorf("Prune names %v", p.Predecessors)
+	}
 }
 
-func TestTheLastBackupOfAPredecessor(t *testing.T) {
+func TestTheLastBackupOfAPredecessorStays(t *testing.T) {
 	for _, keys := range []int{9, 10, 11} {
 		eachTimeline(t, func(_ *testing.T, l *timeline) {
-			last, second, newest := l.add(9, 10, keys), l.add(6, 7, 10), l.add(0, 7, 10)
+			l.add(10, 10, keys)
+			last, _, second, newest := l.add(9, 10, keys), l.add(8, 8, 10), l.add(6, 8, 10), l.add(0, 8, 10)
 			l.wantDoubt(last, keys > 10)
 			l.wantKept(last, second, newest)
-			first := l.add(7, 7, 10)
-			if l.newest.Name = newest; keys > 10 {
-				l.wantKept(last, first, second, newest)
-				delete(l.in.files, newest)
-				newest = l.add(0, 7, keys)
-			}
-			l.wantKept(first, second, newest)
 		})
 	}
 }
@@ -264,19 +260,10 @@ func TestAStandInForABackupThatHasNotExpiredStaysQuietly(t *testing.T) {
 	}
 	l.padding = 0
 	names = append(names, l.add(0, 9, 1))
-	if p, err := Prune(t.Context(), l.newest, noon, 7); err != nil || p.Spared != nil {
-		t.Errorf("Prune names %q (%v)", p.Spared, err)
+	if p, err := Prune(t.Context(), l.newest, noon, 7); err != nil || p.Larger != nil {
+		t.Errorf("Prune names %q (%v)", p.Larger, err)
 	}
 	l.wantKept(names...)
-}
-
-// The successor's first backup looks like one that was made just after the loss.
-func TestAPredecessorWithMoreKeysOutlastsAClockThatWasBehind(t *testing.T) {
-	eachTimeline(t, func(_ *testing.T, l *timeline) {
-		last, _, newest := l.add(9, 9, 300), l.add(8, 8, 200), l.add(0, 8, 200)
-		l.wantKept(last, newest)
-		l.wantDoubt(last, true)
-	})
 }
 
 func TestABackupThatKnowsNothingOfItsClusterDisplacesNoPredecessor(t *testing.T) {
@@ -284,20 +271,4 @@ func TestABackupThatKnowsNothingOfItsClusterDisplacesNoPredecessor(t *testing.T)
 	last := l.add(9, 9, 300)
 	l.cluster = ""
 	l.wantKept(last, l.add(0, forgotten, 200))
-}
-
-// The successor's first backup is named a day after the loss, and was stored just now.
-func TestThePlacesClockStartsTheAgeOfAPredecessor(t *testing.T) {
-	eachTimeline(t, func(_ *testing.T, l *timeline) {
-		last, first, newest := l.add(9, 9, 300), l.add(8, 8, 300), l.add(0, 8, 300)
-		l.in.modified = map[string]time.Time{first: noon.Add(-time.Hour)}
-		for range 2 {
-			l.wantKept(last, first, newest)
-		}
-		files := maps.Clone(l.in.files)
-		for _, modified := range []time.Time{noon.AddDate(0, 0, -7), noon.AddDate(1, 0, 0)} {
-			l.in.files, l.in.modified[first] = maps.Clone(files), modified
-			l.wantKept(newest)
-		}
-	})
 }

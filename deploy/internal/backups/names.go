@@ -38,15 +38,13 @@ type stored struct {
 	name string
 	size int64
 	time time.Time // the time in the name, which is by the cluster's clock
-	// modified is when the place has got the file, by its own clock. A copy has a later time than its original.
-	modified time.Time
 }
 
 // list returns the backups in a place, oldest first.
 func list(ctx context.Context, in place.Place) (all []stored, err error) {
 	err = in.List(ctx, func(f place.File) {
 		if t, ok := timeOf(f.Name); ok {
-			all = append(all, stored{f.Name, f.Size, t, f.Modified})
+			all = append(all, stored{f.Name, f.Size, t})
 		}
 	})
 	if err != nil {
