@@ -63,7 +63,7 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.Dissenters, opt.Outdated = g.otherGateways, g.dissenters, g.Outdated()
 	m := migration.New(opt)
-	router.InConsul, router.IsPinned, router.PinnedUntil = m.InConsul, m.IsPinned, m.PinnedUntil
+	router.Owners = m
 	return m
 }
 

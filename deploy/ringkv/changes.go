@@ -25,7 +25,8 @@ type event struct {
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
 	By      author         // zero if the gateway doesn't know
 	keyfile.Holder
-	Shadowed bool // -consul-keys leaves the name to Consul
+	Shadowed    bool // -consul-keys leaves the name to Consul
+	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and doesn't now
 
 	// The gateway sends these only with small values.
 	Value       *string

@@ -15,6 +15,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/deploy/internal/backups"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
@@ -56,8 +57,8 @@ func replaceFlags(flags *flag.FlagSet) *replaceMode {
 	var mode replaceMode
 	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except those of locks")
 	includeLockedFlag(flags, &mode.locked, holderStays)
-	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys of -consul-keys in ringkv. "+
-		"Consul's clients go on seeing Consul's values as long as gateways have that flag")
+	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys that are in -consul-keys, or were when "+
+		"the file was made. Consul's clients see these values once no gateway has that entry")
 	return &mode
 }
 
@@ -91,6 +92,7 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	i := newImporter(c.gateway, replace, importAgain)
+	i.describe(backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys))
 	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
 	return i.report(ctx, c.out)
@@ -137,12 +139,13 @@ type importer struct {
 	uncertain  atomic.Bool // some keys may be stored, and not counted as that
 	superseded int         // values that were skipped because their keys occur again later
 
-	mu     sync.Mutex    // guards what follows
-	counts client.Answer // the counts of all batches
-	locked someKeys      // were kept in spite of -replace
-	consul someKeys      // were skipped, since they aren't ringkv's
-	line   int           // the earliest line that failed, with err
-	err    error
+	mu        sync.Mutex    // guards what follows
+	counts    client.Answer // the counts of all batches
+	locked    someKeys      // were kept in spite of -replace
+	consul    someKeys      // were skipped, since they aren't ringkv's
+	oldCopies someKeys      // were skipped, since their values may have been shadowed
+	line      int           // the earliest line that failed, with err
+	err       error
 }
 
 func newImporter(gateway *client.Client, replace replaceMode, again string) *importer {
@@ -156,6 +159,13 @@ func newImporter(gateway *client.Client, replace replaceMode, again string) *imp
 		i.query.Set("include-shadowed", "")
 	}
 	return i
+}
+
+// describe tells the gateway which of a backup's keys were shadowed. Otherwise that goes by their versions.
+func (i *importer) describe(about backups.Manifest) {
+	if about.Cluster != "" { // a gateway of release 0.4 tells neither that, nor its -consul-keys
+		i.query["was-shadowed"] = append([]string{""}, about.ConsulKeys...)
+	}
 }
 
 // report prints the counts once send has returned, and returns its error.
@@ -187,6 +197,10 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's, or "+
 			"their owner is unknown: see ringkv folders. Adopt their folder, or take it out of -consul-keys. Then %s, with "+
 			"-replace if these values shall win over Consul's. Or use consul kv import%s", i.consul, i.again, orShadowed))
+	}
+	if i.oldCopies.n > 0 {
+		i.err = errors.Join(i.err, fmt.Errorf("not stored: %s. Those values may be from a time when -consul-keys left the keys "+
+			"to Consul, so that clients saw others. If you do want them, %s, with -include-shadowed", i.oldCopies, i.again))
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)
@@ -284,6 +298,7 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Expired += counts.Expired
 	i.locked.add(counts.Locked, counts.LockedKey)
 	i.consul.add(counts.InConsul, counts.InConsulKey)
+	i.oldCopies.add(counts.WasShadowed, counts.WasShadowedKey)
 	if err != nil && (i.err == nil || line < i.line) {
 		i.line, i.err = line, err
 	}

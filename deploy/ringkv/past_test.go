@@ -385,7 +385,7 @@ func undoAll(t *testing.T, p *fakeHistory, folder string, answer func() error) (
 	out, _, err = playOver(t, p, command{run: func(ctx context.Context, c call) error {
 		ctx, p.stop = context.WithCancel(ctx)
 		defer p.stop()
-		return undo(ctx, c, ago(60), false, false, func(context.Context, string) error { return answer() })
+		return (&undoRun{to: ago(60), plan: plan[change]{call: c}}).run(ctx, false, func(context.Context, string) error { return answer() })
 	}}, folder)
 	return out, err
 }

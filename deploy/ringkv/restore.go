@@ -36,8 +36,8 @@ copied to TMPDIR and verified before the first key is stored. If it is damaged, 
 is stored, and no older backup is taken instead.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
-repeated. No key is deleted. Keys that are in Consul are skipped too, and then the exit
-status is 1.`,
+repeated. No key is deleted. Keys that are in Consul are skipped too, as are old copies
+of keys that were, and then the exit status is 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
@@ -182,20 +182,10 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
-	i.query["was-shadowed"] = backup.About.ConsulKeys
-	then, shadowed := folderTable{Pins: backup.About.ConsulKeys}, someKeys{}
-	i.selects = func(key string) bool {
-		if r.selects(key) && then.isPinned(key) {
-			shadowed.add(1, key)
-		}
-		return r.selects(key)
-	}
+	i.describe(backup.About)
+	i.selects = r.selects
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
-	if shadowed.n > 0 && !r.replace.shadowed {
-		hint("the backup has what ringkv had under names of -consul-keys: %s. Those values may be old. Where a "+
-			"name has left that flag, clients now see them, unless its key existed: to replace that takes -include-shadowed", shadowed)
-	}
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)
 	}

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -42,6 +43,8 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 		var includeLocked bool
 		includeLockedFlag(flags, &includeLocked, deletionEndsLock+". Keys that had to end with their "+
 			"session come back without it")
+		includeShadowed := flags.Bool("include-shadowed", false, "also restore keys that have left -consul-keys since "+
+			"that time. They get what ringkv had under their names, and not Consul's values")
 		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key, not in one step. Clients "+
 			"see each state in between, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
@@ -54,7 +57,8 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			return undo(ctx, c, *to, *keyByKey, includeLocked, ask)
+			u := &undoRun{to: *to, includeShadowed: *includeShadowed, plan: plan[change]{call: c, includeLocked: includeLocked}}
+			return u.run(ctx, *keyByKey, ask)
 		}
 	},
 }
@@ -62,20 +66,24 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 // An undoRun is one invocation of undo.
 type undoRun struct {
 	plan[change]
-	to record.Version
+	to              record.Version
+	includeShadowed bool
+	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
 
-func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocked bool, ask askFunc) error {
+func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	what := "all keys"
-	if c.arg() != "" {
-		what = printable(c.arg())
+	if u.arg() != "" {
+		what = printable(u.arg())
 	}
-	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(to), c.gateway)
-	u := &undoRun{to: to, plan: plan[change]{call: c, includeLocked: includeLocked, resume: "Undo again to go on",
-		replan:  "undo again to see a new plan, with -key-by-key if keys keep changing",
-		request: client.OneStep{Path: "/undo/" + c.arg(), Query: url.Values{"to": {to.String()}}}}}
-	if keyname.CheckPath(c.arg()) != nil { // the body names its keys in full anyway
+	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
+	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
+	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
+	if keyname.CheckPath(u.arg()) != nil { // the body names its keys in full anyway
 		u.request.Path = "/undo/"
+	}
+	if u.includeShadowed {
+		u.request.Query.Set("include-shadowed", "")
 	}
 	u.writeKey = u.restoreKey
 	defer u.steps.Close()
@@ -93,6 +101,9 @@ func undo(ctx context.Context, c call, to record.Version, keyByKey, includeLocke
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	printed, err := u.print(ctx, requestConcurrency,
 		func(add func(change) error) error { return u.changes(ctx, u.to, asSnapshot, add) }, u.revert)
+	if u.sawShadowed.Load() {
+		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
+	}
 	switch err = u.explainEmptyHistory(ctx, u.to, printed, err); {
 	case err != nil:
 		return err
@@ -178,6 +189,9 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 			action: "leave alone", reason: spared, values: text}, nil
 	case record.Protected(ch.Is.Key):
 		do, why, text = "leave alone", "only gateways write it", was.String()
+	case ch.Is.WasShadowed && !u.includeShadowed:
+		do, why = "leave alone", "Consul may have had it"
+		u.sawShadowed.Store(true)
 	case was.expired:
 		do, why, text = "leave alone", "its ttl is over", was.String()
 	case is.tag == "":
@@ -194,7 +208,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 // restoreKey is the plan's writeKey.
 func (u *undoRun) restoreKey(ctx context.Context, s *step[change]) (whyNot string, err error) {
 	r := client.Request{Method: http.MethodPost, Path: "/undo/", Key: s.Key,
-		Query: url.Values{"to": {u.to.String()}}, Header: http.Header{"If-Match": {s.Tag}}}
+		Query: u.request.Query, Header: http.Header{"If-Match": {s.Tag}}}
 	if s.Tag == "" {
 		r.Header = http.Header{"If-None-Match": {"*"}}
 	}

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -17,7 +15,6 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyfile"
@@ -37,16 +34,15 @@ const (
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
-// With skip-consul, keys that are Consul's are counted, and no error. With include-shadowed, those of -consul-keys are
-// stored as /kv/ would. So are those that a parameter was-shadowed selects, but they replace no key that has left that flag.
+// With skip-consul, keys that are Consul's are counted, and no error. The same goes for their old copies: see shadowed.go.
 //
 // The first line with an error ends the import. All lines before that one are done, unless the error puts their
 // encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
-	b := batch{server: s, wasShadowed: query["was-shadowed"]}
-	err := cmp.Or(parseFlag(query, "replace", &b.overwrite), parseFlag(query, "include-locked", &b.includeLocked),
-		parseFlag(query, "skip-consul", &b.skipConsul), parseFlag(query, "include-shadowed", &b.includeShadowed))
+	b := batch{server: s, origin: parseOrigin(query)}
+	err := cmp.Or(httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
+		httpapi.ParseFlag(query, "skip-consul", &b.skipConsul), httpapi.ParseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {
 		return err
 	}
@@ -79,6 +75,9 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	b.store(r.Context(), text)
+	if b.doubtful != "" {
+		httpapi.Warn(w, fmt.Sprintf(doubtfulWarning, b.doubtful))
+	}
 	if key := b.examples[stored]; key != "" {
 		s.router.WarnIfShadowed(w, key)
 		httpapi.WarnOfName(w, key)
@@ -125,30 +124,23 @@ func unpack(mem *limits.Account, file []byte, limit int64) ([]byte, error) {
 	return text.Bytes(), nil
 }
 
-// parseFlag parses a boolean query parameter, which is true if it is given without a value.
-func parseFlag(query url.Values, name string, set *bool) (err error) {
-	if *set, err = strconv.ParseBool(cmp.Or(query.Get(name), strconv.FormatBool(query.Has(name)))); err != nil {
-		return httpapi.BadRequest.WithDetail(name + " is true or false")
-	}
-	return nil
-}
-
 // A batch is the lines of one request, and what became of them.
 type batch struct {
 	*server
 	client                      access.Client
 	overwrite, includeLocked    bool
 	skipConsul, includeShadowed bool
-	wasShadowed                 consulproxy.Keys // entries of -consul-keys at the time of a backup
-	results                     []lineResult     // the result for each key in the file, by index
-	warning                     string           // a JSON member for a successful response, or empty
-	metExisting                 atomic.Bool      // some key had a value already
+	origin                      origin
+	results                     []lineResult // the result for each key in the file, by index
+	warning                     string       // a JSON member for a successful response, or empty
+	metExisting                 atomic.Bool  // some key had a value already
 
 	mu    sync.Mutex // guards what follows
 	first parsed     // the earliest line that failed; valid if err is set
 	err   error
 	// examples has the least key of each result that an answer names. That of stored deserves a warning.
 	examples [expired + 1]string
+	doubtful string // the least new key whose value may be an old copy
 }
 
 // A lineResult is the outcome of one line.
@@ -160,6 +152,7 @@ const (
 	kept                       // the key had a value already
 	locked                     // the same, and it would have been replaced but for changeset.Spared
 	inConsul                   // the key isn't ringkv's
+	oldCopy                    // the value was shadowed, and the key isn't
 	expired                    // the value's TTL has run out
 )
 
@@ -183,6 +176,9 @@ func (b *batch) counts() string {
 	if n[inConsul] > 0 {
 		members += httpapi.JSONMember("in_consul", n[inConsul]) +
 			httpapi.JSONMember("in_consul_key", b.examples[inConsul])
+	}
+	if n[oldCopy] > 0 {
+		members += httpapi.JSONMember("was_shadowed", n[oldCopy]) + httpapi.JSONMember("was_shadowed_key", b.examples[oldCopy])
 	}
 	if storedLater > 0 {
 		members += httpapi.JSONMember("stored_later", storedLater)
@@ -278,6 +274,8 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			switch result, err := b.write(ctx, l.Record); {
 			case err == nil:
 				b.note(l, result)
+			case b.skipConsul && errors.Is(err, errOldCopy):
+				b.note(l, oldCopy)
 			case b.skipConsul && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported:
 				b.note(l, inConsul)
 			default:
@@ -325,23 +323,8 @@ func (b *batch) check(rec *record.Record) (err error) {
 	if rec.Type != "" {
 		rec.Type, err = httpapi.ValueType(http.Header{"Content-Type": {rec.Type}})
 	}
-	rec.Version = record.Version{}
 	return err
 }
-
-// isPinned reports whether -consul-keys keeps a key out of this import.
-func (b *batch) isPinned(key string) bool {
-	return b.inConsul(key) && !b.includeShadowed && !b.wasShadowed.Has(key)
-}
-
-// mayBeOldCopy reports whether a line's value was shadowed, and its key isn't any more. The key may have got Consul's
-// value since.
-func (b *batch) mayBeOldCopy(key string) bool {
-	return b.wasShadowed.Has(key) && !b.includeShadowed && !b.inConsul(key) && !b.router.Shadows(key)
-}
-
-var errPinned = httpapi.NotSupported.WithDetail("this key is kept in Consul: see -consul-keys. " +
-	"Import it with consul kv import, and leave it out here")
 
 // write stores a record, unless it has expired or the key is to be kept.
 func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
@@ -351,9 +334,21 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
 		return expired, nil
 	}
-	if b.overwrite && !b.mayBeOldCopy(rec.Key) {
+	written := rec.Version
+	rec.Version = record.Version{}
+	switch {
+	case b.isOldCopy(rec.Key):
+		return b.refuseOldCopy(ctx, rec.Key)
+	case b.mayBeOldCopy(rec.Key, written):
+		return b.writeDoubtful(ctx, rec)
+	case b.overwrite:
 		return b.writeOver(ctx, rec)
 	}
+	return b.create(ctx, rec)
+}
+
+// create stores a record unless the key has a value.
+func (b *batch) create(ctx context.Context, rec record.Record) (lineResult, error) {
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
 		if held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{}); held.Exists() {
 			return kept, err
@@ -384,7 +379,8 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 // note records the result of a line.
 func (b *batch) note(l parsed, result lineResult) {
 	b.results[l.index] = result
-	if result == locked || result == inConsul || result == stored && (keyname.Warning(l.Key) != "" || b.router.Shadows(l.Key)) {
+	if result == locked || result == inConsul || result == oldCopy ||
+		result == stored && (keyname.Warning(l.Key) != "" || b.router.Shadows(l.Key)) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)

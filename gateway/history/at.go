@@ -54,7 +54,9 @@ func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
 	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 		_, name, _ := strings.Cut(r.URL.Path, "/kv/")
-		s.router.WarnIfWasShadowed(w, cmp.Or(name, r.URL.Query().Get("prefix")), at.Time())
+		query := r.URL.Query()
+		isList := name == "" || query.Has("recurse") || query.Has("keys")
+		s.router.WarnIfWasShadowed(w, cmp.Or(name, query.Get("prefix")), isList, at.Time())
 	}
 	var future record.Version
 	if err == nil && strings.HasSuffix(r.URL.Path, "/export") {
@@ -93,13 +95,19 @@ type pointInTimeStore struct {
 }
 
 // timeFor returns the point in time of a request for a key or a prefix, or an error if the key is
-// stored in Consul.
+// stored in Consul, or may have been then.
 func (s *pointInTimeStore) timeFor(ctx context.Context, key string) (record.Version, error) {
 	if err := s.refuseConsulKey(key); err != nil {
 		return record.Version{}, err
 	}
-	return requestTime(ctx)
+	at, err := requestTime(ctx)
+	if err == nil && s.router.WasShadowed(key, at.Time()) {
+		err = httpapi.NotSupported.WithDetail(wasShadowed + ". /at/TIME/kv/ and ringkv log show what ringkv had under its name")
+	}
+	return at, err
 }
+
+const wasShadowed = "at that time, -consul-keys may have left this key to Consul, which has no history"
 
 // Get implements consulkv.Store.
 func (s *pointInTimeStore) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
@@ -165,7 +173,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 			return page, clientError(err)
 		}
 		for i, l := range lines {
-			if l.Deleted {
+			if l.Deleted || s.router.WasShadowed(l.Key, at.Time()) {
 				continue
 			}
 			size += sizeOf(lines[i : i+1])

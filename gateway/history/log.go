@@ -69,7 +69,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err != nil {
 		return err
 	}
-	s.router.WarnIfWasShadowed(w, name, q.From.Time())
+	s.router.WarnIfWasShadowed(w, name, q.Key == "", q.From.Time())
 	if r.URL.Query().Has("changed") {
 		q.Filter = past.Changed
 	}
@@ -120,7 +120,7 @@ func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, 
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")
-	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), shadows: s.router.Shadows}, time.Now()
+	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), router: s.router}, time.Now()
 	return s.forEachLogPage(ctx, q, end, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
@@ -184,9 +184,9 @@ func keysOf(lines []past.Line) []string {
 // is called lock if it gives the key a new holder, and unlock if it leaves the key without its holder.
 type changeLog struct {
 	past.Query
-	before  past.Line // the previous line, without its value
-	names   *writers.Names
-	shadows func(key string) bool
+	before past.Line // the previous line, without its value
+	names  *writers.Names
+	router *httpapi.Router
 }
 
 func (c *changeLog) write(ctx context.Context, w io.Writer, lines []past.Line) (err error) {
@@ -271,8 +271,10 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	if recordOf(l).EndsWithSession() {
 		b = append(b, `,"ends_with_session":true`...)
 	}
-	if c.shadows(l.Key) {
+	if c.router.Shadows(l.Key) {
 		b = append(b, `,"shadowed":true`...)
+	} else if c.router.WasShadowed(l.Key, c.From.Time()) {
+		b = append(b, `,"was_shadowed":true`...)
 	}
 	if by := c.names.JSON(v.Writer); by != "" && c.hasAuthor(l, what) {
 		b = append(append(b, `,"by":`...), by...)

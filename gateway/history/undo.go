@@ -14,7 +14,25 @@ import (
 	"ringkv/gateway/record"
 )
 
-const undoPath = "/undo/"
+const (
+	undoPath = "/undo/"
+	// includeShadowed is the parameter that lets a key go back to a time when -consul-keys may have shadowed it.
+	includeShadowed = "include-shadowed"
+)
+
+// An undoTarget is the state to which an undo goes back.
+type undoTarget struct {
+	at              record.Version
+	includeShadowed bool
+}
+
+func (s *server) parseUndoTarget(r *http.Request) (to undoTarget, err error) {
+	query := r.URL.Query()
+	if to.at, err = s.parsePointInTime(query.Get("to")); err == nil {
+		err = httpapi.ParseFlag(query, includeShadowed, &to.includeShadowed)
+	}
+	return to, err
+}
 
 // mountUndo adds POST /undo/, which requires key:write on each key. That permission includes
 // reading.
@@ -33,19 +51,18 @@ func (s *server) mountUndo() {
 
 // undoFolder restores the keys that the body names, in one step.
 func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
-	at, err := s.parsePointInTime(r.URL.Query().Get("to"))
+	to, err := s.parseUndoTarget(r)
 	if err != nil {
 		return err
 	}
-	s.router.WarnIfWasShadowed(w, strings.TrimPrefix(r.URL.Path, undoPath), at.Time())
-	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to"}, TakesShadowed: true,
+	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to", includeShadowed}, TakesShadowed: true,
 		Records: func(changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
-			return s.readAllAt(r.Context(), changes, at, reserve)
+			return s.readAllAt(r.Context(), changes, to, reserve)
 		}})
 }
 
 // readAllAt returns the records that restore some keys to a point in time.
-func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at record.Version,
+func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to undoTarget,
 	reserve func(bytes int) error) ([]record.Record, error) {
 	for _, c := range changes {
 		if c.Value != nil || c.Delete {
@@ -61,7 +78,7 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at r
 			if ctx.Err() != nil {
 				return apply.About(c.Key, ctx.Err())
 			}
-			if records[i], err = s.restoring(ctx, c.Key, at, !c.Version.IsZero()); err != nil {
+			if records[i], err = s.restoring(ctx, c.Key, to, !c.Version.IsZero()); err != nil {
 				return apply.About(c.Key, err)
 			}
 			return reserve(len(records[i].Value))
@@ -75,9 +92,12 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, at r
 //
 // Under -consul-keys, it restores the shadowed key that /kv/ has stored. If that had no value, and the client expects none
 // now, it must mean Consul's key.
-func (s *server) restoring(ctx context.Context, key string, at record.Version, expectsValue bool) (record.Record, error) {
-	old, err := s.readAt(ctx, key, at)
+func (s *server) restoring(ctx context.Context, key string, to undoTarget, expectsValue bool) (record.Record, error) {
+	old, err := s.readAt(ctx, key, to.at)
 	switch {
+	case err == nil && !to.includeShadowed && s.router.WasShadowed(key, to.at.Time()):
+		return record.Record{}, httpapi.NotSupported.WithDetail(wasShadowed + ". To go back to what ringkv had under its " +
+			"name, add ?include-shadowed, or -include-shadowed to ringkv undo")
 	case err == nil && !old.Exists() && !expectsValue:
 		return record.Record{Key: key, Deleted: true}, s.refuseConsulKey(key)
 	case err != nil || !old.Exists():
@@ -104,16 +124,15 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 			"say what the key holds now, so that nobody's change is lost: " +
 				"send its ETag as If-Match, or If-None-Match: * if it has no value")
 	}
-	at, err := s.parsePointInTime(r.URL.Query().Get("to"))
+	to, err := s.parseUndoTarget(r)
 	if err != nil {
 		return err
 	}
-	old, err := s.restoring(r.Context(), key, at, !holds(record.Record{}))
+	old, err := s.restoring(r.Context(), key, to, !holds(record.Record{}))
 	if err != nil {
 		return err
 	}
 	s.router.WarnIfShadowed(w, key)
-	s.router.WarnIfWasShadowed(w, key, at.Time())
 	if old.Deleted {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo

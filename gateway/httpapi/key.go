@@ -1,12 +1,10 @@
 package httpapi
 
 import (
-	"fmt"
 	"net/http"
 	"net/url"
 	"path"
 	"strings"
-	"time"
 
 	"ringkv/gateway/keyname"
 )
@@ -67,36 +65,13 @@ func validKey(key string, rule func(string) error) (string, error) {
 	}
 }
 
-// WarnOfName tells a client that stores a key if its name will cause trouble. A response has the first such
-// warning only.
-func WarnOfName(w http.ResponseWriter, key string) { warn(w, keyname.Warning(key)) }
+// WarnOfName tells a client that stores a key if its name will cause trouble.
+func WarnOfName(w http.ResponseWriter, key string) { Warn(w, keyname.Warning(key)) }
 
-func warn(w http.ResponseWriter, warning string) {
+// Warn gives a response a warning, unless it has one.
+func Warn(w http.ResponseWriter, warning string) {
 	if warning != "" && w.Header().Get(keyname.WarningHeader) == "" {
 		w.Header().Set(keyname.WarningHeader, warning)
-	}
-}
-
-// Shadows reports whether -consul-keys leaves a name to Consul. Routes that only ringkv has then serve another key of that
-// name, which clients of Consul's API don't see.
-func (r *Router) Shadows(key string) bool { return r.IsPinned != nil && r.IsPinned(key) }
-
-// WarnIfShadowed tells the client of such a route. Call it before WarnOfName, whose warning matters less.
-func (r *Router) WarnIfShadowed(w http.ResponseWriter, key string) {
-	if r.Shadows(key) {
-		warn(w, fmt.Sprintf("-consul-keys leaves the key %+.200q to Consul. This is about another key of that name, "+
-			"in ringkv, which only /kv/ shows", key))
-	}
-}
-
-// WarnIfWasShadowed tells a client that reads the history of a prefix from a time when Consul may have had its keys.
-func (r *Router) WarnIfWasShadowed(w http.ResponseWriter, prefix string, at time.Time) {
-	if r.PinnedUntil == nil {
-		return
-	}
-	if until := r.PinnedUntil(prefix); at.Before(until) {
-		warn(w, fmt.Sprintf("until %s, -consul-keys may have left some of these keys to Consul. Their history has "+
-			"only what ringkv had under their names, and not the values that Consul's clients saw", until.UTC().Format(time.RFC3339)))
 	}
 }
 

@@ -17,10 +17,10 @@ const maxLeftOut = 5
 // NoteLeftOut sets InConsulHeader for the keys with a prefix. Call it once the client is known to have the right to
 // read them. It reports whether ringkv may have old copies of such keys.
 func (r *Router) NoteLeftOut(w http.ResponseWriter, req *http.Request, prefix string) (oldCopies bool, err error) {
-	if r.InConsul == nil {
+	if r.Owners == nil {
 		return false, nil
 	}
-	moving, pinned, err := r.InConsul(req.Context(), prefix)
+	moving, pinned, err := r.Owners.InConsul(req.Context(), prefix)
 	SetLeftOut(w, slices.Concat(moving, pinned))
 	return len(moving) > 0, err
 }

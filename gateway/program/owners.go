@@ -91,7 +91,7 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 	if o.table == nil {
 		return
 	}
-	o.table.Router, router.InConsul, router.IsPinned = router, o.table.InConsul, o.table.IsPinned
+	o.table.Router, router.Owners = router, o.table
 	migration.MountRestore(router, o.table)
 	p.Go(o.table.Run)
 }

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 )
@@ -52,8 +54,8 @@ func (d *drill) restoreConsul() bool {
 	return true
 }
 
-// The lock that changePins moves between the stores lies outside of the drill's folders.
-const pinnedFolder, pinnedLock = "pinned/", "pinned/leader"
+// The keys that changePins moves between the stores lie outside of the drill's folders.
+const pinnedFolder, pinnedLock, pinnedKey = "pinned/", "pinned/leader", "pinned/key"
 
 // changePins adds an entry to -consul-keys while its lock is held in ringkv, and removes it while that is held in Consul.
 // It stays held until the next call, so other steps come in between.
@@ -62,6 +64,7 @@ func (d *drill) changePins() bool {
 	if d.pinHolder != "" {
 		d.expectOneHolder()
 		d.endSession(d.pinHolder)
+		d.expectNoOldCopy()
 	}
 	for _, flag := range []string{pinnedFolder, ""} {
 		d.pinHolder = d.newSession(api.SessionBehaviorDelete)
@@ -78,8 +81,10 @@ func (d *drill) changePins() bool {
 		d.WaitWhole(d.t)
 		if d.expectOneHolder(); flag != "" {
 			d.endSession(d.pinHolder)
+			d.saveOldCopy(d.Address(d.t, gateway))
 		}
 	}
+	d.expectNoOldCopy()
 	d.expectKeys()
 	return true
 }
@@ -98,6 +103,40 @@ func (d *drill) expectOneHolder() {
 		}
 		if !strings.Contains(responses, "stop its holders") {
 			return fmt.Errorf("the responses are %s", responses)
+		}
+		return nil
+	})
+}
+
+// saveOldCopy gives pinnedKey a value while it is shadowed, and notes the commands that would bring that back.
+func (d *drill) saveOldCopy(gateway string) {
+	d.writePinnedKey("PUT", "/kv/", "old")
+	place := d.t.TempDir()
+	d.run(d.t, "backup -gateway "+gateway+" "+place, 0, pinnedKey)
+	d.oldCopies = []string{"restore -replace -only " + pinnedFolder + " " + place,
+		"import -replace " + d.saveExport(d.t, gateway, pinnedFolder),
+		"undo -yes -to " + time.Now().Format(time.RFC3339Nano) + " " + pinnedKey}
+}
+
+// expectNoOldCopy runs those commands once the key has left -consul-keys.
+func (d *drill) expectNoOldCopy() {
+	d.writePinnedKey("PUT", "/v1/kv/", "live")
+	for _, line := range d.oldCopies {
+		verb, rest, _ := strings.Cut(line, " ")
+		p := d.begin(d.t, verb+" -gateway "+d.Address(d.t, pick(d.rng, d.Gateways()))+" "+rest)
+		status, output := awaitExit(d.t, p), p.Tail(64<<10)
+		if status != 1 || !regexp.MustCompile("-include-shadowed|doesn't reach that far back").MatchString(output) {
+			d.t.Fatalf("ringkv %s has ended with %d:\n%s", line, status, output)
+		}
+		expectKey(d.t, d.keysAt(d.t, pick(d.rng, d.Gateways())), pinnedKey, "live")
+	}
+	d.writePinnedKey("DELETE", "/v1/kv/", "")
+}
+
+func (d *drill) writePinnedKey(method, route, value string) {
+	d.retry(method+" "+route+pinnedKey, func(gateway string) error {
+		if r := d.client.Do(d.t.Context(), method, gateway, route+pinnedKey, &value); r.Status != 200 {
+			return fmt.Errorf("%v", r)
 		}
 		return nil
 	})

@@ -13,8 +13,7 @@ import (
 
 // A Manifest is what a backup knows about itself. Backups of release 0.4 have none.
 //
-// It follows the keys, in the Extra fields of empty gzip members. So zcat, ringkv import and earlier releases see only
-// the keys.
+// It follows the keys, in the Extra fields of empty gzip members. So zcat and earlier releases see only the keys.
 type Manifest struct {
 	Cluster      string    `json:"cluster,omitempty"`
 	Time         time.Time `json:"time"`
@@ -99,6 +98,18 @@ func (m *members) Read(p []byte) (int, error) {
 			}
 		}
 	}
+}
+
+// ManifestOf returns the manifest of a file with so many keys. It is zero unless the file is one whole backup.
+func ManifestOf(file io.Reader, keys int) (found Manifest) {
+	text, err := newMembers(file)
+	if err != nil || !text.promised {
+		return found
+	}
+	if _, err := io.Copy(io.Discard, text); err == nil {
+		found, _ = text.manifest(keys)
+	}
+	return found
 }
 
 var errBadManifest = errors.New("its description is missing or wrong")

@@ -20,18 +20,20 @@ import (
 
 // endPins notes pins as former ones. They stay so for good, since ringkv's own token may not list their keys in Consul.
 func (t *table) endPins(pins consulproxy.Keys, now time.Time) {
-	t.LastPinEnded = now
 	t.ClearPins = without(t.ClearPins, pins)
 	for _, pin := range pins {
-		t.noteFormerPin(pin, t.Folders.lastTurn())
+		t.noteFormerPin(pin, t.Folders.lastTurn(), now.UTC())
 	}
 }
 
-func (t *table) noteFormerPin(pin string, turn int) {
+func (t *table) noteFormerPin(pin string, turn int, until time.Time) {
 	if t.FormerPins == nil {
 		t.FormerPins = map[string]int{}
 	}
-	t.FormerPins[pin] = turn
+	if t.PinsUntil == nil {
+		t.PinsUntil = map[string]time.Time{}
+	}
+	t.FormerPins[pin], t.PinsUntil[pin] = turn, until
 }
 
 // wasPinned reports whether a former pin has key.
@@ -39,13 +41,19 @@ func (t *table) wasPinned(key string) bool {
 	return consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
 }
 
-// PinnedUntil implements httpapi.Whom.PinnedUntil.
-func (m *Migration) PinnedUntil(prefix string) time.Time {
+// PinnedUntil implements httpapi.Owners.
+func (m *Migration) PinnedUntil(name string, isPrefix bool) (until time.Time) {
 	t := m.seen.Load()
-	if t == nil || len(consulproxy.Keys(slices.Collect(maps.Keys(t.FormerPins))).Below(prefix)) == 0 {
-		return time.Time{}
+	if t == nil {
+		return until
 	}
-	return t.LastPinEnded
+	for pin, ended := range t.PinsUntil {
+		keys := consulproxy.Keys{pin}
+		if ended.After(until) && (keys.Has(name) || isPrefix && len(keys.Below(name)) > 0) {
+			until = ended
+		}
+	}
+	return until
 }
 
 // leftInConsul reports whether ringkv has got key by the end of a pin. A later adoption has brought its lock along.

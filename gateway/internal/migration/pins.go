@@ -110,9 +110,8 @@ func (m *Migration) addPins(ctx context.Context, t *table) error {
 // dropPins removes the pins that this gateway lacks, if all running gateways have its flags. After an error they stay.
 // A gateway that starts meanwhile sees the change, and enters its pins again.
 func (m *Migration) dropPins(ctx context.Context) {
-	hasOthers := func(t *table) bool { return len(without(t.Pins, m.ConsulKeys)) > 0 }
 	// A node leaves this to gateways: they may all be restarting.
-	if t := m.seen.Load(); t == nil || !hasOthers(t) || m.IsNode {
+	if t := m.seen.Load(); t == nil || len(without(t.Pins, m.ConsulKeys)) == 0 || m.IsNode {
 		return
 	}
 	m.dropping.Lock()
@@ -129,11 +128,15 @@ func (m *Migration) dropPins(ctx context.Context) {
 	ctx, cancel = context.WithTimeout(ctx, dissentInterval)
 	defer cancel()
 	// The read publishes whatever has come of the update.
-	_, _ = m.update(ctx, func(t *table) bool {
-		changed := hasOthers(t)
-		t.endPins(without(t.Pins, m.ConsulKeys), m.Router.Now())
+	var ended consulproxy.Keys
+	if _, err := m.update(ctx, func(t *table) bool {
+		ended = without(t.Pins, m.ConsulKeys)
+		t.endPins(ended, m.Router.Now())
 		t.Pins = m.ConsulKeys
-		return changed
-	})
+		return len(ended) > 0
+	}); err == nil && len(ended) > 0 {
+		m.Log.Warn("entries have left -consul-keys, so clients now see what ringkv has under them, which may be old: "+
+			"import Consul's keys if they are needed", "entries", ended)
+	}
 	_, _ = m.read(ctx)
 }

@@ -65,7 +65,7 @@ func (t *table) takePinsOf(earlier *table) {
 	t.Pins = append(t.Pins, slices.DeleteFunc(without(earlier.Pins, t.Pins), t.hadPin)...)
 	for pin, turn := range earlier.FormerPins {
 		if !t.hadPin(pin) {
-			t.noteFormerPin(pin, turn)
+			t.noteFormerPin(pin, turn, earlier.PinsUntil[pin])
 		}
 	}
 }

@@ -38,8 +38,8 @@ type table struct {
 	ClearPins consulproxy.Keys `json:"clear_consul_keys,omitempty"`
 	// FormerPins are the pins that have ended, each with the table's last turn at that time.
 	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
-	// LastPinEnded is when the latest of them has ended.
-	LastPinEnded time.Time `json:"consul_keys_ended,omitzero"`
+	// PinsUntil says when each of them has last ended.
+	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`
 	// Ties are the keys that must stay in one store: see ties.go.
 	Ties ties `json:"ties,omitempty"`
 

@@ -151,7 +151,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
 		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
 		Outdated:      func(context.Context) (string, error) { return "", nil }})
-	router.InConsul = g.InConsul
+	router.Owners = g.Migration
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
 		Consul: w.consul, Migration: g.Migration, Sessions: w.consul})
