@@ -1,7 +1,9 @@
 package checkout
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -88,14 +90,15 @@ func (c *Checkout) inspectSettings(top string) (entries []indexEntry) {
 	for _, m := range exportIgnore.FindAllSubmatch(readRegular(top+"/.gitattributes"), -1) {
 		c.notArchived = append(c.notArchived, attribute{top, string(m[1])})
 	}
-	config := gitDirOf(top) + "/config"
-	sparse := sparseSetting.FindSubmatch(slices.Concat(readRegular(config+".worktree"), readRegular(config)))
+	folder, gitDir := strings.TrimSuffix(c.folder, "/"), gitDirOf(top)
+	if below, isBelow := strings.CutPrefix(top, c.dir); isBelow {
+		folder += filepath.ToSlash(below)
+	}
+	sparse := sparseSetting.FindSubmatch(slices.Concat(readRegular(gitDir+"/config.worktree"), readRegular(gitDir+"/config")))
 	if sparse != nil && string(sparse[1]) == "true" {
-		folder := strings.TrimSuffix(c.folder, "/")
-		if below, isBelow := strings.CutPrefix(top, c.dir); isBelow {
-			folder += filepath.ToSlash(below)
-		}
 		c.leftOut[folder] = "this sparse checkout may leave out any file: run git sparse-checkout disable"
+	} else if _, err := os.Lstat(gitDir + "/index"); errors.Is(err, fs.ErrNotExist) && len(readRegular(gitDir+"/logs/HEAD")) > 0 {
+		c.leftOut[folder] = "this clone has never been checked out: run git checkout"
 	}
 	return entries
 }

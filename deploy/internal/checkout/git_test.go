@@ -49,6 +49,9 @@ func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 		"version 4":      {all + "git sparse-checkout set config/other; git update-index --index-version 4", sparse},
 		"sparse and split": {all + "git sparse-checkout set config/other; git update-index --split-index",
 			"would be deleted, but this sparse checkout may leave out any"},
+		"no checkout": {"from=$(git remote get-url origin); rm -rf .git* config; git clone -n $from .; mkdir config; " +
+			"printf 1 >config/a", "would be deleted, but this clone has never been checked out"},
+		"no commit": {all + "rm -rf .git config/dir; git init", `app/dir/b@1="" spared 0`},
 		"no longer sparse": {all + "git config core.sparseCheckout true; git sparse-checkout disable; " +
 			"git update-index --split-index", "spared 0"},
 		"export-ignore": {all + "echo '/config/dir/ export-ignore' >.gitattributes; rm -rf .git config/*/.git config/dir",
