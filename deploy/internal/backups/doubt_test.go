@@ -164,10 +164,12 @@ func TestAPredecessorStaysWhateverItsSuccessorKnowsOfItsFirstBackup(t *testing.T
 }
 
 func TestAPredecessorWithoutALabelOutlastsABackupByRelease04(t *testing.T) {
-	l := &timeline{t: t, in: newMemory(), cluster: "new"}
-	last, between := nameAt(noon.AddDate(0, 0, -9), false), nameAt(noon.AddDate(0, 0, -1), false)
-	l.in.files[last], l.in.files[between] = zip(twoKeys), zip(twoKeys)
-	l.wantKept(last, l.add(2, 2, 2), between, l.add(0, forgotten, 2))
+	for _, cluster := range []string{"new", ""} {
+		l := &timeline{t: t, in: newMemory(), cluster: cluster}
+		last, between := nameAt(noon.AddDate(0, 0, -9), false), nameAt(noon.AddDate(0, 0, -1), false)
+		l.in.files[last], l.in.files[between] = zip(twoKeys), zip(twoKeys)
+		l.wantKept(last, l.add(2, 2, 2), between, l.add(0, forgotten, 2))
+	}
 }
 
 // A lagging place doesn't list one of its files yet.

@@ -60,7 +60,11 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	if slices.ContainsFunc(old, func(b *backup) bool { return inv.isMuchLarger(ctx, b, made) }) {
 		p.Larger = spare(inv.larger(ctx, made))
 	}
-	if slices.ContainsFunc(old, func(b *backup) bool { return inv.labelOf(ctx, b).origin != inv.labelOf(ctx, made).origin }) {
+	witnesses := old
+	if len(old) > 0 && inv.labelOf(ctx, made).origin == (origin{}) { // one in between may know more of the cluster
+		witnesses = inv.all
+	}
+	if slices.ContainsFunc(witnesses, func(b *backup) bool { return inv.labelOf(ctx, b).origin != inv.labelOf(ctx, made).origin }) {
 		for _, s := range inv.byCluster(ctx, made)[1:] {
 			p.Predecessors = append(p.Predecessors, spare(inv.lastOf(ctx, s))...)
 		}
