@@ -37,6 +37,9 @@ func runGet(ctx context.Context, c call) error {
 		}
 		return false, nil
 	})
+	if c.needsTransaction(ctx, err) {
+		value, err = c.getByTransaction(ctx)
+	}
 	if errors.Is(err, client.ErrNoKey) {
 		return c.explainNoKey(ctx)
 	} else if err != nil {

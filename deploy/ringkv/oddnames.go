@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/record"
+)
+
+// This file reaches keys that Consul has, and that no path can name there.
+
+// needsTransaction reports whether the argument may be such a key, given the error of its read.
+func (c call) needsTransaction(ctx context.Context, err error) bool {
+	if client.IsConsulName(c.arg()) {
+		return false
+	} else if errors.Is(err, client.ErrNoKey) { // the token may not know -consul-keys
+		table, err := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		return err != nil || table.isPinned(c.arg())
+	}
+	f, failed := errors.AsType[*client.Failure](err)
+	return failed && f.Status == http.StatusNotImplemented
+}
+
+// transaction returns the request for some operations on the argument.
+func (c call) transaction(verbs ...api.KVOp) client.Request {
+	var ops api.TxnOps
+	for _, verb := range verbs {
+		ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: verb, Key: c.arg()}})
+	}
+	body, _ := json.Marshal(ops) // never fails for this type
+	return client.Request{Method: http.MethodPut, Path: "/v1/txn", Body: body}
+}
+
+func (c call) getByTransaction(ctx context.Context) ([]byte, error) {
+	var answer api.TxnResponse
+	err := c.gateway.Call(ctx, c.transaction(api.KVGet), &answer)
+	switch {
+	case isRolledBack(err), err == nil && (len(answer.Results) != 1 || answer.Results[0].KV == nil): // ACLs filter results
+		return nil, client.ErrNoKey
+	case err != nil:
+		return nil, err
+	}
+	return answer.Results[0].KV.Value, nil
+}
+
+var errNotInConsul = errors.New("there is no such key in Consul, or the token may not delete it")
+
+func (c call) deleteByTransaction(ctx context.Context) error {
+	err := c.gateway.Write(ctx, c.transaction(api.KVGet, api.KVDelete))
+	if isRolledBack(err) {
+		return errNotInConsul
+	}
+	return err
+}
+
+func isRolledBack(err error) bool {
+	f, failed := errors.AsType[*client.Failure](err)
+	return failed && f.Status == http.StatusConflict
+}
