@@ -81,6 +81,9 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	a.writeKey, a.resume = a.applyKey, "Apply again to go on"
 	defer a.steps.Close()
 	err := a.prepare(ctx, nil)
+	if err == nil && a.scope.Delete && a.todo > 0 {
+		warnIfBlindToLocks(ctx, a.gateway)
+	}
 	switch {
 	case err != nil:
 	case a.todo == 0 && a.skipped > 0:

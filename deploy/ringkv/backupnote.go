@@ -96,9 +96,14 @@ func putJSON[T backupNote | folderTable](ctx context.Context, gateway *client.Cl
 		Header: http.Header{"Content-Type": {"application/json"}}, Body: text}, new(any))
 }
 
-// clusterID returns the ID of the gateway's cluster, or "" if that can't be had, as from release 0.4.
-func clusterID(ctx context.Context, gateway *client.Client) string {
-	var status struct{ Cluster string }
+// A gatewayStatus is what commands need of /status.
+type gatewayStatus struct {
+	Version string
+	Cluster string // the ID; release 0.4 doesn't tell it
+}
+
+// statusOf returns the gateway's status, which is zero if it can't be had.
+func statusOf(ctx context.Context, gateway *client.Client) (status gatewayStatus) {
 	_, _ = gateway.FetchJSON(ctx, client.Request{Path: "/status"}, &status)
-	return status.Cluster
+	return status
 }

@@ -26,7 +26,7 @@ type event struct {
 	By      author         // zero if the gateway doesn't know
 	keyfile.Holder
 	Shadowed    bool // -consul-keys leaves the name to Consul
-	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and doesn't now
+	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and has ceased to since
 
 	// The gateway sends these only with small values.
 	Value       *string

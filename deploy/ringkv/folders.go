@@ -45,7 +45,7 @@ var noCopyHelp = map[string]string{
 
 var replaceHelp = map[string]string{
 	"ringkv": "move FOLDER although that replaces or deletes keys which were written in ringkv while Consul had it",
-	"consul": "move FOLDER although that replaces or deletes keys which ringkv adopt -no-copy has left in Consul",
+	"consul": "move FOLDER although that replaces or deletes keys which ringkv adopt -no-copy, or -consul-keys, has left in Consul",
 }
 
 func moveCommand(name, to, about, more string) command {

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
@@ -20,6 +21,7 @@ import (
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
 
@@ -104,7 +106,7 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
 		return keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
-	}, func(*record.Record) error { return nil })
+	}, func(rec *record.Record) error { return keyname.Check(rec.Key) })
 	switch {
 	case ctx.Err() != nil:
 		return nil, errImportStopped
@@ -161,10 +163,11 @@ func newImporter(gateway *client.Client, replace replaceMode, again string) *imp
 	return i
 }
 
-// describe tells the gateway which of a backup's keys were shadowed. Otherwise that goes by their versions.
+// describe tells the gateway what it needs to know a backup's old copies by.
 func (i *importer) describe(about backups.Manifest) {
-	if about.Cluster != "" { // a gateway of release 0.4 tells neither that, nor its -consul-keys
-		i.query["was-shadowed"] = append([]string{""}, about.ConsulKeys...)
+	if !about.Time.IsZero() {
+		i.query.Set("made", about.Time.UTC().Format(time.RFC3339))
+		i.query["was-shadowed"] = about.ConsulKeys
 	}
 }
 
@@ -195,8 +198,8 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 			orShadowed = ""
 		}
 		i.err = errors.Join(i.err, fmt.Errorf("not stored, since ringkv doesn't own them: %s. They are Consul's, or "+
-			"their owner is unknown: see ringkv folders. Adopt their folder, or take it out of -consul-keys. Then %s, with "+
-			"-replace if these values shall win over Consul's. Or use consul kv import%s", i.consul, i.again, orShadowed))
+			"their owner is unknown: see ringkv folders. Adopt their folder, with -no-copy if Consul has only old copies, or "+
+			"take it out of -consul-keys. Then %s, with -replace if these values shall win over Consul's. Or use consul kv import%s", i.consul, i.again, orShadowed))
 	}
 	if i.oldCopies.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored: %s. Those values may be from a time when -consul-keys left the keys "+
@@ -224,6 +227,9 @@ type batch struct {
 func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
+	if i.query.Has("replace") {
+		warnIfBlindToLocks(ctx, i.gateway)
+	}
 	post := func(b batch) {
 		weight := int64(min(max(len(b.text), maxInflight/requestConcurrency), maxInflight))
 		if err := i.inflight.Acquire(ctx, weight); err != nil {
@@ -284,6 +290,12 @@ func (i *importer) post(ctx context.Context, b batch) {
 		}
 		return counts.Line > 1, err
 	})
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusRequestEntityTooLarge &&
+		f.Key == "" && len(b.lines) == 1 { // the gateway hasn't read it
+		rec, _ := keyfile.ParseLine(b.text) // AppendLine has written it
+		err = fmt.Errorf("%s: the value has %d bytes, which is too much for the gateway: raise its -max-value, or "+
+			"-max-inflight", printable(rec.Key), len(rec.Value))
+	}
 	if err != nil {
 		i.tally(client.Answer{Stored: last.StoredLater}, b.lines[0], err)
 	}

@@ -2,8 +2,12 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"flag"
 	"fmt"
+	"strings"
+
+	"ringkv/deploy/internal/client"
 )
 
 // This file has what the commands on many keys share to deal with locks. changeset.Spared is the rule.
@@ -33,4 +37,12 @@ func (k someKeys) String() string {
 		return printable(k.first)
 	}
 	return fmt.Sprintf("%d keys, such as %s", k.n, printable(k.first))
+}
+
+// warnIfBlindToLocks warns before a command replaces or deletes keys through a program of release 0.4.
+func warnIfBlindToLocks(ctx context.Context, gateway *client.Client) {
+	if strings.HasPrefix(statusOf(ctx, gateway).Version, "0.4.") {
+		hint("the gateway is too old to tell which keys are locks, so this ends any lock whose key it changes: upgrade " +
+			"the gateway, or stop the holders")
+	}
 }

@@ -22,6 +22,7 @@ type stepper struct {
 	dryRun  string
 	commits []string // the last one repeats
 	body    string   // of the last commit
+	version string
 }
 
 func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -32,6 +33,9 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 		for _, key := range []string{"app/a", "app/b"} {
 			_, _ = w.Write(keyfile.AppendLine(nil, record.Record{Key: key, Value: []byte("1"), Version: ago(5)}))
 		}
+		return w.Result(), nil
+	case r.URL.Path == "/status":
+		fmt.Fprintf(w, `{"version":%q}`, s.version)
 		return w.Result(), nil
 	case r.ContentLength == 0:
 		return s.fakeHistory.RoundTrip(r)

@@ -73,7 +73,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	for names, taken := range map[string]bool{`[]`: true, `["app/a"]`: false} {
 		inConsul = names
 		_, _, err := playOver(t, cluster(consuls, consuls), restoreCommand, dir)
-		if text := said(); err != nil || strings.Contains(string(restored), `"ringkv"`) != taken ||
+		if text := said(); (err == nil) != taken || strings.Contains(string(restored), `"ringkv"`) != taken ||
 			strings.Contains(text, "adopt -no-copy app/") == taken {
 			t.Errorf("with %s in Consul, restore writes %s, and says %q (%v)", names, restored, text, err)
 		}

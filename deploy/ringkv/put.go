@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 
+	"golang.org/x/text/unicode/norm"
+
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
@@ -75,6 +77,10 @@ func runPut(ctx context.Context, c call, query url.Values) error {
 	}
 	hint("stored %s in %s, through the gateway %s", count(len(value), "byte"), printable(c.arg()),
 		c.gateway)
+	// Whoever stores such a twin is warned by the gateway.
+	if twin := norm.NFD.String(c.arg()); twin != c.arg() && c.gateway.CheckExists(ctx, twin) == nil {
+		hint("another key looks the same, in Unicode's decomposed form (NFD): %+q", twin)
+	}
 	return nil
 }
 

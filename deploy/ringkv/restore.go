@@ -174,9 +174,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
-	if backup.About.Folders != nil && r.only == "" {
-		r.restoreOwners(ctx, backup.About.Folders)
-	}
+	ownersLost := backup.About.Folders != nil && r.only == "" && r.restoreOwners(ctx, backup.About.Folders)
 	records, done, err := backup.Records(ctx)
 	if err != nil {
 		return err
@@ -189,20 +187,26 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if backup.About.Folders != nil {
 		r.checkOwners(ctx, backup.About)
 	}
-	if err = i.report(ctx, r.out); err == nil && i.locked.n > 0 && i.locked.first == r.only {
-		return &settings.Exit{Status: 1} // that very key was asked for
+	if backup.About.Time.IsZero() && !backup.Foreign && i.counts.Stored > 0 {
+		hint("%s is of release 0.4, which also saved keys that had to end with their session, such as a leader's. Any of "+
+			"those is back for good: delete it", r.from.Name)
+	}
+	isLocked := i.locked.n > 0 && i.locked.first == r.only // that very key was asked for
+	if err = i.report(ctx, r.out); err == nil && (isLocked || ownersLost) {
+		return &settings.Exit{Status: 1}
 	}
 	return err
 }
 
 // restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own
-// table, or has never moved a folder. If it fails there, the keys are counted as skipped.
-func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) {
+// table, or has never moved a folder. If it fails there, the keys are counted as skipped. It reports whether
+// Consul's keys may now pass for those of an adopted folder.
+func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) (ownersLost bool) {
 	table := folderTable{Format: 1, Folders: folders}
 	present, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
 	if err != nil { // the token may be for one folder
 		hint("can't restore which folders were adopted: get %s: %v", record.FoldersKey, err)
-		return
+		return false
 	}
 	here, then := present.owners(), table.owners()
 	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
@@ -228,6 +232,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 			hint("%s was ringkv's in the backup, and has been released to Consul. To restore it, run ringkv adopt %s, "+
 				"and restore again", name, arg)
 		} else {
+			ownersLost = true
 			hint("%s was ringkv's in the backup, and stays Consul's, which may have keys there. If those are only old "+
 				"copies, run ringkv adopt -no-copy %s, and restore again", name, arg)
 		}
@@ -237,6 +242,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 	if f, failed := errors.AsType[*client.Failure](err); err != nil && (!failed || f.Status != http.StatusNotFound) {
 		hint("can't restore which folders were adopted: %v", err)
 	}
+	return ownersLost
 }
 
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.

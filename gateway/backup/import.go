@@ -40,8 +40,9 @@ const (
 // encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
-	b := batch{server: s, origin: parseOrigin(query)}
-	err := cmp.Or(httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
+	b := batch{server: s}
+	err := cmp.Or(b.origin.parse(query),
+		httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
 		httpapi.ParseFlag(query, "skip-consul", &b.skipConsul), httpapi.ParseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {
 		return err

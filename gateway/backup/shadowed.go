@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"context"
 	"net/url"
-	"slices"
+	"time"
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
@@ -16,21 +16,24 @@ import (
 // This file keeps an import from turning a shadowed value into the one that clients see: see httpapi.Owners. With the
 // parameter include-shadowed, all lines are stored as /kv/ would.
 //
-//	the value was      the key is shadowed now    it isn't
-//	shadowed           stored                     refused
-//	perhaps shadowed   refused                    stored with a warning if the key is new, else refused
-//	not shadowed       refused                    stored
+//	the file is                                 the line
+//	a backup in which the key was shadowed      is refused, unless the key still is
+//	from before the key has left -consul-keys   creates the key, with a warning, but replaces no value
 
-// An origin is what a client knows of its file.
+// An origin is what a client knows of its file, as from a backup's manifest.
 type origin struct {
-	isKnown  bool
-	shadowed consulproxy.Keys // the entries of -consul-keys when the file was made
+	made     time.Time        // zero if it is unknown
+	shadowed consulproxy.Keys // the entries of -consul-keys at that time
 }
 
-// parseOrigin reads the parameter was-shadowed. An empty one says that there was no entry.
-func parseOrigin(query url.Values) origin {
-	entries, isKnown := query["was-shadowed"]
-	return origin{isKnown, slices.DeleteFunc(entries, func(entry string) bool { return entry == "" })}
+func (o *origin) parse(query url.Values) (err error) {
+	if o.shadowed = query["was-shadowed"]; o.shadowed.Check() != nil {
+		return httpapi.BadRequest.WithDetail("was-shadowed is an entry of -consul-keys, such as locks/")
+	}
+	if query.Has("made") && o.made.UnmarshalText([]byte(query.Get("made"))) != nil {
+		return httpapi.BadRequest.WithDetail("made is a time such as 2026-12-24T14:05:00Z")
+	}
+	return nil
 }
 
 var (
@@ -53,9 +56,13 @@ func (b *batch) isOldCopy(key string) bool {
 	return !b.includeShadowed && b.origin.shadowed.Has(key) && !b.inConsul(key) && !b.router.Shadows(key)
 }
 
-// mayBeOldCopy is isOldCopy for a file of unknown origin. It goes by the version in the line, which only exports have.
+// mayBeOldCopy reports whether a line may be from before its key has left -consul-keys. Without the file's time it goes by
+// the line's version, which only exports have.
 func (b *batch) mayBeOldCopy(key string, written record.Version) bool {
-	return !b.includeShadowed && !b.origin.isKnown && !written.IsZero() && b.router.WasShadowed(key, written.Time())
+	if b.includeShadowed || b.origin.made.IsZero() && written.IsZero() {
+		return false
+	}
+	return b.router.WasShadowed(key, cmp.Or(b.origin.made, written.Time()))
 }
 
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.
@@ -70,7 +77,7 @@ func (b *batch) refuseOldCopy(ctx context.Context, key string) (lineResult, erro
 // writeDoubtful stores a value that may be an old copy, unless that would replace another.
 func (b *batch) writeDoubtful(ctx context.Context, rec record.Record) (lineResult, error) {
 	result, err := b.create(ctx, rec)
-	if err == nil && result == stored {
+	if err == nil && result == stored && !b.router.Shadows(rec.Key) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.doubtful = min(cmp.Or(b.doubtful, rec.Key), rec.Key)

@@ -173,7 +173,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 			return page, clientError(err)
 		}
 		for i, l := range lines {
-			if l.Deleted || s.router.WasShadowed(l.Key, at.Time()) {
+			if l.Deleted || s.router.Shadows(l.Key) || s.router.WasShadowed(l.Key, at.Time()) {
 				continue
 			}
 			size += sizeOf(lines[i : i+1])

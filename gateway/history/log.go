@@ -273,7 +273,8 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	}
 	if c.router.Shadows(l.Key) {
 		b = append(b, `,"shadowed":true`...)
-	} else if c.router.WasShadowed(l.Key, c.From.Time()) {
+	}
+	if c.router.WasShadowed(l.Key, c.From.Time()) {
 		b = append(b, `,"was_shadowed":true`...)
 	}
 	if by := c.names.JSON(v.Writer); by != "" && c.hasAuthor(l, what) {

@@ -24,10 +24,10 @@ type Owners interface {
 // Shadows reports whether -consul-keys leaves a name to Consul.
 func (r *Router) Shadows(key string) bool { return r.Owners != nil && r.Owners.IsPinned(key) }
 
-// WasShadowed reports whether a key isn't shadowed, but may have been at a time. Nobody knows when release 0.4 got an
-// entry of -consul-keys, so that is any time before the entry's end.
+// WasShadowed reports whether a key may have been shadowed at a time, and has left -consul-keys since, if only for a
+// while. Nobody knows when release 0.4 got an entry of that flag, so that is any time before the entry's end.
 func (r *Router) WasShadowed(key string, at time.Time) bool {
-	return r.Owners != nil && at.Before(r.Owners.PinnedUntil(key, false)) && !r.Shadows(key)
+	return r.Owners != nil && at.Before(r.Owners.PinnedUntil(key, false))
 }
 
 // WarnIfShadowed tells a client that a response is about a shadowed key. Call it before WarnOfName, whose warning

@@ -72,9 +72,15 @@ func TestShadowedKeys(t *testing.T) {
 	m.run(t, "import -replace -gateway "+m.Address(t, "n1")+" "+file, 0, "1 keys stored", shadowed)
 	expectKey(t, m.keysAt(t, "g1"), "locks/b", "")
 
-	write("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"locks//odd"}}]`)
+	write("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"locks//odd","Value":"b2RkIHZhbHVl"}}]`)
+	m.run(t, "get locks//odd", 0, "odd value")
 	m.run(t, "rm locks//odd", 0, "deleted")
 	m.run(t, "rm locks//odd", 1, "no key")
+	m.run(t, "get locks//odd", 1, "no key")
+	now := time.Now().Format(time.RFC3339Nano)
+	if r := m.client.Do(t.Context(), "GET", gateway, "/at/"+now+"/v1/kv/?keys", nil); !strings.Contains(r.Text, `["app/a"]`) {
+		t.Errorf("the list of a time under the flag is %v", r)
+	}
 
 	m.leaveTheFlag(t, place, large)
 }
@@ -130,6 +136,17 @@ func (m migration) leaveTheFlag(t *testing.T, place, old string) {
 		putKey(t, kv, "locks/a", "live")
 		m.run(t, line, 0)
 		expectKey(t, kv, "locks/a", old)
+	}
+
+	// The entry comes back for a while, as by a gateway with an old configuration.
+	putKey(t, kv, "locks/a", "live")
+	m.Stop(t, "g1")
+	m.Start(t, "g1", "RINGKV_CONSUL_KEYS=locks/")
+	m.WaitWhole(t)
+	m.run(t, "restore -replace "+place, 1, "not stored: locks/a")
+	m.run(t, "undo -yes -all -to "+before, 1, "Consul may have had it")
+	if r := m.client.Do(t.Context(), "GET", m.Address(t, "g1"), "/kv/locks/a?raw", nil); r.Text != "live" {
+		t.Errorf("/kv/locks/a is %.100v", r)
 	}
 }
 

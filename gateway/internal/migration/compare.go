@@ -92,7 +92,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 	if v.To == inConsul {
 		if theirs != nil && !same {
 			res.note(v.layout, theirs)
-			if err := v.checkLeftBehind(theirs); err != nil {
+			if err := v.checkLeftBehind(theirs, ours); err != nil {
 				return nil, err
 			}
 		}

@@ -94,17 +94,26 @@ func (v *mover) planWithoutCopy(ctx context.Context) (result, error) {
 	return res, nil
 }
 
-// checkLeftBehind refuses a release that would replace or delete a value which an adoption without a copy has hidden.
-func (v *mover) checkLeftBehind(theirs *consul.KVPair) error {
+// checkLeftBehind refuses a release that would replace or delete a value which an adoption without a copy has hidden,
+// or the end of a pin. ours may be nil.
+func (v *mover) checkLeftBehind(theirs *consul.KVPair, ours *record.Record) error {
 	_, entry, _ := v.layout.owners.of(theirs.Key)
 	written := theirs.ModifyIndex
 	if theirs.Session == "" && theirs.LockIndex > 0 { // the end of a session has raised that, and kept the value
 		written = theirs.CreateIndex
 	}
-	if !entry.NoCopy || v.replaces || written > entry.ConsulIndex {
+	cause := "adopt -no-copy"
+	switch {
+	case v.replaces:
+		return nil
+	case entry.NoCopy && written <= entry.ConsulIndex:
+	case v.seen.Load().leftInConsul(theirs.Key, v.Folders) &&
+		(ours == nil || ours.Known().Moment().Before(v.PinnedUntil(theirs.Key, false))):
+		cause = "an earlier entry of -consul-keys"
+	default:
 		return nil
 	}
-	return refuseKey("adopt -no-copy has left %s in Consul, and its value would be lost: copy it into ringkv if you need "+
+	return refuseKey(cause+" has left %s in Consul, and its value would be lost: copy it into ringkv if you need "+
 		"it, or add -replace to drop it", theirs.Key)
 }
 

@@ -1,0 +1,65 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestCommandsWarnOfWhatRelease04DoesNotSayOfLocks(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "a", []byte("1"))
+	backup, said := filepath.Join(t.TempDir(), lastGood), hints(t)
+	writeFile(t, backup, backupOf04(1))
+	for version, isOld := range map[string]bool{"0.4.0": true, "0.5.0": false} {
+		_, _, err := playOver(t, &stepper{commits: []string{"200"}, version: version}, applyCommand, "-yes", "-delete", ".", "app")
+		if text := said(); err != nil || strings.Contains(text, "ends any lock") != isOld {
+			t.Errorf("through %s, apply says %q (%v)", version, text, err)
+		}
+		for stored, replace := range []string{"-replace=false", "-replace"} {
+			_, _, err = play(t, restoreCommand, []string{replace, backup}, func(*http.Request, string) (int, io.Reader) {
+				return 200, strings.NewReader(fmt.Sprintf(`{"version":%q,"stored":%d}`, version, stored))
+			})
+			if text := said(); err != nil || strings.Contains(text, "ends any lock") != (isOld && stored > 0) ||
+				strings.Contains(text, "back for good") != (stored > 0) {
+				t.Errorf("through %s, restore %s says %q (%v)", version, replace, text, err)
+			}
+		}
+	}
+}
+
+func TestPutNamesADecomposedTwin(t *testing.T) {
+	for _, exists := range []bool{true, false} {
+		said := hints(t)
+		_, _, err := play(t, putCommand, []string{"caf\u00e9", "1"}, func(r *http.Request, _ string) (int, io.Reader) {
+			if r.URL.Path == "/v1/kv/cafe\u0301" && !exists {
+				return 404, strings.NewReader("")
+			}
+			return 200, strings.NewReader("true")
+		})
+		if text := said(); err != nil || strings.Contains(text, "looks the same") != exists {
+			t.Errorf("put says %q (%v)", text, err)
+		}
+	}
+}
+
+func TestImportNamesWhatIsTooLong(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "keys")
+	for text, want := range map[string]string{
+		line(1) + `{"key":"` + strings.Repeat("k", 1025) + `","value":""}`: "line 2: a key has at most 1024 bytes. Nothing was stored",
+		`{"key":"large","value":"---"}`:                                    "line 1: large: the value has 3 bytes",
+	} {
+		writeFile(t, file, []byte(text))
+		_, _, err := play(t, importCommand, []string{file}, func(*http.Request, string) (int, io.Reader) {
+			return 413, strings.NewReader(`{"error":"value_too_large","detail":"send fewer lines","outcome":"none"}`)
+		})
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("import fails with %v, want %q", err, want)
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package migration
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"ringkv/gateway/consulproxy"
+)
+
+func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
+	first := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	second, third := first.Add(time.Hour), first.Add(2*time.Hour)
+	var lost, recalled table
+	lost.endPins(consulproxy.Keys{"locks/", "again/"}, first)
+	lost.endPins(consulproxy.Keys{"*/.lock"}, second)
+	lost.endPins(consulproxy.Keys{"again/"}, third)
+	recalled.takePinsOf(&lost)
+	m := new(Migration)
+	m.seen.Store(&recalled)
+	for _, c := range []struct {
+		name     string
+		isPrefix bool
+		want     time.Time
+	}{
+		{"locks/a", false, first}, {"locks/.lock", false, second}, {"again/a", false, third},
+		{"app/a", false, time.Time{}}, {"again", false, time.Time{}},
+		{"app/", true, second}, {"again", true, third},
+	} {
+		if got := m.PinnedUntil(c.name, c.isPrefix); !got.Equal(c.want) {
+			t.Errorf("PinnedUntil(%q, %t) = %v, want %v", c.name, c.isPrefix, got, c.want)
+		}
+	}
+}
+
+func TestAReleaseDropsWhatAPinHasLeftInConsulOnlyIfItIsTold(t *testing.T) {
+	for _, key := range []string{"app/a", "app/a-new"} { // ringkv has an old copy, or nothing
+		inWorld(t, func(w *world) {
+			w.inConsul("old", "app/a")
+			g := w.gateway("*")
+			g.ok(adoptApp)
+			g.stop()
+			time.Sleep(time.Minute)
+			w.pins = []string{"app/a"}
+			w.lazyGateway("*").withPinsEntered()
+			w.inConsul("live", key)
+			w.pins = nil
+			g = w.gateway("*")
+			g.want(releaseApp, http.StatusConflict, key, "-consul-keys", "-replace")
+			if got := string(w.consul.pairs[key].Value); got != "live" {
+				t.Errorf("after the refusal, Consul has %q", got)
+			}
+			g.ok(releaseApp + "&replace&plan")
+			time.Sleep(time.Minute)
+			g.ok("PUT /v1/kv/" + key + " newer")
+			g.ok(releaseApp)
+		})
+	}
+}
+
+func TestAReleaseProtectsWhatAPinHasKeptOutOfTheAdoption(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("only copy", "app/a", "app/pinned")
+		w.pins = []string{"app/pinned"}
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		g.stop()
+		w.pins = nil
+		w.gateway("*").want(releaseApp, http.StatusConflict, "app/pinned", "-replace")
+	})
+}
