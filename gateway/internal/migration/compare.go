@@ -77,6 +77,7 @@ func (v *mover) pass(ctx context.Context, write func(context.Context, []record.R
 			return result{}, err
 		}
 	}
+	v.hasCompared = true
 	if err = cmp.Or(flush(), v.checkOthersPins()); err == nil && (write == nil || v.isLast) {
 		err = cmp.Or(v.checkLocksLeftInRingkv(ctx), v.checkDelays(ctx, slices.Sorted(maps.Keys(v.mayBeDelayed))))
 	}
@@ -92,7 +93,7 @@ func (v *mover) changeFor(ctx context.Context, theirs *consul.KVPair, ours *reco
 	if v.To == inConsul {
 		if theirs != nil && !same {
 			res.note(v.layout, theirs)
-			if err := v.checkLeftBehind(theirs, ours); err != nil {
+			if err := v.checkLeftBehind(theirs); err != nil {
 				return nil, err
 			}
 		}

@@ -40,7 +40,6 @@ func TestAReleaseDropsWhatAPinHasLeftInConsulOnlyIfItIsTold(t *testing.T) {
 			g := w.gateway("*")
 			g.ok(adoptApp)
 			g.stop()
-			time.Sleep(time.Minute)
 			w.pins = []string{"app/a"}
 			w.lazyGateway("*").withPinsEntered()
 			w.inConsul("live", key)
@@ -51,9 +50,16 @@ func TestAReleaseDropsWhatAPinHasLeftInConsulOnlyIfItIsTold(t *testing.T) {
 				t.Errorf("after the refusal, Consul has %q", got)
 			}
 			g.ok(releaseApp + "&replace&plan")
-			time.Sleep(time.Minute)
-			g.ok("PUT /v1/kv/" + key + " newer")
-			g.ok(releaseApp)
+			g.ok("PUT /v1/kv/" + key + " restored") // a new version doesn't say that it has Consul's value
+			g.want(releaseApp, http.StatusConflict, key)
+
+			g.ok("PUT /v1/kv/" + key + " live")
+			g.ok("PUT /v1/kv/app/a-busy 1")
+			drain := g.beforeStep(drainStep)
+			move := g.startUntil(drain, releaseApp)
+			g.ok("PUT /v1/kv/app/a-busy 2")
+			drain.resume()
+			move.want(http.StatusOK)
 		})
 	}
 }

@@ -41,7 +41,7 @@ type mover struct {
 	noCopy    bool // the operator says who owns the folder, and no key is copied
 	isEmpty   bool // see findEmpty
 	splits    bool // the operator lets the move part keys that are tied to each other
-	replaces  bool // the operator lets the move replace strays, or what an adoption without a copy has left in Consul
+	replaces  bool // the operator lets the move replace strays, or what was left behind in Consul
 	endsLocks bool // the operator lets an adoption without a copy leave held locks behind
 
 	obstacles *obstacles // nil unless this is a plan, which goes on after one
@@ -55,6 +55,7 @@ type mover struct {
 	noted   moverNote // the value of that write of MoverKey
 	hasNote bool      // the last write of MoverKey has succeeded
 
+	hasCompared  bool      // a pass has seen all keys
 	unprotected  string    // see result
 	largestValue int       // the size of the largest value that Consul is known to take
 	consulIndex  uint64    // the highest index of the lists of the last pass

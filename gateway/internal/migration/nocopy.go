@@ -95,8 +95,8 @@ func (v *mover) planWithoutCopy(ctx context.Context) (result, error) {
 }
 
 // checkLeftBehind refuses a release that would replace or delete a value which an adoption without a copy has hidden,
-// or the end of a pin. ours may be nil.
-func (v *mover) checkLeftBehind(theirs *consul.KVPair, ours *record.Record) error {
+// or the end of a pin.
+func (v *mover) checkLeftBehind(theirs *consul.KVPair) error {
 	_, entry, _ := v.layout.owners.of(theirs.Key)
 	written := theirs.ModifyIndex
 	if theirs.Session == "" && theirs.LockIndex > 0 { // the end of a session has raised that, and kept the value
@@ -107,8 +107,7 @@ func (v *mover) checkLeftBehind(theirs *consul.KVPair, ours *record.Record) erro
 	case v.replaces:
 		return nil
 	case entry.NoCopy && written <= entry.ConsulIndex:
-	case v.seen.Load().leftInConsul(theirs.Key, v.Folders) &&
-		(ours == nil || ours.Known().Moment().Before(v.PinnedUntil(theirs.Key, false))):
+	case !v.hasCompared && v.seen.Load().leftInConsul(theirs.Key, v.Folders): // later passes find this mover's copies
 		cause = "an earlier entry of -consul-keys"
 	default:
 		return nil
