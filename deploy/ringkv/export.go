@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 
 	"github.com/schollz/progressbar/v3"
@@ -71,8 +72,12 @@ func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
 	var remarks exportRemarks
 	readTable := sync.OnceFunc(func() {
-		if c.gateway.LeftOut() != "" { // that is named in any case, also if the token may not read the table
-			remarks.table, _ = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		var err error
+		if c.gateway.LeftOut() != "" {
+			remarks.table, err = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		}
+		if err != nil { // the token may be for one folder
+			remarks.table.Pins = slices.DeleteFunc(c.gateway.LeftOutNames(), func(name string) bool { return name == "*" })
 		}
 	})
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),

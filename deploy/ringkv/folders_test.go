@@ -142,13 +142,15 @@ func TestFolders(t *testing.T) {
 }
 
 func TestRmReachesAnOddNameInConsul(t *testing.T) {
-	for status, want := range map[int]string{200: "<nil>", 409: "no such key in Consul"} {
+	for status, want := range map[int]string{200: "<nil>", 409: "may not delete it in Consul"} {
 		sent := ""
 		_, _, err := play(t, rmCommand, []string{"m//a"}, func(r *http.Request, body string) (int, io.Reader) {
 			if r.URL.Path != "/v1/txn" {
 				return 501, strings.NewReader(`{"error":"not_supported","outcome":"none","detail":"still in Consul"}`)
 			}
-			sent = body
+			if sent = body; !strings.Contains(body, "delete") {
+				return 200, strings.NewReader(`{"Results":[{"KV":{}}]}`)
+			}
 			return status, strings.NewReader(`{"Results":null}`)
 		})
 		if !strings.Contains(fmt.Sprint(err), want) || !strings.Contains(sent, `"Verb":"delete","Key":"m//a"`) {

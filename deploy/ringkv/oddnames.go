@@ -48,12 +48,10 @@ func (c call) getByTransaction(ctx context.Context) ([]byte, error) {
 	return answer.Results[0].KV.Value, nil
 }
 
-var errNotInConsul = errors.New("there is no such key in Consul, or the token may not delete it")
-
 func (c call) deleteByTransaction(ctx context.Context) error {
 	err := c.gateway.Write(ctx, c.transaction(api.KVGet, api.KVDelete))
 	if isRolledBack(err) {
-		return errNotInConsul
+		return errors.New("the token may not delete it in Consul, or somebody else just has")
 	}
 	return err
 }

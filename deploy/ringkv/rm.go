@@ -32,14 +32,16 @@ func runRm(ctx context.Context, c call) error {
 	switch {
 	case err != nil:
 	case c.needsTransaction(ctx, found):
-		err = c.deleteByTransaction(ctx)
+		if _, err = c.getByTransaction(ctx); err == nil {
+			err = c.deleteByTransaction(ctx)
+		}
 	case found == nil:
 		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyRoute(c.arg()),
 			Key: c.arg()})
 	default:
 		err = found
 	}
-	if errors.Is(err, client.ErrNoKey) || errors.Is(err, errNotInConsul) && errors.Is(found, client.ErrNoKey) {
+	if errors.Is(err, client.ErrNoKey) {
 		return c.explainNoKey(ctx)
 	}
 	if err != nil {

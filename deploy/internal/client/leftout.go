@@ -22,10 +22,13 @@ func (c *Client) ForgetLeftOut() { c.leftOut.Store(nil) }
 
 // LeftOut names the folders that a response has left out because Consul has them, as printable text. It is empty if
 // there are none.
-func (c *Client) LeftOut() string {
+func (c *Client) LeftOut() string { return NameFolders(c.LeftOutNames()) }
+
+// LeftOutNames returns the prefixes and suffixes that LeftOut describes.
+func (c *Client) LeftOutNames() []string {
 	list := c.leftOut.Load()
 	if list == nil {
-		return ""
+		return nil
 	}
 	names := strings.Split(*list, ",")
 	for i, name := range names {
@@ -33,7 +36,7 @@ func (c *Client) LeftOut() string {
 			names[i] = decoded
 		}
 	}
-	return NameFolders(names)
+	return names
 }
 
 // NameFolders returns the entries of such a list as printable text. It overwrites them.
