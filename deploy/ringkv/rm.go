@@ -23,23 +23,23 @@ unknown: the message says which. ringkv undo restores a deleted key.`,
 
 func runRm(ctx context.Context, c call) error {
 	// Consul's API doesn't say whether a DELETE has found a key, so a typo would be a success.
-	found := c.gateway.CheckExists(ctx, c.arg())
+	readErr := c.gateway.CheckExists(ctx, c.arg())
 	var err error
 	// A folder may also be a key, as Consul's UI creates it. To delete only that isn't what is meant.
-	if errors.Is(found, client.ErrNoKey) || found == nil && strings.HasSuffix(c.arg(), "/") {
+	if errors.Is(readErr, client.ErrNoKey) || readErr == nil && strings.HasSuffix(c.arg(), "/") {
 		err = c.refuseFolder(ctx)
 	}
 	switch {
 	case err != nil:
-	case c.needsTransaction(ctx, found):
+	case c.needsTransaction(ctx, readErr):
 		if _, err = c.getByTransaction(ctx); err == nil {
 			err = c.deleteByTransaction(ctx)
 		}
-	case found == nil:
+	case readErr == nil:
 		err = c.gateway.Write(ctx, client.Request{Method: http.MethodDelete, Path: client.KeyRoute(c.arg()),
 			Key: c.arg()})
 	default:
-		err = found
+		err = readErr
 	}
 	if errors.Is(err, client.ErrNoKey) {
 		return c.explainNoKey(ctx)

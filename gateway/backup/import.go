@@ -61,6 +61,9 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
+	if err := s.router.AwaitOwners(r.Context()); err != nil {
+		return err
+	}
 	if err := s.importing.Acquire(r.Context(), 1); err != nil {
 		return err
 	}

@@ -62,7 +62,11 @@ func (b *batch) mayBeOldCopy(key string, written record.Version) bool {
 	if b.includeShadowed || b.origin.made.IsZero() && written.IsZero() {
 		return false
 	}
-	return b.router.WasShadowed(key, cmp.Or(b.origin.made, written.Time()))
+	at := cmp.Or(b.origin.made, written.Time())
+	if at.After(b.router.Now().Add(time.Minute)) { // a wrong clock has dated it, so it may be from any time
+		at = time.Time{}
+	}
+	return b.router.WasShadowed(key, at)
 }
 
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.

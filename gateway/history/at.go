@@ -101,6 +101,9 @@ func (s *pointInTimeStore) timeFor(ctx context.Context, key string) (record.Vers
 		return record.Version{}, err
 	}
 	at, err := requestTime(ctx)
+	if err == nil {
+		err = s.router.AwaitOwners(ctx)
+	}
 	if err == nil && s.router.WasShadowed(key, at.Time()) {
 		err = httpapi.NotSupported.WithDetail(wasShadowed + ". /at/TIME/kv/ and ringkv log show what ringkv had under its name")
 	}

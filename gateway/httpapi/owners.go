@@ -15,10 +15,20 @@ import (
 type Owners interface {
 	// InConsul returns what Consul has of the keys with a prefix: by -from-consul, and by -consul-keys.
 	InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error)
+	// Await returns once the methods below know the cluster's state. Just after a start, they don't.
+	Await(ctx context.Context) error
 	// IsPinned reports whether some gateway has key in -consul-keys.
 	IsPinned(key string) bool
 	// PinnedUntil returns when a key, or any with a prefix, has last left -consul-keys. It is zero if none has.
 	PinnedUntil(name string, isPrefix bool) time.Time
+}
+
+// AwaitOwners must precede Shadows and WasShadowed in a request that hasn't read or written a key yet.
+func (r *Router) AwaitOwners(ctx context.Context) error {
+	if r.Owners == nil {
+		return nil
+	}
+	return r.Owners.Await(ctx)
 }
 
 // Shadows reports whether -consul-keys leaves a name to Consul.

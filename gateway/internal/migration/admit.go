@@ -31,6 +31,9 @@ func (m *Migration) idle() bool {
 // admit is the first call for each request.
 func (m *Migration) admit(ctx context.Context) error { return m.admitFor(ctx, consistent) }
 
+// Await implements httpapi.Owners.
+func (m *Migration) Await(ctx context.Context) error { return m.admit(ctx) }
+
 // admitFor is admit for a request that may be a stale read. That must not need other nodes, or Consul.
 func (m *Migration) admitFor(ctx context.Context, opt coordinator.ReadOptions) error {
 	err := m.awaitStart(ctx)

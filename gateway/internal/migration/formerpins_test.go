@@ -2,10 +2,14 @@ package migration
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/keyname"
+	"ringkv/gateway/record"
 )
 
 func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
@@ -73,5 +77,49 @@ func TestAReleaseProtectsWhatAPinHasKeptOutOfTheAdoption(t *testing.T) {
 		g.stop()
 		w.pins = nil
 		w.gateway("*").want(releaseApp, http.StatusConflict, "app/pinned", "-replace")
+	})
+}
+
+func TestTheFirstRequestAfterARestartKnowsOfEndedPins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("live", "locks/a")
+		then := time.Now()
+		export := keyfile.AppendLine(nil, record.Record{Key: "locks/a", Value: []byte("old"), Version: record.At(then)})
+		time.Sleep(time.Minute)
+		w.pins = []string{"locks/"}
+		w.lazyGateway("").withPinsEntered()
+		w.pins = nil
+		g := w.gateway("app/")
+		for _, line := range []string{"POST /import?replace " + string(export),
+			"GET /at/" + then.UTC().Format(time.RFC3339) + "/v1/kv/locks/a"} {
+			w.lazyGateway("app/").want(line, http.StatusNotImplemented, "-consul-keys")
+		}
+		g.wantValue("locks/a", "live")
+	})
+}
+
+func TestAnOldCopyThatIsDatedAheadReplacesNoValue(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inRingkv("live", "locks/a")
+		w.lazyGateway("").withPinsEntered()
+		w.pins = nil
+		g := w.gateway("")
+		for ahead, status := range map[time.Duration]int{time.Hour: http.StatusNotImplemented, 0: http.StatusOK} {
+			time.Sleep(time.Minute)
+			rec := record.Record{Key: "locks/a", Value: []byte(ahead.String()), Version: record.At(time.Now().Add(ahead))}
+			g.want("POST /import?replace "+string(keyfile.AppendLine(nil, rec)), status)
+		}
+	})
+}
+
+func TestWritesOfAShadowedKeyGetAWarning(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = []string{"locks/"}
+		g := w.gateway("")
+		for _, line := range []string{"PUT /kv/locks/a 1", "DELETE /kv/locks/a"} {
+			if got := g.ok(line).Header().Get(keyname.WarningHeader); !strings.Contains(got, "-consul-keys") {
+				t.Errorf("%s has the warning %q", line, got)
+			}
+		}
 	})
 }
