@@ -35,6 +35,8 @@ type folderTable struct {
 	// Enforced are the folders whose entries all programs obey.
 	Enforced []string `json:"enforced,omitempty"`
 	Pins     []string `json:"consul_keys,omitempty"`
+	// PinsUntil has the entries that have left -consul-keys.
+	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`
 }
 
 // isPinned is consulproxy.Keys.Has, whose package would link the HTTP server.
@@ -106,4 +108,17 @@ type gatewayStatus struct {
 func statusOf(ctx context.Context, gateway *client.Client) (status gatewayStatus) {
 	_, _ = gateway.FetchJSON(ctx, client.Request{Path: "/status"}, &status)
 	return status
+}
+
+// checkGuardsOldCopies refuses a gateway of release 0.4 once an entry has left -consul-keys. It would let old copies
+// replace the values.
+func checkGuardsOldCopies(ctx context.Context, gateway *client.Client) error {
+	if !strings.HasPrefix(statusOf(ctx, gateway).Version, "0.4.") {
+		return nil
+	}
+	if table, _ := readOwnKey[folderTable](ctx, gateway, record.FoldersKey); len(table.PinsUntil) == 0 { // or the token may not know
+		return nil
+	}
+	return errors.New("keys have left -consul-keys, and this gateway is too old to tell their old copies from their " +
+		"values: name a newer one with -gateway, or add -include-shadowed")
 }

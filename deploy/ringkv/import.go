@@ -227,6 +227,12 @@ type batch struct {
 func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
+	if i.query.Has("replace") && !i.query.Has("include-shadowed") {
+		if err := checkGuardsOldCopies(ctx, i.gateway); err != nil {
+			i.tally(client.Answer{}, 1, err)
+			return
+		}
+	}
 	if i.query.Has("replace") {
 		warnIfBlindToLocks(ctx, i.gateway)
 	}

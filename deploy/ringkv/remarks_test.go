@@ -89,3 +89,18 @@ func TestExportWarnsOfShadowedKeysWithATokenForOneFolder(t *testing.T) {
 		}
 	}
 }
+
+func TestRelease04ReplacesNoKeyOnceAnEntryHasLeftConsulKeys(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "keys")
+	writeFile(t, file, []byte(line(1)))
+	for flag, stores := range map[string]bool{"-include-shadowed": true, "-include-shadowed=false": false} {
+		stored := false
+		_, _, err := play(t, importCommand, []string{"-replace", flag, file}, func(r *http.Request, _ string) (int, io.Reader) {
+			stored = stored || r.URL.Path == "/import"
+			return 200, strings.NewReader(`{"version":"0.4.0","consul_keys_until":{"locks/":"2000-01-01T00:00:00Z"}}`)
+		})
+		if stored != stores || (err == nil) != stores {
+			t.Errorf("with %s, import has stored: %t (%v)", flag, stored, err)
+		}
+	}
+}

@@ -88,6 +88,9 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	u.writeKey = u.restoreKey
 	defer u.steps.Close()
 	err := u.prepare(ctx, keyByKey)
+	if err == nil && u.todo > 0 && !u.includeShadowed {
+		err = checkGuardsOldCopies(ctx, u.gateway)
+	}
 	if err == nil {
 		err = u.confirm(ctx, ask)
 	}
