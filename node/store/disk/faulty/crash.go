@@ -24,12 +24,13 @@ const (
 const sector = 512
 
 // Clone returns an independent copy of the disk, as it is for the next process if this one is
-// killed now. The system's cache is there, and with it everything that was written. Faults are not
-// copied.
+// killed now. The system's cache is there, and with it everything that was written. The capacity is
+// copied, and faults are not.
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := New()
+	c.size, c.occupied = d.size, d.occupied
 	copies := map[*inode]*inode{}
 	copyOf := func(i *inode) *inode {
 		if i == nil {

@@ -1,8 +1,8 @@
 // Package faulty does fault injection for tests, with a disk in memory. Any call fails if a test
 // says so. If its power is cut, the disk forgets what wasn't synced. A test can copy it at any
-// moment, to see what a crash there would leave.
+// moment, to see what a crash there would leave. It can have a capacity, and run full.
 //
-// Start reading at Before, Clone and PowerCut.
+// Start reading at Before, Clone, PowerCut and Resize.
 package faulty
 
 import (
@@ -50,6 +50,10 @@ type Disk struct {
 	pending []dirChange       // changes of names since the last SyncDir
 	count   int
 	before  func(Op) error
+
+	size     int64          // see Resize
+	occupied int64          // see Occupy
+	handles  map[*inode]int // open files, which take space even without a name
 }
 
 // An inode is a file's content apart from its name.
@@ -74,7 +78,7 @@ type dirChange struct {
 
 // New returns an empty disk.
 func New() *Disk {
-	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}}
+	return &Disk{names: map[string]*inode{}, durable: map[string]*inode{}, handles: map[*inode]int{}}
 }
 
 // Before sets a function that is called before each operation. If it returns an error, the
@@ -123,6 +127,7 @@ func (d *Disk) Create(name string) (disk.File, error) {
 	defer d.mu.Unlock()
 	ino := &inode{}
 	d.changeLocked(dirChange{to: name, ino: ino})
+	d.handles[ino]++
 	return &file{d: d, name: name, ino: ino}, nil
 }
 
@@ -137,6 +142,7 @@ func (d *Disk) Open(name string) (disk.File, error) {
 	if ino == nil {
 		return nil, fmt.Errorf("open %s: %w", name, fs.ErrNotExist)
 	}
+	d.handles[ino]++
 	return &file{d: d, name: name, ino: ino}, nil
 }
 

@@ -44,20 +44,28 @@ func (f *file) ReadAt(p []byte, off int64) (n int, err error) {
 }
 
 func (f *file) WriteAt(p []byte, off int64) (n int, err error) {
+	var full error
 	err = f.do(Op{Kind: "write", Len: len(p)}, func(pass int, _ error) {
 		if n = pass; n > 0 {
+			var end int64
+			end, full = f.growLocked(off + int64(n))
+			n = int(max(end-off, 0))
+		}
+		if n > 0 {
 			f.ino.change(change{off, bytes.Clone(p[:n])})
 		}
 	})
-	return n, err
+	return n, cmp.Or(err, full)
 }
 
 func (f *file) Truncate(size int64) error {
-	return f.do(Op{Kind: "truncate"}, func(_ int, fault error) {
-		if fault == nil {
+	var full error
+	err := f.do(Op{Kind: "truncate"}, func(_ int, fault error) {
+		if _, full = f.growLocked(size); fault == nil && full == nil {
 			f.ino.change(change{off: size})
 		}
 	})
+	return cmp.Or(err, full)
 }
 
 // Sync drops what is pending if it fails, as Linux does. The pages stay readable and count as
@@ -85,6 +93,9 @@ func (f *file) Close() error {
 		return fmt.Errorf("%s: %w", f.name, fs.ErrClosed)
 	}
 	f.closed = true
+	if f.d.handles[f.ino]--; f.d.handles[f.ino] == 0 {
+		delete(f.d.handles, f.ino)
+	}
 	return nil
 }
 
