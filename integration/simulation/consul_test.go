@@ -38,7 +38,7 @@ type consul struct {
 // A catalog is what Consul holds at one moment. It is immutable.
 type catalog struct {
 	index      uint64
-	services   map[string]membership.Entry // by id of the node
+	services   map[string]membership.Entry // by id of the node, or cloneEntry
 	servicesAt uint64                      // index of the last change to them
 	value      []byte                      // of the placement's key
 	modified   uint64                      // index at which that was written; 0 without a key
@@ -195,8 +195,8 @@ func (c *consul) checkAll() {
 	changed := false
 	for _, id := range slices.Sorted(maps.Keys(was)) {
 		e := was[id]
-		failing := c.w.node(id).consul() != c || !c.w.passes("consul", e.Member) ||
-			c.w.node(id).displaced() || c.flapping[id] && c.flip
+		n := c.w.nodeAt(e.Member)
+		failing := n.consul() != c || !c.w.passes("consul", e.Member) || n.displaced() || c.flapping[id] && c.flip
 		if failing != e.Failing {
 			e.Failing, changed = failing, true
 			is[id] = e
@@ -207,11 +207,18 @@ func (c *consul) checkAll() {
 	}
 }
 
+// cloneEntry is the key of a clone in catalog.services: its own agent lists it beside the original.
+const cloneEntry = "clone"
+
 // register enters a node as it wants to be known, unless it is already. Its check comes later.
 func (c *consul) register(m placement.Member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, known := c.now.services[m.ID]
+	id := m.ID
+	if c.w.nodeAt(m) != c.w.node(id) {
+		id = cloneEntry
+	}
+	e, known := c.now.services[id]
 	m.Failing = e.Failing
 	if known && e.Member == m {
 		return
@@ -220,7 +227,7 @@ func (c *consul) register(m placement.Member) {
 	renamed.Cluster, renamed.ClusterNodes = m.Cluster, m.ClusterNodes
 	m.Failing = m.Failing || !known || renamed != m // until its first check
 	c.changeLocked(func(next *catalog) {
-		next.services[m.ID] = membership.Entry{Member: m, Created: next.index}
+		next.services[id] = membership.Entry{Member: m, Created: next.index}
 		next.servicesAt = next.index
 	})
 }

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -26,10 +27,16 @@ type slowStore struct {
 func (n *node) openStore(by *process, rng *rand.Rand) (_ *slowStore, err error) {
 	s := &slowStore{by: by, rng: rng, turn: make(chan struct{}, 1)}
 	s.turn <- struct{}{}
-	s.Store, err = jsonstore.Open(n.disk.Load(), jsonstore.Options{
+	d := n.disk.Load()
+	options := jsonstore.Options{
 		Node: n.name, Disk: n.diskID(), Manual: true, Now: n.now, At: s.at,
 		SegmentBytes: n.w.plan.segment, History: time.Minute, HistoryBytes: n.w.plan.history,
-	})
+	}
+	if _, size := d.Space(); size > 0 { // as retention.go of kvnode does
+		options.HistoryBytes = size / 10
+		options.HistoryRoom = func() int64 { free, size := d.Space(); return free - size/20 }
+	}
+	s.Store, err = jsonstore.Open(d, options)
 	return s, err
 }
 
@@ -56,6 +63,7 @@ func (s *slowStore) Apply(b store.Batch) error {
 	<-s.turn
 	defer func() { s.turn <- struct{}{} }()
 	s.pass()
+	s.awaitSync()
 	if !s.by.alive() {
 		return errDead
 	}
@@ -69,6 +77,19 @@ func (s *slowStore) Apply(b store.Batch) error {
 	}
 	s.pass()
 	return err
+}
+
+// Check implements store.Store.
+func (s *slowStore) Check(ctx context.Context) error {
+	s.awaitSync()
+	return s.Store.Check(ctx)
+}
+
+// awaitSync lets the time pass that an fsync takes longer on a throttled disk.
+func (s *slowStore) awaitSync() {
+	if d := s.by.m.slowSync.Load(); d > 0 {
+		time.Sleep(time.Duration(d))
+	}
 }
 
 // newEra notes that what the node holds may be older from now on. If a slot that it gave up comes

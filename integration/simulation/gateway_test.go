@@ -16,8 +16,10 @@ import (
 	"ringkv/gateway/sessions"
 	"ringkv/gateway/stream"
 	"ringkv/gateway/watch"
+	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/node/controller"
 )
 
 // A gateway is one machine that keeps nothing.
@@ -90,7 +92,7 @@ func (g *gateway) start() {
 
 // answers reports whether a machine reaches the member at its address, with its id and its disk.
 func (w *world) answers(from string, m placement.Member) bool {
-	n := w.node(m.ID)
+	n := w.nodeAt(m)
 	h := w.net.at(m.Addr)
 	if h == nil || h.by.m != &n.machine || n.diskID() != m.Disk || !n.up() {
 		return false
@@ -103,7 +105,7 @@ func (w *world) passes(from string, m placement.Member) bool {
 	if !w.answers(from, m) {
 		return false
 	}
-	n := w.node(m.ID)
+	n := w.nodeAt(m)
 	parts := n.look()
 	if parts == nil {
 		return false
@@ -142,7 +144,7 @@ func (w *world) remembered(by *process) ask[*placement.Document] {
 		if err := w.reach(by)(ctx, m); err != nil {
 			return nil, err
 		}
-		parts := w.node(m.ID).look()
+		parts := w.nodeAt(m).look()
 		if parts == nil || parts.source.Displaced() != nil {
 			return nil, errAway
 		}
@@ -157,7 +159,7 @@ func (w *world) progress(by *process) ask[placement.Progress] {
 		if err := w.reach(by)(ctx, m); err != nil {
 			return placement.Progress{}, err
 		}
-		parts := w.node(m.ID).look()
+		parts := w.nodeAt(m).look()
 		if parts == nil {
 			return placement.Progress{}, errAway
 		}
@@ -166,5 +168,32 @@ func (w *world) progress(by *process) ask[placement.Progress] {
 			return placement.Progress{}, errAway
 		}
 		return p, sleep(ctx, 100*time.Microsecond)
+	}
+}
+
+// load returns how a process asks others how much they store.
+func (w *world) load(by *process) ask[controller.Load] {
+	return func(ctx context.Context, m placement.Member) (load controller.Load, _ error) {
+		if err := w.reach(by)(ctx, m); err != nil {
+			return load, err
+		}
+		n := w.nodeAt(m)
+		parts := n.look()
+		if parts == nil {
+			return load, errAway
+		}
+		stats := parts.store.Stats()
+		load.Bytes = stats.LiveBytes
+		if view := parts.source.View(); view != nil {
+			for slot := range hashring.Slots { // also those that the run lacks, as the controller counts them
+				if view.ReplicaSet(slot).Has(n.identity()) {
+					load.Slots++
+				}
+			}
+		}
+		if free, size := n.disk.Load().Space(); size > 0 {
+			load.Free = new(free + stats.PastBytes)
+		}
+		return load, sleep(ctx, 100*time.Microsecond)
 	}
 }

@@ -12,8 +12,9 @@ type machine struct {
 	w    *world
 	name string
 
-	joined  atomic.Pointer[consul] // see machine.consul
-	shunned atomic.Bool            // clients send it no requests
+	joined   atomic.Pointer[consul] // see machine.consul
+	shunned  atomic.Bool            // clients send it no requests
+	slowSync atomic.Int64           // nanoseconds that each fsync takes longer
 
 	mu      sync.Mutex // guards the rest
 	running *process   // nil while it's down

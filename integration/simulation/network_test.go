@@ -62,6 +62,8 @@ type link struct {
 	known bool          // and senders notice at once
 	lose  float64       // the share that is lost, 0 to 1
 	slow  time.Duration // mean of what is added to the time that a message takes
+	// firewall drops requests. Answers pass, since the other side has opened their connection.
+	firewall bool
 }
 
 func newNetwork(w *world) *network {
@@ -98,7 +100,7 @@ func (n *network) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, l := range n.links {
-		l.cut, l.known, l.lose, l.slow = false, false, 0, 0
+		*l = link{}
 	}
 	n.noisy, n.refused = false, [2]string{}
 }
@@ -155,7 +157,7 @@ func (n *network) connects(from, to string) bool {
 			return false
 		}
 	}
-	return true
+	return !n.linkLocked(from, to).firewall
 }
 
 func exponential(rng *rand.Rand, mean time.Duration) time.Duration {
@@ -314,10 +316,10 @@ func (c *call) leave() {
 		d += c.net.bulk(c.there())
 	}
 	d = c.p.inOrder(c, d)
-	switch {
+	switch there, _ := c.net.between(from.m.name, c.node); {
 	case cut:
 		time.AfterFunc(d, c.refused)
-	case !arrives:
+	case !arrives || there.firewall:
 		time.AfterFunc(d, func() { c.lose(from.m.name, c.node, nil) })
 	default:
 		time.AfterFunc(d, c.arrive)

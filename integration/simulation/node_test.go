@@ -153,6 +153,7 @@ func (n *node) run(p *process) error {
 		Service: service, HasData: options.HasData,
 		Key: local, Members: source.Members, Own: source.Documents.Snapshot,
 		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,
+		Load:    w.load(p),
 		Leaving: asked, Remember: leaving.remember, Log: log,
 	})
 	parts := &nodeParts{

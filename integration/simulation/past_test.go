@@ -36,7 +36,7 @@ func (w *world) askNode(by *process) func(context.Context, placement.Member, pas
 		if err := w.reach(by)(ctx, m); err != nil {
 			return nil, err
 		}
-		parts := w.node(m.ID).look()
+		parts := w.nodeAt(m).look()
 		if parts == nil {
 			return nil, errAway
 		}

@@ -23,7 +23,11 @@ func simulate(t *testing.T, seed uint64) (w *world) {
 	})
 	synctest.Test(t, func(*testing.T) {
 		w = newWorld(seed)
-		o = w.run()
+		if w.status = newStatusRun(w); w.status != nil {
+			w.status.run()
+		} else {
+			o = w.run()
+		}
 	})
 	stuck.Stop()
 	debug.SetGCPercent(200) // the repeating runtime starts with GOGC=off, and collects only within a bubble

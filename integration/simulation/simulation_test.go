@@ -157,7 +157,7 @@ func intsOf(v reflect.Value) (ints []*int) {
 }
 
 func (e *effort) add(w *world) {
-	if w.slips != nil { // such a run checks by itself that its clients were served
+	if w.slips != nil || w.status != nil { // such a run checks by itself that its clients were served
 		return
 	}
 	e.runs++

@@ -40,45 +40,51 @@ var slips = []slip{
 	{"restart-lock", (*slipRun).restartAndLock, clocksAgree},
 }
 
-// A slipsFlag is "some", "false", "true", or the name of a slip.
-type slipsFlag string
-
-var withSlips = slipsFlag("some")
-
-func init() {
-	flag.Var(&withSlips, "slips", "play a slip in place of the other faults of each seed, not only of one in "+
-		"six; -slips=NAME chooses among "+strings.Join(slipNames(), ", "))
+// A choiceFlag says which seeds play a kind of run: "some", "false", "true", or the name of one variant.
+type choiceFlag struct {
+	value string
+	names []string
 }
 
-func slipNames() (names []string) {
+var withSlips = choiceFlag{value: "some"}
+
+func init() {
 	for _, s := range slips {
-		names = append(names, s.name)
+		withSlips.names = slices.Compact(append(withSlips.names, s.name))
 	}
-	return slices.Compact(names)
+	flag.Var(&withSlips, "slips", "play a slip in place of the other faults of each seed, not only of one in "+
+		"six; -slips=NAME chooses among "+strings.Join(withSlips.names, ", "))
 }
 
 // IsBoolFlag lets the flag stand without a value.
-func (f *slipsFlag) IsBoolFlag() bool { return true }
+func (f *choiceFlag) IsBoolFlag() bool { return true }
 
 // String implements flag.Value.
-func (f *slipsFlag) String() string { return string(*f) }
+func (f *choiceFlag) String() string { return f.value }
 
 // Set implements flag.Value.
-func (f *slipsFlag) Set(text string) error {
-	if known := append(slipNames(), "some", "true", "false"); !slices.Contains(known, text) {
+func (f *choiceFlag) Set(text string) error {
+	if known := slices.Concat(f.names, []string{"some", "true", "false"}); !slices.Contains(known, text) {
 		return fmt.Errorf("want one of %s", strings.Join(known, ", "))
 	}
-	*f = slipsFlag(text)
+	f.value = text
 	return nil
+}
+
+// always reports whether the flag asks for its kind of run with every seed.
+func (f *choiceFlag) always() bool { return f.value != "some" && f.value != "false" }
+
+// byChance reports whether the seed is one of those that play the flag's kind of run unasked.
+func (f *choiceFlag) byChance(w *world, purpose string) bool {
+	return f.value == "some" && w.random(purpose).IntN(6) == 0 && !slices.Contains(onceFailed, w.seed)
 }
 
 // chooseSlip returns the slip that the seed plays, nil for none.
 func (w *world) chooseSlip() *slip {
-	if withSlips == "true" ||
-		withSlips == "some" && w.random("whether a slip").IntN(6) == 0 && !slices.Contains(onceFailed, w.seed) {
+	if withSlips.value == "true" || withSlips.byChance(w, "whether a slip") {
 		return &slips[w.random("which slip").IntN(len(slips))]
 	}
-	if i := slices.IndexFunc(slips, func(s slip) bool { return s.name == string(withSlips) }); i >= 0 {
+	if i := slices.IndexFunc(slips, func(s slip) bool { return s.name == withSlips.value }); i >= 0 {
 		return &slips[i]
 	}
 	return nil

@@ -47,6 +47,21 @@ func (w *world) checkStatus() {
 	}
 }
 
+// status returns the gateway's status. The slots that the run lacks count as having all their copies.
+func (g *gateway) status() cluster.Status {
+	view := g.source.View()
+	if view == nil {
+		return *cluster.Unknown("the gateway knows no placement")
+	}
+	copies := g.co.Copies(view, time.Second)
+	for slot := range hashring.Slots {
+		if !g.w.plan.has(slot) {
+			copies.Slots[slot] = len(view.ReplicaSet(slot).Nodes)
+		}
+	}
+	return cluster.Judge(cluster.Facts{View: view, Copies: copies})
+}
+
 // placeOnRunning writes the placement that a controller would write some time later.
 func (w *world) placeOnRunning() {
 	var nodes []placement.Node
@@ -66,19 +81,15 @@ func (w *world) placeOnRunning() {
 // after the reads.
 func (w *world) compareStatus() {
 	g, disagreed := w.gateways[0], 0
-	status := func() cluster.Status {
-		view := g.source.View()
-		return cluster.Judge(cluster.Facts{View: view, Copies: g.co.Copies(view, time.Second)})
-	}
 	for try := range 30 {
 		time.Sleep(200 * time.Millisecond)
 		d := w.knownToAll()
 		if d == nil {
 			continue
 		}
-		before := status()
+		before := g.status()
 		failed := w.readFreshKeys(g, try)
-		if w.knownToAll() != d || status().Unavailable != before.Unavailable {
+		if w.knownToAll() != d || g.status().Unavailable != before.Unavailable {
 			continue
 		}
 		if failed == before.Unavailable && (before.State == cluster.Down) == (failed > 0) {

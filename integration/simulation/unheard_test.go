@@ -49,7 +49,7 @@ func (p *peers) Unheard(node string) time.Duration {
 	switch h := net.at(c.addr); {
 	case h == nil || h.by.m.name != node || there.cut && there.known:
 		return math.MaxInt64
-	case h.by.m.up() && !there.cut && !back.cut && there.lose == 0 && back.lose == 0:
+	case h.by.m.up() && !there.cut && !back.cut && !there.firewall && there.lose == 0 && back.lose == 0:
 		p.heardFrom(node)
 		return 0
 	case c.awaited.IsZero():

@@ -94,7 +94,8 @@ func (w worker) run(ctx context.Context, dir string, seed uint64) (r report, err
 	path := filepath.Join(dir, fmt.Sprint(seed, ".json"))
 	cmd := exec.CommandContext(ctx, w.binary, "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprint("-seed=", seed), "-report="+path, fmt.Sprint("-digest=", w.traces),
-		"-histories="+*histories, "-slips="+withSlips.String(), "-stuck="+runTimeout.String())
+		"-histories="+*histories, "-slips="+withSlips.value, "-status="+withStatus.value,
+		"-stuck="+runTimeout.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
 	if w.repeats {
 		cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=off",
@@ -159,8 +160,8 @@ func (w worker) runAll(t *testing.T, seeds []uint64, passed func(seed uint64, r 
 }
 
 func (w worker) howToRepeat(seed uint64) string {
-	command := fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s -v",
-		seed, withSlips)
+	command := fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s "+
+		"-status=%s -v", seed, withSlips.value, withStatus.value)
 	if w.repeats {
 		return "repeat with " + command
 	}

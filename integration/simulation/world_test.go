@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,13 +28,15 @@ type world struct {
 	net       *network
 	consul    *consul
 	nodes     []*node
-	strangers []*node // of a second cluster; only slips start them
+	strangers []*node              // of a second cluster; only slips start them
+	clone     atomic.Pointer[node] // has the name of a node and a copy of its disk; mostly nil
 	gateways  []*gateway
 	waiters   []*waiter
 	streams   streamEffort // guarded by mu
 	locks     *lockRun     // nil unless the plan has locks
 	bank      *bank        // nil unless the plan has one
 	slips     *slipRun     // nil unless a slip takes the place of the faults
+	status    *statusRun   // nil unless the run judges the status
 	history   *oracle.History
 	expiring  *oracle.History // of keys that expire
 	registry  *prometheus.Registry
@@ -137,6 +140,14 @@ func (w *world) node(name string) *node {
 		return w.strangers[i]
 	}
 	return nil
+}
+
+// nodeAt is node for a member. Only its address tells a clone from the original.
+func (w *world) nodeAt(m placement.Member) *node {
+	if clone := w.clone.Load(); clone != nil && clone.member().Addr == m.Addr {
+		return clone
+	}
+	return w.node(m.ID)
 }
 
 func (w *world) gateway(name string) *gateway {

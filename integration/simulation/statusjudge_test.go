@@ -1,0 +1,245 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"time"
+
+	"ringkv/gateway/cluster"
+)
+
+// This file holds the status to its word:
+//
+//	The status says         The judge
+//	N copies                finds each acknowledged write on N disks
+//	well or short           reads and writes keys of every slot
+//	down                    finds a key that fails
+//	N nodes may fail        stops any N, and reads and writes keys of every slot
+//	what to do              does it. The cluster must then get well
+
+// delay is the documented time that the status may take to notice a fault.
+func (s *statusRun) delay() time.Duration { return 3*s.w.plan.upkeep + 10*time.Second }
+
+// judge waits for the documented delay, and checks the status. It tries again only if the cluster has
+// changed under its hands: by a new placement, or by a disk that the judge's own writes have filled.
+func (s *statusRun) judge() {
+	for tries := 1; !s.w.failed(); tries++ {
+		placed, _ := s.w.consul.stored()
+		s.wait(s.delay())
+		status := s.gateway.status()
+		s.w.trace.note(s.gateway.name, "the status is %s: %s %v", status.State, status.Summary, status.Todo)
+		err := s.checkCopies(status) // first, since reads repair
+		if err == nil {
+			err = s.checkService(status)
+		}
+		if err == nil {
+			return
+		}
+		time.Sleep(3 * time.Second) // in which nodes check their disks
+		now, _ := s.w.consul.stored()
+		after := s.gateway.status()
+		filled := s.diskSize > 0 && (after.State != status.State || after.MayFail != status.MayFail)
+		if now == placed && !filled || tries == 4 {
+			s.fail("the status was %s, %q, but %v", status.State, status.Summary, err)
+		}
+	}
+}
+
+// checkCopies looks on the disks of the running nodes for each write that is older than the delay.
+func (s *statusRun) checkCopies(status cluster.Status) error {
+	if status.State == cluster.Down { // the nodes that answer can't know what the others have acknowledged
+		return nil
+	}
+	want := status.Copies
+	if status.State == cluster.Well {
+		want = replicas
+	}
+	for _, k := range s.client.keys {
+		if k.acked.IsZero() || time.Since(k.acked) < s.delay() {
+			continue
+		}
+		var holders []string
+		for _, n := range s.w.nodes {
+			if parts := n.look(); parts != nil {
+				if rec, _, _, err := parts.data.Local(k.name); err == nil && string(rec.Value) == k.value {
+					holders = append(holders, n.name)
+				}
+			}
+		}
+		if len(holders) < want {
+			return fmt.Errorf("only %v hold %s, which was acknowledged %v ago", holders, k.name, time.Since(k.acked))
+		}
+	}
+	return nil
+}
+
+// checkService compares the state, and the number of nodes that may fail, with what clients get.
+func (s *statusRun) checkService(status cluster.Status) error {
+	err := s.client.probe(s.gateway)
+	switch {
+	case status.State != cluster.Well && len(status.Todo) == 0:
+		return errors.New("it names no cause and nothing to do")
+	case status.State == cluster.Down && err == nil:
+		return fmt.Errorf("keys of all %d slots are read and written", len(s.client.slots))
+	case status.State == cluster.Down:
+		return nil
+	case err != nil || status.MayFail == 0:
+		return err
+	}
+	return s.probeWithout(status.MayFail, s.running())
+}
+
+// probeWithout freezes any count of the nodes in turn, and probes meanwhile. A restart would also end some
+// of the faults that are being judged.
+func (s *statusRun) probeWithout(count int, nodes []*node) error {
+	if count == 0 {
+		return s.client.probe(s.gateway)
+	}
+	for i, n := range nodes {
+		s.w.trace.note(n.name, "is paused by the judge")
+		n.pause()
+		time.Sleep(pick(s.rng, 0, 0, 3*time.Second))
+		err := s.probeWithout(count-1, nodes[i+1:])
+		n.resume()
+		time.Sleep(2 * time.Second) // until the others have noticed that it is back
+		if err != nil {
+			return fmt.Errorf("without %s, %w", n.name, err)
+		}
+	}
+	return nil
+}
+
+// A wayOut is how an operator gets room. Each has to work alone.
+type wayOut string
+
+const (
+	freeRoom    wayOut = "free some space|delete keys"
+	enlargeDisk wayOut = "larger disk|enlarge"
+	addNode     wayOut = "add a node"
+)
+
+func (w wayOut) advisedBy(todo cluster.Todo) bool {
+	return regexp.MustCompile("(?i)" + string(w)).MatchString(todo.Do)
+}
+
+var (
+	startAdvice  = regexp.MustCompile(`(?i)\bstart (it|them)\b`)
+	removeAdvice = regexp.MustCompile("`kvnode remove ([^`]+)`")
+	nodeID       = regexp.MustCompile(`\bn\d+\b`)
+)
+
+// An adviceFollower is an operator who does what the status says, and nothing else.
+type adviceFollower struct {
+	*statusRun
+	ways  []wayOut // in the order of preference; only one, once that was taken
+	added bool     // a node was added for the sake of room
+}
+
+// followAdvice follows the advice, one step at a time, until the status is well.
+func (s *statusRun) followAdvice() {
+	f := adviceFollower{statusRun: s, ways: []wayOut{freeRoom, enlargeDisk}}
+	if len(s.occupied) == 0 { // a new node takes none of another program's files
+		f.ways = append(f.ways, addNode)
+	}
+	s.rng.Shuffle(len(f.ways), func(i, j int) { f.ways[i], f.ways[j] = f.ways[j], f.ways[i] })
+	for end := time.Now().Add(convergence); !s.w.failed(); s.wait(10 * time.Second) {
+		status := s.gateway.status()
+		switch {
+		case slices.ContainsFunc(status.Todo, f.restoreNodes) || status.State != cluster.Well && f.getRoom(status.Todo):
+			s.w.trace.note("-", "the operator has acted on %v", status.Todo)
+			end = time.Now().Add(convergence)
+		case status.State == cluster.Well:
+			return
+		case time.Now().After(end):
+			s.fail("the operator has followed the advice, and the cluster isn't well %v later", convergence)
+		}
+	}
+}
+
+// restoreNodes starts, removes or adds nodes if todo says so, and reports whether it did.
+func (f *adviceFollower) restoreNodes(todo cluster.Todo) (acted bool) {
+	for _, n := range f.named(todo) {
+		if startAdvice.MatchString(todo.Do) && n != f.lost && n.look() == nil {
+			n.start()
+			acted = true
+		}
+	}
+	if acted {
+		return true
+	}
+	if command := removeAdvice.FindStringSubmatch(todo.Do); command != nil && f.lost != nil && command[1] == f.lost.name {
+		if d, _ := f.w.consul.stored(); !d.IsLost(f.lost.identity()) && len(f.running()) > 0 &&
+			!f.w.giveUpThrough(f.running()[0], command[1:]) {
+			return true
+		}
+	}
+	return addNode.advisedBy(todo) && len(f.running()) < replicas && f.add()
+}
+
+// getRoom takes the preferred one of the ways that the advice offers, and reports whether it did anything.
+func (f *adviceFollower) getRoom(advice []cluster.Todo) (acted bool) {
+	for _, way := range f.ways {
+		for _, todo := range advice {
+			acted = way.advisedBy(todo) && f.take(way, f.named(todo)) || acted
+		}
+		if acted {
+			f.ways = []wayOut{way}
+			return true
+		}
+	}
+	return false
+}
+
+// take gets room on the disks of these nodes, unless it has done so before.
+func (f *adviceFollower) take(way wayOut, nodes []*node) (acted bool) {
+	for _, n := range nodes {
+		switch _, size := n.disk.Load().Space(); {
+		case way == freeRoom && f.occupied[n]:
+			f.w.trace.note(n.name, "the other program's files are deleted")
+			n.disk.Load().Occupy(-math.MaxInt64)
+			delete(f.occupied, n)
+			acted = true
+		case way == enlargeDisk && size > 0 && size == f.diskSize:
+			f.w.trace.note(n.name, "its disk is enlarged")
+			n.disk.Load().Resize(3 * size)
+			acted = true
+		}
+	}
+	switch {
+	case way == freeRoom && f.junk && !acted:
+		f.w.trace.note("-", "the operator deletes %s", junkFolder)
+		if err := f.client.deleteJunk(f.gateway); err != nil {
+			f.fail("deleting keys is a way out, but %v", err)
+		}
+		f.junk = false
+		return true
+	case way == addNode && f.diskSize > 0 && !f.added:
+		f.added = true
+		return f.add()
+	}
+	return acted
+}
+
+// add starts a new node, whose disk is as large as the others or larger.
+func (f *adviceFollower) add() bool {
+	n := f.spare()
+	if n != nil {
+		n.disk.Load().Resize(f.diskSize * pick[int64](f.rng, 1, 4))
+		n.start()
+	}
+	return n != nil
+}
+
+// named returns the nodes that a Todo is about: all that run, if it names none.
+func (f *adviceFollower) named(todo cluster.Todo) (nodes []*node) {
+	for _, id := range nodeID.FindAllString(todo.Trouble, -1) {
+		nodes = append(nodes, f.w.node(id))
+	}
+	if nodes == nil {
+		return f.running()
+	}
+	return nodes
+}
