@@ -115,7 +115,7 @@ func TestAnExportInGzipDoesNotPassForABackup(t *testing.T) {
 	byGzip[osOffset], byPython[levelOffset] = unix, best
 	said, path := hints(t), filepath.Join(t.TempDir(), lastGood)
 	for file, warns := range map[string]bool{string(byGzip): true, string(byPython): true,
-		string(readFile(t, releasedBackups+"/plain/ringkv-20261227T115116Z.jsonl.gz")): false} {
+		string(readFile(t, backupsOf04+"/plain/ringkv-20261227T115116Z.jsonl.gz")): false} {
 		writeFile(t, path, []byte(file))
 		_, _, err := play(t, restoreCommand, []string{"-check", path}, nil)
 		if text := said(); err != nil || strings.Contains(text, "not written by ringkv backup") != warns {

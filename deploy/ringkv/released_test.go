@@ -6,18 +6,25 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// The folder has backups that release 0.4 made of a cluster with held locks, a table of folders and notes
+// Each folder has backups that a release made of a cluster with held locks, a table of folders and notes
 // about authors, none of which belongs in a backup. export.jsonl is what that cluster exported at the
-// same time. Never replace them: every later version restores them.
-const releasedBackups = "testdata/backups/9779ff6d"
+// same time. Those of 0.5 have a manifest, and a key that -consul-keys shadowed. Never replace them: every
+// later version restores them.
+const backupsOf04, backupsOf05 = "testdata/backups/9779ff6d", "testdata/backups/262088aa"
 
 func TestRestoreOfAReleasedCluster(t *testing.T) {
+	t.Run("0.4", func(t *testing.T) { restoreReleased(t, backupsOf04) })
+	t.Run("0.5", func(t *testing.T) { restoreReleased(t, backupsOf05, "-include-shadowed") })
+}
+
+func restoreReleased(t *testing.T, dir string, flags ...string) {
 	versions := regexp.MustCompile(`,"version":"[0-9a-f-]+"`) // restored keys get new ones
-	want := versions.ReplaceAllString(string(readFile(t, filepath.Join(releasedBackups, "export.jsonl"))), "")
+	want := versions.ReplaceAllString(string(readFile(t, filepath.Join(dir, "export.jsonl"))), "")
 	stored := fmt.Sprintf("%d keys stored, 0 left alone since they were there, 0 expired\n", strings.Count(want, "\n"))
 	for place, command := range map[string][]string{
 		"plain":     {"restore"},
@@ -29,7 +36,7 @@ func TestRestoreOfAReleasedCluster(t *testing.T) {
 			if status, _, errs := ringkv("rm", "ready"); status != 0 { // startNode has stored it
 				t.Fatal(errs)
 			}
-			s.expect(0, stored, "", append(command, filepath.Join(releasedBackups, place))...)
+			s.expect(0, stored, "", slices.Concat(command, flags, []string{filepath.Join(dir, place)})...)
 			status, lines, errs := ringkv("export")
 			if got := versions.ReplaceAllString(lines, ""); status != 0 || got != want {
 				t.Errorf("the export ends with %d %s, and has\n%s\nwant\n%s", status, errs, got, want)

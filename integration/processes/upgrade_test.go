@@ -23,7 +23,7 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease = "9779ff6d"
+	lastRelease = "262088aa"
 	beforeLocks = "3b7a25c" // the last one without locks and transactions
 	beforeTrust = "f621583" // the last one without -trust
 )
@@ -40,6 +40,7 @@ func TestUpgrade(t *testing.T) {
 	}{
 		{lastRelease, upgradeWithLocksHeld},
 		{"static", upgradeWithoutConsul},
+		{beforeClusterIDs, upgradeToClusterIDs},
 		{beforeLocks, upgradeToLocks},
 	} {
 		t.Run(variant.name, func(t *testing.T) {
@@ -84,6 +85,21 @@ func upgradeWithLocksHeld(t *testing.T) {
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
 		{"only nodes back", old, c.replaceNodes},
+	})
+}
+
+// upgradeToClusterIDs upgrades the last release without cluster IDs with locks held, and goes back.
+func upgradeToClusterIDs(t *testing.T) {
+	old, today := buildReleased(t, beforeClusterIDs), program("")
+	c := NewCluster(t, Options{Gateways: 2, Programs: old})
+	locks := c.holdLocks(t)
+	c.lasting = locks
+	c.runSteps(t, []upgradeStep{
+		{"nodes", today, c.replaceNodes},
+		{"then gateways", today, c.replaceGateways},
+		{"a session of the old version ends", "", func(t *testing.T, _ string) { locks.handOver(t, c) }},
+		{"gateways back", old, c.replaceGateways},
+		{"then nodes back", old, c.replaceNodes},
 	})
 }
 

@@ -47,6 +47,8 @@ var requests = []string{
 	"POST /undo/dir/flags?to=NOW If-Match: *", "POST /undo/dir/flags?to=NOW", "GET /past/",
 	"DELETE /v1/kv/dir/?recurse",
 	"GET /", "GET /cluster", "GET /readers?key=a",
+	"PUT /kv/watched/a value", "GET /kv/?key=watched/a", "GET /watch/watched/?once&heartbeat=1s",
+	"GET /watch/watched/?once&snapshot&cursor=1-0-0000000000000001", "GET /watch/watched", "GET /cut",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.

@@ -54,7 +54,7 @@ func (f facts) commands(t *testing.T, dir string) {
 		"ringkv import -h", "ringkv log -h", "ringkv diff -h", "ringkv undo -h",
 		"ringkv get -h", "ringkv put -h", "ringkv ls -h", "ringkv rm -h", "ringkv apply -h",
 		"ringkv backup -h", "ringkv restore -h", "ringkv adopt -h", "ringkv release -h",
-		"ringkv folders -h", "ringkv completion -h",
+		"ringkv folders -h", "ringkv completion -h", "ringkv watch -h",
 	} {
 		args := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, args[0]), args[1:]...)

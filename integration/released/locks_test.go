@@ -16,6 +16,8 @@ var lockRequests = []string{
 	"PUT /v1/kv/leader?acquire=SESSION value", "GET /v1/kv/leader", "GET /v1/kv/leader?recurse",
 	`PUT /v1/txn [{"KV":{"Verb":"check-session","Key":"leader","Session":"SESSION"}},` +
 		`{"KV":{"Verb":"set","Key":"fenced","Value":"dg=="}}]`,
+	"GET /locks?prefix=none/", "GET /export?locks&prefix=leader",
+	`POST /import?replace&skip-consul {"key":"leader","value":"v"}`,
 	"PUT /v1/kv/leader?release=SESSION value",
 	`PUT /v1/txn [{"KV":{"Key":"leader","Verb":"check-session","Session":"SESSION"}}]`,
 	`PUT /v1/txn [{"KV":{"Verb":"set","Key":"tree/a"}},{"KV":{"Verb":"set","Key":"tree/b"}}]`,
@@ -37,6 +39,8 @@ var gatewayRequests = []string{
 	"PUT /v1/kv/app/a value", "GET /v1/kv/app/a", "GET /kv/app/a",
 	"POST /folders?folder=app/&to=ringkv&plan", "POST /folders?folder=app/&to=ringkv&hold=1m",
 	"GET /folders", "POST /folders?folder=app/&to=consul&hold=1m", "POST /folders?folder=app/&to=nowhere",
+	"POST /folders?folder=app/&to=ringkv&plan&obstacles&no-copy", "PUT /folders/restored nonsense",
+	`POST /import?skip-consul {"key":"app/a","value":"v"}`, "GET /watch/app/?once",
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,

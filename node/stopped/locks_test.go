@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net/http/httptest"
 	"path/filepath"
 	"reflect"
@@ -20,7 +19,6 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -42,7 +40,7 @@ const (
 	interruptedFolder = "transfers/"
 )
 
-// A runningCluster is today's replicas on the data directories of withLocks, and a coordinator.
+// A runningCluster is today's replicas on the data directories of a release, and a coordinator.
 type runningCluster struct {
 	*coordinator.Coordinator
 	view     *placement.View
@@ -51,11 +49,11 @@ type runningCluster struct {
 	archive  string // the directory that it was unpacked into
 }
 
-// runReleased calls test in fake time, a day after the last write. So the history and the notes about
+// runReleased calls test in fake time, a day after the release ran. So the history and the notes about
 // its authors are within their retention, whatever today's date is.
-func runReleased(t *testing.T, test func(*testing.T, *runningCluster)) {
-	dirs, expected := unpack(t, withLocks)
-	written, err := record.ParseVersion(expected["locks/late"].Version)
+func runReleased(t *testing.T, release string, test func(*testing.T, *runningCluster)) {
+	dirs, expected := unpack(t, release)
+	written, err := record.ParseVersion(expected["locks/held"].Version)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,14 +133,14 @@ func (c *runningCluster) checkInterrupted(t *testing.T) {
 }
 
 func TestReadsResolveTransactionsOfReleasedVersions(t *testing.T) {
-	runReleased(t, func(t *testing.T, c *runningCluster) {
+	runReleased(t, withLocks, func(t *testing.T, c *runningCluster) {
 		c.checkInterrupted(t)
 		c.checkValues(t)
 	})
 }
 
 func TestNodesFinishTransactionsOfReleasedVersions(t *testing.T) {
-	runReleased(t, func(t *testing.T, c *runningCluster) {
+	runReleased(t, withLocks, func(t *testing.T, c *runningCluster) {
 		c.checkInterrupted(t)
 		for _, r := range c.replicas {
 			background(t, func(ctx context.Context) error {
@@ -162,7 +160,7 @@ func TestNodesFinishTransactionsOfReleasedVersions(t *testing.T) {
 // Each node has to know the holders, so that it frees their locks when their sessions end. It also has
 // to know what a session asked for, since Consul forgets that with the session.
 func TestLocksOfReleasedVersions(t *testing.T) {
-	runReleased(t, func(t *testing.T, c *runningCluster) {
+	runReleased(t, withLocks, func(t *testing.T, c *runningCluster) {
 		want := map[string]record.Lock{
 			"locks/held":          {Index: 1, Delay: 15 * time.Second},
 			"locks/late":          {Index: 1, Delay: 15 * time.Second},
@@ -192,17 +190,12 @@ func TestLocksOfReleasedVersions(t *testing.T) {
 
 // Today's /log/ has the lines that the release showed, with their authors. They may have gained members.
 func TestAuthorsOfReleasedVersions(t *testing.T) {
-	runReleased(t, func(t *testing.T, c *runningCluster) {
+	runReleased(t, withLocks, func(t *testing.T, c *runningCluster) {
 		var logs map[string][]map[string]any
 		readJSON(t, filepath.Join(c.archive, "logs.json"), &logs)
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
-		history.Mount(router, history.Options{Store: c.Coordinator, Notes: c.Coordinator,
-			Source: &history.Transactions{Outcome: c.Outcome, Source: &history.Nodes{
-				View: func() *placement.View { return c.view }, Timeout: time.Minute, Random: rand.Float64,
-				Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
-					return c.replicas[m.ID].Past(ctx, q)
-				}}}})
+		history.Mount(router, history.Options{Store: c.Coordinator, Notes: c.Coordinator, Source: c.history()})
 		authors := map[any]bool{}
 		for path, want := range logs {
 			got := getLines(t, router, path)
@@ -259,11 +252,13 @@ func hasMembers(got, want any) bool {
 
 // Only gateways can decode the table of folders. Package migration does that with the file named here.
 func TestFolderTableOfReleasedVersions(t *testing.T) {
-	want := string(readFile(t, "../../gateway/internal/migration/testdata/"+withLocks+".json"))
-	runReleased(t, func(t *testing.T, c *runningCluster) {
-		rec, err := c.Get(t.Context(), record.FoldersKey, coordinator.ReadOptions{})
-		if err != nil || string(rec.Value) != strings.TrimSpace(want) {
-			t.Errorf("%s = %s, %v, want %s", record.FoldersKey, rec.Value, err, want)
-		}
-	})
+	for _, release := range []string{withLocks, withClusterID} {
+		want := string(readFile(t, "../../gateway/internal/migration/testdata/"+release+".json"))
+		runReleased(t, release, func(t *testing.T, c *runningCluster) {
+			rec, err := c.Get(t.Context(), record.FoldersKey, coordinator.ReadOptions{})
+			if err != nil || string(rec.Value) != strings.TrimSpace(want) {
+				t.Errorf("%s of %s = %s, %v, want %s", record.FoldersKey, release, rec.Value, err, want)
+			}
+		})
+	}
 }

@@ -1,11 +1,13 @@
 package migration
 
 import (
+	"encoding/json"
 	"os"
 	"reflect"
 	"testing"
 	"time"
 
+	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/record"
 )
 
@@ -38,5 +40,52 @@ func TestTableOfAReleasedVersion(t *testing.T) {
 		if got := l.storeOf(key); got != want {
 			t.Errorf("%s is in %s, want %s", key, got, want)
 		}
+	}
+}
+
+// The files are the table of release 0.5, and its copy in Consul. That cluster also adopted a held lock, and
+// restarted its gateway with one of two entries of -consul-keys. Never replace the files.
+func TestTableWithPinsOfAReleasedVersion(t *testing.T) {
+	value, err := os.ReadFile("testdata/262088aa.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored, err := decodeTable(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := func(second, nanosecond int) time.Time {
+		return time.Date(2026, 12, 30, 3, 20, second, nanosecond, time.UTC)
+	}
+	want := &table{Format: 1, version: stored.version,
+		Folders: owners{
+			"adopted/":  {In: inRingkv, Turn: 1, Since: at(25, 804205734), ConsulIndex: 49, Locks: 1048577},
+			"returned/": {In: inConsul, Turn: 3, Since: at(27, 953988302), Release: "PTBYJN5JTEZP4YB7AP6HGYXC6P", Marked: true},
+			"stays/":    {In: inConsul, Since: at(24, 531524400)},
+		},
+		Enforced: Folders{"adopted/", "returned/", "stays/"},
+		Pins:     consulproxy.Keys{"pinned/"}, ClearPins: consulproxy.Keys{"pinned/"},
+		FormerPins: map[string]int{"former/": 3}, PinsUntil: map[string]time.Time{"former/": at(30, 406778644)},
+	}
+	if !reflect.DeepEqual(stored, want) {
+		t.Errorf("the table is %+v, want %+v", stored, want)
+	}
+	if got := newLayout(stored, nil).storeOf("returned/a"); got != inConsul {
+		t.Errorf("for a program without -from-consul, returned/a is in %s, want %s", got, inConsul)
+	}
+	if !stored.leftInConsul("former/lock", nil) || stored.leftInConsul("pinned/lock", nil) {
+		t.Error("want former/, and only that, to count as a former pin whose locks may be left in Consul")
+	}
+
+	if value, err = os.ReadFile("testdata/262088aa-consul.json"); err != nil {
+		t.Fatal(err)
+	}
+	var copied tableCopy
+	if err := json.Unmarshal(value, &copied); err != nil {
+		t.Fatal(err)
+	}
+	want.version = record.Version{} // the JSON of a table has none
+	if !reflect.DeepEqual(copied.Table, want) || copied.Version.String() != "000d1627bce39694-7b2ce078776556ad" {
+		t.Errorf("the copy in Consul is %+v at %v, want %+v", copied.Table, copied.Version, want)
 	}
 }
