@@ -69,9 +69,12 @@ type Options struct {
 	List func(context.Context) (all []Entry, whole bool, err error)
 	// Find is set on gateways, and reports whether a gateway is registered with a key. With it, the
 	// list is fetched only for Refresh, and Admit refuses everybody.
-	Find   func(ctx context.Context, key string) (bool, error)
-	Memory Memory // persists the allowlist across restarts; may be nil
-	Log    *slog.Logger
+	Find func(ctx context.Context, key string) (bool, error)
+	// Learned returns the keys of nodes that authenticated nodes have told of. They are admitted while List fails, and
+	// revoked like others if Consul doesn't list them afterwards. It may be nil.
+	Learned func() []string
+	Memory  Memory // persists the allowlist across restarts; may be nil
+	Log     *slog.Logger
 }
 
 // Callers is the allowlist, kept up to date from Consul. Call Run once. All other methods are safe
@@ -220,6 +223,12 @@ func (c *Callers) fetch(ctx context.Context) (answered bool) {
 	}
 	c.reportLocked(why)
 	changed := why == "" && c.applyLocked(all, time.Now())
+	if err != nil && c.opt.Learned != nil {
+		for _, key := range c.opt.Learned() {
+			changed = changed || c.known[key] == nil
+			c.allow(key, false, time.Now())
+		}
+	}
 	close(c.polled)
 	c.polled, c.polledAt = make(chan struct{}), time.Now()
 	c.mu.Unlock()

@@ -343,3 +343,22 @@ func TestNobodyIsAskedBeforeConsulListsThisProgram(t *testing.T) {
 		}
 	})
 }
+
+func TestLearnedKeysCountOnlyWhileConsulIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &catalog{all: []Entry{self}}
+		callers := New(Options{Own: "self", List: c.list, Learned: func() []string { return []string{"node"} },
+			Log: slog.New(slog.DiscardHandler)})
+		for _, tt := range []struct {
+			err  error
+			want string
+		}{{nil, "none"}, {syscall.ECONNREFUSED, "all"}, {nil, "none"}} {
+			c.set(func() { c.err = tt.err })
+			pass(keyTTL)
+			callers.fetch(t.Context())
+			if got := may(t, callers, "node"); got != tt.want {
+				t.Errorf("with Consul's error %v, the node may ask for %s, want %s", tt.err, got, tt.want)
+			}
+		}
+	})
+}

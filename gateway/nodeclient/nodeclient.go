@@ -3,6 +3,7 @@
 //
 //	GET /move       the node's progress in a rebalance
 //	GET /placement  the placement that it has stored
+//	GET /members    the nodes that it knows, and which of them answer it
 //	GET /status     its status
 //	GET /past/      the history of keys
 //	GET /usage      the sizes of folders
@@ -43,6 +44,7 @@ const (
 	maxMove         = 4 << 10  // bytes of a response to /move
 	maxStatus       = 64 << 10 // bytes of a response to /status
 	maxLocksSize    = 1 << 20  // bytes of a response to /locks
+	maxRoster       = 4 << 20  // bytes of a response to /members
 	maxUsage        = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
 	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and base64 adds a third
 )
@@ -82,6 +84,12 @@ func (c *Client) Progress(
 ) (p placement.Progress, err error) {
 	err = c.decode(ctx, m, "/move", nil, maxMove, &p)
 	return p, err
+}
+
+// Roster asks node m what it knows of all nodes. A node of release 0.5 or earlier answers with ErrOutdated.
+func (c *Client) Roster(ctx context.Context, m placement.Member) (r membership.Roster, err error) {
+	err = c.decode(ctx, m, "/members", nil, maxRoster, &r)
+	return r, err
 }
 
 // Status decodes into v what node m says of itself.

@@ -32,7 +32,7 @@ func (p *Program) Identify(own *identity.Identity, memory callers.Memory) (err e
 		}
 	}
 	p.Identity = own
-	opt := callers.Options{Own: own.Hash, Memory: memory, Log: p.Log,
+	opt := callers.Options{Own: own.Hash, Memory: memory, Log: p.Log, Learned: p.Source.LearnedKeys,
 		List: callers.FromConsul(p.Consul.Client, GatewayService(p.Service), p.Service)}
 	isGateway := !p.isNode && memory == nil
 	if isGateway {

@@ -5,8 +5,9 @@
 // The package does not parse flags (see package settings) and defines no routes.
 //
 // Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
-// TLS, cluster.go keeps the program to its cluster and that one's time, outdated.go finds programs
-// that are too old for locks, and systemd.go reports the end of the start.
+// TLS, cluster.go keeps the program to its cluster and that one's time, double.go handles a node
+// that runs twice, address.go notices a new address of the machine, outdated.go finds programs that
+// are too old for locks, and systemd.go reports the end of the start.
 package program
 
 import (
@@ -81,6 +82,8 @@ type Program struct {
 	certificate *identity.Certificate // the HTTPS certificate; nil without one
 	hangups     chan os.Signal
 	isNode      bool
+	advertised  string           // the address that the program registers; set by Follow, with Consul
+	registered  registry.Desired // set by Register
 
 	pinnedKeys    sync.Map        // the last pinned key of each node address that was dialed
 	failed        context.Context // done once a component has failed
@@ -202,6 +205,12 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		}
 		accessOpt.Agent = p.Consul.Client
 		p.Datacenter = consulkv.DatacenterOf(p.Consul.Client)
+		if p.advertised, err = settings.Advertise(p.Advertise, p.Addr, p.Port, p.Consul.Host); err != nil {
+			return err
+		}
+		if p.isNode {
+			opt.Addr, opt.Peers = p.advertised, p.peers()
+		}
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service, p.Source)
 	}
@@ -222,10 +231,8 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 		self.Meta["key"] = p.Identity.Hash
 	}
 	self.Wire = cmp.Or(self.Wire, p.WireVersion)
-	self.Addr, err = settings.Advertise(p.Advertise, p.Addr, p.Port, p.Consul.Host)
-	if err != nil {
-		return err
-	}
+	self.Addr = p.advertised
+	p.registered = *self
 	p.Registrar, err = registry.New(registry.NewAgent(p.Consul.Client), *self,
 		registry.Options{Log: p.Log, Seen: seen, Token: p.Consul.Token, Cluster: p.Source.RegisteredCluster})
 	return err
@@ -253,7 +260,9 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits}
 	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
-		if err := server.Shutdown(ctx); err != nil {
+		if p.isDouble() { // requests in flight must not be answered from this copy
+			p.Fail(server.Close())
+		} else if err := server.Shutdown(ctx); err != nil {
 			p.Log.Warn("graceful shutdown failed: some requests were cut off", "error", err)
 		}
 	})
@@ -261,9 +270,12 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	permanent := false
 	if p.Registrar != nil {
 		p.Go(p.Consul.Run)
-		p.Go(p.Registrar.Run)
+		p.Go(p.keepRegistered)
 		p.Go(p.registerCluster)
 		p.AtEnd(func(ctx context.Context) {
+			if p.isDouble() || !p.isCleared() { // the agent's registration may be that of another process
+				return
+			}
 			if err := p.Registrar.Drain(ctx, permanent); err != nil {
 				p.Log.Warn("can't deregister: Consul may list this program until its health check fails",
 					"error", err)

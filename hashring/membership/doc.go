@@ -13,7 +13,8 @@
 //   - Another team's check may say "disk 80 % full".
 //   - An agent whose token is gone calls a dead node passing for ever.
 //
-// If Consul is silent, what is known stays.
+// If Consul is silent, what is known stays, and a node learns the rest from the other nodes: see roster.go. A node
+// that runs twice serves once: see double.go.
 //
 // The price: if too few nodes of a key pass, its requests try nodes that may be dead.
 //

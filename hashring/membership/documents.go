@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +34,7 @@ type Documents struct {
 
 	refused, unsavable prometheus.Counter
 
-	// Run's own.
+	mu      sync.Mutex          // guards the rest, and orders the documents from Consul and from other nodes
 	stored  bool                // Consul held the document when it last answered
 	earlier time.Time           // since when Consul is known to hold an older document; otherwise zero
 	unsaved *placement.Document // document that has yet to be saved to Memory
@@ -78,12 +79,16 @@ func (w *Documents) Err() error {
 // confirmed notes that Consul has answered.
 func (w *Documents) confirmed() {
 	w.Touch()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.save() // retries a save that failed
 }
 
 // take publishes what follows from the value of the key, nil if it doesn't exist.
 func (w *Documents) take(value []byte) {
 	w.confirmed()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	held, stored := w.Snapshot(), w.stored
 	w.stored = false
 	if value == nil {

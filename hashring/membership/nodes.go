@@ -37,11 +37,12 @@ const (
 // It publishes a snapshot after each change. Everything is safe for concurrent use.
 type Nodes struct {
 	poll.Latest[placement.Snapshot]
-	probe   Probe
-	broken  func(id string) bool // the connection to a node doesn't work, or there is no other source
-	lag     func() time.Duration // see Options.Lag; may be nil
-	log     *slog.Logger
-	routine int // every this many turns, one node is probed without being suspect
+	probe    Probe
+	broken   func(id string) bool // the connection to a node doesn't work, or there is no other source
+	lag      func() time.Duration // see Options.Lag; may be nil
+	log      *slog.Logger
+	routine  int  // every this many turns, one node is probed without being suspect
+	probeNew bool // each node is probed as soon as it is known, for the Roster
 
 	cluster func() *placement.Document // the placement of this program's cluster; may be nil, or return nil
 	probed  func()                     // called after each round of probes; may be nil
@@ -63,7 +64,12 @@ type node struct {
 	heard time.Time // when the node last answered, or first appeared
 	// Consul's address for it, while it still answers where it was. Consul may have been restored
 	// from an old snapshot.
-	moved string
+	moved   string
+	learned bool // another node has told of it, and Consul hasn't
+	probed  bool // a probe at this address has ended
+
+	double         placement.Double // the node's second process, without Addr; zero if it has none
+	doubleUnlisted time.Time        // since when Consul doesn't list that; zero while it does
 }
 
 func newNodes(probe Probe, broken func(id string) bool, log *slog.Logger) *Nodes {
@@ -142,7 +148,8 @@ func (n *Nodes) separateLocked() (own []Entry) {
 }
 
 func (n *Nodes) takeLocked() {
-	members, ignored := newest(n.separateLocked())
+	entries, doubles := splitDoubles(n.separateLocked())
+	members, ignored := newest(entries)
 	n.reportLocked(append(ignored, n.last.Skipped...))
 	for _, k := range n.known {
 		k.Unlisted, k.Failing = true, true
@@ -157,7 +164,13 @@ func (n *Nodes) takeLocked() {
 			m.Addr, moved = k.Addr, m.Addr
 		}
 		m.Silent = k.Silent
-		k.Member, k.moved = m, moved
+		k.Member, k.moved, k.learned = m, moved, false
+		k.noteDoubleLocked(doubles[m.ID])
+	}
+	for _, k := range n.known {
+		if k.Unlisted {
+			k.noteDoubleLocked(placement.Double{})
+		}
 	}
 	n.publishLocked()
 }
@@ -168,7 +181,7 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 	n.mu.Lock()
 	n.turn++
 	for i, id := range slices.Sorted(maps.Keys(n.known)) {
-		if k := n.known[id]; !k.Passing() || k.moved != "" || n.broken(id) ||
+		if k := n.known[id]; !k.Passing() || k.moved != "" || n.broken(id) || n.probeNew && !k.probed ||
 			n.turn%n.routine == 0 && i == n.turn/n.routine%len(n.known) {
 			asked = append(asked, k.Member)
 		}
@@ -177,12 +190,7 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 	if len(asked) == 0 {
 		return
 	}
-	timeout := probeTimeout
-	if n.lag != nil { // a saturated program would take all nodes for silent
-		const steps = 16 // steps of a probe, each of which waits for a CPU
-		timeout += steps * n.lag()
-	}
-	errs := probeAll(ctx, asked, n.probe, timeout)
+	errs := probeAll(ctx, asked, n.probe, n.allowForLag(probeTimeout))
 	if ctx.Err() != nil { // cancelled probes say nothing about the nodes
 		return
 	}
@@ -199,12 +207,23 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 	n.publishLocked()
 }
 
+// allowForLag extends the timeout of a request to a node. Otherwise a saturated program would take all nodes for
+// silent.
+func (n *Nodes) allowForLag(timeout time.Duration) time.Duration {
+	if n.lag == nil {
+		return timeout
+	}
+	const steps = 16 // steps of a request, each of which waits for a CPU
+	return timeout + steps*n.lag()
+}
+
 // heardLocked takes in what a node says of itself: nil if it is well.
 func (n *Nodes) heardLocked(k *node, err error) {
 	if err != nil && k.moved != "" { // the old address fails, so the node has really moved
-		k.Addr, k.moved = k.moved, ""
+		k.Addr, k.moved, k.probed = k.moved, "", false
 		return
 	}
+	k.probed = true
 	if k.Silent = err != nil; !k.Silent {
 		k.heard = time.Now()
 	} else if k.Unlisted && time.Since(k.heard) >= forgetAfter {
@@ -213,8 +232,11 @@ func (n *Nodes) heardLocked(k *node, err error) {
 	}
 	why := reason(err)
 	if why != "" && why != k.why && !k.Failing {
-		n.log.Warn("a node gives no good answer, though nothing else is known against it",
-			"node", k.ID, "reason", why)
+		text := "node is unreachable"
+		if n.last != nil { // a fixed list has no checks
+			text += ", but passes its Consul check"
+		}
+		n.log.Warn(text, "node", k.ID, "addr", k.Addr, "error", why)
 	}
 	k.why = why
 }
@@ -225,9 +247,10 @@ func (n *Nodes) publishLocked() {
 		members = append(members, k.Member)
 	}
 	slices.SortFunc(members, func(a, b placement.Member) int { return cmp.Compare(a.ID, b.ID) })
+	doubles := n.doublesLocked()
 	if old := n.Snapshot(); old == nil || !slices.Equal(old.Members, members) ||
-		!slices.Equal(old.Foreign, n.foreign) {
-		n.Publish(&placement.Snapshot{Members: members, Foreign: n.foreign, Changed: time.Now()})
+		!slices.Equal(old.Foreign, n.foreign) || !slices.Equal(old.Doubles, doubles) {
+		n.Publish(&placement.Snapshot{Members: members, Foreign: n.foreign, Doubles: doubles, Changed: time.Now()})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,12 +19,13 @@ import (
 
 const probesAtOnce = 64 // bounds sockets and goroutines, however long the list
 
-// The headers in which a node's health check names its version of the wire protocol, its cluster, and
-// its disk.
+// The headers in which a node's health check names its version of the wire protocol, its cluster, its
+// disk, and the rank of its process.
 const (
 	WireHeader    = "Ringkv-Wire"
 	ClusterHeader = "Ringkv-Cluster-Id"
 	DiskHeader    = "Ringkv-Disk"
+	RankHeader    = "Ringkv-Rank"
 )
 
 // told is what these headers say.
@@ -49,26 +51,11 @@ func NewHTTPProbe() Probe {
 
 // newHTTPProbe returns a Probe that leaves the last word on a node that serves to judge.
 func newHTTPProbe(judge func(placement.Member, told) error) Probe {
-	client := &http.Client{
-		Transport: &http.Transport{
-			DisableKeepAlives:      true,
-			DisableCompression:     true,
-			MaxResponseHeaderBytes: 16 << 10,
-		},
-		CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse
-		},
-	}
+	client := newProbeClient()
 	return func(ctx context.Context, m placement.Member) error {
-		u := url.URL{Scheme: "http", Host: m.Addr, Path: "/health-check",
-			RawQuery: url.Values{"node": {m.ID}}.Encode()}
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+		resp, err := getHealth(ctx, client, m)
 		if err != nil {
-			return fmt.Errorf("ask %s at %s: %w", m.ID, m.Addr, err)
-		}
-		resp, err := client.Do(req)
-		if err != nil {
-			return err // net/http names the address
+			return err
 		}
 		defer resp.Body.Close()
 		if resp.StatusCode != http.StatusOK {
@@ -84,6 +71,50 @@ func newHTTPProbe(judge func(placement.Member, told) error) Probe {
 		}
 		return judge(m, t)
 	}
+}
+
+// NewHTTPRank returns a Peers.Rank that asks GET /health-check. A process that fails the check has its rank all the
+// same: its double must not take over because a disk is slow.
+func NewHTTPRank() func(context.Context, placement.Member) (uint64, error) {
+	client := newProbeClient()
+	return func(ctx context.Context, m placement.Member) (uint64, error) {
+		resp, err := getHealth(ctx, client, m)
+		if err != nil {
+			return 0, err
+		}
+		defer resp.Body.Close()
+		disk, rank := resp.Header.Get(DiskHeader), resp.Header.Get(RankHeader)
+		switch {
+		case rank != "" && disk == m.Disk:
+			return strconv.ParseUint(rank, 10, 64)
+		case resp.StatusCode == http.StatusOK && (disk == m.Disk || disk == ""):
+			return unclearedRank, nil
+		}
+		return 0, fmt.Errorf("%s doesn't run at %s", m.ID, m.Addr)
+	}
+}
+
+func newProbeClient() *http.Client {
+	return &http.Client{
+		Transport: &http.Transport{
+			DisableKeepAlives:      true,
+			DisableCompression:     true,
+			MaxResponseHeaderBytes: 16 << 10,
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error {
+			return http.ErrUseLastResponse
+		},
+	}
+}
+
+func getHealth(ctx context.Context, client *http.Client, m placement.Member) (*http.Response, error) {
+	u := url.URL{Scheme: "http", Host: m.Addr, Path: "/health-check",
+		RawQuery: url.Values{"node": {m.ID}}.Encode()}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("ask %s at %s: %w", m.ID, m.Addr, err)
+	}
+	return client.Do(req) // net/http names the address in its errors
 }
 
 // probeAll probes the members concurrently, each with a timeout. It returns each probe's error.

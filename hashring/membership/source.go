@@ -28,9 +28,13 @@ type Options struct {
 	// remembered placement, it then follows only one that lists it.
 	ID, Disk string
 	HasData  bool
-	Log      *slog.Logger
-	Metrics  prometheus.Registerer // where metrics are registered; may be nil
-	Random   func() float64        // source of jitter in [0,1); default: math/rand/v2
+	// Peers lets a node in Consul learn from the others, and find a double of itself; nil in a gateway. Addr is the
+	// address that the node registers.
+	Peers   *Peers
+	Addr    string
+	Log     *slog.Logger
+	Metrics prometheus.Registerer // where metrics are registered; may be nil
+	Random  func() float64        // source of jitter in [0,1); default: math/rand/v2
 	// Broken reports whether this program's connection to a node doesn't work; nil: they all do
 	Broken func(id string) bool
 	// Lag returns how long this program's goroutines wait for a CPU at present; nil: not at all
@@ -49,7 +53,7 @@ type Source struct {
 	Documents *poll.Latest[placement.Document] // the newest placement seen or remembered
 	// when Consul was last out of reach, for either question; the zero time if it never was
 	Outage func() time.Time
-	// why the placement that Consul holds isn't taken; nil if it is, or if none is known
+	// why the placement that Consul holds isn't taken or used; nil if it is, or if none is known
 	Problem func() error
 
 	// why Consul's last answer, to either question, is of no use; nil if it is
@@ -65,6 +69,10 @@ type Source struct {
 	parts []func(context.Context) error
 
 	consul *Documents // nil for a fixed list
+	nodes  *Nodes     // nil for a fixed list
+	guard  *guard     // nil without Options.Peers
+
+	rebuild chan struct{} // wakes follow once the guard has cleared the node
 }
 
 // FromConsul follows Consul.
@@ -95,8 +103,12 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		}
 		return documents.Outage()
 	}
-	s.Problem = documents.Err
-	s.consul, nodes.cluster = documents, documents.Snapshot
+	s.Problem = func() error { return cmp.Or(s.guard.waits(), documents.Err()) }
+	s.consul, s.nodes, nodes.cluster = documents, nodes, documents.Snapshot
+	if o.Peers != nil {
+		s.guard, nodes.probeNew = newGuard(s), true
+		s.parts = append(s.parts, s.guard.run, s.followPeers)
+	}
 	s.Trouble = func() error { return cmp.Or(asked.Trouble(), documents.Trouble()) }
 	s.registerConsul(promauto.With(o.Metrics), nodes)
 	s.parts = append(s.parts,
@@ -123,7 +135,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 
 func newSource(members *poll.Latest[placement.Snapshot], documents *poll.Latest[placement.Document],
 	o Options) *Source {
-	s := &Source{Members: members, Documents: documents, o: o, log: o.Log}
+	s := &Source{Members: members, Documents: documents, o: o, log: o.Log, rebuild: make(chan struct{}, 1)}
 	s.parts = append(s.parts, s.follow)
 	s.register(promauto.With(o.Metrics))
 	return s
@@ -146,7 +158,7 @@ func (s *Source) Age() time.Duration {
 	return time.Since(oldest)
 }
 
-// Run follows the nodes until ctx is done, and returns nil then.
+// Run follows the nodes until ctx is done, and returns nil then. In a node it may end earlier, with a *DoubleError.
 func (s *Source) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, part := range s.parts {
@@ -163,6 +175,7 @@ func (s *Source) follow(ctx context.Context) error {
 		select {
 		case <-documents:
 		case <-members:
+		case <-s.rebuild:
 		case <-ctx.Done():
 			return nil
 		}
@@ -173,6 +186,9 @@ func (s *Source) follow(ctx context.Context) error {
 func (s *Source) build() {
 	doc, members, old := s.Documents.Snapshot(), s.Members.Snapshot(), s.View()
 	if doc == nil || members == nil || old != nil && old.Joins(doc, members) {
+		return
+	}
+	if s.Rank() >= unclearedRank { // a double would count its own copy towards quorums
 		return
 	}
 	if old != nil && old.Document() != doc && !old.Document().SameCluster(doc) {
@@ -190,9 +206,16 @@ func (s *Source) build() {
 func (s *Source) logChange(old, next *placement.View) {
 	had, has := passing(old), passing(next)
 	added, removed := without(has, had), without(had, has)
-	if old == nil || len(added)+len(removed) > 0 || old.Generation() != next.Generation() {
-		s.log.Info("ring changed", "added", added, "removed", removed, "size", len(has),
-			"generation", next.Generation(), "why", next.Document().Why)
+	log := s.log.With("added", added, "removed", removed, "size", len(has), "generation", next.Generation())
+	if old == nil || old.Generation() != next.Generation() {
+		log.Info("ring changed", "why", next.Document().Why)
+	} else if len(added)+len(removed) > 0 { // the placement's reason is that of its generation
+		log.Info("ring changed")
+	}
+	for _, d := range next.Doubles() {
+		if old == nil || !slices.Contains(old.Doubles(), d) {
+			s.log.Warn("node runs twice: stop the other process", "node", d.ID, "addr", d.Addr, "other", d.Other)
+		}
 	}
 	var known []placement.Member
 	if old != nil {
@@ -243,6 +266,8 @@ func (s *Source) Waits() string {
 		return trouble.Error()
 	case view == nil && s.Members.Snapshot() == nil:
 		return waitingForConsul(trouble)
+	case view == nil && s.Rank() >= unclearedRank:
+		return cmp.Or(s.guard.waits(), errors.New("looking for another process with this node's ID")).Error()
 	case view == nil && problem != nil:
 		return "can't use the placement in Consul: " + problem.Error()
 	case view == nil:

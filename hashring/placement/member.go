@@ -37,6 +37,17 @@ type Snapshot struct {
 	Members []Member  // sorted by ID, IDs distinct
 	Foreign []Member  // running nodes of other clusters, which are no members; sorted by ID
 	Changed time.Time // when this was first seen
+	Doubles []Double  // nodes that run twice, sorted by ID
+}
+
+// A Double is a node of which two processes run with copies of one data directory, as after a machine was cloned.
+type Double struct {
+	ID    string
+	Addr  string // address of the process that this program uses
+	Other string // address of the other process
+	// Stopped says that the other process has found out, and serves nothing. Otherwise both are registered and pass
+	// their checks, which lasts only if they can't reach each other.
+	Stopped bool
 }
 
 // Answering returns the members that aren't silent.

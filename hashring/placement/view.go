@@ -167,6 +167,9 @@ func (v *View) nodes(passing bool) []RingNode {
 // read only.
 func (v *View) Members() []Member { return v.snap.Members }
 
+// Doubles returns the nodes that run twice, sorted by id. It is shared: read only.
+func (v *View) Doubles() []Double { return v.snap.Doubles }
+
 // Joining returns the members that pass and aren't in the placement, those with another disk than
 // it names included, those that have departed excluded, sorted by id.
 func (v *View) Joining() []Member {

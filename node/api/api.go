@@ -5,6 +5,7 @@
 //	GET  /in-sync                            for rollouts and drains: whether it has its data
 //	GET  /local/KEY                          what this node itself stores of a key
 //	GET  /placement  /move  /locks           for other nodes and gateways: see package nodeclient
+//	GET  /members                            for other nodes: see membership.Roster
 //	GET  /past/                              history queries of gateways and nodes: see package past
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
@@ -55,6 +56,10 @@ type Node struct {
 	WireVersion int
 	// Identity returns the IDs of the node's cluster and disk for further headers there. It may be nil.
 	Identity func() (cluster, disk string)
+	// Rank returns the rank of the process for another header there: see membership.Source.Rank. It may be nil.
+	Rank func() uint64
+	// Roster is served at /members. Without it, the node has no such route.
+	Roster func() membership.Roster
 	// Displaced says why the node stays out of the cluster that it was started in; empty if it doesn't.
 	// It may be nil.
 	Displaced func() string
@@ -96,6 +101,11 @@ func New(n Node) *httpapi.Router {
 	asked.Get("/placement", n.placement)
 	asked.Get("/move", n.move)
 	ofCluster := asked.With(n.isOfCluster)
+	if n.Roster != nil {
+		ofCluster.Get("/members", func(w http.ResponseWriter, _ *http.Request) error {
+			return httpapi.JSON(w, http.StatusOK, n.Roster())
+		})
+	}
 	ofCluster.Get(pastPath, newHistoryHandler(&n, r).serve)
 	if n.Usage != nil {
 		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())
@@ -121,6 +131,9 @@ func (n *Node) describe(w http.ResponseWriter, _ *http.Request) error {
 		cluster, disk := n.Identity()
 		w.Header().Set(membership.ClusterHeader, cluster)
 		w.Header().Set(membership.DiskHeader, disk)
+	}
+	if n.Rank != nil {
+		w.Header().Set(membership.RankHeader, strconv.FormatUint(n.Rank(), 10))
 	}
 	return nil
 }
