@@ -11,7 +11,8 @@
 // A Controller proposes a next generation of the placement in these cases:
 //
 //   - The first nodes have started. Generation 0 lists them, and their slots begin empty.
-//   - A node has passed for 2 s and answers, or its weight, its zone or its disk has changed.
+//   - A node has passed for 2 s, and it and the others reach each other. Or a node's weight, zone or
+//     disk has changed.
 //   - A node has given no answer for longer than -rebalance-after, and enough others do. That its
 //     check fails in Consul is no reason: another team's check may have nothing to do with it.
 //   - Consul lost the placement, or holds an older one than nodes remember or have promised.
@@ -38,6 +39,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -48,6 +50,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
@@ -69,8 +72,8 @@ type Key interface {
 	CompareAndSet(ctx context.Context, value []byte, modified uint64) (bool, error)
 }
 
-// Options are what a Controller is made from. All are required but Service, HasData, LastOutage and
-// Metrics.
+// Options are what a Controller is made from. All are required but Service, HasData, Roster,
+// LastOutage and Metrics.
 type Options struct {
 	ID, Disk string // this node's identity
 	Replicas int    // the replication factor that this node was started with
@@ -88,6 +91,8 @@ type Options struct {
 	Remembered func(ctx context.Context, m placement.Member) (*placement.Document, error)
 	// Progress asks a node how far it has come with the placement.
 	Progress func(ctx context.Context, m placement.Member) (placement.Progress, error)
+	// Roster asks a node which other nodes it reaches. Without it, a node joins if it answers the controller.
+	Roster func(ctx context.Context, m placement.Member) (membership.Roster, error)
 	// Load asks a node how much it stores.
 	Load func(ctx context.Context, m placement.Member) (Load, error)
 	// Own returns which placement this node remembers itself, nil for none.
@@ -107,7 +112,7 @@ type Options struct {
 // A Status is what a Controller is at.
 type Status struct {
 	Active  bool   // it is this node's turn
-	Waiting string // why it proposes nothing although something has changed; else empty
+	Waiting string // why it proposes nothing although something has changed, or why a node is left out; else empty
 }
 
 // A Controller proposes placements. Call Run once; all else is safe for concurrent use. A fixed
@@ -204,7 +209,7 @@ func (c *Controller) look(ctx context.Context) {
 	if !c.turn(snap, time.Now()) {
 		c.asked, c.behind = time.Time{}, false
 		c.active.Set(0)
-		c.status.Store(&Status{})
+		c.status.Store(&Status{Waiting: c.unconnectedHere(snap)})
 		return
 	}
 	c.active.Set(1)
@@ -212,6 +217,7 @@ func (c *Controller) look(ctx context.Context) {
 	if err != nil {
 		waiting = err.Error()
 	}
+	waiting = cmp.Or(waiting, c.unconnectedHere(snap))
 	if before := c.Status(); ctx.Err() == nil && before.Waiting != waiting && waiting != "" {
 		c.o.Log.Info("placement stays as it is", "reason", waiting)
 	}

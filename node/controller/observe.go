@@ -32,7 +32,7 @@ func later(format string, args ...any) error {
 // observe returns what Consul and this node know. Call ask for what the other nodes know.
 func (c *Controller) observe(ctx context.Context, snap *placement.Snapshot) (*state, error) {
 	s := &state{replicas: c.o.Replicas, service: c.o.Service, hasData: c.o.HasData,
-		strangers: slices.Clone(snap.Foreign), wires: map[string]int{},
+		strangers: slices.Clone(snap.Foreign), wires: map[string]int{}, self: placement.Identity(c.o.ID, c.o.Disk),
 		own: c.o.Own()} // before the key, which is never older then
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -57,7 +57,7 @@ func (c *Controller) observe(ctx context.Context, snap *placement.Snapshot) (*st
 		}
 	}
 	s.now = time.Now()
-	return s, s.checkHome(placement.Identity(c.o.ID, c.o.Disk))
+	return s, s.checkHome(s.self)
 }
 
 // noteOutage takes in whether Consul answered, and returns when it was last out of reach. Until it
@@ -86,6 +86,7 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	nodes := snap.Answering()
 	s.remembered = nodeclient.AskAll(ctx, nodes, c.o.Remembered)
 	s.progress = nodeclient.AskAll(ctx, nodes, c.o.Progress)
+	c.pollRosters(ctx, nodes, s)
 	s.separate()
 	if s.stored != nil && c.o.Load != nil { // a node of release 0.4 follows any placement, whatever it stores
 		s.loads = nodeclient.AskAll(ctx, slices.DeleteFunc(nodes, func(m placement.Member) bool {

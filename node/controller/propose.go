@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
@@ -54,6 +55,9 @@ type state struct {
 	progress   map[string]placement.Progress  // nil if nobody was asked
 	foreign    map[string]string              // the cluster of a node that remembers another one's placement
 	loads      map[string]Load                // what a node stores, if it names no cluster and was never placed
+
+	self    string                       // identity of this node
+	rosters map[string]membership.Roster // whom each node reaches, by id; nil unless a node wants to join
 
 	stalled bool // nodes make no progress with what is stored
 }
@@ -261,6 +265,8 @@ func (s *state) unfit(c candidate) error {
 		return errFailing
 	case s.remembered != nil && !answered && !known:
 		return errors.New("it doesn't say what it remembers")
+	case !known:
+		return cmp.Or(c.node().Validate(), s.unconnected(c))
 	}
 	return c.node().Validate()
 }
@@ -268,8 +274,8 @@ func (s *state) unfit(c candidate) error {
 // leftOut names the first node that can't be part of the placement; empty if there is none.
 func (s *state) leftOut() string {
 	for _, c := range s.present {
-		if err := s.unfit(c); err != nil && err != errLeaving && err != errFailing {
-			return fmt.Sprintf("node %s is left out: %v", c.ID, err)
+		if err := s.unfit(c); err != nil && err != errLeaving && err != errFailing && err != errUnconfirmed {
+			return leftOutBecause(c.ID, err)
 		}
 	}
 	return ""
