@@ -272,6 +272,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 		p.Go(p.Consul.Run)
 		p.Go(p.keepRegistered)
 		p.Go(p.registerCluster)
+		p.Go(p.watchAddress)
 		p.AtEnd(func(ctx context.Context) {
 			if p.isDouble() || !p.isCleared() { // the agent's registration may be that of another process
 				return
