@@ -62,6 +62,7 @@ type Source struct {
 	displaced, contested atomic.Pointer[Conflict]
 	conflicts            poll.Latest[Conflict] // published whenever one of these changes
 	lastContested        time.Time             // when contested was last seen set; only follow uses it
+	logged               availability
 
 	o     Options
 	views poll.Latest[placement.View]
@@ -200,6 +201,7 @@ func (s *Source) build() {
 	}
 	s.views.Publish(next)
 	s.logChange(old, next)
+	s.logAvailability(next, members)
 }
 
 // logChange says what is new: who is asked, the generation, who is refused.
