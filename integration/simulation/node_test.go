@@ -123,6 +123,7 @@ func (n *node) run(p *process) error {
 		Service: service, Replicas: replicas, Memory: datadir.Placement{Disk: n.disk.Load()}, Log: log,
 		ID: n.name, Disk: n.diskID(), HasData: store.HasSlots(st),
 		Random: w.random(purpose + " source").Float64,
+		Peers:  w.peersOf(p), Addr: n.member().Addr,
 	}
 	source, err := membership.FromQueries(local.members, w.probe(p), local.placement, options)
 	if err != nil {
@@ -151,7 +152,7 @@ func (n *node) run(p *process) error {
 	k := controller.New(controller.Options{
 		ID: n.name, Disk: n.diskID(), Replicas: replicas, RebalanceAfter: w.plan.rebalance,
 		Service: service, HasData: options.HasData,
-		Key: local, Members: source.Members, Own: source.Documents.Snapshot,
+		Key: local, Members: source.Members, Own: source.Documents.Snapshot, Roster: options.Peers.Roster,
 		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,
 		Load:    w.load(p),
 		Leaving: asked, Remember: leaving.remember, Log: log,
@@ -175,7 +176,7 @@ func (n *node) run(p *process) error {
 		return func() error { return times.WhenChecked(task)(p.ctx) }
 	}
 	p.apart(
-		func() error { return source.Run(p.ctx) },
+		func() error { return n.follow(p, source) },
 		func() error { return k.Run(p.ctx) },
 		func() error { return moves.Run(p.ctx, settled) },
 		checked(func(ctx context.Context) error {
@@ -186,7 +187,7 @@ func (n *node) run(p *process) error {
 		}),
 		checked(func(ctx context.Context) error { return repair.Expire(ctx, data, co) }),
 		checked(w.newPast(p, source, data).Run),
-		func() error { return n.register(p, local) },
+		func() error { return whenCleared(p, source, func() error { return n.register(p, local) }) },
 		func() error { return n.leave(p, k) },
 		func() error { return n.watchDisk(p, parts) },
 		st.compact,

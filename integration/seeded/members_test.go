@@ -1,0 +1,24 @@
+package seeded
+
+import "testing"
+
+// memberBugs each break a rule of deploy/docs/clusters.md about which processes take part.
+var memberBugs = []testedBug{
+	{bug{"a node that runs twice serves twice", "hashring/membership/double.go",
+		"err == nil && rank < own:", "err == nil && rank < own && false:"},
+		"./hashring/membership -run TestADouble"},
+	{bug{"double looked for only at the start", "hashring/membership/double.go",
+		"if s.Members.Snapshot() != nil {", "if s.Members.Snapshot() != nil && pause == clearEvery {"},
+		"./hashring/membership -run TestADoubleStops"},
+	{bug{"placement only from the agent", "hashring/membership/source.go", "s.guard.run, s.followPeers", "s.guard.run"},
+		"./hashring/membership -run TestANodeWithoutItsAgent"},
+	{bug{"foreign placement learned from a node", "hashring/membership/roster.go", "!d.SameCluster(held) || ", ""},
+		"./hashring/membership -run TestANodeLearnsNoUnusablePlacement"},
+	{bug{"unreachable node adds itself", "node/controller/reach.go", "if s.rosters == nil {", "if true {"},
+		"./node/controller -run TestANodeJoinsOnly"},
+}
+
+func TestEachBugOfMembersIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, memberBugs)
+}
