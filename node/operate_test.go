@@ -150,6 +150,13 @@ func TestAnOperatorsDay(t *testing.T) {
 	if text, err := d.tell("leave"); err != nil || !strings.Contains(text, `"state"`) {
 		t.Fatalf("kvnode leave: %s (%v), want how far it is", text, err)
 	}
+	if text, err := d.tell("leave", "-wait"); err != nil || !json.Valid([]byte(text)) ||
+		!strings.Contains(text, `"state": "left"`) {
+		t.Fatalf("kvnode leave -wait: %s (%v), want one JSON document that says that the node has left", text, err)
+	}
+	if code, text := d.call("GET", "/status", ""); code != 0 {
+		t.Errorf("after kvnode leave -wait, the node still answers: %d %s", code, text)
+	}
 	select {
 	case err := <-d.done:
 		if err != nil {
@@ -184,7 +191,7 @@ func TestAnOperatorsDay(t *testing.T) {
 	if err != nil || !strings.Contains(text, `"written": false`) {
 		t.Errorf("kvnode remove: %s (%v), want what would be lost, and nothing written", text, err)
 	}
-	text, err = a.tell("remove", "-yes", "c")
+	text, err = a.tell("remove", "c", "-yes")
 	if err != nil || !strings.Contains(text, `"written": true`) {
 		t.Errorf("kvnode remove -yes: %s (%v), want it written", text, err)
 	}

@@ -2,12 +2,15 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/hashring/poll"
 	"ringkv/node/controller"
 )
 
@@ -28,7 +31,8 @@ func fromHere(_ http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// leave makes the node leave. A GET only says what that would take.
+// leave makes the node leave. A GET only says what that would take. With ?wait, the response to a POST
+// lasts until the node stops.
 func (n *Node) leave(w http.ResponseWriter, r *http.Request) error {
 	if n.Operator == nil {
 		return refused(errFixed)
@@ -45,7 +49,33 @@ func (n *Node) leave(w http.ResponseWriter, r *http.Request) error {
 		return refused(err)
 	}
 	n.Log.Warn("asked to leave", "from", r.RemoteAddr)
+	if r.URL.Query().Has("wait") {
+		return n.streamLeaving(w, r)
+	}
 	return httpapi.JSON(w, http.StatusAccepted, map[string]any{"success": true, "leaving": at})
+}
+
+// streamLeaving sends the node's progress in leaving as a line of JSON each second, and a last line
+// when the HTTP server stops. A client that polled instead couldn't tell a node that has left from one
+// that has crashed: neither answers.
+func (n *Node) streamLeaving(w http.ResponseWriter, r *http.Request) error {
+	send := func() bool {
+		at, err := n.Operator.Leave(r.Context()) // the node is leaving already, so this only reports
+		return err == nil && json.NewEncoder(w).Encode(map[string]any{"success": true, "leaving": at}) == nil &&
+			http.NewResponseController(w).Flush() == nil
+	}
+	if !httpapi.Wait(r, func(serving context.Context) {
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		w.WriteHeader(http.StatusAccepted)
+		for serving.Err() == nil && send() {
+			poll.Pause(serving, time.Second)
+		}
+		send() // if this fails, the client is gone
+	}) {
+		return &httpapi.Problem{Outcome: httpapi.Overloaded, Unknown: true,
+			Detail: "this node is leaving, but too many clients wait at it already: ask again"}
+	}
+	return nil
 }
 
 // lost removes the nodes in ?node=… by force. A GET only says what that would cost.
