@@ -159,8 +159,9 @@ func (w *Documents) judge(value []byte, held *placement.Document) (*placement.Do
 // agree reports whether the program can serve d.
 func (w *Documents) agree(d *placement.Document) error {
 	if d.Replicas != w.o.Replicas {
-		return fmt.Errorf("-replicas is %d here and %d in the placement: start with -replicas %d",
-			w.o.Replicas, d.Replicas, d.Replicas)
+		return fmt.Errorf("-replicas is %d here and %d in the placement: start with -replicas %[2]d. Another number "+
+			"takes ringkv backup, a new cluster, and ringkv restore: see \"Changing the number of replicas\" in backup.md",
+			w.o.Replicas, d.Replicas)
 	}
 	return nil
 }

@@ -29,6 +29,7 @@
 //	wayback_test.go   locks wait for the upgrade from 0.3, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
 //	script_test.go    a script gets the output and the exit statuses of the last release
+//	replicas_test.go  a backup and a new cluster lead from one replica to three
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
