@@ -18,6 +18,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/semaphore"
@@ -105,6 +106,8 @@ type server struct {
 
 	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
+
+	lookupFailed atomic.Bool // the latest lookup of an acquiring session has failed or timed out
 }
 
 const kvPath = "/v1/kv/"

@@ -15,7 +15,7 @@ import (
 
 // This file has the lock operations. The lock is part of the key's record (see record.Lock), and
 // Consul only says whether a session lives. So releasing and checking a lock need no Consul. Nodes
-// free the keys of sessions that have ended: see package repair.
+// free the keys of sessions that have ended: see package repair. sessions.go says when Consul is asked.
 
 // lock serves ?acquire and ?release, as a transaction of one operation.
 func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, rec record.Record) error {
@@ -83,30 +83,20 @@ func checkSession(now record.Record, op *consul.KVTxnOp) string {
 	return ""
 }
 
-// prepareToAcquire asks Consul for the sessions of the lock operations, and frees their keys if the
-// holders have ended. If a read shows that a single operation fails, it returns refused, and no ballot
-// disturbs the holder.
-func (s *server) prepareToAcquire(ctx context.Context, t *transaction) (refused bool, err error) {
-	t.sessions = map[string]record.Lock{}
-	asked := map[string]bool{"": true}
-	for _, op := range t.ops {
-		if id := op.KV.Session; op.KV.Verb == consul.KVLock && !asked[id] {
-			lock, alive, err := s.Sessions.Look(ctx, id)
-			if asked[id] = true; err != nil {
-				return false, sessionError(err)
-			}
-			if alive {
-				t.sessions[id] = lock
-			}
-		}
-	}
+// prepareToAcquire frees the keys of the lock operations if their holders have ended. If a read shows that
+// a single operation changes nothing, it is done, and no ballot disturbs the holder.
+func (s *server) prepareToAcquire(ctx context.Context, t *transaction) (done bool, err error) {
 	for _, op := range t.ops {
 		if op.KV.Verb != consul.KVLock {
 			continue
 		}
-		held, err := s.freeIfEnded(ctx, t, op.KV.Key)
-		if err != nil || len(t.ops) == 1 {
-			return err == nil && len(t.apply(map[string]record.Record{op.KV.Key: held})) == 0, err
+		rec, err := s.freeIfEnded(ctx, t, op.KV.Key)
+		if err != nil {
+			return false, err
+		}
+		if held := map[string]record.Record{op.KV.Key: rec}; len(t.ops) == 1 && len(t.apply(held)) == 0 {
+			t.unconfirmed = held
+			return true, nil
 		}
 	}
 	return false, nil
@@ -132,6 +122,3 @@ func (s *server) freeIfEnded(ctx context.Context, t *transaction, key string) (r
 	}
 	return held, nil
 }
-
-// sessionError is the answer if Consul can't say whether a session lives. Nothing was written.
-func sessionError(err error) error { return status500(httpapi.NotReady, err.Error()) }

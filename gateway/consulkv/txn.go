@@ -44,8 +44,14 @@ type transaction struct {
 	pins       consulproxy.Keys         // this gateway's -consul-keys, which get-tree leaves out
 	filtered   bool                     // get-tree has left out one of those
 
-	expires  int64                  // expiry time of a written value, from ?ttl of a lock request
-	sessions map[string]record.Lock // the locks that living sessions would take, by ID
+	expires int64 // expiry time of a written value, from ?ttl of a lock request
+
+	// sessions has the locks that the sessions would take, by ID. It lacks those that are known to have ended.
+	sessions map[string]record.Lock
+	// unconfirmed is what the keys held if the operations changed nothing, and Consul has yet to be asked.
+	unconfirmed map[string]record.Record
+	// consulAnswered says that this request has waited for Consul without an intent.
+	consulAnswered bool
 }
 
 // A result is what the key held after an operation, and its index.

@@ -38,27 +38,29 @@ func (s *server) run(ctx context.Context, t *transaction) error {
 			return err
 		}
 	}
-	if intent.Locking {
-		if refused, err := s.prepareToAcquire(ctx, t); refused || err != nil {
-			return err
-		}
-	}
-	var version record.Version
-	switch {
-	case several:
-		version, err = s.writeSeveral(ctx, t, written, reads)
-	case len(written) == 1:
-		version, err = s.writeOne(ctx, t, written[0], reads, intent)
-	default:
+	if !several && len(written) == 0 {
 		_, err = s.readAndApply(ctx, t, reads, nil)
+		return err
 	}
-	t.stamp(version)
-	for _, op := range t.ops {
-		if err == nil && len(t.failed) == 0 && (several || len(written) > 0) {
-			err = s.checkWritten(ctx, op.KV.Key, consulapi.IsTree(op.KV))
+	write := func() (err error) {
+		var version record.Version
+		if several {
+			version, err = s.writeSeveral(ctx, t, written, reads)
+		} else {
+			version, err = s.writeOne(ctx, t, written[0], reads, intent)
 		}
+		t.stamp(version)
+		for _, op := range t.ops {
+			if err == nil && len(t.failed) == 0 {
+				err = s.checkWritten(ctx, op.KV.Key, consulapi.IsTree(op.KV))
+			}
+		}
+		return err
 	}
-	return err
+	if intent.Locking {
+		return s.acquireLocks(ctx, t, write)
+	}
+	return write()
 }
 
 func (t *transaction) has(verb consul.KVOp) bool {
@@ -117,7 +119,7 @@ func (s *server) checkUpgraded(ctx context.Context) error {
 func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.ReadSet,
 	held map[string]record.Record) ([]record.Record, error) {
 	if reads.Reads() == 0 {
-		return t.apply(held), nil
+		return s.decide(ctx, t, held)
 	}
 	now, err := s.snapshot(ctx, t.mem, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
 		Skip: func(key string) bool { _, own := held[key]; return own }})
@@ -133,7 +135,7 @@ func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.Read
 	} else if err := t.authorizeGetTrees(ctx, now); err != nil {
 		return nil, err
 	}
-	return t.apply(now), nil
+	return s.decide(ctx, t, now)
 }
 
 // writeOne carries out operations that write one key, which needs no decision.
@@ -164,7 +166,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 	record.Version, error,
 ) {
 	for range treeTries {
-		t.failed = nil // of a try that didn't take effect
+		t.failed, t.unconfirmed = nil, nil // of a try that didn't take effect
 		keys, err := s.keysToWrite(ctx, t, named)
 		if err != nil || len(t.failed) > 0 {
 			return record.Version{}, err

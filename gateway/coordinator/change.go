@@ -145,7 +145,7 @@ func (p *proposal) readFirst(f changeFunc, floor record.Version) (held record.Re
 			p.c.hot.add(p.key)
 		}
 		read, err := p.readIfChosen()
-		if err == nil && !p.checksOthers() && !floor.After(read.record.Version) && f(read.record) == nil {
+		if err == nil && p.mayDecideOn(read.record) && !floor.After(read.record.Version) && f(read.record) == nil {
 			p.c.hot.add(p.key)
 			return read.record, true, nil
 		}
@@ -204,7 +204,8 @@ type Intent struct {
 	// Checks says that the change depends on other keys, which it reads with ReadOptions.UnderIntent.
 	Checks bool
 	// Locking says that the change may acquire the key's lock. A Replace whose read doesn't show the
-	// lock is then certain to come before it.
+	// lock is then certain to come before it. Reads wait longer for such an intent, so that the change has
+	// time to ask Consul for its session.
 	Locking bool
 }
 

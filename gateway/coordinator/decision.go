@@ -158,7 +158,7 @@ func (o *register) transactionIn(f *found) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
 		txn = o.meet(record.Later(f.transaction, record.BallotOf(id)))
 		txn.pending = id
-	} else if f.transaction.After(f.record.Version) {
+	} else if f.transaction.After(f.record.Version) && f.transaction != o.ownIntent {
 		txn = o.meet(f.transaction)
 		txn.intent = !o.bypassLatch
 	}

@@ -104,7 +104,7 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 		// watcher must hear it from the nodes that it watches.
 		last := l.last.Load()
 		if last.began.After(p.began) && !floor.After(last.record.Version) && p.from == nil &&
-			(isRead || p.latch != nil && !p.checksOthers()) && f(last.record) == nil {
+			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {
 			p.highestSeen = record.Later(p.highestSeen, last.record.Version)
 			return last.record, last.record, nil
 		}

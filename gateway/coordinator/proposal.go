@@ -41,6 +41,15 @@ func (o *register) propose(as role, intent *Intent) *proposal {
 // must not change meanwhile.
 func (p *proposal) checksOthers() bool { return p.intent != nil && p.intent.Checks }
 
+// locks reports whether the change may acquire the key's lock.
+func (p *proposal) locks() bool { return p.intent != nil && p.intent.Locking }
+
+// mayDecideOn reports whether the change may be tried on a record that its own ballot hasn't found, to see if it
+// changes nothing. An acquisition of a free key would only ask Consul in vain.
+func (p *proposal) mayDecideOn(rec record.Record) bool {
+	return !p.checksOthers() && (!p.locks() || rec.Locked(p.c.clock.Now()))
+}
+
 // prepare has a majority promise a ballot, and returns what the key holds. A majority intersects every other
 // one, and every write quorum. Errors are *Error or errPreempted.
 func (p *proposal) prepare() (held record.Record, err error) {
@@ -75,8 +84,12 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	if !p.inTxn {
 		p.ballot, base = p.nextBallot()
 	}
+	if p.locks() && !p.inTxn {
+		p.ownIntent = p.ballot
+	}
+	// An acquisition asks Consul under its intent, so reads wait for it as long as for a transaction.
 	req := &wire.Request{Op: wire.OpPrepare, ReplicaSet: p.set, Key: p.key, Ballot: p.ballot, Base: base,
-		Intent: p.intent != nil, Locking: p.intent != nil && p.intent.Locking, Transaction: p.inTxn}
+		Intent: p.intent != nil, Locking: p.locks(), Transaction: p.inTxn || p.locks()}
 	p.prepared, f.accepted = time.Now(), make([]string, 0, need)
 	r := p.round(req, nil, reserve)
 	defer r.end()
@@ -132,7 +145,7 @@ func (p *proposal) accept(rec *record.Record, version record.Version, restoring 
 	a := p.attempt(wire.OpAccept, *rec)
 	a.author, a.set, a.parent, a.restoring = p.tag, p.promised, p.parent, restoring
 	restore := func() {}
-	if p.checksOthers() || !restoring {
+	if p.intent != nil || !restoring {
 		restore = p.allowToFinish()
 	}
 	res := a.run()

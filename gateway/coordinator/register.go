@@ -30,6 +30,7 @@ type register struct {
 	prepared    time.Time      // start of the latest ballot
 	ballotTime  time.Duration  // how long the last preempted ballot had run; 0 if none was
 	met         *firstSeen     // the last transaction that was in the way
+	ownIntent   record.Version // the latest ballot of an acquisition, for which its own reads don't wait
 
 	admitted            *limits.Queue // in which the operation holds a permit; nil if none
 	renewed             bool          // see renewUnderOverload

@@ -270,7 +270,11 @@ func TestContendersForALockWaitForSlowBallots(t *testing.T) {
 					if held.Exists() {
 						return nil, nil
 					}
-					return new(valued("lock", fmt.Sprint(i))), nil
+					rec := valued("lock", fmt.Sprint(i))
+					if intent.Locking {
+						rec.Lock = &record.Lock{Session: fmt.Sprint(i), Index: 1}
+					}
+					return &rec, nil
 				}
 				_, _, err := co.ChangeWithIntent(patient(t), "lock", intent, acquire)
 				return err

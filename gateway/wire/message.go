@@ -107,8 +107,8 @@ type Request struct {
 	// Locking, with Intent, says that the ballot may acquire a lock. It must then be above the ceilings
 	// of all earlier reads, or else the answer is BelowCeiling.
 	Locking bool
-	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys. Reads
-	// wait longer for it: see Response.InTransaction.
+	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys, or of an
+	// acquisition. Reads wait longer for it: see Response.InTransaction.
 	Transaction bool
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it

@@ -37,6 +37,7 @@ func TestLocksAndCounters(t *testing.T) {
 			stallLeader(t, c, links[:delayed])
 		})
 	}
+	t.Run("a session ends while its acquisition waits", func(t *testing.T) { stallAcquisition(t, c, links) })
 	for _, limit := range []int{1, 3} {
 		t.Run(fmt.Sprint("consul lock -n ", limit), func(t *testing.T) { contendForLock(t, c, limit) })
 	}
@@ -160,6 +161,60 @@ func stallLeader(t *testing.T, c *Cluster, links []*delayingLink) {
 	}
 	if ok, err := write(session, "too late"); ok || err != nil {
 		t.Errorf("a new write of the former leader = %v, %v, want a refusal", ok, err)
+	}
+}
+
+// stallAcquisition cuts g1 off from the nodes while a session's acquisition waits there. That session is destroyed,
+// and another one acquires the lock through g2, writes, and releases it.
+func stallAcquisition(t *testing.T, c *Cluster, links []*delayingLink) {
+	former, next := c.consulClient(t, "g1"), c.consulClient(t, "g2")
+	for name, request := range map[string]func(lock, data, session string) string{
+		"acquire": func(lock, _, session string) string {
+			ok, _, err := former.KV().Acquire(&api.KVPair{Key: lock, Session: session, Value: []byte("former")}, nil)
+			return fmt.Sprint(ok, err)
+		},
+		"transaction": func(lock, data, session string) string {
+			ok, resp, _, err := former.Txn().Txn(api.TxnOps{
+				{KV: &api.KVTxnOp{Verb: api.KVLock, Key: lock, Session: session, Value: []byte("former")}},
+				{KV: &api.KVTxnOp{Verb: api.KVSet, Key: data, Value: []byte("former")}},
+			}, nil)
+			if err != nil || ok {
+				return fmt.Sprint(ok, err)
+			}
+			return resp.Errors[0].What
+		},
+	} {
+		lock, data := "stalled/"+name+"/lock", "stalled/"+name+"/data"
+		session := newSession(t, former, api.SessionBehaviorRelease)
+		delays, deliver := context.WithCancel(t.Context())
+		var client sync.WaitGroup
+		defer func() { deliver(); client.Wait() }()
+		for _, link := range links {
+			link.next.Store(&delay{[]byte(lock), delays.Done()})
+		}
+		var answer string
+		client.Go(func() { answer = request(lock, data, session) })
+		load.Eventually(t, patience, "the request has reached all links", func() error {
+			if slices.ContainsFunc(links, func(l *delayingLink) bool { return l.next.Load() != nil }) {
+				return fmt.Errorf("not all of %d links have seen it", len(links))
+			}
+			return nil
+		})
+		if _, err := next.Session().Destroy(session, nil); err != nil {
+			t.Fatal(err)
+		}
+		holder := becomeLeader(t, next, lock)
+		c.store(t, "g2", keySet{data: "next"})
+		if ok, _, err := next.KV().Release(&api.KVPair{Key: lock, Session: holder, Value: []byte("next")}, nil); !ok {
+			t.Fatalf("%s isn't released: %v", lock, err)
+		}
+		deliver()
+		// On a slow machine, the gateway has given up by now.
+		if client.Wait(); !strings.Contains(answer, "invalid session") && !strings.Contains(answer, "quorum") {
+			t.Errorf("%s: the answer is %q, want invalid session", name, answer)
+		}
+		t.Logf("%s: %s", name, answer)
+		c.expectKeys(t, "g2", "stalled/"+name+"/", keySet{lock: "next", data: "next"})
 	}
 }
 

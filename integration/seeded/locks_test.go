@@ -92,6 +92,43 @@ var lockBugs = []testedBug{
 		"case now.Delayed(t.now()):", "case false:"},
 		lockSeeds},
 
+	// A session that has ended acquires a lock.
+	{bug{"session looked up before the intent only", "gateway/consulkv/sessions.go",
+		`// acquireLocks carries out a transaction that has lock operations. write takes the intents, and calls decide.
+func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() error) error {`,
+		`type earlyAnswers struct {
+	Sessions
+	ended map[string]bool
+}
+
+func (e earlyAnswers) Look(ctx context.Context, id string) (record.Lock, bool, error) {
+	if ended, asked := e.ended[id]; asked {
+		return record.Lock{Session: id}, !ended, nil
+	}
+	return e.Sessions.Look(ctx, id)
+}
+
+func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() error) error {
+	early := earlyAnswers{s.Sessions, map[string]bool{}}
+	for _, op := range t.ops {
+		_, alive, _ := s.Sessions.Look(ctx, op.KV.Session)
+		early.ended[op.KV.Session] = !alive
+	}
+	s.Sessions = early
+	defer func() { s.Sessions = early.Sessions }()`},
+		"./gateway/consulkv -run TestAnEndedSessionAcquiresNothing"},
+	{bug{"session not looked up again by a later attempt", "gateway/consulkv/sessions.go",
+		"lock, alive, err := s.Sessions.Look(ctx, id)",
+		`if t.sessions[id].Index != 0 {
+			continue
+		}
+		lock, alive, err := s.Sessions.Look(ctx, id)
+		lock.Index = 1`},
+		"./gateway/consulkv -run TestAnEndedSessionAcquiresNothing"},
+	{bug{"acquisition aborted by readers while it asks Consul", "gateway/coordinator/proposal.go",
+		"Transaction: p.inTxn || p.locks()", "Transaction: p.inTxn"},
+		"./gateway/consulkv -run TestReadersDoNotStarve"},
+
 	// A list shows a semaphore's holder without its key.
 	{bug{"list with new locks not repeated", "gateway/internal/folders/order.go",
 		"u.next.ordered == before && !u.unlocked, err", "before+1 != 0, err"},

@@ -23,6 +23,7 @@ type sessions struct {
 	snapshot map[string]bool // an old state: that of a server which is behind, and of a backup
 	ended    map[string]bool // at some time; a restore may have brought the session back
 	cDeletes bool
+	endedAt  map[string]int64 // when the sessions ended that no restore brings back
 }
 
 // lockOf returns the Lock that a session puts on a key.
@@ -148,6 +149,21 @@ var consulKV = porcupine.Model{
 
 // searchTimeout bounds the search of one history, and so its memory. Most take microseconds.
 const searchTimeout = 20 * time.Second
+
+// noteEnds has each acquisition take effect before the end of its session, by moving its answer there.
+func (s *sessions) noteEnds(events []*event) error {
+	for _, e := range events {
+		end, ended := s.endedAt[e.session]
+		if e.kind != acquire || !e.ok || !ended || e.answered < end {
+			continue
+		}
+		if end < e.call {
+			return fmt.Errorf("%v, though the session has ended at %d", e, end)
+		}
+		e.answered = end
+	}
+	return nil
+}
 
 // explain looks for an order of the events in which Consul would have given their answers. One without
 // an answer may take effect at any time after its call, also after all others.

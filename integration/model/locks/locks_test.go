@@ -42,6 +42,8 @@ const (
 	freeIfHeld   rule = "a key is freed only if it still has that session"
 	lookAgain    rule = "nodes look at their locks again and again"
 
+	askUnderIntent rule = "an acquisition asks for its session while the intent stands"
+
 	listAgain rule = "a list is repeated until its ordered records stay the same"
 )
 
@@ -54,7 +56,7 @@ func TestRules(t *testing.T) {
 	}{
 		{intentStops, 33},
 		{collectedStops, 234},
-		{noRepairPast, 345959},
+		{noRepairPast, 2434629},
 		{checkUnderIntent, 33},
 		{checkTwice, 446},
 		{writeKeepsLock, 81},
@@ -62,15 +64,16 @@ func TestRules(t *testing.T) {
 		{afterSync, 4379},
 		{ceilingRestarts, 7292},
 		{ceilingMoves, 19268},
-		{belowCeiling, 511},
+		{belowCeiling, 911},
 		{refusedCeiling, 132},
 		{ceilingStays, 9042},
 		{sharedIsRecent, 7289},
-		{askLeader, 245},
-		{askRenew, 115},
-		{silenceKeeps, 835},
-		{freeIfHeld, 465},
-		{lookAgain, 45},
+		{askLeader, 645},
+		{askRenew, 335},
+		{silenceKeeps, 905},
+		{freeIfHeld, 22105},
+		{lookAgain, 405},
+		{askUnderIntent, 185},
 		{listAgain, 157},
 	} {
 		t.Run(string(row.rule), func(t *testing.T) {

@@ -119,11 +119,15 @@ func onlyIf(holds bool, rec record.Record) *record.Record {
 	return &rec
 }
 
-// acquire needs no ballot if a read shows that it fails.
+// acquire needs no ballot if a read shows that it fails. Otherwise each attempt asks Consul under its intent.
 func (c *client) acquire(e *event, rec record.Record) bool {
-	if alive, known := c.w.look(e.session); !alive || !known {
-		e.kind = get // the client gets an error, and nothing is written
-		c.giveUp()
+	invalid := false
+	ask := func() {
+		alive, known := c.w.look(e.session)
+		invalid = invalid || !alive || !known
+	}
+	if c.w.without == askUnderIntent {
+		ask()
 	}
 	step := func(held record.Record) *record.Record {
 		lock := c.w.lockOf(e.session)
@@ -138,7 +142,21 @@ func (c *client) acquire(e *event, rec record.Record) bool {
 	}
 	o := c.on(e.key)
 	o.intent = intent{locking: true}
-	return o.changes(step)
+	acquired := o.changes(func(held record.Record) *record.Record {
+		next := step(held)
+		if next != nil && c.w.without != askUnderIntent {
+			ask()
+		}
+		if invalid {
+			return nil
+		}
+		return next
+	})
+	if invalid {
+		e.kind = get // the client gets an error, and nothing is written
+		c.giveUp()
+	}
+	return acquired
 }
 
 // freeIfEnded reports whether Consul says that a holder has ended. Then it frees the key.

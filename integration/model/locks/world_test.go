@@ -115,7 +115,7 @@ func play(seed int, without rule, log func(string, ...any)) error {
 	if w.limit > 0 { // its coordination key is written outside of the events
 		w.events = slices.DeleteFunc(w.events, func(e *event) bool { return e.key == lockKey })
 	}
-	return errors.Join(w.err, explain(w.events))
+	return errors.Join(w.err, w.noteEnds(w.events), explain(w.events))
 }
 
 func newWorld(seed int) *world {
@@ -130,7 +130,8 @@ func newWorld(seed int) *world {
 	if w.kinds[0] == semaphore {
 		w.names[lockKey], w.limit, w.inside = ".lock", 1+rng.IntN(2), map[string]bool{}
 	}
-	w.sessions = sessions{map[string]bool{}, map[string]bool{}, map[string]bool{}, rng.IntN(2) == 0}
+	w.sessions = sessions{map[string]bool{}, map[string]bool{}, map[string]bool{}, rng.IntN(2) == 0,
+		map[string]int64{}}
 	for _, id := range sessionIDs {
 		w.alive[id], w.snapshot[id] = true, rng.IntN(2) == 0
 	}
@@ -230,6 +231,9 @@ func (w *world) endSession(id string) {
 	if w.alive[id] {
 		w.logf("session %s ends", id)
 		w.alive[id], w.ended[id] = false, true
+		if !w.snapshot[id] { // neither a restore nor a server that is behind will show it again
+			w.endedAt[id] = w.tick()
+		}
 		delete(w.inside, id)
 		w.unlock()
 	}
