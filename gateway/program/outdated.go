@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 	"ringkv/hashring/registry"
 )
 
@@ -28,16 +30,27 @@ import (
 //	else                                           yes
 //
 // The first line comes from the view, and always applies. The others take requests, which are made
-// on demand, and never again after a yes.
+// on demand, and never again after a yes. A program also asks Consul at its start. That answer stands in
+// if Consul gives none later, so that the cluster's first transaction doesn't depend on Consul.
 
 const (
 	recheckAfter   = time.Second     // how long a no, or an error, is cached
 	checkTimeout   = 2 * time.Second // for asking the nodes, and again for asking Consul
 	nodesAskedOnce = 16              // nodes that are asked at a time
+
+	confirmTimeout = 500 * time.Millisecond // for asking Consul if its last answer had no old gateway
+	maxAskPause    = 15 * time.Second       // between the tries of askAhead
 )
 
 // Outdated returns the function for consulkv.Options.Outdated. Call it after Follow.
 func (p *Program) Outdated() func(context.Context) (string, error) {
+	if p.versions == nil {
+		p.versions = p.newVersionCheck()
+	}
+	return p.versions.outdated
+}
+
+func (p *Program) newVersionCheck() *versionCheck {
 	nodes := nodeclient.New(p.Dial)
 	c := &versionCheck{view: p.Source.View, turn: make(chan struct{}, 1),
 		hasLocks: func(ctx context.Context, m placement.Member) bool {
@@ -52,8 +65,22 @@ func (p *Program) Outdated() func(context.Context) (string, error) {
 		c.oldGateway = func(ctx context.Context) (string, error) {
 			return oldGateway(ctx, p.Consul.Client, GatewayService(p.Service))
 		}
+		p.Go(askAhead(c.askConsulAhead))
+		p.Go(askAhead(func(context.Context) bool { return p.Datacenter() != "" })) // for requests with ?dc=
 	}
-	return c.outdated
+	return c
+}
+
+// askAhead returns a task that calls ask until it reports success. It is for answers of Consul that
+// requests would otherwise have to fetch, perhaps during an outage.
+func askAhead(ask func(context.Context) bool) func(context.Context) error {
+	return func(ctx context.Context) error {
+		backoff := poll.Backoff{First: recheckAfter, Last: maxAskPause, Random: rand.Float64}
+		for ctx.Err() == nil && !ask(ctx) {
+			poll.Pause(ctx, backoff.Next())
+		}
+		return nil
+	}
 }
 
 // A versionCheck finds programs that are too old for locks. It is safe for concurrent use.
@@ -64,6 +91,8 @@ type versionCheck struct {
 
 	nodes  atomic.Pointer[nodeVersions]
 	passed atomic.Bool // ask has said yes
+	// noOldGateway says that Consul's last answer had no old gateway.
+	noOldGateway atomic.Bool
 
 	turn  chan struct{} // held while asking; guards the rest
 	asked time.Time     // when ask last returned
@@ -139,9 +168,30 @@ func (c *versionCheck) ask(ctx context.Context, nodes *nodeVersions) (string, er
 	if nodes.unknown != "" {
 		return nodes.unknown, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	if !c.noOldGateway.Load() {
+		return c.askConsul(ctx, checkTimeout)
+	}
+	why, _ := c.askConsul(ctx, confirmTimeout) // without an answer, the last one counts
+	return why, nil
+}
+
+// askConsul is oldGateway, whose answer it remembers.
+func (c *versionCheck) askConsul(ctx context.Context, timeout time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return c.oldGateway(ctx)
+	why, err := c.oldGateway(ctx)
+	if err == nil {
+		c.noOldGateway.Store(why == "")
+	}
+	return why, err
+}
+
+// askConsulAhead reports whether a request could do without Consul from now on.
+func (c *versionCheck) askConsulAhead(ctx context.Context) bool {
+	if !c.passed.Load() {
+		_, _ = c.askConsul(ctx, checkTimeout) // a request that needs the answer reports the error
+	}
+	return c.passed.Load() || c.noOldGateway.Load()
 }
 
 // anyHasLocks reports whether a node says that it has ever stored a lock or promised an intent.

@@ -116,6 +116,34 @@ func TestConsulIsAskedRarely(t *testing.T) {
 	})
 }
 
+func TestTheAnswerFromTheStartCountsWhileConsulGivesNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		down := errors.New("Consul is down")
+		started := func() *versionFixture {
+			f := newVersionFixture(t)
+			f.register(5, 5, 5)
+			f.consulErr = down
+			if err := askAhead(func(ctx context.Context) bool {
+				defer func() { f.consulErr = nil }() // Consul comes up after this program
+				return f.askConsulAhead(ctx)
+			})(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			return f
+		}
+		f := started()
+		f.consulErr = down
+		f.want("", nil)
+
+		f = started()
+		f.gateway = "gateway g" // it has started since
+		f.want("gateway g", nil)
+		time.Sleep(recheckAfter) // fake time
+		f.gateway, f.consulErr = "", down
+		f.want("", down)
+	})
+}
+
 func TestOldGatewaysInARealConsul(t *testing.T) {
 	agent := consultest.StartACL(t)
 	const service, nodes = "ringkv-gateway", `node_prefix "" { policy = "read" } `

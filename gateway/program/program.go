@@ -84,6 +84,7 @@ type Program struct {
 	isNode      bool
 	advertised  string           // the address that the program registers; set by Follow, with Consul
 	registered  registry.Desired // set by Register
+	versions    *versionCheck    // nil until Outdated is called
 
 	pinnedKeys    sync.Map        // the last pinned key of each node address that was dialed
 	failed        context.Context // done once a component has failed

@@ -53,6 +53,23 @@ func TestTransfersKeepTheSum(t *testing.T) {
 	b.await(t, "afterwards")
 }
 
+// No node has stored an intent yet, so nothing but Consul tells that all gateways know transactions.
+func TestTheFirstTransactionWorksWhileConsulHangs(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{})
+	c.Consul.Pause()
+	defer c.Consul.Resume()
+	ok, _, _, err := c.consulClient(t, "g1").Txn().Txn(api.TxnOps{
+		{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/a", Value: []byte("1")}},
+		{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/b", Value: []byte("2")}},
+	}, &api.QueryOptions{Datacenter: "dc1"})
+	if !ok {
+		t.Fatalf("the transaction isn't committed: %v", err)
+	}
+	c.expectKeys(t, "g1", "first/", keySet{"first/a": "1", "first/b": "2"})
+}
+
 // A bank has clients that transfer between accounts, and auditors that add them up.
 type bank struct {
 	t       *testing.T
