@@ -15,7 +15,7 @@ import (
 // if there is one. The table's replicas must not decide the availability of every cluster.
 const (
 	maxFirstRead  = time.Second            // how long the first requests wait
-	firstInterval = 100 * time.Millisecond // how soon Run tries again; later requests wait for twice as long
+	firstInterval = 100 * time.Millisecond // how soon Run tries again
 )
 
 var errNoTable = notReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
@@ -83,7 +83,18 @@ func (m *Migration) awaitFirstRead(ctx context.Context) {
 		}
 		return
 	}
-	poll.Await(ctx, max(left, 2*firstInterval), m.known)
+	if !m.neverHadTable() { // the table's replicas may just have come back
+		left = max(left, 2*firstInterval)
+	}
+	if left > 0 {
+		poll.Await(ctx, left, m.known)
+	}
+}
+
+// neverHadTable reports whether all that this program knows of the table is that Consul has no copy, though the
+// nodes would have made one.
+func (m *Migration) neverHadTable() bool {
+	return m.knowsCopy.Load() && m.fromCopy.Load() == nil && m.seen.Load() == nil && m.NodesKeepCopy()
 }
 
 // checkStillOwned returns an error if some keys of s have become Consul's since a request was admitted.

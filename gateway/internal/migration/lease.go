@@ -66,27 +66,42 @@ func (m *Migration) awaitLease(ctx context.Context) error {
 	return err
 }
 
+// BlocksWrites reports whether this program acknowledges no write of any key, because neither the table's replicas nor
+// its copy in Consul grant a lease. It tries to get one as a write does, which can take seconds if the table has no quorum.
+func (m *Migration) BlocksWrites(ctx context.Context) bool {
+	return m.awaitLease(patience.With(ctx, 0)) != nil
+}
+
 // renewLease extends the lease if the table is the known one. The table's replicas must not decide the availability of
 // all keys. So if they don't answer, Consul's copy will do: nobody takes keys away before it has the change.
 func (m *Migration) renewLease(ctx context.Context) {
-	reading, cancel := context.WithTimeout(ctx, renewTimeout)
-	defer cancel()
-	began := time.Now()
-	if rec, err := m.Store.Get(reading, record.FoldersKey, consistent); err == nil {
-		if l, t := m.last.Load(), m.seen.Load(); l != nil && l.version == versionOf(rec) ||
-			l == nil && t != nil && t.version == versionOf(rec) { // a gateway that is entering its flag
-			m.extendLease(began)
-		}
+	if !m.neverHadTable() && m.renewByTable(ctx) { // otherwise Run is still trying to read it
 		return
 	}
 	if time.Since(m.refusedAt) < dissentInterval {
 		return
 	}
-	if began = time.Now(); m.agreesWithCopy(ctx) && (m.IsNode || m.NodesKeepCopy() || m.agreesWithGateways(ctx)) {
+	if began := time.Now(); m.agreesWithCopy(ctx) && (m.IsNode || m.NodesKeepCopy() || m.agreesWithGateways(ctx)) {
 		m.extendLease(began)
 	} else {
 		m.refusedAt = time.Now()
 	}
+}
+
+// renewByTable extends the lease if the table's replicas have the known table. It reports whether they have answered.
+func (m *Migration) renewByTable(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+	began := time.Now()
+	rec, err := m.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return false
+	}
+	if l, t := m.last.Load(), m.seen.Load(); l != nil && l.version == versionOf(rec) ||
+		l == nil && t != nil && t.version == versionOf(rec) { // a gateway that is entering its flag
+		m.extendLease(began)
+	}
+	return true
 }
 
 // agreesWithCopy reports whether Consul's copy is the table by which this program goes. Another one is left for refresh.

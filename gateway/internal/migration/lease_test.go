@@ -141,6 +141,25 @@ func TestWithoutTheTablesReplicasItsCopyRenewsTheLease(t *testing.T) {
 	}
 }
 
+func TestBlocksWritesSaysWhatAWriteGets(t *testing.T) {
+	for _, q := range []struct{ hasTable, hasConsul bool }{{true, true}, {true, false}, {false, true}, {false, false}} {
+		inWorld(t, func(w *world) {
+			g := w.deafGateway()
+			if !q.hasTable {
+				g.loseTable()
+			}
+			if !q.hasConsul {
+				g.trap("own read "+copyKey, 0).result <- notReady("no leader")
+			}
+			time.Sleep(leaseTime)
+			blocks, acknowledged := g.BlocksWrites(w.t.Context()), g.start("PUT /kv/a 1").acknowledged()
+			if want := q.hasTable || q.hasConsul; acknowledged != want || blocks == want {
+				t.Errorf("%+v: BlocksWrites = %t, and a write is acknowledged: %t", q, blocks, acknowledged)
+			}
+		})
+	}
+}
+
 // Consul lists no gateway in these tests.
 func TestAProgramThatIsCutOffFromTheTableHidesNoWrite(t *testing.T) {
 	eachDelay(t, func(w *world, delay time.Duration) {

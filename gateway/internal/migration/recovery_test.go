@@ -240,13 +240,21 @@ func TestInAClusterThatNeverMigratesAProgramNeedsNoTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pins = nil
 		node := w.lazyGateway("")
-		node.loseTable()
-		node.follow()
-		for _, most := range []time.Duration{maxFirstRead, 2 * firstInterval} {
-			began := time.Now()
-			if node.ok("PUT /v1/kv/app/a 1"); time.Since(began) > most {
-				t.Errorf("a write took %v of fake time, want %v at most", time.Since(began), most)
+		node.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+			if key != record.FoldersKey {
+				return nil
 			}
+			time.Sleep(renewTimeout) // its replicas are silent
+			return errNoQuorum
+		})
+		node.follow()
+		for _, most := range []time.Duration{maxFirstRead, 0, 0} {
+			began := time.Now()
+			node.ok("PUT /v1/kv/app/a 1")
+			if node.ok("GET /kv/app/a"); time.Since(began) > most {
+				t.Errorf("a write and a read took %v of fake time, want %v at most", time.Since(began), most)
+			}
+			time.Sleep(leaseTime)
 		}
 		node.ok("PUT /v1/kv/lock?acquire="+first, "true")
 	})
