@@ -153,32 +153,31 @@ func (s *Source) followPeers(ctx context.Context) error {
 	}
 }
 
-// learnFrom takes from one peer a later placement, and the addresses that this node lacks.
+// learnFrom takes from one peer a later placement, and the addresses that this node lacks. A node that has no
+// placement has no peers: only Consul says which cluster it joins.
 func (s *Source) learnFrom(ctx context.Context, peer placement.Member) {
 	for _, roster := range s.askRosters(ctx, []placement.Member{peer}) {
-		if roster.Generation > s.Documents.Snapshot().Generation {
+		doc := s.Documents.Snapshot()
+		if roster.Generation > doc.Generation {
 			limited, cancel := context.WithTimeout(ctx, s.nodes.allowForLag(probeTimeout))
-			doc, err := s.o.Peers.Remembered(limited, peer)
+			later, err := s.o.Peers.Remembered(limited, peer)
 			cancel()
-			if err != nil || doc == nil || !s.consul.learn(doc, peer.ID) {
+			if err != nil || later == nil || !later.SameCluster(doc) || s.consul.agree(later) != nil {
 				return
 			}
+			doc = later
 		}
-		s.nodes.learn(roster, s.Documents.Snapshot(), s.o.ID)
+		s.nodes.learn(roster, doc, s.o.ID) // first, so that no view takes a new node for down
+		s.consul.learn(doc, peer.ID)
 		s.guard.hear(roster)
 	}
 }
 
-// learn publishes a placement that another node remembers, if it is a later one of this node's cluster. It reports
-// whether d is of that cluster. The node must have a placement already: only Consul says which cluster it joins.
-func (w *Documents) learn(d *placement.Document, from string) bool {
+// learn publishes a placement of this node's cluster that another node remembers, if it is a later one.
+func (w *Documents) learn(d *placement.Document, from string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	held := w.Snapshot()
-	if !d.SameCluster(held) || w.agree(d) != nil {
-		return false
-	}
-	if d.Generation > held.Generation {
+	if held := w.Snapshot(); d.Generation > held.Generation {
 		w.log.Info("learned the placement from another node", "node", from, "generation", d.Generation)
 		later := *d
 		inherit(&later, held)
@@ -186,7 +185,6 @@ func (w *Documents) learn(d *placement.Document, from string) bool {
 		w.save()
 		w.Publish(&later)
 	}
-	return true
 }
 
 // learn adds the nodes of doc that answer a peer, if this node has no working address for them. They count as

@@ -103,7 +103,8 @@ func TestANodeThatRunsTwiceServesOnce(t *testing.T) {
 func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
 	tier.Long(t)
 	needLinks(t)
-	c := NewCluster(t, Options{Grouped: true})
+	mutualTLS := []string{"RINGKV_TRUST=loopback"}
+	c := NewCluster(t, Options{Grouped: true, NodeEnv: mutualTLS, GatewayEnv: mutualTLS})
 	const keys = 30
 	each := func(method, through string) {
 		t.Helper()

@@ -12,7 +12,7 @@ var memberBugs = []testedBug{
 		"./hashring/membership -run TestADoubleStops"},
 	{bug{"placement only from the agent", "hashring/membership/source.go", "s.guard.run, s.followPeers", "s.guard.run"},
 		"./hashring/membership -run TestANodeWithoutItsAgent"},
-	{bug{"foreign placement learned from a node", "hashring/membership/roster.go", "!d.SameCluster(held) || ", ""},
+	{bug{"foreign placement learned from a node", "hashring/membership/roster.go", "!later.SameCluster(doc) || ", ""},
 		"./hashring/membership -run TestANodeLearnsNoUnusablePlacement"},
 	{bug{"unreachable node adds itself", "node/controller/reach.go", "if s.rosters == nil {", "if true {"},
 		"./node/controller -run TestANodeJoinsOnly"},
