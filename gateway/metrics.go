@@ -17,10 +17,13 @@ const maxStatusAge = 5 * time.Minute
 var (
 	stateDesc = prometheus.NewDesc("ringkv_cluster_state",
 		"1 for the cluster's state as ringkv status reports it through this gateway: well, "+
-			"short (under-replicated) or down (keys are unavailable).",
+			"short (copies are missing, or a node takes no writes) or down (keys are unavailable).",
 		[]string{"state"}, nil)
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
 		"Slots, out of 4096, whose keys this gateway can't serve, or can only read.", nil, nil)
+	roomLackingDesc = prometheus.NewDesc("ringkv_cluster_room_lacking_bytes",
+		"Disk space that the other nodes lack to replace the copies of the nodes that are down, or else of the largest node.",
+		nil, nil)
 )
 
 // A situation is what a gateway knows of the cluster without asking the nodes. A node that dies,
@@ -29,6 +32,7 @@ type situation struct {
 	view   *placement.View
 	ready  bool
 	silent int // connections to nodes that don't work
+	full   int // nodes that have said that their disk is full
 }
 
 // statusMetrics exports the cluster's status to Prometheus. Finding it takes a request to every
@@ -80,6 +84,7 @@ func (m *statusMetrics) current() *cluster.Status {
 func (m *statusMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- stateDesc
 	to <- unavailableDesc
+	to <- roomLackingDesc
 }
 
 // Collect implements prometheus.Collector.
@@ -94,10 +99,11 @@ func (m *statusMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 	to <- prometheus.MustNewConstMetric(unavailableDesc, prometheus.GaugeValue,
 		float64(s.Unavailable))
+	to <- prometheus.MustNewConstMetric(roomLackingDesc, prometheus.GaugeValue, float64(s.RoomLacking))
 }
 
 func (o *overview) observe() situation {
-	now := situation{view: o.Source.View(), ready: o.notReady(context.Background()) == ""}
+	now := situation{view: o.Source.View(), ready: o.notReady(context.Background()) == "", full: o.fullDisks()}
 	if now.view != nil {
 		for _, m := range now.view.Members() {
 			if o.Pool.Silent(m.ID) {
@@ -113,8 +119,9 @@ func (o *overview) judge(view *placement.View) *cluster.Status {
 	if view == nil {
 		return cluster.Unknown(o.waits())
 	}
-	return new(cluster.Judge(cluster.Facts{View: view, Copies: o.copies(view, nodesTimeout),
-		Contested: o.Source.Contested()}))
+	facts := cluster.Facts{View: view, Contested: o.Source.Contested()}
+	facts.Copies, facts.WritesBlocked = o.survey(view)
+	return new(cluster.Judge(facts))
 }
 
 // scraped returns the program's metrics together with the status. That is kept out of the program's

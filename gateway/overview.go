@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,16 +18,19 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/record"
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
 // An overview asks all nodes how the cluster is.
 type overview struct {
 	*gateway
-	nodes  *nodeclient.Client
-	copies func(*placement.View, time.Duration) coordinator.Copies
-	router *httpapi.Router
-	last   shared[findings]
+	nodes     *nodeclient.Client
+	copies    func(*placement.View, time.Duration) coordinator.Copies
+	fullDisks func() int
+	router    *httpapi.Router
+	last      shared[findings]
 
 	exported statusMetrics
 	backup   lastBackup
@@ -42,7 +46,7 @@ type findings struct {
 func newOverview(g *gateway, router *httpapi.Router, nodes *nodeclient.Client,
 	requests *coordinator.Coordinator) *overview {
 	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
-		router: router, last: newShared[findings]()}
+		fullDisks: requests.FullDisks, router: router, last: newShared[findings]()}
 	o.exported.observe, o.exported.judge = o.observe, o.judge
 	return o
 }
@@ -66,15 +70,17 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
-		asking.Go(func() { facts.Copies = o.copies(view, nodesTimeout) })
+		asking.Go(func() { facts.Copies, facts.WritesBlocked = o.survey(view) })
 		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
 		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })
 		all := members(append(view.Nodes(), view.Down()...))
-		all = append(append(all, view.Joining()...), view.Refused()...)
+		all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), outsiders(view)...)
 		for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 			facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 			facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
-			facts.Waiting = cmp.Or(answer.Waiting, facts.Waiting)
+			if strings.Contains(answer.Waiting, cluster.LeftOut) { // the status works out the other reasons by itself
+				facts.Waiting = max(facts.Waiting, answer.Waiting) // the same one each time
+			}
 		}
 		asking.Wait()
 		status := cluster.Judge(facts)
@@ -90,6 +96,29 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	status := *found.status
 	status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
 	return &status
+}
+
+// survey asks the nodes for their copies. If the table of folders is among the keys without a quorum, it also finds
+// out whether that keeps all other keys from being written.
+func (o *overview) survey(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
+	copies = o.copies(view, nodesTimeout)
+	table := view.Replicas(view.Slot(record.FoldersKey))
+	silent := slices.DeleteFunc(slices.Clone(table), func(r placement.Replica) bool { return copies.Answered[r.ID] })
+	if o.migration == nil || 2*len(silent) < len(table) || copies.Silent == 0 || copies.Silent == hashring.Slots {
+		return copies, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), nodesTimeout)
+	defer cancel()
+	return copies, o.migration.BlocksWrites(ctx)
+}
+
+// outsiders returns the registered nodes that have no part in the placement. One that fails its check may run all
+// the same, and say why.
+func outsiders(view *placement.View) []placement.Member {
+	doc := view.Document()
+	return slices.DeleteFunc(slices.Clone(view.Members()), func(m placement.Member) bool {
+		return doc.Has(m.ID, m.Disk) && (m.Replicas == 0 || m.Replicas == doc.Replicas)
+	})
 }
 
 // A nodeStatus is what the overview uses of a node's /status.

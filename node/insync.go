@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
+	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
 
@@ -22,8 +24,25 @@ func (n *node) outOfSync() string {
 	if view == nil || !ok {
 		return "this node has not seen a placement yet"
 	}
-	return syncProblem(view, n.storage.id, n.storage.placementDisk(n.cfg), progress,
-		time.Since(n.Started))
+	return cmp.Or(syncProblem(view, n.storage.id, n.storage.placementDisk(n.cfg), progress, time.Since(n.Started)),
+		conditionProblem(n.replica.Condition(), n.replica.Vouched(), n.Clock.Now()))
+}
+
+// writeTimeout is the default -timeout of gateways.
+const writeTimeout = 2 * time.Second
+
+// conditionProblem says why the cluster's status wouldn't count on this node, given the report that it gets.
+func conditionProblem(report *wire.SlotReport, vouched bool, now time.Time) string {
+	switch report.Impediment(now, writeTimeout) {
+	case wire.DiskIsFull:
+		return "this node takes no new values, since its disk is full: see ringkv status"
+	case wire.DiskIsSlow:
+		return "this node's disk is too slow for writes: see ringkv status"
+	}
+	if !vouched || len(report.Condition.Behind) > 0 {
+		return "this node has yet to get the writes that it may have missed from other nodes"
+	}
+	return ""
 }
 
 // syncProblem is outOfSync for the node with this id and disk.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
@@ -50,6 +51,26 @@ func TestSyncProblem(t *testing.T) {
 		got := syncProblem(view, "a", c.disk, c.progress, c.uptime)
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestConditionProblem(t *testing.T) {
+	now := time.Now()
+	for want, c := range map[string]struct {
+		full, unvouched bool
+		condition       wire.Condition
+	}{
+		"":                {},
+		"disk is full":    {full: true},
+		"too slow":        {condition: wire.Condition{SyncTime: writeTimeout}},
+		"may have missed": {condition: wire.Condition{Behind: []int{7}}},
+		"has yet to get":  {unvouched: true},
+	} {
+		c.condition.Horizon = now.Add(time.Second)
+		got := conditionProblem(&wire.SlotReport{DiskFull: c.full, Condition: &c.condition}, !c.unvouched, now)
+		if !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%+v: %q, want %q", c, got, want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/moment"
 	"ringkv/gateway/settings"
+	"ringkv/node/store/disk"
 )
 
 // This file turns -history and -history-size into the store's retention limits. The store enforces
@@ -48,7 +49,7 @@ const (
 // historyLimit returns the size limit of the history. The limit is lowered to a share of the disk,
 // unless the operator has given it, or the disk's size is unknown.
 func historyLimit(wanted settings.Bytes, given bool, data string) int64 {
-	_, size := spaceOf(data)
+	_, size := disk.Space(data)
 	if given || size == 0 {
 		return int64(wanted)
 	}
@@ -62,7 +63,7 @@ func historyRoom(given bool, data string) func() int64 {
 		return nil
 	}
 	return func() int64 {
-		free, size := spaceOf(data)
+		free, size := disk.Space(data)
 		if size == 0 {
 			return math.MaxInt64 / 2
 		}

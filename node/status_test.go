@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -10,7 +9,9 @@ import (
 	"testing"
 
 	"ringkv/hashring/membership/consultest"
+	"ringkv/node/replica"
 	"ringkv/node/store"
+	"ringkv/node/store/jsonstore"
 )
 
 // A checked store is one whose Check has a known answer.
@@ -21,20 +22,27 @@ type checked struct {
 
 func (c checked) Check(context.Context) error { return c.err }
 
-func TestAFullDiskIsNoReasonToLeave(t *testing.T) {
+func TestOnlyABrokenDiskIsAReasonToLeave(t *testing.T) {
 	for _, c := range []struct {
-		err    error
-		leaves bool
+		err  error
+		says string
 	}{
-		{nil, false},
-		{fmt.Errorf("%w: %w", store.ErrFull, syscall.ENOSPC), false},
-		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EDQUOT), false},
-		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EROFS), true},
-		{fmt.Errorf("check the disk: %w", syscall.EIO), true},
-		{errors.New("anything else"), true},
+		{nil, ""},
+		{fmt.Errorf("%w: %w", store.ErrFull, syscall.ENOSPC), ""},
+		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EDQUOT), ""},
+		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EROFS), "read-only"},
+		{fmt.Errorf("%w: %w", store.ErrFailed, syscall.EIO), "input/output error"},
+		{fmt.Errorf("%w: %w", store.ErrFailed, syscall.ENOSPC), "restart the node"}, // a failed fsync is final
+		{fmt.Errorf("%w: %w", store.ErrFailed, store.ErrDetached), "deleted or replaced"},
+		{context.DeadlineExceeded, "an fsync takes over 3s"},
 	} {
-		if err := checkDisk(t.Context(), checked{err: c.err}); (err != nil) != c.leaves {
-			t.Errorf("checkDisk with %v = %v, want an error: %v", c.err, err, c.leaves)
+		r, err := replica.New(checked{jsonstore.InMemory(jsonstore.Options{Manual: true}), c.err}, replica.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := (&node{replica: r}).checkDisk(t.Context())
+		if !strings.Contains(got, c.says) || (got == "") != (c.says == "") || strings.Contains(got, "free some space") {
+			t.Errorf("checkDisk with %v = %q, want %q, and no advice about space", c.err, got, c.says)
 		}
 	}
 }

@@ -16,11 +16,12 @@ import (
 var statusCommand = command{
 	name: "status", about: "reports the health of the cluster, and lists its nodes",
 	more: `
-The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated,
-2 if some can't be read or written, and 3 if no gateway answers. A node that is down
-stays listed until it is restarted or removed with kvnode remove, even after the
-other nodes have replaced its replicas. Folders of a migration that need attention are
-named, but count only for the exit status of ringkv folders.`,
+The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated or a
+node takes no writes, 2 if some keys can't be read or written, and 3 if no gateway
+answers. A cluster with fewer nodes than -replicas is under-replicated. A node that is
+down stays listed until it is restarted or removed with kvnode remove, even after
+the other nodes have replaced its replicas. Folders of a migration that need attention
+are named, but count only for the exit status of ringkv folders.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		asJSON := flags.Bool("json", false, "print JSON, for scripts")
 		return func(ctx context.Context, c call) error { return status(ctx, c, *asJSON) }

@@ -7,14 +7,15 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/limits"
+	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -25,8 +26,8 @@ type Level string
 
 // The levels.
 const (
-	Well  Level = "well"  // all keys have all of their copies
-	Short Level = "short" // some keys lack copies
+	Well  Level = "well"  // all keys have all of their copies, and all replicas serve
+	Short Level = "short" // some keys lack copies, or a replica doesn't serve
 	Down  Level = "down"  // some keys can't be served, or can only be read
 )
 
@@ -48,6 +49,10 @@ type Status struct {
 	Unavailable int `json:"unavailable_slots"`
 	// Awaited has the ids of the nodes without whose data a move can't end.
 	Awaited []string `json:"awaited"`
+	// AwaitedRoom has the ids of the nodes with a full disk that have yet to complete a move.
+	AwaitedRoom []string `json:"awaited_room"`
+	// RoomLacking is how many bytes the other nodes lack to replace the nodes that are down, or else the largest.
+	RoomLacking int64 `json:"room_lacking_bytes"`
 	// Backup is the last successful backup, and null if none is known.
 	Backup *Backup `json:"backup"`
 	// Cluster is the cluster's ID, and empty while it has none.
@@ -62,8 +67,9 @@ type Status struct {
 type Node struct {
 	ID      string `json:"id"`
 	Address string `json:"address,omitempty"`
-	State   string `json:"state"` // up or down
-	Zone    string `json:"zone"`  // empty for none
+	State   string `json:"state"`            // up, down, failed, joining, leaving or refused
+	Reason  string `json:"reason,omitempty"` // a few words on a state, or on a fault of a node that is up
+	Zone    string `json:"zone"`             // empty for none
 	Weight  int    `json:"weight"`
 	Slots   int    `json:"slots"` // how many slots the node is a replica of
 	// Evicted says that it was taken out of the placement for being down, and wasn't given up.
@@ -86,6 +92,14 @@ type Report struct {
 	// While data moves, a node takes over one slot after the other.
 	Owned     int `json:"slots_owned"`     // slots taken over so far
 	Unsettled int `json:"slots_unsettled"` // owned slots that are not in sync yet
+
+	Failure string   `json:"failure,omitempty"` // why the node can't serve, and what to do
+	Leaving *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
+}
+
+// Leaving is how far a node has come in leaving the cluster.
+type Leaving struct {
+	Detail string `json:"detail"`
 }
 
 // A Move is the way from one generation of the placement into another, as the nodes say how far
@@ -123,10 +137,12 @@ type Facts struct {
 	Dissenters []string
 	// Folders says what keeps this gateway from serving the folders of a migration.
 	Folders []Todo
+	// WritesBlocked says that this gateway acknowledges no write, since it can't confirm the table of folders.
+	WritesBlocked bool
 
 	Service              string                // the nodes' service in Consul
 	Displaced, Contested *membership.Conflict  // see membership.Source
-	Waiting              string                // why the active controller proposes nothing
+	Waiting              string                // why controllers propose nothing
 	WrongClocks          []clusterclock.Report // as this gateway and the nodes report them, in any order
 }
 
@@ -134,7 +150,7 @@ type Facts struct {
 func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
 		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}, Unavailable: hashring.Slots,
-		Awaited: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{}}
+		Awaited: []string{}, AwaitedRoom: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{}}
 }
 
 // Judge says how the cluster is.
@@ -142,10 +158,10 @@ func Judge(f Facts) Status {
 	doc := f.View.Document()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
 		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
-		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}}
+		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}, AwaitedRoom: []string{}}
 	short := 0 // slots that lack copies, and have the fewest
-	for slot, copies := range f.Copies.Slots {
-		if copies == s.Copies && copies < len(f.View.ReplicaSet(slot).Nodes) {
+	for _, copies := range f.Copies.Slots {
+		if copies == s.Copies && copies < s.Wanted {
 			short++
 		}
 	}
@@ -154,50 +170,80 @@ func Judge(f Facts) Status {
 			s.Awaited = append(s.Awaited, id)
 		}
 	}
+	if f.WritesBlocked {
+		s.Unavailable, s.MayFail = hashring.Slots, 0
+	}
 	switch {
 	case s.Unavailable > 0:
 		s.State = Down
-	case short > 0:
+	case short > 0, f.Copies.Impaired > 0:
 		s.State = Short
 	}
-	s.Summary = s.sentence(short, f.Copies.Silent)
+	s.Summary = f.sentence(&s, short)
 	if s.State != Well && len(f.Refusing) > 0 { // it can't count their copies
 		s.Summary = fmt.Sprintf("This gateway is refused by %s. As far as it sees: %s",
 			count(len(f.Refusing), "node", "nodes"), s.Summary)
 	}
 	f.addNodes(&s)
-	s.MoveLeft = s.Left().Seconds()
 	f.advise(&s)
+	s.MoveLeft = s.Left().Seconds()
 	f.addLimits(&s)
 	f.addClocks(&s)
 	f.addDissenters(&s)
 	s.Todo = append(s.Todo, f.Folders...)
 	f.addConflicts(&s)
+	s.groupTodo()
 	return s
 }
 
 // sentence is what an operator needs to know first.
-func (s *Status) sentence(short, silent int) string {
+func (f *Facts) sentence(s *Status, short int) string {
 	const other = "No other node may fail."
+	silent, placed := f.Copies.Silent, len(f.View.Document().Nodes)
 	switch {
+	case f.WritesBlocked:
+		return "No key can be written now, since the table of folders is out of reach on its nodes and in Consul. " +
+			part(silent) + " can't be read either."
+	case silent > 0 && len(f.Copies.Outdated)+len(f.Copies.CutOff) > 0:
+		return part(silent) + " can't be read or written now: too few of their nodes can serve them."
 	case silent == hashring.Slots:
 		return "No key can be read or written now: too few nodes answer."
 	case silent > 0:
 		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
 	case s.Unavailable > 0:
-		return part(s.Unavailable) + " can't be written now: too many disks are full."
+		return part(s.Unavailable) + " can't be written now: " + f.whyReadOnly() + "."
 	case s.Copies == 0: // all of their replicas were given up
 		return fmt.Sprintf("%s no whole copy. %s", have(short), other)
+	case short > 0 && s.Copies == placed && s.MayFail == 0:
+		return fmt.Sprintf("All keys have only %s. No node may fail.", copies(s.Copies))
 	case short > 0 && s.Copies == 1: // the other replicas fetch each key that is asked for
 		return fmt.Sprintf("%s only one whole copy. %s", have(short), other)
 	case short > 0 && s.MayFail > 0:
 		return fmt.Sprintf("%s only %s. %s may still fail.", have(short), copies(s.Copies), nodes(s.MayFail))
 	case short > 0:
 		return fmt.Sprintf("%s only %s. %s", have(short), copies(s.Copies), other)
+	case s.State == Short && s.MayFail > 0:
+		return fmt.Sprintf("Not all nodes take writes. %s may still fail.", nodes(s.MayFail))
+	case s.State == Short:
+		return "Not all nodes take writes. No node may fail."
 	case s.MayFail == 0:
 		return fmt.Sprintf("All keys have %s. No node may fail.", copies(s.Copies))
 	}
 	return fmt.Sprintf("All keys have %s. %s may fail.", copies(s.Copies), nodes(s.MayFail))
+}
+
+// whyReadOnly names the impediment of the nodes, if all have the same one.
+func (f *Facts) whyReadOnly() string {
+	kinds := slices.Compact(slices.Sorted(maps.Values(f.Copies.Impediments)))
+	switch {
+	case len(kinds) > 1:
+		return "too many nodes refuse writes"
+	case slices.Contains(kinds, wire.DiskIsSlow):
+		return "too many disks are slow"
+	case slices.Contains(kinds, wire.ClockIsLate):
+		return "the clocks differ"
+	}
+	return "too many disks are full"
 }
 
 // part says how many keys so many slots have, as all slots have about as many.
@@ -231,85 +277,9 @@ func nodes(n int) string {
 	return string(text[0]-'a'+'A') + text[1:]
 }
 
-// addNodes adds the nodes of the placement, those that it has evicted, and those about to join.
-func (f *Facts) addNodes(s *Status) {
-	for _, n := range append(f.View.Nodes(), f.View.Down()...) {
-		row := Node{ID: n.ID, Address: n.Addr, State: "down", Zone: n.Zone, Weight: n.Weight,
-			Slots: n.Slots, Report: f.Reports[n.ID]}
-		if f.Copies.Answered[n.ID] || slices.Contains(f.Refusing, n.ID) {
-			row.State = "up"
-		}
-		s.Nodes = append(s.Nodes, row)
-	}
-	for _, n := range f.View.Evicted() {
-		row := Node{ID: n.ID, State: "down", Zone: n.Zone, Weight: n.Weight, Evicted: true}
-		if f.Copies.Answered[n.ID] {
-			row.State = "up"
-		}
-		s.Nodes = append(s.Nodes, row)
-	}
-	for _, m := range append(f.View.Joining(), f.View.Refused()...) {
-		s.Nodes = append(s.Nodes, Node{ID: m.ID, Address: m.Addr, State: "up", Zone: m.Zone,
-			Weight: m.Weight, Report: f.Reports[m.ID]})
-	}
-	slices.SortFunc(s.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
-}
-
-const scarce = 10 // percent of a disk
-
-// advise adds what to do about each trouble.
-func (f *Facts) advise(s *Status) {
-	add := func(do, trouble string, args ...any) {
-		s.Todo = append(s.Todo, Todo{fmt.Sprintf(trouble, args...), do})
-	}
-	f.adviseOnDown(s)
-	for _, n := range f.View.Nodes() {
-		switch {
-		case slices.Contains(f.Refusing, n.ID):
-			add("use another gateway, and see the limit \"gateways\" in the manual",
-				"%s refuses this gateway, since it serves as many as it can", n.ID)
-		case !f.Copies.Answered[n.ID]:
-			add("see its log, and whether its disk and its links work",
-				"%s passes its checks, and gives no answer to this gateway", n.ID)
-		}
-	}
-	for _, m := range f.View.Refused() {
-		add(fmt.Sprintf("start it with -replicas %d, as the others", s.Wanted),
-			"%s is left out, as it was started with -replicas %d", m.ID, m.Replicas)
-	}
-	for _, id := range f.Copies.FullDisks {
-		add("free some space, or give it a larger disk", "%s rejects writes, since its disk is full", id)
-	}
-	for _, n := range s.Nodes {
-		if n.Report == nil {
-			continue
-		}
-		full := slices.Contains(f.Copies.FullDisks, n.ID)
-		if free := n.Free; !full && free != nil && *free < n.Size/100*scarce {
-			add("give it a larger disk, or add a node", "%s has only %s of its disk free", n.ID,
-				bytes(*free))
-		}
-		if n.Copying {
-			add("replace no other node until it is done, or history may be lost", "%s is backfilling history", n.ID)
-		}
-		if n.Unrepaired > 0 {
-			add("give the other nodes a minute, and keep their disks. Then see \"Damaged records\" in the manual",
-				"%s has yet to repair %s", n.ID, count(n.Unrepaired, "damaged record", "damaged records"))
-		}
-		if n.Damaged > 0 {
-			add("replace its disk soon. The other nodes repair the data",
-				"%s has found %d damaged records", n.ID, n.Damaged)
-		}
-	}
-	if f.Trouble != nil {
-		add("repair it. Meanwhile, requests go on with the last known nodes",
-			"Consul gives no usable answer (%v)", f.Trouble)
-	}
-}
-
 // Left returns about how long a move still takes, 0 if that isn't known.
 func (s *Status) Left() time.Duration {
-	if s.Move == nil || s.State == Down {
+	if s.Move == nil || s.State == Down || len(s.AwaitedRoom) > 0 {
 		return 0
 	}
 	var bytes, slots, rate float64

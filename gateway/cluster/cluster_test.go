@@ -91,22 +91,21 @@ func TestText(t *testing.T) {
 	s := Judge(f)
 	const want = `All keys have three copies. One node may fail.
 
-NODE  STATE  ZONE  WEIGHT  KEYS   SIZE     DISK FREE  VERSION
-a     up     za    1       10000  4.0 GiB  90.0 GiB   v1.2.3
-b     up     zb    1       10000  4.0 GiB  9.0 GiB    v1.2.3
-c     up     zc    1       -      -        -          -
-d     up     zd    1       10000  4.0 GiB  90.0 GiB   v1.2.3
+NODE  STATE  ZONE  WEIGHT  KEYS   SIZE     DISK FREE  VERSION  ADDRESS
+a     up     za    1       10000  4.0 GiB  90.0 GiB   v1.2.3   a:5000
+b     up     zb    1       10000  4.0 GiB  9.0 GiB    v1.2.3   b:5000
+c     up     zc    1       -      -        -          -        c:5000
+d     up     zd    1       10000  4.0 GiB  90.0 GiB   v1.2.3   d:5000
 
 Rebalancing because d joined: 75 % done, about 51 seconds left.
 
 To do:
+  b has only 9.0 GiB of its disk free:
+    delete keys, add a node, or enlarge the disk.
   a has yet to repair one damaged record:
     give the other nodes a minute, and keep their disks.
     Then see "Damaged records" in the manual.
-  a has found 3 damaged records:
-    replace its disk soon. The other nodes repair the data.
-  b has only 9.0 GiB of its disk free:
-    give it a larger disk, or add a node.
+  a has found 3 damaged records;
   b has found 2 damaged records:
     replace its disk soon. The other nodes repair the data.
   d is backfilling history:

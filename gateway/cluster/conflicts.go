@@ -41,13 +41,48 @@ func (f *Facts) addConflicts(s *Status) {
 			todo = append(todo, f.adviseOnForeign(other, clusters[other]))
 		}
 	}
-	for _, m := range f.View.Joining() { // a node of release 0.4 names no cluster, so only the controller knows
-		if why, found := strings.CutPrefix(f.Waiting, "node "+m.ID+" is left out: "); found {
-			todo = append(todo, Todo{m.ID + " is left out: " + why,
-				"check its -service and CONSUL_HTTP_ADDR. To add it here, start it with an empty -data"})
+	if id, why := f.leftOut(); id != "" {
+		cause, do, advised := strings.Cut(printable(why), ": ")
+		if !advised { // a node of release 0.4 names no cluster, so only the controller knows that it has another
+			do = "check its -service and CONSUL_HTTP_ADDR. To add it here, start it with an empty -data"
+		}
+		todo = append(todo, Todo{id + " is left out: " + cause, do})
+	}
+	todo = append(todo, f.adviseOnDoubles(s)...)
+	s.Todo = slices.Insert(s.Todo, 0, todo...)
+}
+
+// leftOut returns the node that Facts.Waiting names, and why it stays out. id is empty if the status knows the
+// cause by itself, or if there is no such node.
+func (f *Facts) leftOut() (id, why string) {
+	doc := f.View.Document()
+	for _, m := range f.View.Members() {
+		why, named := strings.CutPrefix(f.Waiting, "node "+m.ID+LeftOut)
+		if named && !m.Failing && !doc.Has(m.ID, m.Disk) && !doc.Departed(placement.Identity(m.ID, m.Disk)) &&
+			(m.Replicas == 0 || m.Replicas == doc.Replicas) {
+			return m.ID, why
 		}
 	}
-	s.Todo = slices.Insert(s.Todo, 0, todo...)
+	return "", ""
+}
+
+// LeftOut follows "node ID" in a Facts.Waiting that says why that node can't join.
+const LeftOut = " is left out: "
+
+// adviseOnDoubles returns a Todo for each node that runs twice.
+func (f *Facts) adviseOnDoubles(s *Status) (todo []Todo) {
+	for _, d := range f.View.Doubles() {
+		trouble := fmt.Sprintf("%s runs twice, at %s and at %s", d.ID, printable(d.Addr), printable(d.Other))
+		if d.Stopped {
+			trouble += ", where it has stopped serving"
+		} else if s.State != Down {
+			s.State, s.MayFail = Short, 0
+			s.Summary = d.ID + " runs twice, so clients may get outdated values. No node may fail."
+		}
+		todo = append(todo, Todo{trouble, "stop the process at " + printable(d.Other) +
+			". To make its machine a new node, give it an empty -data and its own -id"})
+	}
+	return todo
 }
 
 func (f *Facts) adviseOnForeign(other string, ids []string) Todo {

@@ -13,12 +13,20 @@ import (
 // that a handoff waits for.
 func (f *Facts) adviseOnDown(s *Status) {
 	noQuorum := f.Copies.Silent > 0
+	checks := "see the output of its checks in Consul"
+	if f.View.Document().Nodes[0].Disk == "" { // a fixed list has no Consul
+		checks = "see its log, and its /health-check"
+	}
 	var todo []Todo
 	var gone []string // ids for kvnode remove
 	down := func(n placement.Node, trouble, do string) {
+		if r := f.Reports[n.ID]; r != nil && r.Failure != "" && f.Copies.Answered[n.ID] {
+			s.addFailure(n.ID, r.Failure)
+			return
+		}
 		if f.Copies.Answered[n.ID] {
 			s.Todo = append(s.Todo,
-				Todo{n.ID + " answers, and fails a check", "see the output of its checks in Consul"})
+				Todo{n.ID + " answers, and fails a check", checks})
 			return
 		}
 		todo, gone = append(todo, Todo{trouble, do}), append(gone, n.ID)
@@ -38,7 +46,9 @@ func (f *Facts) adviseOnDown(s *Status) {
 		down(n.Node, n.ID+" is down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
 	}
 	for _, n := range f.View.Evicted() {
-		down(n, n.ID+" is down, and was taken out of the placement", "start it")
+		if id, _ := f.leftOut(); id != n.ID { // that one runs
+			down(n, n.ID+" is down, and was taken out of the placement", "start it")
+		}
 	}
 	for _, identity := range f.Copies.Awaited {
 		switch id := placement.NodeID(identity); {
@@ -52,15 +62,26 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
 		for i := range todo {
-			names, warning := gone[i], ""
-			if noQuorum { // they may be refused one by one
-				names, warning = strings.Join(gone, " "), ". That can lose acknowledged writes"
-			}
-			todo[i].Do += ". To give it up for good, run `kvnode remove " + names + "` on another node" +
-				warning
+			todo[i].Do += f.removalAdvice(gone, noQuorum)
 		}
 	}
 	s.Todo = slices.Insert(s.Todo, 0, todo...)
+}
+
+// removalAdvice says how to give up nodes for good.
+func (f *Facts) removalAdvice(ids []string, noQuorum bool) string {
+	doc, names, first, warning := f.View.Document(), strings.Join(ids, " "), "", ""
+	switch {
+	case noQuorum: // all at once, since they may be refused one by one
+		warning = ". That can lose acknowledged writes"
+	case len(ids) > 1:
+		names = "ID"
+	}
+	if !noQuorum && len(f.View.Nodes()) < doc.Replicas {
+		first = "start a new node, and then "
+	}
+	return fmt.Sprintf(". If it won't return, %sgive it up. Preview that with `kvnode remove %s` on another node. "+
+		"Confirm it with `kvnode remove -yes %[2]s`%[3]s", first, names, warning)
 }
 
 // isReplaced reports whether the node of this identity runs with another disk now.

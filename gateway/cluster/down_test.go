@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -22,6 +23,10 @@ type scene struct {
 	unwell      string // answers, but says that its disk has failed
 	full        string // nodes that reject writes for lack of space
 	writeQuorum int
+	// condition, if given, changes what a node reports of a disk of 100 GiB, of which it uses 10.
+	condition func(id string, c *wire.Condition)
+	// facts, if given, changes what the gateway knows besides the nodes' reports.
+	facts func(*Facts, *placement.Snapshot)
 
 	view *placement.View
 }
@@ -46,6 +51,11 @@ func (sc *scene) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wi
 	word := words[slices.IndexFunc(words, func(w string) bool { return w[:1] == id })]
 	report := &wire.SlotReport{Node: identities(word)[0],
 		DiskFull: req.List.DiskState && strings.Contains(sc.full, id)}
+	if sc.condition != nil {
+		report.Condition = &wire.Condition{Room: placement.Room{Used: 10 << 30, Free: 89 << 30}, DiskSize: 100 << 30,
+			Horizon: time.Now().Add(time.Hour), Known: identities(sc.running)}
+		sc.condition(id, report.Condition)
+	}
 	_, copied, hasData := strings.Cut(word, ":")
 	for slot := range hashring.Slots {
 		h := wire.SlotHold{Slot: slot, Promised: sc.view.ReplicaSet(slot).Epoch}
@@ -53,6 +63,9 @@ func (sc *scene) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wi
 			if hasData && set.Epoch <= uint64(copied[0]-'0') && set.Has(report.Node) {
 				h.Since, h.Whole = set.Epoch, true
 			}
+		}
+		if report.Condition != nil && len(report.Condition.Known) < len(words) {
+			h.Promised = h.Since
 		}
 		report.Holds = append(report.Holds, h)
 	}
@@ -88,10 +101,13 @@ func (sc *scene) judge(t *testing.T) Status {
 			Member: hashring.Member{ID: n.ID, Weight: 1}, Silent: n.ID == sc.unwell})
 		f.Reports[n.ID] = &Report{Bytes: 1 << 30, MoveRate: 1 << 20}
 	}
+	if sc.facts != nil {
+		sc.facts(&f, snap)
+	}
 	if sc.view, err = placement.NewView(doc, snap); err != nil {
 		t.Fatal(err)
 	}
-	co, err := coordinator.New(nil, sc, nil, coordinator.Options{WriteQuorum: sc.writeQuorum})
+	co, err := coordinator.New(nil, sc, record.NewClock(time.Now, 1, time.Second), coordinator.Options{WriteQuorum: sc.writeQuorum})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +140,7 @@ func TestJudgement(t *testing.T) {
 			Short, "", []string{"only one whole copy"}, ""},
 		{"two of five were evicted one after the other",
 			scene{generations: placements{"a b c d e", "a b c d", "a b c"}, running: "a:2 b:2 c:2"},
-			Well, "d e", []string{whole, "`kvnode remove d`", "`kvnode remove e`"}, ""},
+			Well, "d e", []string{whole, "d is down, and was taken out of the placement;\n  e is down", "`kvnode remove -yes ID`"}, ""},
 		{"one of four was evicted",
 			scene{generations: placements{"a b c d", "a b c"}, running: "a:1 b:1 c:1"},
 			Well, "d", []string{whole, "d is down, and was taken out of the placement"}, ""},
@@ -161,7 +177,7 @@ func TestJudgement(t *testing.T) {
 			Down, "c", []string{"No key can", "b answers, and fails a check"}, ""},
 		{"one disk is full",
 			scene{generations: placements{"a b c"}, running: "a:0 b:0 c:0", full: "b"},
-			Well, "", []string{"No node may fail", "b rejects writes"}, ""},
+			Short, "", []string{"No node may fail", "b rejects writes"}, ""},
 		{"two of three disks are full",
 			scene{generations: placements{"a b c"}, running: "a:0 b:0 c:0", full: "b c"},
 			Down, "", []string{"All keys can't be written", "c rejects writes"}, ""},

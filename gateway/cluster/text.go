@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -11,12 +12,17 @@ import (
 	"github.com/docker/go-units"
 )
 
-// Text returns what a terminal shows of s: lines of up to 80 columns, if names aren't long.
+// Text returns what a terminal shows of s: a sentence, a table of the nodes, and what to do.
 func (s *Status) Text() string {
 	b := new(strings.Builder)
 	fmt.Fprintf(b, "%s\n\n", s.Summary)
 	rows := new(strings.Builder)
-	fmt.Fprintln(rows, "NODE\tSTATE\tZONE\tWEIGHT\tKEYS\tSIZE\tDISK FREE\tVERSION")
+	header := "NODE\tSTATE\tZONE\tWEIGHT\tKEYS\tSIZE\tDISK FREE\tVERSION\tADDRESS"
+	hasNotes := slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Reason != "" })
+	if hasNotes {
+		header += "\tNOTE"
+	}
+	fmt.Fprintln(rows, header)
 	for _, n := range s.Nodes {
 		keys, size, free, version := "-", "-", "-", "-"
 		if n.Report != nil {
@@ -25,8 +31,12 @@ func (s *Status) Text() string {
 				free = bytes(*n.Free)
 			}
 		}
-		fmt.Fprintf(rows, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n",
-			n.ID, n.State, cmp.Or(n.Zone, "-"), n.Weight, keys, size, free, version)
+		fmt.Fprintf(rows, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s",
+			n.ID, n.State, cmp.Or(n.Zone, "-"), n.Weight, keys, size, free, printable(version), printable(cmp.Or(n.Address, "-")))
+		if hasNotes {
+			fmt.Fprint(rows, "\t", cmp.Or(n.Reason, "-"))
+		}
+		fmt.Fprintln(rows)
 	}
 	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	_, _ = io.WriteString(table, rows.String()) // a Builder takes everything
@@ -44,11 +54,18 @@ func (s *Status) Text() string {
 			fmt.Fprintf(b, ".\nThe move is blocked: it needs the data of %s",
 				strings.Join(s.Awaited, ", "))
 		}
+		if len(s.AwaitedRoom) > 0 {
+			fmt.Fprintf(b, ".\nThe move may be blocked by the full disk of %s", strings.Join(s.AwaitedRoom, ", "))
+		}
 		fmt.Fprintln(b, ".")
 	}
 	for i, todo := range s.Todo {
 		if i == 0 {
 			fmt.Fprintln(b, "\nTo do:")
+		}
+		if i+1 < len(s.Todo) && s.Todo[i+1].Do == todo.Do {
+			fmt.Fprintf(b, "  %s;\n", todo.Trouble)
+			continue
 		}
 		do := "    " + todo.Do + "."
 		if len(do) > 80 {

@@ -72,6 +72,9 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	if p.checksOthers() {
 		p.role = fencedWriter
 	}
+	if held, done, err := p.refuseIfFull(f); done {
+		return held, held, err
+	}
 	defer p.awaitLead()
 	return p.changeLatched(f, record.Version{})
 }

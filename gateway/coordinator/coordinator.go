@@ -72,6 +72,7 @@ type Coordinator struct {
 
 	refused    recentNodes // nodes that couldn't store something: their disk is full, say
 	catchingUp recentNodes // nodes that recently had yet to copy keys that they were asked for
+	full       fullDisks
 
 	queues
 	listed  atomic.Uint32 // counts lists, to rotate the nodes that are asked

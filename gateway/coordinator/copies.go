@@ -15,11 +15,18 @@ type Copies merge.Copies
 // others that may still hold slots. It waits no longer than timeout for their answers.
 func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
 	deadline := time.Now().Add(timeout)
+	writer := merge.Writer{Quorum: c.opt.WriteQuorum, Timeout: c.timing.timeout}
+	if c.clock != nil {
+		writer.Now = c.clock.Now()
+	}
 	s := merge.NewRound(view, c.quorum, c.opt.Only)
 	answered := s.AskHolders(func(id, addr string, req *wire.Request, to chan<- wire.Reply) {
 		c.peers.Send(id, addr, req, deadline, to)
 	})
-	out := Copies(s.Copies(c.opt.WriteQuorum))
+	out := Copies(s.Copies(writer))
+	for identity, a := range s.Parts { // so that the next write is refused if the status says so
+		c.full.set(placement.NodeID(identity), a.DiskFull)
+	}
 	out.Answered = answered
 	return out
 }

@@ -97,6 +97,10 @@ func (o *register) read(first question, floor record.Version) (record.Record, er
 			case committed:
 				return f.record, nil
 			case gaveUp:
+				if !o.fullFirst && o.lacksRoom() && time.Now().Before(o.deadline) {
+					o.fullFirst = true
+					continue
+				}
 				return record.Record{}, a.failure(res)
 			}
 			// A replica that holds something newer has not accepted this record. Read again, once.

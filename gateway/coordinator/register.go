@@ -33,6 +33,7 @@ type register struct {
 	ownIntent   record.Version // the latest ballot of an acquisition, for which its own reads don't wait
 
 	admitted            *limits.Queue // in which the operation holds a permit; nil if none
+	fullFirst           bool          // see orderByRoom
 	renewed             bool          // see renewUnderOverload
 	latch, writeBarrier *latch        // the key's latch, while the operation holds it or its barrier
 	bypassLatch         bool          // the holder of the latch may be waiting for the caller
@@ -126,6 +127,7 @@ func (o *register) candidates() (passing, reserve []placement.Replica) {
 			good = append(good, replica)
 		}
 	}
+	o.orderByRoom(good)
 	return append(append(good, catchingUp...), silent...), reserve
 }
 

@@ -60,7 +60,7 @@ func (o *register) round(req *wire.Request, rest, reserve []placement.Replica) *
 	now := time.Now()
 	wait := min(o.c.timing.hedgeAfter, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
-	if r == nil || cap(r.replies) <= len(o.replicas) || !r.quiet() {
+	if r == nil || cap(r.replies) <= len(o.replicas) || !r.quiet(&o.c.full) {
 		replies := make(chan wire.Reply, len(o.replicas)+1)
 		slow := func() { replies <- wire.Reply{Err: errSlow} }
 		r = &round{replies: replies, timer: time.AfterFunc(wait, slow)}
@@ -83,13 +83,15 @@ func (r *round) end() {
 	}
 }
 
-// quiet reports whether all replies of the last operation have come, and drops them.
-func (r *round) quiet() bool {
+// quiet reports whether all replies of the last operation have come, and drops them. A replica that always
+// replies last tells of its disk only in those.
+func (r *round) quiet(full *fullDisks) bool {
 	if len(r.replies) < r.pending {
 		return false
 	}
 	for range r.pending {
-		<-r.replies
+		reply := <-r.replies
+		full.note(&reply)
 	}
 	return true
 }
@@ -174,6 +176,7 @@ func (r *round) noteLate() {
 // take learns from a reply what has to be done in this round.
 func (r *round) take(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
+	o.c.full.note(reply)
 	if resp.CaughtUp {
 		o.c.catchingUp.add(reply.Node, catchUpTime)
 	}
@@ -270,9 +273,9 @@ func (r *round) hedge() {
 }
 
 // missed ends a round in which too few have answered. There is another try, unless it would add to
-// the load, or would find the disks as full as they are.
+// the load, or would find the disks as full as they are. For tombstones and promises, compaction makes room.
 func (r *round) missed() result {
-	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w {
+	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w && r.req.Record.Exists() {
 		return gaveUp
 	}
 	return r.pause()

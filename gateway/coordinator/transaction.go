@@ -85,6 +85,9 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 	if err := r.begin(); err != nil {
 		return record.Version{}, err
 	}
+	if err := r.refuseIfFull(); err != nil {
+		return record.Version{}, err
+	}
 	defer c.opt.Metrics.wrote(time.Now())
 	for {
 		if done, err := r.readFirst(); done {

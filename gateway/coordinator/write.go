@@ -54,6 +54,11 @@ type writeOptions struct {
 func (o *register) write(rec record.Record, opt writeOptions) (record.Version, error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
 	defer o.releaseBarrier()
+	if !rec.Deleted {
+		if err := o.checkRoom(); err != nil {
+			return record.Version{}, err
+		}
+	}
 	for {
 		o.acquireBarrier()
 		if rec.Version = opt.first; rec.Version.HLC <= o.highestSeen.HLC {

@@ -134,7 +134,7 @@ func newProgram(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
-		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.ClusterVersion}
+		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.ConditionVersion}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
 		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID})

@@ -162,6 +162,11 @@ func TestResponseRoundTrip(t *testing.T) {
 			want.Report = &SlotReport{Node: "n1", Promised: []*placement.ReplicaSet{},
 				Cursor: Cursor{r.Uint64(), r.Uint64()}, Epoch: r.Uint64(), DiskFull: r.IntN(2) == 0}
 		}
+		if want.DiskFull = r.IntN(2) == 0; want.Report != nil && r.IntN(2) == 0 {
+			want.Report.Condition = &Condition{Room: placement.Room{Used: r.Int64(), Free: r.Int64()},
+				DiskSize: r.Int64(), SyncTime: time.Duration(r.Int64()), Horizon: time.UnixMicro(r.Int64N(1 << 52)),
+				Behind: r.Perm(1 + r.IntN(9)), Unreachable: []string{"a"}, Known: []string{"a/1", "b/1"}}
+		}
 		if want.Report != nil && r.IntN(2) == 0 {
 			traced := &lineage.Report{Complete: r.IntN(2) == 0, Floor: randomVersion(r)}
 			for range r.IntN(4) {

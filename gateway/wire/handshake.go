@@ -23,10 +23,13 @@ const LocksVersion = 4
 // ClusterVersion is the first version of the protocol that names the cluster's ID, and has OpTime.
 const ClusterVersion = 5
 
+// ConditionVersion is the first version of the protocol that has Response.DiskFull and SlotReport.Condition.
+const ConditionVersion = 6
+
 const (
 	oldestVersion  = 3 // oldest protocol version that this program speaks
-	version        = 5 // newest protocol version that this program speaks
-	versions       = "3-5"
+	version        = 6 // newest protocol version that this program speaks
+	versions       = "3-6"
 	upgradeToken   = "ringkv"
 	headerVersions = "Ringkv-Versions" // a range in the request, one version in the response
 	headerNode     = "Ringkv-Node"

@@ -130,7 +130,7 @@ type ListOptions struct {
 	// Since, together with Follow, asks only for the keys that the node has stored since it returned
 	// this cursor. If the node can't name all of them in one answer, it returns the zero Cursor.
 	Since Cursor
-	// DiskState asks for SlotReport.DiskFull.
+	// DiskState asks for SlotReport.DiskFull and SlotReport.Condition.
 	DiskState bool
 	// Pause asks the node to put off new lock acquisitions and semaphore updates below the prefix for
 	// so long, at most MaxPause, so that a repeated list finds them at rest. Nothing relies on it.
@@ -240,6 +240,8 @@ type SlotReport struct {
 	Epoch uint64
 	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
 	DiskFull bool
+	// Condition answers ListOptions.DiskState, too. It is nil for a node before version 6.
+	Condition *Condition
 	// Ceiling, for OpHandoff, is the highest that reads and history queries have named in the slot.
 	Ceiling record.Version
 	// Lineage answers OpTrace.
@@ -283,6 +285,9 @@ type Response struct {
 	// InTransaction, for OpRead, says that Version is the ballot of a transaction. A node that has
 	// restarted doesn't know that, and nothing but the patience of readers rests on it.
 	InTransaction bool
+	// DiskFull says that the node wants no new values, although it may still take a few. It comes with the
+	// answers to reads, writes and ballots, from version 6 on.
+	DiskFull bool
 }
 
 // A Reply is what became of one Request: the node's Response, or Err.

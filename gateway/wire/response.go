@@ -26,18 +26,33 @@ func (resp *Response) check(maxValue int) error {
 	return nil
 }
 
-// inVersion3 leaves out the one member of version 4 that is sent without being asked for.
-func (resp *Response) inVersion3() {
-	if resp.Report != nil && !resp.Report.Ceiling.IsZero() {
-		old := *resp.Report
-		old.Ceiling = record.Version{}
+// inVersion leaves out the members that an older caller doesn't know, and that are sent without being asked for.
+func (resp *Response) inVersion(version int) {
+	if version >= ConditionVersion {
+		return
+	}
+	resp.DiskFull = false
+	if p := resp.Report; p != nil && (p.Condition != nil || version == 3 && !p.Ceiling.IsZero()) {
+		old := *p
+		if old.Condition = nil; version == 3 {
+			old.Ceiling = record.Version{}
+		}
 		resp.Report = &old
 	}
 }
 
+// diskFullBit is set in the status for Response.DiskFull, since all flags are taken.
+const diskFullBit = 0x80
+
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
-	c.uint8((*uint8)(&resp.Status))
+	status := uint8(resp.Status)
+	if resp.DiskFull {
+		status |= diskFullBit
+	}
+	if c.uint8(&status); c.reading {
+		resp.Status, resp.DiskFull = Status(status&^diskFullBit), status&diskFullBit != 0
+	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil
 	// Both flags at once stand for InTransaction. Version 3 takes that for HeldUnknown.
@@ -146,11 +161,14 @@ func (p *SlotReport) check(maxValue int) error {
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
 	cursor, ceiling, traced := p.Cursor != Cursor{}, !p.Ceiling.IsZero(), p.Lineage != nil
-	sums := len(p.Sums) > 0
-	extended := cursor || p.DiskFull || ceiling || traced || sums // these are members of versions 4 and 5
+	sums, condition := len(p.Sums) > 0, p.Condition != nil
+	extended := cursor || p.DiskFull || ceiling || traced || sums || condition // version 3 has none of these
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
 	if extended {
-		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums)
+		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition)
+	}
+	if condition {
+		c.condition(optional(c, &p.Condition))
 	}
 	if cursor {
 		c.cursor(&p.Cursor)

@@ -28,11 +28,11 @@ var storeBugs = []bug{
 	{"compacted segment without a sync of the directory", "jsonstore/compact.go",
 		"err := s.disk.SyncDir()", "err := error(nil)"},
 	{"old segments removed before the rename", "jsonstore/compact.go",
-		"if err := s.disk.Rename(temp",
+		"if err := s.Disk().Rename(temp",
 		`for _, seg := range run[:len(run)-1] {
 		_ = s.disk.Remove(seg.name())
 	}
-	if err := s.disk.Rename(temp`},
+	if err := s.Disk().Rename(temp`},
 	{"compaction misses writes that came meanwhile", "jsonstore/internal/keydir/compaction.go",
 		"case old && copied:", "case copied:"},
 	{"torn end taken for damage", "jsonstore/load.go",

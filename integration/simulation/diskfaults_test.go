@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -15,8 +14,8 @@ import (
 // so does the node's check. A full disk is no reason.
 func (n *node) watchDisk(p *process, parts *nodeParts) error {
 	for sleep(p.ctx, 2*time.Second) == nil {
-		err := parts.store.Check(p.ctx)
-		sick := err != nil && !errors.Is(err, syscall.ENOSPC) && p.ctx.Err() == nil
+		err := parts.data.CheckDisk(p.ctx)
+		sick := err != nil && p.ctx.Err() == nil
 		n.mu.Lock()
 		if sick != parts.sick {
 			n.w.trace.note(n.name, "its disk fails: %v", err)

@@ -191,8 +191,8 @@ func (w *world) load(by *process) ask[controller.Load] {
 				}
 			}
 		}
-		if free, size := n.disk.Load().Space(); size > 0 {
-			load.Free = new(free + stats.PastBytes)
+		if room, size := parts.data.Room(); size > 0 {
+			load.Room = &room.Free
 		}
 		return load, sleep(ctx, 100*time.Microsecond)
 	}

@@ -32,6 +32,7 @@
 //     Beginning twice would lose what was written in between.
 //   - A slot may have promised a generation that Consul lost. It refuses another one of that
 //     number, so the next one gets a number above all promises.
+//   - No move begins unless the disks have room for it. A node that is down then stays in the placement.
 //   - Nothing changes while more than half of the nodes are missing, nor for a minute after Consul
 //     was down. The news is more likely to be wrong than the world then.
 //

@@ -63,6 +63,9 @@ func (c *Controller) Leave(ctx context.Context) (*Leaving, error) {
 	if err := s.mayLeave(c.o.ID, c.o.Disk); err != nil {
 		return nil, err
 	}
+	if err := s.checkRoomToLeave(c.o.ID); err != nil {
+		return nil, err
+	}
 	if err := c.o.Remember(false); err != nil {
 		return nil, fmt.Errorf("remember in the data directory that this node leaves: %w", err)
 	}
@@ -154,6 +157,9 @@ func (s *state) leave(id, disk string) (*placement.Document, error) {
 	case s.busy():
 		return nil, later("these nodes have to catch up with generation %d first: %s",
 			s.stored.Generation, names(s.catchingUp()))
+	}
+	if err := s.checkRoomToLeave(id); err != nil {
+		return nil, err
 	}
 	base := s.trimmed()
 	return placement.NextLeft(base, without(base.Nodes, id), []string{identity}, id+" leaves")

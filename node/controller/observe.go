@@ -88,10 +88,14 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	s.progress = nodeclient.AskAll(ctx, nodes, c.o.Progress)
 	c.pollRosters(ctx, nodes, s)
 	s.separate()
-	if s.stored != nil && c.o.Load != nil { // a node of release 0.4 follows any placement, whatever it stores
-		s.loads = nodeclient.AskAll(ctx, slices.DeleteFunc(nodes, func(m placement.Member) bool {
-			return m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk))
-		}), c.o.Load)
+	if s.stored != nil && c.o.Load != nil {
+		s.loads = nodeclient.AskAll(ctx, nodes, c.o.Load)
+		s.rooms, s.roomUnknown = roomsOf(s.loads), len(s.loads) < len(nodes)
+		for _, m := range nodes { // a node of release 0.4 follows any placement, whatever it stores
+			if m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk)) {
+				delete(s.loads, m.ID)
+			}
+		}
 	}
 	s.now = time.Now()
 	if s.stored != nil {

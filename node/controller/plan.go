@@ -19,6 +19,7 @@ type Load struct {
 	Bytes int64  `json:"bytes"`           // size of its current records
 	Slots int    `json:"slots_owned"`     // how many slots it is a replica of
 	Free  *int64 `json:"disk_free_bytes"` // nil if it doesn't say
+	Room  *int64 `json:"room_bytes"`      // bytes that it can take before its disk is full; nil if it doesn't say
 	Rate  int64  `json:"move_rate"`       // bytes a second that it copies at most; 0 if it doesn't say
 	Past  bool   `json:"history_copying"` // history backfill is in progress
 }
@@ -79,6 +80,9 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 	}
 	p := &Plan{Room: true, Nodes: []Taker{}}
 	var full, copying []string
+	for _, short := range now.Shortfalls(next.Nodes, roomsOf(loads)) {
+		full = append(full, short.ID)
+	}
 	for _, n := range next.Nodes {
 		load := loads[n.ID]
 		taker := Taker{ID: n.ID, Free: load.Free,
@@ -86,9 +90,6 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 		rate := cmp.Or(load.Rate, usualRate)
 		p.Bytes += taker.Bytes
 		p.Seconds = max(p.Seconds, taker.Bytes/rate+1)
-		if taker.Free != nil && *taker.Free < taker.Bytes {
-			full = append(full, n.ID)
-		}
 		if load.Past {
 			copying = append(copying, n.ID)
 		}

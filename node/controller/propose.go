@@ -55,11 +55,13 @@ type state struct {
 	progress   map[string]placement.Progress  // nil if nobody was asked
 	foreign    map[string]string              // the cluster of a node that remembers another one's placement
 	loads      map[string]Load                // what a node stores, if it names no cluster and was never placed
+	rooms      map[string]placement.Room      // the room on its disk
 
 	self    string                       // identity of this node
 	rosters map[string]membership.Roster // whom each node reaches, by id; nil unless a node wants to join
 
-	stalled bool // nodes make no progress with what is stored
+	roomUnknown bool // some present node was asked for its room, and hasn't answered
+	stalled     bool // nodes make no progress with what is stored
 }
 
 // propose returns the placement to write in place of the stored one. It returns nil if there is
@@ -121,6 +123,12 @@ func (s *state) change() (*placement.Document, string, error) {
 	t := s.target()
 	if t.why == "" {
 		return nil, s.leftOut(), nil
+	}
+	if lacking := s.noRoom(t.nodes); lacking != "" {
+		noRoom := fmt.Sprintf("%s, but there is no room for that move: %s", t.why, lacking)
+		if t = s.fittingTarget(); t.why == "" {
+			return nil, noRoom, nil
+		}
 	}
 	if missing := s.missing(s.stored); 2*len(missing) > len(s.stored.Nodes) {
 		return nil, fmt.Sprintf("%s, but more than half of the placement's nodes are missing: %s",
@@ -210,7 +218,7 @@ func (s *state) gone(nodes map[string]placement.Node) (ids []string) {
 			left++
 		}
 	}
-	if s.rebalanceAfter == 0 || left < s.replicas {
+	if s.rebalanceAfter == 0 || left < s.replicas || s.roomUnknown {
 		return nil
 	}
 	for _, n := range s.stored.Nodes {

@@ -32,22 +32,28 @@ type pair struct {
 
 // A difference is what came of comparing a pair.
 type difference struct {
-	same         time.Time // when both last held the same; zero if that is unknown
-	ours, theirs uint64    // the digests that differed last time
+	same     time.Time // when both last held the same; zero if that is unknown
+	differed bool      // the digests differed last time
+	ours     uint64    // this node's digest then
 }
 
 // A comparison is the anti-entropy of this node's slots. Each round asks each other node once for
 // the digests of all its slots. Where two differ, the records are compared and repaired both ways,
 // if
-//   - both digests are what they were a round ago, so that no write under way explains it; or
+//   - this node's digest is what it was a round ago, so that no write under way explains it; or
+//   - this node's disk is full; or
 //   - the other node, or this one, was down the last time; or
 //   - it has been opt.Full since they were the same: a slot that is always written to never is.
+//
+// An acknowledged write is on a majority. So among three replicas, this node has all of them if it has what
+// one other has. A slot for which too few others vouch is in doubt: see replica.Replica.Doubt.
 type comparison struct {
 	r     *replica.Replica
 	opt   Options
 	pairs map[pair]difference // a missing pair has not been seen equal yet
 
 	collectNext time.Time // when to look for tombstones to collect
+	unanswered  bool      // the last round has left slots in doubt because other nodes didn't answer
 }
 
 // A slot is one that this node owns and is in sync with, and how its other replicas stand to it.
@@ -55,63 +61,101 @@ type slot struct {
 	number int
 	set    *placement.ReplicaSet
 	others map[string]wire.SlotStatus // the other replicas that are in sync, by identity
+	silent int                        // how many of the other replicas didn't answer
+	// full has the identities of the nodes that have had no room for a push in this round. All slots share it.
+	full *sync.Map
 }
+
+// mayDoubt returns how many other replicas may fail to vouch for this node: fewer than a majority.
+func (s slot) mayDoubt() int { return len(s.set.Nodes) / 2 }
 
 // round compares every slot, and repairs those for which it is time.
 func (c *comparison) round(ctx context.Context) error {
 	slots, problem := c.slots(ctx)
 	pairs := map[pair]difference{}
-	var mu sync.Mutex // guards pairs
-	behind := 0
+	due, differing := make([][]string, len(slots)), 0
+	c.unanswered = false
+	for i, s := range slots {
+		var differ bool
+		if due[i], differ = c.due(s, pairs); differ {
+			differing++
+		}
+		c.unanswered = c.unanswered || s.silent > s.mayDoubt()
+		if s.silent+len(due[i]) > s.mayDoubt() {
+			c.r.Doubt(s.number, s.set, c.opt.Every/2)
+		} else {
+			c.r.Vouch(s.number)
+		}
+	}
+	var mu sync.Mutex // guards pairs and inDoubt
+	inDoubt := c.unanswered
 	var g errgroup.Group
 	g.SetLimit(repairSlots)
-	for _, s := range slots {
-		mu.Lock()
-		due, differ := c.due(s, pairs)
-		mu.Unlock()
-		if differ {
-			behind++
-		}
-		if len(due) == 0 || ctx.Err() != nil {
+	for i, s := range slots {
+		if len(due[i]) == 0 || ctx.Err() != nil {
 			continue
 		}
-		g.Go(func() (problem error) {
-			for _, other := range due { // a replica that fails doesn't stop the others
-				if err := level(ctx, c.r, s, []string{other},
-					wire.Request{Op: wire.OpHandoff, HeadOnly: true}); err != nil {
-					problem = err
-					continue
-				}
-				mu.Lock()
+		g.Go(func() error {
+			levelled, vouched, err := c.repair(ctx, s, due[i])
+			mu.Lock()
+			defer mu.Unlock()
+			for _, other := range levelled {
 				pairs[pair{s.number, other}] = difference{same: time.Now()}
-				mu.Unlock()
 			}
-			return problem
+			inDoubt = inDoubt || !vouched
+			return err
 		})
 	}
-	err := errors.Join(g.Wait(), problem, c.collectAll(ctx, slots))
+	err := g.Wait()
+	if !inDoubt && ctx.Err() == nil {
+		c.r.VouchForAll()
+	}
+	err = errors.Join(err, problem, c.collectAll(ctx, slots))
 	c.pairs = pairs
-	c.r.Options().Metrics.Compared(behind)
+	c.r.Options().Metrics.Compared(differing)
 	return err
+}
+
+// repair levels a slot with some other replicas. It returns those with which that has succeeded, and whether
+// enough replicas vouch for this node now.
+func (c *comparison) repair(ctx context.Context, s slot, others []string) (levelled []string, vouched bool, problem error) {
+	doubts := s.silent
+	for _, other := range others { // a replica that fails doesn't stop the others
+		err := level(ctx, c.r, s, []string{other}, wire.Request{Op: wire.OpHandoff, HeadOnly: true})
+		if err == nil {
+			levelled = append(levelled, other)
+			continue
+		}
+		if problem = err; !errors.Is(err, errPush) {
+			doubts++
+		}
+	}
+	if vouched = doubts <= s.mayDoubt(); vouched {
+		c.r.Vouch(s.number)
+	}
+	return levelled, vouched, problem
 }
 
 // slots returns all slots that this node is in sync with, and why some nodes did not answer.
 func (c *comparison) slots(ctx context.Context) (slots []slot, problem error) {
-	members := map[string]bool{}
+	members, full := map[string]bool{}, new(sync.Map)
 	for number := range hashring.Slots {
 		s := c.r.State(number)
 		if s == nil || !s.Ready() || !s.Promised.Has(c.r.Self()) {
 			continue
 		}
-		slots = append(slots, slot{number, s.Promised, map[string]wire.SlotStatus{}})
+		slots = append(slots, slot{number: number, set: s.Promised, others: map[string]wire.SlotStatus{}, full: full})
 		for _, other := range c.r.Others(s.Promised) {
 			members[other] = true
 		}
 	}
-	told, problem := statuses(ctx, c.r, members)
-	for _, s := range slots {
+	reports, problem := askAll(ctx, c.r, slices.Collect(maps.Keys(members)), &wire.Request{Op: wire.OpStatus})
+	told := bySlot(reports)
+	for i, s := range slots {
 		for _, other := range c.r.Others(s.set) {
-			if status, ok := told[pair{s.number, other}]; ok && status.Current &&
+			if reports[other] == nil {
+				slots[i].silent++
+			} else if status, ok := told[pair{s.number, other}]; ok && status.Current &&
 				status.InSync == s.set.Epoch {
 				s.others[other] = status
 			}
@@ -125,13 +169,18 @@ func statuses(ctx context.Context, r *replica.Replica,
 	members map[string]bool) (map[pair]wire.SlotStatus, error) {
 	reports, problem := askAll(ctx, r, slices.Collect(maps.Keys(members)),
 		&wire.Request{Op: wire.OpStatus})
+	return bySlot(reports), problem
+}
+
+// bySlot returns the statuses in the answers to OpStatus.
+func bySlot(reports replica.Pages) map[pair]wire.SlotStatus {
 	told := map[pair]wire.SlotStatus{}
 	for identity, report := range reports {
 		for _, status := range report.Slots {
 			told[pair{status.Slot, identity}] = status
 		}
 	}
-	return told, problem
+	return told
 }
 
 // askAll asks several nodes at once. It returns what those have reported that answer, and an error
@@ -170,10 +219,10 @@ func (c *comparison) due(s slot, pairs map[pair]difference) (repair []string, di
 			continue
 		}
 		differ = true
-		now, last := difference{ours: ours, theirs: status.Digest}, c.pairs[p]
-		still := last.ours == now.ours && last.theirs == now.theirs
+		now, last := difference{differed: true, ours: ours}, c.pairs[p]
+		still := last.differed && last.ours == ours
 		now.same = last.same
-		if still || time.Since(now.same) >= c.opt.Full {
+		if still || c.r.DiskFull() || time.Since(now.same) >= c.opt.Full {
 			repair = append(repair, other)
 			now.same = time.Time{} // set again once the repair has succeeded
 		}
@@ -182,12 +231,16 @@ func (c *comparison) due(s slot, pairs map[pair]difference) (repair []string, di
 	return repair, differ
 }
 
+// errPush says that only other replicas have failed to get records.
+var errPush = errors.New("another replica has yet to get records")
+
 // level goes through a slot page by page, and brings this node and the others to the newest record
 // of each key. req asks for a page. With an error, some replica may still lack some record. A
-// record is never replaced by an older one.
+// record is never replaced by an older one. After errPush, this node lacks none.
 func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 	req wire.Request) error {
 	req.ReplicaSet, req.Slot = s.set, s.number
+	var pushErr error
 	for range maxPages {
 		pages, err := pagesOf(ctx, r, append([]string{r.Self()}, others...), req)
 		if err != nil {
@@ -209,8 +262,8 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 			return err
 		}
 		r.Options().Metrics.Repaired("fetched", lacked)
-		if err := push(ctx, r, s, differ); err != nil {
-			return err
+		if pushErr == nil {
+			pushErr = push(ctx, r, s, differ)
 		}
 		if req.Op == wire.OpFence {
 			if err := checkNonePending(pages, req.Ballot); err != nil {
@@ -221,6 +274,8 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 		switch {
 		case req.Op == wire.OpFence && len(damaged) > 0:
 			return fmt.Errorf("slot %d: key %q is damaged on a replica", s.number, damaged[0])
+		case !more && pushErr != nil:
+			return fmt.Errorf("%w: %w", errPush, pushErr)
 		case !more:
 			return nil
 		}
@@ -260,6 +315,9 @@ func push(ctx context.Context, r *replica.Replica, s slot, differ []replica.Diff
 					defer func() { <-large }()
 				}
 				if !rec.Deleted {
+					if _, full := s.full.Load(other); full {
+						return fmt.Errorf("%s has a full disk", placement.NodeID(other))
+					}
 					var err error
 					if rec, err = r.Stored(rec.Key, true); err != nil {
 						return fmt.Errorf("read a record that another replica lacks: %w", err)
@@ -271,11 +329,13 @@ func push(ctx context.Context, r *replica.Replica, s slot, differ []replica.Diff
 				if err := r.Throttle(ctx, []record.Record{rec}); err != nil {
 					return err
 				}
-				_, err := r.Ask(ctx, other, &wire.Request{
+				resp, err := r.Ask(ctx, other, &wire.Request{
 					Op: wire.OpRepair, ReplicaSet: s.set, Key: rec.Key, Record: rec,
 				})
 				if err == nil {
 					r.Options().Metrics.Repaired("pushed", 1)
+				} else if resp.Status == wire.Full {
+					s.full.Store(other, true)
 				}
 				return err
 			})

@@ -73,10 +73,11 @@ type Backfill struct {
 // Deprecated: Use Backfill.
 type Past = Backfill
 
-// Busy reports whether other nodes may still have history that this node lacks.
+// Busy reports whether other nodes may still have history that this node lacks. A node with a full disk
+// keeps no history, and the rebalance that would give it room must not wait for it.
 func (b *Backfill) Busy() bool {
 	view := b.Replica.View()
-	return view != nil && b.done.Load() != int64(view.Generation())+1
+	return view != nil && b.done.Load() != int64(view.Generation())+1 && !b.Replica.DiskFull()
 }
 
 // Run backfills whatever history is missing, until ctx is done.
@@ -85,7 +86,7 @@ func (b *Backfill) Run(ctx context.Context) error {
 	copied := make(chan struct{}, 1) // wakes the loop at once, since rebalances wait while Busy
 	poll.Every(ctx, backfillEvery, copied, func(ctx context.Context) {
 		at, ok := b.Replica.Progress()
-		if !ok || at.Unsettled > 0 { // handoff has priority
+		if !ok || at.Unsettled > 0 || b.Replica.DiskFull() { // handoff has priority
 			return
 		}
 		slots, since := b.nextBatch(ctx)

@@ -55,9 +55,10 @@ func (o Options) withDefaults() Options {
 func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 	opt = opt.withDefaults()
 	gap := opt.Every / 10 // the least time between two rounds, however often the view changes
-	soon := opt.Every / 4 // interval for damage and for freeing slots, which rarely have to wait
+	// soon is the interval for damage and for freeing slots, which rarely have to wait.
+	soon := func() time.Duration { return opt.Every / 4 }
 	log := r.Options().Log
-	loop := func(every time.Duration, changed <-chan struct{}, problem string,
+	loop := func(every func() time.Duration, changed <-chan struct{}, problem string,
 		round func(context.Context) error) func() error {
 		rng := rand.New(rand.NewPCG(opt.Rand.Uint64(), opt.Rand.Uint64()))
 		return func() error {
@@ -65,7 +66,7 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 				if err := round(ctx); err != nil && ctx.Err() == nil {
 					log.Info(problem, "error", err)
 				}
-				pause(ctx, rng, every-gap, changed)
+				pause(ctx, rng, every()-gap, changed)
 			}
 			return nil
 		}
@@ -76,7 +77,13 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 	g.Go(loop(soon, nil, "some slots that moved away could not be freed",
 		func(ctx context.Context) error { return drop(ctx, r) }))
 	g.Go(loop(soon, nil, "some damaged records are not repaired yet", damaged.round))
-	g.Go(loop(opt.Every, opt.Changed, "some replicas could not be compared or repaired",
+	nextComparison := func() time.Duration {
+		if compared.unanswered { // the status says that copies are missing until they answer
+			return soon()
+		}
+		return opt.Every
+	}
+	g.Go(loop(nextComparison, opt.Changed, "some replicas could not be compared or repaired",
 		compared.round))
 	return g.Wait()
 }

@@ -19,10 +19,16 @@ import (
 // ErrOldEpoch is returned by commands for a replica set that isn't the one promised any more.
 var ErrOldEpoch = errors.New("a later epoch has been promised")
 
-// do hands a command to the committer, and waits for it. It may store size bytes.
-func (r *Replica) do(ctx context.Context, size int, command func(b *batch) wire.Response) error {
+// A cost is what a command may store. The zero cost is that of one without values.
+type cost struct {
+	bytes   int
+	purpose store.Purpose
+}
+
+// do hands a command to the committer, and waits for it.
+func (r *Replica) do(ctx context.Context, stores cost, command func(b *batch) wire.Response) error {
 	done := make(chan wire.Response, 1)
-	r.enqueue(&item{command: command, size: size,
+	r.enqueue(&item{command: command, size: stores.bytes, purpose: stores.purpose,
 		respond: func(resp wire.Response) { done <- resp }})
 	select {
 	case resp := <-done:
@@ -39,9 +45,9 @@ func (r *Replica) do(ctx context.Context, size int, command func(b *batch) wire.
 }
 
 // within does a command as long as the replica set is the one promised.
-func (r *Replica) within(ctx context.Context, slot int, set *placement.ReplicaSet, size int,
+func (r *Replica) within(ctx context.Context, slot int, set *placement.ReplicaSet, stores cost,
 	command func(b *batch, s *State) error) error {
-	return r.do(ctx, size, func(b *batch) wire.Response {
+	return r.do(ctx, stores, func(b *batch) wire.Response {
 		s := b.state(slot)
 		if promised(s, set).Status != wire.OK {
 			return wire.Response{Status: wire.OldEpoch}
@@ -58,22 +64,30 @@ func (r *Replica) Promise(ctx context.Context, slot int, set *placement.ReplicaS
 	if s := r.State(slot); s != nil && s.Promised.Equal(set) {
 		return nil
 	}
-	return r.do(ctx, 0, func(b *batch) wire.Response { return b.promise(slot, set) })
+	return r.do(ctx, cost{}, func(b *batch) wire.Response { return b.promise(slot, set) })
 }
 
 // Merge takes what other replicas hold, if it is newer than what is here, and their write fence.
 func (r *Replica) Merge(ctx context.Context, slot int, set *placement.ReplicaSet,
 	fence record.Version, recs []record.Record) error {
+	return r.mergeFor(ctx, store.ForRepair, slot, set, fence, recs)
+}
+
+// mergeFor is Merge with the purpose that values among the records have.
+func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int, set *placement.ReplicaSet,
+	fence record.Version, recs []record.Record) error {
 	recs = slices.DeleteFunc(recs, isNone)
 	if len(recs) == 0 && !fence.After(r.State(slot).Fence) {
 		return nil
 	}
-	size := 0
+	var stores cost
 	for i := range recs {
-		size += len(recs[i].Key) + len(recs[i].Value)
+		if stores.bytes += len(recs[i].Key) + len(recs[i].Value); recs[i].Exists() {
+			stores.purpose = purpose
+		}
 	}
-	r.fetched.Add(int64(size))
-	return r.within(ctx, slot, set, size, func(b *batch, s *State) error {
+	r.fetched.Add(int64(stores.bytes))
+	return r.within(ctx, slot, set, stores, func(b *batch, s *State) error {
 		for _, rec := range recs {
 			if err := b.merge(slot, rec); err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return err
@@ -89,7 +103,7 @@ func (r *Replica) Merge(ctx context.Context, slot int, set *placement.ReplicaSet
 // records which it never had.
 func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.ReplicaSet,
 	watermark record.Version, missed bool) error {
-	return r.within(ctx, slot, set, 0, func(b *batch, s *State) error {
+	return r.within(ctx, slot, set, cost{}, func(b *batch, s *State) error {
 		next := s.caughtUp(watermark, missed)
 		next.Ceiling = record.Version{}
 		if ceiling := r.lockCeilings.of(slot); ceiling.After(r.highestCeiling()) {
@@ -106,7 +120,7 @@ func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.Replica
 // Replace stores a record in place of a damaged one, unless somebody has done so.
 func (r *Replica) Replace(ctx context.Context, slot int, set *placement.ReplicaSet,
 	rec record.Record) error {
-	return r.within(ctx, slot, set, len(rec.Key)+len(rec.Value), func(b *batch, _ *State) error {
+	return r.within(ctx, slot, set, cost{len(rec.Key) + len(rec.Value), store.ForRepair}, func(b *batch, _ *State) error {
 		if _, err := b.held(rec.Key, false); !errors.Is(err, store.ErrCorrupt) {
 			return err
 		}
@@ -140,7 +154,7 @@ func (r *Replica) Found(ctx context.Context, view *placement.View) error {
 	if len(first) == 0 {
 		return nil
 	}
-	return r.do(ctx, 0, func(b *batch) wire.Response {
+	return r.do(ctx, cost{}, func(b *batch) wire.Response {
 		for slot, set := range first {
 			if s := b.state(slot); s.mayFound() {
 				b.setState(slot, s.founded(set, r.opt.Now(), r.opt.MaxSkew))
@@ -152,7 +166,7 @@ func (r *Replica) Found(ctx context.Context, view *placement.View) error {
 
 // Drop forgets all records of a slot that this node doesn't own in the replica set.
 func (r *Replica) Drop(ctx context.Context, slot int, set *placement.ReplicaSet) error {
-	return r.within(ctx, slot, set, 0, func(b *batch, s *State) error {
+	return r.within(ctx, slot, set, cost{}, func(b *batch, s *State) error {
 		if !set.Has(r.self) && b.dropped[slot] == nil {
 			b.dropped[slot] = s.dropped()
 			b.setState(slot, b.dropped[slot])

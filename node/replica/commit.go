@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/node/internal/reservations"
 	"ringkv/node/store"
+	"ringkv/node/store/disk"
 )
 
 // This file implements group commit: one goroutine, the committer, takes all the writes that queued
@@ -28,6 +29,7 @@ type item struct {
 	req     *wire.Request
 	command func(b *batch) wire.Response // runs instead of req, if set
 	size    int                          // bytes that the item may store
+	purpose store.Purpose
 	respond func(wire.Response)
 
 	answer wire.Response
@@ -54,7 +56,19 @@ func (r *Replica) enqueue(it *item) {
 }
 
 func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response)) {
-	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), respond: respond})
+	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), purpose: purposeOf(req), respond: respond})
+}
+
+// purposeOf says how much of the store's reserve a request may use. An accept gets more than a plain write, since
+// its prepare has told the gateway of the full disk, and reads and the ends of locks need accepts, too.
+func purposeOf(req *wire.Request) store.Purpose {
+	switch {
+	case !req.Record.Exists():
+		return store.ForMetadata
+	case req.Op == wire.OpWriteBack, req.Op == wire.OpAccept:
+		return store.ForRepair
+	}
+	return store.ForValues
 }
 
 // Run is the committer. It returns when ctx is done and everything that was queued is answered.
@@ -164,6 +178,9 @@ func (r *Replica) commit(items []*item) {
 	if err != nil {
 		b.restoreAccepted()
 	}
+	if errors.Is(err, store.ErrFull) && r.DiskFull() && r.commitByPurpose(items) {
+		return
+	}
 	for _, it := range items {
 		// An answer may rest on what stood before it in the batch. Without that, it may need no
 		// write, as a read of what is here.
@@ -177,12 +194,31 @@ func (r *Replica) commit(items []*item) {
 	}
 }
 
+// commitByPurpose commits the items of each purpose on their own, so that values for which there is no room
+// don't take deletes along. It reports whether there were several purposes, and else does nothing.
+func (r *Replica) commitByPurpose(items []*item) bool {
+	var groups [store.ForValues + 1][]*item
+	for _, it := range items {
+		groups[it.purpose] = append(groups[it.purpose], it)
+	}
+	if len(groups[items[0].purpose]) == len(items) {
+		return false
+	}
+	for _, group := range groups {
+		if len(group) > 0 {
+			r.commit(group)
+		}
+	}
+	return true
+}
+
 // judge returns what items change, and gives each its answer.
 func (r *Replica) judge(items ...*item) *batch {
 	b := &batch{r: r, states: map[int]*State{}, records: make(map[string]int, len(items)),
 		dropped: map[int]*State{},
 		out:     store.Batch{Records: make([]record.Record, 0, len(items))}}
 	for _, it := range items {
+		b.out.Purpose = max(b.out.Purpose, it.purpose)
 		if it.command != nil {
 			it.answer = it.command(b)
 		} else {
@@ -201,6 +237,7 @@ func (r *Replica) answer(it *item) {
 			it.answer = refusal
 		}
 	}
+	it.answer.DiskFull = r.DiskFull()
 	switch {
 	case req != nil && it.answer.Status == catchUpFirst:
 		r.await(req, it.respond)
@@ -237,9 +274,11 @@ func (r *Replica) await(req *wire.Request, respond func(wire.Response)) {
 
 // failure puts a store's error into the protocol's words. Only ErrFull is definite.
 func failure(err error) wire.Response {
-	if errors.Is(err, store.ErrFull) {
-		return wire.Response{Status: wire.Full,
-			Detail: "takes no writes now: free some space on its disk, or see its log"}
+	switch {
+	case err == store.ErrFull, errors.Is(err, store.ErrFull) && disk.IsFull(err):
+		return wire.Response{Status: wire.Full, Detail: "has a full disk: delete keys, add a node, or free some space"}
+	case errors.Is(err, store.ErrFull):
+		return wire.Response{Status: wire.Full, Detail: "takes no writes: " + err.Error()}
 	}
 	return wire.Response{Status: wire.Failed, Detail: "could not write to its disk: " + err.Error()}
 }

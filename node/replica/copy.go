@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/node/store"
 )
 
 // The time that large values take doesn't count as work up to restFree: -move-rate bounds that.
@@ -55,6 +57,9 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 	wanted []Difference) (problem error) {
 	for len(wanted) > 0 {
+		if !r.room.Admits(store.ForValues, 1) {
+			return errors.New("this node has a full disk")
+		}
 		began := time.Now()
 		holder := wanted[0].Holder
 		var keys []string
@@ -75,7 +80,7 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 			continue
 		}
 		recs, network := resp.Report.Records, r.pace.answered(holder, time.Since(began))
-		if err := r.Merge(ctx, slot, set, record.Version{}, recs); err != nil {
+		if err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs); err != nil {
 			return err
 		}
 		came := make(map[string]bool, len(recs))

@@ -91,7 +91,7 @@ func (r *Replica) PastSince() time.Time {
 func (r *Replica) Recall(
 	ctx context.Context, slots map[int]time.Time, since, made time.Time,
 ) error {
-	return r.do(ctx, 0, func(b *batch) wire.Response {
+	return r.do(ctx, cost{}, func(b *batch) wire.Response {
 		for slot, was := range slots {
 			if s := b.state(slot); s != nil && s.KnownSince().Equal(was) {
 				next := *s

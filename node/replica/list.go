@@ -21,8 +21,8 @@ import (
 func (r *Replica) list(req *wire.Request) wire.Response {
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
-	if req.List.DiskState && r.opt.LowOnSpace != nil {
-		p.DiskFull = r.rejected.Load() && r.opt.LowOnSpace()
+	if req.List.DiskState {
+		p = r.Condition()
 	}
 	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
 		p.Cursor = r.feeds.Open(req.Key)
@@ -32,6 +32,9 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	}
 	now := r.standing()
 	p.Same, p.Epoch = now.knows(req.Generation), now.epoch
+	if p.Condition != nil && !p.Same {
+		p.Condition.Known = r.known()
+	}
 	if p.Same && now == before {
 		p.Holds = now.others
 		return wire.Response{Status: wire.OK, Report: p}

@@ -52,7 +52,7 @@ func (r *Replica) lookup(s *State, req *wire.Request) wire.Response {
 	if err != nil {
 		return unreadable(err)
 	}
-	answer := wire.Response{Status: wire.OK, Version: record.Later(rec.Ballot, s.Fence)}
+	answer := wire.Response{Status: wire.OK, Version: record.Later(rec.Ballot, s.Fence), DiskFull: r.DiskFull()}
 	answer.Record, answer.Collected = Seen(rec, s.Watermark)
 	answer.Accepted = r.accepted.counts(req.Key, answer.Record.Version, rec.Ballot,
 		req.ReplicaSet.Epoch)

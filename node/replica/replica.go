@@ -60,6 +60,7 @@ type Options struct {
 	MoveRate int
 	// LowOnSpace, if given, reports whether the disk has next to no free space. The node tells the
 	// cluster status that its disk is full if this holds and the store has rejected the last write.
+	// A store.Bounded needs none.
 	LowOnSpace func() bool
 	// Only, if given, says which slots this node looks after. A simulation leaves out most of them,
 	// since they are all alike.
@@ -85,6 +86,7 @@ type Replica struct {
 	opt     Options
 	self    string // this node's identity, as replica sets name it
 	store   store.Store
+	room    store.Bounded
 	handoff Handoff
 	limit   *rate.Limiter                         // enforces Options.MoveRate; nil if unlimited
 	slots   [hashring.Slots]atomic.Pointer[State] // an entry is nil until something is promised
@@ -112,6 +114,7 @@ type Replica struct {
 	pace     pace
 	feeds    feeds.Set
 	lists    listQueue
+	measured measured
 	fetched  atomic.Int64    // bytes copied from other nodes, for Progress
 	rejected atomic.Bool     // the store rejected the last write with ErrFull
 	ctx      context.Context // context of the goroutines that Go starts; ends with Run
@@ -137,6 +140,10 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	}
 	r := &Replica{opt: opt, self: placement.Identity(opt.ID, opt.Disk), store: st, handoff: alone{},
 		queue: make(chan *item, opt.Queue), lineage: lineage.NewLog(st.MaxVersion()), locked: lockset.New()}
+	r.measured.doubts = map[int]doubt{}
+	if r.room, _ = st.(store.Bounded); r.room == nil {
+		r.room = unbounded{}
+	}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")
 	r.feeds.Full = opt.Limits.Declare("change_feeds", feeds.Max, "change feeds of folders",

@@ -28,6 +28,9 @@ var (
 	// trusted. It is final until a restart. The batch at which it happened may then come back.
 	ErrFailed = errors.New("the store has failed and takes no more writes: check the disk, then " +
 		"restart the node")
+	// ErrDetached comes along with ErrFailed once Check has found that the store's files are no longer those in
+	// its directory. They can still be read.
+	ErrDetached = errors.New("the data directory was deleted or replaced")
 	// ErrCorrupt is returned for a record that is damaged on disk. The record is never served.
 	ErrCorrupt = errors.New("record is damaged on disk")
 	// ErrLost is returned when a store is opened that lost something, and nobody knows of which key
@@ -86,6 +89,8 @@ type Batch struct {
 	// Upgrade makes the store one of the format that has locks, if it isn't yet, so that releases
 	// without locks don't open it any more. A record with a Lock has the same effect.
 	Upgrade bool
+	// Purpose says how much of the reserve the batch may use on a full disk.
+	Purpose Purpose
 }
 
 // An Upgradable Store stays in the format of earlier releases until a Batch has Upgrade.
@@ -190,7 +195,8 @@ type Store interface {
 	MaxVersion() record.Version
 	// Compact frees the disk of what nobody needs, as far as it is worth it, until ctx is done.
 	Compact(ctx context.Context) error
-	// Check makes a tiny real write and sync, to find out whether the disk still answers.
+	// Check makes a tiny real write and sync, to find out whether the disk still answers, and whether
+	// the store's files are still there.
 	Check(ctx context.Context) error
 	// Stats returns figures as of now.
 	Stats() Stats

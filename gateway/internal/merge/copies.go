@@ -3,11 +3,18 @@ package merge
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
+
+// This file has the two definitions that the cluster's status rests on:
+//
+//   - A replica *serves* if it would accept this gateway's next read and write of a slot. It answers, it knows the
+//     slot's nodes, it is in sync or reaches enough earlier replicas, and it has no wire.Impediment.
+//   - A replica is a *copy* if it has what was acknowledged before its last round of anti-entropy.
 
 // Copies says how safe the keys are at this moment.
 type Copies struct {
@@ -18,7 +25,7 @@ type Copies struct {
 	// replicas answer, or those that do can't complete a handoff.
 	Silent int
 	// ReadOnly is the number of other slots whose keys can be read and not written, because too many
-	// of their replicas have full disks. FullDisks has the ids of all nodes with one, sorted.
+	// of their replicas have an impediment. FullDisks has the ids of all nodes with a full disk, sorted.
 	ReadOnly  int
 	FullDisks []string
 	// Spare is how many nodes may fail, whichever they are, until a slot is silent or read-only.
@@ -28,6 +35,24 @@ type Copies struct {
 	Answered map[string]bool
 	// Awaited has the identities of the earlier replicas that blocked handoffs wait for, sorted.
 	Awaited []string
+	// Impaired is the number of slots with a replica that doesn't serve.
+	Impaired int
+
+	// These are by the id of nodes that have answered. Nodes before wire.ConditionVersion have no condition.
+	Conditions  map[string]*wire.Condition
+	Impediments map[string]wire.Impediment
+	Behind      map[string]int // the number of slots of which the node isn't a copy, although it is in sync
+
+	// Outdated has the ids of the nodes that refuse a replica set because they don't know its nodes, sorted.
+	// CutOff has those that reach too few earlier replicas to complete a handoff.
+	Outdated, CutOff []string
+}
+
+// A Writer is the gateway for which Survey.Copies counts.
+type Writer struct {
+	Quorum  int           // replicas that must accept a write; 0 for a majority
+	Now     time.Time     // its time before it asked the nodes
+	Timeout time.Duration // how long it waits for a write
 }
 
 // AskHolders asks all nodes that may hold slots, adds their reports, and returns the value for
@@ -57,7 +82,7 @@ func (s *Survey) AskHolders(send func(id, addr string, req *wire.Request, to cha
 }
 
 // holders returns the nodes to ask for Copies, with their addresses by id: all of the placement, also
-// if they fail their checks, and others that may still hold slots. unwell is by identity.
+// if they fail their checks, and others that may still hold slots or are about to. unwell is by identity.
 func holders(view *placement.View) (ids []string, addrs map[string]string, unwell map[string]bool) {
 	doc := view.Document()
 	addrs, unwell = map[string]string{}, map[string]bool{}
@@ -76,52 +101,133 @@ func holders(view *placement.View) (ids []string, addrs map[string]string, unwel
 			addNode(m.ID, m.Addr)
 		}
 	}
+	for _, m := range view.Joining() {
+		addNode(m.ID, m.Addr)
+	}
 	return ids, addrs, unwell
 }
 
-// Copies counts the nodes that hold each slot. While a slot moves, those that it leaves count as well:
-// they keep it until the new ones have all of it.
-func (s *Survey) Copies(writeQuorum int) Copies {
-	out, awaited := Copies{Spare: len(s.View.Replicas(0))}, map[string]bool{}
-	for slot := range hashring.Slots {
-		if !s.only(slot) {
-			continue
+// Copies counts the copies of each slot, and the replicas that serve it.
+func (s *Survey) Copies(w Writer) Copies {
+	t := tally{Survey: s, awaited: map[string]bool{}, outdated: map[string]bool{}, cutOff: map[string]bool{},
+		out: Copies{Spare: len(s.View.Replicas(0)), Conditions: map[string]*wire.Condition{},
+			Impediments: map[string]wire.Impediment{}, Behind: map[string]int{}}}
+	out := &t.out
+	for identity, a := range s.Parts {
+		id := placement.NodeID(identity)
+		if a.Condition != nil {
+			out.Conditions[id] = a.Condition
 		}
-		set := s.View.ReplicaSet(slot)
-		whole, base := 0, uint64(0)
-		for _, a := range s.Parts {
-			if h, ok := a.hold(slot, set, false); ok && h.Whole {
-				whole, base = whole+1, max(base, h.Since)
-			}
+		if why := a.Impediment(w.Now, w.Timeout); why != 0 {
+			out.Impediments[id] = why
 		}
-		out.Slots[slot] = min(whole, len(set.Nodes))
-		up, need := count(set, s.Answered), max(s.quorum(len(set.Nodes)), writeQuorum)
-		blocked, missing := s.HandoffBlocked(slot, base, whole > 0)
-		for _, identity := range missing {
-			awaited[identity] = true
-		}
-		writable := up
-		for _, identity := range set.Nodes {
-			if a := s.Parts[identity]; a != nil && a.DiskFull {
-				writable--
-			}
-		}
-		if blocked || up < need {
-			out.Silent++
-			writable = 0
-		} else if writable < need {
-			out.ReadOnly++
-		}
-		out.Spare = max(min(out.Spare, min(writable, whole)-need), 0)
-	}
-	for _, a := range s.Parts {
 		if a.DiskFull {
-			out.FullDisks = append(out.FullDisks, placement.NodeID(a.Node))
+			out.FullDisks = append(out.FullDisks, id)
+		}
+	}
+	for slot := range hashring.Slots {
+		if s.only(slot) {
+			t.count(slot, w.Quorum)
 		}
 	}
 	slices.Sort(out.FullDisks)
-	out.Awaited = slices.Sorted(maps.Keys(awaited))
-	return out
+	out.Awaited = slices.Sorted(maps.Keys(t.awaited))
+	out.Outdated, out.CutOff = slices.Sorted(maps.Keys(t.outdated)), slices.Sorted(maps.Keys(t.cutOff))
+	return t.out
+}
+
+// A tally is Copies while the slots are counted.
+type tally struct {
+	*Survey
+	out                       Copies
+	awaited, outdated, cutOff map[string]bool
+}
+
+// count adds one slot.
+func (t *tally) count(slot, writeQuorum int) {
+	set := t.View.ReplicaSet(slot)
+	replicas := len(set.Nodes)
+	// While a slot moves, the nodes that it leaves count as well: they keep it until the new ones have all of it.
+	whole, current, base := 0, 0, uint64(0)
+	for _, a := range t.Parts {
+		if h, ok := a.hold(slot, set, false); ok && h.Whole {
+			whole, base = whole+1, max(base, h.Since)
+			if !a.Condition.IsBehind(slot) {
+				current++
+			} else if set.Has(a.Node) {
+				t.out.Behind[placement.NodeID(a.Node)]++
+			}
+		}
+	}
+	blocked, missing := t.HandoffBlocked(slot, base, whole > 0)
+	for _, identity := range missing {
+		t.awaited[identity] = true
+	}
+	readable, writable, filled := 0, 0, 0 // filled counts the replicas that have the writes of this epoch, or get them
+	for _, identity := range set.Nodes {
+		reads := !blocked && t.reads(identity, slot)
+		writes := reads && t.out.Impediments[placement.NodeID(identity)] == 0
+		if reads {
+			readable++
+		}
+		if writes {
+			writable++
+		}
+		if writes || blocked || t.InSync(identity, slot, set) {
+			filled++
+		}
+	}
+	// An acknowledged write is on a quorum, even if no replica can vouch for having all of them.
+	atLeast := min(whole, replicas) - (replicas - majority(replicas))
+	t.out.Slots[slot] = max(min(current, filled), atLeast, 0)
+
+	need := max(t.quorum(replicas), writeQuorum)
+	if readable < need {
+		t.out.Silent++
+	} else if writable < need {
+		t.out.ReadOnly++
+	}
+	if writable < replicas {
+		t.out.Impaired++
+	}
+	t.out.Spare = max(min(t.out.Spare, min(writable, t.out.Slots[slot])-need), 0)
+}
+
+// reads reports whether a replica would answer a read of any key of a slot.
+func (t *tally) reads(identity string, slot int) bool {
+	a, set := t.Parts[identity], t.View.ReplicaSet(slot)
+	switch {
+	case a == nil:
+		return false
+	case t.InSync(identity, slot, set):
+		return true
+	case a.refuses(slot, set):
+		t.outdated[placement.NodeID(identity)] = true
+		return false
+	}
+	answers := func(other string) bool {
+		b := t.Parts[other]
+		return b != nil && a.Condition.Reaches(other) && !b.refuses(slot, set)
+	}
+	base, held := uint64(0), false
+	for other, b := range t.Parts {
+		if h, ok := b.hold(slot, set, false); ok && h.Whole && answers(other) {
+			base, held = max(base, h.Since), true
+		}
+	}
+	blocked, _ := t.handoffBlocked(slot, base, held, answers)
+	if blocked {
+		t.cutOff[placement.NodeID(identity)] = true
+	}
+	return !blocked
+}
+
+// refuses reports whether the node won't promise the slot's replica set: see placement.View.Check.
+func (a *Answer) refuses(slot int, set *placement.ReplicaSet) bool {
+	if h, ok := a.hold(slot, set, false); a.Same || a.Condition == nil || ok && h.Promised > 0 && h.Promised >= set.Epoch {
+		return false
+	}
+	return slices.ContainsFunc(set.Nodes, func(identity string) bool { return !slices.Contains(a.Condition.Known, identity) })
 }
 
 // HandoffBlocked reports whether replicas that aren't in sync are unable to fetch the slot's keys,
@@ -132,6 +238,13 @@ func (s *Survey) Copies(writeQuorum int) Copies {
 // its members that weren't given up. A slot that nobody holds begins empty once somebody was given
 // up and all others answer.
 func (s *Survey) HandoffBlocked(slot int, base uint64, held bool) (blocked bool, missing []string) {
+	return s.handoffBlocked(slot, base, held, s.Answered)
+}
+
+// handoffBlocked is HandoffBlocked for a replica that gets answers from some nodes only.
+func (s *Survey) handoffBlocked(slot int, base uint64, held bool, answers func(identity string) bool) (
+	blocked bool, missing []string,
+) {
 	history, givenUp := s.View.History(slot), false
 	for i, set := range history {
 		if held && (i+1 == len(history) || history[i+1].Epoch <= base) {
@@ -141,11 +254,11 @@ func (s *Survey) HandoffBlocked(slot int, base uint64, held bool) (blocked bool,
 		for _, identity := range set.Nodes {
 			if s.View.Document().IsLost(identity) {
 				givenUp = true
-			} else if s.Parts[identity] == nil {
+			} else if !answers(identity) {
 				silent = append(silent, identity)
 			}
 		}
-		if !held || count(set, s.Answered) < majority(len(set.Nodes)) {
+		if !held || count(set, answers) < majority(len(set.Nodes)) {
 			missing = append(missing, silent...)
 		}
 	}

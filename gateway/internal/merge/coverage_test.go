@@ -167,7 +167,7 @@ func TestCopies(t *testing.T) {
 		for _, id := range tt.full {
 			s.Parts[id].DiskFull = true
 		}
-		c := s.Copies(tt.writeQuorum)
+		c := s.Copies(Writer{Quorum: tt.writeQuorum})
 		got := counts{c.Slots[testSlot], c.Silent, c.ReadOnly, c.Spare, strings.Join(c.Awaited, "")}
 		if got != tt.want || !slices.Equal(c.FullDisks, tt.full) {
 			t.Errorf("%s: Copies = %+v with full disks %v, want %+v", tt.name, got, c.FullDisks, tt.want)

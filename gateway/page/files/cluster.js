@@ -79,9 +79,10 @@ function ago(time) {
 function showTodo(todo) {
   find('#troubles').hidden = todo.length === 0;
   if (changed(find('#todo'), todo)) {
-    find('#todo').replaceChildren(...todo.flatMap(({ trouble, do: what }) => [
+    find('#todo').replaceChildren(...todo.flatMap(({ trouble, do: what }, i) => [
       make('dt', {}, ...visible(`${trouble}.`)), // which may begin with a node's name
-      make('dd', {}, ...visible(`${what[0].toUpperCase()}${what.slice(1)}.`)),
+      ...(todo[i + 1]?.do === what ? [] // the same advice stands once
+        : [make('dd', {}, ...visible(`${what[0].toUpperCase()}${what.slice(1)}.`))]),
     ]));
   }
 }
@@ -91,10 +92,10 @@ function showTodo(todo) {
 function showNodes(nodes) {
   const body = find('#nodes tbody');
   const sorted = nodes.toSorted((a, b) => (a.state === 'up') - (b.state === 'up'));
-  if (changed(body, sorted.map((node) => [node.id, node.zone, node.state]))) {
+  if (changed(body, sorted.map((node) => [node.id, node.zone, node.state, node.reason, node.address]))) {
     body.replaceChildren(...sorted.map((node) => make('tr', { 'data-node': node.id },
-      make('td', {}, make('span', { class: `state ${node.state}` }, node.state)),
-      make('th', { scope: 'row' }, ...visible(node.id)),
+      make('td', { title: node.reason ?? '' }, make('span', { class: `state ${node.state}` }, node.state)),
+      make('th', { scope: 'row', title: node.address ?? '' }, ...visible(node.id)),
       make('td', { title: node.zone }, ...visible(node.zone || '–')),
       ...Array.from({ length: 3 }, () => make('td', { class: 'number' })))));
   }

@@ -19,7 +19,7 @@ export function drawRing({ nodes, move }) {
     const arc = ring.querySelector(`[data-node="${CSS.escape(node.id)}"] .full`);
     arc.setAttribute('stroke-dasharray', `${100 * full} 200`);
   }
-  const up = nodes.filter((node) => node.state === 'up').length;
+  const up = nodes.filter((node) => !['down', 'failed', 'refused'].includes(node.state)).length;
   const all = up === nodes.length;
   const [large, small] = move ? [`${Math.floor(100 * move.progress)} %`, 'rebalanced']
     : [all ? `${up}` : `${up} of ${nodes.length}`, nodes.length === 1 ? 'node up' : 'nodes up'];

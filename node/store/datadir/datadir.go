@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/gofrs/flock"
 
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/reserve"
 )
 
 const (
@@ -74,66 +74,27 @@ func Open(path, id string) (*Dir, error) {
 
 func (d *Dir) prepare(id string) error {
 	identity, err := d.loadIdentity(id)
+	isNew := errors.Is(err, fs.ErrNotExist)
+	if isNew {
+		identity, err = newOnEmpty(d.disk, id)
+	}
 	if err != nil {
 		return err
 	}
 	if identity.History.IsZero() {
 		identity.History = time.Now().UTC()
 	}
-	// Also an identity that is there already: this proves that files can be written and renamed.
-	err = identity.save(d.disk)
-	if err != nil { // the disk may be full of half-written files, which the engine removes otherwise
-		if err := d.removeTemps(); err != nil {
-			return fmt.Errorf("remove half-written files: %w", err)
-		}
-		err = identity.save(d.disk)
-	}
-	for disk.IsFull(err) && d.removeOldest() {
-		err = identity.save(d.disk)
-	}
-	if err != nil {
+	// Also an identity that is there already: this proves that files can be written and renamed. Such
+	// a node starts on a full disk all the same, and the engine makes room once it is open.
+	if err := identity.save(d.disk); err != nil && (isNew || !disk.IsFull(err)) {
 		return fmt.Errorf("try to write to it: %w", err)
 	}
 	d.identity = identity
 	return d.finishSetAside()
 }
 
-// The engine's files with old values, and what it says of them. Without that, it takes them for
-// incomplete.
-const (
-	oldValues = "past-"
-	history   = "history.json"
-)
-
-// removeOldest makes room on a full disk, as the engine does when it runs. It returns false if it
-// can't.
-func (d *Dir) removeOldest() bool {
-	names, err := d.disk.List()
-	isOld := func(name string) bool { return strings.HasPrefix(name, oldValues) }
-	i := slices.IndexFunc(names, isOld)
-	if err != nil || i < 0 {
-		return false
-	}
-	if err := d.disk.Remove(history); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	return d.disk.SyncDir() == nil && d.disk.Remove(names[i]) == nil
-}
-
-func (d *Dir) removeTemps() error {
-	names, err := d.disk.List()
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		if strings.HasSuffix(name, disk.TempSuffix) {
-			if err := d.disk.Remove(name); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
+// oldValues begins the names of the engine's files with old values.
+const oldValues = "past-"
 
 // Identity returns who the directory belongs to.
 func (d *Dir) Identity() Identity { return d.identity }
@@ -181,7 +142,7 @@ func (d *Dir) finishSetAside() error {
 		return err
 	}
 	for _, name := range names {
-		if name == lockFile || name == identityFile || strings.HasPrefix(name, aside) ||
+		if name == lockFile || name == identityFile || name == reserve.Name || strings.HasPrefix(name, aside) ||
 			strings.HasPrefix(name, oldValues) { // retention still deletes these when they expire
 			continue
 		}

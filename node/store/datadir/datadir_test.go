@@ -236,40 +236,24 @@ func TestSetsDataAside(t *testing.T) {
 	}
 }
 
-// What a compaction left when it was killed may be what fills the disk.
-func TestStartsOnADiskFullOfLeftovers(t *testing.T) {
+// A new node has to store who it is. One that has done so needs no room to start.
+func TestOnlyAKnownNodeStartsOnAFullDisk(t *testing.T) {
 	d := faulty.New()
-	mustOpen(t, d, "n1")
-	d.Put("segment-00000007.jsonl.tmp", make([]byte, 1<<20))
-	full := true
-	d.Before(func(op faulty.Op) error {
-		if op.Kind == "remove" && strings.HasPrefix(op.Name, "segment-") {
-			full = false
-		}
-		if op.Kind == "write" && full {
+	full := func(op faulty.Op) error {
+		if op.Kind == "write" {
 			return syscall.ENOSPC
 		}
 		return nil
-	})
-	mustOpen(t, d, "n1")
-}
-
-// Or old values do.
-func TestStartsOnADiskFullOfOldValues(t *testing.T) {
-	d := faulty.New()
-	mustOpen(t, d, "n1")
-	for _, name := range []string{"history.json", "past-1.jsonl", "past-2.jsonl", "past-3.jsonl"} {
-		d.Put(name, []byte("old"))
 	}
-	d.Before(func(op faulty.Op) error {
-		if op.Kind == "write" && d.Bytes("past-2.jsonl") != nil {
-			return syscall.ENOSPC
-		}
-		return nil
-	})
-	mustOpen(t, d, "n1")
-	if got := strings.Join(d.Names(), " "); got != "node.json past-3.jsonl" {
-		t.Errorf("%s are left, want only the newest of the old values", got)
+	d.Before(full)
+	if err := (&Dir{disk: d}).prepare("n1"); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("a new node on a full disk: %v, want no space left", err)
+	}
+	d.Before(nil)
+	first := mustOpen(t, d, "n1").Identity()
+	d.Before(full)
+	if again := mustOpen(t, d, "n1").Identity(); again != first {
+		t.Errorf("Identity() = %+v on a full disk, want %+v", again, first)
 	}
 }
 

@@ -2,10 +2,8 @@ package datadir
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/crc32"
-	"io/fs"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -65,12 +63,9 @@ func checksum(text string) string {
 	return fmt.Sprintf("%08x", crc32.Checksum([]byte(text), crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// loadIdentity returns the stored identity, or a new one if there is none.
+// loadIdentity returns the stored identity, or fs.ErrNotExist if there is none.
 func (d *Dir) loadIdentity(id string) (Identity, error) {
 	data, err := disk.ReadFile(d.disk, identityFile, identityLimit)
-	if errors.Is(err, fs.ErrNotExist) {
-		return newOnEmpty(d.disk, id)
-	}
 	if err != nil {
 		return Identity{}, err
 	}

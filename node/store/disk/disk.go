@@ -43,3 +43,16 @@ type File interface {
 	// See Rebello et al., "Can Applications Recover from fsync Failures?", 2020.
 	Sync() error
 }
+
+// A Sized disk can run full.
+type Sized interface {
+	// Space returns the free bytes and the size of the file system. Both are 0 if it doesn't say.
+	Space() (free, size int64)
+}
+
+// An Allocator is a File that can take up room without a write.
+type Allocator interface {
+	// Allocate gives the file blocks for n bytes at off, and extends it if need be. The error is
+	// errors.ErrUnsupported if the file system can't do that.
+	Allocate(off, n int64) error
+}

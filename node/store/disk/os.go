@@ -114,6 +114,19 @@ func (d *OS) List() ([]string, error) {
 // SyncDir implements Disk.
 func (d *OS) SyncDir() error { return syncDir(d.dir) }
 
+// Space implements Sized.
+func (d *OS) Space() (free, size int64) { return Space(d.dir) }
+
+// Space returns the free bytes and the size of the file system that holds path. Both are 0 if it doesn't say.
+func Space(path string) (free, size int64) {
+	var stat syscall.Statfs_t
+	if syscall.Statfs(path, &stat) != nil {
+		return 0, 0
+	}
+	block := blockSize(&stat)
+	return int64(stat.Bavail) * block, int64(stat.Blocks) * block
+}
+
 type osFile struct{ *os.File }
 
 func (f osFile) Size() (int64, error) {

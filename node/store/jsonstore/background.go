@@ -2,6 +2,7 @@ package jsonstore
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -71,7 +72,7 @@ func (s *Store) compactWhenDue(ctx context.Context) {
 		case <-s.background.due:
 		}
 		err := s.compact(ctx)
-		if err != nil && s.mayWork(ctx) == nil {
+		if err != nil && s.mayWork(ctx) == nil && !errors.Is(err, errNoRoomForCopy) { // that would repeat all the time
 			s.log.Warn("compaction stopped; the next segment that is full, or due for erasure, starts it again",
 				"error", err)
 		}

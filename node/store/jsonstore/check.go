@@ -1,12 +1,16 @@
 package jsonstore
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 
 	"ringkv/node/store"
+	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/reserve"
 )
 
 const probeName = "check"
@@ -14,9 +18,10 @@ const probeName = "check"
 var errBusy = errors.New("the disk hasn't answered the last check yet")
 
 func (s *Store) openProbe() (err error) {
+	s.probes = rand.Uint64()
 	s.probe, err = s.disk.Open(probeName)
 	if errors.Is(err, fs.ErrNotExist) {
-		s.probe, err = s.disk.Create(probeName)
+		s.probe, err = s.reserve.Create(probeName)
 	}
 	return err
 }
@@ -45,13 +50,38 @@ func (s *Store) Check(ctx context.Context) error {
 	}
 }
 
-// probeDisk writes and syncs a few bytes.
+// probeDisk writes and syncs a few bytes, looks whether they have reached the data directory, and refills the reserve.
 func (s *Store) probeDisk() error {
-	if _, err := s.probe.WriteAt([]byte("ok\n"), 0); err != nil {
-		return fmt.Errorf("check the disk: %w: %w", store.ErrFull, err)
-	}
-	if err := s.probe.Sync(); err != nil {
+	s.probes++
+	text := fmt.Appendf(nil, "ok %016x\n", s.probes)
+	writeErr := s.reserve.Write(reserve.Metadata, s.probe, text, 0)
+	if writeErr != nil {
+		text, writeErr = nil, fmt.Errorf("check the disk: %w", refused(writeErr))
+	} else if err := s.probe.Sync(); err != nil {
 		return s.fail("check the disk", err)
 	}
-	return nil
+	if s.isDetached(text) {
+		return s.fail("check the disk", store.ErrDetached)
+	}
+	if writeErr == nil || disk.IsFull(writeErr) {
+		s.refill()
+	}
+	return writeErr
+}
+
+// isDetached reports whether the open files are no longer those in the data directory. The kernel lets a process
+// go on writing to deleted files. probed is what the probe has just got, nil if nothing.
+func (s *Store) isDetached(probed []byte) bool {
+	found, err := disk.ReadFile(s.disk, probeName, 1<<10)
+	if err == nil && !bytes.HasPrefix(found, probed) {
+		return true // a copy has taken the directory's place
+	}
+	before := s.segments.list()
+	active := before[len(before)-1]
+	f, err := s.disk.Open(active.name())
+	if err == nil {
+		_ = f.Close() // nothing was written to it
+	}
+	after := s.segments.list() // compaction removes only sealed segments
+	return errors.Is(err, fs.ErrNotExist) && after[len(after)-1] == active
 }

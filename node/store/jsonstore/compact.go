@@ -37,7 +37,10 @@ func (s *Store) compact(ctx context.Context) error {
 		s.index.Prune()
 		s.archive.Trim()
 		s.archive.SweepIndexes(s.segments.idents())
-		run := s.pickRun()
+		run := s.pickForRoom(ctx)
+		if run == nil {
+			run = s.pickRun()
+		}
 		if run == nil { // a start that comes before the next step needs hints, too
 			if err := s.writeHints(ctx, s.sealed(), fastBackgroundRate); err != nil {
 				return err
@@ -48,6 +51,9 @@ func (s *Store) compact(ctx context.Context) error {
 			s.beginHistory()
 		} else if err := s.compactRun(ctx, run); err != nil {
 			return fmt.Errorf("compact %s to %s: %w", run[0].name(), run[len(run)-1].name(), err)
+		}
+		if run != nil && s.Full() {
+			s.refill()
 		}
 		// Erasure takes turns with that, so that neither starves. If it fails, freeing the disk goes on.
 		more := false
@@ -79,12 +85,7 @@ func (s *Store) sealed() []*segment {
 // into one afterwards. Either half of them is garbage, or there are many small ones. A damaged
 // segment is compacted alone.
 func (s *Store) pickRun() []*segment {
-	segs, most := s.sealed(), s.options.SegmentBytes
-	from := map[uint32]uint32{}
-	for _, seg := range segs {
-		from[seg.id] = uint32(seg.from)
-	}
-	releasable := s.index.Releasable(from)
+	segs, most, releasable := s.sealed(), s.options.SegmentBytes, s.releasable()
 	var run []*segment
 	var size, live int64 // totals of run
 	for _, seg := range segs {
@@ -110,6 +111,15 @@ func (s *Store) pickRun() []*segment {
 	return nil
 }
 
+// releasable returns, by segment id, the bytes of forgotten tombstones that compaction would leave out.
+func (s *Store) releasable() map[uint32]int64 {
+	from := map[uint32]uint32{}
+	for _, seg := range s.segments.list() {
+		from[seg.id] = uint32(seg.from)
+	}
+	return s.index.Releasable(from)
+}
+
 // nextToRewrite returns the first segment that has to be rewritten before history can begin, nil if
 // there is none. Garbage is compacted first, which makes room. If there still is too little, the
 // segment waits: no write must be refused because of a copy that only history needs.
@@ -133,6 +143,9 @@ func enough(segments int, size, live int64) bool {
 
 // compactRun replaces the segments of run by one that holds what is live of them.
 func (s *Store) compactRun(ctx context.Context, run []*segment) error {
+	if err := s.checkRoomForCopy(run); err != nil {
+		return err
+	}
 	last := run[len(run)-1]
 	temp := last.name() + disk.TempSuffix
 	s.commit.Lock() // a batch that drops a slot comes before this time, or after it
@@ -163,7 +176,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 		return errors.Join(err, s.discard(out, temp))
 	}
 	s.options.At(PointCompactLinked)
-	if err := s.disk.Rename(temp, out.name()); err != nil {
+	if err := s.Disk().Rename(temp, out.name()); err != nil {
 		return errors.Join(err, s.discard(out, temp))
 	}
 	if err := s.disk.SyncDir(); err != nil {

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/node/store"
+	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
@@ -117,11 +117,11 @@ func (c *copier) add(at keydir.Position, raw []byte) {
 	c.out.lines++
 }
 
-// throttle rate-limits compaction, so that writes stay fast. If there is far too much garbage, room
-// matters more, and there is no limit.
+// throttle rate-limits compaction, so that writes stay fast. If there is far too much garbage, or
+// the disk is full, room matters more, and there is no limit.
 func (c *copier) throttle(ctx context.Context) error {
 	for ; c.read >= copyStep; c.read -= copyStep {
-		if c.s.behind() {
+		if c.s.Full() || c.s.behind() {
 			c.read = 0
 			return ctx.Err()
 		}
@@ -150,8 +150,8 @@ func (c *copier) write(ctx context.Context, b []byte) error {
 		return err
 	}
 	at := c.out.size.Load()
-	if _, err := c.out.file.WriteAt(b, at); err != nil {
-		return fmt.Errorf("%w: %w", store.ErrFull, err)
+	if err := c.s.reserve.Write(reserve.Compaction, c.out.file, b, at); err != nil {
+		return refused(err)
 	}
 	c.out.size.Store(at + int64(len(b)))
 	if err := c.out.file.Sync(); err != nil {

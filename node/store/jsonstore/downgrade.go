@@ -37,7 +37,7 @@ func (s *Store) downgrade() error {
 		}
 		text, err := withoutLocks(seg)
 		if err == nil {
-			err = disk.WriteFile(s.disk, seg.name(), text)
+			err = disk.WriteFile(s.Disk(), seg.name(), text)
 		}
 		if err != nil {
 			return fmt.Errorf("rewrite %s in format %d: %w", seg.name(), jsonl.Format, err)

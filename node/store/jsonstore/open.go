@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -30,7 +31,9 @@ const madeFile = "store.json"
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
 	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)
+	s.measure(d)
 	s.newArchive()
+	s.reserve = reserve.New(s.disk)
 	s.newest.Store(&record.Version{})
 	s.index = keydir.New(s.segments.addLive)
 	err := s.open()
@@ -41,8 +44,9 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 	}
 	if err == nil && !s.options.ReadOnly {
 		s.startHistory()
+		s.refill()
 		if s.options.NoLocks && s.Upgraded() && s.Failed() == nil {
-			if err := errors.Join(s.downgrade(), s.segments.close()); err != nil {
+			if err := errors.Join(s.downgrade(), s.reserve.Close(), s.segments.close()); err != nil {
 				return nil, err
 			}
 			return Open(d, options)
@@ -50,7 +54,7 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 		err = errors.Join(s.Failed(), s.openProbe())
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.segments.close())
+		return nil, errors.Join(err, s.reserve.Close(), s.segments.close())
 	}
 	if !s.options.Manual && !s.options.ReadOnly {
 		s.background.start(s)
@@ -307,8 +311,8 @@ func (s *Store) removeLeftovers(names []string, keep, leftover []*file) error {
 	}
 	for _, name := range names {
 		number, isHint := numberOf(name, "hint-", ".bin")
-		ours := strings.HasPrefix(name, "segment-") || strings.HasPrefix(name, "hint-") ||
-			retention.Owns(name)
+		ours := strings.HasPrefix(name, "segment-") || retention.Owns(name) ||
+			strings.HasPrefix(name, "hint-") && name != reserve.Name
 		if isHint && !kept[number] || ours && strings.HasSuffix(name, disk.TempSuffix) {
 			gone = append(gone, name)
 		}

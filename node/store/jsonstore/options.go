@@ -24,7 +24,8 @@ type Options struct {
 	// Node and Disk say whose segments these are. Open refuses segments of another disk.
 	Node, Disk string
 	// SegmentBytes is the size at which a new segment begins: 64 MiB. With larger ones there are
-	// fewer files, but compaction copies more at a time, and needs as much free space.
+	// fewer files, but compaction copies more at a time, and needs as much free space. On a
+	// disk.Sized, it is a 64th of the disk at most.
 	SegmentBytes int64
 	// Manual leaves compaction, erasure and hint files to calls of Compact, and disables scrubbing.
 	// Without it, goroutines do all of that.

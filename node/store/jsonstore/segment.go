@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -79,7 +79,7 @@ func (s *Store) createSegment(
 ) (*segment, error) {
 	h := s.newHeader(made)
 	h.Format, h.From, h.Segment, h.Compacted = format, from, number, compacted
-	f, err := s.disk.Create(name)
+	f, err := s.reserve.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", name, err)
 	}
@@ -87,7 +87,7 @@ func (s *Store) createSegment(
 		compacted: compacted, file: f}
 	seg.clean.Store(new(s.clock.Stamp(made)))
 	text := jsonl.EncodeMeta(h)
-	if _, err = f.WriteAt(text, 0); err == nil {
+	if err = s.reserve.Write(reserve.Compaction, f, text, 0); err == nil {
 		if err = f.Sync(); err != nil {
 			err = fmt.Errorf("%w: %w", disk.ErrSync, err)
 		}
@@ -198,7 +198,7 @@ func (s *Store) rotateLocked(format int) error {
 	}
 	s.options.At(PointRotateCreated)
 	text := jsonl.EncodeMeta(jsonl.Seal{Sealed: true, Lines: full.lines, MaxVersion: s.MaxVersion()})
-	if err := s.appendLocked(text); err != nil {
+	if err := s.appendLocked(text, reserve.Compaction); err != nil {
 		if s.Failed() != nil { // the seal may be there, and says that the next segment is
 			return errors.Join(err, next.file.Close())
 		}
@@ -221,5 +221,5 @@ func (s *Store) refuse(err error) error {
 		return s.fail("begin a segment", err)
 	}
 	s.log.Warn("the disk made no new segment", "error", err)
-	return fmt.Errorf("%w: %w", store.ErrFull, err)
+	return refused(err)
 }

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/keydir"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
@@ -27,6 +28,7 @@ type Store struct {
 	segments *segments
 	clock    *retention.Clock
 	archive  *retention.Archive
+	reserve  *reserve.Reserve
 	last     tailCache
 	newest   atomic.Pointer[record.Version]
 	damaged  atomic.Int64
@@ -34,8 +36,12 @@ type Store struct {
 	closed   atomic.Bool
 	partial  bool // a read-only Open has skipped unreadable lines
 
+	space      func() (free, size int64) // see disk.Sized
+	loggedFull atomic.Bool               // the log last said that the disk is full
+
 	probing sync.Mutex // held while a Check waits for the disk
 	probe   disk.File  // the file that Check writes
+	probes  uint64     // what Check last wrote there
 
 	// commit guards the end of the log: the fields below, and size, lines and batch of active.
 	commit sync.Mutex
@@ -174,8 +180,9 @@ func (s *Store) mayWork(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Disk returns the disk that the store is on. When it is full, it evicts history to make room.
-func (s *Store) Disk() disk.Disk { return s.disk }
+// Disk returns the disk that the store is on. When it is full, new files get their room from history,
+// and then from the reserve.
+func (s *Store) Disk() disk.Disk { return s.reserve.Disk() }
 
 // Incomplete reports whether lines are missing, and nobody knows of which keys. It is for a store
 // that is ReadOnly: no other one opens then.
@@ -198,5 +205,5 @@ func (s *Store) Close() error {
 	s.probing.Lock()
 	defer s.probing.Unlock()
 	err := s.writeHints(context.Background(), s.segments.list(), rate.Inf)
-	return errors.Join(err, s.probe.Close(), s.segments.close())
+	return errors.Join(err, s.probe.Close(), s.reserve.Close(), s.segments.close())
 }

@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
+	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
@@ -26,6 +27,8 @@ func (s *Store) Apply(b store.Batch) error {
 		return store.ErrClosed
 	case s.Failed() != nil || empty && format == s.active.format:
 		return s.Failed()
+	case !s.Admits(b.Purpose, valueBytes(b)):
+		return store.ErrFull
 	case format != s.active.format, s.active.size.Load() >= s.options.SegmentBytes,
 		len(b.Drop) > 0: // see keydir's drop
 		if err := s.rotateLocked(format); err != nil || empty {
@@ -37,7 +40,7 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	all := s.encodeLocked(b)
 	s.options.At(PointAppend)
-	if err := s.appendLocked(s.buf); err != nil {
+	if err := s.appendLocked(s.buf, floors[b.Purpose]); err != nil {
 		return err
 	}
 	s.active.lines += uint64(len(all))
@@ -49,7 +52,7 @@ func (s *Store) Apply(b store.Batch) error {
 	// Drops come last here: a record that was stored again is never missing meanwhile.
 	s.publishLocked(all[len(b.Drop):])
 	s.publishLocked(all[:len(b.Drop)])
-	if len(b.Drop) > 0 {
+	if len(b.Drop) > 0 || s.Full() {
 		s.background.wake() // there is something to compact
 	}
 	if cap(s.buf) > keepBufferBytes {
@@ -57,6 +60,13 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	s.options.At(PointSeen)
 	return nil
+}
+
+func valueBytes(b store.Batch) (n int) {
+	for i := range b.Records {
+		n += len(b.Records[i].Value)
+	}
+	return n
 }
 
 var errBatch = errors.New("batch can't be stored")
@@ -129,13 +139,13 @@ func (s *Store) publishLocked(all []placed) {
 
 // appendLocked writes b to the end of the active segment and syncs it. A write that failed is taken
 // back. After a failed sync, b may still be there at a restart.
-func (s *Store) appendLocked(b []byte) error {
+func (s *Store) appendLocked(b []byte, floor reserve.Floor) error {
 	seg := s.active
 	if len(b) > maxBatchBytes {
 		return fmt.Errorf("%w: it takes %d bytes on disk; at most %d are possible",
 			errBatch, len(b), maxBatchBytes)
 	}
-	if _, err := seg.file.WriteAt(b, seg.size.Load()); err != nil {
+	if err := s.reserve.Write(floor, seg.file, b, seg.size.Load()); err != nil {
 		return s.rollBackLocked(err)
 	}
 	s.options.At(PointWritten)
@@ -156,6 +166,8 @@ func (s *Store) rollBackLocked(cause error) error {
 	if err := seg.file.Sync(); err != nil {
 		return s.fail("sync "+seg.name()+" after a failed write", errors.Join(err, cause))
 	}
-	s.log.Warn("the disk took no write", "file", seg.name(), "error", cause)
-	return fmt.Errorf("%w: append to %s: %w", store.ErrFull, seg.name(), cause)
+	if !s.loggedFull.Load() {
+		s.log.Warn("the disk took no write", "file", seg.name(), "error", cause)
+	}
+	return refused(fmt.Errorf("append to %s: %w", seg.name(), cause))
 }

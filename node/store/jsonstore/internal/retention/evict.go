@@ -1,6 +1,10 @@
 package retention
 
-import "ringkv/node/store/disk"
+import (
+	"errors"
+
+	"ringkv/node/store/disk"
+)
 
 // An evictingDisk reacts to a full disk by evicting history, one file at a time, and retrying. So
 // history never causes a write to fail.
@@ -79,4 +83,13 @@ func (f evictingFile) WriteAt(p []byte, off int64) (int, error) {
 			return n, err
 		}
 	}
+}
+
+// Allocate implements disk.Allocator.
+func (f evictingFile) Allocate(off, n int64) error {
+	a, ok := f.File.(disk.Allocator)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return f.archive.retryIfFull(func() error { return a.Allocate(off, n) })
 }

@@ -1,7 +1,16 @@
-package main
+package disk
 
 import "syscall"
 
 // blockSize returns the unit of a file system's block counts. Bsize is only its preferred size of a
 // transfer, which is 256 times as much on virtiofs.
 func blockSize(disk *syscall.Statfs_t) int64 { return int64(disk.Frsize) }
+
+// Allocate implements Allocator.
+func (f osFile) Allocate(off, n int64) error {
+	for {
+		if err := syscall.Fallocate(int(f.Fd()), 0, off, n); err != syscall.EINTR {
+			return err
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
+)
+
+// The states of a Node.
+const (
+	stateUp      = "up"
+	stateDown    = "down"
+	stateFailed  = "failed" // it runs, and says that it can't serve
+	stateJoining = "joining"
+	stateLeaving = "leaving"
+	stateRefused = "refused" // it runs, and can't join as it is
+)
+
+var impedimentNotes = map[wire.Impediment]string{
+	wire.DiskIsFull: "disk is full", wire.DiskIsSlow: "disk is slow", wire.ClockIsLate: "clock differs",
+}
+
+// addNodes adds the nodes of the placement, those that it has evicted, and those that run outside it.
+func (f *Facts) addNodes(s *Status) {
+	for _, n := range append(f.View.Nodes(), f.View.Down()...) {
+		row := Node{ID: n.ID, Address: n.Addr, State: stateDown, Zone: n.Zone, Weight: n.Weight,
+			Slots: n.Slots, Report: f.Reports[n.ID]}
+		if f.Copies.Answered[n.ID] || slices.Contains(f.Refusing, n.ID) {
+			row.State, row.Reason = f.stateOfPlaced(n.ID)
+		}
+		s.Nodes = append(s.Nodes, row)
+	}
+	outside := map[string]bool{}
+	for _, m := range f.View.Members() {
+		if row, listed := f.outsider(m); listed {
+			s.Nodes, outside[m.ID] = append(s.Nodes, row), true
+		}
+	}
+	for _, n := range f.View.Evicted() {
+		row := Node{ID: n.ID, State: stateDown, Zone: n.Zone, Weight: n.Weight, Evicted: true, Reason: "evicted"}
+		if f.Copies.Answered[n.ID] {
+			row.State = stateUp
+		}
+		if !outside[n.ID] {
+			s.Nodes = append(s.Nodes, row)
+		}
+	}
+	slices.SortStableFunc(s.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// stateOfPlaced returns the state of a node of the placement that answers, and the reason for it.
+func (f *Facts) stateOfPlaced(id string) (state, reason string) {
+	switch r := f.Reports[id]; {
+	case r != nil && r.Failure != "":
+		return stateFailed, "see below"
+	case r != nil && r.Leaving != nil:
+		return stateLeaving, "waits for its turn"
+	case slices.Contains(f.Copies.Outdated, id):
+		return stateUp, "placement is outdated"
+	case f.Copies.Impediments[id] != 0:
+		return stateUp, impedimentNotes[f.Copies.Impediments[id]]
+	case f.Copies.Behind[id] > 0, slices.Contains(f.Copies.CutOff, id):
+		return stateUp, "lacks writes"
+	}
+	return stateUp, ""
+}
+
+// outsider returns the row of a member that isn't in the placement. listed is false if it is, or doesn't run.
+func (f *Facts) outsider(m placement.Member) (row Node, listed bool) {
+	doc, identity := f.View.Document(), placement.Identity(m.ID, m.Disk)
+	row = Node{ID: m.ID, Address: m.Addr, Zone: m.Zone, Weight: m.Weight, Report: f.Reports[m.ID]}
+	evicted := slices.ContainsFunc(f.View.Evicted(), func(n placement.Node) bool { return n.ID == m.ID })
+	leftOut, _ := f.leftOut()
+	switch runs := !m.Failing || row.Report != nil; {
+	case runs && m.Replicas != 0 && m.Replicas != doc.Replicas:
+		row.State, row.Reason = stateRefused, fmt.Sprintf("has -replicas %d", m.Replicas)
+	case doc.Has(m.ID, m.Disk):
+		return row, false
+	case doc.HasLeft(identity) && !m.Silent:
+		row.State, row.Reason = stateLeaving, "hands off its data"
+	case leftOut == m.ID:
+		row.State, row.Reason, row.Evicted = stateRefused, "see below", evicted
+	case !runs || evicted || doc.HasLeft(identity):
+		return row, false
+	case doc.IsLost(identity):
+		row.State, row.Reason = stateRefused, "was removed by force"
+	case !m.Failing && m.Silent:
+		row.State, row.Reason = stateJoining, "doesn't answer this gateway"
+	case m.Failing:
+		row.State, row.Reason = stateJoining, "fails a check"
+	case len(f.lackingToJoin(m)) > 0:
+		row.State, row.Reason = stateJoining, "has too little room"
+	default:
+		row.State, row.Reason = stateJoining, "waits for its turn"
+	}
+	return row, true
+}

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"ringkv/hashring/placement"
+)
+
+const (
+	scarce = 10 // percent of a disk
+
+	moreRoom = "delete keys, add a node, or enlarge the disk"
+	// othersRoom is the advice for a disk that other files fill, where fewer keys would help little.
+	othersRoom = "free some space on the disk, which other files fill, or enlarge it"
+)
+
+// adviseOnRoom adds the disks that are full or nearly so, and the moves for which they have no room. The
+// controller goes by the same rule: see placement.Document.Shortfalls.
+func (f *Facts) adviseOnRoom(s *Status) {
+	for _, n := range s.Nodes {
+		switch {
+		case slices.Contains(f.Copies.FullDisks, n.ID):
+			s.add(f.roomAdvice(n.ID), "%s rejects writes of new values, since its disk is full", n.ID)
+			if s.Move != nil && slices.Contains(s.Move.Waiting, n.ID) {
+				s.AwaitedRoom = append(s.AwaitedRoom, n.ID)
+			}
+		case n.Report != nil && n.Free != nil && *n.Free < n.Size/100*scarce:
+			s.add(f.roomAdvice(n.ID), "%s has only %s of its disk free", n.ID, bytes(*n.Free))
+		}
+	}
+	for _, m := range f.View.Joining() {
+		if lacking := f.lackingToJoin(m); len(lacking) > 0 {
+			s.add(f.roomAdvice(lacking[0].ID), "%s can't join: %s", m.ID, lacks(lacking))
+		}
+	}
+	doc := f.View.Document()
+	if len(doc.Nodes) <= doc.Replicas { // no other node would take over
+		return
+	}
+	const stays = "%s stays in the placement, since its copies don't fit on the other nodes: %s"
+	nodes, trouble := slices.DeleteFunc(f.View.Down(), func(n placement.RingNode) bool { return f.Copies.Answered[n.ID] }), stays
+	if len(nodes) == 0 {
+		largest := slices.MaxFunc(append(f.View.Nodes(), f.View.Down()...),
+			func(a, b placement.RingNode) int { return cmp.Compare(a.Slots, b.Slots) })
+		nodes, trouble = append(nodes, largest), "if %s fails, its copies won't fit on the other nodes: %s"
+	}
+	lacking := doc.Shortfalls(slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool {
+		return slices.ContainsFunc(nodes, func(gone placement.RingNode) bool { return gone.ID == n.ID })
+	}), f.rooms())
+	if len(lacking) == 0 || len(doc.Nodes)-len(nodes) < doc.Replicas {
+		return
+	}
+	for _, short := range lacking {
+		s.RoomLacking += short.Bytes
+	}
+	for _, n := range nodes {
+		s.add(f.roomAdvice(lacking[0].ID), trouble, n.ID, lacks(lacking))
+	}
+}
+
+// roomAdvice says how a node gets more room.
+func (f *Facts) roomAdvice(id string) string {
+	c := f.Copies.Conditions[id]
+	switch {
+	case c == nil, c.Room.Used > (c.DiskSize-c.Room.Free)/2:
+		return moreRoom
+	case c.Room.Used < c.Room.Free && c.Room.Free > c.DiskSize/2:
+		return "give it a larger disk, or a lower -weight"
+	}
+	return othersRoom
+}
+
+// rooms returns what the nodes with a disk say of it, by id.
+func (f *Facts) rooms() map[string]placement.Room {
+	rooms := map[string]placement.Room{}
+	for id, c := range f.Copies.Conditions {
+		if c.DiskSize > 0 {
+			rooms[id] = c.Room
+		}
+	}
+	return rooms
+}
+
+// lackingToJoin returns who has no room for the move by which a member would join.
+func (f *Facts) lackingToJoin(m placement.Member) []placement.Shortfall {
+	doc := f.View.Document()
+	nodes := slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool { return n.ID == m.ID })
+	return doc.Shortfalls(append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Zone: m.Zone, Disk: m.Disk}), f.rooms())
+}
+
+func lacks(lacking []placement.Shortfall) string {
+	parts := make([]string, len(lacking))
+	for i, short := range lacking {
+		parts[i] = fmt.Sprint(short.ID, " lacks ", bytes(short.Bytes))
+	}
+	return names(parts)
+}
