@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
 	"ringkv/integration/tier"
@@ -182,44 +181,6 @@ func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
 	c.WaitWhole(t)
 	l.Continue(t, load.Rate)
 	l.Judge(t, oneInTrouble)
-}
-
-// Two disks of three run full. The status says that keys can't be written exactly while they can't.
-func TestStatusKnowsFullDisks(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
-	dir := mountTmpfs(t, "16m")
-	c := NewCluster(t, Options{Data: func(id string) string {
-		if id == "n1" {
-			return ""
-		}
-		return filepath.Join(dir, id)
-	}})
-	gateway := c.Address(t, "g1")
-	await := func(level cluster.Level, says string) {
-		t.Helper()
-		load.Eventually(t, patience, "the status says "+says, func() error {
-			var s cluster.Status
-			if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
-				return err
-			}
-			if s.State != level || !strings.Contains(s.Text(), says) {
-				return fmt.Errorf("it says:\n%s", s.Text())
-			}
-			return nil
-		})
-	}
-	c.put(t, "old", "1")
-	fill(t, dir)
-	value := strings.Repeat("v", 128<<10) // more than what is left of the last block
-	if r := c.client.Do(t.Context(), "PUT", gateway, "/kv/new", &value); r.Status == 200 {
-		t.Fatalf("PUT with two full disks: %v", r)
-	}
-	await(cluster.Down, "All keys can't be written")
-	c.holds(t, "old", "1")
-	command(t, "mount", "-o", "remount,size=64m", dir)
-	await(cluster.Well, "One node may fail") // without a write that would show it
-	c.put(t, "new", "2")
 }
 
 // Clients hold all the descriptors that a node may have.

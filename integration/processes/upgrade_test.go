@@ -40,6 +40,7 @@ func TestUpgrade(t *testing.T) {
 	}{
 		{lastRelease, upgradeWithLocksHeld},
 		{"static", upgradeWithoutConsul},
+		{"nearly full disks", upgradeOnNearlyFullDisks},
 		{beforeClusterIDs, upgradeToClusterIDs},
 		{beforeLocks, upgradeToLocks},
 	} {
@@ -85,6 +86,31 @@ func upgradeWithLocksHeld(t *testing.T) {
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
 		{"only nodes back", old, c.replaceNodes},
+	})
+}
+
+// upgradeOnNearlyFullDisks upgrades the last release while the disks have little more room than the reserve takes.
+// Then another program takes the rest, and the way back is a restart all the same.
+func upgradeOnNearlyFullDisks(t *testing.T) {
+	old, today := buildReleased(t, lastRelease), program("")
+	mounts, data := smallDisks(t, "128m", "n1", "n2", "n3")
+	c := NewCluster(t, Options{Gateways: 2, Programs: old, Data: data})
+	c.lasting = c.holdLocks(t)
+	for _, dir := range mounts {
+		fill(t, dir)
+		command(t, "truncate", "-s", "-18M", filepath.Join(dir, "ballast"))
+	}
+	c.runSteps(t, []upgradeStep{
+		{"nodes", today, c.replaceNodes},
+		{"then gateways", today, c.replaceGateways},
+		{"nodes back on full disks", old, func(t *testing.T, programs string) {
+			for id, dir := range mounts {
+				fill(t, dir)
+				c.replace(t, id, programs)
+				c.WaitWhole(t)
+			}
+		}},
+		{"then gateways back", old, c.replaceGateways},
 	})
 }
 
