@@ -7,6 +7,18 @@ var memberBugs = []testedBug{
 	{bug{"a node that runs twice serves twice", "hashring/membership/double.go",
 		"err == nil && rank < own:", "err == nil && rank < own && false:"},
 		"./hashring/membership -run TestADouble"},
+	// Either of the two rules keeps the quorums together, so this bug breaks both.
+	{bug{"clone serves, and new gateways prefer it", "hashring/membership/source.go", "if o.Peers != nil {",
+		`listed := registered
+		registered = func(ctx context.Context, q Question) (Registrations, uint64, error) {
+			r, index, err := listed(ctx, q)
+			for i := range r.Entries {
+				r.Entries[i].Created = ^r.Entries[i].Created
+			}
+			return r, index, err
+		}
+		if false {`},
+		"./integration/simulation -run ^TestSimulation$ -status=clone -seeds 12"},
 	{bug{"double looked for only at the start", "hashring/membership/double.go",
 		"if s.Members.Snapshot() != nil {", "if s.Members.Snapshot() != nil && pause == clearEvery {"},
 		"./hashring/membership -run TestADoubleStops"},
