@@ -93,8 +93,9 @@ type Report struct {
 	Owned     int `json:"slots_owned"`     // slots taken over so far
 	Unsettled int `json:"slots_unsettled"` // owned slots that are not in sync yet
 
-	Failure string   `json:"failure,omitempty"` // why the node can't serve, and what to do
-	Leaving *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
+	Tombstones int64    `json:"tombstones"`        // deleted keys that await garbage collection
+	Failure    string   `json:"failure,omitempty"` // why the node can't serve, and what to do
+	Leaving    *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
 }
 
 // Leaving is how far a node has come in leaving the cluster.

@@ -10,6 +10,8 @@ import (
 
 const (
 	scarce = 10 // percent of a disk
+	// ownShare is the part of the used space below which a node's records aren't what fills its disk.
+	ownShare = 3
 
 	moreRoom = "delete keys, add a node, or enlarge the disk"
 	// othersRoom is the advice for a disk that other files fill, where fewer keys would help little.
@@ -20,19 +22,20 @@ const (
 // controller goes by the same rule: see placement.Document.Shortfalls.
 func (f *Facts) adviseOnRoom(s *Status) {
 	for _, n := range s.Nodes {
-		switch {
+		switch c := f.Copies.Conditions[n.ID]; {
 		case slices.Contains(f.Copies.FullDisks, n.ID):
 			s.add(f.roomAdvice(n.ID), "%s rejects writes of new values, since its disk is full", n.ID)
 			if s.Move != nil && slices.Contains(s.Move.Waiting, n.ID) {
 				s.AwaitedRoom = append(s.AwaitedRoom, n.ID)
 			}
+		case c != nil && c.Room.Free >= c.DiskSize/100*scarce: // compaction is about to free it
 		case n.Report != nil && n.Free != nil && *n.Free < n.Size/100*scarce:
 			s.add(f.roomAdvice(n.ID), "%s has only %s of its disk free", n.ID, bytes(*n.Free))
 		}
 	}
 	for _, m := range f.View.Joining() {
 		if lacking := f.lackingToJoin(m); len(lacking) > 0 {
-			s.add(f.roomAdvice(lacking[0].ID), "%s can't join: %s", m.ID, lacks(lacking))
+			s.add("give it a larger disk, or a lower -weight", "%s can't join: %s", m.ID, lacks(lacking))
 		}
 	}
 	doc := f.View.Document()
@@ -62,14 +65,13 @@ func (f *Facts) adviseOnRoom(s *Status) {
 
 // roomAdvice says how a node gets more room.
 func (f *Facts) roomAdvice(id string) string {
-	c := f.Copies.Conditions[id]
-	switch {
-	case c == nil, c.Room.Used > (c.DiskSize-c.Room.Free)/2:
-		return moreRoom
-	case c.Room.Used < c.Room.Free && c.Room.Free > c.DiskSize/2:
-		return "give it a larger disk, or a lower -weight"
+	if c := f.Copies.Conditions[id]; c != nil && c.Room.Used < (c.DiskSize-c.Room.Free)/ownShare {
+		return othersRoom
 	}
-	return othersRoom
+	if r := f.Reports[id]; r != nil && r.Tombstones > r.Keys {
+		return "wait until deleted keys give their room back, which takes some minutes. Otherwise " + moreRoom
+	}
+	return moreRoom
 }
 
 // rooms returns what the nodes with a disk say of it, by id.

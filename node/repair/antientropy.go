@@ -52,8 +52,8 @@ type comparison struct {
 	opt   Options
 	pairs map[pair]difference // a missing pair has not been seen equal yet
 
-	collectNext time.Time // when to look for tombstones to collect
-	unanswered  bool      // the last round has left slots in doubt because other nodes didn't answer
+	collected  time.Time // when tombstones were last looked for
+	unanswered bool      // the last round has left slots in doubt because other nodes didn't answer
 }
 
 // A slot is one that this node owns and is in sync with, and how its other replicas stand to it.

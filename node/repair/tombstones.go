@@ -26,10 +26,10 @@ import (
 // Step 3 waits while any replica had a pending record up to 50 in step 2. A pending tombstone may stand
 // for a value that a transaction has committed, and the watermark would make it a plain deletion.
 func (c *comparison) collectAll(ctx context.Context, slots []slot) error {
-	if time.Now().Before(c.collectNext) {
+	if time.Since(c.collected) < c.collectAfter()/2 {
 		return nil
 	}
-	c.collectNext = time.Now().Add(c.opt.CollectAfter / 2)
+	c.collected = time.Now()
 	var problem error
 	for _, s := range slots {
 		if s.set.Nodes[0] != c.r.Self() || len(s.others) < len(s.set.Nodes)-1 || ctx.Err() != nil {
@@ -44,6 +44,18 @@ func (c *comparison) collectAll(ctx context.Context, slots []slot) error {
 	return problem
 }
 
+// collectAfter returns how old a tombstone is before it is given up. That is sooner on a full disk, since the
+// tombstone of a small value takes as much room as the value did.
+func (c *comparison) collectAfter() time.Duration {
+	if !c.r.DiskFull() {
+		return c.opt.CollectAfter
+	}
+	return min(c.opt.CollectAfter, max(collectAfterWhenFull, 4*c.r.Options().MaxSkew))
+}
+
+// collectAfterWhenFull is still far above the longest request.
+const collectAfterWhenFull = time.Minute
+
 // collectable returns up to where tombstones can go: to the newest that is old enough, and to the
 // highest watermark of any replica. It is zero if there is nothing to do.
 func (c *comparison) collectable(s slot) record.Version {
@@ -55,7 +67,7 @@ func (c *comparison) collectable(s slot) record.Version {
 			lowest = other.Watermark
 		}
 	}
-	old := c.r.Options().Now().Add(-c.opt.CollectAfter)
+	old := c.r.Options().Now().Add(-c.collectAfter())
 	err := c.r.Store().Heads(s.number, "", func(key string, h store.Head) bool {
 		v := h.Version
 		if h.Deleted && h.Marked {

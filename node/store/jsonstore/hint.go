@@ -18,7 +18,7 @@ const hintLimit = 1 << 30
 func (s *Store) writeHints(ctx context.Context, segs []*segment, speed rate.Limit) error {
 	pace := rate.NewLimiter(speed, copySync)
 	for _, seg := range segs {
-		if s.Failed() != nil || s.Full() || ctx.Err() != nil {
+		if s.Failed() != nil || s.nearlyFull() || ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if seg.hinted == seg.size.Load() {

@@ -33,6 +33,9 @@ const (
 	// tombstoneShare is the part of the live data that the reserve has for tombstones. Deletes spread over all
 	// segments, so the fewer tombstones fit, the more compaction has to copy for each of them.
 	tombstoneShare = 50
+	// lowShare is the part of the log's size below which free space is low. A share of the disk would keep a small
+	// store compacting because of other programs' files.
+	lowShare = 4
 
 	// A segment is compacted if one part in so many is garbage.
 	garbageWhenLow  = 8
@@ -91,9 +94,16 @@ func (s *Store) refill() {
 	default:
 		s.log.Info("the disk has room again, and this node takes new values")
 	}
-	if s.garbageWanted() > 0 {
+	if s.garbageWanted() > 0 || s.behind() { // deletes make much garbage without filling a segment
 		s.background.wake()
 	}
+}
+
+// nearlyFull reports whether the disk has less room than the reserve takes, which leaves none for hint files.
+func (s *Store) nearlyFull() bool {
+	free, _ := s.space()
+	_, history := s.archive.Extent()
+	return s.Full() || free+history < s.reserve.Size()
 }
 
 // garbageWanted returns garbageWhenFull or garbageWhenLow, and 0 while there is enough room.
@@ -101,8 +111,8 @@ func (s *Store) garbageWanted() int64 {
 	if s.Full() {
 		return garbageWhenFull
 	}
-	_, history := s.archive.Extent()
-	if free, _ := s.space(); free+history < s.reserve.Size() {
+	st := s.Stats()
+	if free, size := s.space(); s.nearlyFull() || size > 0 && free+st.PastBytes < st.DiskBytes/lowShare {
 		return garbageWhenLow
 	}
 	return 0
