@@ -14,7 +14,7 @@ import (
 func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		listed  string // what Consul lists: id@address
+		listed  string // what Consul lists: id@address, or id/disk@address
 		err     error
 		answers string // the address where the node that is asked for answers
 		refused bool
@@ -22,6 +22,7 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 		{"nobody is registered", "", nil, "", false},
 		{"it answers elsewhere", "n1@b:1", nil, "b:1", true},
 		{"one of several answers", "n1@c:1 n2@d:1 n1@b:1", nil, "b:1", true},
+		{"this copy stands by instead", "n1/own@b:1", nil, "b:1", false},
 		{"it answers no more", "n1@b:1", nil, "", false},
 		{"registered here by an earlier run", "n1@a:1", nil, "a:1", false},
 		{"others answer", "n2@b:1", nil, "b:1", false},
@@ -34,6 +35,7 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 				for _, word := range strings.Fields(tt.listed) {
 					var e membership.Entry
 					e.ID, e.Addr, _ = strings.Cut(word, "@")
+					e.ID, e.Disk, _ = strings.Cut(e.ID, "/")
 					r.Entries = append(r.Entries, e)
 				}
 				return r, 1, tt.err
@@ -44,7 +46,7 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 				}
 				return nil
 			}
-			err := refuseDouble(t.Context(), "n1", "a:1", ask, probe, slog.New(slog.DiscardHandler))
+			err := refuseDouble(t.Context(), "n1", "a:1", "own", ask, probe, slog.New(slog.DiscardHandler))
 			if refused := err != nil; refused != tt.refused {
 				t.Errorf("refuseDouble = %v, want an error: %v", err, tt.refused)
 			}

@@ -20,7 +20,6 @@ func (s *Status) add(do, trouble string, args ...any) {
 
 // advise adds what to do about each trouble.
 func (f *Facts) advise(s *Status) {
-	f.adviseOnDown(s)
 	for _, n := range f.View.Nodes() {
 		switch {
 		case slices.Contains(f.Refusing, n.ID):
@@ -37,6 +36,7 @@ func (f *Facts) advise(s *Status) {
 		}
 	}
 	f.adviseOnRoom(s)
+	f.adviseOnDown(s)
 	f.adviseOnOutsiders(s)
 	for _, n := range s.Nodes {
 		if n.Report == nil {

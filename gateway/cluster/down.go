@@ -10,7 +10,7 @@ import (
 )
 
 // adviseOnDown adds a Todo for each node that is down or fails a check, and for each earlier disk
-// that a handoff waits for.
+// that a handoff waits for. Call it after adviseOnRoom.
 func (f *Facts) adviseOnDown(s *Status) {
 	noQuorum := f.Copies.Silent > 0
 	checks := "see the output of its checks in Consul"
@@ -62,14 +62,14 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
 		for i := range todo {
-			todo[i].Do += f.removalAdvice(gone, noQuorum)
+			todo[i].Do += f.removalAdvice(gone, noQuorum, s.RoomLacking > 0)
 		}
 	}
 	s.Todo = slices.Insert(s.Todo, 0, todo...)
 }
 
 // removalAdvice says how to give up nodes for good.
-func (f *Facts) removalAdvice(ids []string, noQuorum bool) string {
+func (f *Facts) removalAdvice(ids []string, noQuorum, noRoom bool) string {
 	doc, names, first, warning := f.View.Document(), strings.Join(ids, " "), "", ""
 	switch {
 	case noQuorum: // all at once, since they may be refused one by one
@@ -77,7 +77,7 @@ func (f *Facts) removalAdvice(ids []string, noQuorum bool) string {
 	case len(ids) > 1:
 		names = "ID"
 	}
-	if !noQuorum && len(f.View.Nodes()) < doc.Replicas {
+	if !noQuorum && (len(f.View.Nodes()) < doc.Replicas || noRoom && len(f.View.Down()) > 0) {
 		first = "start a new node, and then "
 	}
 	return fmt.Sprintf(". If it won't return, %sgive it up. Preview that with `kvnode remove %s` on another node. "+

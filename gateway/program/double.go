@@ -6,6 +6,8 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/coreos/go-systemd/v22/daemon"
+
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
@@ -61,6 +63,10 @@ func (p *Program) StandByIfDouble(ctx context.Context, err *error) {
 		return
 	}
 	p.Log.Error("this process has stopped serving", "reason", double.Error())
+	// Or the machine's boot would wait for this start. Without systemd, that does nothing.
+	if _, err := daemon.SdNotify(false, "STATUS="+double.Error()+"\n"+daemon.SdNotifyReady); err != nil {
+		p.Log.Warn("can't tell systemd that this process stands by", "error", err)
+	}
 	original, notice := double.Original, p.registered
 	notice.Addr, notice.Weight, notice.Wire = original.Addr, original.Weight, original.Wire
 	notice.Meta = maps.Clone(notice.Meta)

@@ -21,9 +21,12 @@ const (
 	startCheckInterval = 100 * time.Millisecond
 )
 
+// UnderSystemd reports whether systemd waits for this program's start.
+func UnderSystemd() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
+
 // notifySystemd reports the program's start, if systemd waits for that. Call it once HTTP is served.
 func (p *Program) notifySystemd(ctx context.Context) error {
-	if os.Getenv("NOTIFY_SOCKET") == "" {
+	if !UnderSystemd() {
 		return nil
 	}
 	err := reportStart(ctx, p.waits, func(state string) error {

@@ -83,6 +83,7 @@ func TestANodeThatRunsTwiceServesOnce(t *testing.T) {
 		}
 		return e.Addr == original && e.Double == addr
 	})
+	c.awaitStatusText(t, "g1", "n1 runs twice, at "+original+" and at "+addr)
 	if conn, err := net.Dial("tcp", addr); err == nil {
 		t.Errorf("the copy accepts connections (%v)", conn.Close())
 	}

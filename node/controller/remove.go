@@ -92,9 +92,13 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 		return nil, nil, err
 	}
 	slots := base.Losses(lost, settled)
+	detail := cost(slots, settled)
+	if lacking := s.noRoom(next.Nodes); lacking != "" { // no refusal: this may be the only way to a quorum
+		detail += ". The other nodes have no room for the copies (" + lacking + "): add a node first"
+	}
 	return &Loss{
 		Lost: lost, Generation: next.Generation, Nodes: len(next.Nodes),
-		Settled: settled, Slots: slots, Detail: cost(slots, settled),
+		Settled: settled, Slots: slots, Detail: detail,
 	}, next, nil
 }
 

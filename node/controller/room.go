@@ -26,6 +26,9 @@ func roomsOf(loads map[string]Load) map[string]placement.Room {
 
 // noRoom says who has too little room for the move to a placement of these nodes; empty if nobody has.
 func (s *state) noRoom(nodes []placement.Node) string {
+	if s.stored == nil {
+		return ""
+	}
 	var lacking []string
 	for _, short := range s.stored.Shortfalls(nodes, s.rooms) {
 		lacking = append(lacking, fmt.Sprint(short.ID, " lacks ", units.BytesSize(float64(short.Bytes))))

@@ -52,4 +52,8 @@ func TestMovesNeedRoom(t *testing.T) {
 	if _, err := s.leave("d", "1"); !refuses(err, "no room for this node's data") {
 		t.Errorf("a node leaves disks at 80 %%: %v", err)
 	}
+	s.present = candidates(t, "a b c")
+	if loss, _, err := s.remove([]string{"d"}); err != nil || !strings.Contains(loss.Detail, "no room for the copies") {
+		t.Errorf("a node is removed from disks at 80 %%: %+v, %v", loss, err)
+	}
 }

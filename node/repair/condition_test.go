@@ -1,0 +1,79 @@
+package repair_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/node/internal/replicatest"
+	"ringkv/node/repair"
+)
+
+// Node c has missed a write. Only c is behind, and only while it can't get that write.
+func TestAReplicaThatCannotCatchUpSaysSo(t *testing.T) {
+	for name, fails := range map[string]func(from, to string, req *wire.Request) bool{
+		"it reaches no other node": func(from, to string, _ *wire.Request) bool { return from == "c" || to == "c" },
+		"it gets no values": func(from, to string, req *wire.Request) bool {
+			return from == "c" && req.Op == wire.OpCopy || to == "c" && req.Op == wire.OpRepair
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := replicatest.New(t, repair.Options{}, "a", "b", "c")
+				expect := func(behind string) {
+					t.Helper()
+					time.Sleep(70 * time.Second) // fake time: the documented delay
+					for _, id := range []string{"a", "b", "c"} {
+						slots := s.Running(id).Condition().Condition.Behind
+						if slices.Contains(slots, hashring.SlotOf("k")) != (id == behind) || id != behind && len(slots) > 0 {
+							t.Errorf("%s is behind in %d slots, and should be: %v", id, len(slots), id == behind)
+						}
+					}
+				}
+				expect("")
+				s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
+					if !fails(from, to, req) {
+						return nil
+					}
+					return &wire.Response{Status: wire.NotReady, Detail: "is out of reach"}
+				})
+				s.Write("k", s.At(0), "v", "a", "b")
+				expect("c")
+				s.Interfere(nil)
+				expect("")
+				s.WantWhole("k", "v", "c")
+			})
+		})
+	}
+}
+
+func TestAFullDiskHasItsTombstonesCollectedSooner(t *testing.T) {
+	for _, full := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			const z, keys = replicatest.OnDisk, 30
+			s := replicatest.New(t, repair.Options{}, "a", "b", z)
+			s.Kill(z)
+			s.Nodes[z].Disk.Resize(32 << 20)
+			s.Start(z)
+			time.Sleep(10 * time.Second) // fake time
+			if full {
+				s.Nodes[z].Disk.Occupy(math.MaxInt64)
+			}
+			if err := s.Running(z).CheckDisk(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			for i := range keys {
+				s.Write(fmt.Sprint("key", i), s.At(0), "", "a", "b", z)
+			}
+			time.Sleep(3 * time.Minute)
+			if left := s.Nodes[z].Data.Stats().Tombstones; (left < keys) != full {
+				t.Errorf("the disk is full: %v, and %d of %d tombstones are left after 3 minutes", full, left, keys)
+			}
+		})
+	}
+}
