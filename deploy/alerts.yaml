@@ -22,7 +22,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the keys are unavailable, or read-only because of full disks'
+          summary: '{{ $value | humanizePercentage }} of the keys are unavailable, or can only be read'
           page: deploy/docs/troubleshooting.md
           line: Keys can't be read or written
 
@@ -70,6 +70,33 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
+      - alert: RingkvCopiesMissing
+        expr: max by (job) (ringkv_cluster_state{state="short"}) == 1 unless max by (job) (ringkv_ring_down_nodes) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Keys lack copies, or a node takes no writes: see ringkv status'
+          page: deploy/docs/troubleshooting.md
+          line: Copies are missing
+
+      - alert: RingkvNoRoomToReplace
+        expr: max by (job) (ringkv_cluster_room_lacking_bytes) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disks lack {{ $value | humanize1024 }}B to replace the copies of a node'
+          page: deploy/docs/troubleshooting.md
+          line: fit on the other nodes
+
+      - alert: RingkvDiskFull
+        expr: ringkv_store_disk_full == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} takes no new values, since its disk is full'
+          page: deploy/docs/troubleshooting.md
+          line: A disk is nearly full, or full
+
       - alert: RingkvDiskNearlyFull
         expr: ringkv_store_disk_free_bytes / ringkv_store_disk_size_bytes < 0.15
         for: 10m
@@ -80,7 +107,7 @@ groups:
           line: A disk is nearly full
 
       - alert: RingkvDiskFails
-        expr: increase(ringkv_replica_commit_failures_total[10m]) > 0
+        expr: increase(ringkv_replica_commit_failures_total[10m]) > 0 unless max_over_time(ringkv_store_disk_full[15m]) == 1
         labels: {severity: warning}
         annotations:
           summary: 'Disk writes are failing on {{ $labels.instance }}'

@@ -236,3 +236,24 @@ tests:
         eval_time: 26h
         exp_samples:
           - {labels: '{alertname="RingkvSilent"}', value: 1}
+
+  - name: one disk is full, and then one node is down
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '4x120'}
+      - {series: 'ringkv_ring_down_nodes{instance="g"}', values: '0x60 1x60'}
+      - {series: 'ringkv_cluster_state{instance="g",state="short"}', values: '1x120'}
+      - {series: 'ringkv_cluster_room_lacking_bytes{instance="g"}', values: '1000x60 0x60'}
+      - {series: 'ringkv_store_disk_full{instance="a"}', values: '1x60 0x60'}
+      - {series: 'ringkv_replica_commit_failures_total{instance="a"}', values: '0+1x60 60x60'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="RingkvCopiesMissing"}', value: 1}
+          - {labels: '{alertname="RingkvNoRoomToReplace"}', value: 1}
+          - {labels: '{alertname="RingkvDiskFull"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 67m
+        exp_samples:
+          - {labels: '{alertname="RingkvNodeDown"}', value: 1}
