@@ -218,8 +218,9 @@ func (s *statusRun) clockBehind() {
 	}
 }
 
-// cloneNode starts a copy of a node's disk at another address, and restarts a gateway. Then each gateway
-// misses one of the other nodes, so that their quorums overlap only in the node that runs twice.
+// cloneNode starts a copy of a node's disk at another address, mostly before its Consul agent, and restarts
+// a gateway. Then each gateway misses one of the other nodes, so that their quorums overlap only in the node
+// that runs twice.
 func (s *statusRun) cloneNode() {
 	w, nodes := s.w, s.running()
 	clone := w.newNode(nodes[0].name)
@@ -228,7 +229,12 @@ func (s *statusRun) cloneNode() {
 	clone.life = 100 // so that it draws other random numbers than the original
 	w.clone.Store(clone)
 	w.trace.note(clone.name, "is cloned")
+	noAgent := newConsul(w, "no agent")
+	noAgent.setDown(true)
+	clone.join(pick(s.rng, noAgent, noAgent, w.consul))
 	clone.start()
+	linger(s.rng, time.Second, 5*time.Second)
+	clone.join(w.consul)
 	linger(s.rng, time.Second, 5*time.Second)
 	restarted := pick(s.rng, w.gateways...)
 	restarted.end()
