@@ -48,7 +48,7 @@ func (s *statusRun) runaway() {
 // writeJunk writes large values until there are enough, or all slots refuse them.
 func (s *statusRun) writeJunk(enough func() bool) {
 	s.junk = true
-	size := pick(s.rng, 1<<10, 2<<10)
+	size := int(s.diskSize) / pick(s.rng, 256, 512, 512, 2048)
 	for rounds := 0; !enough() && s.client.writeRound(s.gateway, junkFolder, size) > 0; rounds++ {
 		if int64(rounds*size) > s.diskSize {
 			s.fail("a slot takes more than a disk holds")
@@ -66,6 +66,7 @@ func (s *statusRun) occupy() {
 		n.disk.Load().Occupy(math.MaxInt64)
 		s.occupied[n] = true
 	}
+	s.greedy = s.rng.IntN(3) == 0
 	if s.rng.IntN(2) == 0 { // before any node has noticed
 		s.client.writeRound(s.gateway, keptFolder, smallValue)
 	}

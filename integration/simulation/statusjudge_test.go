@@ -84,12 +84,25 @@ func (s *statusRun) checkService(status cluster.Status) error {
 		return errors.New("it names no cause and nothing to do")
 	case status.State == cluster.Down && err == nil:
 		return fmt.Errorf("keys of all %d slots are read and written", len(s.client.slots))
+	case status.State == cluster.Down && len(s.impaired) == 0:
+		return s.checkRefusals()
 	case status.State == cluster.Down:
 		return nil
 	case err != nil || status.MayFail == 0:
 		return err
 	}
 	return s.probeWithout(status.MayFail, s.running())
+}
+
+// checkRefusals writes while nothing is wrong but full disks. Each write must succeed, or be refused as not committed.
+func (s *statusRun) checkRefusals() error {
+	_, err := atOnce(s.client.newKeys(keptFolder, smallValue), func(k *writtenKey) error {
+		if err := s.client.write(s.gateway, k); !k.absent {
+			return err
+		}
+		return nil
+	})
+	return err
 }
 
 // probeWithout freezes any count of the nodes in turn, and probes meanwhile. A restart would also end some
@@ -127,7 +140,7 @@ func (w wayOut) advisedBy(todo cluster.Todo) bool {
 
 var (
 	startAdvice  = regexp.MustCompile(`(?i)\bstart (it|them)\b`)
-	removeAdvice = regexp.MustCompile("`kvnode remove ([^`]+)`")
+	removeAdvice = regexp.MustCompile("(start a new node, and then )?give it up.*`kvnode remove -yes ([^`]+)`")
 	nodeID       = regexp.MustCompile(`\bn\d+\b`)
 )
 
@@ -170,9 +183,14 @@ func (f *adviceFollower) restoreNodes(todo cluster.Todo) (acted bool) {
 	if acted {
 		return true
 	}
-	if command := removeAdvice.FindStringSubmatch(todo.Do); command != nil && f.lost != nil && command[1] == f.lost.name {
-		if d, _ := f.w.consul.stored(); !d.IsLost(f.lost.identity()) && len(f.running()) > 0 &&
-			!f.w.giveUpThrough(f.running()[0], command[1:]) {
+	d, _ := f.w.consul.stored()
+	if advice := removeAdvice.FindStringSubmatch(todo.Do); advice != nil && slices.Contains(f.named(todo), f.lost) &&
+		!d.IsLost(f.lost.identity()) {
+		if advice[1] != "" && len(f.running()) < replicas {
+			return f.add()
+		}
+		// It waits with a command that would also remove a node that can be started.
+		if (advice[2] == f.lost.name || advice[2] == "ID") && !f.w.giveUpThrough(f.running()[0], []string{f.lost.name}) {
 			return true
 		}
 	}
@@ -205,6 +223,7 @@ func (f *adviceFollower) take(way wayOut, nodes []*node) (acted bool) {
 		case way == enlargeDisk && size > 0 && size == f.diskSize:
 			f.w.trace.note(n.name, "its disk is enlarged")
 			n.disk.Load().Resize(3 * size)
+			f.greedy = false // no disk is large enough for such a program
 			acted = true
 		}
 	}

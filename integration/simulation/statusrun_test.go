@@ -3,6 +3,7 @@ package simulation
 import (
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -33,6 +34,7 @@ type statusRun struct {
 	impaired map[*node]bool // down, or hindered by something other than a lack of room
 	lost     *node          // its machine never comes back
 	occupied map[*node]bool // another program has filled its disk
+	greedy   bool           // that program goes on taking what becomes free
 	junk     bool           // a client has written keys that nobody needs
 }
 
@@ -163,6 +165,11 @@ func (s *statusRun) mend() {
 func (s *statusRun) wait(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end) && !s.w.failed(); {
 		time.Sleep(min(time.Until(end), between(s.rng, time.Second, 8*time.Second)))
+		for n := range s.occupied {
+			if s.greedy {
+				n.disk.Load().Occupy(math.MaxInt64)
+			}
+		}
 		if s.diskSize == 0 || len(s.impaired) > 1 {
 			continue
 		}
