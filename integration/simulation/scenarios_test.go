@@ -29,6 +29,7 @@ var scenarios = []scenario{
 	{name: "eviction", play: (*statusRun).evict, nodes: []int{4}, fills: true, onlyFirst: true},
 	{name: "down", play: (*statusRun).takeDown, nodes: []int{3, 4}},
 	{name: "join", play: (*statusRun).join, nodes: []int{2, 3}},
+	{name: "too-few", play: func(*statusRun) {}, nodes: []int{1, 2}, onlyFirst: true},
 	{name: "dead-agent", play: (*statusRun).killAgent, nodes: []int{3}},
 	{name: "one-way", play: (*statusRun).cutOneWay, nodes: []int{3, 4}},
 	{name: "no-peers", play: (*statusRun).cutFromPeers, nodes: []int{3, 3, 4}},

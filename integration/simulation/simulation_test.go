@@ -49,6 +49,9 @@ func TestSimulation(t *testing.T) {
 		}
 		return
 	}
+	if *onlyLocks || *onlyBank { // the judge of the status would take the place of their users
+		withStatus.value = "false"
+	}
 	usual := stock
 	if *oneSeed != 0 {
 		usual = repeating

@@ -38,13 +38,13 @@ type statusRun struct {
 	junk     bool           // a client has written keys that nobody needs
 }
 
-var withStatus = choiceFlag{value: "false"}
+var withStatus = choiceFlag{value: "some"}
 
 func init() {
 	for _, s := range scenarios {
 		withStatus.names = slices.Compact(append(withStatus.names, s.name))
 	}
-	flag.Var(&withStatus, "status", "judge the status under lasting faults with each seed; "+
+	flag.Var(&withStatus, "status", "judge the status under lasting faults with each seed, not only with one in seven; "+
 		"-status=NAME chooses the first fault among "+strings.Join(withStatus.names, ", "))
 }
 

@@ -1,0 +1,40 @@
+package seeded
+
+import "testing"
+
+// statusSeeds runs seeds of the simulation whose first fault has the name that follows, until one fails.
+const statusSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 24 -status="
+
+// statusBugs turn a full disk into an outage, or let the status say what isn't so.
+var statusBugs = []testedBug{
+	// The cluster fills its disks by itself.
+	{bug{"node evicted although its copies don't fit", "node/controller/room.go",
+		"return names(lacking)", "return names(lacking[:0])"},
+		statusSeeds + "eviction"},
+
+	// A full disk ends reads, or deletes.
+	{bug{"no reserve", "node/store/jsonstore/room.go", "min(want, size/maxReserveShare)", "min(want, 0)"},
+		statusSeeds + "runaway"},
+	{bug{"promises and tombstones get nothing of the reserve", "node/store/jsonstore/room.go",
+		"store.ForMetadata: reserve.Metadata,", "store.ForMetadata: reserve.Value + 1,"},
+		statusSeeds + "occupied"},
+
+	// The status counts a replica that doesn't serve, or a copy that isn't there.
+	{bug{"node that lacks writes counts as a copy", "gateway/internal/merge/copies.go",
+		"if !a.Condition.IsBehind(slot) {", "if true {"},
+		statusSeeds + "no-peers"},
+	{bug{"slow disk counts as serving", "gateway/wire/condition.go",
+		"case c != nil && c.SyncTime >= timeout:", "case false:"},
+		statusSeeds + "slow-fsync"},
+	{bug{"node whose clock is behind counts as serving", "gateway/wire/condition.go",
+		"case c != nil && now.After(c.Horizon):", "case false:"},
+		statusSeeds + "clock-behind"},
+	{bug{"fewer nodes than replicas are well", "gateway/cluster/cluster.go",
+		"copies == s.Copies && copies < s.Wanted {", "copies == s.Copies && copies < min(s.Wanted, len(doc.Nodes)) {"},
+		statusSeeds + "too-few"},
+}
+
+func TestEachBugOfTheStatusIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, statusBugs)
+}
