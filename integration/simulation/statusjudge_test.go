@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"regexp"
 	"slices"
@@ -79,6 +80,9 @@ func (s *statusRun) checkCopies(status cluster.Status) error {
 // checkService compares the state, and the number of nodes that may fail, with what clients get.
 func (s *statusRun) checkService(status cluster.Status) error {
 	err := s.client.probe(s.gateway)
+	if err == nil && status.State == cluster.Down {
+		err = s.spendReserves()
+	}
 	switch {
 	case status.State != cluster.Well && len(status.Todo) == 0:
 		return errors.New("it names no cause and nothing to do")
@@ -92,6 +96,25 @@ func (s *statusRun) checkService(status cluster.Status) error {
 		return err
 	}
 	return s.probeWithout(status.MayFail, s.running())
+}
+
+// spendReserves writes until a key fails, and returns its error. A full disk still takes values from a quarter of
+// its reserve, which is a 40th of the disk at most. It returns nil once each full disk has taken more than that.
+func (s *statusRun) spendReserves() (err error) {
+	const rounds = 11 // after which even one slot has more
+	quarter, limits := s.diskSize/40, map[*nodeParts]int64{}
+	for _, n := range s.w.nodes {
+		if parts := n.look(); parts != nil && parts.data.DiskFull() {
+			limits[parts] = parts.store.Stats().LiveBytes + quarter
+		}
+	}
+	for round := 0; round < rounds && len(limits) > 0 && err == nil; round++ {
+		s.junk = true
+		_, err = atOnce(s.client.newKeys(junkFolder, int(quarter/(rounds-1))),
+			func(k *writtenKey) error { return s.client.write(s.gateway, k) })
+		maps.DeleteFunc(limits, func(p *nodeParts, limit int64) bool { return p.store.Stats().LiveBytes > limit })
+	}
+	return err
 }
 
 // checkRefusals writes while nothing is wrong but full disks. Each write must succeed, or be refused as not committed.
