@@ -105,6 +105,9 @@ func (o *register) checkRoom() error {
 // refuseIfFull is checkRoom for a change that may add no value. It finds that out by a read, since even a
 // prepare would leave a record for a new key. If the read settles the change, done is set.
 func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, err error) {
+	if (record.Record{Key: p.key}).IsOwnState() { // if the value is too large for that, the replicas may refuse it
+		return held, false, nil
+	}
 	noRoom := p.checkRoom()
 	if noRoom == nil {
 		return held, false, nil

@@ -92,6 +92,11 @@ func TestFullDisksRefuseOnlyNewValues(t *testing.T) {
 		if err := writes["lock"](record.Record{Key: "lock", Value: []byte("old")}); err != nil {
 			t.Errorf("a lock that keeps the value: %v", err)
 		}
+		for key, name := range map[string]string{record.BackupKey: "Put", record.FoldersKey: "PutIf"} {
+			if err := writes[name](record.Record{Key: key, Value: []byte("{}")}); err != nil {
+				t.Errorf("%s of %s: %v", name, key, err)
+			}
+		}
 		for name, write := range writes {
 			if err := write(record.Record{Key: name, Deleted: true}); err != nil {
 				t.Errorf("a delete by %s: %v", name, err)

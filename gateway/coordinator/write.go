@@ -54,7 +54,7 @@ type writeOptions struct {
 func (o *register) write(rec record.Record, opt writeOptions) (record.Version, error) {
 	defer o.c.opt.Metrics.wrote(time.Now())
 	defer o.releaseBarrier()
-	if !rec.Deleted {
+	if !rec.Deleted && !rec.IsOwnState() {
 		if err := o.checkRoom(); err != nil {
 			return record.Version{}, err
 		}

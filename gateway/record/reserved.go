@@ -23,6 +23,15 @@ func Reserved(key string) bool {
 // Protected reports whether only gateways may write key.
 func Protected(key string) bool { return Reserved(key) && key != BackupKey }
 
+// maxOwnState bounds the values for which IsOwnState is true, since any client may write BackupKey.
+const maxOwnState = 64 << 10
+
+// IsOwnState reports whether r is the table of folders or the note of the last backup. They don't add up, and
+// backups and the start of gateways need them. So they are stored on a full disk, too.
+func (r Record) IsOwnState() bool {
+	return (r.Key == FoldersKey || r.Key == BackupKey) && len(r.Value) <= maxOwnState
+}
+
 // Hidden reports whether a list, export or log of prefix leaves key out. Reserved keys show only to
 // those who ask for their folder, and decisions, which have the values of other keys, to nobody.
 func Hidden(prefix, key string) bool {

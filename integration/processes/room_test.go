@@ -146,6 +146,9 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 					t.Errorf("GET %s, which was refused: %.200s", key, r)
 				}
 			}
+			if _, err := c.ringkv(t, "g1", "backup", t.TempDir()); err != nil {
+				t.Error(err)
+			}
 			c.Kill(t, "n2")
 			fill(t, mounts["n2"]) // what little is left
 			c.Start(t, "n2")

@@ -12,6 +12,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
+	"ringkv/node/replica"
 )
 
 // Node c has missed a write. Only c is behind, and only while it can't get that write.
@@ -50,6 +51,23 @@ func TestAReplicaThatCannotCatchUpSaysSo(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Anti-entropy doesn't even begin on a node that has compared its clock with no other.
+func TestAReplicaIsInDoubtFromItsStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
+		time.Sleep(time.Minute) // fake time
+		s.Kill("c")
+		r, err := replica.New(s.Nodes["c"].Data, replica.Options{ID: "c", Disk: "disk-c"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if !r.Condition().Condition.IsBehind(hashring.SlotOf("k")) {
+			t.Error("a node that hasn't compared its slots since its start counts as a copy")
+		}
+	})
 }
 
 func TestAFullDiskHasItsTombstonesCollectedSooner(t *testing.T) {

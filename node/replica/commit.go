@@ -63,7 +63,7 @@ func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response))
 // its prepare has told the gateway of the full disk, and reads and the ends of locks need accepts, too.
 func purposeOf(req *wire.Request) store.Purpose {
 	switch {
-	case !req.Record.Exists():
+	case !req.Record.Exists(), req.Record.IsOwnState():
 		return store.ForMetadata
 	case req.Op == wire.OpWriteBack, req.Op == wire.OpAccept:
 		return store.ForRepair

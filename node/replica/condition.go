@@ -15,6 +15,10 @@ import (
 
 // This file measures what the cluster's status needs to know of a node: see wire.Condition.
 
+// startGrace is how long a node counts as a copy after its start, until anti-entropy has vouched for it. That never
+// happens if it reaches no other node.
+const startGrace = 10 * time.Second
+
 // measured is what the disk check and anti-entropy have found.
 type measured struct {
 	mu        sync.Mutex // guards the rest

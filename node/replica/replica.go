@@ -173,6 +173,9 @@ func New(st store.Store, opt Options) (*Replica, error) {
 		s.Promised, s.InSync = shared.Of(s.Promised), shared.Of(s.InSync)
 		r.slots[slot].Store(s)
 		r.RaiseCeiling(slot, s.Ceiling)
+		if s.InSync != nil && len(s.InSync.Nodes) > 2 { // smaller sets acknowledge no write without this node
+			r.Doubt(slot, s.InSync, startGrace)
+		}
 	}
 	r.AssumeCeilings()
 	if opt.Clock != nil {
