@@ -55,8 +55,11 @@ func (f *Facts) advise(s *Status) {
 		}
 	}
 	if f.Trouble != nil {
-		s.add("repair it. Meanwhile, requests go on with the last known nodes",
-			"Consul gives no usable answer (%v)", f.Trouble)
+		do := "repair it. Meanwhile, requests go on with the last known nodes"
+		if f.WritesBlocked {
+			do = "repair it, or start the nodes that are down"
+		}
+		s.add(do, "Consul gives no usable answer (%v)", f.Trouble)
 	}
 }
 
@@ -72,7 +75,7 @@ func (f *Facts) adviseOnReplica(s *Status, id string) {
 	}
 	if impediment == wire.ClockIsLate {
 		s.add("set the clocks right, and run an NTP client on each machine",
-			"%s refuses this gateway's writes, since its clock is behind the gateway's", id)
+			"%s refuses this gateway's writes, since the time that it goes by is behind the gateway's", id)
 	}
 	unreached := slices.DeleteFunc(slices.Clone(c.Unreachable), func(other string) bool { return !f.Copies.Answered[other] })
 	switch lacks := f.Copies.Behind[id] > 0 || slices.Contains(f.Copies.CutOff, id); {

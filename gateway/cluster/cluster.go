@@ -211,6 +211,9 @@ func (f *Facts) sentence(s *Status, short int) string {
 		return "No key can be read or written now: too few nodes answer."
 	case silent > 0:
 		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
+	case s.Unavailable > 0 && f.Copies.Unrepairable > 0:
+		return part(s.Unavailable) + " can't be written now: " + f.whyReadOnly() +
+			". Reads can fail, too, since a full disk lacks writes and another node is out."
 	case s.Unavailable > 0:
 		return part(s.Unavailable) + " can't be written now: " + f.whyReadOnly() + "."
 	case s.Copies == 0: // all of their replicas were given up

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/store"
 )
 
 // A statusRun plays one or two lasting faults, and holds the status against what clients get:
@@ -173,10 +174,20 @@ func (s *statusRun) wait(d time.Duration) {
 		if s.diskSize == 0 || len(s.impaired) > 1 {
 			continue
 		}
-		if err := s.client.readSome(s.gateway, s.rng); err != nil {
+		if err := s.client.readSome(s.gateway, s.rng); err != nil && !s.cannotStandIn(err) {
 			s.fail("full disks end no reads, but %v", err)
 		}
 	}
+}
+
+// cannotStandIn reports whether a read has failed at the documented limit: a node is out, and a full disk has spent
+// its reserve for repairs on the writes that it lacked.
+func (s *statusRun) cannotStandIn(err error) bool {
+	return len(s.impaired) > 0 && strings.Contains(err.Error(), "has a full disk") &&
+		slices.ContainsFunc(s.w.nodes, func(n *node) bool {
+			parts := n.look()
+			return parts != nil && !parts.store.(store.Bounded).Admits(store.ForRepair, int(s.diskSize/128))
+		})
 }
 
 // mustServe fails the run unless keys of every slot can be read and written.

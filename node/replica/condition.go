@@ -88,7 +88,7 @@ func (r *Replica) VouchForAll() {
 	r.measured.vouched = true
 }
 
-// Vouched reports whether VouchForAll has been called: the node has got the writes that it missed before its start.
+// Vouched reports whether the node has got the writes that it may have missed before its start.
 func (r *Replica) Vouched() bool {
 	r.measured.mu.Lock()
 	defer r.measured.mu.Unlock()

@@ -177,6 +177,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 			r.Doubt(slot, s.InSync, startGrace)
 		}
 	}
+	r.measured.vouched = len(r.measured.doubts) == 0
 	r.AssumeCeilings()
 	if opt.Clock != nil {
 		opt.Clock.Observe(st.MaxVersion())

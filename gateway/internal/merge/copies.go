@@ -37,6 +37,9 @@ type Copies struct {
 	Awaited []string
 	// Impaired is the number of slots with a replica that doesn't serve.
 	Impaired int
+	// Unrepairable is the number of read-only slots whose reads need a replica that is behind and has a full disk.
+	// They succeed only while its reserve pays for read repair.
+	Unrepairable int
 
 	// These are by the id of nodes that have answered. Nodes before wire.ConditionVersion have no condition.
 	Conditions  map[string]*wire.Condition
@@ -163,12 +166,17 @@ func (t *tally) count(slot, writeQuorum int) {
 	for _, identity := range missing {
 		t.awaited[identity] = true
 	}
-	readable, writable, filled := 0, 0, 0 // filled counts the replicas that have the writes of this epoch, or get them
+	readable, writable := 0, 0
+	filled := 0 // replicas that have the writes of this epoch, or get them
+	stuck := 0  // replicas that lack writes, and have no room for them
 	for _, identity := range set.Nodes {
 		reads := !blocked && t.reads(identity, slot)
 		writes := reads && t.out.Impediments[placement.NodeID(identity)] == 0
 		if reads {
 			readable++
+			if a := t.Parts[identity]; a.DiskFull && a.Condition.IsBehind(slot) {
+				stuck++
+			}
 		}
 		if writes {
 			writable++
@@ -186,6 +194,9 @@ func (t *tally) count(slot, writeQuorum int) {
 		t.out.Silent++
 	} else if writable < need {
 		t.out.ReadOnly++
+		if readable < replicas && readable-stuck < need {
+			t.out.Unrepairable++
+		}
 	}
 	if writable < replicas {
 		t.out.Impaired++
