@@ -119,7 +119,9 @@ func (o *overview) judge(view *placement.View) *cluster.Status {
 	if view == nil {
 		return cluster.Unknown(o.waits())
 	}
-	facts := cluster.Facts{View: view, Contested: o.Source.Contested()}
+	ctx, cancel := context.WithTimeout(context.Background(), nodesTimeout)
+	defer cancel()
+	facts := cluster.Facts{View: view, Contested: o.Source.Contested(), ClockError: o.Clock.Await(ctx)}
 	facts.Copies, facts.WritesBlocked = o.survey(view)
 	return new(cluster.Judge(facts))
 }

@@ -71,6 +71,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
 		asking.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
 		asking.Go(func() { facts.Copies, facts.WritesBlocked = o.survey(view) })
+		asking.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
 		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
 		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })
 		all := members(append(view.Nodes(), view.Down()...))

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -122,10 +123,14 @@ func TestANodeThatRunsTwiceIsNamedWithBothAddresses(t *testing.T) {
 	}
 }
 
-func TestBlockedWritesCountForAllSlots(t *testing.T) {
-	sc := scene{generations: []string{"a b c d e"}, running: "a:0 b:0 c:0",
-		facts: func(f *Facts, _ *placement.Snapshot) { f.WritesBlocked = true }}
-	if s := sc.judge(t); s.Unavailable != hashring.Slots || !strings.HasPrefix(s.Summary, "No key can be written") {
-		t.Errorf("%d slots are unavailable: %s", s.Unavailable, s.Summary)
+func TestRefusalsOfTheGatewayItselfCountForAllSlots(t *testing.T) {
+	for says, change := range map[string]func(*Facts, *placement.Snapshot){
+		"No key can be written":         func(f *Facts, _ *placement.Snapshot) { f.WritesBlocked = true },
+		"No key can be read or written": func(f *Facts, _ *placement.Snapshot) { f.ClockError = errors.New("it has jumped") },
+	} {
+		sc := scene{generations: []string{"a b c d e"}, running: "a:0 b:0 c:0", facts: change}
+		if s := sc.judge(t); s.Unavailable != hashring.Slots || !strings.HasPrefix(s.Summary, says) {
+			t.Errorf("%d slots are unavailable: %s\nwant all: %s", s.Unavailable, s.Summary, says)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"ringkv/gateway/clusterclock"
@@ -17,6 +18,10 @@ func (f *Facts) addClocks(s *Status) {
 	slices.SortFunc(s.WrongClocks, func(a, b clusterclock.Report) int { return cmp.Compare(a.Program, b.Program) })
 	s.WrongClocks = slices.CompactFunc(s.WrongClocks,
 		func(a, b clusterclock.Report) bool { return a.Program == b.Program })
+	if f.ClockError != nil && len(s.WrongClocks) == 0 {
+		cause, _, _ := strings.Cut(printable(f.ClockError.Error()), ": ")
+		s.add("set the wrong clock right, and run an NTP client on each machine", "%s", cause)
+	}
 	for _, r := range s.WrongClocks {
 		offset, direction := time.Duration(r.Ahead*float64(time.Second)).Round(time.Second), "ahead of"
 		if offset < 0 {

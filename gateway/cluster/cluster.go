@@ -140,6 +140,8 @@ type Facts struct {
 	Folders []Todo
 	// WritesBlocked says that this gateway acknowledges no write, since it can't confirm the table of folders.
 	WritesBlocked bool
+	// ClockError is why this gateway refuses all requests, since it can't tell the time; nil if it can.
+	ClockError error
 
 	Service              string                // the nodes' service in Consul
 	Displaced, Contested *membership.Conflict  // see membership.Source
@@ -171,7 +173,7 @@ func Judge(f Facts) Status {
 			s.Awaited = append(s.Awaited, id)
 		}
 	}
-	if f.WritesBlocked {
+	if f.WritesBlocked || f.ClockError != nil {
 		s.Unavailable, s.MayFail = hashring.Slots, 0
 	}
 	switch {
@@ -202,6 +204,8 @@ func (f *Facts) sentence(s *Status, short int) string {
 	const other = "No other node may fail."
 	silent, placed := f.Copies.Silent, len(f.View.Document().Nodes)
 	switch {
+	case f.ClockError != nil && silent < hashring.Slots:
+		return "No key can be read or written through this gateway now: the clocks differ."
 	case f.WritesBlocked:
 		return "No key can be written now, since the table of folders is out of reach on its nodes and in Consul. " +
 			part(silent) + " can't be read either."

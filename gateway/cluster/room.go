@@ -68,6 +68,9 @@ func (f *Facts) roomAdvice(id string) string {
 	if c := f.Copies.Conditions[id]; c != nil && c.Room.Used < (c.DiskSize-c.Room.Free)/ownShare {
 		return othersRoom
 	}
+	if doc := f.View.Document(); len(doc.Nodes) < doc.Replicas { // a new node would get all keys, too
+		return "delete keys, or enlarge the disk"
+	}
 	if r := f.Reports[id]; r != nil && r.Tombstones > r.Keys {
 		return "wait until deleted keys give their room back, which takes some minutes. Otherwise " + moreRoom
 	}

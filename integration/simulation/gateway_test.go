@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
@@ -26,6 +27,7 @@ import (
 type gateway struct {
 	machine
 	source *membership.Source
+	clock  *clusterclock.Clock
 
 	// of the process that runs; guarded by machine.mu
 	co      *coordinator.Coordinator
@@ -63,6 +65,7 @@ func (g *gateway) start() {
 		return
 	}
 	gate := program.Gate{Clock: times, Source: source}
+	g.clock = times
 	watching := watch.Options{Store: co, View: source.View, Peers: carrier, Admit: gate.Admit}
 	if g == w.gateways[0] {
 		watching.CacheBytes = w.plan.cacheBytes

@@ -59,7 +59,9 @@ func (g *gateway) status() cluster.Status {
 			copies.Slots[slot] = len(view.ReplicaSet(slot).Nodes)
 		}
 	}
-	return cluster.Judge(cluster.Facts{View: view, Copies: copies})
+	ctx, cancel := g.w.boundedContext()
+	defer cancel()
+	return cluster.Judge(cluster.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)})
 }
 
 // placeOnRunning writes the placement that a controller would write some time later.

@@ -170,8 +170,9 @@ var (
 // An adviceFollower is an operator who does what the status says, and nothing else.
 type adviceFollower struct {
 	*statusRun
-	ways  []wayOut // in the order of preference; only one, once that was taken
-	added bool     // a node was added for the sake of room
+	ways     []wayOut // in the order of preference; only one, once that was taken
+	added    bool     // a node was added for the sake of room
+	replaced bool     // a node was added in place of the lost one
 }
 
 // followAdvice follows the advice, one step at a time, until the status is well.
@@ -209,7 +210,8 @@ func (f *adviceFollower) restoreNodes(todo cluster.Todo) (acted bool) {
 	d, _ := f.w.consul.stored()
 	if advice := removeAdvice.FindStringSubmatch(todo.Do); advice != nil && slices.Contains(f.named(todo), f.lost) &&
 		!d.IsLost(f.lost.identity()) {
-		if advice[1] != "" && len(f.running()) < replicas {
+		if advice[1] != "" && !f.replaced {
+			f.replaced = true
 			return f.add()
 		}
 		// It waits with a command that would also remove a node that can be started.

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"slices"
 	"time"
 
 	"ringkv/hashring/placement"
@@ -51,8 +52,14 @@ func (s *state) mayCopy(id string) (ids []string) {
 	return ids
 }
 
-// busy reports whether changes that can wait have to.
-func (s *state) busy() bool { return s.progress != nil && !s.stalled && len(s.catchingUp()) > 0 }
+// busy reports whether changes that can wait have to. None waits for a node with a full disk, which may
+// need the next change to get room.
+func (s *state) busy() bool {
+	return s.progress != nil && !s.stalled && slices.ContainsFunc(s.catchingUp(), func(id string) bool {
+		room, known := s.rooms[id]
+		return !known || room.Free > 0
+	})
+}
 
 // trimmed returns the stored placement without the part of its log that nobody needs any more. Once
 // all nodes have caught up, that is everything before the oldest epoch of a replica set. But the log

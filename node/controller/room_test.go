@@ -47,6 +47,13 @@ func TestMovesNeedRoom(t *testing.T) {
 		}
 	}
 
+	stuck := &state{now: noon, replicas: 3, stored: abc, present: candidates(t, "a b c e"), changed: before(60),
+		remembered: answers("a b c", abc, "e", nil), rooms: at(100, "a", at(50, "b c", rooms{"e": large})),
+		progress: map[string]placement.Progress{"a": {Unsettled: 9}, "b": {}, "c": {}}}
+	if d, why := propose(stuck); line(d) != "1: a b c e" {
+		t.Errorf("a join waits for a move that a full disk blocks: %s, %q", line(d), why)
+	}
+
 	s := &state{now: noon, replicas: 3, stored: abcd, present: candidates(t, "a b c d"),
 		remembered: answers("a b c d", abcd), rooms: at(80, "a b c d", rooms{})}
 	if _, err := s.leave("d", "1"); !refuses(err, "no room for this node's data") {

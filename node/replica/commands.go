@@ -80,11 +80,9 @@ func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int,
 	if len(recs) == 0 && !fence.After(r.State(slot).Fence) {
 		return nil
 	}
-	var stores cost
-	for i := range recs {
-		if stores.bytes += len(recs[i].Key) + len(recs[i].Value); recs[i].Exists() {
-			stores.purpose = purpose
-		}
+	stores := cost{bytes: bytesOf(recs)}
+	if slices.ContainsFunc(recs, record.Record.Exists) {
+		stores.purpose = purpose
 	}
 	r.fetched.Add(int64(stores.bytes))
 	return r.within(ctx, slot, set, stores, func(b *batch, s *State) error {
@@ -96,6 +94,14 @@ func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int,
 		b.setState(slot, s.fenced(fence))
 		return nil
 	})
+}
+
+// bytesOf returns the size of the records' keys and values.
+func bytesOf(recs []record.Record) (size int) {
+	for i := range recs {
+		size += len(recs[i].Key) + len(recs[i].Value)
+	}
+	return size
 }
 
 // CaughtUp says that this node holds everything that was acknowledged before the replica set's

@@ -57,7 +57,7 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 	wanted []Difference) (problem error) {
 	for len(wanted) > 0 {
-		if !r.room.Admits(store.ForValues, 1) {
+		if !r.room.Admits(store.ForValues, int(r.noRoomFor[slot].Load())) {
 			return errors.New("this node has a full disk")
 		}
 		began := time.Now()
@@ -81,8 +81,10 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 		}
 		recs, network := resp.Report.Records, r.pace.answered(holder, time.Since(began))
 		if err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs); err != nil {
+			r.noRoomFor[slot].Store(int64(bytesOf(recs))) // or each retry would fetch them again
 			return err
 		}
+		r.noRoomFor[slot].Store(0)
 		came := make(map[string]bool, len(recs))
 		free := 0
 		for i := range recs {

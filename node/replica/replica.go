@@ -115,11 +115,13 @@ type Replica struct {
 	feeds    feeds.Set
 	lists    listQueue
 	measured measured
-	fetched  atomic.Int64    // bytes copied from other nodes, for Progress
-	rejected atomic.Bool     // the store rejected the last write with ErrFull
-	ctx      context.Context // context of the goroutines that Go starts; ends with Run
-	cancel   context.CancelFunc
-	work     sync.WaitGroup // tracks the goroutines that Go starts
+	// noRoomFor has the size of the page of each slot that the store has last refused, and 0 after one that it took.
+	noRoomFor [hashring.Slots]atomic.Int64
+	fetched   atomic.Int64    // bytes copied from other nodes, for Progress
+	rejected  atomic.Bool     // the store rejected the last write with ErrFull
+	ctx       context.Context // context of the goroutines that Go starts; ends with Run
+	cancel    context.CancelFunc
+	work      sync.WaitGroup // tracks the goroutines that Go starts
 }
 
 // New returns a replica over st, with the promises that st remembers.
