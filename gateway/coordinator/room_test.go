@@ -13,6 +13,8 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore"
 )
@@ -149,6 +151,31 @@ func TestHalfDoneWritesEndNoReads(t *testing.T) {
 		}
 		if unrepaired == 0 || unrepaired == keys {
 			t.Errorf("%d of %d values found no room, want some", unrepaired, keys)
+		}
+	})
+}
+
+// Node b has been full for long, and lacks most of the keys that are deleted. It still takes the tombstones that
+// give it room.
+func TestTombstonesOfMissedKeysLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, fill := fillable(t)
+		b := c.nodes["b"].real
+		write := func(key string, deleted bool) wire.Status {
+			status := make(chan wire.Status, 1)
+			time.Sleep(time.Millisecond) // fake time, for a new version
+			b.Handle(&wire.Request{Op: wire.OpWrite, Key: key, ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf(key)),
+				Record: record.Record{Key: key, Version: versionIn(0, 1), Deleted: deleted}},
+				func(resp wire.Response) { status <- resp.Status })
+			return <-status
+		}
+		long := strings.Repeat("k", 1000)
+		write(long+"-held", false)
+		fill(true)
+		for i := 0; write(fmt.Sprint(long, i), true) == wire.OK; i++ {
+		}
+		if status := write(long+"-held", true); status != wire.OK {
+			t.Errorf("the tombstone of a key that the node holds: %v", status)
 		}
 	})
 }

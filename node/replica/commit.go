@@ -56,12 +56,19 @@ func (r *Replica) enqueue(it *item) {
 }
 
 func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response)) {
-	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), purpose: purposeOf(req), respond: respond})
+	r.enqueue(&item{req: req, size: len(req.Key) + len(req.Record.Value), purpose: r.purposeOf(req), respond: respond})
 }
 
 // purposeOf says how much of the store's reserve a request may use. An accept gets more than a plain write, since
 // its prepare has told the gateway of the full disk, and reads and the ends of locks need accepts, too.
-func purposeOf(req *wire.Request) store.Purpose {
+func (r *Replica) purposeOf(req *wire.Request) store.Purpose {
+	if req.Record.Deleted && r.DiskFull() {
+		// A node that ran full before the others lacks many keys. Their tombstones free nothing, and must
+		// leave room for those that do.
+		if _, held := r.store.Head(req.Key); !held {
+			return store.ForRepair
+		}
+	}
 	switch {
 	case !req.Record.Exists(), req.Record.IsOwnState():
 		return store.ForMetadata
@@ -156,7 +163,7 @@ func (r *Replica) Go(work func(ctx context.Context)) bool {
 // gather takes what has queued up behind first, within the bounds of a batch.
 func (r *Replica) gather(first *item) []*item {
 	items, size := []*item{first}, first.size
-	for len(items) < batchItems && size < batchBytes {
+	for most := min(batchBytes, r.room.BatchBytes()); len(items) < batchItems && size < most; {
 		select {
 		case it := <-r.queue:
 			items, size = append(items, it), size+it.size

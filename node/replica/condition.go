@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -159,4 +160,5 @@ type unbounded struct{}
 
 func (unbounded) Full() bool                     { return false }
 func (unbounded) Admits(store.Purpose, int) bool { return true }
+func (unbounded) BatchBytes() int                { return math.MaxInt }
 func (unbounded) Room() (free, size int64)       { return 0, 0 }

@@ -80,11 +80,9 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 			continue
 		}
 		recs, network := resp.Report.Records, r.pace.answered(holder, time.Since(began))
-		if err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs); err != nil {
-			r.noRoomFor[slot].Store(int64(bytesOf(recs))) // or each retry would fetch them again
+		if err := r.storeCopies(ctx, slot, set, recs); err != nil {
 			return err
 		}
-		r.noRoomFor[slot].Store(0)
 		came := make(map[string]bool, len(recs))
 		free := 0
 		for i := range recs {
@@ -101,6 +99,24 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 		}
 	}
 	return problem
+}
+
+// storeCopies merges records that were fetched in the background, in batches that suit the store.
+func (r *Replica) storeCopies(ctx context.Context, slot int, set *placement.ReplicaSet, recs []record.Record) error {
+	const lineOverhead = 128 // about what a record takes on disk besides its key and value
+	for len(recs) > 0 {
+		n := 0
+		for size := 0; n < len(recs) && size <= r.room.BatchBytes(); n++ {
+			size += bytesOf(recs[n:n+1]) + lineOverhead
+		}
+		if err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs[:n:n]); err != nil {
+			r.noRoomFor[slot].Store(int64(bytesOf(recs[:n]))) // or each retry would fetch them again
+			return err
+		}
+		recs = recs[n:]
+	}
+	r.noRoomFor[slot].Store(0)
+	return nil
 }
 
 // Throttle keeps the copying of records within MoveRate.

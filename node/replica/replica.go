@@ -115,7 +115,7 @@ type Replica struct {
 	feeds    feeds.Set
 	lists    listQueue
 	measured measured
-	// noRoomFor has the size of the page of each slot that the store has last refused, and 0 after one that it took.
+	// noRoomFor has the size of the copies that the store has last refused in each slot, and 0 once it has taken some.
 	noRoomFor [hashring.Slots]atomic.Int64
 	fetched   atomic.Int64    // bytes copied from other nodes, for Progress
 	rejected  atomic.Bool     // the store rejected the last write with ErrFull

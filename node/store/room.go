@@ -20,6 +20,9 @@ type Bounded interface {
 	Full() bool
 	// Admits reports whether Apply would try to store so many bytes. It costs nothing.
 	Admits(p Purpose, bytes int) bool
+	// BatchBytes returns the size to which batches should keep. Compaction copies a batch in one piece, and
+	// the reserve has to hold that copy.
+	BatchBytes() int
 	// Room returns how many more bytes the store can take before it is full, and the size of the disk.
 	// History and garbage count as free as far as they give way. Both are 0 if the disk has no size.
 	Room() (free, size int64)

@@ -66,6 +66,14 @@ func (s *Store) Admits(p store.Purpose, bytes int) bool {
 	return p == store.ForMetadata || !s.Full() || s.reserve.Covers(floors[p], int64(bytes))
 }
 
+// BatchBytes implements store.Bounded. The last batch of a segment ends beyond SegmentBytes.
+func (s *Store) BatchBytes() int {
+	if s.reserve.Size() == 0 {
+		return math.MaxInt
+	}
+	return int(s.options.SegmentBytes / 2)
+}
+
 // Room implements store.Bounded.
 func (s *Store) Room() (free, size int64) {
 	if free, size = s.space(); size == 0 || s.Full() {
