@@ -42,10 +42,15 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 	if err != nil || t.unconfirmed == nil {
 		return err
 	}
+	assumed := len(t.sessions)
 	if err := s.lookUpSessions(ctx, t); err != nil {
 		return err
 	}
-	t.apply(t.unconfirmed) // it still changes nothing, but the answer may now be "invalid session"
+	// Nothing will be written, so the operations are applied again only if they are sure to fail. With living
+	// sessions they could succeed this time, because a lock delay has run out.
+	if len(t.sessions) < assumed {
+		t.apply(t.unconfirmed)
+	}
 	return nil
 }
 

@@ -146,6 +146,26 @@ func TestASessionThatEndsDuringItsRequestIsInvalid(t *testing.T) {
 	}
 }
 
+// The delay ends while the request waits for Consul. It may be refused or granted, but must say which it was.
+func TestAnAcquisitionAtTheEndOfALockDelayAnswersWhatItDid(t *testing.T) {
+	for _, q := range acquisitions {
+		t.Run(q.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g, _ := newLockGateways(t)
+				end := time.Now().Add(intentLookupTimeout / 2)
+				g.Seed(record.Record{Key: "lock", Lock: &record.Lock{Until: end.UnixMilli()}})
+				g.delay = answerAt(func() time.Time { return end })
+				w := httptest.NewRecorder()
+				g.router.ServeHTTP(w, httptest.NewRequest("PUT", q.target, strings.NewReader(q.body)))
+				granted := w.Code == http.StatusOK && strings.TrimSpace(w.Body.String()) != "false"
+				if holder := g.Held("lock").Holder(); granted != (holder == "a") {
+					t.Errorf("the response is %d %s, and the holder is %q", w.Code, w.Body, holder)
+				}
+			})
+		})
+	}
+}
+
 func TestAnAcquisitionAsksConsulOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newLockGateways(t)

@@ -125,6 +125,9 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 		lock, alive, err := s.Sessions.Look(ctx, id)
 		lock.Index = 1`},
 		"./gateway/consulkv -run TestAnEndedSessionAcquiresNothing"},
+	{bug{"refused acquisition reported as granted once its lock delay is over", "gateway/consulkv/sessions.go",
+		"if len(t.sessions) < assumed {", "if len(t.sessions) <= assumed {"},
+		"./gateway/consulkv -run TestAnAcquisitionAtTheEndOfALockDelay"},
 	{bug{"acquisition aborted by readers while it asks Consul", "gateway/coordinator/proposal.go",
 		"Transaction: p.inTxn || p.locks()", "Transaction: p.inTxn"},
 		"./gateway/consulkv -run TestReadersDoNotStarve"},
