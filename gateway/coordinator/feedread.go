@@ -131,12 +131,13 @@ func (r *feedRead) add(_ string, p *wire.SlotReport) {
 }
 
 // awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
-// this program did. The placement that has them is usually on its way.
+// this program did. The placement that has them is usually on its way. A view's generation doesn't show
+// that it has them: if Consul has lost a placement, another one can get the same number.
 func (r *feedRead) awaitPlacement() error {
-	if r.next.Epoch <= r.s.View.Generation() {
+	if r.next.Epoch <= r.s.View.Epoch() {
 		return nil
 	}
-	for r.c.view().Generation() < r.next.Epoch {
+	for r.c.view().Epoch() < r.next.Epoch {
 		if time.Since(r.began) > 5*listSlow || !r.pauseList() {
 			return ErrCursorLost
 		}

@@ -91,7 +91,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err != nil {
 		return nil, nil, err
 	}
-	if since == nil || since.trail.Epoch > c.view().Generation() {
+	if since == nil || since.trail.Epoch > c.view().Epoch() {
 		return nil, nil, ErrCursorLost
 	}
 	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,

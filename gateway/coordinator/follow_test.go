@@ -218,6 +218,35 @@ func TestChangesWithAnOldPlacement(t *testing.T) {
 	})
 }
 
+// Consul has lost the placement by which others take the writes, and has given its generation to another one.
+func TestChangesWithAnotherPlacementOfTheSameGeneration(t *testing.T) {
+	for name, nodes := range map[string][]string{"restored": {"a", "b", "c"}, "with a new node": {"a", "b", "c", "g"}} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				m := newMirror(t, c, 3)
+				writer, before := m.co, c.doc
+				for _, id := range []string{"d", "e", "f", "g"} {
+					c.add(id)
+					c.start(id)
+				}
+				c.moveTo("d", "e", "f")
+				mustPut(t, writer, "app/0001", "moved")
+
+				lost := c.view.Load()
+				c.doc = before
+				c.moveTo(nodes...)
+				second := c.view.Load()
+				if name == "restored" { // the nodes keep the placement that they remember
+					c.view.Store(lost)
+				}
+				m.co = c.newCoordinator(func() *placement.View { return second }, c,
+					record.NewClock(time.Now, 2, time.Second), coordinator.Options{})
+				m.wantCursorLost("slots act in replica sets that the gateway's placement lacks")
+			})
+		})
+	}
+}
+
 // Both nodes of one zone are down. Each slot still has a majority.
 func TestChangesWithoutAZone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

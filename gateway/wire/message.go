@@ -236,7 +236,8 @@ type SlotReport struct {
 	// Cursor answers ListOptions.Follow. A list of changes has no Holds: there, Same means that the
 	// node holds all slots as the asker's placement says.
 	Cursor Cursor
-	// Epoch comes with a Cursor. It is the latest epoch that the node has promised in any slot.
+	// Epoch comes with a Cursor. It is the latest epoch that the node has promised in any slot, or is above the
+	// generation of the node's placement if that contradicts a promise.
 	Epoch uint64
 	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
 	DiskFull bool

@@ -70,6 +70,7 @@ type tables struct {
 	history [][]*ReplicaSet // the replica sets of each slot, oldest first
 	ring    *hashring.Ring  // the ring of the current generation
 	groups  []*group
+	epoch   uint64 // the latest of any replica set
 }
 
 // A group is the slots that share a replica set now.
@@ -97,7 +98,7 @@ func newTables(doc *Document, prev *tables) *tables {
 			for _, identity := range set.Nodes {
 				g.places = append(g.places, place[identity])
 			}
-			bySet[set], t.groups = g, append(t.groups, g)
+			bySet[set], t.groups, t.epoch = g, append(t.groups, g), max(t.epoch, set.Epoch)
 		}
 		bySet[set].slots = append(bySet[set].slots, slot)
 	}

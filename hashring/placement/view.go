@@ -121,6 +121,9 @@ func (v *View) Document() *Document { return v.tables.doc }
 // Generation returns the generation of the document.
 func (v *View) Generation() uint64 { return v.tables.doc.Generation }
 
+// Epoch returns the latest epoch of any replica set. It is below the generation if that has moved no slot.
+func (v *View) Epoch() uint64 { return v.tables.epoch }
+
 // Slot returns the slot of key.
 func (v *View) Slot(key string) int { return hashring.SlotOf(key) }
 

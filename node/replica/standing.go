@@ -12,7 +12,7 @@ type standing struct {
 	view   *placement.View // nil while no placement is known
 	states [hashring.Slots]*State
 	others []wire.SlotHold // slots whose state differs from the placement of view
-	epoch  uint64          // latest epoch promised in any slot
+	epoch  uint64          // see wire.SlotReport.Epoch
 	swaps  uint64          // Replica.swaps before the states were read
 }
 
@@ -34,6 +34,9 @@ func (r *Replica) standing() *standing {
 		s := r.State(slot)
 		if next.states[slot] = s; s != nil {
 			next.epoch = max(next.epoch, s.Promised.Epoch)
+		}
+		if view != nil {
+			next.epoch = max(next.epoch, s.promisedBeside(view.ReplicaSet(slot), view.Generation()))
 		}
 		if r.opt.Only(slot) && (view == nil || !r.asPlaced(s, view.ReplicaSet(slot))) {
 			next.others = append(next.others, hold(slot, s))
