@@ -14,7 +14,8 @@ type Copies merge.Copies
 // Copies asks the nodes what they hold: all of the placement, also if they fail their checks, and
 // others that may still hold slots. It waits no longer than timeout for their answers.
 func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
-	deadline := time.Now().Add(timeout)
+	asked := time.Now()
+	deadline := asked.Add(timeout)
 	writer := merge.Writer{Quorum: c.opt.WriteQuorum, Timeout: c.timing.timeout}
 	if c.clock != nil {
 		writer.Now = c.clock.Now()
@@ -25,7 +26,7 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 	})
 	out := Copies(s.Copies(writer))
 	for identity, a := range s.Parts { // so that the next write is refused if the status says so
-		c.full.set(placement.NodeID(identity), a.DiskFull)
+		c.full.set(placement.NodeID(identity), a.DiskFull, asked)
 	}
 	out.Answered = answered
 	return out

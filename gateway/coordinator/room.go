@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -19,7 +20,7 @@ import (
 
 // fullDisks has the nodes whose last answer said that their disk is full. It is safe for concurrent use.
 type fullDisks struct {
-	ids   sync.Map
+	ids   sync.Map // by node id, the time.Time since when that is known
 	count atomic.Int32
 }
 
@@ -31,23 +32,26 @@ func (f *fullDisks) has(node string) bool {
 	return full
 }
 
-func (f *fullDisks) set(node string, full bool) {
+// set notes the answer to a request that was sent at asked or later. An answer can be old when it is read, so it
+// shows that there is room again only if the disk was known to be full by then.
+func (f *fullDisks) set(node string, full bool, asked time.Time) {
 	if full {
-		if _, known := f.ids.LoadOrStore(node, struct{}{}); !known {
+		if _, known := f.ids.LoadOrStore(node, time.Now()); !known {
 			f.count.Add(1)
 		}
 	} else if f.count.Load() != 0 {
-		if _, known := f.ids.LoadAndDelete(node); known {
+		since, known := f.ids.Load(node)
+		if known && !asked.Before(since.(time.Time)) && f.ids.CompareAndDelete(node, since) {
 			f.count.Add(-1)
 		}
 	}
 }
 
 // note learns from the reply to a read, a write or a ballot.
-func (f *fullDisks) note(reply *wire.Reply) {
+func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 	resp := &reply.Response
 	if full := resp.DiskFull || resp.Status == wire.Full; full || resp.Status == wire.OK {
-		f.set(reply.Node, full)
+		f.set(reply.Node, full, asked)
 	}
 }
 

@@ -78,7 +78,7 @@ func (o *register) round(req *wire.Request, rest, reserve []placement.Replica) *
 func (r *round) end() {
 	rounds := &r.o.c.rounds
 	if r.timer.Stop() {
-		*r = round{pending: r.pending, replies: r.replies, timer: r.timer}
+		*r = round{pending: r.pending, began: r.began, replies: r.replies, timer: r.timer}
 		rounds.Put(r)
 	}
 }
@@ -91,7 +91,7 @@ func (r *round) quiet(full *fullDisks) bool {
 	}
 	for range r.pending {
 		reply := <-r.replies
-		full.note(&reply)
+		full.note(&reply, r.began)
 	}
 	return true
 }
@@ -176,7 +176,7 @@ func (r *round) noteLate() {
 // take learns from a reply what has to be done in this round.
 func (r *round) take(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
-	o.c.full.note(reply)
+	o.c.full.note(reply, r.began)
 	if resp.CaughtUp {
 		o.c.catchingUp.add(reply.Node, catchUpTime)
 	}
