@@ -20,7 +20,7 @@ import (
 
 // fullDisks has the nodes whose last answer said that their disk is full. It is safe for concurrent use.
 type fullDisks struct {
-	ids   sync.Map // by node id, the time.Time since when that is known
+	ids   sync.Map // maps a node id to the time.Time at which its disk was first reported full
 	count atomic.Int32
 }
 

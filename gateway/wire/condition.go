@@ -13,7 +13,7 @@ import (
 type Condition struct {
 	Room     placement.Room
 	DiskSize int64         // 0 if the store has no disk, and Room.Free means nothing
-	SyncTime time.Duration // of the last check of the disk, or of the one under way if that is longer
+	SyncTime time.Duration // duration of the last disk check, or of the one under way if that is longer
 	Horizon  time.Time     // the node refuses versions that are later
 
 	// Behind has the slots, in order, of which the node may lack writes that were acknowledged before its

@@ -25,7 +25,7 @@ type measured struct {
 	mu        sync.Mutex // guards the rest
 	checking  time.Time  // when the disk check under way began; zero if there is none
 	checkTook time.Duration
-	doubts    map[int]doubt // by slot
+	doubts    map[int]doubt // the slots in which this node may lack writes
 	vouched   bool          // see Vouched
 }
 

@@ -54,7 +54,7 @@ type Copies struct {
 // A Writer is the gateway for which Survey.Copies counts.
 type Writer struct {
 	Quorum  int           // replicas that must accept a write; 0 for a majority
-	Now     time.Time     // its time before it asked the nodes
+	Now     time.Time     // the gateway's time before it asked the nodes
 	Timeout time.Duration // how long it waits for a write
 }
 
