@@ -126,6 +126,11 @@ func (f *fake) names(w http.ResponseWriter, r *http.Request) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	folder := strings.TrimPrefix(r.URL.Path, "/v1/kv/")
-	return json.NewEncoder(w).Encode(slices.DeleteFunc(slices.Sorted(maps.Keys(f.lines)),
-		func(key string) bool { return !strings.HasPrefix(key, folder) || !f.newest(key).Exists() }))
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(f.lines)),
+		func(key string) bool { return !strings.HasPrefix(key, folder) || !f.newest(key).Exists() })
+	if len(names) == 0 {
+		w.WriteHeader(http.StatusNotFound)
+		return nil
+	}
+	return json.NewEncoder(w).Encode(names)
 }

@@ -18,6 +18,7 @@ func TestCreateAndDelete(t *testing.T) {
 		"the writes need a token":      writesWithToken,
 		"awkward names reach the key":  usesAwkwardNames,
 		"invalid names get the reason": usesInvalidNames,
+		"the page shifts in a click":   clicksOnAShiftingPage,
 	} {
 		t.Run(name, func(t *testing.T) { test(newUser(t, b)) })
 	}
@@ -148,6 +149,15 @@ func usesInvalidNames(u *user) {
 	if len(u.lines) > 0 {
 		u.t.Errorf("keys were written: %v", u.lines)
 	}
+}
+
+// All tests rest on this: a click reaches its element, though late responses can move that.
+func clicksOnAShiftingPage(u *user) {
+	u.open("")
+	u.await(`all('#folder li').join() === 'No keys here.'`)
+	u.run(`addEventListener('pointerdown', () => { document.body.style.paddingTop = '200px'; }, { once: true })`)
+	u.click("#new")
+	u.await(`all('#create').length === 1`)
 }
 
 // create submits the form for a new key.

@@ -89,24 +89,51 @@ func (p *Page) Wait(ctx context.Context, script string) error {
 	}
 }
 
-// Click clicks into the middle of an element.
-func (p *Page) Click(ctx context.Context, selector string) error {
-	var at []float64
-	if err := p.Run(ctx, fmt.Sprintf(`(() => {
-		const e = document.querySelector(%q);
-		e.scrollIntoView({ block: 'center', behavior: 'instant' });
-		const box = e.getBoundingClientRect();
-		return [box.x + box.width / 2, box.y + box.height / 2];
-	})()`, selector), &at); err != nil {
-		return err
+// clickAttempts bounds how often Click aims at an element that moves, or that another one covers.
+const clickAttempts = 20
+
+// aim returns the middle of the element that its argument selects. Until the next click has ended, it swallows mouse
+// events that reach another element, and notes that in window.clickMissed.
+const aim = `((selector) => {
+	window.clickGuard?.abort();
+	const guard = window.clickGuard = new AbortController();
+	window.clickMissed = false;
+	for (const type of ['mousedown', 'mouseup', 'click']) {
+		addEventListener(type, (event) => {
+			if (!event.isTrusted) return; // a script of the page has called click()
+			if (window.clickMissed ||= !event.target.closest?.(selector)) {
+				event.preventDefault();
+				event.stopImmediatePropagation();
+			}
+			if (type === 'click') guard.abort();
+		}, { capture: true, signal: guard.signal });
 	}
-	for _, event := range []string{"mousePressed", "mouseReleased"} {
-		if err := p.Do(ctx, "Input.dispatchMouseEvent", Object{"type": event, "x": at[0], "y": at[1],
-			"button": "left", "clickCount": 1}, nil); err != nil {
+	const e = document.querySelector(selector);
+	e.scrollIntoView({ block: 'center', behavior: 'instant' });
+	const box = e.getBoundingClientRect();
+	return [box.x + box.width / 2, box.y + box.height / 2];
+})`
+
+// Click clicks into the middle of an element. If the layout shifts during the click, it aims again.
+func (p *Page) Click(ctx context.Context, selector string) error {
+	for range clickAttempts {
+		var at []float64
+		if err := p.Run(ctx, fmt.Sprintf("%s(%q)", aim, selector), &at); err != nil {
 			return err
 		}
+		for _, event := range []string{"mousePressed", "mouseReleased"} {
+			if err := p.Do(ctx, "Input.dispatchMouseEvent", Object{"type": event, "x": at[0], "y": at[1],
+				"button": "left", "clickCount": 1}, nil); err != nil {
+				return err
+			}
+		}
+		// If the script fails, the click has begun to load another page.
+		var missed bool
+		if p.Run(ctx, `window.clickGuard?.abort(), window.clickMissed`, &missed) != nil || !missed {
+			return ctx.Err()
+		}
 	}
-	return nil
+	return fmt.Errorf("%s isn't where it gets a click", selector)
 }
 
 // Type inserts text into the focused element.
