@@ -53,7 +53,7 @@ type comparison struct {
 	pairs map[pair]difference // a missing pair has not been seen equal yet
 
 	collected  time.Time // when tombstones were last looked for
-	unanswered bool      // the last round has left slots in doubt because other nodes didn't answer
+	unanswered bool      // in the last round, some slot had too few replicas to compare with
 }
 
 // A slot is one that this node owns and is in sync with, and how its other replicas stand to it.
@@ -69,6 +69,9 @@ type slot struct {
 // mayDoubt returns how many other replicas may fail to vouch for this node: fewer than a majority.
 func (s slot) mayDoubt() int { return len(s.set.Nodes) / 2 }
 
+// uncompared returns how many other replicas can't vouch for this node, since they are silent or not in sync.
+func (s slot) uncompared() int { return len(s.set.Nodes) - 1 - len(s.others) }
+
 // round compares every slot, and repairs those for which it is time.
 func (c *comparison) round(ctx context.Context) error {
 	slots, problem := c.slots(ctx)
@@ -80,11 +83,12 @@ func (c *comparison) round(ctx context.Context) error {
 		if due[i], differ = c.due(s, pairs); differ {
 			differing++
 		}
-		c.unanswered = c.unanswered || s.silent > s.mayDoubt()
-		if s.silent+len(due[i]) > s.mayDoubt() {
-			c.r.Doubt(s.number, s.set, c.opt.Every/2)
-		} else {
+		c.unanswered = c.unanswered || s.uncompared() > s.mayDoubt()
+		switch { // replicas that are in a handoff neither end a doubt nor raise one
+		case s.uncompared()+len(due[i]) <= s.mayDoubt():
 			c.r.Vouch(s.number)
+		case s.silent > s.mayDoubt(), len(due[i]) > 0:
+			c.r.Doubt(s.number, s.set, c.opt.Every/2)
 		}
 	}
 	var mu sync.Mutex // guards pairs and inDoubt
@@ -119,7 +123,7 @@ func (c *comparison) round(ctx context.Context) error {
 // repair levels a slot with some other replicas. It returns those with which that has succeeded, and whether
 // enough replicas vouch for this node now.
 func (c *comparison) repair(ctx context.Context, s slot, others []string) (levelled []string, vouched bool, problem error) {
-	doubts := s.silent
+	doubts := s.uncompared()
 	for _, other := range others { // a replica that fails doesn't stop the others
 		err := level(ctx, c.r, s, []string{other}, wire.Request{Op: wire.OpHandoff, HeadOnly: true})
 		if err == nil {

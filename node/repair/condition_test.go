@@ -53,6 +53,38 @@ func TestAReplicaThatCannotCatchUpSaysSo(t *testing.T) {
 	}
 }
 
+// Node c has missed a write while it was down. Node b answers it, but has nothing to compare with.
+func TestAReplicaThatIsNotInSyncVouchesForNobody(t *testing.T) {
+	for name, refused := range map[string]wire.Op{"a is silent": wire.OpStatus, "a sends no keys": wire.OpHandoff} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := replicatest.New(t, repair.Options{}, "a", "b", "c")
+				time.Sleep(time.Minute) // fake time
+				s.Kill("c")
+				s.Write("k", s.At(0), "v", "a", "b")
+				s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
+					switch {
+					case from == "c" && to == "b" && req.Op == wire.OpStatus:
+						return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: "b/disk-b"}}
+					case from == "c" && req.Op == refused, to == "c" && req.Op == wire.OpRepair:
+						return &wire.Response{Status: wire.NotReady, Detail: "is out of reach"}
+					}
+					return nil
+				})
+				s.Start("c")
+				c := s.Running("c")
+				for _, behind := range []bool{true, false} {
+					time.Sleep(70 * time.Second)
+					if got := c.Condition().Condition.IsBehind(hashring.SlotOf("k")); got != behind || c.Vouched() == behind {
+						t.Errorf("c is behind: %v, and vouched for: %v; want behind: %v", got, c.Vouched(), behind)
+					}
+					s.Interfere(nil)
+				}
+			})
+		})
+	}
+}
+
 // Anti-entropy doesn't even begin on a node that has compared its clock with no other.
 func TestAReplicaIsInDoubtFromItsStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
