@@ -18,7 +18,6 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -99,13 +98,11 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	return &status
 }
 
-// survey asks the nodes for their copies. If the table of folders is among the keys without a quorum, it also finds
-// out whether that keeps all other keys from being written.
+// survey asks the nodes for their copies. If some keys have no quorum, the table of folders may be among them.
+// survey then finds out whether that keeps all other keys from being written.
 func (o *overview) survey(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
 	copies = o.copies(view, nodesTimeout)
-	table := view.Replicas(view.Slot(record.FoldersKey))
-	silent := slices.DeleteFunc(slices.Clone(table), func(r placement.Replica) bool { return copies.Answered[r.ID] })
-	if o.migration == nil || 2*len(silent) < len(table) || copies.Silent == 0 || copies.Silent == hashring.Slots {
+	if o.migration == nil || copies.Silent == 0 || copies.Silent == hashring.Slots {
 		return copies, false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), nodesTimeout)

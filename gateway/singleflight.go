@@ -25,7 +25,7 @@ func newShared[T any]() shared[T] { return shared[T]{turn: make(chan struct{}, 1
 // zero value if ctx is done while it waits for another caller.
 func (s *shared[T]) get(ctx context.Context, about any, find func(context.Context) T) (answer T) {
 	select {
-	case s.turn <- struct{}{}: // the holder takes nodesTimeout at most
+	case s.turn <- struct{}{}: // the holder takes nodesTimeout, or a few seconds if Consul hangs
 	case <-ctx.Done():
 		return answer
 	}

@@ -102,6 +102,11 @@ func TestEveryRunningNodeHasARow(t *testing.T) {
 		{placed, func(f *Facts, d *placement.Member) {
 			d.Silent, f.Reports["d"].Failure = true, "the file system is \x1b read-only: repair it"
 		}, "failed", "d can't serve: the file system is   read-only:\n    repair it."},
+		{scene{generations: []string{"a b c d", "a b c"}, running: "a:1 b:1 c:1 d:0"}, func(f *Facts, d *placement.Member) {
+			d.Silent, d.Failing, f.Reports["d"].Failure = true, true, "its directory is gone: restart it"
+		}, "failed", "d can't serve: its directory is gone:\n    restart it."},
+		{outside, func(f *Facts, d *placement.Member) { d.Silent, f.Reports["d"] = true, nil },
+			"joining", "d wants to join, and this gateway can't reach it:\n    check its firewall"},
 	} {
 		tt.facts = func(f *Facts, snap *placement.Snapshot) { tt.change(f, snap.Member("d")) }
 		s := tt.judge(t)
@@ -120,6 +125,26 @@ func TestANodeThatRunsTwiceIsNamedWithBothAddresses(t *testing.T) {
 		if s := sc.judge(t); s.State != level || !strings.Contains(s.Text(), "a runs twice, at a:5000 and at copy:5000") {
 			t.Errorf("the copy has stopped: %v; the state is %s, want %s:\n%s", stopped, s.State, level, s.Text())
 		}
+	}
+}
+
+func TestAMoveThatAFullDiskBlocksSaysSo(t *testing.T) {
+	sc := scene{generations: []string{"a b c", "a b c d"}, running: "a:0 b:1 c:1 d:1", full: "a",
+		facts: func(f *Facts, _ *placement.Snapshot) {
+			f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2000, Waiting: []string{"a"}}
+		}}
+	if s := sc.judge(t); !slices.Equal(s.AwaitedRoom, []string{"a"}) || !strings.Contains(s.Text(), "blocked by the full disk of a") {
+		t.Errorf("the move awaits room on %v, want a:\n%s", s.AwaitedRoom, s.Text())
+	}
+}
+
+func TestANodeThatRunsTwiceHidesNoMissingCopy(t *testing.T) {
+	sc := scene{generations: []string{"a b c"}, running: "a:0 b:0", facts: func(_ *Facts, snap *placement.Snapshot) {
+		snap.Doubles = []placement.Double{{ID: "a", Addr: "a:5000", Other: "copy:5000"}}
+	}}
+	const want = "a runs twice, so clients may get outdated values. All keys have only two copies. No other node may fail."
+	if s := sc.judge(t); s.Summary != want {
+		t.Errorf("got  %s\nwant %s", s.Summary, want)
 	}
 }
 

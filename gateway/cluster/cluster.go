@@ -176,14 +176,22 @@ func Judge(f Facts) Status {
 	if f.WritesBlocked || f.ClockError != nil {
 		s.Unavailable, s.MayFail = hashring.Slots, 0
 	}
+	damaged, double := f.damagedNodes(), f.servingDouble()
+	if s.MayFail = max(s.MayFail-damaged, 0); double != "" {
+		s.MayFail = 0
+	}
 	switch {
 	case s.Unavailable > 0:
 		s.State = Down
-	case short > 0, f.Copies.Impaired > 0:
+	case short > 0, f.Copies.Impaired > 0, damaged > 0, double != "":
 		s.State = Short
 	}
 	s.Summary = f.sentence(&s, short)
-	if s.State != Well && len(f.Refusing) > 0 { // it can't count their copies
+	if s.State == Short && double != "" {
+		s.Summary = double + " runs twice, so clients may get outdated values. " + s.Summary
+	}
+	s.Copies = max(min(s.Copies, s.Wanted-damaged), 0) // the nodes may have damage in the same key
+	if s.State != Well && len(f.Refusing) > 0 {        // it can't count their copies
 		s.Summary = fmt.Sprintf("This gateway is refused by %s. As far as it sees: %s",
 			count(len(f.Refusing), "node", "nodes"), s.Summary)
 	}
@@ -230,14 +238,31 @@ func (f *Facts) sentence(s *Status, short int) string {
 		return fmt.Sprintf("%s only %s. %s may still fail.", have(short), copies(s.Copies), nodes(s.MayFail))
 	case short > 0:
 		return fmt.Sprintf("%s only %s. %s", have(short), copies(s.Copies), other)
-	case s.State == Short && s.MayFail > 0:
-		return fmt.Sprintf("Not all nodes take writes. %s may still fail.", nodes(s.MayFail))
-	case s.State == Short:
-		return "Not all nodes take writes. No node may fail."
+	case f.Copies.Impaired > 0:
+		return "Not all nodes take writes. " + mayStillFail(s.MayFail)
+	case f.damagedNodes() > 0:
+		return "Some keys have a damaged copy. " + mayStillFail(s.MayFail)
 	case s.MayFail == 0:
 		return fmt.Sprintf("All keys have %s. No node may fail.", copies(s.Copies))
 	}
 	return fmt.Sprintf("All keys have %s. %s may fail.", copies(s.Copies), nodes(s.MayFail))
+}
+
+func mayStillFail(n int) string {
+	if n == 0 {
+		return "No node may fail."
+	}
+	return nodes(n) + " may still fail."
+}
+
+// damagedNodes returns how many nodes of the placement have damaged records that aren't repaired yet.
+func (f *Facts) damagedNodes() (n int) {
+	for _, node := range f.View.Document().Nodes {
+		if r := f.Reports[node.ID]; r != nil && r.Unrepaired > 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // whyReadOnly names the impediment of the nodes, if all have the same one.

@@ -72,6 +72,27 @@ func TestTheFirstSentence(t *testing.T) {
 	}
 }
 
+func TestADamagedRecordIsNoCopy(t *testing.T) {
+	for _, tt := range []struct {
+		replicas int
+		damaged  string
+		copies   int
+		want     string
+	}{
+		{3, "a", 2, "Some keys have a damaged copy. No node may fail."},
+		{3, "a b c d", 0, "Some keys have a damaged copy. No node may fail."},
+		{5, "a", 4, "Some keys have a damaged copy. One node may still fail."},
+	} {
+		f := factsOf(t, tt.replicas)
+		for id := range strings.FieldsSeq(tt.damaged) {
+			f.Reports[id].Unrepaired = 1
+		}
+		if s := Judge(f); s.State != Short || s.Copies != tt.copies || s.Summary != tt.want {
+			t.Errorf("%+v: %s with %d copies: %s", tt, s.State, s.Copies, s.Summary)
+		}
+	}
+}
+
 // The page and scripts iterate over the lists, also when they are empty.
 func TestEmptyListsAreNotNull(t *testing.T) {
 	for _, s := range []Status{Judge(factsOf(t, 3)), *Unknown("no nodes")} {
@@ -89,7 +110,7 @@ func TestText(t *testing.T) {
 	f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2250, Progress: 0.75, Waiting: []string{"d"}}
 	f.Trouble = errors.New("No cluster leader")
 	s := Judge(f)
-	const want = `All keys have three copies. One node may fail.
+	const want = `Some keys have a damaged copy. No node may fail.
 
 NODE  STATE  ZONE  WEIGHT  KEYS   SIZE     DISK FREE  VERSION  ADDRESS
 a     up     za    1       10000  4.0 GiB  90.0 GiB   v1.2.3   a:5000

@@ -48,7 +48,7 @@ func (f *Facts) addConflicts(s *Status) {
 		}
 		todo = append(todo, Todo{id + " is left out: " + cause, do})
 	}
-	todo = append(todo, f.adviseOnDoubles(s)...)
+	todo = append(todo, f.adviseOnDoubles()...)
 	s.Todo = slices.Insert(s.Todo, 0, todo...)
 }
 
@@ -69,15 +69,22 @@ func (f *Facts) leftOut() (id, why string) {
 // LeftOut follows "node ID" in a Facts.Waiting that says why that node can't join.
 const LeftOut = " is left out: "
 
+// servingDouble returns the id of a node that runs twice, and may serve twice; empty if there is none.
+func (f *Facts) servingDouble() string {
+	for _, d := range f.View.Doubles() {
+		if !d.Stopped {
+			return d.ID
+		}
+	}
+	return ""
+}
+
 // adviseOnDoubles returns a Todo for each node that runs twice.
-func (f *Facts) adviseOnDoubles(s *Status) (todo []Todo) {
+func (f *Facts) adviseOnDoubles() (todo []Todo) {
 	for _, d := range f.View.Doubles() {
 		trouble := fmt.Sprintf("%s runs twice, at %s and at %s", d.ID, printable(d.Addr), printable(d.Other))
 		if d.Stopped {
 			trouble += ", where it has stopped serving"
-		} else if s.State != Down {
-			s.State, s.MayFail = Short, 0
-			s.Summary = d.ID + " runs twice, so clients may get outdated values. No node may fail."
 		}
 		todo = append(todo, Todo{trouble, "stop the process at " + printable(d.Other) +
 			". To make its machine a new node, give it an empty -data and its own -id"})

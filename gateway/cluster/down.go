@@ -20,7 +20,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 	var todo []Todo
 	var gone []string // ids for kvnode remove
 	down := func(n placement.Node, trouble, do string) {
-		if r := f.Reports[n.ID]; r != nil && r.Failure != "" && f.Copies.Answered[n.ID] {
+		if r := f.Reports[n.ID]; r != nil && r.Failure != "" && (f.Copies.Answered[n.ID] || f.isEvicted(n.ID)) {
 			s.addFailure(n.ID, r.Failure)
 			return
 		}

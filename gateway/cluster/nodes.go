@@ -19,6 +19,8 @@ const (
 	stateRefused = "refused" // it runs, and can't join as it is
 )
 
+const reasonSilent = "doesn't answer this gateway"
+
 var impedimentNotes = map[wire.Impediment]string{
 	wire.DiskIsFull: "disk is full", wire.DiskIsSlow: "disk is slow", wire.ClockIsLate: "clock differs",
 }
@@ -41,14 +43,24 @@ func (f *Facts) addNodes(s *Status) {
 	}
 	for _, n := range f.View.Evicted() {
 		row := Node{ID: n.ID, State: stateDown, Zone: n.Zone, Weight: n.Weight, Evicted: true, Reason: "evicted"}
-		if f.Copies.Answered[n.ID] {
+		if r := f.Reports[n.ID]; r != nil && r.Failure != "" {
+			row.State, row.Report = stateFailed, r
+		} else if f.Copies.Answered[n.ID] {
 			row.State = stateUp
+		}
+		members := f.View.Members()
+		if i := slices.IndexFunc(members, func(m placement.Member) bool { return m.ID == n.ID }); i >= 0 {
+			row.Address = members[i].Addr
 		}
 		if !outside[n.ID] {
 			s.Nodes = append(s.Nodes, row)
 		}
 	}
 	slices.SortStableFunc(s.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+func (f *Facts) isEvicted(id string) bool {
+	return slices.ContainsFunc(f.View.Evicted(), func(n placement.Node) bool { return n.ID == id })
 }
 
 // stateOfPlaced returns the state of a node of the placement that answers, and the reason for it.
@@ -72,7 +84,7 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 func (f *Facts) outsider(m placement.Member) (row Node, listed bool) {
 	doc, identity := f.View.Document(), placement.Identity(m.ID, m.Disk)
 	row = Node{ID: m.ID, Address: m.Addr, Zone: m.Zone, Weight: m.Weight, Report: f.Reports[m.ID]}
-	evicted := slices.ContainsFunc(f.View.Evicted(), func(n placement.Node) bool { return n.ID == m.ID })
+	evicted := f.isEvicted(m.ID)
 	leftOut, _ := f.leftOut()
 	switch runs := !m.Failing || row.Report != nil; {
 	case runs && m.Replicas != 0 && m.Replicas != doc.Replicas:
@@ -88,7 +100,7 @@ func (f *Facts) outsider(m placement.Member) (row Node, listed bool) {
 	case doc.IsLost(identity):
 		row.State, row.Reason = stateRefused, "was removed by force"
 	case !m.Failing && m.Silent:
-		row.State, row.Reason = stateJoining, "doesn't answer this gateway"
+		row.State, row.Reason = stateJoining, reasonSilent
 	case m.Failing:
 		row.State, row.Reason = stateJoining, "fails a check"
 	case len(f.lackingToJoin(m)) > 0:

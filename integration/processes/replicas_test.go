@@ -38,6 +38,7 @@ func TestFromOneReplicaToThree(t *testing.T) {
 		}
 		return nil
 	})
+	c.awaitStatusText(t, "g1", "n2 is left out, as it was started with -replicas 3")
 
 	place := t.TempDir()
 	run("backup", place)

@@ -182,6 +182,9 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 		return errors.New("no log has that")
 	})
 	c.awaitState(t, cluster.Short, "n4 stays in the placement", "n1 lacks")
+	if lacking := metric(t, c, "ringkv_cluster_room_lacking_bytes"); lacking == 0 {
+		t.Error("the metrics have no room that is lacking")
+	}
 	c.put(t, "new", junkValue)
 	c.Start(t, "n4")
 	c.awaitState(t, cluster.Well, "One node may fail")
@@ -201,6 +204,9 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	fill(t, mounts["n2"])
 	fill(t, mounts["n3"])
 	c.awaitState(t, cluster.Down, "All keys can't be written", "n3 rejects writes", "which other files fill")
+	if r := c.client.Do(t.Context(), "GET", c.Address(t, "n2"), "/metrics", nil); !strings.Contains(r.Text, "\nringkv_store_disk_full 1\n") {
+		t.Error("the metrics of n2 have no full disk")
+	}
 	if r := c.client.Put(t.Context(), c.Address(t, "g1"), "kept/new", "v"); r.Status != 503 || r.Outcome != "none" {
 		t.Errorf("PUT with two full disks: %v", r)
 	}

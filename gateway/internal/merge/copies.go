@@ -151,13 +151,15 @@ func (t *tally) count(slot, writeQuorum int) {
 	set := t.View.ReplicaSet(slot)
 	replicas := len(set.Nodes)
 	// While a slot moves, the nodes that it leaves count as well: they keep it until the new ones have all of it.
-	whole, current, base := 0, 0, uint64(0)
+	// They get no new writes, so they don't stand in for a replica that is behind.
+	whole, current, behind, base := 0, 0, 0, uint64(0)
 	for _, a := range t.Parts {
 		if h, ok := a.hold(slot, set, false); ok && h.Whole {
 			whole, base = whole+1, max(base, h.Since)
 			if !a.Condition.IsBehind(slot) {
 				current++
 			} else if set.Has(a.Node) {
+				behind++
 				t.out.Behind[placement.NodeID(a.Node)]++
 			}
 		}
@@ -187,7 +189,7 @@ func (t *tally) count(slot, writeQuorum int) {
 	}
 	// An acknowledged write is on a quorum, even if no replica can vouch for having all of them.
 	atLeast := min(whole, replicas) - (replicas - majority(replicas))
-	t.out.Slots[slot] = max(min(current, filled), atLeast, 0)
+	t.out.Slots[slot] = max(min(current, filled, replicas-behind), atLeast, 0)
 
 	need := max(t.quorum(replicas), writeQuorum)
 	if readable < need {

@@ -144,6 +144,7 @@ func TestCopies(t *testing.T) {
 		name, history string
 		said          says
 		lost, full    []string
+		behind        string
 		writeQuorum   int
 		want          counts
 	}{
@@ -156,6 +157,8 @@ func TestCopies(t *testing.T) {
 			want: counts{copies: 3, readOnly: 1}},
 		{name: "a handoff is under way", history: "abc def",
 			said: says{"a": fencedOff, "b": fencedOff, "d": copying, "e": copying}, want: counts{copies: 2}},
+		{name: "a node that has handed off stands in for no replica that is behind", history: "abc abd",
+			said: says{"a": asPlaced, "b": asPlaced, "c": fencedOff, "d": asPlaced}, behind: "b", want: counts{copies: 2}},
 		{name: "it lacks a majority", history: "abc def", said: oneOld,
 			want: counts{copies: 1, silent: 1, awaited: "bc"}},
 		{name: "those were given up", history: "abc def", said: oneOld, lost: []string{"b", "c"},
@@ -166,6 +169,9 @@ func TestCopies(t *testing.T) {
 		s := roundOf(viewOf(t, tt.history, tt.lost...), tt.said)
 		for _, id := range tt.full {
 			s.Parts[id].DiskFull = true
+		}
+		if tt.behind != "" {
+			s.Parts[tt.behind].Condition = &wire.Condition{Behind: []int{testSlot}}
 		}
 		c := s.Copies(Writer{Quorum: tt.writeQuorum})
 		got := counts{c.Slots[testSlot], c.Silent, c.ReadOnly, c.Spare, strings.Join(c.Awaited, "")}
