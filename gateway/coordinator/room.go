@@ -58,10 +58,18 @@ func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 // FullDisks returns how many nodes have last told this coordinator that their disk is full.
 func (c *Coordinator) FullDisks() int { return int(c.full.count.Load()) }
 
-// addsValue reports whether next needs room for good if it replaces held. A change of the lock alone doesn't.
+// maxShrunkValue bounds a value that may replace a longer one on full disks. The reserve pays for it until compaction.
+const maxShrunkValue = 16 << 10
+
+// addsValue reports whether next needs room for good if it replaces held. A change of the lock alone doesn't, and
+// neither does a small value that shrinks, as when a holder leaves a semaphore.
 func addsValue(held record.Record, next *record.Record) bool {
-	return next != nil && !next.Deleted &&
-		(!held.Exists() || len(next.Value) > 0 && !bytes.Equal(next.Value, held.Value))
+	if next == nil || next.Deleted {
+		return false
+	}
+	size := len(next.Value)
+	shrinks := size < len(held.Value) && size <= maxShrunkValue
+	return !held.Exists() || size > 0 && !shrinks && !bytes.Equal(next.Value, held.Value)
 }
 
 // lacksRoom reports whether full disks leave too few replicas for a write, as far as is known.

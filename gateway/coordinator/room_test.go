@@ -94,6 +94,9 @@ func TestFullDisksRefuseOnlyNewValues(t *testing.T) {
 		if err := writes["lock"](record.Record{Key: "lock", Value: []byte("old")}); err != nil {
 			t.Errorf("a lock that keeps the value: %v", err)
 		}
+		if err := writes["PutIf"](record.Record{Key: "PutIf", Value: []byte("o")}); err != nil {
+			t.Errorf("a value that shrinks, as when a holder leaves a semaphore: %v", err)
+		}
 		for key, name := range map[string]string{record.BackupKey: "Put", record.FoldersKey: "PutIf"} {
 			if err := writes[name](record.Record{Key: key, Value: []byte("{}")}); err != nil {
 				t.Errorf("%s of %s: %v", name, key, err)
@@ -139,6 +142,9 @@ func TestHalfDoneWritesEndNoReads(t *testing.T) {
 			})
 		}
 		clients.Wait()
+		if _, err := co.List(ctx, "", "", 2*keys, coordinator.ReadOptions{}); err != nil {
+			t.Errorf("List: %v", err)
+		}
 		unrepaired := 0
 		for i := range keys {
 			rec, err := co.Get(ctx, fmt.Sprint(i), coordinator.ReadOptions{})

@@ -108,7 +108,7 @@ func (d *Dir) Disk() disk.Disk { return d.disk }
 // Close releases the lock. First close the engine that keeps files in the directory.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// SetAside makes the directory that of a new node. It deletes nothing: it puts the prefix that it
+// SetAside makes the directory that of a new node. It deletes no data: it puts the prefix that it
 // returns before the name of every file, but for old values. The node keeps its id and gets a new
 // disk id. Nobody else may have a file of the directory open.
 //
@@ -116,6 +116,10 @@ func (d *Dir) Close() error { return d.lock.Close() }
 // it does, Open goes on with the renaming.
 func (d *Dir) SetAside() (prefix string, err error) {
 	prefix = aside + time.Now().UTC().Format("20060102T150405.000") + "-"
+	// The reserve holds no data. On a full disk, its room pays for the files that follow.
+	if err := d.disk.Remove(reserve.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
 	old, err := disk.ReadFile(d.disk, identityFile, identityLimit)
 	if err != nil {
 		return "", err
@@ -142,7 +146,7 @@ func (d *Dir) finishSetAside() error {
 		return err
 	}
 	for _, name := range names {
-		if name == lockFile || name == identityFile || name == reserve.Name || strings.HasPrefix(name, aside) ||
+		if name == lockFile || name == identityFile || strings.HasPrefix(name, aside) ||
 			strings.HasPrefix(name, oldValues) { // retention still deletes these when they expire
 			continue
 		}

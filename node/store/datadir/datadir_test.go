@@ -3,6 +3,7 @@ package datadir
 import (
 	"encoding/json"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/internal/reserve"
 )
 
 // openOn is Open on a disk that nobody else has.
@@ -233,6 +235,17 @@ func TestSetsDataAside(t *testing.T) {
 	}
 	if states[true] < 10 || states[false] < 10 {
 		t.Errorf("%v states, want some of both", states)
+	}
+}
+
+func TestSetsDataAsideOnAFullDisk(t *testing.T) {
+	d := faulty.New()
+	d.Resize(1 << 20)
+	dir := mustOpen(t, d, "n1")
+	d.Put(reserve.Name, make([]byte, 64<<10))
+	d.Occupy(math.MaxInt64)
+	if _, err := dir.SetAside(); err != nil {
+		t.Error(err)
 	}
 }
 
