@@ -157,6 +157,8 @@ func (s *state) leave(id, disk string) (*placement.Document, error) {
 	case s.busy():
 		return nil, later("these nodes have to catch up with generation %d first: %s",
 			s.stored.Generation, names(s.catchingUp()))
+	case len(s.roomUnknown) > 0:
+		return nil, later("%s", s.silentOnRoom())
 	}
 	if err := s.checkRoomToLeave(id); err != nil {
 		return nil, err

@@ -90,8 +90,12 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	s.separate()
 	if s.stored != nil && c.o.Load != nil {
 		s.loads = nodeclient.AskAll(ctx, nodes, c.o.Load)
-		s.rooms, s.roomUnknown = roomsOf(s.loads), len(s.loads) < len(nodes)
-		for _, m := range nodes { // a node of release 0.4 follows any placement, whatever it stores
+		s.rooms = roomsOf(s.loads)
+		for _, m := range nodes {
+			if _, answered := s.loads[m.ID]; !answered {
+				s.roomUnknown = append(s.roomUnknown, m.ID)
+			}
+			// A node of release 0.4 follows any placement, whatever it stores.
 			if m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk)) {
 				delete(s.loads, m.ID)
 			}

@@ -60,8 +60,8 @@ type state struct {
 	self    string                       // identity of this node
 	rosters map[string]membership.Roster // whom each node reaches, by id; nil unless a node wants to join
 
-	roomUnknown bool // some present node was asked for its room, and hasn't answered
-	stalled     bool // nodes make no progress with what is stored
+	roomUnknown []string // ids of the present nodes that were asked for their room, and haven't answered
+	stalled     bool     // nodes make no progress with what is stored
 }
 
 // propose returns the placement to write in place of the stored one. It returns nil if there is
@@ -121,6 +121,9 @@ func (s *state) begin() (*placement.Document, string, error) {
 // change proposes the placement with the nodes that it should list now.
 func (s *state) change() (*placement.Document, string, error) {
 	t := s.target()
+	if t.why == "" && len(s.down) > 0 && len(s.roomUnknown) > 0 {
+		return nil, cmp.Or(s.leftOut(), "no node is evicted while "+s.silentOnRoom()), nil
+	}
 	if t.why == "" {
 		return nil, s.leftOut(), nil
 	}
@@ -218,7 +221,7 @@ func (s *state) gone(nodes map[string]placement.Node) (ids []string) {
 			left++
 		}
 	}
-	if s.rebalanceAfter == 0 || left < s.replicas || s.roomUnknown {
+	if s.rebalanceAfter == 0 || left < s.replicas || len(s.roomUnknown) > 0 {
 		return nil
 	}
 	for _, n := range s.stored.Nodes {

@@ -19,6 +19,8 @@ type Loss struct {
 	Slots      placement.Losses `json:"slots"`
 	Detail     string           `json:"detail"` // the result as a sentence
 	Written    bool             `json:"written"`
+	// NoRoom says which nodes lack how much room for the copies; empty if they fit.
+	NoRoom string `json:"no_room,omitempty"`
 }
 
 // Remove takes nodes out of the placement whose data is gone for good. They are named by id or
@@ -93,12 +95,13 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 	}
 	slots := base.Losses(lost, settled)
 	detail := cost(slots, settled)
-	if lacking := s.noRoom(next.Nodes); lacking != "" { // no refusal: this may be the only way to a quorum
+	lacking := s.noRoom(next.Nodes)
+	if lacking != "" { // no refusal: this may be the only way to a quorum
 		detail += ". The other nodes have no room for the copies (" + lacking + "): add a node first"
 	}
 	return &Loss{
 		Lost: lost, Generation: next.Generation, Nodes: len(next.Nodes),
-		Settled: settled, Slots: slots, Detail: detail,
+		Settled: settled, Slots: slots, Detail: detail, NoRoom: lacking,
 	}, next, nil
 }
 

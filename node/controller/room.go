@@ -36,6 +36,11 @@ func (s *state) noRoom(nodes []placement.Node) string {
 	return names(lacking)
 }
 
+// silentOnRoom names the nodes whose room is unknown.
+func (s *state) silentOnRoom() string {
+	return "these nodes don't say how much room they have: " + names(s.roomUnknown)
+}
+
 // fittingTarget returns a part of the target for which there is room, or none. So a node that is down, or whose
 // disk is too small, keeps no other one from bringing the room that is lacking.
 func (s *state) fittingTarget() target {

@@ -23,21 +23,21 @@ func TestMovesNeedRoom(t *testing.T) {
 		stored    *placement.Document
 		passing   string // d is down for too long unless it passes
 		rooms     rooms
-		unknown   bool
+		unknown   []string
 		want, why string
 	}{
-		{"the copies fit", abcd, "a b c", at(60, "a b c", rooms{}), false, "1: a b c", "d down"},
-		{"they don't", abcd, "a b c", at(80, "a b c", rooms{}), false, "nothing", "no room for that move: a lacks"},
-		{"they would leave no headroom", abcd, "a b c", at(73, "a b c", rooms{}), false, "nothing", "no room"},
-		{"a node hasn't said", abcd, "a b c", at(60, "a b", rooms{}), true, "nothing", ""},
-		{"other files fill a disk", abcd, "a b c", at(0, "a b", rooms{"c": {}}), false, "nothing", "c lacks"},
-		{"a new node comes in without the eviction", abcd, "a b c e", at(95, "a b c", rooms{"e": large}), false,
+		{"the copies fit", abcd, "a b c", at(60, "a b c", rooms{}), nil, "1: a b c", "d down"},
+		{"they don't", abcd, "a b c", at(80, "a b c", rooms{}), nil, "nothing", "no room for that move: a lacks"},
+		{"they would leave no headroom", abcd, "a b c", at(73, "a b c", rooms{}), nil, "nothing", "no room"},
+		{"a node hasn't said", abcd, "a b c", at(60, "a b", rooms{}), []string{"c"}, "nothing", "don't say how much room they have: c"},
+		{"other files fill a disk", abcd, "a b c", at(0, "a b", rooms{"c": {}}), nil, "nothing", "c lacks"},
+		{"a new node comes in without the eviction", abcd, "a b c e", at(95, "a b c", rooms{"e": large}), nil,
 			"1: a b c d e", "e joined"},
-		{"full disks give data away", abc, "a b c e", at(100, "a b c", rooms{"e": large}), false, "1: a b c e", "e joined"},
-		{"a small disk stays out", abc, "a b c e", at(50, "a b c", rooms{"e": small}), false, "nothing", "e lacks"},
-		{"and keeps no other out", abc, "a b c e+20 f+15", at(50, "a b c", rooms{"e": small, "f": large}), false,
+		{"full disks give data away", abc, "a b c e", at(100, "a b c", rooms{"e": large}), nil, "1: a b c e", "e joined"},
+		{"a small disk stays out", abc, "a b c e", at(50, "a b c", rooms{"e": small}), nil, "nothing", "e lacks"},
+		{"and keeps no other out", abc, "a b c e+20 f+15", at(50, "a b c", rooms{"e": small, "f": large}), nil,
 			"1: a b c f", "f joined"},
-		{"or in", abcd, "a b c e", at(50, "a b c", rooms{"e": small}), false, "1: a b c", "d down"},
+		{"or in", abcd, "a b c e", at(50, "a b c", rooms{"e": small}), nil, "1: a b c", "d down"},
 	} {
 		s := &state{now: noon, replicas: 3, stored: tt.stored, present: candidates(t, tt.passing), changed: before(60),
 			remembered:     answers("a b c", tt.stored, "e f", nil),
@@ -59,8 +59,14 @@ func TestMovesNeedRoom(t *testing.T) {
 	if _, err := s.leave("d", "1"); !refuses(err, "no room for this node's data") {
 		t.Errorf("a node leaves disks at 80 %%: %v", err)
 	}
+	unsure := *s
+	unsure.rooms, unsure.roomUnknown = at(10, "a b d", rooms{}), []string{"c"}
+	if d, err := unsure.leave("d", "1"); d != nil || err == nil || !strings.Contains(err.Error(), "how much room") {
+		t.Errorf("a node leaves although c's room is unknown: %s, %v", line(d), err)
+	}
 	s.present = candidates(t, "a b c")
-	if loss, _, err := s.remove([]string{"d"}); err != nil || !strings.Contains(loss.Detail, "no room for the copies") {
+	if loss, _, err := s.remove([]string{"d"}); err != nil || loss.NoRoom == "" ||
+		!strings.Contains(loss.Detail, "no room for the copies") {
 		t.Errorf("a node is removed from disks at 80 %%: %+v, %v", loss, err)
 	}
 }
