@@ -107,7 +107,9 @@ func (s *server) lookUpUnderIntent(ctx context.Context, t *transaction) error {
 func (s *server) lookUpSessions(ctx context.Context, t *transaction) error {
 	for id := range t.sessions {
 		lock, alive, err := s.Sessions.Look(ctx, id)
-		s.lookupFailed.Store(err != nil)
+		if !errors.Is(context.Cause(ctx), context.Canceled) { // a client that hangs up says nothing about Consul
+			s.lookupFailed.Store(err != nil)
+		}
 		switch {
 		case err != nil:
 			return sessionError(err)
