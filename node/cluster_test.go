@@ -46,12 +46,9 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 				}
 				return nil
 			}
-			err := refuseDouble(t.Context(), "n1", "a:1", "own", ask, probe, slog.New(slog.DiscardHandler))
-			if refused := err != nil; refused != tt.refused {
-				t.Errorf("refuseDouble = %v, want an error: %v", err, tt.refused)
-			}
-			if err != nil && !says(err, "n1", tt.answers) {
-				t.Errorf("%q names neither id nor address", err)
+			other := findDouble(t.Context(), "n1", "a:1", "own", ask, probe, slog.New(slog.DiscardHandler))
+			if found := other != nil; found != tt.refused || found && other.Addr != tt.answers {
+				t.Errorf("findDouble = %+v, want the one at %s: %v", other, tt.answers, tt.refused)
 			}
 		})
 	}

@@ -55,6 +55,9 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	if err := s.mayStart(cfg.data); err != nil {
 		return err
 	}
+	if err := refuseCopy(s.disk, cfg.data); err != nil {
+		return err
+	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
 		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt,
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,

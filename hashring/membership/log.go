@@ -10,7 +10,7 @@ import (
 
 // availability is what the log has last said of nodes and quorums. Only Source.follow uses it.
 type availability struct {
-	down       map[string]bool // by ID
+	down       map[string]bool // the IDs of the nodes that were last logged as down
 	quorumLost bool
 }
 

@@ -98,6 +98,12 @@ func TestANodeThatRunsTwiceServesOnce(t *testing.T) {
 	if status := awaitExit(t, clone); status != 1 || !strings.Contains(clone.Tail(1<<10), "serves as node n1 at "+original) {
 		t.Errorf("the copy ends with status %d, want 1 and the original's address", status)
 	}
+
+	c.Stop(t, "n1") // as if both machines rebooted, and the copy were faster
+	clone = c.startApart(t, group, "-addr", addr, "-data", copied)
+	if status := awaitExit(t, clone); status != 2 || !strings.Contains(clone.Tail(1<<10), "is a copy") {
+		t.Errorf("while the original is down, the copy ends with status %d, want a refusal with 2", status)
+	}
 }
 
 // The agent of n1 hangs, and the new node's firewall admits only Consul's check at first.
@@ -142,6 +148,7 @@ func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
 			return err
 		})
 	}
+	c.awaitStatusText(t, "g1", "n4 is left out: ")
 	firewall.heal(t)
 	for _, id := range c.Nodes() { // a turn of n1 as controller passes unused
 		load.Eventually(t, patience+time.Minute, id+" has caught up", func() error {
