@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/url"
 
@@ -13,6 +14,7 @@ import (
 var duCommand = command{
 	name: "du", args: "[PREFIX]", run: du,
 	about: "shows the number of keys and bytes in each folder below PREFIX",
+	json:  "print each folder as a JSON object on one line",
 	more: `
   ringkv du
   ringkv du app/
@@ -30,7 +32,9 @@ func du(ctx context.Context, c call) error {
 		if err := client.Decode(line, &f); err != nil {
 			return err
 		}
-		folders++
+		if folders++; c.json {
+			return c.printJSON(json.RawMessage(line))
+		}
 		_, err := fmt.Fprintf(c.out, "%9d %14d  %s\n", f.Keys, f.Bytes, printable(f.Name))
 		return err
 	})

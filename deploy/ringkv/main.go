@@ -9,8 +9,10 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -34,6 +36,9 @@ type command struct {
 	about string // a one-line summary that continues the name
 	more  string // the rest of the command's own help text
 
+	// json is the help text of the command's -json flag, which sets call.json. Without it, there is no such flag.
+	json string
+
 	offline     bool   // the command never uses a gateway
 	offlineWith string // a boolean flag with which it uses none
 
@@ -47,6 +52,19 @@ type call struct {
 	gateway *client.Client
 	args    []string
 	out     io.Writer
+	json    bool // print results with printJSON
+}
+
+// printJSON prints a result as one line.
+func (c call) printJSON(result any) error {
+	var line bytes.Buffer
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(result); err != nil {
+		return err
+	}
+	_, err := c.out.Write(output.EscapeJSON(line.Bytes(), c.out))
+	return err
 }
 
 // arg returns the first positional argument, or "" if there is none.
@@ -120,6 +138,9 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 				"CONSUL_HTTP_ADDR unless that names a Consul agent, then to "+client.DefaultGateway+
 				". Consul's environment variables for ACL tokens and TLS apply")
 	}
+	if c.json != "" {
+		flags.Bool("json", false, c.json)
+	}
 	if c.prepare != nil {
 		return flags, address, c.prepare(flags)
 	}
@@ -161,7 +182,8 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		gateway, err = client.Connect(*address)
 	}
 	return func(ctx context.Context) error {
-		err := run(ctx, call{gateway, named, out})
+		asJSON := c.json != "" && flags.Lookup("json").Value.String() == "true"
+		err := run(ctx, call{gateway: gateway, args: named, out: out, json: asJSON})
 		if gateway != nil && gateway.LeftOut() != "" && !errors.Is(err, errAllInConsul) {
 			hintLeftOut(gateway.LeftOut())
 		}

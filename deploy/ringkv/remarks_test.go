@@ -81,7 +81,7 @@ func TestExportWarnsOfShadowedKeysWithATokenForOneFolder(t *testing.T) {
 		}))
 		through, err := client.New(gateway.URL, "")
 		if err == nil {
-			err = export(t.Context(), call{through, []string{"app/"}, io.Discard})
+			err = export(t.Context(), call{gateway: through, args: []string{"app/"}, out: io.Discard})
 		}
 		gateway.Close()
 		if text := said(); err != nil || strings.Contains(text, "may be old") != warns {

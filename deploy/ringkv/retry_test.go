@@ -73,7 +73,7 @@ func playOver(t *testing.T, gw http.RoundTripper, c command, args ...string) (
 			run = c.prepare(flags)
 		}
 		if err = flags.Parse(args); err == nil {
-			err = run(t.Context(), call{gateway, flags.Args(), &text})
+			err = run(t.Context(), call{gateway: gateway, args: flags.Args(), out: &text})
 		}
 		out, took = text.String(), time.Since(began)
 	})
@@ -290,7 +290,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = runImport(ctx, call{gateway, []string{file}, io.Discard}, replaceMode{}, false)
+	err = runImport(ctx, call{gateway: gateway, args: []string{file}, out: io.Discard}, replaceMode{}, false)
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
 	}
