@@ -34,10 +34,16 @@ DATED = $(NUMBER)+$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%
 DEBIAN = $(shell echo '$(or $(TAGGED),$(DATED))' | sed -E 's/-dev/~~dev/; s/-(alpha|beta|rc)/~\1/; s/-/+/g')
 ARCH ?= $(shell go env GOARCH)
 FOR = VERSION=$(VERSION) GOOS=$(1) GOARCH=$(2) INTO=bin/$(1)-$(2) DESTDIR=bin/tree PREFIX=
+# The man pages come from the -h of programs that run on this machine, whatever the package is for.
+HOST = $(shell go env GOHOSTOS GOHOSTARCH)
+ON_HOST = GOOS=$(firstword $(HOST)) GOARCH=$(lastword $(HOST))
+HOST_BIN = bin/$(firstword $(HOST))-$(lastword $(HOST))
 
 deb: ## build a Debian package in bin/release/, for this machine or ARCH=arm64
 	@rm -rf bin/tree && mkdir -p bin/release
 	$(MAKE) install $(call FOR,linux,$(ARCH)) ZSH_COMPLETIONS=share/zsh/vendor-completions
+	$(MAKE) programs VERSION=$(VERSION) $(ON_HOST) INTO=$(HOST_BIN)
+	$(ON_HOST) go run ./deploy/internal/manpages $(HOST_BIN) bin/tree/share/man/man1
 	cd deploy/package && CGO_ENABLED=0 go build -trimpath -o ../../bin/nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm
 	ARCH=$(ARCH) VERSION=$(DEBIAN) bin/nfpm package -f deploy/package/nfpm.yaml -p deb -t bin/release/
 

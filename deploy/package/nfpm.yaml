@@ -17,6 +17,7 @@ suggests: [consul, bash-completion]
 
 contents:
   # What `make install` installs: the programs, the manual, the ACL policies and the completion scripts.
+  # `make deb` adds the man pages.
   - {src: bin/tree/, dst: /usr/, type: tree}
   - {src: deploy/package/ringkv-node.service, dst: /usr/lib/systemd/system/}
   - {src: deploy/package/ringkv-gateway.service, dst: /usr/lib/systemd/system/}

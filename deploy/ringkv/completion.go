@@ -77,7 +77,9 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		for _, c := range commands {
 			found = append(found, c.name)
 		}
-		return append(found, "-h", "-version"), nil
+		return append(found, "help", "-h", "-version"), nil
+	} else if len(words) == 2 && words[1] == "help" {
+		return candidates(ctx, words[:1], current)
 	}
 	i := slices.IndexFunc(commands, func(c command) bool { return c.name == words[1] })
 	if i < 0 {

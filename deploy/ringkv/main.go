@@ -4,7 +4,7 @@
 // Results go to standard output, for scripts, and remarks to standard error. Exit status 0 means
 // that the job is done, on the cluster and the keys that the user meant.
 //
-// Start reading at the table commands. Each command has a file of its own, and package client has the
+// Start reading at the table groups. Each command has a file of its own, and package client has the
 // HTTP client that they share.
 package main
 
@@ -75,10 +75,37 @@ func (c call) arg() string {
 	return c.args[0]
 }
 
-var commands = []command{getCommand, putCommand, lsCommand, rmCommand, watchCommand, statusCommand,
-	whereCommand, readersCommand, duCommand, exportCommand, importCommand, logCommand, diffCommand, undoCommand,
-	applyCommand, backupCommand, restoreCommand, adoptCommand, releaseCommand, foldersCommand,
-	completionCommand}
+// groups has all commands, in the order of the help text.
+var groups = []group{
+	{"Read keys", []command{
+		getCommand,
+		lsCommand,
+		watchCommand,
+		duCommand,
+	}},
+	{"Change keys", []command{
+		putCommand,
+		rmCommand,
+		applyCommand,
+	}},
+	{"History", []command{logCommand, diffCommand, undoCommand}},
+	{"Cluster and clients", []command{
+		statusCommand,
+		whereCommand,
+		readersCommand,
+	}},
+	{"Backup and restore", []command{backupCommand, restoreCommand, exportCommand, importCommand}},
+	{"Migration from Consul's KV", []command{adoptCommand, releaseCommand, foldersCommand}},
+	{"This program", []command{completionCommand, versionCommand}},
+}
+
+// commands has the commands of all groups.
+var commands = func() (all []command) {
+	for _, g := range groups {
+		all = append(all, g.commands...)
+	}
+	return all
+}()
 
 // otherCommands has what the users of other stores try, with the command for that purpose.
 var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
@@ -96,7 +123,9 @@ func main() {
 
 func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	if len(args) == 0 {
-		return nil, errors.New("name a command: ringkv -h lists them")
+		return func(context.Context) error {
+			return &settings.Exit{Status: 2, Err: printOverview(os.Stderr)} // a script must not pass without a command
+		}, nil
 	}
 	for _, c := range commands {
 		if c.name == args[0] {
@@ -109,13 +138,10 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 			return func(ctx context.Context) error { return complete(ctx, args[1], args[2], out) }, nil
 		}
 	case "-h", "-help", "--help", "help":
-		text := "ringkv is the command-line client of a ringkv cluster.\n\n"
-		for _, c := range commands {
-			text += fmt.Sprintf("  ringkv %-18s%s\n", c.name+" "+c.args, c.about)
+		if len(args) > 1 && args[1] != "help" && !strings.HasPrefix(args[1], "-") {
+			return start([]string{args[1], "-h"}, out)
 		}
-		_, err := fmt.Fprint(out, text+
-			"\nringkv COMMAND -h describes a command. ringkv -version prints the version.\n")
-		return nil, cmp.Or(err, flag.ErrHelp)
+		return nil, cmp.Or(printOverview(out), flag.ErrHelp)
 	}
 	if right := otherCommands[args[0]]; right != "" {
 		return nil, fmt.Errorf("there is no command %q: use ringkv %s", args[0], right)
@@ -158,19 +184,12 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	most := len(strings.Fields(c.args))
 	named, err := c.parse(flags, args)
 	switch {
-	case errors.Is(err, flag.ErrHelp) && c.offline: // it has no flags
-		_, werr := fmt.Fprintf(out, "ringkv %s %s\n\n%s %s.\n%s\n", c.name, c.args, c.name, c.about, c.more)
-		return nil, cmp.Or(werr, err)
 	case errors.Is(err, flag.ErrHelp):
-		_, werr := fmt.Fprintf(out, "ringkv %s [flags] %s\n\n%s %s.\n%s\n\nFlags:\n",
-			c.name, c.args, c.name, c.about, c.more)
-		flags.SetOutput(out)
-		flags.PrintDefaults()
-		return nil, cmp.Or(werr, err)
+		return nil, cmp.Or(c.printHelp(flags, out), err)
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", c.name, err)
-	case len(named) == 0 && most > 0 && c.args[0] != '[':
-		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.argName(0), c.name)
+	case len(named) < most-strings.Count(c.args, "["):
+		return nil, fmt.Errorf("name a %s: see ringkv %s -h", c.argName(len(named)), c.name)
 	case len(named) > most && c.name == "put": // the rest of a value may be a secret
 		return nil, errors.New("unexpected argument after VALUE: put a value with spaces in quotes")
 	case len(named) > most:

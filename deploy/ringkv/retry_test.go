@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,6 +18,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/settings"
 )
 
 // lost is the status with which a script drops the connection, and 0 that with which it refuses one.
@@ -68,12 +68,9 @@ func playOver(t *testing.T, gw http.RoundTripper, c command, args ...string) (
 		time.Sleep(12 * time.Hour) // from midnight to noon
 		var text strings.Builder
 		began := time.Now()
-		run, flags := c.run, flag.NewFlagSet("", flag.ContinueOnError)
-		if c.prepare != nil {
-			run = c.prepare(flags)
-		}
+		flags, _, run := c.newFlags()
 		if err = flags.Parse(args); err == nil {
-			err = run(t.Context(), call{gateway: gateway, args: flags.Args(), out: &text})
+			err = run(t.Context(), call{gateway: gateway, args: flags.Args(), out: &text, json: settings.Given(flags)["json"]})
 		}
 		out, took = text.String(), time.Since(began)
 	})

@@ -5,6 +5,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -76,10 +77,7 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 		if _, err := fmt.Fprintf(out, "%s\n\n%s\n\nFlags:\n", about, aboutFlags); err != nil {
 			return err
 		}
-		fs.VisitAll(func(f *flag.Flag) { f.Usage = wrap(f.Usage) })
-		fs.SetOutput(out)
-		fs.PrintDefaults()
-		return flag.ErrHelp
+		return cmp.Or(PrintFlags(fs, out), flag.ErrHelp)
 	case err != nil:
 		// ff wraps the error with the parsing stage that failed, which is of no use to the user.
 		return errors.New(explain(fs, errors.Unwrap(err).Error()))
@@ -89,7 +87,23 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	return nil
 }
 
-// wrap breaks a flag's help into lines that fit 80 columns once package flag has indented them.
+// PrintFlags is fs.PrintDefaults with lines that fit 80 columns.
+func PrintFlags(fs *flag.FlagSet, out io.Writer) error {
+	var plain, wrapped strings.Builder
+	defer fs.SetOutput(fs.Output())
+	fs.SetOutput(&plain)
+	fs.PrintDefaults()
+	for line := range strings.Lines(plain.String()) {
+		if start, help, found := strings.Cut(line, "\t"); found {
+			line = start + "\t" + wrap(help) + "\n"
+		}
+		wrapped.WriteString(line)
+	}
+	_, err := io.WriteString(out, wrapped.String())
+	return err
+}
+
+// wrap breaks a flag's help into lines, and indents the further ones as package flag does the first.
 func wrap(help string) string {
 	const width = 72
 	var lines []string
@@ -100,7 +114,7 @@ func wrap(help string) string {
 			lines = append(lines, word)
 		}
 	}
-	return strings.Join(lines, "\n")
+	return strings.Join(lines, "\n    \t")
 }
 
 // explain rewrites an error message of package flag, so that it says which values the flag accepts
