@@ -3,7 +3,9 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +52,8 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 	switch {
 	case err != nil:
 		return err
+	case !rec.Exists() && strings.HasSuffix(key, "/"):
+		return NotFound.WithDetail("no value is stored under this key. To list the folder, use " + listPath(key))
 	case !rec.Exists():
 		return NotFound.WithDetail("no value is stored under this key")
 	}
@@ -61,6 +65,14 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 		}
 	}
 	return g.respond(w, r, key, &rec)
+}
+
+// listPath returns the path and query that list a folder.
+func listPath(folder string) string {
+	if CheckKey(folder) != nil {
+		return "/list/?key=" + url.QueryEscape(folder)
+	}
+	return (&url.URL{Path: "/list/" + folder}).EscapedPath()
 }
 
 // observeSize updates the moving average of value sizes. Concurrent updates may be lost, which does
