@@ -13,7 +13,7 @@ import (
 func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher, agent *consulproxy.Proxy) {
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
-		Datacenters: g.cfg.datacenters, Readers: &g.watchers, Outdated: g.Outdated()}
+		Datacenters: g.cfg.datacenters, Readers: &g.watchers, Outdated: g.Outdated(), ObserveTxn: g.load.CountOperations}
 	if agent != nil {
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
 		keys.Sessions = g.Sessions

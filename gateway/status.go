@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/top"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/program"
 	"ringkv/gateway/readers"
@@ -23,6 +24,7 @@ type gateway struct {
 	moves *moves
 
 	watchers  readers.Readers
+	load      *top.Sketch
 	migration *migration.Migration // nil without Consul
 }
 

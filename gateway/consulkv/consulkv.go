@@ -81,6 +81,8 @@ type Options struct {
 	Consul   http.Handler
 	InConsul func(key string) bool
 	Readers  *readers.Readers // records the clients of blocking queries; may be nil
+	// ObserveTxn is called with the operations of each transaction, before they are authorized. It may be nil.
+	ObserveTxn func(*http.Request, consul.TxnOps)
 	// Migration may be nil: then all other keys are ringkv's.
 	Migration Migration
 	// Sessions knows Consul's sessions. Without it, requests for locks are answered 501.

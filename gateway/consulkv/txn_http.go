@@ -38,6 +38,9 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if s.ObserveTxn != nil {
+		s.ObserveTxn(r, ops)
+	}
 	if here, mixed := s.isHere(ops); here || mixed != nil { // Consul forwards what is all its own
 		if err := s.redirectToDatacenter(w, r, q); err != nil {
 			return err

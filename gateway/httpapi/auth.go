@@ -37,22 +37,22 @@ func (r *Router) Keys(prefix string) Routes {
 
 // Operators returns routes for commands that change the cluster itself. They need key:write on the
 // key of the placement.
-func (r *Router) Operators() Routes {
-	return r.With(func(_ http.ResponseWriter, req *http.Request) error {
-		client, err := r.authenticate(req)
-		if err == nil {
-			err = client.Valid(req.Context())
-		}
-		if err != nil || client.Free() {
-			return err
-		}
-		key := r.Access.Placement
-		if err = client.May(req.Context(), access.Write, key); errors.Is(err, access.ErrDenied) {
-			return Forbidden.WithDetail("this is for operators: it needs a Consul token with key:write " +
-				"on " + key + ". ringkv and kvnode send the one in CONSUL_HTTP_TOKEN")
-		}
+func (r *Router) Operators() Routes { return r.With(r.requireOperator) }
+
+func (r *Router) requireOperator(_ http.ResponseWriter, req *http.Request) error {
+	client, err := r.authenticate(req)
+	if err == nil {
+		err = client.Valid(req.Context())
+	}
+	if err != nil || client.Free() {
 		return err
-	})
+	}
+	key := r.Access.Placement
+	if err = client.May(req.Context(), access.Write, key); errors.Is(err, access.ErrDenied) {
+		return Forbidden.WithDetail("this is for operators: it needs a Consul token with key:write " +
+			"on " + key + ". ringkv and kvnode send the one in CONSUL_HTTP_TOKEN")
+	}
+	return err
 }
 
 // withKey adds the key to the problem that err becomes. It returns nil for nil.

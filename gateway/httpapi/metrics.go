@@ -24,6 +24,7 @@ type metrics struct {
 // A series holds the metrics of one route and method, resolved in advance: a lookup by labels would
 // cost more than the rest of the counting.
 type series struct {
+	route   string             // the label
 	ok      prometheus.Counter // the common outcome, which needs no lookup
 	others  *prometheus.CounterVec
 	seconds prometheus.Observer
@@ -57,7 +58,7 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 func (m *metrics) initRoute(route, method string) {
 	of := prometheus.Labels{"route": m.routePrefix + route, "method": method}
 	requests := m.requests.MustCurryWith(of)
-	m.of[[2]string{route, method}] = &series{ok: requests.WithLabelValues(OK.Error()),
+	m.of[[2]string{route, method}] = &series{route: of["route"], ok: requests.WithLabelValues(OK.Error()),
 		others: requests, seconds: m.seconds.With(of)}
 }
 
@@ -71,8 +72,8 @@ func (m *metrics) below(path string) *metrics {
 // routeLabel is the gin.Context key for the label of a request that a fallback serves.
 const routeLabel = "route"
 
-// count counts a request that has ended.
-func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) {
+// count counts a request that has ended, and returns its route label.
+func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) string {
 	route, method := strings.TrimSuffix(c.FullPath(), wildcard), c.Request.Method
 	if route == "" {
 		route, method = cmp.Or(c.GetString(routeLabel), "none"), "any"
@@ -84,6 +85,7 @@ func (m *metrics) count(c *gin.Context, o *Outcome, took time.Duration) {
 		s.others.WithLabelValues(o.Error()).Inc()
 	}
 	s.seconds.Observe(took.Seconds())
+	return s.route
 }
 
 // watchInflight exports the usage and the limit of the in-flight memory budget.

@@ -9,6 +9,7 @@
 //	GET  /past/                              history queries of gateways and nodes: see package past
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
+//	GET  /debug/pprof/                       Go's profiles, for operators on this machine
 package api
 
 import (
@@ -121,6 +122,7 @@ func New(n Node) *httpapi.Router {
 	here.Handle(http.MethodPost, "/leave", n.leave)
 	here.Handle(http.MethodGet, "/lost", n.lost)
 	here.Handle(http.MethodPost, "/lost", n.lost)
+	httpapi.MountProfiles(r)
 	r.Mount(http.MethodGet, "/wire", n.Wire)
 	return r
 }

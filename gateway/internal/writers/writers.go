@@ -33,7 +33,7 @@ func (n *Notes) Tag(h http.Handler) http.Handler {
 
 // addAuthor changes r in place, which spares each write a copy of the request on the heap.
 func (n *Notes) addAuthor(r *http.Request) {
-	c := client{hostOf(r.RemoteAddr), httpapi.TokenOf(r)}
+	c := client{httpapi.ClientAddress(r), httpapi.TokenOf(r)}
 	*r = *r.WithContext(&author{r.Context(), c, n, maphash.Comparable(n.seed, c)})
 }
 
@@ -45,13 +45,6 @@ func changesKeys(r *http.Request) bool {
 		(strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
 			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/") ||
 			strings.HasPrefix(path, "/apply/"))
-}
-
-// hostOf returns the IP address in a RemoteAddr, also in one that httpapi.TrustLoopback has marked.
-func hostOf(remote string) string {
-	host := remote[:max(strings.LastIndexByte(remote, ':'), 0)]
-	host = host[strings.LastIndexByte(host, ' ')+1:]
-	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
 }
 
 type client struct{ address, token string }
