@@ -115,6 +115,10 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err := s.router.May(r, access.Write, key); err != nil {
 		return err
 	}
+	warning, err := httpapi.CheckWriteParameters(r, undoPath, "to", includeShadowed)
+	if err != nil {
+		return err
+	}
 	holds, err := httpapi.Precondition(r)
 	if err != nil {
 		return err
@@ -133,6 +137,7 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 		return err
 	}
 	s.router.WarnIfShadowed(w, key)
+	httpapi.AddWarning(w, warning)
 	if old.Deleted {
 		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo

@@ -44,6 +44,7 @@ func TestUndo(t *testing.T) {
 		{"food?to=1740830600", "X: y", 400, "If-Match", nil},
 		{"food?to=1740830600", "If-Match: x", 400, "in quotes", nil},
 		{"food", free, 400, "this is no time", nil},
+		{"app/a?to=1740830520&dry-run", free, 400, "nothing was written", nil},
 		{"food?to=1740830399", free, 410, "known since", nil},
 		{"bad?to=1740830600", free, 500, `"outcome":"none"`, nil},
 		{"locks/a?to=1740830600", free, 501, "-consul-keys", nil},

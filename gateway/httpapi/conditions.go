@@ -116,12 +116,16 @@ func checkParameters(r *http.Request) error {
 	}
 	for _, name := range consulOnly {
 		if hasParameter(r, name) {
-			return NotSupported.WithDetail("?" + name + " is for Consul's API, which is at /v1/kv/. If " +
-				"a tool of Consul sent this, CONSUL_HTTP_ADDR must not end in a slash. For writes " +
-				"with a condition, /kv/ has If-Match, and If-None-Match: *")
+			return errConsulOnly(name)
 		}
 	}
 	return nil
+}
+
+func errConsulOnly(name string) error {
+	return NotSupported.WithDetail("?" + name + " is for Consul's API, which is at /v1/kv/. If " +
+		"a tool of Consul sent this, CONSUL_HTTP_ADDR must not end in a slash. For writes " +
+		"with a condition, /kv/ has If-Match, and If-None-Match: *")
 }
 
 // hasParameter reports whether the query has a parameter of that name, with or without a value.

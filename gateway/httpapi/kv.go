@@ -84,6 +84,10 @@ func Keyed(
 }
 
 func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
+	warning, err := CheckWriteParameters(r, kvPrefix, "ttl")
+	if err != nil {
+		return err
+	}
 	condition, err := Precondition(r)
 	if err != nil {
 		return err
@@ -115,6 +119,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	k.router.WarnIfShadowed(w, key)
 	WarnOfName(w, key)
+	AddWarning(w, warning)
 	return Stored(w, key, version)
 }
 
@@ -125,6 +130,10 @@ func Stored(w http.ResponseWriter, key string, v record.Version) error {
 }
 
 func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
+	warning, err := CheckWriteParameters(r, kvPrefix)
+	if err != nil {
+		return err
+	}
 	condition, err := Precondition(r)
 	if err != nil {
 		return err
@@ -142,6 +151,7 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
 		return err
 	}
 	k.router.WarnIfShadowed(w, key)
+	AddWarning(w, warning)
 	return Deleted(w, key, deleted)
 }
 
