@@ -2,52 +2,50 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"strings"
 	"syscall"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/gateway/settings"
 )
 
 var watchCommand = command{
-	name: "watch", args: "[FOLDER]", about: "prints the keys in FOLDER, and then their changes",
+	name: "watch", args: "[KEY]", about: "prints KEY, or all keys in a folder, and then their changes", run: runWatch,
+	json: "print the lines of /watch/, with whole values, for scripts",
 	more: `
+  ringkv watch app/db/host
   ringkv watch app/
   ringkv watch -json app/ | jq .
 
-A folder ends in a slash. Without FOLDER, all keys are watched. Each line has the time
+A folder ends in a slash. Without KEY, all keys are watched. Each line has the time
 of the read, put or delete, the key, and the beginning of the value. After a line with
 reset, all keys follow. A value that is soon replaced may be skipped.
 
 While the gateway is down, silent or without a quorum, watch keeps reconnecting, and
-then prints what has changed meanwhile. Ctrl-C or a closed pipe ends it with status 0.`,
-	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		asJSON := flags.Bool("json", false, "print the lines of /watch/, with whole values, for scripts")
-		return func(ctx context.Context, c call) error { return runWatch(ctx, c, *asJSON) }
-	},
+then prints what has changed meanwhile. If its token expires, it reads
+CONSUL_HTTP_TOKEN_FILE again. Ctrl-C or a closed pipe ends it with status 0.`,
 }
 
-func runWatch(ctx context.Context, c call, asJSON bool) error {
-	if c.arg() != "" && !strings.HasSuffix(c.arg(), "/") {
-		return &settings.UsageError{Problem: "name a folder with its slash, as in ringkv watch app/. " +
-			"To watch one key, watch its folder"}
-	}
+func runWatch(ctx context.Context, c call) error {
 	ctx, stop := output.UntilClosed(ctx, c.out)
 	defer stop()
-	out, filtered := bufio.NewWriter(c.out), false
+	out, filtered, isFirst := bufio.NewWriter(c.out), false, true
 	err := c.gateway.Watch(ctx, c.arg(), func(batch []client.WatchLine) error {
 		end := batch[len(batch)-1]
 		if end.Filtered && !filtered {
 			filtered = true
 			hint("keys that this token can't read are left out")
 		}
+		if isFirst && end.Keys == 0 && c.arg() != "" {
+			hint("there is no key at %s yet%s", printable(c.arg()), cmp.Or(c.leadingSlashAdvice(), c.folderAdvice()))
+		}
+		isFirst = false
 		for _, line := range batch { // Flush returns the errors of these writes
-			if asJSON {
+			if c.json {
 				_, _ = out.Write(output.EscapeJSON(line.JSON, c.out))
 			} else if text, err := describeChange(line, c.arg()); err != nil {
 				return err
@@ -62,7 +60,8 @@ func runWatch(ctx context.Context, c call, asJSON bool) error {
 	}
 	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" &&
 		!strings.Contains(f.Detail, "CONSUL_HTTP_TOKEN") {
-		return fmt.Errorf("%w. Set CONSUL_HTTP_TOKEN to a valid token with key:read on the folder", err)
+		return fmt.Errorf("%w. Set CONSUL_HTTP_TOKEN to a valid token with key:read on %s", err,
+			printable(cmp.Or(c.arg(), "all keys")))
 	}
 	return err
 }

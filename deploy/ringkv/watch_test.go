@@ -3,6 +3,8 @@ package main
 import (
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -73,7 +75,7 @@ func TestWatchEndsAtAPermanentError(t *testing.T) {
 		status     int
 		body, want string
 	}{
-		{"app", 0, "", "with its slash"},
+		{"app", 400, `{"error":"bad_request","detail":"the name of a folder ends in a slash, as in"}`, "too old to watch one key"},
 		{"app/", 0, "", "no gateway answers"},
 		{"app/", 200, "<html>\n", "can't be read"},
 		{"app/", 400, `{"error":"bad_key","detail":"why"}`, "why"},
@@ -115,5 +117,34 @@ func TestWatchPrintsAnyValueSafely(t *testing.T) {
 	if out, _, err := play(t, watchCommand, []string{"-json"}, stream); len(out) < 8<<20 ||
 		strings.ContainsAny(out, "\x1b\u202e") {
 		t.Errorf("watch -json ends with %v, and prints %.1000q", err, out)
+	}
+}
+
+func TestWatchTakesANewTokenFromItsFile(t *testing.T) {
+	hints(t)
+	file, tokens := filepath.Join(t.TempDir(), "token"), ""
+	t.Setenv("CONSUL_HTTP_TOKEN_FILE", file)
+	if err := os.WriteFile(file, []byte("renewed\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := play(t, watchCommand, []string{"app/"}, func(r *http.Request, _ string) (int, io.Reader) {
+		tokens += r.Header.Get("X-Consul-Token") + " at " + r.URL.Query().Get("cursor") + ","
+		return 200, strings.NewReader(endLine("a") + revokedLine)
+	})
+	if tokens != "secret at ,renewed at a," || err == nil {
+		t.Errorf("watch sends %s and ends with %v", tokens, err)
+	}
+}
+
+func TestWatchExplainsAnEmptyStart(t *testing.T) {
+	empty := strings.Replace(endLine("a"), `"keys":1`, `"keys":0`, 1)
+	for name, want := range map[string]string{"/app/": "Leave out the leading slash", "app": "add a slash: app/"} {
+		said := hints(t)
+		play(t, watchCommand, []string{name}, func(*http.Request, string) (int, io.Reader) {
+			return 200, strings.NewReader(resetLine + empty + empty + revokedLine)
+		})
+		if text := said(); strings.Count(text, want) != 1 {
+			t.Errorf("watch %s says %q, want %q once", name, text, want)
+		}
 	}
 }

@@ -84,10 +84,11 @@ func (r *Readers) Wait(client, key string, prefix bool, index uint64) (answered 
 	}
 }
 
-// Stream notes that a client has a stream of a folder. Call the result with the index of each state that the client
-// is sent, and with 0 at the end.
-func (r *Readers) Stream(client, folder string) (sent func(index uint64)) {
-	reader := &Reader{Client: client, Key: folder, Prefix: true, Since: time.Now(), Waits: true}
+// Stream notes that a client has a stream of a folder or a key. Call the result with the index of each state that the
+// client is sent, and with 0 at the end.
+func (r *Readers) Stream(client, name string) (sent func(index uint64)) {
+	isFolder := name == "" || strings.HasSuffix(name, "/")
+	reader := &Reader{Client: client, Key: name, Prefix: isFolder, Since: time.Now(), Waits: true}
 	return func(index uint64) {
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -168,10 +168,12 @@ func (b *batch) audited(ctx context.Context) error {
 	return b.difference(ctx)
 }
 
+const resetLine = `{"reset":true}` + "\n"
+
 // reset writes all keys, straight from the cache.
 func (b *batch) reset(ctx context.Context, why reason) error {
 	b.resets.WithLabelValues(string(why)).Inc()
-	err := b.write([]byte(`{"reset":true}` + "\n"))
+	err := b.write([]byte(resetLine))
 	if err == nil {
 		b.copied, err = b.readable(ctx, b.To, b.write)
 	}

@@ -18,16 +18,19 @@ type request struct {
 	cursor          cursor // zero for none
 	heartbeat       time.Duration
 	once, snapshots bool
+	single          bool // the client means one key, and hasn't forgotten the slash of a folder
 }
 
-func parseRequest(r *http.Request, folder string) (request, error) {
-	req := request{heartbeat: 30 * time.Second}
+// defaultHeartbeat is well below 30 seconds, a common idle timeout of proxies.
+const defaultHeartbeat = 20 * time.Second
+
+var errBrowser = httpapi.BadRequest.WithDetail("this stream is lines of JSON without an end, which neither " +
+	"EventSource nor a browser's address bar can show: read the body of fetch(), or use curl -N or ringkv watch")
+
+func parseRequest(r *http.Request, isKey bool) (request, error) {
+	req := request{heartbeat: defaultHeartbeat}
 	if err := httpapi.RequireHTTP11(r); err != nil {
 		return req, err
-	}
-	if folder != "" && !strings.HasSuffix(folder, "/") {
-		return req, httpapi.BadRequest.WithDetail("the name of a folder ends in a slash, as in /watch/app/. To wait " +
-			"for one key, use a blocking query under /v1/kv/")
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -45,6 +48,16 @@ func parseRequest(r *http.Request, folder string) (request, error) {
 		if problem != "" {
 			return req, httpapi.BadRequest.WithDetail(problem)
 		}
+	}
+	if isKey && !req.single {
+		return req, httpapi.BadRequest.WithDetail("the name of a folder ends in a slash, as in /watch/app/. To watch " +
+			"one key, add ?single")
+	} else if req.single && !isKey {
+		return req, httpapi.BadRequest.WithDetail("single is for one key, whose name doesn't end in a slash")
+	}
+	isNavigation := r.Header.Get("Upgrade-Insecure-Requests") != "" || r.Header.Get("Sec-Fetch-Mode") == "navigate"
+	if r.Header.Get("Accept") == "text/event-stream" || isNavigation && !req.once {
+		return req, errBrowser
 	}
 	return req, nil
 }
@@ -66,8 +79,12 @@ func (req *request) set(name, value string) (problem string) {
 	case "snapshot":
 		req.snapshots, ok = parseSwitch(value)
 		problem = "snapshot takes no value, or true or false"
+	case "single":
+		req.single, ok = parseSwitch(value)
+		problem = "single takes no value, or true or false"
 	default:
-		problem = fmt.Sprintf("there is no parameter %.40q: /watch/ takes cursor, once, heartbeat and snapshot", name)
+		problem = fmt.Sprintf("there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot and single",
+			name)
 	}
 	if ok {
 		return ""

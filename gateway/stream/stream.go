@@ -8,6 +8,7 @@
 // deploy/docs/watch.md has the promise, and ../watch/README.md the rules that keep it.
 //
 // Start reading at stream.run. batch.go writes the lines, and resume.go finds out what a cursor's client has.
+// key.go serves GET /watch/KEY?single, which has the same lines and needs no cache.
 package stream
 
 import (
@@ -36,8 +37,8 @@ import (
 type Options struct {
 	Watcher *watch.Watcher
 	History history.Source
-	// Owned returns an error unless ringkv has all keys of a folder now. turn is another one after each move of
-	// some of them, and changed is closed when the result may have changed.
+	// Owned returns an error unless ringkv has all keys of a folder now, or one key if the name doesn't end in a
+	// slash. turn is another one after each move of some of them, and changed is closed when the result may have changed.
 	Owned   func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
 	Cluster func() string // returns the cluster's identity
 	Readers *readers.Readers
@@ -93,10 +94,13 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 	if err := st.authorize(r.Context()); err != nil {
 		return err
 	}
-	if st.request, err = parseRequest(r, st.folder); err != nil {
+	if st.request, err = parseRequest(r, st.isKey()); err != nil {
 		return err
 	}
-	if _, err := s.router.NoteLeftOut(w, r, st.folder); err != nil {
+	run := st.run
+	if st.isKey() {
+		run = st.runKey
+	} else if _, err := s.router.NoteLeftOut(w, r, st.folder); err != nil {
 		return err
 	}
 	if st.turn, _, err = s.Owned(r.Context(), st.folder); err != nil {
@@ -104,7 +108,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 	}
 	st.noteSent = s.Readers.Stream(r.RemoteAddr, st.folder)
 	defer st.noteSent(0)
-	return httpapi.Stream(w, r, st.run)
+	return httpapi.Stream(w, r, run)
 }
 
 // A stream is the state of one request.
@@ -113,7 +117,7 @@ type stream struct {
 	request
 	w        http.ResponseWriter
 	body     io.Writer
-	folder   string
+	folder   string // or the name of one key: see isKey
 	client   access.Client
 	turn     int // see Options.Owned; from before the first read
 	noteSent func(index uint64)
@@ -220,8 +224,11 @@ func (s *stream) checkSource(ctx context.Context) error {
 	return err
 }
 
-// authorize returns an error unless the client may read the folder's name.
+// authorize returns an error unless the client may read the key, or the folder's name.
 func (s *stream) authorize(ctx context.Context) error {
+	if s.isKey() {
+		return s.client.May(ctx, access.Read, s.folder)
+	}
 	_, err := s.client.AuthorizePrefix(ctx, access.Read, s.folder, nil)
 	return err
 }

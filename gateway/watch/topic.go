@@ -108,8 +108,8 @@ func (t *topic) read(ctx context.Context, from func(node string) bool) (recheck 
 	if t.folder {
 		return t.cached.Refresh(ctx, from)
 	}
-	s := &state{began: time.Now()}
-	if s.rec, err = t.w.opt.Store.Get(ctx, t.Prefix, coordinator.ReadOptions{From: from}); err == nil {
+	s, err := t.w.readKey(ctx, t.Prefix, from)
+	if err == nil {
 		t.publish(s)
 	}
 	return false, err

@@ -146,16 +146,22 @@ func (w *Watcher) Close() {
 func (w *Watcher) Key(ctx context.Context, key string, done func(record.Record) bool) (
 	record.Record, error,
 ) {
-	rec, err := w.awaitKey(ctx, key, done)
-	if refusal := w.opt.Admit(ctx); refusal != nil {
-		return record.Record{}, refusal
-	}
+	rec, _, err := w.DatedKey(ctx, key, done)
 	return rec, err
 }
 
-func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Record) bool) (
-	record.Record, error,
+// DatedKey is Key, and also returns when the read of the record began.
+func (w *Watcher) DatedKey(ctx context.Context, key string, done func(record.Record) bool) (
+	_ record.Record, began time.Time, _ error,
 ) {
+	s, err := w.awaitKey(ctx, key, done)
+	if refusal := w.opt.Admit(ctx); refusal != nil {
+		return record.Record{}, time.Time{}, refusal
+	}
+	return s.rec, s.began, err
+}
+
+func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Record) bool) (*state, error) {
 	called := time.Now()
 	t := w.join(keyTarget(key))
 	defer w.leave(t)
@@ -163,11 +169,11 @@ func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Rec
 		s := t.last.Load()
 		if !s.began.IsZero() && done(s.rec) {
 			if s.began.After(called) {
-				return s.rec, nil
+				return s, nil
 			}
 			// That was read before the call, and the client may know something newer.
-			fresh, err := w.opt.Store.Get(ctx, key, coordinator.ReadOptions{})
-			if err != nil && ctx.Err() == nil || err == nil && done(fresh) {
+			fresh, err := w.readKey(ctx, key, nil)
+			if err != nil && ctx.Err() == nil || err == nil && done(fresh.rec) {
 				return fresh, err
 			}
 		}
@@ -179,9 +185,16 @@ func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Rec
 	}
 	s := t.last.Load()
 	if !s.began.IsZero() && !done(s.rec) && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return s.rec, nil
+		return s, nil
 	}
-	return w.opt.Store.Get(context.WithoutCancel(ctx), key, coordinator.ReadOptions{})
+	return w.readKey(context.WithoutCancel(ctx), key, nil)
+}
+
+// readKey reads a key from the nodes for which from returns true, or from any if from is nil.
+func (w *Watcher) readKey(ctx context.Context, key string, from func(node string) bool) (s *state, err error) {
+	s = &state{began: time.Now()}
+	s.rec, err = w.opt.Store.Get(ctx, key, coordinator.ReadOptions{From: from})
+	return s, err
 }
 
 // A target is what somebody waits for: a folder, or else the key in Prefix.

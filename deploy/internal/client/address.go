@@ -145,6 +145,10 @@ func boolVariable(name string, unset bool) (bool, error) {
 }
 
 func clientOf(u *url.URL, token string) (c *Client, err error) {
+	if strings.Contains(u.Path+"/", ConsulKV) { // the paths of requests would become a part of the key's name
+		return nil, fmt.Errorf("the gateway's address has the path %s: leave out /v1/kv and what follows it",
+			output.Printable(u.Path))
+	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.ResponseHeaderTimeout = IdleTimeout
 	transport.MaxIdleConnsPerHost = Concurrency

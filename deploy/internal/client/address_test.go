@@ -42,3 +42,11 @@ func TestTheTokenFollowsNoRedirectToAnotherHost(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAddressWithThePathOfKeysIsRefused(t *testing.T) {
+	for path, refused := range map[string]bool{"/v1/kv": true, "/v1/kv/": true, "/proxy/v1/kv/app": true, "/v1/kvs": false} {
+		if _, err := New("http://gateway:8001"+path, ""); (err != nil) != refused {
+			t.Errorf("an address with the path %s: %v", path, err)
+		}
+	}
+}

@@ -7,9 +7,13 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
+	"github.com/hashicorp/consul/api"
+
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/settings"
 	"ringkv/hashring/poll"
 )
 
@@ -25,17 +29,18 @@ type WatchLine struct {
 	KeyBase64     []byte `json:"key_base64"`
 
 	Cursor   string    // set only at the end of a batch, like what follows
+	Keys     int       // the number of keys that the client has now
 	Time     time.Time // when the batch's read began
 	Filtered bool      // the token can't read all keys
 }
 
-// Watch calls do with each whole batch of changes in a folder, including its end line. After a transient
+// Watch calls do with each whole batch of changes of a folder or a key, including its end line. After a transient
 // failure it says so on standard error, and resumes behind the last batch. It returns when ctx ends, do
 // fails, or the failure is permanent.
-func (c *Client) Watch(ctx context.Context, folder string, do func(batch []WatchLine) error) error {
+func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLine) error) error {
 	cursor, reported := "", ""
 	for wait := minBackoff; ; wait = min(2*wait, maxBackoff) {
-		err := c.readBatches(ctx, folder, cursor, func(batch []WatchLine) error {
+		err := c.readBatches(ctx, name, cursor, func(batch []WatchLine) error {
 			if reported != "" {
 				output.Hint("reconnected")
 			}
@@ -43,6 +48,12 @@ func (c *Client) Watch(ctx context.Context, folder string, do func(batch []Watch
 			return do(batch)
 		})
 		f, failed := errors.AsType[*Failure](err)
+		if failed && f.Answer.Error == "forbidden" && c.reloadToken() {
+			f.Transient, f.Detail = true, api.HTTPTokenFileEnvName+" has a new token"
+		} else if failed && f.Status == http.StatusBadRequest && strings.Contains(f.Detail, refusalOfKeys) {
+			return errors.New("the gateway is too old to watch one key: upgrade it, or name a folder with its slash, " +
+				"as in ringkv watch app/")
+		}
 		// A proxy answers with 502 to 504 while its gateway restarts.
 		if ctx.Err() != nil || !failed ||
 			!f.Transient && (f.Status < http.StatusBadGateway || f.Status > http.StatusGatewayTimeout) {
@@ -58,11 +69,28 @@ func (c *Client) Watch(ctx context.Context, folder string, do func(batch []Watch
 	}
 }
 
+// refusalOfKeys is in the error with which release 0.5 answers /watch/KEY?single.
+const refusalOfKeys = "the name of a folder ends in a slash"
+
+// reloadToken reads the token's file again, and reports whether it has another token. No request may be under way.
+func (c *Client) reloadToken() bool {
+	token, err := settings.ClientToken()
+	if err != nil || token == "" || token == c.token {
+		return false
+	}
+	c.token = token
+	return true
+}
+
 // readBatches reads one stream until it fails.
-func (c *Client) readBatches(ctx context.Context, folder, cursor string, do func([]WatchLine) error) error {
+func (c *Client) readBatches(ctx context.Context, name, cursor string, do func([]WatchLine) error) error {
 	var batch []WatchLine
-	err := c.FetchLines(ctx, Request{Path: "/watch/", Key: folder, idleTimeout: 3 * heartbeat,
-		Query: url.Values{"cursor": {cursor}, "heartbeat": {heartbeat.String()}}}, func(text []byte) error {
+	query := url.Values{"cursor": {cursor}, "heartbeat": {heartbeat.String()}}
+	if name != "" && !strings.HasSuffix(name, "/") {
+		query.Set("single", "")
+	}
+	r := Request{Path: "/watch/", Key: name, Query: query, idleTimeout: 3 * heartbeat}
+	err := c.FetchLines(ctx, r, func(text []byte) error {
 		var line struct {
 			WatchLine
 			Error, Detail string

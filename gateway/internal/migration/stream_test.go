@@ -48,8 +48,9 @@ func TestOnlyPrefixesOfConsulKeysRefuseAStream(t *testing.T) {
 		without.others = []string{"g1"}
 		w.pins = []string{"locks/", "*/.lock"}
 		for _, g := range []*gateway{w.gateway(""), without} {
-			g.wantNoStream("", "locks/", "locks/x/")
+			g.wantNoStream("", "locks/", "locks/x/", "locks/x", "app/.lock")
 			g.wantOwned("app/")
+			g.wantOwned("lock")
 		}
 	})
 }
