@@ -91,6 +91,7 @@ var groups = []group{
 	{"History", []command{logCommand, diffCommand, undoCommand}},
 	{"Cluster and clients", []command{
 		statusCommand,
+		topCommand,
 		whereCommand,
 		readersCommand,
 	}},

@@ -120,6 +120,7 @@ func TestTokensOpenKeys(t *testing.T) {
 	c.expectClosed(t, "n1")
 	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
 	t.Run("who changed it", func(t *testing.T) { c.expectNamed(t, app) })
+	t.Run("who makes the load", func(t *testing.T) { c.expectTop(t, app) })
 }
 
 // expectNamed changes a key in each way that a gateway offers. The log names the token, also once that

@@ -19,9 +19,9 @@ const (
 	maxShown = 20 // rows of each list in a Brief report, and clients in any
 	// maxDepth is how many of the folders above a key count its requests, from the root down.
 	maxDepth = 8
-	// minSamples is how many samples an estimate needs. With fewer, any key that happened to be drawn would pass
-	// for a busy one.
-	minSamples = 5
+	// enoughEvidence is how many samples of busy seconds a row needs. With fewer, any key or client that happened
+	// to be drawn would pass for a busy one.
+	enoughEvidence = 5
 )
 
 // A Report is the response of /top. Its lists are sorted, busiest first, and never nil.
@@ -73,12 +73,16 @@ type Client struct {
 // that it doesn't have when ctx is done.
 func (s *Sketch) Report(ctx context.Context) Report {
 	keys, folders, clients := tallies{}, tallies{}, map[client]float64{}
-	labels, requests := map[client]string{}, 0.0
+	labels, evidenceOf, requests := map[client]string{}, map[client]int{}, 0.0
 	s.each(func(one *sample, weight float64) {
-		from, rate := one.client.Value(), weight/window
+		from, rate, evidence := one.client.Value(), weight/window, 1
+		if weight < 2 { // most requests of that second were kept
+			evidence = enoughEvidence
+		}
 		if !one.isPart {
 			requests += rate
 			clients[from] += rate
+			evidenceOf[from] += evidence
 		}
 		name := string(one.name)
 		if one.kind == unnamed || !utf8.ValidString(name) {
@@ -91,17 +95,17 @@ func (s *Sketch) Report(ctx context.Context) Report {
 		if one.write {
 			load.Reads, load.Writes = 0, rate
 		}
-		isExact := weight < 2 // or nearly so
 		if one.kind == oneKey && name != "" {
-			keys.add(name, load, isExact)
+			keys.add(name, load, evidence)
 		} else if one.kind == prefix && !strings.HasSuffix(name, "/") {
-			folders.add(name, load, isExact)
+			folders.add(name, load, evidence)
 		}
 		for end, depth := 0, 0; depth < maxDepth && strings.Contains(name[end:], "/"); depth++ {
 			end += strings.IndexByte(name[end:], '/') + 1
-			folders.add(name[:end], load, isExact)
+			folders.add(name[:end], load, evidence)
 		}
 	})
+	maps.DeleteFunc(clients, func(c client, _ float64) bool { return evidenceOf[c] < enoughEvidence })
 	busy := busiest(clients, maxShown, func(a, b client) int { return cmp.Compare(labels[a], labels[b]) })
 	described := map[Client]float64{} // several tokens may have one description
 	for i, description := range s.describe(ctx, busy) {
@@ -125,10 +129,10 @@ func Merge(reports []Report) Report {
 	for _, r := range reports {
 		requests += r.Requests
 		for _, k := range r.Keys {
-			keys.add(k.Name, k.Load, true)
+			keys.add(k.Name, k.Load, enoughEvidence)
 		}
 		for _, f := range r.Folders {
-			folders.add(f.Name, f.Load, true)
+			folders.add(f.Name, f.Load, enoughEvidence)
 		}
 		for _, c := range r.Clients {
 			clients[Client{Address: c.Address, UserAgent: c.UserAgent, Token: c.Token}] += c.Requests
@@ -173,11 +177,10 @@ type tallies map[string]*tally
 type tally struct {
 	reads, writes, bytes float64
 	clients              map[string]float64
-	samples              int
-	isCertain            bool // some of the load was counted, and not estimated from a sample
+	evidence             int // see enoughEvidence
 }
 
-func (ts tallies) add(name string, l Load, isCertain bool) {
+func (ts tallies) add(name string, l Load, evidence int) {
 	t := ts[name]
 	if t == nil {
 		t = &tally{clients: map[string]float64{}}
@@ -185,14 +188,13 @@ func (ts tallies) add(name string, l Load, isCertain bool) {
 	}
 	t.reads, t.writes, t.bytes = t.reads+l.Reads, t.writes+l.Writes, t.bytes+l.Bytes
 	t.clients[l.Client] += l.ClientRequests
-	t.samples++
-	t.isCertain = t.isCertain || isCertain
+	t.evidence += evidence
 }
 
 func (ts tallies) busiest() []string {
 	rates := map[string]float64{}
 	for name, t := range ts {
-		if t.isCertain || t.samples >= minSamples {
+		if t.evidence >= enoughEvidence {
 			rates[name] = t.reads + t.writes
 		}
 	}
@@ -206,10 +208,25 @@ func (t *tally) load() Load {
 
 // busiest returns the n keys of rates that have the highest values. tie orders those with equal rates.
 func busiest[K comparable](rates map[K]float64, n int, tie func(a, b K) int) []K {
-	sorted := slices.SortedFunc(maps.Keys(rates), func(a, b K) int {
-		return cmp.Or(cmp.Compare(round(rates[b]), round(rates[a])), tie(a, b))
-	})
-	return sorted[:min(len(sorted), n)]
+	type entry struct {
+		key  K
+		rate float64
+	}
+	var best []entry // sorted; most keys are below its last one, and cost only a search
+	for key, rate := range rates {
+		e := entry{key, round(rate)}
+		at, _ := slices.BinarySearchFunc(best, e, func(a, b entry) int {
+			return cmp.Or(cmp.Compare(b.rate, a.rate), tie(a.key, b.key))
+		})
+		if at < n {
+			best = slices.Insert(best[:min(len(best), n-1)], at, e)
+		}
+	}
+	keys := make([]K, len(best))
+	for i, e := range best {
+		keys[i] = e.key
+	}
+	return keys
 }
 
 // round rounds a rate to one request in the window.

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const busyReport = `{"seconds":10,"gateways":12,"silent":[],"requests_per_second":1840.4,"keys":[` +
+	`{"key":"app/flags","reads_per_second":1210,"writes_per_second":0,"bytes_per_second":3250000,` +
+	`"client":"10.0.4.7 consul-template/0.41","client_requests_per_second":1190},` +
+	`{"key":"a\u001b[2J","reads_per_second":0,"writes_per_second":0.3,"bytes_per_second":12,` +
+	`"client":"10.0.4.8 b\u202e","client_requests_per_second":0.3}],"folders":[` +
+	`{"folder":"","reads_per_second":2,"writes_per_second":0,"bytes_per_second":0,` +
+	`"client":"10.0.4.8","client_requests_per_second":1}],"clients":[` +
+	`{"address":"10.0.4.7","user_agent":"consul-template/0.41","token":"web\n","requests_per_second":1190},` +
+	`{"address":"10.0.4.8","user_agent":"","token":"","requests_per_second":1}]}`
+
+func TestTop(t *testing.T) {
+	code, body := http.StatusOK, busyReport
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(code)
+		_, _ = io.WriteString(w, body)
+	}))
+	defer gateway.Close()
+	t.Setenv("RINGKV_GATEWAY", gateway.URL)
+	const want = `1,840 requests a second at 12 gateways, in the last 10 seconds
+
+ READS/S  WRITES/S   BYTES/S  KEY         BUSIEST CLIENT
+   1,210         0   3.1 MiB  app/flags    98 %  10.0.4.7 consul-template/0.41
+       0       0.3      12 B  "a\x1b[2J"  100 %  "10.0.4.8 b\u202e"
+
+ READS/S  WRITES/S   BYTES/S  FOLDER  BUSIEST CLIENT
+       2         0       0 B  .        50 %  10.0.4.8
+
+REQUESTS/S  CLIENT    USER AGENT            TOKEN
+     1,190  10.0.4.7  consul-template/0.41  "web\n"
+         1  10.0.4.8  -                     -
+`
+	if status, out, errs := ringkv("top"); status != 0 || out != want || errs != "" {
+		t.Errorf("exit status %d\n%s%s\nwant\n%s", status, out, errs, want)
+	}
+	if status, out, _ := ringkv("top", "-json"); status != 0 || out != busyReport+"\n" {
+		t.Errorf("-json: exit status %d\n%s", status, out)
+	}
+	body = `{"seconds":10,"gateways":1,"silent":["gw-2: gone\u001b"],"restricted":true}`
+	if status, out, errs := ringkv("top"); status != 1 || !strings.Contains(out, "didn't answer (1):\n  gw-2: gone\\x1b\n") ||
+		!strings.Contains(out, "only what your token may read") || !strings.Contains(errs, `missing: gw-2: gone\x1b`) {
+		t.Errorf("with a silent gateway: exit status %d\n%s%s", status, out, errs)
+	}
+	code, body = http.StatusNotFound, `{"success":false,"error":"not_found","detail":"there is nothing at this path"}`
+	if status, out, errs := ringkv("top"); status != 1 || out != "" || !strings.Contains(errs, "too old for top") {
+		t.Errorf("with an old gateway: exit status %d\n%s%s", status, out, errs)
+	}
+}
+
+func TestTopFitsTheScreen(t *testing.T) {
+	var report topReport
+	if err := json.Unmarshal([]byte(busyReport), &report); err != nil {
+		t.Fatal(err)
+	}
+	report.Keys = slices.Repeat(report.Keys, 10)
+	if screen := report.screen(24); strings.Count(screen, "\n") != 23 || !strings.Contains(screen, "USER AGENT") {
+		t.Errorf("want all tables in 23 lines:\n%s", screen)
+	}
+}
