@@ -10,7 +10,9 @@ import (
 
 // otherFlags has flags that people try, with the flag that some command has for that purpose.
 var otherFlags = map[string]string{"since": "to", "to": "since", "recurse": "r", "R": "r",
-	"http-addr": "gateway", "endpoints": "gateway"}
+	"http-addr": "gateway", "endpoints": "gateway", "recursive": "r", "prefix": "r", "detailed": "l", "long": "l",
+	"ignore-case": "i", "fixed-strings": "F", "files-with-matches": "l", "format": "json", "o": "json", "w": "json",
+	"cas": "if-version", "modify-index": "if-version", "y": "yes", "f": "yes", "force": "yes", "n": "dry-run"}
 
 var negativeNumber = regexp.MustCompile(`^-\d`)
 
@@ -32,6 +34,9 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 			continue
 		case isUnknown && flags.Lookup(otherFlags[unknown]) != nil:
 			return nil, fmt.Errorf("there is no -%s: use -%s", unknown, otherFlags[unknown])
+		case isUnknown && splitLetters(flags, last) != nil:
+			args = append(splitLetters(flags, last), rest...)
+			continue
 		case errors.Is(err, flag.ErrHelp):
 			return nil, err
 		case err != nil && wantsValue && (isUnknown || strings.HasPrefix(err.Error(), "bad flag")):
@@ -49,6 +54,17 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 		}
 		positional, args = append(positional, rest[:n]...), rest[n:]
 	}
+}
+
+// splitLetters returns -i and -l for -il, or nil unless each letter of the argument is a flag.
+func splitLetters(flags *flag.FlagSet, arg string) (split []string) {
+	for _, letter := range strings.TrimPrefix(arg, "-") {
+		if flags.Lookup(string(letter)) == nil {
+			return nil
+		}
+		split = append(split, "-"+string(letter))
+	}
+	return split
 }
 
 // argName returns the name of a positional argument, such as KEY, or "" if there are fewer.

@@ -27,6 +27,7 @@ import (
 
 var backupCommand = command{
 	name: "backup", args: "PLACE", about: "saves all keys to a folder or to S3, and verifies the copy",
+	json: "print the backup's name, time and number of keys as a JSON object",
 	more: `
   ringkv backup /var/backups/ringkv
   ringkv backup -keep-days 30 -encrypt-to age1... s3://backups/prod
@@ -124,12 +125,7 @@ func (b *backupRun) run(ctx context.Context) error {
 	if b.remarks.printShadowed(); b.remarks.ephemeral.n > 0 {
 		hint("left out what has to end with its session: %s", b.remarks.ephemeral)
 	}
-	moment := " of one moment"
-	if b.notOneMoment != "" {
-		moment = ", not of one moment: " + b.notOneMoment
-	}
-	if _, err := fmt.Fprintf(b.out, "%s: %s%s. Read back: whole.\n", b.note.Name,
-		count(b.note.Keys, "key"), moment); err != nil {
+	if err := b.printResult(); err != nil {
 		return err
 	}
 	if err := putJSON(ctx, b.gateway, "/kv/"+record.BackupKey, b.note); err != nil {
@@ -160,6 +156,21 @@ func (b *backupRun) run(ctx context.Context) error {
 		return fmt.Errorf("the backup is whole, but -keep-days has failed: %w", err)
 	}
 	return nil
+}
+
+func (b *backupRun) printResult() error {
+	if b.json {
+		return b.printJSON(struct {
+			backupNote
+			Snapshot bool `json:"snapshot"`
+		}{b.note, b.notOneMoment == ""})
+	}
+	moment := " of one moment"
+	if b.notOneMoment != "" {
+		moment = ", not of one moment: " + b.notOneMoment
+	}
+	_, err := fmt.Fprintf(b.out, "%s: %s%s. Read back: whole.\n", b.note.Name, count(b.note.Keys, "key"), moment)
+	return err
 }
 
 func (b *backupRun) readError(err error) error {

@@ -1,19 +1,27 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/aymanbagabas/go-udiff"
+
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
 
 var diffCommand = command{
 	name: "diff", args: "[KEY]",
 	about: "compares KEY, or all keys in a folder, with a point in time",
+	json: "print each changed key as a JSON object on one line. Its fields was and is are lines of ringkv export, " +
+		"or null",
 	more: `
   ringkv diff -since 1h app/
   ringkv diff -since 14:05
@@ -21,7 +29,7 @@ var diffCommand = command{
 A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one
 hour ago, or to the start of the retained history if that is later. Each line has the
 time of the last change, the key, and the old and the current value. Long values are
-shown from where they begin to differ.`,
+shown from where they begin to differ. On a terminal, the changed lines of a text follow.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
@@ -41,15 +49,77 @@ shown from where they begin to differ.`,
 }
 
 func diff(ctx context.Context, c call, since record.Version) error {
-	const head = "CHANGED\tKEY\tWAS\tIS\n"
-	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
+	head, concurrency, objects := "CHANGED\tKEY\tWAS\tIS\n", requestConcurrency, 0
+	if c.json { // whole values may be large, so each is printed at once, and is no row
+		head, concurrency = "", 1
+	}
+	rows, err := output.PrintRows(ctx, c.out, head, concurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, asSnapshot, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := compare(ctx, c.gateway, ch.Was, ch.Is)
 		if err != nil || same {
 			return "", err
+		} else if c.json {
+			objects++
+			return "", printChange(ctx, c, ch)
 		}
-		return fmt.Sprintf("%s\t%s\t%s\t%s\n", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is), nil
+		row := fmt.Sprintf("%s\t%s\t%s\t%s\n", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is)
+		if !output.IsTerminal(c.out) || !ch.Was.put() || !ch.Is.put() || max(was.size, is.size) > maxDiffSize {
+			return row, nil
+		}
+		before, after, err := readChange(ctx, c, ch)
+		return row + changedLines(before.Value, after.Value), err
 	})
-	return c.explainEmptyHistory(ctx, since, printed, err)
+	return c.explainEmptyHistory(ctx, since, rows+objects, err)
+}
+
+// readChange returns the whole records before and after a change.
+func readChange(ctx context.Context, c call, ch change) (was, is record.Record, err error) {
+	if was, err = readEvent(ctx, c.gateway, ch.Was); err == nil {
+		is, err = readEvent(ctx, c.gateway, ch.Is)
+	}
+	if err != nil {
+		return record.Record{}, record.Record{}, fmt.Errorf("%s: %w", printable(ch.Is.Key), err)
+	}
+	return was, is, nil
+}
+
+func printChange(ctx context.Context, c call, ch change) error {
+	was, is, err := readChange(ctx, c, ch)
+	if err != nil {
+		return err
+	}
+	line := func(rec record.Record) json.RawMessage {
+		if rec.Key == "" {
+			return nil
+		}
+		return keyfile.AppendLine(nil, rec)
+	}
+	return c.printJSON(struct {
+		Key  string          `json:"key"`
+		Time string          `json:"time"`
+		Was  json.RawMessage `json:"was"`
+		Is   json.RawMessage `json:"is"`
+	}{ch.Is.Key, exactTime(ch.Is.Version), line(was), line(is)})
+}
+
+// maxDiffSize is the size of the largest value whose changed lines are shown.
+const maxDiffSize = 256 << 10
+
+// changedLines returns the hunks of a unified diff, indented and safe for a terminal. It is empty unless both values
+// are text, and one has several lines.
+func changedLines(was, is []byte) string {
+	hasLines := func(text []byte) bool { return bytes.Contains(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")) }
+	if !isText(was) || !isText(is) || !hasLines(was) && !hasLines(is) {
+		return ""
+	}
+	_, hunks, found := strings.Cut(udiff.Unified("was", "is", string(was), string(is)), "+++ is\n")
+	if !found { // only the metadata has changed
+		return ""
+	}
+	var indented strings.Builder
+	for line := range strings.Lines(string(output.ForTerminal([]byte(hunks)))) {
+		indented.WriteString("    " + strings.ReplaceAll(line, "\t", "    ")) // a tab would begin a column of the table
+	}
+	return indented.String()
 }

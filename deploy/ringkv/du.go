@@ -35,7 +35,11 @@ func du(ctx context.Context, c call) error {
 		if folders++; c.json {
 			return c.printJSON(json.RawMessage(line))
 		}
-		_, err := fmt.Fprintf(c.out, "%9d %14d  %s\n", f.Keys, f.Bytes, printable(f.Name))
+		header := ""
+		if folders == 1 && output.IsTerminal(c.out) {
+			header = fmt.Sprintf("%9s %14s  %s\n", "KEYS", "BYTES", "FOLDER")
+		}
+		_, err := fmt.Fprintf(c.out, "%s%9d %14d  %s\n", header, f.Keys, f.Bytes, printable(f.Name))
 		return err
 	})
 	return c.explainEmptyList(folders, err)

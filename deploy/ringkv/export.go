@@ -22,6 +22,7 @@ import (
 var exportCommand = command{
 	name: "export", args: "[PREFIX]",
 	about: "prints all keys, or those that begin with PREFIX, with their values",
+	json:  "has no effect, since the output is always JSON",
 	more: `
   ringkv export > keys.jsonl
   ringkv export app/ > app.jsonl

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -50,6 +51,7 @@ var replaceHelp = map[string]string{
 
 func moveCommand(name, to, about, more string) command {
 	return command{name: name, args: "[FOLDER]", about: about,
+		json: "print the result as a JSON object, and the plan on standard error",
 		more: more + `
 The plan is printed first, and needs confirmation. If the move fails or is interrupted,
 the folder stays where it was. With ACLs, this needs an operator's token.`,
@@ -146,9 +148,10 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		strays
 	}
 	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
-	post := func() error {
+	var answer json.RawMessage
+	post := func() (err error) {
 		r := client.Request{Method: http.MethodPost, Path: "/folders", Query: query}
-		_, err := c.gateway.FetchJSON(ctx, r, &result)
+		answer, err = c.gateway.FetchJSON(ctx, r, &result)
 		return err
 	}
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
@@ -180,7 +183,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		} else if result.Keys+result.Deletes == 0 {
 			hint("neither store has a key in %s: is the name right?", folder)
 		}
-		if _, err := io.WriteString(c.out, plan); err != nil {
+		if c.json {
+			hint("%s", strings.TrimSpace(plan))
+		} else if _, err := io.WriteString(c.out, plan); err != nil {
 			return err
 		}
 		planned := result.strays
@@ -210,6 +215,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			result.warn("has been")
 		}
 	}
+	if c.json {
+		return c.printJSON(answer)
+	}
 	text := fmt.Sprintf("%s is in %s. Requests waited %.1f s.\n", folder, store, result.Held)
 	if result.Already && query.Has("no-copy") {
 		text = fmt.Sprintf("%s has no keys that -no-copy would give to %s.\n", folder, store)
@@ -225,6 +233,7 @@ func storeName(in string) string { return printable(strings.Replace(in, "consul"
 var foldersCommand = command{
 	name: "folders", run: listFolders,
 	about: "shows which folders are in Consul's KV, and which in ringkv",
+	json:  "print the report as one JSON object, for scripts",
 	more: `
 A key belongs to the longest folder that contains it; * stands for all others. The exit
 status is 1 if something needs attention: a key of an adopted folder that was written in
@@ -245,7 +254,8 @@ func listFolders(ctx context.Context, c call) error {
 		Stray         string   `json:"written_in_ringkv"`
 		ConsulError   string   `json:"consul_error"`
 	}
-	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/folders"}, &report); err != nil {
+	answer, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/folders"}, &report)
+	if err != nil {
 		return err
 	}
 	rows, lost := "FOLDER\tIN\tSINCE\n", false
@@ -268,9 +278,14 @@ func listFolders(ctx context.Context, c call) error {
 			"without -from-consul has stored them, or a move by release 0.4 that has failed. The plan of ringkv adopt "+
 			"names all", printable(report.Stray))
 	}
-	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-	_, err := io.WriteString(table, rows)
-	switch err = cmp.Or(err, table.Flush()); {
+	if c.json {
+		err = c.printJSON(json.RawMessage(answer))
+	} else {
+		table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
+		_, err = io.WriteString(table, rows)
+		err = cmp.Or(err, table.Flush())
+	}
+	switch {
 	case err != nil:
 		return err
 	case lost:

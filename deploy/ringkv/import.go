@@ -28,6 +28,7 @@ import (
 var importCommand = command{
 	name: "import", args: "[FILE]",
 	about: "stores the keys of FILE, or of standard input",
+	json:  "print the counts as a JSON object",
 	more: `
   ringkv import keys.jsonl
   consul kv export app/ | ringkv import
@@ -94,6 +95,7 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	i := newImporter(c.gateway, replace, importAgain)
+	i.json = c.json
 	i.describe(backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys))
 	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
@@ -137,6 +139,7 @@ type importer struct {
 	inflight *semaphore.Weighted   // limits the bytes in flight
 	selects  func(key string) bool // the keys to send
 	again    string                // what to do after an error
+	json     bool                  // report prints JSON
 
 	uncertain  atomic.Bool // some keys may be stored, and not counted as that
 	superseded int         // values that were skipped because their keys occur again later
@@ -210,6 +213,10 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	}
 	if i.superseded > 0 {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)
+	}
+	if i.json {
+		return errors.Join(i.err, call{out: out}.printJSON(map[string]int{"stored": i.counts.Stored, "kept": i.counts.Kept,
+			"expired": i.counts.Expired}))
 	}
 	_, err := fmt.Fprintf(out, "%d keys stored, %d left alone since they were there, %d expired\n",
 		i.counts.Stored, i.counts.Kept, i.counts.Expired)

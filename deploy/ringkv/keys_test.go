@@ -319,7 +319,7 @@ func TestLsStreams(t *testing.T) {
 	c, _ := client.New(gateway.URL, "")
 	reader, closed := io.Pipe()
 	_ = reader.Close()
-	if err := runLs(t.Context(), call{gateway: c, out: closed}, true); !errors.Is(err, io.ErrClosedPipe) {
+	if err := listNames(t.Context(), call{gateway: c, out: closed}, true); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("ls into a closed pipe: %v", err)
 	}
 }

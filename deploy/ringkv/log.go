@@ -15,6 +15,7 @@ import (
 
 var logCommand = command{
 	name: "log", args: "[KEY]", about: "shows the history of KEY, or of all keys in a folder",
+	json: "print each change as a JSON object on one line. With -since, each key begins with its state at that time",
 	more: `
   ringkv log app/db/host
   ringkv log -since 1h app/ | sort
@@ -27,13 +28,11 @@ for chronological order.
 The change is lock or unlock if a write gave the key a new holder, or freed it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
-		asJSON := flags.Bool("json", false, "print JSON, for scripts. With -since, each key begins with "+
-			"its state at that time")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
 				hint("changes since %s", timeWithZone(*since))
 			}
-			if *asJSON {
+			if c.json {
 				return logJSON(ctx, c, *since)
 			}
 			return logText(ctx, c, *since)

@@ -2,12 +2,14 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -15,10 +17,12 @@ import (
 
 var lsCommand = command{
 	name: "ls", args: "[PREFIX]", about: "lists the keys and folders that begin with PREFIX",
+	json: "print each key or folder as a JSON object on one line",
 	more: `
   ringkv ls
   ringkv ls app/
   ringkv ls -r app/
+  ringkv ls -l app/
 
 Each line is a full name, in byte order. Without -r, a folder is one line that ends in
 a slash. So ls app/ shows what is in that folder, and ls app shows app/ and apple. A
@@ -26,44 +30,105 @@ name with control characters is quoted. The exit status is 1 if the list is inco
 or if no key begins with PREFIX.
 
 Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul
-are listed only if PREFIX itself is kept there.`,
+are listed only if PREFIX itself is kept there, and never with -l.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "list all keys recursively, instead of one level")
-		return func(ctx context.Context, c call) error { return runLs(ctx, c, *recursive) }
+		long := flags.Bool("l", false, "also show each key's size in bytes, when it was written, when it expires, and "+
+			"the session that holds its lock")
+		return func(ctx context.Context, c call) error {
+			if err := c.gateway.CheckIsGateway(ctx); err != nil {
+				return err
+			} else if *long {
+				return listDetails(ctx, c, *recursive)
+			}
+			return listNames(ctx, c, *recursive)
+		}
 	},
 }
 
 // lsPageSize is the most names that a gateway sends in one page.
 const lsPageSize = 10_000
 
-func runLs(ctx context.Context, c call, recursive bool) error {
-	if err := c.gateway.CheckIsGateway(ctx); err != nil {
-		return err
-	}
+func listNames(ctx context.Context, c call, recursive bool) error {
 	out, printed, sawFolder := bufio.NewWriterSize(c.out, 64<<10), 0, false
 	l := client.Lister{Gateway: c.gateway, Prefix: c.arg(), Recursive: recursive, PageSize: lsPageSize}
 	err := l.Each(ctx, func(name string) error {
 		printed++
 		sawFolder = sawFolder || name == c.arg()+"/"
-		if strings.ContainsFunc(name, output.IsInvisible) {
-			name = strconv.Quote(name)
+		if c.json && !recursive && strings.HasSuffix(name, "/") && name != c.arg() {
+			return c.printJSON(listedFolder{name})
+		} else if c.json {
+			return c.printJSON(map[string]string{"key": name})
 		}
-		_, err := out.WriteString(name + "\n")
+		_, err := out.WriteString(listedName(name) + "\n")
 		return err
 	})
 	err = errors.Join(err, flush(out, err))
+	return c.explainList(ctx, printed, l.Filtered, sawFolder && !recursive, err)
+}
+
+// A listedFolder is what -json prints for a folder.
+type listedFolder struct {
+	Folder string `json:"folder"`
+}
+
+// listedName returns a name as it is, unless it has control characters: then it is quoted.
+func listedName(name string) string {
+	if strings.ContainsFunc(name, output.IsInvisible) {
+		return strconv.Quote(name)
+	}
+	return name
+}
+
+func listDetails(ctx context.Context, c call, recursive bool) (err error) {
+	l := client.EntryLister{Gateway: c.gateway, Prefix: c.arg(), Recursive: recursive}
+	printed, sawFolder := 0, false
+	if c.json {
+		err = l.Each(ctx, func(e client.Entry) error {
+			if printed++; e.IsFolder {
+				return c.printJSON(listedFolder{e.Key})
+			}
+			return c.printJSON(e)
+		})
+	} else {
+		printed, err = output.PrintRows(ctx, c.out, "SIZE\tWRITTEN\tEXPIRES\tHOLDER\tKEY\n", 1,
+			func(add func(string) error) error {
+				return l.Each(ctx, func(e client.Entry) error {
+					sawFolder = sawFolder || e.IsFolder && e.Key == c.arg()+"/"
+					return add(describeEntry(e))
+				})
+			}, func(_ context.Context, row string) (string, error) { return row, nil })
+	}
+	return c.explainList(ctx, printed, l.Filtered, sawFolder, err)
+}
+
+// describeEntry returns a row of ls -l. Only its last column can have spaces.
+func describeEntry(e client.Entry) string {
+	const layout = "2006-01-02T15:04:05"
+	size, written, expires := "-", "-", "-"
+	if !e.IsFolder {
+		size, written = strconv.FormatInt(e.Size, 10), e.Version.Time().Local().Format(layout)
+	}
+	if e.Expires != 0 {
+		expires = time.Unix(e.Expires, 0).Format(layout)
+	}
+	return strings.Join([]string{size, written, expires, printable(cmp.Or(e.Session, "-")), listedName(e.Key)}, "\t") + "\n"
+}
+
+// explainList returns the result of a list that has printed so many names and ended with err. sawFolder says that one
+// of them was the argument with a slash.
+func (c call) explainList(ctx context.Context, printed int, filtered, sawFolder bool, err error) error {
 	switch {
 	case err != nil && printed > 0:
 		return fmt.Errorf("the list is incomplete after %s: %w", count(printed, "name"), err)
 	case err != nil:
 		return err
-	case printed == 0 && (l.Filtered || c.mayHideKeys(ctx)):
-		return errors.New("no key is visible there, but this token can't read all of them: set " +
-			"CONSUL_HTTP_TOKEN to one with key:read on the prefix")
-	case l.Filtered:
-		hint("keys that this token can't read are left out")
+	case printed == 0 && (filtered || c.mayHideKeys(ctx)):
+		return errNoneVisible
+	case filtered:
+		hint(hiddenKeys)
 	}
-	if sawFolder && !recursive && c.folderAdvice() != "" {
+	if sawFolder && c.folderAdvice() != "" {
 		hint("to list the keys in %s, add the slash", printable(c.arg()+"/"))
 	}
 	return c.explainEmptyList(printed, nil)

@@ -67,6 +67,16 @@ func (c call) printJSON(result any) error {
 	return err
 }
 
+// printEach prints results with printJSON.
+func printEach[T any](c call, results []T) error {
+	for _, result := range results {
+		if err := c.printJSON(result); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // arg returns the first positional argument, or "" if there is none.
 func (c call) arg() string {
 	if len(c.args) == 0 {
@@ -80,6 +90,7 @@ var groups = []group{
 	{"Read keys", []command{
 		getCommand,
 		lsCommand,
+		grepCommand,
 		watchCommand,
 		duCommand,
 	}},
@@ -110,7 +121,8 @@ var commands = func() (all []command) {
 
 // otherCommands has what the users of other stores try, with the command for that purpose.
 var otherCommands = map[string]string{"delete": "rm", "del": "rm", "set": "put", "list": "ls",
-	"keys": "ls", "cat": "get", "kv": "get, put, ls or rm"}
+	"keys": "ls", "cat": "get", "kv": "get, put, ls or rm", "search": "grep", "find": "ls -r or grep", "tree": "ls -r",
+	"stat": "ls -l", "copy": "cp", "move": "mv", "rename": "mv", "rmdir": "rm -r", "history": "log", "hotkeys": "top"}
 
 // version is set by the linker.
 var version = "dev"

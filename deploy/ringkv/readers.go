@@ -5,31 +5,37 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/docker/go-units"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 )
 
 var readersCommand = command{
 	name: "readers", args: "KEY", run: listReaders,
 	about: "lists the clients that watch KEY, or a prefix of it",
+	json:  "print each client as a JSON object on one line",
 	more: `
 Clients watch with blocking queries. Each line has the client's address, the key or
 prefix that it watches, for how long, and whether it has the newest value. Clients
 that got a response within the last minute and have sent no new query are listed too.`,
 }
 
+// A reader is a client that watches a key.
+type reader struct {
+	Client string    `json:"client"`
+	Key    string    `json:"key"`
+	Since  time.Time `json:"since"`
+	Newest bool      `json:"newest"`
+	Waits  bool      `json:"waits"`
+}
+
 func listReaders(ctx context.Context, c call) error {
 	var page struct {
-		Readers []struct {
-			Client, Key   string
-			Since         time.Time
-			Newest, Waits bool
-		}
-		Silent []string
+		Readers []reader
+		Silent  []string
 	}
 	if _, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/readers", Query: url.Values{"key": {c.arg()}}},
 		&page); err != nil {
@@ -44,8 +50,19 @@ func listReaders(ctx context.Context, c call) error {
 		}
 		hint("nobody waits for changes of %s", printable(c.arg()))
 	}
-	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-	for _, r := range page.Readers {
+	if err := printReaders(c, page.Readers); err != nil || len(page.Silent) == 0 {
+		return err
+	}
+	return fmt.Errorf("the clients of some gateways are missing: %s",
+		strings.Join(page.Silent, ", "))
+}
+
+func printReaders(c call, readers []reader) error {
+	if c.json || len(readers) == 0 {
+		return printEach(c, readers)
+	}
+	table := output.NewTable(c.out, "CLIENT\tWATCHES\tTIME\tSTATE\n")
+	for _, r := range readers {
 		value := "has the newest value"
 		switch {
 		case !r.Newest && r.Waits:
@@ -58,9 +75,5 @@ func listReaders(ctx context.Context, c call) error {
 			return err
 		}
 	}
-	if err := table.Flush(); err != nil || len(page.Silent) == 0 {
-		return err
-	}
-	return fmt.Errorf("the clients of some gateways are missing: %s",
-		strings.Join(page.Silent, ", "))
+	return table.Flush()
 }

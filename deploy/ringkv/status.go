@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"net/url"
-	"text/tabwriter"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -14,7 +12,8 @@ import (
 )
 
 var statusCommand = command{
-	name: "status", about: "reports the health of the cluster, and lists its nodes",
+	name: "status", about: "reports the health of the cluster, and lists its nodes", run: status,
+	json: "print the status as one JSON object, for scripts",
 	more: `
 The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated or a
 node takes no writes, 2 if some keys can't be read or written, and 3 if no gateway
@@ -22,22 +21,18 @@ answers. A cluster with fewer nodes than -replicas is under-replicated. A node t
 down stays listed until it is restarted or removed with kvnode remove, even after
 the other nodes have replaced its replicas. Folders of a migration that need attention
 are named, but count only for the exit status of ringkv folders.`,
-	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		asJSON := flags.Bool("json", false, "print JSON, for scripts")
-		return func(ctx context.Context, c call) error { return status(ctx, c, *asJSON) }
-	},
 }
 
 // exitStatusOf maps the health of a cluster to the exit status.
 var exitStatusOf = map[cluster.Level]int{cluster.Well: 0, cluster.Short: 1, cluster.Down: 2}
 
-func status(ctx context.Context, c call, asJSON bool) error {
+func status(ctx context.Context, c call) error {
 	var s cluster.Status
 	text, err := c.gateway.FetchJSON(ctx, client.Request{Path: "/cluster"}, &s)
 	if err != nil {
 		return &settings.Exit{Status: 3, Err: err}
 	}
-	if text = output.EscapeJSON(text, c.out); !asJSON {
+	if text = output.EscapeJSON(text, c.out); !c.json {
 		text = []byte(s.Text())
 	}
 	if _, err := c.out.Write(text); err != nil {
@@ -51,6 +46,7 @@ func status(ctx context.Context, c call, asJSON bool) error {
 
 var whereCommand = command{
 	name: "where", args: "KEY", about: "lists the nodes that hold the replicas of KEY", run: where,
+	json: "print each node as a JSON object on one line",
 	more: `
 Each line has a node's ID, whether it is up, and its address. The replica set
 depends only on the name, so KEY need not exist.`,
@@ -59,8 +55,9 @@ depends only on the name, so KEY need not exist.`,
 func where(ctx context.Context, c call) error {
 	var key struct {
 		Owners []struct {
-			ID, Address string
-			Passing     bool
+			ID      string `json:"id"`
+			Address string `json:"address"`
+			Passing bool   `json:"passing"`
 		}
 	}
 	if _, err := c.gateway.FetchJSON(ctx,
@@ -71,7 +68,10 @@ func where(ctx context.Context, c call) error {
 	if advice := c.leadingSlashAdvice(); advice != "" && c.isMissing(ctx) {
 		return fmt.Errorf("there is no key %s%s", printable(c.arg()), advice)
 	}
-	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
+	if c.json {
+		return printEach(c, key.Owners)
+	}
+	table := output.NewTable(c.out, "NODE\tSTATE\tADDRESS\n")
 	for _, o := range key.Owners {
 		state := "up"
 		if !o.Passing {

@@ -16,6 +16,7 @@ import (
 	"github.com/docker/go-units"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/record"
 )
 
 const (
@@ -31,6 +32,7 @@ type value struct {
 	hasTTL   bool
 	hidesTTL bool // only one of the compared values has a TTL, and their previews don't say so
 	size     int64
+	record   record.Record // the key, version and metadata, without the value
 	body     io.ReadCloser
 	text     string // the preview: the value or a part of it, quoted
 	part     bool   // the preview is partial, or the value is binary
@@ -65,6 +67,21 @@ func compare(ctx context.Context, c *client.Client, was, is event) (v, w *value,
 	return v, w, same, err
 }
 
+// readEvent returns the whole record of an event, which is zero if the event stored no value.
+func readEvent(ctx context.Context, c *client.Client, e event) (rec record.Record, err error) {
+	err = c.Retry(ctx, func() (bool, error) {
+		v, err := openEvent(ctx, c, e)
+		if err != nil {
+			return false, err
+		}
+		defer v.body.Close()
+		rec = v.record
+		rec.Value, err = readBody(v.body)
+		return false, err
+	})
+	return rec, err
+}
+
 // openEvent begins to read the value of an event.
 func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	v := &value{size: e.Size, body: http.NoBody}
@@ -93,6 +110,8 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	if v.tag == "" {
 		v.tag = `"` + cmp.Or(e.Known, e.Version).String() + `"`
 	}
+	v.record = record.Record{Key: e.Key, Type: e.Type, Flags: e.Flags, Expires: e.Expires}
+	v.record.Version, _ = record.ParseVersion(strings.TrimSuffix(strings.Trim(v.tag, `"`), "-raw")) // zero is left out
 	v.expired, v.hasTTL = e.Expired, e.Expires != 0
 	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
 		"no ttl"}

@@ -38,7 +38,7 @@ func runWatch(ctx context.Context, c call) error {
 		end := batch[len(batch)-1]
 		if end.Filtered && !filtered {
 			filtered = true
-			hint("keys that this token can't read are left out")
+			hint(hiddenKeys)
 		}
 		if isFirst && end.Keys == 0 && c.arg() != "" {
 			hint("there is no key at %s yet%s", printable(c.arg()), cmp.Or(c.leadingSlashAdvice(), c.folderAdvice()))

@@ -28,8 +28,8 @@ func NewProgress(total int64, keys any, options ...progressbar.Option) *progress
 }
 
 // NewKeyCounter returns a progress bar for an unknown number of keys that are written to out.
-func NewKeyCounter(out io.Writer) *progressbar.ProgressBar {
-	return NewProgress(-1, out, progressbar.OptionShowCount(),
+func NewKeyCounter(out io.Writer, options ...progressbar.Option) *progressbar.ProgressBar {
+	return NewProgress(-1, out, append(options, progressbar.OptionShowCount(),
 		progressbar.OptionSetItsString("keys"),
-		progressbar.OptionShowIts())
+		progressbar.OptionShowIts())...)
 }

@@ -14,6 +14,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// NewTable returns a writer that aligns tab-separated columns. Only a terminal gets the header.
+func NewTable(to io.Writer, header string) *tabwriter.Writer {
+	table := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	if IsTerminal(to) {
+		_, _ = io.WriteString(table, header) // Flush reports a failure
+	}
+	return table
+}
+
 // A Spool collects items in a temporary file, since they may not fit in memory. The zero value is empty. It
 // is not safe for concurrent use.
 type Spool[T any] struct {
@@ -60,8 +69,7 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 		Flush() error
 	} = bufio.NewWriter(to)
 	if IsTerminal(to) {
-		out = tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-		_, _ = io.WriteString(out, header) // Flush reports a failure
+		out = NewTable(to, header)
 	}
 	const batch = 100 // rows that are aligned and printed together
 	in, err := json.NewDecoder(io.NewSectionReader(s.file, 0, math.MaxInt64)), s.out.Flush()

@@ -1,0 +1,126 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"ringkv/deploy/internal/input"
+	"ringkv/gateway/keyname"
+	"ringkv/gateway/record"
+)
+
+// An Entry is a key of /list/ with its metadata, or else a folder.
+type Entry struct {
+	Key     string         `json:"key"`
+	Version record.Version `json:"version"`
+	Size    int64          `json:"size"`
+	Type    string         `json:"type,omitempty"`
+	Flags   uint64         `json:"flags,omitempty"`
+	Expires int64          `json:"expires,omitempty"`
+	Session string         `json:"session,omitempty"`
+
+	Value    []byte `json:"-"` // only with EntryLister.Values
+	IsFolder bool   `json:"-"` // only Key is set then
+}
+
+// ErrNoList says that a gateway doesn't serve /list/.
+var ErrNoList = errors.New("the gateway is too old to list the details of keys: upgrade it")
+
+// An EntryLister reads the entries whose names begin with a prefix, a page of /list/ at a time. Unlike a Lister, it
+// doesn't see the keys that are in Consul.
+type EntryLister struct {
+	Gateway           *Client
+	Prefix            string
+	Recursive, Values bool
+
+	Filtered bool // the gateway has left out keys that the token can't read
+}
+
+// Each calls do with each entry, in the order of their names. If it returns nil, the list was complete.
+func (l *EntryLister) Each(ctx context.Context, do func(Entry) error) error {
+	for after := before(l.Prefix); ; {
+		var entries []Entry
+		var next string
+		err := l.Gateway.Retry(ctx, func() (_ bool, err error) {
+			entries, next, err = l.page(ctx, after)
+			return false, err
+		})
+		if f, ok := errors.AsType[*Failure](err); ok && f.Status == http.StatusNotFound {
+			return ErrNoList
+		} else if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if strings.HasPrefix(e.Key, l.Prefix) {
+				if err := do(e); err != nil {
+					return err
+				}
+			} else if e.Key > l.Prefix {
+				return nil
+			}
+		}
+		if after = next; next == "" {
+			return nil
+		}
+	}
+}
+
+// before returns a name that sorts just before a prefix within its folder, or "" to list that folder from its start.
+func before(prefix string) string {
+	last, size := utf8.DecodeLastRuneInString(prefix)
+	name := prefix[:len(prefix)-size] + string([]rune{last - 1, utf8.MaxRune})
+	if last == '/' || name >= prefix || keyname.Check(name) != nil {
+		return ""
+	}
+	return name
+}
+
+// page returns the entries behind a name in the prefix's folder, and the name at which the next page begins.
+func (l *EntryLister) page(ctx context.Context, after string) (entries []Entry, next string, err error) {
+	resp, err := l.Gateway.Fetch(ctx, Request{Path: "/list/", Key: l.Prefix[:strings.LastIndex(l.Prefix, "/")+1],
+		Query: url.Values{"after": {after}, "recursive": {fmt.Sprint(l.Recursive)}, "values": {fmt.Sprint(l.Values)}}})
+	if err != nil {
+		return nil, "", err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 8*input.MaxValue)) // JSON escapes a byte as up to six
+	if err != nil {
+		return nil, "", Truncated(err)
+	}
+	var page struct {
+		Keys []struct {
+			Entry
+			Text     string `json:"value"`
+			Encoding string
+		}
+		Folders  []string
+		Next     string
+		Filtered bool
+	}
+	if err := Decode(body, &page); err != nil {
+		return nil, "", err
+	}
+	l.Filtered = l.Filtered || page.Filtered
+	for _, k := range page.Keys {
+		if k.Encoding != "base64" {
+			k.Value = []byte(k.Text)
+		} else if k.Value, err = base64.StdEncoding.DecodeString(k.Text); err != nil {
+			return nil, "", fmt.Errorf("%w: %w", ErrUnreadable, err)
+		}
+		entries = append(entries, k.Entry)
+	}
+	for _, folder := range page.Folders {
+		entries = append(entries, Entry{Key: folder, IsFolder: true})
+	}
+	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(a.Key, b.Key) })
+	return entries, page.Next, nil
+}

@@ -1,0 +1,221 @@
+//go:build unix
+
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/settings"
+)
+
+func TestReadingCommands(t *testing.T) {
+	addr := startNode(t)
+	t.Setenv("RINGKV_GATEWAY", addr)
+	for key, value := range map[string]string{"app/db/host": "db1.internal", "app/hosts": "DB1xinternal\n\ndb2\n",
+		"app/logo": "db1\x00\xff", "app/empty": "", "app/0": "-x", "apple": "db1.internal"} {
+		put(t, "http://"+addr+"/kv/"+key, "", []byte(value))
+	}
+	put(t, "http://"+addr+"/kv/app/lease?ttl=1h", "text/plain", []byte("me"))
+	put(t, "http://"+addr+"/v1/kv/flagged?flags=7", "", []byte("f"))
+	stdout := func(args ...string) string {
+		status, out, errs := ringkv(args...)
+		if status != 0 {
+			t.Errorf("ringkv %q: status %d, %s", args, status, errs)
+		}
+		return out
+	}
+
+	t.Run("grep", func(t *testing.T) {
+		s := session{t, hints(t)}
+		s.expect(0, "app/db/host:db1.internal\napple:db1.internal\n", "", "grep", "db1.internal")
+		s.expect(0, "app/db/host:db1.internal\napp/hosts:DB1xinternal\n", "", "grep", "-i", "db1.internal", "app/")
+		s.expect(0, "app/db/host\n", "", "grep", "-iFl", "DB1.", "app/")
+		s.expect(0, "app/hosts:db2\napp/lease:me\n", "", "grep", "-F", "db2\nme")
+		s.expect(0, "app/hosts:\n", "", "grep", "^$")
+		s.expect(0, "app/0:-x\n", "", "grep", "--", "-x")
+		s.expect(0, "", "app/logo: binary value matches", "grep", "db1", "app/logo")
+		s.expect(0, `{"key":"app/hosts","line":2,"text":""}`+"\n"+`{"key":"app/logo","binary":true}`+"\n", "",
+			"grep", "-json", `^$|\x00`)
+		s.expect(1, "", "", "grep", "nowhere")
+		s.expect(2, "", "add -F", "grep", "(")
+		s.expect(2, "", "name a PATTERN", "grep")
+		s.expect(2, "", "Leave out the leading slash", "grep", "db1", "/app/")
+	})
+	t.Run("grep into a closed pipe", func(t *testing.T) {
+		self, _ := os.Executable()
+		r, w, err := os.Pipe()
+		if err != nil || r.Close() != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		var errs strings.Builder
+		cmd := &exec.Cmd{Path: self, Args: []string{"ringkv", "grep", "db"}, Stdout: w, Stderr: &errs} // see TestMain
+		if err := cmd.Run(); errs.Len() > 0 || !slices.Contains([]int{0, 2}, cmd.ProcessState.ExitCode()) {
+			t.Errorf("grep ends with %v, and says %q", err, &errs)
+		}
+	})
+	t.Run("get", func(t *testing.T) {
+		s := session{t, hints(t)}
+		s.expect(0, "app/0:-x\napp/db/host:db1.internal\napp/empty:\napp/hosts:DB1xinternal\n\ndb2\napp/lease:me\n"+
+			"app/logo:db1\x00\xff\n", "", "get", "-r", "app")
+		s.expect(0, stdout("export"), "", "get", "-r", "-json", "")
+		for line := range strings.Lines(stdout("export")) {
+			want, _ := keyfile.ParseLine([]byte(line))
+			got, err := keyfile.ParseLine([]byte(stdout("get", "-json", want.Key)))
+			if got.Expires == want.Expires+1 { // a second has begun between two headers
+				got.Expires--
+			}
+			if text := keyfile.AppendLine(nil, got); err != nil || string(text) != line || got.Version.IsZero() {
+				t.Errorf("get -json prints %s (%v), want %s", text, err, line)
+			}
+		}
+		s.expect(1, "", "It is a folder", "get", "-json", "app")
+		s.expect(1, "", "there is no key", "get", "-r", "ap")
+	})
+	t.Run("ls", func(t *testing.T) {
+		s := session{t, hints(t)}
+		want := "2\tT\t-\t-\tapp/0\n-\t-\t-\t-\tapp/db/\n0\tT\t-\t-\tapp/empty\n18\tT\t-\t-\tapp/hosts\n2\tT\tT\t-\tapp/lease\n" +
+			"5\tT\t-\t-\tapp/logo\n"
+		if got := regexp.MustCompile(`[\d-]{10}T[\d:]{8}`).ReplaceAllString(stdout("ls", "-l", "app/"), "T"); got != want {
+			t.Errorf("ls -l prints\n%s\nwant\n%s", got, want)
+		}
+		for _, prefix := range []string{"", "app", "app/", "app/0", "app/l", "app/db", "apple"} {
+			for _, flags := range []string{"-r=false", "-r"} {
+				names := regexp.MustCompile(`(?m)^.*\t`).ReplaceAllString(stdout("ls", "-l", flags, prefix), "")
+				s.expect(0, names, "", "ls", flags, prefix)
+			}
+		}
+		s.expect(0, `{"folder":"app/"}`+"\n"+`{"key":"apple"}`+"\n", "", "ls", "-json", "app")
+		var lease struct{ Size, Expires int64 }
+		if err := json.Unmarshal([]byte(stdout("ls", "-l", "-json", "app/lease")), &lease); err != nil ||
+			lease.Size != 2 || lease.Expires < time.Now().Unix() {
+			t.Errorf("ls -l -json has %+v, %v", lease, err)
+		}
+		s.expect(1, "", "there is no key", "ls", "-l", "app/x")
+	})
+	t.Run("JSON", func(t *testing.T) {
+		hints(t)
+		pipeIn(t, `{"key":"imported","value":"."}`)
+		for line, field := range map[string]string{"import": "stored", "version": "version",
+			"backup " + t.TempDir(): "snapshot", "export": "key"} {
+			out := stdout(append(strings.Fields(line), "-json")...)
+			for text := range strings.SplitSeq(strings.TrimSuffix(out, "\n"), "\n") {
+				var object map[string]any
+				if err := json.Unmarshal([]byte(text), &object); err != nil || object[field] == nil {
+					t.Errorf("%s -json prints %q, want objects with %s", line, out, field)
+				}
+			}
+		}
+	})
+}
+
+func TestGrepWithATokenForAPartOfTheKeys(t *testing.T) {
+	for _, tt := range []struct {
+		status          int
+		page, out, says string
+	}{
+		{200, `{"keys":[{"key":"b","value":"eAo=","encoding":"base64"}],"filtered":true}`, "a:x\nb:x\n", "left out"},
+		{404, `{"error":"not_found"}`, "a:x\n", "too old"},
+		{400, `{"error":"bad_request","detail":"why"}`, "a:x\n", "incomplete after 1 key: why"},
+	} {
+		said := hints(t)
+		out, _, err := play(t, grepCommand, []string{"x"}, func(r *http.Request, _ string) (int, io.Reader) {
+			if r.URL.Path == "/export" {
+				return 403, strings.NewReader(revokedLine)
+			} else if r.URL.Query().Get("after") == "" {
+				return 200, strings.NewReader(`{"keys":[{"key":"a","value":"x"}],"next":"a"}`)
+			}
+			return tt.status, strings.NewReader(tt.page)
+		})
+		cause := said()
+		if exit, ok := errors.AsType[*settings.Exit](err); ok && exit.Status == 2 {
+			cause = fmt.Sprint(exit.Err)
+		}
+		if out != tt.out || !strings.Contains(cause, tt.says) || (err == nil) != (tt.status == 200) {
+			t.Errorf("%+v: grep prints %q, says %q, and ends with %v", tt, out, cause, err)
+		}
+	}
+}
+
+func TestGrepFailsIfTheScanBreaksOff(t *testing.T) {
+	hints(t)
+	out, _, err := play(t, grepCommand, []string{"x"}, func(r *http.Request, _ string) (int, io.Reader) {
+		if r.URL.Query().Has("after") {
+			return lost, nil
+		}
+		return 200, breakOff(`{"key":"a","value":"x"}` + "\n")
+	})
+	if exit, ok := errors.AsType[*settings.Exit](err); out != "a:x\n" || !ok || exit.Status != 2 {
+		t.Errorf("grep prints %q, and ends with %v", out, err)
+	}
+}
+
+func TestDiffAsJSON(t *testing.T) {
+	inUTC(t)
+	hints(t)
+	out, _, err := playOver(t, aDay(), diffCommand, "-json", "-since", "30m", "app/")
+	got := ""
+	for line := range strings.Lines(out) {
+		var ch struct {
+			Key     string
+			Was, Is json.RawMessage
+		}
+		err = errors.Join(err, json.Unmarshal([]byte(line), &ch))
+		was, _ := keyfile.ParseLine(ch.Was) // null leaves it zero
+		is, _ := keyfile.ParseLine(ch.Is)
+		got += fmt.Sprintf("%s: %s=%q, %s=%q %s\n", ch.Key, was.Key, was.Value, is.Key, is.Value, is.Type)
+	}
+	want := strings.Join([]string{`app/db/host: app/db/host="db1.internal", ="" `,
+		`app/db/port: app/db/port="5432", app/db/port="5433" `, `app/flag: app/flag="on", app/flag="on" text/html`,
+		`app/new: ="", app/new="\x1b[31m" `, ""}, "\n")
+	if got != want || err != nil {
+		t.Errorf("diff -json ends with %v, and prints\n%s", err, out)
+	}
+}
+
+func TestJSONAboutTheCluster(t *testing.T) {
+	hints(t)
+	const owner = `{"id":"n1","address":"h:1","passing":true}`
+	const reader = `{"client":"h:2","key":"k","since":"2000-01-01T00:00:00Z","newest":true,"waits":false}`
+	for _, tt := range []struct {
+		command            command
+		args, answer, want string
+	}{
+		{whereCommand, "k", `{"owners":[` + owner + "," + owner + "]}", owner + "\n" + owner},
+		{readersCommand, "k", `{"readers":[` + reader + "]}", reader},
+		{foldersCommand, "", "{\n\"folders\": {}}\n", `{"folders":{}}`},
+		{adoptCommand, "-yes app/", `{"keys":1}`, `{"keys":1}`},
+	} {
+		out, _, err := play(t, tt.command, strings.Fields("-json "+tt.args), func(*http.Request, string) (int, io.Reader) {
+			return 200, strings.NewReader(tt.answer)
+		})
+		if out != tt.want+"\n" || err != nil {
+			t.Errorf("%s -json ends with %v, and prints %s", tt.command.name, err, out)
+		}
+	}
+}
+
+func TestChangedLines(t *testing.T) {
+	for _, tt := range [][3]string{
+		{"a\nb\n", "a\n\tc\x1b\n", "    @@ -1,2 +1,2 @@\n     a\n    -b\n    +    c\\x1b\n"},
+		{"a\n", "b\n", ""},
+		{"a\nb\n", "a\nb\n", ""},
+		{"a\nb\n", "a\n\x00", ""},
+	} {
+		if got := changedLines([]byte(tt[0]), []byte(tt[1])); got != tt[2] {
+			t.Errorf("from %q to %q: %q, want %q", tt[0], tt[1], got, tt[2])
+		}
+	}
+}
