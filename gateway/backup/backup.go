@@ -1,6 +1,8 @@
 // Package backup serves the routes for backup and restore, and for the sizes of folders:
 //
 //	GET /export?prefix=app/        the keys below app/, in order
+//	GET /export?key=app/a          one key
+//	POST /import/dry-run           the counts of an import, with nothing stored
 //	POST /import                   stores the keys that don't exist yet
 //	GET /du?prefix=app/            keys and bytes of each folder below app/
 //
@@ -76,6 +78,7 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
+	r.Handle(http.MethodPost, "/import/dry-run", s.rehearsing().serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
 

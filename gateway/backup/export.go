@@ -24,6 +24,9 @@ const copies = 3
 // key. An error in the middle aborts the connection, so that no client takes a partial export for a
 // complete one.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
+	if r.URL.Query().Has("key") {
+		return s.exportKey(w, r)
+	}
 	if err := s.exporting.Acquire(r.Context(), 1); err != nil {
 		return err
 	}

@@ -2,10 +2,11 @@
 // one step, POST /apply/FOLDER/ and POST /undo/FOLDER/:
 //
 //	{"keys":[{"key":"app/host","version":"000cdd2617b9a1c3-84d0d36bb0bf24ec","value":"db2"},
-//	         {"key":"app/logo","value_base64":"/wA="},
+//	         {"key":"app/logo","value_base64":"/wA=","type":"image/png","flags":3,"expires":1766000000},
+//	         {"key":"app/port","version":"000cdd2617b9a1c2-84d0d36bb0bf24ec","check":true},
 //	         {"key":"app/old","version":"000cdd2617b9a1c4-84d0d36bb0bf24ec","delete":true}]}
 //
-// A key without a version is expected to have no value. An undo has neither values nor "delete".
+// A key without a version is expected to have no value. An undo has only keys and versions.
 // Gateways and ringkv share this package; gateway/internal/apply serves the routes. Start reading at Encode.
 package changeset
 
@@ -24,7 +25,7 @@ import (
 )
 
 const (
-	// MaxKeys is how many keys a request may name.
+	// MaxKeys is how many keys a request may change. It may check as many others.
 	MaxKeys = coordinator.MaxTransactionKeys
 	// MaxReplacedBytes bounds the values that those keys have before the request, together.
 	MaxReplacedBytes = coordinator.MaxReplacedBytes
@@ -36,7 +37,16 @@ type Change struct {
 	Version record.Version `json:"version,omitzero"`      // that the key must have; zero for no value
 	Value   []byte         `json:"value_base64,omitzero"` // nil for none, unlike an empty value
 	Delete  bool           `json:"delete,omitzero"`
+	Check   bool           `json:"check,omitzero"` // the key must have its version, and isn't written
+
+	// These go with a Value. Without Type or Flags, the key keeps its own.
+	Type    *string `json:"type,omitzero"`
+	Flags   *uint64 `json:"flags,omitzero"`
+	Expires int64   `json:"expires,omitzero"` // in Unix seconds; 0 for never
 }
+
+// HasMetadata reports whether the change names a type, flags or an expiry time.
+func (c Change) HasMetadata() bool { return c.Type != nil || c.Flags != nil || c.Expires != 0 }
 
 // A Result is the body of a successful response.
 type Result struct {
@@ -50,10 +60,13 @@ type Conflict struct {
 	Key     string         `json:"key"`
 	Version record.Version `json:"version,omitzero"` // the present one; zero if the key has no value
 	Same    bool           `json:"same,omitzero"`    // the key holds what the request would store
+	// Deleted is the version of the deletion, if the key was to be deleted and already is. It may be unknown.
+	Deleted record.Version `json:"deleted,omitzero"`
+	Expired bool           `json:"expired,omitzero"` // the key has its version, but the new value's expiry time has passed
 }
 
-// ErrTooMany is Decode's error for more than MaxKeys keys.
-var ErrTooMany = fmt.Errorf("one step changes %d keys at most", MaxKeys)
+// ErrTooMany is Decode's error for more than MaxKeys changes, or more than MaxKeys checks.
+var ErrTooMany = fmt.Errorf("one step changes %d keys at most, and checks as many", MaxKeys)
 
 // Encode returns the body of a request.
 func Encode(changes []Change) []byte {
@@ -75,21 +88,23 @@ func Decode(body []byte) (changes []Change, err error) {
 	} else if len(bytes.TrimSpace(rest)) > 0 {
 		return nil, errors.New("something follows the object")
 	}
-	found := false
+	found, checks := false, 0
 	if err := object.Members([]string{"keys"}, false, func(_ string, list strictjson.Value) error {
 		if err := list.Want('['); err != nil {
 			return err
 		}
 		found = true
 		for item := range list.Items() {
-			if len(changes) == MaxKeys {
-				return ErrTooMany
-			}
 			change, err := decodeChange(item)
 			if err != nil {
 				return fmt.Errorf("key number %d: %w", len(changes)+1, err)
 			}
-			changes = append(changes, change)
+			if changes = append(changes, change); change.Check {
+				checks++
+			}
+			if max(checks, len(changes)-checks) > MaxKeys {
+				return ErrTooMany
+			}
 		}
 		return nil
 	}); err != nil {
@@ -106,7 +121,14 @@ func Decode(body []byte) (changes []Change, err error) {
 	return changes, nil
 }
 
-var memberNames = []string{"key", "version", "value", "value_base64", "delete"}
+var memberNames = []string{"key", "version", "value", "value_base64", "delete", "check", "type", "flags", "expires"}
+
+func decodeBool(name string, v strictjson.Value) (bool, error) {
+	if string(v) != "true" && string(v) != "false" {
+		return false, fmt.Errorf("%q is true or false", name)
+	}
+	return string(v) == "true", nil
+}
 
 func decodeChange(item strictjson.Value) (c Change, err error) {
 	err = item.Members(memberNames, false, func(name string, v strictjson.Value) (err error) {
@@ -120,9 +142,17 @@ func decodeChange(item strictjson.Value) (c Change, err error) {
 				err = c.Version.UnmarshalText(text)
 			}
 		case name == "delete":
-			if c.Delete = string(v) == "true"; !c.Delete && string(v) != "false" {
-				err = errors.New(`"delete" is true or false`)
-			}
+			c.Delete, err = decodeBool(name, v)
+		case name == "check":
+			c.Check, err = decodeBool(name, v)
+		case name == "type":
+			c.Type = new(string)
+			err = v.String(c.Type)
+		case name == "flags":
+			c.Flags = new(uint64)
+			err = v.Uint(c.Flags)
+		case name == "expires":
+			err = v.Int(&c.Expires)
 		case c.Value != nil:
 			err = errors.New("it has two values")
 		case name == "value":

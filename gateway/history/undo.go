@@ -65,7 +65,7 @@ func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to undoTarget,
 	reserve func(bytes int) error) ([]record.Record, error) {
 	for _, c := range changes {
-		if c.Value != nil || c.Delete {
+		if c.Value != nil || c.Delete || c.Check || c.HasMetadata() {
 			return nil, apply.About(c.Key, httpapi.BadRequest.WithDetail(
 				`an undo takes only "key" and "version": to set or delete keys, use /apply/`))
 		}

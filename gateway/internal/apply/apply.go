@@ -15,16 +15,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -37,6 +40,7 @@ type Store interface {
 // Options are the dependencies of a Server.
 type Options struct {
 	Store    Store
+	Reader   kv.Reader                             // reads the keys that a request only checks
 	InConsul func(key string) bool                 // selects the keys of -consul-keys
 	Outdated func(context.Context) (string, error) // see consulkv.Options; may be nil
 	// CheckOwned returns the error with which Store would refuse some keys, as migration.Guarded does. It may
@@ -58,7 +62,7 @@ type Route struct {
 	// Records returns the new record of each change, in their order, once the client is authorized. It
 	// reserves the memory of values that aren't in the request with reserve, which is safe for concurrent use.
 	Records func(changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)
-	// KeepsMetadata gives each new value the type and flags of the one that it replaces.
+	// KeepsMetadata gives each new value the type and flags of the one that it replaces, unless its change names others.
 	KeepsMetadata bool
 	// TakesShadowed leaves it to Records to refuse the keys of -consul-keys.
 	TakesShadowed bool
@@ -77,16 +81,32 @@ func Mount(r *httpapi.Router, o Options) *Server {
 func recordsInRequest(changes []changeset.Change, _ func(int) error) ([]record.Record, error) {
 	records := make([]record.Record, len(changes))
 	for i, c := range changes {
-		if c.Delete == (c.Value != nil) {
-			return nil, About(c.Key, httpapi.BadRequest.WithDetail(
-				`a key needs one of "value", "value_base64" and "delete":true`))
-		}
-		if err := httpapi.CheckKey(c.Key); err != nil && !c.Delete && c.Version.IsZero() { // only for new keys
+		var err error
+		if records[i], err = recordOf(c); err != nil {
 			return nil, About(c.Key, err)
 		}
-		records[i] = record.Record{Key: c.Key, Value: c.Value, Deleted: c.Delete}
 	}
 	return records, nil
+}
+
+func recordOf(c changeset.Change) (rec record.Record, err error) {
+	rec = record.Record{Key: c.Key, Value: c.Value, Deleted: c.Delete, Expires: c.Expires}
+	switch hasValue := c.Value != nil; {
+	case hasValue == (c.Delete || c.Check), c.Delete && c.Check:
+		return rec, httpapi.BadRequest.WithDetail(
+			`a key needs one of "value", "value_base64", "delete":true and "check":true`)
+	case !hasValue && c.HasMetadata():
+		return rec, httpapi.BadRequest.WithDetail(`"type", "flags" and "expires" go with a value`)
+	case hasValue && c.Version.IsZero(): // only new keys need a name that a path can have
+		err = httpapi.CheckKey(c.Key)
+	}
+	if c.Flags != nil {
+		rec.Flags = *c.Flags
+	}
+	if c.Type != nil && err == nil {
+		rec.Type, err = httpapi.ValueType(http.Header{"Content-Type": {*c.Type}})
+	}
+	return rec, err
 }
 
 // About returns err as a problem that names a key, and that has changed nothing.
@@ -112,7 +132,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	keys, err := s.checkKeys(r.Context(), client, route, folder, changes)
+	written, checked, err := s.checkKeys(r.Context(), client, route, folder, changes)
 	if err == nil {
 		err = s.checkUpgraded(r.Context())
 	}
@@ -129,7 +149,11 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	if size := len(record.EncodeChanges(records)); int64(size) > s.values.MaxValue {
+	toWrite := slices.DeleteFunc(slices.Clone(records), func(rec record.Record) bool {
+		_, isChecked := slices.BinarySearch(checked, rec.Key)
+		return isChecked
+	})
+	if size := len(record.EncodeChanges(toWrite)); int64(size) > s.values.MaxValue {
 		return tooLarge(s.values.MaxValue, fmt.Sprint(size))
 	}
 	result := changeset.Result{Success: true}
@@ -137,19 +161,21 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if dryRun {
 		result.MaxBytes = s.values.MaxValue
 	} else if result.Version, err = s.Store.Transact(r.Context(), coordinator.Transaction{
-		Keys: keys, MaxBytes: int(s.values.MaxValue), Memory: s.values,
-		Decide: func(held map[string]record.Record) (writes []record.Record, _ error) {
-			writes, conflict = decide(changes, records, held, route.KeepsMetadata)
-			return writes, nil
+		Keys: written, MaxBytes: int(s.values.MaxValue), Memory: s.values,
+		Decide: func(held map[string]record.Record) (writes []record.Record, err error) {
+			if held, err = s.withChecked(r.Context(), held, checked); err == nil {
+				writes, conflict = decide(changes, records, held, route.KeepsMetadata, s.router.Now())
+			}
+			return writes, err
 		},
 	}); err != nil || conflict != nil {
 		return cmp.Or(err, conflict)
 	}
-	for _, key := range keys {
+	for _, key := range written {
 		s.router.WarnIfShadowed(w, key)
 	}
 	for i, rec := range records {
-		if !rec.Deleted && changes[i].Version.IsZero() {
+		if !rec.Deleted && !changes[i].Check && changes[i].Version.IsZero() {
 			httpapi.WarnOfName(w, rec.Key)
 		}
 	}
@@ -179,7 +205,7 @@ func parseURL(r *http.Request, route Route) (folder string, dryRun bool, err err
 func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *limits.Account) (
 	[]changeset.Change, error,
 ) {
-	const versions = changeset.MaxKeys * 256 // and the JSON around them
+	const versions = 2 * changeset.MaxKeys * 256 // of changes and checks, with the JSON around them
 	body, err := s.values.ReadInto(memory, w, r, min(s.values.MaxValue*4/3+versions, s.values.MaxInflight))
 	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.ValueTooLarge {
 		return nil, tooLarge(s.values.MaxValue, "more")
@@ -204,16 +230,16 @@ func tooLarge(most int64, have string) error {
 		"bytes together (-max-value), and these have %s", most, have))
 }
 
-// checkKeys returns the keys of the changes, if the client may write all of them here. Authorization comes
-// last, so that a dry run tells a client that can only read about keys in Consul, too.
+// checkKeys returns the keys that the changes write and those that they check, if the client may do all that here.
+// Authorization comes last, so that a dry run tells a client that can only read about keys in Consul, too.
 func (s *Server) checkKeys(ctx context.Context, client access.Client, route Route, folder string,
-	changes []changeset.Change) ([]string, error) {
+	changes []changeset.Change) (written, checked []string, _ error) {
 	keys := make([]string, len(changes))
 	for i, c := range changes {
 		err := httpapi.CheckWritable(c.Key)
 		switch keys[i] = c.Key; {
 		case len(c.Key) > httpapi.MaxKey:
-			return nil, httpapi.CheckKey(c.Key)
+			return nil, nil, httpapi.CheckKey(c.Key)
 		case !strings.HasPrefix(c.Key, folder):
 			err = httpapi.BadKey.WithDetail("this key isn't in the folder of the path: name keys in full")
 		case !route.TakesShadowed && s.InConsul(c.Key):
@@ -221,24 +247,33 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, route Rout
 				"change in one step with ringkv's keys: leave it out")
 		}
 		if err != nil {
-			return nil, About(c.Key, err)
+			return nil, nil, About(c.Key, err)
+		} else if c.Check {
+			checked = append(checked, c.Key)
+		} else {
+			written = append(written, c.Key)
 		}
 	}
 	if s.CheckOwned != nil {
 		if err := s.CheckOwned(ctx, keys); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	may, err := client.Which(ctx, access.Write, keys)
-	if err != nil {
-		return nil, err
+	if err := authorize(ctx, client, access.Read, checked); err != nil {
+		return nil, nil, err
 	}
-	for i, key := range keys {
+	return written, checked, authorize(ctx, client, access.Write, written)
+}
+
+// authorize returns an error unless the client has a permission on all keys.
+func authorize(ctx context.Context, client access.Client, p access.Permission, keys []string) error {
+	may, err := client.Which(ctx, p, keys)
+	for i := 0; i < len(keys) && err == nil; i++ {
 		if !may.Has(i) {
-			return nil, About(key, client.Lacks(access.Write, key))
+			err = About(keys[i], client.Lacks(p, keys[i]))
 		}
 	}
-	return keys, nil
+	return err
 }
 
 func (s *Server) checkUpgraded(ctx context.Context) error {
@@ -255,22 +290,52 @@ func (s *Server) checkUpgraded(ctx context.Context) error {
 	return nil
 }
 
+// withChecked returns held together with what the checked keys held at one moment. The intents on the keys of held
+// stand meanwhile, so the transaction takes effect at that moment.
+func (s *Server) withChecked(ctx context.Context, held map[string]record.Record, checked []string) (
+	map[string]record.Record, error,
+) {
+	if len(checked) == 0 {
+		return held, nil
+	}
+	memory := s.values.Open()
+	defer memory.Close()
+	all, err := kv.Snapshot(ctx, s.Reader, kv.ReadSet{Keys: checked},
+		coordinator.ReadOptions{UnderIntent: len(held) > 0}, memory)
+	if errors.Is(err, kv.ErrUnstable) {
+		err = httpapi.Overloaded.WithDetail("the keys to check change all the time: try again, or check fewer")
+	}
+	if err != nil {
+		return nil, About("", err)
+	}
+	maps.Copy(all, held)
+	return all, nil
+}
+
 // decide returns the records to write, or a 412 that lists the keys without their expected version. The
 // records name no lock, so each key keeps its own.
 func decide(changes []changeset.Change, records []record.Record, held map[string]record.Record,
-	keepsMetadata bool) (writes []record.Record, _ error) {
+	keepsMetadata bool, at time.Time) (writes []record.Record, _ error) {
 	var conflicts []changeset.Conflict
 	for i, next := range records {
-		now, version := held[next.Key], record.Version{}
+		c, now, version := changes[i], held[next.Key], record.Version{}
 		if now.Exists() {
 			version = now.Known()
-			if keepsMetadata && !next.Deleted {
-				next.Type, next.Flags = now.Type, now.Flags
+			if keepsMetadata && !next.Deleted && c.Type == nil {
+				next.Type = now.Type
+			}
+			if keepsMetadata && !next.Deleted && c.Flags == nil {
+				next.Flags = now.Flags
 			}
 		}
-		switch same := holds(now, next); {
-		case version != changes[i].Version:
+		switch same := !c.Check && holds(now, next); {
+		case version != c.Version && same && next.Deleted:
+			conflicts = append(conflicts, changeset.Conflict{Key: next.Key, Same: true, Deleted: now.Known()})
+		case version != c.Version:
 			conflicts = append(conflicts, changeset.Conflict{Key: next.Key, Version: version, Same: same})
+		case c.Check:
+		case c.Expires != 0 && c.Expires <= at.Unix():
+			conflicts = append(conflicts, changeset.Conflict{Key: next.Key, Version: version, Expired: true})
 		case !same:
 			writes = append(writes, next)
 		}
@@ -280,8 +345,8 @@ func decide(changes []changeset.Change, records []record.Record, held map[string
 	}
 	list, _ := json.Marshal(conflicts) // never fails for this type
 	return nil, &httpapi.Problem{Outcome: httpapi.PreconditionFailed, Members: `,"changed":` + string(list),
-		Detail: fmt.Sprintf(`nothing was changed, since %d of the %d keys lack the expected version: `+
-			`see "changed", read them again, and decide`, len(conflicts), len(records))}
+		Detail: fmt.Sprintf(`nothing was changed, since %d of the %d keys lack the expected version, `+
+			`or have expired: see "changed", read them again, and decide`, len(conflicts), len(records))}
 }
 
 // holds reports whether writing next would leave a key as it is.

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -39,6 +40,16 @@ func (s *store) Transact(_ context.Context, t coordinator.Transaction) (record.V
 	return record.Version{HLC: 3}, err
 }
 
+// A source is the keys that requests only check: src/a has a value, and all others have none.
+type source struct{ kv.Reader }
+
+func (source) Get(_ context.Context, key string, _ coordinator.ReadOptions) (record.Record, error) {
+	if key != "src/a" {
+		return record.Record{Key: key}, nil
+	}
+	return record.Record{Key: key, Version: first, Value: []byte("a")}, nil
+}
+
 func TestApply(t *testing.T) {
 	const a, c = `{"key":"app/a","version":V,"value":"new"}`, `{"key":"app/c","value":""}`
 	many := func(n int) string {
@@ -48,6 +59,7 @@ func TestApply(t *testing.T) {
 		}
 		return strings.Join(keys, ",")
 	}
+	checks := func(n int) string { return strings.NewReplacer("app", "src", "delete", "check").Replace(many(n)) }
 	for _, tt := range []struct {
 		path, keys, outdated string
 		err                  error
@@ -68,7 +80,22 @@ func TestApply(t *testing.T) {
 		{keys: a + "," + a, code: 400, says: "twice"},
 		{keys: `{"key":"app/c"}`, code: 400, says: "needs one of"},
 		{keys: `{"key":"app/c","value":"","delete":true}`, code: 400, says: "needs one of"},
-		{keys: `{"key":"app/c","value":"","flags":1}`, code: 400, says: "flags"},
+		{keys: `{"key":"app/c","value":"","ttl":1}`, code: 400, says: "ttl"},
+		{keys: `{"key":"app/c","value":"","type":"a/b","flags":1,"expires":9000000000}`, code: 200,
+			written: `app/c="",a/b,1,9000000000,false`},
+		{keys: `{"key":"app/a","version":V,"value":"a","type":""}`, code: 200, written: `app/a="a",,7,0,false`},
+		{keys: `{"key":"app/a","version":V,"value":"a","flags":0}`, code: 200, written: `app/a="a",text/plain,0,0,false`},
+		{keys: `{"key":"app/c","value":"","expires":30}`, code: 412, says: `[{"key":"app/c","expired":true}]`},
+		{keys: `{"key":"app/c","value":"","type":"a\nb"}`, code: 400, says: "Content-Type"},
+		{keys: `{"key":"app/a","version":V,"delete":true,"flags":1}`, code: 400, says: "go with a value"},
+		{keys: `{"key":"app/c","version":V,"delete":true}`, code: 412, says: `"same":true,"deleted":V`},
+		{keys: c + `,{"key":"src/a","version":V,"check":true}`, code: 200, written: `app/c="",,0,0,false`},
+		{keys: c + `,{"key":"src/a","check":true}`, code: 412, says: `[{"key":"src/a","version":V}]`},
+		{keys: c + `,{"key":"src/b","version":V,"check":true}`, code: 412, says: `[{"key":"src/b"}]`},
+		{keys: `{"key":"src/a","value":"","check":true}`, code: 400, says: "needs one of"},
+		{keys: c + `,{"key":"locks/a","check":true}`, code: 501, says: "-consul-keys"},
+		{keys: checks(1024) + "," + many(1024), code: 200},
+		{keys: checks(1025), code: 413, says: "1024 keys"},
 		{keys: `{"key":"app/c","value":"","version":"7"}`, code: 400, says: "version"},
 		{keys: "{\"key\":\"app/\xff\",\"value\":\"\"}", code: 400, says: "UTF-8"},
 		{keys: `{"key":"app/../c","value":""}`, code: 400, says: "bad_key"},
@@ -86,7 +113,7 @@ func TestApply(t *testing.T) {
 		s := &store{err: tt.err}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
-		Mount(router, Options{Store: s, InConsul: func(key string) bool { return key == "locks/a" },
+		Mount(router, Options{Store: s, Reader: source{}, InConsul: func(key string) bool { return key == "locks/a" },
 			Outdated: func(context.Context) (string, error) { return tt.outdated, nil }})
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,
