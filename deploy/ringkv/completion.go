@@ -103,7 +103,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		return found, nil
 	}
 	switch name := c.argName(len(positional)); {
-	case (name == "KEY" || name == "PREFIX" && c.name != "apply") && !settings.Given(flags)["data"]:
+	case (name == "KEY" || name == "SOURCE" || name == "DEST" || name == "PREFIX" && c.name != "apply") && !settings.Given(flags)["data"]:
 		return keyNames(ctx, *address, current)
 	case name == "FOLDER" || name == "PREFIX" && c.name == "apply":
 		found, err = keyNames(ctx, *address, current)

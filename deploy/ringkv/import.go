@@ -71,6 +71,9 @@ const (
 	requestConcurrency = 4         // requests in flight
 )
 
+// importDryRun is the route that counts as /import does, and stores nothing.
+const importDryRun = "/import/dry-run"
+
 const importAgain = "import the file again"
 
 var errImportStopped = errors.New("stopped before the end: " + importAgain)
@@ -135,6 +138,7 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 // An importer sends keys to a gateway, in batches.
 type importer struct {
 	gateway  *client.Client
+	dryRun   bool // the gateway only counts
 	query    url.Values
 	inflight *semaphore.Weighted   // limits the bytes in flight
 	selects  func(key string) bool // the keys to send
@@ -180,6 +184,8 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	switch f, refused := errors.AsType[*client.Failure](i.err); {
 	case i.err != nil && ctx.Err() != nil:
 		i.err = errors.New("stopped before the end: " + i.again)
+	case i.err != nil && i.dryRun:
+		i.err = fmt.Errorf("a restore would stop at line %d: %w", i.line, i.err)
 	case i.err != nil && (i.line > 1 || !refused || f.Answer.Error != ""):
 		but := ""
 		if i.superseded > 0 {
@@ -214,12 +220,15 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	if i.superseded > 0 {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)
 	}
-	if i.json {
-		return errors.Join(i.err, call{out: out}.printJSON(map[string]int{"stored": i.counts.Stored, "kept": i.counts.Kept,
-			"expired": i.counts.Expired}))
+	counts, stored := map[string]any{"stored": i.counts.Stored, "kept": i.counts.Kept, "expired": i.counts.Expired}, "stored"
+	if i.dryRun {
+		counts["dry_run"], stored = true, "would be stored"
 	}
-	_, err := fmt.Fprintf(out, "%d keys stored, %d left alone since they were there, %d expired\n",
-		i.counts.Stored, i.counts.Kept, i.counts.Expired)
+	if i.json {
+		return errors.Join(i.err, call{out: out}.printJSON(counts))
+	}
+	_, err := fmt.Fprintf(out, "%d keys %s, %d left alone since they were there, %d expired\n",
+		i.counts.Stored, stored, i.counts.Kept, i.counts.Expired)
 	return errors.Join(i.err, err)
 }
 
@@ -285,9 +294,13 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 // post sends a batch, and retries the rest of it after a transient failure.
 func (i *importer) post(ctx context.Context, b batch) {
 	var last client.Answer // a retry sends the keys behind a failed line again, and counts them then
+	path := "/import"
+	if i.dryRun {
+		path = importDryRun
+	}
 	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
 		var counts client.Answer
-		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: "/import", Query: i.query,
+		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: path, Query: i.query,
 			Body: b.text}, &counts)
 		f, failed := errors.AsType[*client.Failure](err)
 		if failed {

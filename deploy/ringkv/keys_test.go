@@ -111,7 +111,7 @@ func TestGetPutLsRm(t *testing.T) {
 		s.expect(0, "", "", "put", "/app/a", "2")
 		s.expect(0, "2", "", "get", "/app/a")
 		s.expect(0, "/app/\n", "", "ls", "/")
-		s.expect(1, "", "ls -r lists them", "rm", "/app/")
+		s.expect(1, "", "add -r", "rm", "/app/")
 		s.expect(0, "", "", "rm", "/app/a")
 		s.expect(0, "1", "", "get", "app/a")
 	})
@@ -173,7 +173,7 @@ func TestGetPutLsRm(t *testing.T) {
 		s.expect(2, "", "use ringkv rm", "del", "apple")
 		s.expect(1, "", "ringkv ls app/db/", "get", "app/db")
 		for _, name := range []string{"app", "app/"} {
-			s.expect(1, "", "curl -X DELETE 'http://"+addr+"/v1/kv/app/?recurse'", "rm", name)
+			s.expect(1, "", "add -r", "rm", name)
 		}
 		c, _ := client.New(addr, "")
 		var names []string

@@ -8,9 +8,19 @@ import (
 	"strings"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
 )
 
 // This file has what the commands on many keys share to deal with locks. changeset.Spared is the rule.
+
+// whyLocked says why a plan leaves a key alone that holds now and is to hold next, and returns "" if it doesn't.
+func (p *plan[K]) whyLocked(now, next record.Record) string {
+	if p.includeLocked {
+		return ""
+	}
+	return changeset.Spared(now, next)
+}
 
 // includeLockedFlag defines -include-locked. effect says what the command then does to such keys.
 func includeLockedFlag(flags *flag.FlagSet, to *bool, effect string) {

@@ -96,6 +96,9 @@ var groups = []group{
 	}},
 	{"Change keys", []command{
 		putCommand,
+		editCommand,
+		cpCommand,
+		mvCommand,
 		rmCommand,
 		applyCommand,
 	}},

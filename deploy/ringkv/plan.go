@@ -24,20 +24,23 @@ import (
 // group commit shares among them.
 const keyByKeyConcurrency = client.Concurrency
 
-// A plan is what a command is going to do to many keys. The command calls print, confirm and commit in this
-// order. K is what it knows of one key. That is kept on disk, so it must survive JSON.
+// A plan is what a command is going to do to many keys. The command calls row for each step, and then remark, confirm
+// and commit. K is what it knows of one key.
 type plan[K any] struct {
 	call
 	atomic  bool           // commit sends request, and doesn't call writeKey
-	request client.OneStep // print adds as many changes as it can take
+	request client.OneStep // row adds the changes, if atomic is set by then
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
 	// After an error, the key is unchanged, unless that is client.ErrUnknown.
 	writeKey       func(context.Context, *step[K]) (whyNot string, err error)
-	includeLocked  bool   // see changeset.Spared
+	includeLocked  bool   // see whyLocked
+	dryRun         bool   // the plan is only printed
+	verb           verb   // zero for "change"
 	replan, resume string // advice after a failure of request, and of writeKey
+	undo           undoLine
 
-	mu                  sync.Mutex             // guards what follows, and request, while rows are made
-	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before print
+	mu                  sync.Mutex             // guards what follows, request and undo, while steps are under way
+	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before row
 	todo, done, skipped int                    // keys that are to be changed, were changed, and are left alone
 	spared              int                    // keys that are left alone because of locks, whether they count as skipped or not
 	endedLocks          someKeys               // held keys that are to be deleted
@@ -45,66 +48,82 @@ type plan[K any] struct {
 	replaced            int64                  // bytes of the values that the steps replace
 }
 
-// A step is what a plan does to one key. Only its exported fields reach writeKey.
+// A verb says what a plan does, in the question and in the outcome.
+type verb struct{ question, outcome string }
+
+func (v verb) orChange() verb { return cmp.Or(v, verb{"Change", "changed"}) }
+
+// A step is what a plan does to one key. Steps are kept on disk, so they must survive JSON.
 type step[K any] struct {
 	changeset.Change
-	Item     K
-	Tag      string // the ETag of the key's present value; empty if it has none
-	replaces int64  // the size of that value
-	skip     bool   // the change is needed, but not possible
-	spared   bool   // the key is left to its session; without skip, that is no failure
-	endsLock bool   // the step deletes a key that a session holds
-	newTTL   bool   // the step adds or removes a TTL, and its row doesn't show that
+	Target   *changeset.Change `json:",omitzero"` // the key's copy, which belongs into the same transaction
+	Item     K                 `json:",omitzero"`
+	Tag      string            `json:",omitzero"` // the ETag of the key's present value; empty if it has none
+	Replaces int64             `json:",omitzero"` // the size of the values that the step replaces
+	Skip     bool              `json:",omitzero"` // the change is needed, but not possible
+	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
+	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
+	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
 
-	action, reason, values string // the columns of its row
+	Action, Reason, Values string // the columns of its row
 }
 
-// print makes the plan, and prints a row for each step. It calls stepFor with each item that list adds, up to
-// concurrency at a time. stepFor returns nil if the key needs no change.
-func (p *plan[K]) print(ctx context.Context, concurrency int, list func(add func(K) error) error,
-	stepFor func(context.Context, K) (*step[K], error)) (rows int, err error) {
-	defer func() {
-		if p.spared > 0 {
-			hint("leaving %s alone because of locks: see -include-locked", count(p.spared, "key"))
-		}
-		if p.endedLocks.n > 0 {
-			hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
-		}
-		if p.newTTLs.n > 0 {
-			hint("this also adds or removes the ttl of %s", p.newTTLs)
-		}
-	}()
-	return output.PrintRows(ctx, p.out, "", concurrency, list, func(ctx context.Context, k K) (string, error) {
-		s, err := stepFor(ctx, k)
-		if s == nil || err != nil {
-			return "", err
-		}
-		return fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.action, s.reason, s.values), p.add(s)
-	})
+// changes returns what the gateway is asked to do, which is nothing if the key is left alone.
+func (s *step[K]) changes() []changeset.Change {
+	switch {
+	case s.Spared || s.Skip:
+		return nil
+	case s.Target == nil:
+		return []changeset.Change{s.Change}
+	}
+	return []changeset.Change{s.Change, *s.Target}
+}
+
+// row adds a step to the plan, and returns its line. It is safe for concurrent use.
+func (p *plan[K]) row(s *step[K]) (string, error) {
+	if !p.json {
+		return fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason, s.Values), p.add(s)
+	}
+	row := planRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
+	if s.Target != nil {
+		row.To = s.Target.Key
+	}
+	return row.line(), p.add(s)
+}
+
+// remark says what the rows imply, and don't show.
+func (p *plan[K]) remark() {
+	if p.spared > 0 {
+		hint("leaving %s alone because of locks: see -include-locked", count(p.spared, "key"))
+	}
+	if p.endedLocks.n > 0 {
+		hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
+	}
+	if p.newTTLs.n > 0 {
+		hint("this also adds or removes the ttl of %s", p.newTTLs)
+	}
 }
 
 func (p *plan[K]) add(s *step[K]) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.spared {
+	if s.Spared {
 		p.spared++
 	}
-	if s.skip {
+	if s.Skip {
 		p.skipped++
 	}
-	if s.spared || s.skip {
+	if s.Spared || s.Skip {
 		return nil
 	}
-	if p.replaced += s.replaces; s.endsLock {
+	if p.replaced += s.Replaces; s.EndsLock {
 		p.endedLocks.add(1, s.Key)
 	}
-	if s.newTTL {
-		p.newTTLs.add(1, s.Key)
+	if s.NewTTL {
+		p.newTTLs.add(1, cmp.Or(s.Target, &s.Change).Key)
 	}
-	if p.todo++; p.todo <= changeset.MaxKeys {
-		p.request.Changes = append(p.request.Changes, s.Change)
-	}
-	if p.atomic {
+	if p.todo++; p.atomic {
+		p.request.Changes = append(p.request.Changes, s.changes()...)
 		return nil
 	}
 	return p.steps.Add(s)
@@ -115,14 +134,20 @@ func (p *plan[K]) confirm(ctx context.Context, ask askFunc) error {
 	if p.todo == 0 {
 		return nil
 	}
-	return ask(ctx, "Change "+count(p.todo, "key")+"? [y/N] ")
+	return ask(ctx, p.verb.orChange().question+" "+count(p.todo, "key")+"? [y/N] ")
 }
 
-// commit carries out the plan, and prints the outcome. It returns nil only if no key was left alone.
+// commit carries out the plan unless it is a dry run, and prints the outcome. It returns nil only if no key was left
+// alone.
 func (p *plan[K]) commit(ctx context.Context) (err error) {
-	if p.atomic {
+	switch {
+	case p.todo == 0 || p.dryRun:
+		if p.json {
+			err = p.printOutcome(ctx)
+		}
+	case p.atomic:
 		err = p.commitAtomically(ctx)
-	} else if p.todo > 0 {
+	default:
 		err = p.commitKeyByKey(ctx)
 	}
 	if err == nil && p.skipped > 0 {
@@ -132,22 +157,33 @@ func (p *plan[K]) commit(ctx context.Context) (err error) {
 }
 
 func (p *plan[K]) commitAtomically(ctx context.Context) error {
-	conflicts, err := p.gateway.Commit(ctx, p.request)
+	outcome, err := p.gateway.Commit(ctx, p.request)
 	switch {
 	case errors.Is(err, client.ErrUnknown):
 		return fmt.Errorf("%w. Either all keys were changed, or none: look at ringkv log, or %s", err, p.replan)
 	case err != nil:
 		return fmt.Errorf("nothing was changed: %w", err)
-	case len(conflicts) == 0:
+	case len(outcome.Conflicts) == 0:
 		p.done = p.todo
-		return p.printOutcome()
+		p.undo.add(outcome.Version, p.request.Changes[0].Key)
+		return p.printOutcome(ctx)
 	}
-	for _, conflict := range conflicts {
-		_, _ = fmt.Fprint(p.out, staysLine(conflict.Key, changedBySomebody(conflict.Version)))
+	for _, conflict := range outcome.Conflicts {
+		_, _ = fmt.Fprint(p.out, p.staysLine(conflict.Key, explainConflict(conflict)))
 	}
-	_ = p.printOutcome() // the conflict is the error to report
-	return fmt.Errorf("nothing was changed, since somebody has changed %s after the plan. ringkv log "+
-		"shows who: if that may be overwritten, %s", count(len(conflicts), "key"), p.replan)
+	_ = p.printOutcome(ctx) // the conflict is the error to report
+	return &conflictError{len(outcome.Conflicts), p.replan}
+}
+
+// A conflictError says that a transaction has changed nothing, since some keys aren't what its plan saw.
+type conflictError struct {
+	keys   int
+	replan string
+}
+
+func (e *conflictError) Error() string {
+	return fmt.Sprintf("nothing was changed, since somebody has changed %s after the plan. ringkv log "+
+		"shows who: if that may be overwritten, %s", count(e.keys, "key"), e.replan)
 }
 
 func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
@@ -170,24 +206,76 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 				return "", nil
 			}
 			p.skipped++
-			return staysLine(s.Key, whyNot), nil
+			return p.staysLine(s.Key, whyNot), nil
 		})
-	if _ = bar.Finish(); err != nil {
-		more := ""
-		if unknown > 0 {
-			more = fmt.Sprintf(", and perhaps up to %d more", unknown)
-		}
-		return fmt.Errorf("stopped when %d of %s were changed%s: %w. %s", p.done, count(p.todo, "key"), more, err, p.resume)
+	if _ = bar.Finish(); err == nil {
+		return p.printOutcome(ctx)
 	}
-	return p.printOutcome()
+	if p.json {
+		_ = p.printOutcome(ctx) // err is the error to report
+	} else {
+		p.undo.print(ctx, p.gateway)
+	}
+	more := ""
+	if unknown > 0 {
+		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
+	}
+	return fmt.Errorf("stopped when %d of %s were %s%s: %w. %s", p.done, count(p.todo, "key"),
+		p.verb.orChange().outcome, more, err, p.resume)
 }
 
-func (p *plan[K]) printOutcome() error {
-	_, err := fmt.Fprintf(p.out, "%d of %s changed\n", p.done, count(p.todo, "key"))
+// printOutcome prints the counts, and the command that takes the change back.
+func (p *plan[K]) printOutcome(ctx context.Context) error {
+	if p.json {
+		return p.printJSON(planOutcome{Planned: p.todo, Changed: p.done, Skipped: p.skipped, DryRun: p.dryRun,
+			Atomic: p.atomic || p.todo <= 1, Undo: p.undo.print(ctx, p.gateway)})
+	}
+	_, err := fmt.Fprintf(p.out, "%d of %s %s\n", p.done, count(p.todo, "key"), p.verb.orChange().outcome)
+	p.undo.print(ctx, p.gateway)
 	return err
 }
 
-func staysLine(key, why string) string { return output.Printable(key) + " stays: " + why + "\n" }
+// planJSON is the help text of -json for the commands that have a plan.
+const planJSON = "print each key of the plan as a JSON object on one line, and then one with the counts"
+
+// A planRow is a key in the output of -json.
+type planRow struct {
+	Key    string `json:"key"`
+	Action string `json:"action"`
+	To     string `json:"to,omitempty"` // where the key is copied or moved
+	Reason string `json:"reason"`
+}
+
+func (r planRow) line() string {
+	var line strings.Builder
+	_ = call{out: &line}.printJSON(r) // never fails for this type and writer
+	return line.String()
+}
+
+// A planOutcome is the last line of -json.
+type planOutcome struct {
+	Planned int    `json:"planned"`
+	Changed int    `json:"changed"`
+	Skipped int    `json:"skipped"` // keys that should have changed, and are left alone
+	Atomic  bool   `json:"atomic"`
+	DryRun  bool   `json:"dry_run,omitzero"`
+	Undo    string `json:"undo,omitempty"`
+}
+
+// staysLine returns the line for a key that isn't changed after all.
+func (p *plan[K]) staysLine(key, why string) string {
+	if p.json {
+		return planRow{Key: key, Action: "stays", Reason: why}.line()
+	}
+	return printable(key) + " stays: " + why + "\n"
+}
+
+func explainConflict(c changeset.Conflict) string {
+	if c.Expired {
+		return "its ttl is over"
+	}
+	return changedBySomebody(c.Version)
+}
 
 // changedBySomebody describes a key's present version, which is zero if it has no value.
 func changedBySomebody(now record.Version) string {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -27,6 +29,8 @@ var putCommand = command{
   ringkv put app/logo @logo.png
   gzip < config.json | ringkv put app/config
   ringkv put -ttl 30s app/lease ''
+  ringkv put -if-absent app/owner me
+  ringkv put -if-version "$(ringkv get -json app/limit | jq -r .version)" app/limit 40
   ringkv put app/jvm -- -Xmx1g
 
 As for consul kv put, @FILE is the content of FILE, and - is standard input. Without
@@ -35,8 +39,9 @@ unchanged, including a final newline. Write -- before a value that begins with a
 unless it is a negative number. Pipe in a value that begins with @ or is a single dash.
 
 The key's earlier flags and TTL are removed. A new key must not begin with a slash.
-The exit status is 1 if the write failed or its outcome is unknown: the message says
-which.`,
+The exit status is 1 if the condition of -if-absent or -if-version doesn't hold, if the
+write failed, or if its outcome is unknown: the message says which.`,
+	json: "print the key and the size of its value as a JSON object, and after -if-version its new version",
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		query := url.Values{}
 		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
@@ -48,11 +53,64 @@ which.`,
 				query.Set("ttl", ttl.String())
 				return nil
 			})
-		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query) })
+		var only putCondition
+		flags.BoolVar(&only.absent, "if-absent", false, "store the value only if KEY doesn't exist")
+		flags.Func("if-version", "store the value only if KEY has this `version`, as ringkv get -json prints it",
+			func(text string) (err error) {
+				if only.version, err = record.ParseVersion(text); err != nil || only.version.IsZero() {
+					return errors.New("want a version as ringkv get -json prints it. For a new key, use -if-absent")
+				}
+				return nil
+			})
+		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query, only) })
 	},
 }
 
-func runPut(ctx context.Context, c call, query url.Values) error {
+// A putCondition is what a key has to hold for put to replace it. The zero putCondition always holds.
+type putCondition struct {
+	absent  bool
+	version record.Version
+}
+
+// write is Client.Write for a put under the condition. It returns the new version, if the gateway tells it.
+func (only putCondition) write(ctx context.Context, c call, r client.Request) (record.Version, error) {
+	switch {
+	case !only.version.IsZero(): // Consul's API knows only indexes
+		r.Path = "/kv/" + c.arg()
+		r.Header.Set("If-Match", `"`+only.version.String()+`"`)
+	case only.absent && client.IsConsulName(c.arg()):
+		r.Query.Set("cas", "0")
+	case only.absent:
+		r.Header.Set("If-None-Match", "*")
+	}
+	var answer json.RawMessage // true or false from Consul's API, and otherwise an object
+	err := c.gateway.WriteInto(ctx, r, &answer)
+	f, failed := errors.AsType[*client.Failure](err)
+	switch refused := string(answer) == "false" || failed && f.Status == http.StatusPreconditionFailed; {
+	case refused && only.absent:
+		err = errors.New("nothing was stored, since the key exists")
+	case refused && failed && !f.Present.IsZero():
+		err = fmt.Errorf("nothing was stored, since the key has the version %s, written %s", f.Present,
+			shortTime(f.Present.Time()))
+	case refused:
+		err = errors.New("nothing was stored, since ringkv has no such key")
+	}
+	var stored struct{ Version record.Version }
+	_ = json.Unmarshal(answer, &stored) // Consul's API tells no version
+	return stored.Version, err
+}
+
+// A putResult is the output of put -json.
+type putResult struct {
+	Key     string         `json:"key"`
+	Size    int            `json:"size"`
+	Version record.Version `json:"version,omitzero"`
+}
+
+func runPut(ctx context.Context, c call, query url.Values, only putCondition) error {
+	if only.absent && !only.version.IsZero() {
+		return &settings.UsageError{Problem: "no key is absent and has a version: leave out -if-absent, or -if-version"}
+	}
 	value, err := readValue(ctx, c.args[1:])
 	if err != nil {
 		return err
@@ -64,13 +122,15 @@ func runPut(ctx context.Context, c call, query url.Values) error {
 				". If you do mean this name, create it with ringkv import")
 		}
 	}
-	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value}
+	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value,
+		Header: http.Header{}}
 	if len(value) > 64<<10 {
 		// A gateway that refuses a body closes the connection, and its reason would be lost in a reset.
-		r.Header = http.Header{"Expect": {"100-continue"}}
+		r.Header.Set("Expect", "100-continue")
 	}
+	result := putResult{Key: c.arg(), Size: len(value)}
 	if err == nil {
-		err = c.gateway.Write(ctx, r)
+		result.Version, err = only.write(ctx, c, r)
 	}
 	if err != nil {
 		return fmt.Errorf("put %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
@@ -80,6 +140,9 @@ func runPut(ctx context.Context, c call, query url.Values) error {
 	// Whoever stores such a twin is warned by the gateway.
 	if twin := norm.NFD.String(c.arg()); twin != c.arg() && c.gateway.CheckExists(ctx, twin) == nil {
 		hint("another key looks the same, in Unicode's decomposed form (NFD): %+q", twin)
+	}
+	if c.json {
+		return c.printJSON(result)
 	}
 	return nil
 }

@@ -25,10 +25,11 @@ import (
 
 var restoreCommand = command{
 	name: "restore", args: "PLACE", about: "stores the keys of the newest backup in PLACE",
-	offlineWith: "check",
+	offlineWith: "check", json: "print the counts as a JSON object",
 	more: `
   ringkv restore s3://backups/prod
   ringkv restore -only app/ -replace /var/backups/ringkv/ringkv-20261224T140500Z.jsonl.gz
+  ringkv restore -dry-run -replace s3://backups/prod
   ringkv restore -check -identity key.txt s3://backups/prod
 
 PLACE is that of ringkv backup, and PLACE/NAME selects one backup. The whole file is
@@ -50,6 +51,7 @@ of keys that were, and then the exit status is 1.`,
 			})
 		r.replace = replaceFlags(flags)
 		flags.BoolVar(&r.check, "check", false, "verify the backup, and store nothing. It needs no cluster")
+		flags.BoolVar(&r.dryRun, "dry-run", false, "print the counts that the restore would have, and store nothing")
 		var identities []string
 		flags.Func("identity", "`file` with the private key of an encrypted backup. Repeat it to try several",
 			func(path string) error {
@@ -58,6 +60,9 @@ of keys that were, and then the exit status is 1.`,
 			})
 		useRole := s3RoleFlag(flags)
 		return func(ctx context.Context, c call) (err error) {
+			if r.check && r.dryRun {
+				return &settings.UsageError{Problem: "-dry-run verifies the backup, too: leave out -check, or -dry-run"}
+			}
 			if r.from.Identities, err = backups.ReadIdentities(identities...); err != nil {
 				return &settings.UsageError{Problem: "-identity: " + err.Error()}
 			}
@@ -85,6 +90,7 @@ type restoreRun struct {
 	only    string
 	replace *replaceMode
 	check   bool
+	dryRun  bool
 	newest  bool // the backup was chosen as the newest
 
 	selected int  // keys of the backup that -only selects
@@ -153,6 +159,9 @@ func (r *restoreRun) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.json {
+		return r.printJSON(map[string]any{"backup": r.from.Name, "keys": contents.Keys, "selected": r.selected})
+	}
 	keys := count(contents.Keys, "key")
 	if r.only != "" {
 		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
@@ -165,6 +174,11 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if err := r.gateway.CheckIsGateway(ctx); err != nil { // before a download that may take long
 		return err
 	}
+	if r.dryRun {
+		if err := r.checkDryRun(ctx); err != nil {
+			return err
+		}
+	}
 	backup, err := backups.Fetch(ctx, r.from, r.tally)
 	if r.remark(ctx, backup.Contents); err == nil {
 		defer backup.Close()
@@ -173,27 +187,42 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
-	hint("restoring %s of %s through the gateway %s", count(r.selected, "key"), r.from.Name, r.gateway)
-	ownersLost := backup.About.Folders != nil && r.only == "" && r.restoreOwners(ctx, backup.About.Folders)
+	doing, hasOwners := "restoring", backup.About.Folders != nil && r.only == ""
+	if r.dryRun {
+		doing = "a dry run, which stores nothing: counting"
+	}
+	hint("%s %s of %s through the gateway %s", doing, count(r.selected, "key"), r.from.Name, r.gateway)
+	ownersLost := hasOwners && !r.dryRun && r.restoreOwners(ctx, backup.About.Folders)
 	records, done, err := backup.Records(ctx)
 	if err != nil {
 		return err
 	}
 	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
 	i.describe(backup.About)
-	i.selects = r.selects
+	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
-	if backup.About.Folders != nil {
+	if backup.About.Folders != nil && !r.dryRun {
 		r.checkOwners(ctx, backup.About)
+	} else if hasOwners && i.consul.n > 0 {
+		hint("a restore first gives folders that the backup had adopted back to ringkv, so it may store more keys")
 	}
-	if backup.About.Time.IsZero() && !backup.Foreign && i.counts.Stored > 0 {
+	if backup.About.Time.IsZero() && !backup.Foreign && i.counts.Stored > 0 && !r.dryRun {
 		hint("%s is of release 0.4, which also saved keys that had to end with their session, such as a leader's. Any of "+
 			"those is back for good: delete it", r.from.Name)
 	}
 	isLocked := i.locked.n > 0 && i.locked.first == r.only // that very key was asked for
 	if err = i.report(ctx, r.out); err == nil && (isLocked || ownersLost) {
 		return &settings.Exit{Status: 1}
+	}
+	return err
+}
+
+// checkDryRun returns an error unless the gateway has dry runs of imports.
+func (r *restoreRun) checkDryRun(ctx context.Context) error {
+	err := r.gateway.Call(ctx, client.Request{Method: http.MethodPost, Path: importDryRun}, new(client.Answer))
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusNotFound {
+		return errors.New("the gateway is too old for -dry-run: upgrade it, or verify the backup with -check")
 	}
 	return err
 }

@@ -3,22 +3,66 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"strings"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
 )
 
 var rmCommand = command{
-	name: "rm", args: "KEY", about: "deletes KEY", run: onKey(runRm),
+	name: "rm", args: "KEY", about: "deletes KEY, or with -r all keys in that folder",
+	json: "print the deleted key as a JSON object. With -r, " + planJSON,
 	more: `
   ringkv rm app/db/host
+  ringkv rm -r app/old/
+  ringkv rm -r -dry-run app/old/
 
-It deletes one key, and refuses a folder that has keys. To delete those, use consul kv
-delete -recurse with the gateway's address, or curl -X DELETE 'GATEWAY/v1/kv/app/?recurse'.
-The exit status is 1 if KEY doesn't exist, if the delete failed, or if its outcome is
-unknown: the message says which. ringkv undo restores a deleted key.`,
+Without -r, rm deletes one key, and refuses a folder that has keys. ringkv undo restores a
+deleted key.
+
+With -r, app means the folder app/, and neither the key app nor apple. The plan is printed
+first, and needs confirmation. Up to 1024 keys are deleted atomically, or none is if someone
+else has changed one of them since the plan. Larger folders go key by key, and the plan says
+so. At the end, rm prints the ringkv undo command that brings the keys back. Keys that a
+session holds stay, and the plan names them.
+
+The exit status is 1 if there is no such key, if a key stays, or if the outcome is unknown:
+the message says which.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		p, ask := newGuardedPlan(flags, deletionEndsLock), yesFlag(flags)
+		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")
+		flags.BoolVar(&p.dryRun, "dry-run", false, "with -r: only print the plan")
+		p.keyByKeyFlag(flags)
+		return onKey(func(ctx context.Context, c call) error {
+			if p.call = c; *recursive {
+				return removeFolder(ctx, p, ask)
+			} else if p.dryRun || p.keyByKey {
+				return &settings.UsageError{Problem: "-dry-run and -key-by-key go with -r"}
+			}
+			return runRm(ctx, c)
+		})
+	},
+}
+
+func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
+	folder := asFolder(p.arg())
+	hint("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
+	p.verb, p.undo.places, p.mayGoKeyByKey = verb{"Delete", "deleted"}, []string{folder}, true
+	p.replan, p.resume = "run rm again to see a new plan", "Run rm again to go on"
+	err := p.carryOut(ctx, ask, func(ctx context.Context, add func(proposal) error) error {
+		return p.eachInFolder(ctx, p.arg(), func(now record.Record) error {
+			return add(proposal{Change: changeset.Change{Key: now.Key, Delete: true}, now: now})
+		})
+	})
+	if err == nil && !p.dryRun {
+		p.mentionNewKeys(ctx, folder)
+	}
+	return err
 }
 
 func runRm(ctx context.Context, c call) error {
@@ -48,22 +92,17 @@ func runRm(ctx context.Context, c call) error {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
 	hint("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
+	if c.json {
+		return c.printJSON(map[string]any{"key": c.arg(), "deleted": true})
+	}
 	return nil
 }
 
 // refuseFolder returns an error if the argument, with or without its slash, is a folder with keys.
 func (c call) refuseFolder(ctx context.Context) error {
-	folder := strings.TrimSuffix(c.arg(), "/") + "/"
-	isFolder, err := c.gateway.HasKeysBelow(ctx, folder)
+	isFolder, err := c.gateway.HasKeysBelow(ctx, asFolder(c.arg()))
 	if !isFolder || err != nil {
 		return err
 	}
-	const refusal = "this is a folder, and rm deletes single keys. "
-	if !client.IsConsulName(folder) { // a recursive delete would clean the name, and hit another folder
-		return errors.New(refusal + "ringkv ls -r lists them")
-	}
-	all := c.gateway.URLOf(client.Request{Path: client.ConsulKV + folder})
-	all.User = nil
-	return fmt.Errorf(refusal+"To delete all keys in it: curl -X DELETE '%s?recurse'. Without ?recurse, that deletes "+
-		"only a key with the folder's name", &all)
+	return errors.New("this is a folder. To delete all keys in it, add -r")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +15,7 @@ import (
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
@@ -21,11 +23,12 @@ import (
 )
 
 var undoCommand = command{
-	name: "undo", args: "[KEY]", about: "restores KEY, or all keys in a folder, to a point in time",
+	name: "undo", args: "[KEY] [KEY]", about: "restores KEY, or all keys in a folder, to a point in time",
 	more: `
   ringkv undo -to 14:05 app/db/host
   ringkv undo -to 14:05 app/
   ringkv undo -all -to 14:05
+  ringkv undo -change 000cdd2617b9a1c3-84d0d36bb0bf24ec app/old/ app/new/
 
 A folder ends in a slash. To revert a line of ringkv log, use the time of the line
 before it. The plan is printed first, and needs confirmation. Up to 1024 keys are
@@ -34,10 +37,18 @@ Larger plans go key by key, and leave such keys alone. undo says beforehand whic
 will be. The exit status is 0 if all keys were restored, and 1 if not, or if no key is
 known at KEY. An undo is an ordinary write, so it can be undone too.
 
+rm -r, cp, mv, edit and apply end with an undo -change that takes back only their own
+writes. It leaves alone a key that has got another value since. After mv, it names both
+places.
+
 Keys that a session holds stay as they are, and those that had to end with their session
-stay away. The plan names them. In a folder, they don't count for the exit status.`,
+stay away. The plan names them. With -to and a folder, they don't count for the exit status.`,
+	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
+		var only versionRange
+		flags.Func("change", "take back only the writes with this `version`, or those of a range FIRST..LAST, "+
+			"in place of -to", only.parse)
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
 		var includeLocked bool
@@ -49,15 +60,23 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 			"see each state in between, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
 			switch {
-			case to.IsZero():
+			case only.isSet() && !to.IsZero():
+				return &settings.UsageError{Problem: "-change says how far to go back: leave out -to, or -change"}
+			case !only.isSet() && len(c.args) > 1:
+				return &settings.UsageError{Problem: fmt.Sprintf("unexpected argument %q: a second KEY goes with -change",
+					c.args[1])}
+			case !only.isSet() && to.IsZero():
 				return &settings.UsageError{Problem: "say when, as in ringkv undo -to 14:05 app/"}
 			case *all && len(c.args) > 0:
 				return &settings.UsageError{Problem: "-all means all keys: leave out KEY, or -all"}
-			case !*all && c.arg() == "": // an unset variable in a script must not mean all keys
+			case !*all && (len(c.args) == 0 || slices.Contains(c.args, "")): // an unset variable in a script must not mean all keys
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			u := &undoRun{to: *to, includeShadowed: *includeShadowed, plan: plan[change]{call: c, includeLocked: includeLocked}}
+			if only.isSet() {
+				*to = only.before()
+			}
+			u := &undoRun{to: *to, only: only, includeShadowed: *includeShadowed, plan: plan[change]{call: c, includeLocked: includeLocked}}
 			return u.run(ctx, *keyByKey, ask)
 		}
 	},
@@ -67,7 +86,9 @@ stay away. The plan names them. In a folder, they don't count for the exit statu
 type undoRun struct {
 	plan[change]
 	to              record.Version
+	only            versionRange // the writes to take back; not set for all since to
 	includeShadowed bool
+	matched         atomic.Bool // some key has a write of only
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
 
@@ -76,10 +97,13 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if u.arg() != "" {
 		what = printable(u.arg())
 	}
+	if len(u.args) > 1 {
+		what += " and " + printable(u.args[1])
+	}
 	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
 	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
 	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
-	if keyname.CheckPath(u.arg()) != nil { // the body names its keys in full anyway
+	if keyname.CheckPath(u.arg()) != nil || u.only.isSet() { // the body names its keys in full anyway
 		u.request.Path = "/undo/"
 	}
 	if u.includeShadowed {
@@ -102,10 +126,20 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 
 // prepare prints the plan, with what the user should know before confirming it.
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
-	printed, err := u.print(ctx, requestConcurrency,
-		func(add func(change) error) error { return u.changes(ctx, u.to, asSnapshot, add) }, u.revert)
-	if u.sawShadowed.Load() {
+	printed, err := output.PrintRows(ctx, u.out, "", requestConcurrency,
+		func(add func(change) error) error { return u.list(ctx, add) },
+		func(ctx context.Context, ch change) (string, error) {
+			s, err := u.revert(ctx, ch)
+			if s == nil || err != nil {
+				return "", err
+			}
+			return u.row(s)
+		})
+	if u.remark(); u.sawShadowed.Load() {
 		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
+	}
+	if err == nil && u.only.isSet() {
+		return u.prepareChange(ctx, printed, keyByKey)
 	}
 	switch err = u.explainEmptyHistory(ctx, u.to, printed, err); {
 	case err != nil:
@@ -114,6 +148,42 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 		hint("to undo a line of ringkv log, take the time of the one before it")
 	case u.folderAdvice() != "":
 		u.mentionFolder(ctx)
+	case u.todo > 0:
+		u.mentionLocks(ctx)
+		u.atomic, err = u.announce(ctx, keyByKey)
+	}
+	return err
+}
+
+// list calls add with each key that has changed since u.to, or only with those that have a write of u.only.
+func (u *undoRun) list(ctx context.Context, add func(change) error) error {
+	if !u.only.isSet() {
+		return u.changes(ctx, u.to, asSnapshot, add)
+	}
+	for _, place := range outermost(u.args) {
+		err := call{gateway: u.gateway, args: []string{place}}.changes(ctx, u.to, asSnapshot, func(ch change) error {
+			if !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
+				return nil
+			}
+			u.matched.Store(true)
+			return add(ch)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepareChange is the end of prepare for -change.
+func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool) (err error) {
+	switch {
+	case !u.matched.Load():
+		return errors.New("no key there was written at that version: ringkv log -json shows the versions" + u.folderAdvice())
+	case printed == 0:
+		hint("this change has been taken back already")
+	case len(u.args) > 1 && u.skipped > 0: // a moved value could be deleted at its new place, and not return to its old one
+		return errors.New("not all keys can go back. To take back the others all the same, undo one place at a time")
 	case u.todo > 0:
 		u.mentionLocks(ctx)
 		u.atomic, err = u.announce(ctx, keyByKey)
@@ -131,6 +201,12 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 	case keyByKey:
 		why = errors.New("-key-by-key is set")
 	case why == nil:
+		for s, err := range u.steps.All() {
+			if err != nil {
+				return false, err
+			}
+			u.request.Changes = append(u.request.Changes, s.Change)
+		}
 		_, why = u.gateway.DryRun(ctx, u.request)
 		f, failed := errors.AsType[*client.Failure](why)
 		switch {
@@ -181,15 +257,19 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	}
 	at := shortTime(ch.Is.Version.Time())
 	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
-	spared := ""
-	if !u.includeLocked {
-		spared = changeset.Spared(ch.Is.lockState(), ch.Was.lockState())
+	asWritten := true // the key holds what the change has stored
+	if u.only.isSet() && ch.Is.Version != ch.First.Version {
+		if _, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is); err != nil {
+			return nil, err
+		}
 	}
-	switch {
+	switch spared := u.whyLocked(ch.Is.lockState(), ch.Was.lockState()); {
 	case spared != "":
 		// A leader that has changed is no reason for the undo of its folder to fail.
-		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, spared: true, skip: u.folderAdvice() != "",
-			action: "leave alone", reason: spared, values: text}, nil
+		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
+			Skip: u.folderAdvice() != "" || u.only.isSet(), Action: "leave alone", Reason: spared, Values: text}, nil
+	case !asWritten:
+		do, why = "leave alone", "changed again "+at
 	case record.Protected(ch.Is.Key):
 		do, why, text = "leave alone", "only gateways write it", was.String()
 	case ch.Is.WasShadowed && !u.includeShadowed:
@@ -204,8 +284,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
-		Tag: is.tag, replaces: is.size, skip: do == "leave alone", endsLock: do == "delete" && ch.Is.Session != "",
-		newTTL: was.hidesTTL, action: do, reason: why, values: text}, nil
+		Tag: is.tag, Replaces: is.size, Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
+		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text}, nil
 }
 
 // restoreKey is the plan's writeKey.

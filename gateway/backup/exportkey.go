@@ -13,7 +13,8 @@ import (
 // exportKey serves GET /export?key=KEY: the line of that key with its holder, or no line if it has no value.
 // Unlike the export of a prefix, it neither reads nor needs a permission for longer names.
 func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
-	key, err := httpapi.QueryKey(r)
+	key := r.URL.Query().Get("key")
+	err := httpapi.CheckStorable(key)
 	if err == nil {
 		err = s.router.May(r, access.Read, key)
 	}

@@ -15,16 +15,15 @@ import (
 // A Step is a key that is to be changed.
 type Step struct {
 	changeset.Change
-	Now    record.Record // what the key holds; zero if it has no value
-	Locked string        // why the step must not be taken: see changeset.Spared
-	file   file
+	Now  record.Record // what the key holds; zero if it has no value
+	file file
 }
 
 // A difference is what Compare has found so far.
 type difference struct {
 	// Spared counts the keys without a file that would be deleted if Compare were told to.
 	Spared int
-	// Locked has the steps that are left out because of locks, without the keys' values.
+	// Locked has the steps for the keys of Scope.IsLocked, without any values. They count against no limit.
 	Locked []Step
 	// Remarks has the warnings about a plan that is possible, but may not be meant. Plan adds them.
 	Remarks []string
@@ -53,9 +52,10 @@ func (c *Checkout) CheckSizes(maxBytes int64) error {
 // A Scope says what a plan may do, besides changing the keys that have a file and no lock in one step.
 type Scope struct {
 	Delete   bool // delete the keys without a file
-	Locked   bool // change the keys of locks
 	AsIs     bool // trust a directory that shows signs of not being what is meant
 	KeyByKey bool // exceed the limits of one step
+	// IsLocked selects the keys that the caller is going to leave alone. It may be nil.
+	IsLocked func(now record.Record) bool
 }
 
 // ErrTooLarge ends the error for a plan that doesn't fit into one step.
@@ -87,8 +87,9 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 		return nil
 	}
 	s := Step{Change: changeset.Change{Key: now.Key, Version: now.Known(), Delete: !hasFile}, Now: now, file: f}
-	if why := changeset.Spared(now, record.Record{}); why != "" && !in.Locked {
-		c.Locked = append(c.Locked, Step{Change: s.Change, Locked: why})
+	if in.IsLocked != nil && in.IsLocked(now) {
+		s.Now.Value = nil
+		c.Locked = append(c.Locked, s)
 	} else {
 		c.note(s, in)
 	}
@@ -117,11 +118,7 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 		c.note(Step{Change: changeset.Change{Key: key}, file: c.files[key]}, in)
 	}
 	clear(c.files)
-	if err = CheckReplaced(c.count, c.oldBytes); err == nil && c.newBytes > maxBytes {
-		err = fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the "+
-			"gateway's -max-value)", c.newBytes, maxBytes)
-	}
-	if err != nil && !in.KeyByKey {
+	if err := CheckFits(c.count, c.oldBytes, c.newBytes, maxBytes); err != nil && !in.KeyByKey {
 		return nil, fmt.Errorf("%w: %w", err, ErrTooLarge)
 	}
 	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
@@ -136,6 +133,15 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 		}
 	}
 	return c.steps, nil
+}
+
+// CheckFits is CheckReplaced for a step whose new keys and values have newBytes, of which the gateway takes maxBytes.
+func CheckFits(keys int, oldBytes, newBytes, maxBytes int64) error {
+	if err := CheckReplaced(keys, oldBytes); err != nil || newBytes <= maxBytes {
+		return err
+	}
+	return fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the gateway's -max-value)",
+		newBytes, maxBytes)
 }
 
 // CheckReplaced returns an error if one step can't change so many keys, whose present values have so many

@@ -111,9 +111,12 @@ func (c *Client) CheckExists(ctx context.Context, key string) error {
 
 // Write sends a PUT or a DELETE. It retries only while no attempt can have had an effect: a repeated
 // write might overwrite what someone else has written after the first.
-func (c *Client) Write(ctx context.Context, r Request) error {
+func (c *Client) Write(ctx context.Context, r Request) error { return c.WriteInto(ctx, r, new(any)) }
+
+// WriteInto is Write, and decodes the response.
+func (c *Client) WriteInto(ctx context.Context, r Request, into any) error {
 	return c.Retry(ctx, func() (bool, error) {
-		_, err := c.FetchJSON(ctx, r, new(any))
+		_, err := c.FetchJSON(ctx, r, into)
 		if f, ok := errors.AsType[*Failure](err); err == nil || ok && f.NoEffect {
 			return false, err
 		}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,9 +9,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
 )
 
 // A OneStep is a request to /apply/ or /undo/ that changes several keys in one step.
@@ -36,21 +39,28 @@ func (c *Client) DryRun(ctx context.Context, s OneStep) (maxBytes int64, err err
 	r, result := s.request(), changeset.Result{}
 	r.Query.Set("dry-run", "")
 	err = c.Call(ctx, r, &result)
-	return result.MaxBytes, namingKey(err)
+	return result.MaxBytes, explainRefusal(err)
 }
 
-// Commit carries out a step. If keys lack their expected version, it returns them and has changed nothing.
-// So has any error other than ErrUnknown.
+// An Outcome is how a OneStep has ended.
+type Outcome struct {
+	// Conflicts are the keys that lack their expected version. If there are any, nothing was changed.
+	Conflicts []changeset.Conflict
+	// Version is that of the writes. It is zero if the keys needed none, or if a lost response has hidden it.
+	Version record.Version
+}
+
+// Commit carries out a step. After an error other than ErrUnknown, it has changed nothing.
 //
 // After a lost response it sends the request again, which its conditions make harmless. The gateway's
 // list of conflicts then tells whether the first one has taken effect.
-func (c *Client) Commit(ctx context.Context, s OneStep) ([]changeset.Conflict, error) {
-	r, uncertain := s.request(), false
+func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
+	r, uncertain, result := s.request(), false, changeset.Result{}
 	err := c.Retry(ctx, func() (bool, error) {
 		if ctx.Err() != nil {
 			return false, context.Cause(ctx)
 		}
-		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, new(changeset.Result))
+		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, &result)
 		f, failed := errors.AsType[*Failure](err)
 		uncertain = uncertain || !failed || !f.NoEffect
 		return false, err
@@ -59,18 +69,38 @@ func (c *Client) Commit(ctx context.Context, s OneStep) ([]changeset.Conflict, e
 	if f, ok := errors.AsType[*Failure](err); ok {
 		conflicts = f.Changed
 	}
-	differs := func(c changeset.Conflict) bool { return !c.Same }
-	switch {
-	case err == nil, len(conflicts) == len(s.Changes) && !slices.ContainsFunc(conflicts, differs):
-		return nil, nil
+	switch version, done := s.isDone(conflicts); {
+	case err == nil:
+		return Outcome{Version: result.Version}, nil
+	case done && uncertain:
+		return Outcome{Version: version}, nil
+	case done && !slices.ContainsFunc(conflicts, func(c changeset.Conflict) bool { return !c.Same }):
+		return Outcome{}, nil // somebody else has made the same changes
 	case len(conflicts) > 0 && (!uncertain || s.hasUntouchedKey(conflicts)):
-		return conflicts, nil
+		return Outcome{Conflicts: conflicts}, nil
 	case len(conflicts) > 0:
-		return nil, fmt.Errorf("%w. A response was lost, and somebody has changed keys meanwhile", ErrUnknown)
+		return Outcome{}, fmt.Errorf("%w. A response was lost, and somebody has changed keys meanwhile", ErrUnknown)
 	case uncertain:
-		return nil, fmt.Errorf("%w. The cause: %v", ErrUnknown, namingKey(err))
+		return Outcome{}, fmt.Errorf("%w. The cause: %v", ErrUnknown, explainRefusal(err))
 	}
-	return nil, namingKey(err)
+	return Outcome{}, explainRefusal(err)
+}
+
+// isDone reports whether the conflicts show that each key to be written already holds what the step stores.
+// version is the one at which they all came to, or zero if they differ in that.
+func (s OneStep) isDone(conflicts []changeset.Conflict) (version record.Version, done bool) {
+	versions, same := map[record.Version]bool{}, 0
+	for _, c := range conflicts {
+		if c.Same {
+			version = cmp.Or(c.Version, c.Deleted)
+			versions[version], same = true, same+1
+		}
+	}
+	if len(versions) > 1 {
+		version = record.Version{}
+	}
+	writes := slices.DeleteFunc(slices.Clone(s.Changes), func(c changeset.Change) bool { return c.Check })
+	return version, same > 0 && same == len(writes)
 }
 
 // hasUntouchedKey reports whether a key still has the version that the step would have replaced. A key
@@ -81,14 +111,18 @@ func (s OneStep) hasUntouchedKey(conflicts []changeset.Conflict) bool {
 		changed[c.Key] = true
 	}
 	return slices.ContainsFunc(s.Changes, func(c changeset.Change) bool {
-		return !changed[c.Key] && !c.Version.IsZero()
+		return !changed[c.Key] && !c.Check && !c.Version.IsZero()
 	})
 }
 
-// namingKey puts the key that a Failure is about before its message.
-func namingKey(err error) error {
-	if f, ok := errors.AsType[*Failure](err); ok && f.Key != "" {
+// explainRefusal puts the key that a Failure is about before its message, or says that the gateway is too old.
+func explainRefusal(err error) error {
+	switch f, ok := errors.AsType[*Failure](err); {
+	case ok && f.Key != "":
 		return fmt.Errorf("%s: %w", output.Printable(f.Key), err)
+	case ok && f.Status == http.StatusBadRequest && strings.Contains(f.Detail, "unknown field"):
+		return errors.New("the gateway is too old for this command, and can't carry over a key's type, flags and " +
+			"expiry: upgrade it, or name a newer one with -gateway")
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"iter"
 	"math"
 	"os"
 	"text/tabwriter"
@@ -41,6 +42,22 @@ func (s *Spool[T]) Add(item T) (err error) {
 	}
 	s.added++
 	return json.NewEncoder(&s.out).Encode(item)
+}
+
+// All returns the items, after the last Add. An error ends them.
+func (s *Spool[T]) All() iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		in, err := json.NewDecoder(io.NewSectionReader(s.file, 0, math.MaxInt64)), s.out.Flush()
+		for range s.added {
+			var item T
+			if err == nil {
+				err = in.Decode(&item)
+			}
+			if !yield(item, err) || err != nil {
+				return
+			}
+		}
+	}
 }
 
 // Close removes the file.

@@ -1,0 +1,160 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"iter"
+	"path"
+	"strings"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+)
+
+var cpCommand = command{
+	name: "cp", args: "SOURCE DEST", about: "copies a key, or with -r all keys in a folder", json: planJSON,
+	more: `
+  ringkv cp app/db/host app/db/host.old
+  ringkv cp app/staging/limit app/prod/
+  ringkv cp -r app/staging/ app/prod/
+
+A copy has the type, flags and expiry time of its source. A DEST that ends in a slash is the
+folder to copy the key into. No other value is overwritten without -replace.
+
+With -r, app/staging/a becomes app/prod/a, with or without the slashes, and other keys in DEST
+stay. The plan is printed first, and needs confirmation. Up to 1024 keys are copied atomically,
+or none is if someone else has changed a source or a destination since the plan. Larger folders
+need -key-by-key. Keys that a session holds are neither copied nor overwritten.
+
+At the end, cp prints the ringkv undo command that takes the change back. The exit status is 0
+if DEST has all keys of the plan, and otherwise 1.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, false) },
+}
+
+// A copyRun is one invocation of cp or mv.
+type copyRun struct {
+	*guardedPlan
+	moves    bool   // the sources are deleted
+	from, to string // keys, or with -r folders
+}
+
+// prepareCopy is the prepare of cp, and of mv if moves is set.
+func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) error {
+	name, action, effect := "cp", verb{"Copy", "copied"}, "A copy has no holder, and a key that is overwritten keeps its own"
+	if moves {
+		name, action, effect = "mv", verb{"Move", "moved"}, "To move one ends its lock, so that a second session can acquire it"
+	}
+	r, ask := copyRun{guardedPlan: newGuardedPlan(flags, effect), moves: moves}, yesFlag(flags)
+	r.verb, r.replan, r.resume = action, "run "+name+" again", "Run "+name+" again to go on"
+	recursive := flags.Bool("r", false, "take all keys in the folder SOURCE, and in its subfolders")
+	flags.BoolVar(&r.replace, "replace", false, "overwrite keys at DEST that have another value")
+	flags.BoolVar(&r.dryRun, "dry-run", false, "only print the plan")
+	r.keyByKeyFlag(flags)
+	return func(ctx context.Context, c call) error {
+		r.call, r.single = c, !*recursive
+		if err := r.choosePlaces(); err != nil {
+			return &settings.UsageError{Problem: err.Error()}
+		} else if err := c.gateway.CheckIsGateway(ctx); err != nil {
+			return err
+		}
+		return r.run(ctx, ask)
+	}
+}
+
+// choosePlaces sets from and to by the arguments.
+func (r *copyRun) choosePlaces() error {
+	switch r.from, r.to = r.args[0], r.args[1]; {
+	case r.from == "" || r.to == "":
+		return errors.New("SOURCE or DEST is empty: is a variable of the shell not set?")
+	case !r.single:
+		r.from, r.to = asFolder(r.from), asFolder(r.to)
+	case r.from == asFolder(r.from):
+		return fmt.Errorf("%s is a folder: add -r", printable(r.from))
+	case r.to == asFolder(r.to):
+		r.to += path.Base(r.from)
+	}
+	if r.from == r.to {
+		return fmt.Errorf("the source and the destination are both %s", printable(r.from))
+	} else if !r.single && strings.HasPrefix(r.to, r.from) {
+		return fmt.Errorf("%s is inside of %s: choose a destination outside of the source", printable(r.to), printable(r.from))
+	}
+	return nil
+}
+
+func (r *copyRun) run(ctx context.Context, ask askFunc) error {
+	hint("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.verb.question), printable(r.from),
+		printable(r.to), r.gateway)
+	if r.undo.places = []string{r.to}; r.moves {
+		r.undo.places = []string{r.from, r.to} // an undo that goes key by key restores the sources first
+	}
+	propose := r.proposeFolder
+	if r.single {
+		propose = r.proposeKey
+	}
+	err := r.carryOut(ctx, ask, propose)
+	switch {
+	case err != nil:
+	case r.todo == 0:
+		hint("%s is up to date", printable(r.to))
+	case r.moves && !r.single && !r.dryRun:
+		r.mentionNewKeys(ctx, r.from)
+	}
+	return err
+}
+
+func (r *copyRun) proposal(source, target record.Record) proposal {
+	return proposal{Change: changeset.Change{Key: source.Key, Delete: r.moves, Check: !r.moves}, now: source, target: &target}
+}
+
+// proposeKey is the proposer without -r.
+func (r *copyRun) proposeKey(ctx context.Context, add func(proposal) error) error {
+	source, err := r.readArgument(ctx)
+	if err != nil {
+		if isFolder, _ := r.gateway.HasKeysBelow(ctx, asFolder(r.from)); isFolder && errors.Is(err, client.ErrNoKey) {
+			return fmt.Errorf("%s is a folder: add -r", printable(r.from))
+		}
+		return err
+	}
+	target, err := r.readRecord(ctx, r.to)
+	if err != nil {
+		return err
+	}
+	// cp(1) would copy into the folder, so a key of its name is hardly meant. A token may lack the right to list it.
+	if isFolder, _ := r.gateway.HasKeysBelow(ctx, asFolder(r.to)); isFolder && !target.Exists() {
+		return fmt.Errorf("%s is a folder: write %s to put the key into it", printable(r.to), printable(asFolder(r.to)))
+	}
+	return add(r.proposal(source, target))
+}
+
+// proposeFolder is the proposer with -r. Both folders are sorted, so it merges them in constant memory.
+func (r *copyRun) proposeFolder(ctx context.Context, add func(proposal) error) error {
+	var targets output.Spool[record.Record]
+	defer targets.Close()
+	if err := r.eachRecord(ctx, r.to, targets.Add); err != nil {
+		return err
+	}
+	next, stop := iter.Pull2(targets.All())
+	defer stop()
+	found, more := record.Record{}, true
+	return r.eachInFolder(ctx, r.arg(), func(source record.Record) (err error) {
+		target := record.Record{Key: r.to + source.Key[len(r.from):]}
+		if strings.HasPrefix(target.Key, r.from) {
+			return fmt.Errorf("%s would become %s, which is in the source folder: go by way of another folder",
+				printable(source.Key), printable(target.Key))
+		}
+		for more && found.Key < target.Key {
+			if found, err, more = next(); err != nil {
+				return err
+			}
+		}
+		if found.Key == target.Key {
+			target = found
+		}
+		return add(r.proposal(source, target))
+	})
+}

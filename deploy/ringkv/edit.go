@@ -1,0 +1,195 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+)
+
+var editCommand = command{
+	name: "edit", args: "KEY", about: "opens the value of KEY in an editor, and stores the result", json: planJSON,
+	more: `
+  ringkv edit app/limits.json
+  EDITOR='code --wait' ringkv edit app/limits.json
+
+The editor is VISUAL, then EDITOR, then vi, and may have arguments. It gets a file that only
+you can read. The key keeps its type, flags and expiry time. If its value had no final newline,
+the one that an editor adds is removed. An unchanged file writes nothing.
+
+If someone else has changed the key meanwhile, or if the value was a JSON object or array and no
+longer parses, nothing is stored, and edit offers to edit again. Without a terminal it exits
+with status 1, and names the file that has your edit. At the end, edit prints the ringkv undo
+command that takes the change back.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		e := editRun{guardedPlan: newGuardedPlan(flags, "The key keeps its holder"), ask: confirmOnTerminal}
+		return onKey(func(ctx context.Context, c call) error {
+			e.call = c
+			return e.run(ctx)
+		})
+	},
+}
+
+// An editRun is one invocation of edit.
+type editRun struct {
+	*guardedPlan
+	ask  askFunc  // whether to edit again
+	dirs []string // one for each value that was opened
+	file string   // in the last of dirs
+	// unsaved is the file with the latest edit that isn't stored, or empty. It outlasts the command.
+	unsaved string
+}
+
+func (e *editRun) run(ctx context.Context) (err error) {
+	e.single, e.undo.places, e.replan = true, []string{e.arg()}, "edit it again"
+	defer func() {
+		for _, dir := range e.dirs {
+			if dir != filepath.Dir(e.unsaved) {
+				_ = os.RemoveAll(dir) // only this user can read what stays
+			}
+		}
+		if e.unsaved != "" {
+			hint("your edit is in %s", printable(e.unsaved))
+		}
+	}()
+	for {
+		err := e.editPresentValue(ctx)
+		if _, conflict := errors.AsType[*conflictError](err); !conflict {
+			return err
+		}
+		question := fmt.Sprintf("Your edit is in %s. Edit the key's new value? [y/N] ", printable(e.unsaved))
+		if e.ask(ctx, question) != nil {
+			return fmt.Errorf("nothing was stored, since %s has changed while you were editing: ringkv log shows how",
+				printable(e.arg()))
+		}
+	}
+}
+
+// editPresentValue reads the key, lets the user edit it, and stores the result if the key is still the same.
+func (e *editRun) editPresentValue(ctx context.Context) error {
+	now, err := e.readArgument(ctx)
+	if err == nil {
+		err = e.checkWritable(ctx, now)
+	}
+	if err == nil {
+		err = e.createFile(now)
+	}
+	if err != nil {
+		return err
+	}
+	next := now
+	if next.Value, err = e.editFile(ctx, now.Value); err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
+	} else if bytes.Equal(next.Value, now.Value) {
+		hint("the file is unchanged, so nothing was stored")
+		e.todo = 0
+		return e.commit(ctx)
+	}
+	if err = e.carryOut(ctx, nil, replacing(now, next)); e.done > 0 {
+		e.unsaved = ""
+	}
+	return err
+}
+
+// replacing returns the proposer of one new value.
+func replacing(now, next record.Record) proposer {
+	return func(_ context.Context, add func(proposal) error) error {
+		return add(proposal{Change: storing(now.Key, next), now: now})
+	}
+}
+
+// checkWritable plans to store the present value, so that nobody edits what can't be stored.
+func (e *editRun) checkWritable(ctx context.Context, now record.Record) error {
+	out := e.out
+	defer func() { e.out = out }()
+	e.out = io.Discard
+	if err := e.prepare(ctx, replacing(now, now)); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	} else if e.skipped > 0 { // prepare has said why
+		return &settings.Exit{Status: 1}
+	}
+	return nil
+}
+
+// unsafeInFileName matches what a key's name loses as the name of a file. Editors go by its extension.
+var unsafeInFileName = regexp.MustCompile(`[^A-Za-z0-9._-]|^\.+$`)
+
+func (e *editRun) createFile(now record.Record) error {
+	dir, err := os.MkdirTemp("", "ringkv-edit-")
+	if err != nil {
+		return err
+	}
+	name := unsafeInFileName.ReplaceAllString(path.Base(now.Key), "_")
+	e.dirs, e.file = append(e.dirs, dir), filepath.Join(dir, name[max(0, len(name)-100):])
+	return os.WriteFile(e.file, now.Value, 0o600)
+}
+
+// editFile runs the editor until the file has a value that may replace old, and returns that.
+func (e *editRun) editFile(ctx context.Context, old []byte) ([]byte, error) {
+	for {
+		editorErr := runEditor(e.file)
+		value, err := os.ReadFile(e.file)
+		if err != nil {
+			return nil, cmp.Or(editorErr, err)
+		}
+		if rest, found := bytes.CutSuffix(value, []byte("\n")); found && !bytes.HasSuffix(old, []byte("\n")) {
+			if value = rest; !bytes.HasSuffix(old, []byte("\r")) {
+				value = bytes.TrimSuffix(rest, []byte("\r"))
+			}
+		}
+		if !bytes.Equal(value, old) {
+			e.unsaved = e.file
+		} else if e.unsaved == e.file {
+			e.unsaved = ""
+		}
+		if err := cmp.Or(editorErr, context.Cause(ctx)); err != nil {
+			return nil, err
+		}
+		broken := checkStillJSON(old, value)
+		if broken == nil || e.ask(ctx, "Not stored: "+broken.Error()+". Edit again? [y/N] ") != nil {
+			return value, broken
+		}
+	}
+}
+
+// runEditor waits for the editor even after Ctrl-C, which reaches that, too, and may be one of its commands.
+func runEditor(file string) error {
+	editor := cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"))
+	if editor == "" && !output.IsTerminal(os.Stdin) {
+		return errors.New("there is no terminal for vi: set VISUAL or EDITOR, or use ringkv put")
+	}
+	editor = cmp.Or(editor, "vi")
+	cmd := exec.Command("sh", "-c", editor+` "$@"`, "sh", file) // as Git does
+	// Standard output may be a pipe for the result.
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stderr, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("the editor %q has failed: %v", editor, err)
+	}
+	return nil
+}
+
+// checkStillJSON returns an error if old is a JSON object or array, and value is no JSON. A value such as 40 or true
+// may be JSON by accident.
+func checkStillJSON(old, value []byte) error {
+	if !json.Valid(old) || bytes.IndexAny(bytes.TrimSpace(old), "{[") != 0 {
+		return nil
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(value, new(json.RawMessage))); ok {
+		line := 1 + bytes.Count(value[:max(syntax.Offset-1, 0)], []byte("\n"))
+		return fmt.Errorf("the value is no longer JSON, at line %d: %s", line, output.Line(syntax.Error()))
+	}
+	return nil
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"context"
+	"flag"
+)
+
+var mvCommand = command{
+	name: "mv", args: "SOURCE DEST", about: "renames a key, or with -r a folder", json: planJSON,
+	more: `
+  ringkv mv app/db/hots app/db/host
+  ringkv mv app/limit app/old/
+  ringkv mv -r app/staging/ app/test/
+
+A key keeps its type, flags and expiry time. It is created at DEST and deleted at SOURCE in one
+transaction, so it is never in neither place. A DEST that ends in a slash is the folder to move
+the key into. No other value is overwritten without -replace.
+
+With -r, app/staging/a becomes app/test/a, with or without the slashes, and other keys in DEST
+stay. The plan is printed first, and needs confirmation. Up to 512 keys are moved atomically,
+since each changes two, or none is if someone else has changed a source or a destination since
+the plan. Larger folders need -key-by-key. Keys that a session holds are neither moved nor
+overwritten.
+
+At the end, mv prints the ringkv undo command that takes the change back in both places. The
+exit status is 0 if all keys of the plan were moved, and otherwise 1.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, true) },
+}

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/keyname"
+	"ringkv/gateway/record"
+)
+
+// This file reads the records from which plans are made: with their versions, metadata and holders.
+
+// asFolder returns a name with the slash that a folder ends in.
+func asFolder(name string) string { return strings.TrimSuffix(name, "/") + "/" }
+
+// eachRecord calls do with each key that has a prefix, in order.
+func (c call) eachRecord(ctx context.Context, prefix string, do func(record.Record) error) error {
+	keys := exporter{gateway: c.gateway, prefix: prefix, bar: output.NewKeyCounter(io.Discard),
+		write: func(line []byte, holder keyfile.Holder) error {
+			now, err := keyfile.ParseLine(line)
+			if err != nil {
+				return err
+			}
+			now.Lock = holder.Lock()
+			return do(now)
+		}}
+	defer func() { _ = keys.bar.Finish() }()
+	return keys.run(ctx, "/export")
+}
+
+// eachInFolder is eachRecord for a folder that the user has named, with or without its slash. It fails if that has no
+// keys.
+func (c call) eachInFolder(ctx context.Context, name string, do func(record.Record) error) error {
+	found := 0
+	err := c.eachRecord(ctx, asFolder(name), func(now record.Record) error {
+		found++
+		return do(now)
+	})
+	if found == 0 && err == nil && name != asFolder(name) && c.gateway.CheckExists(ctx, name) == nil {
+		return fmt.Errorf("%s is a key, and no folder: leave out -r", printable(name))
+	}
+	return call{gateway: c.gateway, args: []string{asFolder(name)}}.explainEmptyList(found, err)
+}
+
+// readRecord returns what a key holds, with only its Key if it has no value.
+func (c call) readRecord(ctx context.Context, key string) (record.Record, error) {
+	rec := record.Record{Key: key}
+	if err := keyname.Check(key); err != nil {
+		return rec, fmt.Errorf("%s: %w", printable(key), err)
+	}
+	// A gateway that doesn't know ?key takes the prefix, whose first line is the key's.
+	line, err := firstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: "/export",
+		Query: url.Values{"key": {key}, "prefix": {key}, "locks": {""}}}))
+	if err != nil {
+		return rec, fmt.Errorf("read %s: %w", printable(key), err)
+	} else if line == nil {
+		return rec, nil
+	}
+	line, holder, err := keyfile.CutHolder(line)
+	if err != nil {
+		return rec, err
+	}
+	first, err := keyfile.ParseLine(line)
+	if first.Lock = holder.Lock(); first.Key == key {
+		rec = first
+	}
+	return rec, err
+}
+
+// readArgument is readRecord for the first argument, which has to exist.
+func (c call) readArgument(ctx context.Context) (record.Record, error) {
+	rec, err := c.readRecord(ctx, c.arg())
+	switch {
+	case err != nil || rec.Exists():
+		return rec, err
+	case c.gateway.CheckExists(ctx, c.arg()) == nil:
+		return rec, fmt.Errorf("%s is in Consul, where this command doesn't reach: use ringkv get and put", printable(c.arg()))
+	}
+	return rec, c.explainNoKey(ctx)
+}
+
+// mentionNewKeys says so if a folder that a plan has emptied has keys all the same.
+func (c call) mentionNewKeys(ctx context.Context, folder string) {
+	found := errors.New("found")
+	if c.eachRecord(ctx, folder, func(record.Record) error { return found }) == found {
+		hint("%s isn't empty: somebody has created keys there since the plan, and those stay", printable(folder))
+	}
+}

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+)
+
+// This file makes the command line that takes a change back. It names the versions that the cluster has given to the
+// writes, so no clock matters, and other clients' writes in the same folder stay.
+
+// A versionRange selects the writes of one command. If both ends have the same Writer, which stands for a client at a
+// gateway, it has only that Writer's versions.
+type versionRange struct{ first, last record.Version }
+
+func (r versionRange) isSet() bool { return !r.last.IsZero() }
+
+func (r versionRange) has(v record.Version) bool {
+	return !r.first.After(v) && !v.After(r.last) && (r.first.Writer != r.last.Writer || v.Writer == r.first.Writer)
+}
+
+// before returns the last point in time before the range.
+func (r versionRange) before() record.Version {
+	return record.Version{HLC: r.first.HLC - 1, Writer: math.MaxUint64}
+}
+
+// extend makes the range have v.
+func (r *versionRange) extend(v record.Version) {
+	if !r.isSet() {
+		r.first, r.last = v, v
+	} else if v.Writer != r.first.Writer || v.Writer != r.last.Writer {
+		r.first.Writer, r.last.Writer = 0, math.MaxUint64
+	}
+	r.first.HLC, r.last.HLC = min(r.first.HLC, v.HLC), max(r.last.HLC, v.HLC)
+}
+
+// String returns the text that parse takes.
+func (r versionRange) String() string {
+	if r.first == r.last {
+		return r.first.String()
+	}
+	return r.first.String() + ".." + r.last.String()
+}
+
+func (r *versionRange) parse(text string) error {
+	first, last, isRange := strings.Cut(text, "..")
+	if !isRange {
+		last = first
+	}
+	if r.first.UnmarshalText([]byte(first)) != nil || r.last.UnmarshalText([]byte(last)) != nil ||
+		r.first.HLC == 0 || r.first.After(r.last) {
+		return errors.New("want a version or FIRST..LAST, as rm -r, cp, mv, edit and apply print it. For a time, use -to")
+	}
+	return nil
+}
+
+// An undoLine collects what the ringkv undo command for a plan needs.
+type undoLine struct {
+	flags  *flag.FlagSet // of the plan's command
+	places []string      // the keys or folders that the plan writes; without any, there is no line
+	writes versionRange
+	sample string // a key of the plan
+}
+
+// add notes a transaction that has committed. Its version may be zero: see client.Outcome.
+func (l *undoLine) add(version record.Version, key string) {
+	if !version.IsZero() {
+		l.writes.extend(version)
+		l.sample = key
+	}
+}
+
+// print prints the command to standard error, and returns it. It returns "" if there is nothing to take back, or no
+// history for that.
+func (l *undoLine) print(ctx context.Context, gateway *client.Client) string {
+	if len(l.places) == 0 || !l.writes.isSet() {
+		return ""
+	} else if l.lacksHistory(ctx, gateway) {
+		hint("ringkv undo can't take this back, since the cluster has no history of these keys from before the change")
+		return ""
+	}
+	words, given := []string{"ringkv", "undo"}, settings.Given(l.flags)
+	if given["gateway"] {
+		words = append(words, "-gateway", password.ReplaceAllString(l.flags.Lookup("gateway").Value.String(), "$1"))
+	}
+	if given["include-locked"] && l.flags.Lookup("include-locked").Value.String() == "true" {
+		words = append(words, "-include-locked")
+	}
+	words = append(words, "-change", l.writes.String())
+	if slices.ContainsFunc(l.places, func(place string) bool { return strings.HasPrefix(place, "-") }) {
+		words = append(words, "--")
+	}
+	words = append(words, outermost(l.places)...)
+	for i, word := range words {
+		words[i] = shellWord(word)
+	}
+	line := strings.Join(words, " ")
+	hint("to take this back, run:\n  %s", line)
+	return line
+}
+
+// password matches the credentials in the address of a gateway, which must stay out of logs.
+var password = regexp.MustCompile(`^([a-z]+://)?[^/]*@`)
+
+// lacksHistory reports whether the gateway says that it doesn't know what the keys held before the change.
+func (l *undoLine) lacksHistory(ctx context.Context, gateway *client.Client) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second) // also after Ctrl-C
+	defer cancel()
+	_, err := firstLine(gateway.Fetch(ctx, client.Request{Path: "/log/", Key: l.sample,
+		Query: url.Values{"since": {l.writes.before().String()}}}))
+	f, failed := errors.AsType[*client.Failure](err)
+	return failed && (f.Status == http.StatusGone || f.Status == http.StatusNotImplemented)
+}
+
+// outermost returns one or two keys or folders, without the one that the other contains. For none, it returns the
+// folder of all keys.
+func outermost(places []string) []string {
+	contains := func(a, b string) bool { return a == b || a == asFolder(a) && strings.HasPrefix(b, a) }
+	switch {
+	case len(places) == 0:
+		return []string{""}
+	case len(places) == 1 || contains(places[0], places[1]):
+		return places[:1]
+	case contains(places[1], places[0]):
+		return places[1:]
+	}
+	return places
+}
+
+var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:@,+-]+$`)
+
+// shellWord quotes a word for a shell. What a terminal can't show becomes an escape in $'…'.
+func shellWord(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	} else if !strings.ContainsFunc(word, output.IsInvisible) {
+		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	quoted := []byte("$'")
+	for _, c := range []byte(word) {
+		if plainWord.Match([]byte{c}) {
+			quoted = append(quoted, c)
+		} else {
+			quoted = fmt.Appendf(quoted, `\%03o`, c)
+		}
+	}
+	return string(quoted) + "'"
+}
