@@ -64,7 +64,8 @@ func followsKey(u *user, s *clustertest.Store) {
 	u.open("app/x")
 	u.await(`all('#value').join().includes('t exist') && all('#folder li')[0] === 'No keys here.'`)
 	s.Seed(tall("one"))
-	u.await(`all('pre')[0]?.startsWith('one') && all('#folder li').join() === 'x' && all('[aria-current]')[0] === 'x'`)
+	u.await(`all('pre')[0]?.startsWith('one') && all('#folder li').join() === 'x' &&
+		all('#folder [aria-current]')[0] === 'x'`)
 	u.run(`$('#delete').focus(); $('pre').scrollTop = 300`)
 	s.Seed(tall("two"))
 	u.await(`all('pre')[0].startsWith('two') && $('pre').scrollTop === 300 && document.activeElement.id === 'delete'`)
@@ -88,7 +89,6 @@ func followsDuringEdit(u *user, s *clustertest.Store) {
 	s.Seed(tall("one"))
 	u.open("app/x")
 	u.awaitText("too old to serve history")
-	u.awaitText("t look up the replicas") // the layout is stable from here on
 	u.click("#value .actions button")
 	u.must(u.tab.Type(u.ctx, "mine "))
 	u.run(`const area = $('textarea');

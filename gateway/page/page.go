@@ -1,19 +1,22 @@
-// Package page is the gateway's web UI, served at / to browsers: cluster status, request rate and
-// latency, and a key browser with editing and history. It has no API of its own. The scripts use the
-// gateway's, and Go only serves the files. Start reading at files/main.js:
+// Package page is the gateway's web UI, served at / to browsers. Below the cluster status it has two views: the keys,
+// with search, editing and history, and the cluster, with its nodes and its load. It has no API of its own. The
+// scripts use the gateway's, and Go only serves the files. Start reading at files/main.js:
 //
-//	files/main.js      startup and navigation
-//	files/api.js       requests, errors and the ACL token
-//	files/follow.js    polling for the open folder and key
-//	files/cluster.js   status summary, problems, nodes             /cluster
-//	files/ring.js      the drawing of the ring
-//	files/traffic.js   request rate, p50 and p99 latency           /traffic
-//	files/folder.js    the key list                                /v1/kv/?keys
-//	files/key.js       one key and its replicas                    /ring/owners
-//	files/value.js     its value                                   /kv/
-//	files/create.js    with edit.js and delete.js: the writes      /kv/
-//	files/history.js   its changes                                 /log/
-//	files/compare.js   a past version, and restoring it            /at/, /undo/
+//	files/main.js          startup and navigation; keyboard.js has the shortcuts
+//	files/api.js           requests, errors and the ACL token
+//	files/follow.js        polling for the open folder and key
+//	files/cluster.js       status summary, problems, nodes             /cluster
+//	files/ring.js          the drawing of the ring
+//	files/traffic.js       request rate, p50 and p99 latency           /traffic
+//	files/top.js           the busiest keys, folders and clients       /top
+//	files/folder.js        the key list                                /v1/kv/?keys
+//	files/search.js        search in names and values                  /v1/kv/?keys, /list/
+//	files/deletefolder.js  deleting a folder, and undoing that         /list/, /apply/, /undo/
+//	files/key.js           one key and its replicas                    /ring/owners
+//	files/value.js         its value                                   /kv/
+//	files/create.js        with edit.js and delete.js: the writes      /kv/
+//	files/history.js       its changes                                 /log/
+//	files/compare.js       a past version, and restoring it            /at/, /undo/
 //
 // All URLs are relative, so that the page also works below a path of a reverse proxy. Keys and values
 // are untrusted: they only ever become text nodes, which the Content Security Policy enforces.

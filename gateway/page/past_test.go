@@ -173,7 +173,7 @@ func keepsText(u *user) {
 
 // The page writes no flags, so it must not overwrite a value that has some.
 func keepsFlags(u *user) {
-	u.put("app/x", old)
+	u.put("app/x", "text")
 	u.open("app/x")
 	u.click("#value .actions button")
 	u.must(u.tab.Type(u.ctx, "new"))
@@ -238,8 +238,9 @@ func (u *user) changeOften(times int) {
 func readsMessages(u *user) {
 	u.put("app/x", old)
 	u.open("app/never")
-	u.await(`/^1.2 ms p50 latency\s+p99: 32 ms$/.test(all('#latency')[0])`)
 	u.await(`all('#changes').join().includes('No changes since')`)
+	u.click("#to-cluster")
+	u.await(`/^1.2 ms p50 latency\s+p99: 32 ms$/.test(all('#latency')[0])`)
 	u.open("it's/$(x)/")
 	u.await(`all('#folder li').join().startsWith("No keys here.,ringkv diff 'it'\\''s/$(x)/' shows")`)
 	u.await(`all('#changes').join().includes('No key has had this name since')`)
@@ -327,7 +328,7 @@ func (u *user) must(err error) {
 	u.t.Helper()
 	if err != nil {
 		var shows string
-		_ = u.tab.Run(u.t.Context(), `document.querySelector('#keys').innerText`, &shows)
+		_ = u.tab.Run(u.t.Context(), `document.body.innerText`, &shows)
 		u.t.Fatalf("%v; the page shows:\n%s", err, shows)
 	}
 }

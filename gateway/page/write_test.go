@@ -106,7 +106,7 @@ func writesWithToken(u *user) {
 
 func usesAwkwardNames(u *user) {
 	for _, key := range []string{
-		" a b+c/100% ?x=1&y#z ", `%2e%2e/a%2Fb\..\c/...`, "<img src=x onerror=window.hacked=1>é",
+		"a b+c / 100% ?x=1&y#z", `%2e%2e/a%2Fb\..\c/...`, "<img src=x onerror=window.hacked=1>é",
 	} {
 		u.create(key, "value")
 		u.awaitText("Created.")
@@ -117,7 +117,14 @@ func usesAwkwardNames(u *user) {
 		u.holds(key, "")
 	}
 
-	// Other clients can create a key with a leading slash.
+	// Other clients can create a key with spaces at its ends, or with a leading slash.
+	u.put(" b ", "goes")
+	u.open("%20b%20")
+	u.await(`all('#value h2')[0] === '␣b␣' && all('#folder li').includes('␣b␣')`)
+	u.confirmDelete()
+	u.awaitText("Deleted.")
+	u.holds(" b ", "")
+
 	u.put("/a", "goes")
 	u.put("a", "stays")
 	u.open("/a")
@@ -136,6 +143,8 @@ func usesInvalidNames(u *user) {
 		{"a//b", "leading or a double slash"},
 		{"..", `path segment "." or ".."`},
 		{"a/", "is a folder"},
+		{"app/new ", "ends with a space"},
+		{" app/new", "begins with a space"},
 		{"a\u0085b", "control characters"},
 		{strings.Repeat("a", 1025), "1024 bytes"},
 	} {

@@ -141,10 +141,10 @@ func (p *Page) Type(ctx context.Context, text string) error {
 	return p.Do(ctx, "Input.insertText", Object{"text": text}, nil)
 }
 
-// Press presses a key, such as Enter or Tab.
+// Press presses a key, such as Enter, Tab, ArrowDown or /.
 func (p *Page) Press(ctx context.Context, key string) error {
-	codes := map[string]int{"Enter": 13, "Tab": 9}
-	text := map[string]string{"Enter": "\r"}[key]
+	codes := map[string]int{"Enter": 13, "Tab": 9, "Escape": 27, "ArrowUp": 38, "ArrowDown": 40}
+	text := map[string]string{"Enter": "\r", "/": "/"}[key]
 	for _, event := range []string{"keyDown", "keyUp"} {
 		if err := p.Do(ctx, "Input.dispatchKeyEvent", Object{"type": event, "key": key, "code": key,
 			"windowsVirtualKeyCode": codes[key], "text": text}, nil); err != nil {
@@ -154,10 +154,15 @@ func (p *Page) Press(ctx context.Context, key string) error {
 	return nil
 }
 
-// Look sets the viewport's width and the color scheme, "light" or "dark".
+// Look is LookAt with a height of 900 pixels.
 func (p *Page) Look(ctx context.Context, width int, mode string) error {
+	return p.LookAt(ctx, width, 900, mode)
+}
+
+// LookAt sets the viewport's size and the color scheme, "light" or "dark".
+func (p *Page) LookAt(ctx context.Context, width, height int, mode string) error {
 	return errors.Join(
-		p.Do(ctx, "Emulation.setDeviceMetricsOverride", Object{"width": width, "height": 900,
+		p.Do(ctx, "Emulation.setDeviceMetricsOverride", Object{"width": width, "height": height,
 			"deviceScaleFactor": 1, "mobile": width < 600}, nil),
 		p.Do(ctx, "Emulation.setEmulatedMedia", Object{"features": []Object{
 			{"name": "prefers-color-scheme", "value": mode}}}, nil))

@@ -37,15 +37,16 @@ func TestPage(t *testing.T) {
 		}
 	})
 
-	home := openTab(t, b, "http://"+gateway+"/")
+	home := openTab(t, b, "http://"+gateway+"/?view=cluster")
 	home.await(`all('#summary') === 'All keys have three copies. One node may fail.'`)
 	home.await(`all('#label') === 'Staging' && document.title === 'ringkv Staging'`)
 	home.await(`all('tbody').match(/up/g).length === 4`)
 	home.await(`all('#consul') === 'Consul UI'`)
+	home.await(fmt.Sprintf(`all('#nodes').includes(%q)`, c.Address(t, "n1")))
 
 	t.Run("look up and edit a key", func(t *testing.T) {
 		tab := openTab(t, b, "http://"+gateway+"/")
-		tab.await(`all('#summary').startsWith('All keys')`) // the layout is stable from here on
+		tab.await(`all('#folder').includes('app/')`)
 		tab.click("#key")
 		tab.typeText(key)
 		tab.press("Enter")
@@ -61,6 +62,8 @@ func TestPage(t *testing.T) {
 		tab.click(".save")
 		tab.await(`all('pre') === 'mine<script>hello</script>'`)
 		c.holds(t, key, "mine<script>hello</script>")
+		tab.click("#to-cluster")
+		tab.await(`all('#busiest').includes('app/<b>greeting') && all('#load').includes('at 1 gateway,')`)
 	})
 	t.Run("restore a deleted key", func(t *testing.T) {
 		c.put(t, "app/gone", "wanted")

@@ -15,6 +15,8 @@ export class Problem extends Error {
     this.status = response.status;
     this.headers = response.headers;
     this.outcome = problem.outcome; // "none" if nothing was written
+    this.key = problem.key; // the key at fault, if the request named several
+    this.changed = problem.changed; // the keys that lack the expected version
   }
 }
 
@@ -29,16 +31,28 @@ export async function request(path, options) {
 const form = document.querySelector('#token');
 const secret = form.querySelector('input');
 
-export const showTokenForm = () => { form.hidden = false; };
+let dismissed = false; // the user has closed the form, so polling must not open it again
+
+export const showTokenForm = () => { form.hidden &&= dismissed; };
 export const hasToken = () => Boolean(sessionStorage.getItem('token'));
 
 // onToken stores each token that the user enters in the tab's session storage, and then calls use.
 export function onToken(use) {
+  const opener = document.querySelector('#change-token');
+  opener.addEventListener('click', () => {
+    form.hidden = false;
+    secret.focus();
+  });
+  form.querySelector('#close-token').addEventListener('click', () => {
+    form.hidden = dismissed = true;
+    opener.focus();
+  });
   form.addEventListener('submit', (event) => {
     event.preventDefault();
     sessionStorage.setItem('token', secret.value.trim());
     secret.value = '';
     form.hidden = true; // until the gateway responds with 403
+    dismissed = false;
     use();
   });
 }
@@ -53,6 +67,7 @@ export async function requestWithToken(path, options = {}) {
     return await request(path, { ...options, headers });
   } catch (problem) {
     if (problem.status === 403) {
+      dismissed &&= !options.method; // a write is the user's own request
       showTokenForm();
     }
     throw problem;

@@ -1,9 +1,8 @@
 // Shows the cluster's status: the summary of `ringkv status`, problems with advice, and the nodes.
 import { request } from './api.js';
-import { changed, make, size, visible, integer } from './dom.js';
+import { changed, count, find, make, size, visible, integer } from './dom.js';
 import { drawRing } from './ring.js';
 
-const find = (id) => document.querySelector(id);
 const title = document.title;
 let lastResponse = new Date(); // when the gateway last returned the status
 
@@ -18,7 +17,7 @@ export async function refreshCluster() {
     // An error without an outcome comes from a proxy or the network, not from the gateway.
     const since = lastResponse.toLocaleTimeString();
     const words = error.outcome ? `The gateway refused the status request: ${error.message}.`
-      : `The gateway has been unreachable since ${since}. The status below is stale.`;
+      : `The gateway has been unreachable since ${since}. The status is stale.`;
     const text = `${words} Retrying.`;
     if (changed(silent, text)) {
       silent.textContent = text;
@@ -26,6 +25,7 @@ export async function refreshCluster() {
     silent.hidden = false;
     document.title = `⚠ ${title}`;
   }
+  find('#cluster').classList.remove('pending'); // shown earlier, the charts would shift
 }
 
 function showCluster(cluster) {
@@ -58,8 +58,7 @@ function showBackup(backup) {
   const line = find('#backup');
   line.hidden = !backup;
   if (backup) {
-    const keys = `${integer.format(backup.keys)} ${backup.keys === 1 ? 'key' : 'keys'}`;
-    const text = `Last backup: ${ago(new Date(backup.time))}, ${keys}.` +
+    const text = `Last backup: ${ago(new Date(backup.time))}, ${count(backup.keys, 'key')}.` +
       (backup.in_consul ? ' It lacks the keys that were in Consul.' : '');
     line.title = backup.name;
     if (changed(line, text)) {
@@ -70,10 +69,10 @@ function showBackup(backup) {
 
 function ago(time) {
   const minutes = (Date.now() - time) / 60000;
-  const [count, unit] = minutes >= 48 * 60 ? [minutes / (24 * 60), 'day']
+  const [amount, unit] = minutes >= 48 * 60 ? [minutes / (24 * 60), 'day']
     : minutes >= 120 ? [minutes / 60, 'hour'] : [minutes, 'minute'];
   return minutes < 1 ? 'less than a minute ago'
-    : new Intl.RelativeTimeFormat('en').format(-Math.floor(count), unit);
+    : new Intl.RelativeTimeFormat('en').format(-Math.floor(amount), unit);
 }
 
 function showTodo(todo) {
@@ -87,6 +86,8 @@ function showTodo(todo) {
   }
 }
 
+const detail = (kind, text) => (text ? [make('small', { class: kind }, ...visible(text))] : []);
+
 // Nodes that are down come first. Rows are updated in place, so that a text selection or a screen
 // reader isn't interrupted.
 function showNodes(nodes) {
@@ -94,8 +95,9 @@ function showNodes(nodes) {
   const sorted = nodes.toSorted((a, b) => (a.state === 'up') - (b.state === 'up'));
   if (changed(body, sorted.map((node) => [node.id, node.zone, node.state, node.reason, node.address]))) {
     body.replaceChildren(...sorted.map((node) => make('tr', { 'data-node': node.id },
-      make('td', { title: node.reason ?? '' }, make('span', { class: `state ${node.state}` }, node.state)),
-      make('th', { scope: 'row', title: node.address ?? '' }, ...visible(node.id)),
+      make('td', {}, make('span', { class: `state ${node.state}` }, node.state)),
+      make('th', { scope: 'row' }, ...visible(node.id),
+        ...detail('address', node.address !== node.id && node.address), ...detail('reason', node.reason)),
       make('td', { title: node.zone }, ...visible(node.zone || '–')),
       ...Array.from({ length: 3 }, () => make('td', { class: 'number' })))));
   }

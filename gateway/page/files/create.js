@@ -47,6 +47,10 @@ export function createForm(initial, back, created) {
 
 // checkName returns why a name is refused although /kv/ would take it, or nothing if it isn't.
 function checkName(key) {
+  if (key !== key.trim()) {
+    return `the name ${key === key.trimEnd() ? 'begins' : 'ends'} with a space, so it only looks like the name ` +
+      'that clients will ask for. Remove the space';
+  }
   if (key.startsWith('/') || key.includes('//')) {
     return 'the key list and Consul clients can\'t reach a key with a leading or a double slash';
   }

@@ -1,6 +1,6 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
-import { make, visible } from './dom.js';
+import { make, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { remove } from './kv.js';
 import { button } from './value.js';
@@ -32,7 +32,7 @@ export function deleteButton(value, actions, done) {
   const start = button('Delete', () => {
     actions.hidden = true;
     actions.after(confirmation);
-    message.replaceChildren('Delete ', make('strong', {}, ...visible(value.key)), '? You can ' +
+    message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? You can ' +
       'restore it under History within the retention period (up to seven days by default).');
     cancel.focus(); // so that pressing Enter twice deletes nothing
   });

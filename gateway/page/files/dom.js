@@ -4,6 +4,8 @@
 const svgSpace = 'http://www.w3.org/2000/svg';
 const svgTags = ['g', 'path', 'text', 'title', 'tspan', 'polyline', 'polygon'];
 
+export const find = (selector) => document.querySelector(selector);
+
 // make returns an element. Attributes that are false or null are left out.
 export function make(tag, attributes = {}, ...children) {
   const element = svgTags.includes(tag)
@@ -42,6 +44,20 @@ export function visible(text) {
   return [...parts, text.slice(from)];
 }
 
+// visibleName is visible for the name of a key or folder. It also marks spaces at either end.
+export function visibleName(name) {
+  const [, before, middle, after] = name.match(/^( *)(.*?)( *)$/s);
+  const marker = (spaces) => (spaces ? [make('span', { class: 'unseen' }, '␣'.repeat(spaces.length))] : []);
+  return [...marker(before), ...visible(middle), ...marker(after)];
+}
+
+// quoted quotes a word for the shell: it may contain spaces or a command substitution.
+const quoted = (word) => (/^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+// command returns a shell command with a name as its last argument.
+export const command = (words, name) => make('code', {},
+  ...visible([...words, ...(name.startsWith('-') ? ['--'] : []), name].map(quoted).join(' ')));
+
 function nameOf(characters) {
   return Array.from(characters, (c) => {
     const code = c.codePointAt(0);
@@ -61,3 +77,9 @@ export function size(bytes) {
 }
 
 export const integer = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+
+// rate formats a number of events per second.
+export const rate = (n) => (n === 0 || n >= 10 ? integer.format(n) : n.toFixed(1));
+
+// count formats a number with its noun, such as "1 key" or "3,000 keys".
+export const count = (n, one, many = `${one}s`) => `${integer.format(n)} ${n === 1 ? one : many}`;

@@ -31,8 +31,17 @@ export function edit(value, container, done) {
   area.focus();
 
   cancel.addEventListener('click', () => done(''));
+  let accepted; // the text that the user wants to save although it isn't JSON
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
+    const mistake = text() !== accepted && isJSON(value) && syntaxError(text());
+    if (mistake) {
+      askAboutJSON(mistake, message, area, () => {
+        accepted = text();
+        form.requestSubmit();
+      });
+      return;
+    }
     button.disabled = true;
     try {
       await write(value, text());
@@ -51,6 +60,37 @@ export function edit(value, container, done) {
     }
     button.disabled = false;
   });
+}
+
+// syntaxError returns why a text isn't JSON, or nothing if it is.
+function syntaxError(text) {
+  try {
+    JSON.parse(text);
+    return '';
+  } catch (error) {
+    return error.message;
+  }
+}
+
+// isJSON reports whether a value is a JSON document. Without that type, a value such as 40 or true is plain text.
+const isJSON = ({ text, type }) => (/^\s*[[{]/.test(text) || /[/+]json\b/.test(type)) && !syntaxError(text);
+
+// askAboutJSON asks in container whether to save the text of area, and calls save if so.
+function askAboutJSON(mistake, container, area, save) {
+  const back = make('button', { type: 'button' }, 'Keep editing');
+  const anyway = make('button', { type: 'button', id: 'anyway' }, withLabel('Save anyway'));
+  const close = () => {
+    container.replaceChildren();
+    area.focus();
+  };
+  back.addEventListener('click', close);
+  anyway.addEventListener('click', () => {
+    close();
+    save();
+  });
+  container.replaceChildren(make('p', {}, make('strong', {}, 'This is no longer valid JSON.'), ' ',
+    ...visible(`${mistake}.`), ' Nothing was written yet.'), make('p', { class: 'actions' }, back, anyway));
+  back.focus(); // so that pressing Enter twice saves nothing
 }
 
 const losesFlags = ({ flags }) =>

@@ -1,43 +1,63 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
-import { request, requestWithToken, showTokenForm, hasToken, pathOf } from './api.js';
-import { changed, make, visible } from './dom.js';
+import { showTokenForm, hasToken } from './api.js';
+import { changed, command, find, make, visibleName } from './dom.js';
 import { follow } from './follow.js';
+import { listNames, needsToken } from './list.js';
 
 const pageSize = 200; // names
 const maxPerPage = 10_000; // the gateway's limit
 
-const container = document.querySelector('#folder');
+const container = find('#folder');
 let shown = null; // the folder that is listed
+let stale = false; // the list is to be loaded again, since it has failed or lacks keys
 let openKey = '';
 
 // showFolder shows a folder, such as app/, and marks the key that is open.
-export async function showFolder(folder, key) {
+export async function showFolder(folder, key, reload) {
   openKey = key;
-  if (folder !== shown || key === '') {
-    shown = folder;
-    const list = make('ul');
-    container.replaceChildren(make('p', { class: 'path' }, ...breadcrumbs(folder)), list);
+  if (folder !== shown || key === '' || stale || reload) {
+    const hadFocus = document.activeElement.matches('#folder *, #path *');
+    [shown, stale] = [folder, false];
+    const list = make('ul', { tabindex: -1 });
+    find('#path').replaceChildren(...breadcrumbs(folder));
+    find('#path').scrollLeft = find('#path').scrollWidth; // the end of a long path
+    find('#key').placeholder = folder ? `Find keys in ${folder}` : 'Find keys in all folders';
+    container.replaceChildren(list);
+    markOpenKey();
     await fill(folder, list);
+    list.scrollTop = (list.querySelector('[aria-current]')?.offsetTop ?? 0) - list.clientHeight / 2;
+    if (hadFocus && document.activeElement === document.body) { // the link that had the focus is gone
+      (list.querySelector('a') ?? list).focus({ preventScroll: true });
+    }
   }
-  for (const link of container.querySelectorAll('li a')) {
+  markOpenKey();
+}
+
+function markOpenKey() {
+  for (const link of document.querySelectorAll('.list a')) {
     link.ariaCurrent = link.dataset.key === openKey ? 'true' : null;
   }
 }
 
+export const shownFolder = () => shown;
 export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 
-// reloadFolder lists the folder of a key again, after the key was created or deleted.
-export function reloadFolder(key) {
-  shown = null;
-  return showFolder(folderOf(key), key);
+// reloadFolder lists the folder again, after keys were created or deleted.
+export function reloadFolder() {
+  document.dispatchEvent(new Event('keyschange'));
+  return showFolder(shown, openKey, true);
 }
+
+// isFolder reports whether there are keys under a prefix. If that is unknown, it reports false.
+export const isFolder = (folder) => listNames(folder, { per_page: 1 })
+  .then(({ names }) => names.length > 0, () => false);
 
 // breadcrumbs returns a link to each folder above, and to this one.
 function breadcrumbs(folder) {
   const names = folder.split('/').slice(0, -1);
-  return [make('a', { href: '?' }, 'All keys'), ...names.flatMap((name, i) => [' / ',
+  return [make('a', { href: '?' }, 'All keys'), ...names.flatMap((name, i) => [make('span', {}, ' / '),
     make('a', { href: linkTo('folder', names.slice(0, i + 1).join('/') + '/') },
-      ...visible(name))])];
+      ...visibleName(name))])];
 }
 
 // linkTo returns the page's URL for a key, a folder, or the form for a new key.
@@ -47,10 +67,6 @@ const row = (...content) => make('li', {}, ...content);
 
 // fill lists the first names of a folder, and keeps those that are listed up to date.
 async function fill(folder, list) {
-  if (folder.startsWith('/') || folder.includes('//')) { // /v1/kv/ would redirect to another folder
-    list.append(row('Keys with a leading or a double slash can\'t be listed. Look them up by name.'));
-    return;
-  }
   let limit = 0;
   let items = new Map(); // by name
   let remarks = [];
@@ -73,7 +89,7 @@ async function fill(folder, list) {
     limit += pageSize;
     more.remove();
     return refresh().catch((problem) => {
-      shown = null;
+      stale = true;
       failure.textContent = `Can't list the keys: ${problem.message}`;
       list.append(failure);
     });
@@ -93,11 +109,13 @@ function setRows(list, rows) {
 // remarksOn returns the rows that say why a list is empty or incomplete.
 async function remarksOn(folder, empty, filtered) {
   if (filtered || (empty && await needsToken(folder))) {
-    shown = null; // so that the next call loads the list again
-    showTokenForm();
+    stale = true;
+    if (!hasToken()) {
+      showTokenForm();
+    }
     return [row(filtered ? 'Some keys here need another token.' : 'No keys here can be seen without a token.')];
   }
-  const advice = row(make('code', {}, ...visible(`ringkv diff ${quoted(folder)}`)),
+  const advice = row(command(['ringkv', 'diff'], folder),
     ' shows what was here an hour ago, or earlier with -since.');
   return empty ? [row('No keys here.'), ...(folder ? [advice] : [])] : [];
 }
@@ -106,47 +124,20 @@ async function remarksOn(folder, empty, filtered) {
 async function readNames(folder, limit) {
   const all = { names: [], next: '', filtered: false };
   for (let left = limit; left > 0 && all.next !== null; left -= maxPerPage) {
-    const query = new URLSearchParams({ keys: '', separator: '/', per_page: left, next_token: all.next });
-    const { names, headers } = await read(`${pathOf('v1/kv/', folder)}?${query}`);
-    all.names.push(...names);
-    all.next = headers.get('X-Consul-NextToken');
-    all.filtered ||= headers.has('X-Consul-Results-Filtered-By-Acls');
+    const page = await listNames(folder, { separator: '/', per_page: left, next_token: all.next });
+    all.names.push(...page.names);
+    all.next = page.next;
+    all.filtered ||= page.filtered;
   }
   return all;
 }
 
-// needsToken reports whether there may be keys that are hidden without a token. The gateway
-// silently filters them out of a list, but responds with 403 to a log that would lack them.
-async function needsToken(folder) {
-  if (hasToken()) {
-    return false;
-  }
-  try {
-    await request(`${pathOf('log/', folder)}?since=${Date.now() / 1000}`);
-    return false;
-  } catch (problem) {
-    return problem.status === 403;
-  }
-}
-
-// quoted quotes a name for the shell: it may contain spaces or a command substitution.
-const quoted = (name) => (/^[\w./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`);
-
-async function read(path) {
-  try {
-    const answer = await requestWithToken(path);
-    return { names: await answer.json(), headers: answer.headers };
-  } catch (problem) {
-    if (problem.status === 404) { // there are none, or the token may see none
-      return { names: [], headers: problem.headers };
-    }
-    throw problem;
-  }
-}
-
 function item(folder, name) {
-  const isFolder = name.endsWith('/') && name !== folder;
-  const attributes = isFolder ? { href: linkTo('folder', name), class: 'folder' }
-    : { href: linkTo('key', name), 'data-key': name, 'aria-current': name === openKey && 'true' };
-  return row(make('a', attributes, ...visible(name.slice(folder.length) || name)));
+  const text = visibleName(name.slice(folder.length) || name);
+  return name.endsWith('/') && name !== folder
+    ? row(make('a', { href: linkTo('folder', name), class: 'folder' }, ...text)) : keyRow(name, ...text);
 }
+
+// keyRow returns the row of a list that opens a key.
+export const keyRow = (key, ...content) => row(make('a',
+  { href: linkTo('key', key), 'data-key': key, 'aria-current': key === openKey && 'true' }, ...content));

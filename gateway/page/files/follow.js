@@ -5,8 +5,8 @@
 const minPause = 2000; // ms
 const maxPause = 30_000;
 
-// follow calls refresh until element leaves the page, except while the tab is hidden. It backs off
-// after a failure or a slow refresh, or if refresh returns a longer pause.
+// follow calls refresh until element leaves the page, except while the tab or the element is hidden. It
+// backs off after a failure or a slow refresh, or if refresh returns a longer pause.
 export async function follow(element, refresh) {
   for (let pause = minPause; ;) {
     await new Promise((resolve) => setTimeout(resolve, pause));
@@ -15,6 +15,9 @@ export async function follow(element, refresh) {
     }
     if (!element.isConnected) {
       return;
+    }
+    if (!element.checkVisibility()) {
+      continue;
     }
     const began = performance.now();
     const wanted = await refresh().catch(() => 2 * pause); // the cluster status reports an outage

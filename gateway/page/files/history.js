@@ -10,7 +10,7 @@ const local = (time) => new Date(time).toLocaleString();
 // historyOf returns the history section of a key, newest change first. It loads new changes each
 // time the value is shown in container.
 export function historyOf(key, container) {
-  const message = make('p', { class: 'where' });
+  const message = make('p', { class: 'where' }, 'Loading …');
   const list = make('div');
   let newest = { version: '' };
   let older = []; // changes that aren't in the list yet

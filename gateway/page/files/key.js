@@ -1,9 +1,8 @@
 // Shows one key: its replicas, its value, and its history.
 import { request } from './api.js';
 import { createForm } from './create.js';
-import { make, visible } from './dom.js';
+import { make, visible, visibleName } from './dom.js';
 import { historyOf } from './history.js';
-import { showOwners } from './ring.js';
 import { followValue, notice, showValue } from './value.js';
 
 const container = document.querySelector('#value');
@@ -12,24 +11,29 @@ const container = document.querySelector('#value');
 // previous key update detached elements, so they do no harm.
 export function showKey(key, what) {
   container.hidden = key === '';
-  showOwners(null);
   if (key === '') {
     container.replaceChildren();
     return;
   }
-  const title = make('h2', { tabindex: -1 }, ...visible(key));
+  const title = make('h2', { tabindex: -1 }, ...visibleName(key));
   const where = make('p', { class: 'where' });
   const value = make('div');
-  container.replaceChildren(title, where, notice, value, historyOf(key, value));
-  title.focus();
+  const changes = historyOf(key, value);
+  changes.hidden = true; // until the value above it has its height
+  container.replaceChildren(title, make('div', { class: 'about' }, where, notice), value, changes);
+  title.focus({ preventScroll: true });
+  title.scrollTop = title.scrollHeight; // the end of a long name
+  scrollTo(0, 0);
   showReplicas(key, where);
-  showValue(key, value, what).then(() => followValue(key, value));
+  showValue(key, value, what).then(() => {
+    changes.hidden = false;
+    followValue(key, value);
+  });
 }
 
 // showCreateForm shows the form for a new key instead of a key. See createForm for the arguments.
 export function showCreateForm(initial, back, created) {
   container.hidden = false;
-  showOwners(null);
   container.replaceChildren(createForm(initial, back, created));
   const name = container.querySelector('input');
   name.focus();
@@ -40,10 +44,6 @@ async function showReplicas(key, where) {
   try {
     const answer = await request(`ring/owners?${new URLSearchParams({ key })}`);
     const { owners } = await answer.json();
-    if (!where.isConnected) {
-      return;
-    }
-    showOwners(owners.map((owner) => owner.id));
     const names = owners.map((owner) => [make('strong', {}, ...visible(owner.id)),
       ...(owner.passing ? [] : [' (down)'])]);
     const last = names.pop();

@@ -1,4 +1,4 @@
-// Reads and writes values through /kv/. Every write is conditional.
+// Reads and writes values through /kv/, and folders through /apply/ and /undo/. Every write is conditional.
 import { requestWithToken, pathOf } from './api.js';
 
 // read reads a value, but stops soon after maxBytes. With at set to at/TIME/, it is a
@@ -59,9 +59,18 @@ export async function readCurrent(key, maxBytes = previewBytes, headers = {}) {
 // preconditions returns the headers that make a write conditional on the version that was shown.
 // Without a version, the key must not exist.
 const preconditions = (version) => ({
-  ...(version ? { 'If-Match': version } : { 'If-None-Match': '*' }),
-  'Ringkv-Page': 'true', // CSRF protection: a cross-origin page can't set this header
+  ...(version ? { 'If-Match': version } : { 'If-None-Match': '*' }), ...fromPage,
 });
+
+const fromPage = { 'Ringkv-Page': 'true' }; // CSRF protection: a cross-origin page can't set this header
+
+// changeFolder changes several keys atomically, through apply/ or undo/. Each of keys names the version that
+// it must have, or none if it must not exist.
+export async function changeFolder(route, folder, keys, query = '') {
+  const answer = await requestWithToken(pathOf(route, folder) + query,
+    { method: 'POST', body: JSON.stringify({ keys }), headers: fromPage });
+  return answer.json();
+}
 
 // undo restores a key to its state at a time.
 export const undo = ({ key, version }, to) => requestWithToken(

@@ -1,55 +1,103 @@
-// Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key,
-// ?folder=app/ a folder, and ?new=app/ the form for a new key. Such links need no reload.
+// Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key, ?folder=app/ a
+// folder, ?new=app/ the form for a new key, and ?view=cluster the cluster's view. Such links need no reload.
 import { onToken } from './api.js';
 import { refreshCluster } from './cluster.js';
+import { deleteFolder } from './deletefolder.js';
+import { find } from './dom.js';
 import { mayLeave, unsaved } from './edit.js';
-import { refreshTraffic } from './traffic.js';
 import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
 import { showCreateForm, showKey } from './key.js';
-
-const find = (id) => document.querySelector(id);
+import './keyboard.js';
+import { bestMatch, endSearch, searchedFolder } from './search.js';
+import { refreshTop } from './top.js';
+import { refreshTraffic } from './traffic.js';
 
 // repeat calls work every few seconds, also after it has failed.
 async function repeat(seconds, work) {
   for (;;) {
-    await work().catch(console.warn);
     await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
+    await work()?.catch(console.warn);
   }
 }
 
-let opened; // the URL that the page shows
+// refreshLoad asks for the load only while it can be seen: /top makes a request to every gateway.
+const refreshLoad = () => (document.hidden || find('#cluster').hidden ? null
+  : Promise.allSettled([refreshTraffic(), refreshTop()]));
 
-// open shows what the URL names. After a write, what is the notice, and the key list is reloaded.
-function open(what = '') {
+let opened; // the URL that the page shows
+let keysOpened; // the query of the keys' view, which keeps its state behind the cluster's view
+
+const isCluster = (query) => new URLSearchParams(query).get('view') === 'cluster';
+
+// keepsKeys reports whether going to a query only switches between the views.
+const keepsKeys = (query) => isCluster(query) || (find('#keys').hidden && query === keysOpened);
+
+// open shows what the URL names.
+function open() {
   opened = location.href;
-  const address = new URLSearchParams(location.search);
+  const keeps = keepsKeys(location.search);
+  const view = isCluster(location.search) ? 'cluster' : 'keys';
+  document.body.dataset.view = view;
+  for (const name of ['keys', 'cluster']) {
+    find(`#${name}`).hidden = name !== view;
+    find(`#to-${name}`).ariaCurrent = name === view ? 'page' : null;
+  }
+  if (!keeps) {
+    openKeys(location.search);
+  }
+  refreshLoad();
+}
+
+// openKeys fills the keys' view. After a write, what is the notice, and the key list is reloaded.
+function openKeys(query, what = '', reload = what !== '') {
+  keysOpened = query;
+  find('#to-keys').setAttribute('href', query || '?');
+  const address = new URLSearchParams(query);
   const key = address.get('key') ?? '';
-  find('#key').value = key || find('#key').value; // somebody may be typing there
   const initial = address.get('new');
-  const folder = address.get('folder') ?? folderOf(initial ?? key);
+  let folder = withSlash(address.get('folder') ?? folderOf(initial ?? key));
+  const searched = searchedFolder();
+  if (searched !== null && !reload && (key ? key.startsWith(searched) : folder === searched)) {
+    folder = searched; // the results stay while the user opens them, and goes back
+  } else if (searched !== null) {
+    endSearch();
+  }
+  find('#keys').dataset.pane = key || initial !== null ? 'value' : 'list';
   find('#new').setAttribute('href', linkTo('new', folder));
+  find('#delete-folder').hidden = folder === '' || key !== '' || initial !== null;
+  find('#delete-folder').onclick = () => deleteFolder(folder, reloadFolder);
   if (initial === null) {
     showKey(key, what);
   } else {
     showCreateForm(initial, linkTo('folder', folder), openCreated);
   }
-  return what ? reloadFolder(key) : showFolder(folder, key);
+  showFolder(folder, key, reload);
 }
+
+const withSlash = (folder) => (folder === '' || folder.endsWith('/') ? folder : `${folder}/`);
 
 // openCreated opens a new key in place of its form, so that Back skips the form.
 function openCreated(key) {
-  history.replaceState(null, '', linkTo('key', key));
-  open('Created.');
+  if (!find('#keys').hidden) {
+    history.replaceState(null, '', linkTo('key', key));
+    opened = location.href;
+  }
+  openKeys(linkTo('key', key), 'Created.');
 }
 
 function go(address) {
-  if (mayLeave()) {
+  const query = new URL(address, location).search;
+  if (keepsKeys(query) || mayLeave()) {
+    if (!keepsKeys(query) && !new URLSearchParams(query).has('key')) {
+      endSearch();
+    }
     history.pushState(null, '', address);
     open();
   }
 }
 
-addEventListener('popstate', () => (mayLeave() ? open() : history.pushState(null, '', opened)));
+addEventListener('popstate', () => (keepsKeys(location.search) || mayLeave() ? open()
+  : history.pushState(null, '', opened)));
 document.addEventListener('click', (event) => {
   const link = event.target.closest('a[href^="?"]');
   if (link && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey) {
@@ -57,16 +105,24 @@ document.addEventListener('click', (event) => {
     go(link.getAttribute('href'));
   }
 });
-find('#find').addEventListener('submit', (event) => {
+find('#find').addEventListener('submit', async (event) => {
   event.preventDefault();
-  go(`?${new URLSearchParams(new FormData(event.target))}`);
+  const address = await bestMatch();
+  if (address !== null) {
+    go(address);
+  }
 });
-onToken(() => unsaved() || open()); // unsaved input may be waiting for this token
+onToken(() => {
+  refreshLoad();
+  if (keysOpened !== undefined && !unsaved()) { // unsaved input may be waiting for this token
+    find('#key').focus(); // the token's form is gone
+    openKeys(keysOpened, '', true);
+  }
+});
 
-await refreshCluster(); // first, so that the keys below it don't shift once they are shown
 open();
-repeat(2, refreshCluster);
-repeat(5, refreshTraffic);
+refreshCluster().then(() => repeat(2, refreshCluster));
+repeat(5, refreshLoad);
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.
 fetch('ui/', { method: 'HEAD' }).then((answer) => { find('#consul').hidden = !answer.ok; });

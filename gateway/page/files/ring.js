@@ -11,7 +11,6 @@ export function drawRing({ nodes, move }) {
     .sort((a, b) => compare(a.zone, b.zone) || compare(a.id, b.id));
   if (changed(ring, held.map((n) => [n.id, n.zone, n.state, n.slots]))) {
     ring.replaceChildren(...arcsOf(held), make('text', { id: 'middle' }));
-    markOwners();
   }
   for (const node of held) {
     const settled = node.slots_owned - node.slots_unsettled; // includes slots that it is handing off
@@ -77,19 +76,4 @@ function arcPath(from, long) {
   const [x1, y1] = point(from, radius);
   const [x2, y2] = point(from + long, radius);
   return `M${x1} ${y1}A${radius} ${radius} 0 ${long > 0.5 ? 1 : 0} 1 ${x2} ${y2}`;
-}
-
-let owners = null; // the ids of the nodes that store the key which the page shows
-
-// showOwners marks some nodes; null marks none.
-export function showOwners(ids) {
-  owners = ids;
-  markOwners();
-}
-
-function markOwners() {
-  ring.classList.toggle('marked', owners !== null);
-  for (const arc of ring.querySelectorAll('.arc')) {
-    arc.classList.toggle('owner', owners?.includes(arc.dataset.node) ?? false);
-  }
 }

@@ -1,8 +1,7 @@
 // Charts this gateway's request rate and latency (p50 and p99) over the last ten minutes.
 import { request } from './api.js';
-import { make, integer } from './dom.js';
+import { find, make, integer, rate } from './dom.js';
 
-const find = (id) => document.querySelector(id);
 const steps = 120;
 
 export async function refreshTraffic() {
@@ -14,7 +13,7 @@ export async function refreshTraffic() {
   }
   const peak = Math.max(...points.map((point) => point.requests));
   const failing = points.some((point) => point.failed > 0);
-  caption(find('#rate'), rate(now.requests), 'requests per second',
+  caption(find('#rate'), rate(now.requests), 'requests per second at this gateway',
     now.failed > 0 ? `Errors: ${rate(now.failed)} per second` : `Peak in 10 minutes: ${rate(peak)}`);
   draw(find('#rates'), points, { requests: 'main', ...(failing && { failed: 'bad' }) });
   caption(find('#latency'), now.median ? time(now.median) : '–', 'p50 latency',
@@ -22,7 +21,6 @@ export async function refreshTraffic() {
   draw(find('#latencies'), points, { p99: 'slow', median: 'main' });
 }
 
-const rate = (n) => (n === 0 || n >= 10 ? integer.format(n) : n.toFixed(1));
 const time = (s) => (s >= 1 ? `${s.toFixed(1)} s` : s >= 0.01 ? `${integer.format(1000 * s)} ms`
   : `${(1000 * s).toFixed(1)} ms`);
 

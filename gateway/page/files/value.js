@@ -2,7 +2,7 @@
 import { deleteButton } from './delete.js';
 import { make, size, visible } from './dom.js';
 import { edit } from './edit.js';
-import { linkTo, reloadFolder } from './folder.js';
+import { isFolder, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
 import { previewBytes, octetStream, readAll, readCurrent, textOf } from './kv.js';
 
@@ -19,7 +19,9 @@ export const notice = make('p', { role: 'status' });
 export async function showValue(key, container, what = '') {
   notice.textContent = what;
   try {
-    show(await readCurrent(key, maxEditBytes), container);
+    const value = await readCurrent(key, maxEditBytes);
+    const folder = key.endsWith('/') ? key : `${key}/`;
+    show({ ...value, folder: value.version === null && await isFolder(folder) && folder }, container);
   } catch (problem) {
     displayed.delete(container);
     container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
@@ -34,7 +36,7 @@ export async function showWritten(key, container, what, reloadList) {
   await showValue(key, container, what);
   container.querySelector('button, .button')?.focus({ preventScroll: true }); // the focused button is gone
   if (reloadList) {
-    reloadFolder(key);
+    reloadFolder();
   }
 }
 
@@ -48,6 +50,11 @@ export const describe = (value) => (value.version === null ? 'no value' : [size(
 function show(value, container) {
   displayed.set(container, value);
   container.dispatchEvent(new Event('shown'));
+  if (value.folder) {
+    container.replaceChildren(make('p', {}, 'This is a folder. No key has this name.'),
+      make('a', { class: 'button', href: linkTo('folder', value.folder) }, 'Open the folder'));
+    return;
+  }
   if (value.version === null) {
     container.replaceChildren(make('p', {}, 'This key doesn\'t exist.'),
       make('a', { class: 'button', href: linkTo('new', value.key) }, 'Create it'));

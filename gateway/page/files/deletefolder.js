@@ -1,0 +1,177 @@
+// Deletes a folder atomically, and undoes that. The request names the version of each key that was counted, so
+// it deletes nothing if one has changed since.
+import { command, count, find, integer, make, visibleName } from './dom.js';
+import { failure, withLabel } from './edit.js';
+import { changeFolder } from './kv.js';
+import { listKeys } from './list.js';
+import { button } from './value.js';
+
+const maxKeys = 1024; // changeset.MaxKeys
+const maxPages = 40; // pages are short if values are large, or the token can't read all keys
+const maxNames = 100; // in a list of names
+
+// spared returns why a key stays, or nothing if it doesn't, by the rules of changeset.Spared.
+const spared = ({ key, session }) => (session ? 'a session holds its lock'
+  : /(^|\/)\.lock$/.test(key) ? 'it coordinates a lock or semaphore' : '');
+
+// readPlan returns the keys that go and those that stay. complete is false if it has given up counting.
+async function readPlan(folder, signal) {
+  const plan = { going: [], staying: [], filtered: false, inConsul: false };
+  let after = '';
+  for (let pages = 0; after !== null && pages < maxPages && plan.going.length <= maxKeys; pages++) {
+    const { keys, next, filtered, inConsul } = await listKeys(folder, { after }, signal);
+    keys.forEach((entry) => (spared(entry) ? plan.staying : plan.going).push(entry));
+    plan.filtered ||= filtered;
+    plan.inConsul ||= inConsul;
+    after = next;
+  }
+  return { ...plan, complete: after === null };
+}
+
+const paragraph = (...content) => make('p', {}, ...content);
+const strong = (name) => make('strong', {}, ...visibleName(name));
+
+// names lists keys without their folder, each with what note returns for it.
+function names(folder, entries, note = () => '') {
+  const rest = entries.length - maxNames;
+  return make('ul', { class: 'names' }, ...entries.slice(0, maxNames).map((entry) => make('li', {},
+    ...visibleName(entry.key.slice(folder.length) || entry.key), make('span', { class: 'note' }, note(entry)))),
+  ...(rest > 0 ? [make('li', { class: 'note' }, `and ${integer.format(rest)} more`)] : []));
+}
+
+// deleteFolder asks whether to delete a folder. It calls changed whenever keys may have been deleted or restored.
+export function deleteFolder(folder, changed) {
+  const content = make('div', { id: 'plan', 'aria-live': 'polite' }, paragraph('Counting the keys …'));
+  const message = make('p', { role: 'alert' });
+  const cancel = button('Cancel', () => dialog.close());
+  const actions = make('p', { class: 'actions' }, cancel);
+  const dialog = make('dialog', { 'aria-label': 'Delete folder', 'aria-describedby': 'plan' },
+    make('h2', {}, 'Delete ', ...visibleName(folder)), content, message, actions);
+  let counting; // cancels the requests of propose
+  dialog.addEventListener('close', () => {
+    counting.abort();
+    dialog.remove();
+  });
+  document.body.append(dialog);
+  dialog.showModal();
+  propose();
+
+  async function propose() {
+    actions.replaceChildren(cancel);
+    cancel.focus(); // so that pressing Enter twice deletes nothing
+    counting = new AbortController();
+    try {
+      const plan = await readPlan(folder, counting.signal);
+      if (!plan.complete || plan.going.length > maxKeys) {
+        content.replaceChildren(...refusal(folder, plan));
+        return;
+      }
+      const keys = plan.going.map(({ key, version }) => ({ key, version, delete: true }));
+      if (keys.length > 0) {
+        await changeFolder('apply/', folder, keys, '?dry-run'); // fails if the token may not write them
+        const confirm = button(withLabel(`Delete ${count(keys.length, 'key')}`), () => commit(keys, plan));
+        confirm.className = 'save';
+        actions.append(confirm);
+      }
+      content.replaceChildren(...describe(folder, plan));
+    } catch (problem) {
+      content.replaceChildren(paragraph(`Can't delete this folder: ${problem.message}.`),
+        ...(problem.key ? [names(folder, [problem])] : []));
+    }
+  }
+
+  async function commit(keys, plan) {
+    cancel.disabled = true; // it can't take back a request that is under way
+    try {
+      const { version } = await changeFolder('apply/', folder, keys);
+      dialog.close();
+      offerUndo(folder, plan, version, changed);
+    } catch (problem) {
+      if (!dialog.open) { // Escape has closed it
+        document.body.append(dialog);
+        dialog.showModal();
+      }
+      cancel.disabled = false;
+      cancel.focus();
+      message.textContent = problem.status !== 412 ? failure(problem) : 'This request deleted nothing, since ' +
+        `${count(problem.changed.length, 'key')} changed after the count. This is the folder as it is now.`;
+      if (problem.status === 412) {
+        await propose();
+      }
+    }
+    changed();
+  }
+}
+
+function refusal(folder, { going, complete }) {
+  const limit = integer.format(maxKeys);
+  const gateway = new URL('.', location).href.slice(0, -1); // the user's shell may be set up for another cluster
+  return [paragraph(going.length <= maxKeys ? 'This folder has too many keys to count them here.'
+    : `This folder has ${complete ? count(going.length, 'key') : `more than ${limit} keys`}. The page deletes only ` +
+      `as many as one transaction takes, which is ${limit}.`),
+  paragraph('This command shows its plan, asks, and deletes them:'),
+  make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', '-gateway', gateway], folder))];
+}
+
+function describe(folder, { going, staying, filtered, inConsul }) {
+  return [
+    ...(going.length === 0 ? [paragraph('There are no keys to delete.')]
+      : [paragraph(`This deletes ${count(going.length, 'key')} at once. You can undo it.`), names(folder, going)]),
+    ...(staying.length === 0 ? [] : [paragraph(`${count(staying.length, 'key stays', 'keys stay')}:`),
+      names(folder, staying, (entry) => ` ${spared(entry)}`)]),
+    ...(filtered ? [paragraph('Keys that this token may not read stay, and aren\'t counted.')] : []),
+    ...(inConsul ? [paragraph('Keys that are stored in Consul stay, and aren\'t counted.')] : []),
+  ];
+}
+
+// justBefore returns the last point in time before a version. No key of a transaction has an older value with the
+// same clock reading, which is the first half of a version.
+function justBefore(version) {
+  const clock = BigInt(`0x${version.split('-')[0]}`) - 1n;
+  return `${clock.toString(16).padStart(16, '0')}-${'f'.repeat(16)}`;
+}
+
+// offerUndo reports a deletion, until the user closes the report. The undo expects each key to be absent, so it
+// overwrites none that somebody has created again.
+function offerUndo(folder, { going, staying }, version, changed) {
+  let keys = going.map(({ key }) => ({ key }));
+  const message = make('div', { role: 'status' });
+  const report = (...content) => {
+    message.replaceChildren(...content);
+    toast.focus();
+  };
+  const undo = button('Undo', async () => {
+    try {
+      await changeFolder('undo/', folder, keys, `?to=${justBefore(version)}`);
+      undo.remove();
+      report(paragraph(`Restored ${count(keys.length, 'key')} in `, strong(folder), '.'));
+    } catch (problem) {
+      leaveOut(problem);
+    }
+    changed();
+  });
+
+  // leaveOut reports a failed undo. If some keys are the cause, it offers to restore the others.
+  function leaveOut(problem) {
+    const blocked = problem.changed ?? (problem.status === 409 && problem.key ? [problem] : []);
+    if (blocked.length === 0) {
+      report(paragraph(failure(problem)));
+      return;
+    }
+    keys = keys.filter(({ key }) => !blocked.some((entry) => entry.key === key));
+    undo.hidden = keys.length === 0;
+    undo.textContent = `Restore the other ${count(keys.length, 'key')}`;
+    report(paragraph('This request restored nothing: ', problem.changed
+      ? `${count(blocked.length, 'key exists', 'keys exist')} again.` : `${problem.message}.`),
+    names(folder, blocked, ({ same }) => (same ? ' with its old value' : '')));
+  }
+
+  const close = button('Close', () => {
+    toast.remove();
+    find('#key').focus();
+  });
+  const toast = make('div', { class: 'toast', tabindex: -1 }, message, undo, close);
+  find('#dock').prepend(toast);
+  report(paragraph(`Deleted ${count(going.length, 'key')} in `, strong(folder), '.',
+    staying.length > 0 ? ` Kept ${count(staying.length, 'key')} of locks.` : ''));
+}

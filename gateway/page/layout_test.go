@@ -1,0 +1,79 @@
+//go:build unix
+
+package page_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"ringkv/gateway/record"
+)
+
+// The views show what a link names at once, and stay in place while responses arrive.
+func TestViews(t *testing.T) {
+	runAll(t, startBrowser(t), false, map[string]func(*operator){
+		"a link to a key on a desktop": func(o *operator) { opensOnValue(o, 1280) },
+		"a link to a key on a phone":   func(o *operator) { opensOnValue(o, 390) },
+		"a folder opened as a key":     opensFolderAsKey,
+		"the cluster":                  seesCluster,
+	})
+}
+
+// troubled has the responses of a cluster with a long status, and with HTML in its names.
+const troubled = `window.canned = {
+	cluster: { state: 'short', summary: 'Some keys have only two copies. '.repeat(8), todo: [{ trouble: 'a', do: 'b' }],
+		nodes: [{ id: 'n1', zone: '', state: 'down', address: '10.0.0.1:5000', reason: '<img> is full', slots: 1 }] },
+	top: { seconds: 10, gateways: 12, silent: ['g3: <img>'], requests_per_second: 1840, folders: [],
+		keys: [{ key: 'app/<img>', reads_per_second: 1210, writes_per_second: 0, bytes_per_second: 2048, client: 'c' }],
+		clients: [{ address: '10.0.4.7', user_agent: '<img>\u202e', token: 'web', requests_per_second: 1190 }] },
+};`
+
+func opensOnValue(o *operator, width int) {
+	key := "app/" + strings.Repeat("a-long-name/", 80) + "x"
+	o.store.Seed(record.Record{Key: key, Value: []byte("one\ntwo\nthree")})
+	o.must(o.tab.LookAt(o.ctx, width, 660, "light"))
+	o.onLoad(troubled + `window.held = /^(cluster|ring|log|v1|ui)/`)
+	o.visit("?key=" + key)
+	o.shows("#value pre", "three")
+	o.check(fmt.Sprintf(`$('pre').getBoundingClientRect().bottom <= 660 && scrollY === 0 &&
+		document.documentElement.scrollWidth <= %d`, width))
+	o.run(`window.places = () => JSON.stringify(['#key', '#new', 'pre', '#delete', '#changes h3'].map(
+		(selector) => $(selector).getBoundingClientRect()));
+		window.before = places();
+		release()`)
+	o.await(`all('#summary')[0].startsWith('Some') && all('.where')[0] !== '' && all('summary').length === 1 &&
+		all('#folder li').join() === 'x'`)
+	o.run(`$('#token').hidden = false`)
+	o.check(`places() === before`)
+}
+
+func opensFolderAsKey(o *operator) {
+	o.store.Fill("app/db/host")
+	for _, name := range []string{"app/", "app"} {
+		o.visit("?key=" + name)
+		o.shows("#value", "This is a folder.")
+		o.activate("Open the folder")
+		o.await(`location.search === '?folder=app%2F' && all('#folder li').join() === 'db/'`)
+	}
+}
+
+func seesCluster(o *operator) {
+	o.store.Fill("app/x")
+	o.onLoad(troubled + fastTimers)
+	o.visit("?key=app/x")
+	o.activate("Edit")
+	o.write("unsaved ")
+	const noLoadIsRead = `pauses.filter((ms) => ms === 5000).length > 2 && !requests.includes('top')`
+	o.await(noLoadIsRead)
+	o.activate("Cluster")
+	o.await(`/10.0.0.1:5000\s+<img> is full/.test(all('#nodes')[0])`)
+	o.shows("#load", "1,840 requests per second at 12 gateways, in the last 10 seconds.")
+	o.await(`/app\/<img>\s+1,210\s+0\s.*1 gateway didn't answer: g3: <img>/s.test(all('#busiest')[0])`)
+	o.activate("clients")
+	o.await(`/10.0.4.7\s+<img>‹202E›\s.*1,190/s.test(all('#busiest')[0]) && document.images.length === 0`)
+	o.activate("Keys")
+	o.await(`$('textarea').checkVisibility() && $('textarea').value === 'unsaved app/x'`)
+	o.run(`requests = []; pauses = []`)
+	o.await(noLoadIsRead)
+}

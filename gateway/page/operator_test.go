@@ -1,0 +1,152 @@
+//go:build unix
+
+package page_test
+
+import (
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/list"
+	"ringkv/integration/browser"
+)
+
+// observed records the page's requests and uncaught errors. A request whose URL matches window.held waits until
+// release() is called, or until it is cancelled. window.canned has the responses of routes that no test mounts.
+const observed = `{
+	const send = window.fetch;
+	const { promise: released, resolve: release } = Promise.withResolvers();
+	Object.assign(window, { requests: [], errors: [], cancelled: 0, release, $: (s) => document.querySelector(s) });
+	addEventListener('error', (event) => errors.push(event.message));
+	addEventListener('unhandledrejection', (event) => errors.push(String(event.reason)));
+	window.fetch = async (url, options) => {
+		requests.push(url);
+		if (window.held?.test(url)) {
+			await new Promise((resolve) => {
+				released.then(resolve);
+				options?.signal?.addEventListener('abort', () => resolve(cancelled++));
+			});
+		}
+		return window.canned?.[url] ? Response.json(canned[url]) : send(url, options);
+	};
+}`
+
+// An operator is a user of the real routes, on real coordinators and replicas.
+type operator struct {
+	*user
+	store *clustertest.Store
+}
+
+// newOperator returns an operator who needs no token, unless withACLs is set. The tokens are then "reader" and
+// "writer", which have that right to app/, except for app/secret.
+func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
+	t.Helper()
+	s, r := clustertest.NewStore(t), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	if withACLs {
+		r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"": {},
+			"reader": {"app/": access.Read, "app/secret": ""}, "writer": {"app/": access.Write, "app/secret": ""}}))
+	}
+	httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	consulkv.Mount(r, consulkv.Options{Store: s})
+	list.Mount(r, s)
+	nodes := &history.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
+		MaxSkew: time.Nanosecond}
+	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
+		Folders: apply.Mount(r, apply.Options{Store: s, InConsul: func(string) bool { return false }})})
+	o := &operator{userOf(t, b, r), s}
+	o.must(o.tab.Do(o.ctx, "Page.enable", nil, nil))
+	o.onLoad(observed)
+	return o
+}
+
+// runAll runs tests with an operator each, and fails those in which a script of the page has thrown an error.
+func runAll(t *testing.T, b *browser.Browser, withACLs bool, tests map[string]func(*operator)) {
+	t.Helper()
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			o := newOperator(t, b, withACLs)
+			test(o)
+			o.check(`errors.length === 0`)
+		})
+	}
+}
+
+// onLoad runs a script before those of the page, whenever it is loaded.
+func (o *operator) onLoad(script string) {
+	o.t.Helper()
+	o.must(o.tab.Do(o.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": script}, nil))
+}
+
+// visit opens the page with a query, and waits until its scripts have run.
+func (o *operator) visit(query string) {
+	o.t.Helper()
+	o.must(o.tab.Go(o.ctx, o.home+"/"+query))
+	o.await(`document.body.dataset.view !== undefined`)
+}
+
+// check fails unless a condition holds now.
+func (o *operator) check(condition string) {
+	o.t.Helper()
+	o.run(fmt.Sprintf(`if (!(%s)) throw new Error('not true; errors of the page: ' + errors)`, condition))
+}
+
+func (o *operator) write(text string) {
+	o.t.Helper()
+	o.must(o.tab.Type(o.ctx, text))
+}
+
+// activate presses Tab until the control with a text has the focus, and then Enter.
+func (o *operator) activate(text string) {
+	o.t.Helper()
+	o.await(fmt.Sprintf(`all('a, button:enabled').includes(%q)`, text))
+	for range 40 {
+		var focused string
+		o.must(o.tab.Run(o.ctx, `document.activeElement.innerText`, &focused))
+		if focused == text {
+			o.press("Enter")
+			return
+		}
+		o.press("Tab")
+	}
+	o.must(fmt.Errorf("the keyboard doesn't reach %q", text))
+}
+
+// shows waits until the first element that a selector finds contains a text.
+func (o *operator) shows(selector, text string) {
+	o.t.Helper()
+	o.await(fmt.Sprintf(`all(%q)[0]?.includes(%q)`, selector, text))
+}
+
+func (o *operator) useToken(token string) {
+	o.t.Helper()
+	o.activate("Token")
+	o.write(token)
+	o.press("Enter")
+}
+
+func (o *operator) hasKeys(want ...string) {
+	o.t.Helper()
+	if got := o.store.Keys(); !slices.Equal(got, want) {
+		o.t.Fatalf("the keys are %q, want %q", got, want)
+	}
+}
+
+// numbered returns n names that begin with prefix.
+func numbered(prefix string, n int) (keys []string) {
+	for i := range n {
+		keys = append(keys, fmt.Sprintf("%s%04d", prefix, i))
+	}
+	return keys
+}
