@@ -11,6 +11,7 @@ package list
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 
@@ -46,6 +47,9 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	_, folderDenied := client.AuthorizePrefix(ctx, access.Read, req.folder, nil)
+	if folderDenied != nil && !errors.Is(folderDenied, access.ErrDenied) {
+		return folderDenied
+	}
 	moving, pinned, err := s.inConsul(ctx, req.folder)
 	if err != nil {
 		return err
