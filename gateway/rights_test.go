@@ -39,7 +39,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	accesstest.RefusesStrangers(t, addr, "/", "/at/TIME/v1", "/cluster", "/health-check", "/livez", "/metrics",
-		"/page", "/readyz", "/ring", "/ring/owners", "/status", "/traffic")
+		"/openapi.json", "/page", "/readyz", "/ring", "/ring/owners", "/status", "/traffic")
 	stop()
 	if err := <-ended; err != nil {
 		t.Error(err)

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"net/http"
@@ -123,6 +124,20 @@ func TestUnitsDontRestartOnAWrongSetting(t *testing.T) {
 			if !slices.Equal(final, []string{strconv.Itoa(status)}) {
 				t.Errorf("%s exits with %d, and %s stays down for %v: %s",
 					line, status, unit, final, out)
+			}
+		}
+	}
+}
+
+func TestProgramsLinkNoOpenAPIValidator(t *testing.T) {
+	for name := range programs {
+		info, err := buildinfo.ReadFile(programPath(t, name))
+		if err != nil || len(info.Deps) == 0 {
+			t.Fatalf("read the modules of %s: %v", name, err)
+		}
+		for _, module := range info.Deps {
+			if strings.Contains(module.Path, "kin-openapi") {
+				t.Errorf("%s links %s, which is only for tests", name, module.Path)
 			}
 		}
 	}
