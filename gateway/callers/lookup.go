@@ -8,8 +8,8 @@ import (
 
 // This file is for gateways, which don't poll the allowlist: if each of them fetched all entries
 // repeatedly, Consul's load would grow with the square of their number. A gateway looks up single
-// keys: its own until it is listed, and that of another gateway that requests /readers. It fetches
-// the list only to answer /status.
+// keys: its own until it is listed, and that of another gateway that requests /readers or /top. It
+// fetches the list only to answer /status.
 
 // isListedKey looks up one key in Consul. An error counts as not listed.
 func (c *Callers) isListedKey(ctx context.Context, key string) bool {
