@@ -186,7 +186,8 @@ func TestTopOfAllGatewaysByToken(t *testing.T) {
 		"/top?here":           "",
 	} {
 		r, text := here.top(t, target, 200)
-		if namesIn(r) != want || !r.Restricted || len(r.Clients) > 0 || regexp.MustCompile(`hidden|the bot|null`).MatchString(text) {
+		if namesIn(r) != want || !r.Restricted || len(r.Clients) > 0 ||
+			regexp.MustCompile(`hidden|the bot|null`).MatchString(text) {
 			t.Errorf("%s = %s, want %q and no clients", target, text, want)
 		}
 	}

@@ -26,7 +26,7 @@ func start(t *testing.T, seed uint64) *Sketch {
 	s := New(Options{Gateway: "gw", Describe: describeNothing})
 	s.random = rand.New(rand.NewPCG(seed, 0)).Uint64N
 	go func() { _ = s.Run(t.Context()) }()
-	time.Sleep(time.Second / 2)
+	time.Sleep(time.Second / 10) // also if a test starts several sketches
 	return s
 }
 
