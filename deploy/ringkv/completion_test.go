@@ -33,7 +33,7 @@ func TestCandidates(t *testing.T) {
 	const files = "(files)"
 	for line, want := range map[string]string{
 		"l": "ls log", "nothing ": "", "completion z": "zsh", "status ": "",
-		"undo -": "-all -gateway -include-locked -include-shadowed -key-by-key -to -yes", "put k --t": "--ttl", "undo -to ": "",
+		"undo -": "-all -change -gateway -include-locked -include-shadowed -json -key-by-key -to -yes", "put k --t": "--ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",
 		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,
 		"put k <": files, "put k ": "", "put k @d": "@dir/", "import @dir/": "@dir/sub/",

@@ -374,7 +374,7 @@ func (p *guardedPlan) commitStep(ctx context.Context, s *guardedStep) (whyNot st
 	} else if err == nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.undo.add(outcome.Version, s.Key)
+		p.undo.add(outcome.Version, s.changes())
 	}
 	return whyNot, err
 }

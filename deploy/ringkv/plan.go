@@ -165,7 +165,7 @@ func (p *plan[K]) commitAtomically(ctx context.Context) error {
 		return fmt.Errorf("nothing was changed: %w", err)
 	case len(outcome.Conflicts) == 0:
 		p.done = p.todo
-		p.undo.add(outcome.Version, p.request.Changes[0].Key)
+		p.undo.add(outcome.Version, p.request.Changes)
 		return p.printOutcome(ctx)
 	}
 	for _, conflict := range outcome.Conflicts {

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -69,17 +70,22 @@ func (r *versionRange) parse(text string) error {
 
 // An undoLine collects what the ringkv undo command for a plan needs.
 type undoLine struct {
-	flags  *flag.FlagSet // of the plan's command
-	places []string      // the keys or folders that the plan writes; without any, there is no line
-	writes versionRange
-	sample string // a key of the plan
+	flags   *flag.FlagSet // of the plan's command
+	places  []string      // the keys or folders that the plan writes; without any, there is no line
+	writes  versionRange
+	samples []string // written keys, one of each place
 }
 
 // add notes a transaction that has committed. Its version may be zero: see client.Outcome.
-func (l *undoLine) add(version record.Version, key string) {
-	if !version.IsZero() {
-		l.writes.extend(version)
-		l.sample = key
+func (l *undoLine) add(version record.Version, changes []changeset.Change) {
+	if version.IsZero() {
+		return
+	}
+	l.writes.extend(version)
+	for _, c := range changes {
+		if !c.Check && len(l.samples) < len(l.places) {
+			l.samples = append(l.samples, c.Key)
+		}
 	}
 }
 
@@ -119,10 +125,12 @@ var password = regexp.MustCompile(`^([a-z]+://)?[^/]*@`)
 func (l *undoLine) lacksHistory(ctx context.Context, gateway *client.Client) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second) // also after Ctrl-C
 	defer cancel()
-	_, err := firstLine(gateway.Fetch(ctx, client.Request{Path: "/log/", Key: l.sample,
-		Query: url.Values{"since": {l.writes.before().String()}}}))
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && (f.Status == http.StatusGone || f.Status == http.StatusNotImplemented)
+	return slices.ContainsFunc(l.samples, func(key string) bool {
+		_, err := firstLine(gateway.Fetch(ctx, client.Request{Path: "/log/", Key: key,
+			Query: url.Values{"since": {l.writes.before().String()}}}))
+		f, failed := errors.AsType[*client.Failure](err)
+		return failed && (f.Status == http.StatusGone || f.Status == http.StatusNotImplemented)
+	})
 }
 
 // outermost returns one or two keys or folders, without the one that the other contains. For none, it returns the
