@@ -117,7 +117,7 @@ type drillCount string
 
 const (
 	notCounted   drillCount = ""
-	countChanged drillCount = `(\d+) of \d+ keys? (?:were )?changed`
+	countChanged drillCount = `(\d+) of \d+ keys? (?:were )?(?:changed|deleted|copied|moved)`
 	countStored  drillCount = `(\d+) keys stored`
 	countKept    drillCount = `(\d+) left alone since`
 	countExpired drillCount = `(\d+) expired`
@@ -282,7 +282,8 @@ func (m *drillModel) checkFinished(c drillCommand, r drillResult) error {
 		}
 	}
 	for _, key := range r.changed {
-		if r.says(string(countChanged)) && !r.says("(?m)^"+key+"\t(put back|bring back|change|create|delete)\t") {
+		row := "(?m)^" + key + "\t(put back|bring back|change|create|delete|move)\t|\t(copy|move)\t(to|replaces) " + key + "\t"
+		if r.says(string(countChanged)) && !r.says(row) {
 			return fmt.Errorf("it has changed %s, which its plan doesn't say", key)
 		}
 	}
