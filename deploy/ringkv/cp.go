@@ -138,6 +138,7 @@ func (r *copyRun) proposeFolder(ctx context.Context, add func(proposal) error) e
 	if err := r.eachRecord(ctx, r.to, targets.Add); err != nil {
 		return err
 	}
+	r.gateway.ForgetLeftOut() // only the sources that are in Consul are missing from the plan
 	next, stop := iter.Pull2(targets.All())
 	defer stop()
 	found, more := record.Record{}, true
