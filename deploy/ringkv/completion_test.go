@@ -32,7 +32,8 @@ func TestCandidates(t *testing.T) {
 	defer gateway.Close()
 	const files = "(files)"
 	for line, want := range map[string]string{
-		"l": "ls log", "nothing ": "", "completion z": "zsh", "status ": "",
+		"l": "ls log", "help gr": "grep", "grep -gateway GW x ap": "app/", "grep ": "",
+		"nothing ": "", "completion z": "zsh", "status ": "",
 		"undo -": "-all -change -gateway -include-locked -include-shadowed -json -key-by-key -to -yes", "put k --t": "--ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",
 		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,

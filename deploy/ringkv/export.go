@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
-	"slices"
 	"sync"
 
 	"github.com/schollz/progressbar/v3"
@@ -15,7 +14,6 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -72,15 +70,7 @@ type exporter struct {
 func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
 	var remarks exportRemarks
-	readTable := sync.OnceFunc(func() {
-		var err error
-		if c.gateway.LeftOut() != "" {
-			remarks.table, err = readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
-		}
-		if err != nil { // the token may be for one folder
-			remarks.table.Pins = slices.DeleteFunc(c.gateway.LeftOutNames(), func(name string) bool { return name == "*" })
-		}
-	})
+	readTable := sync.OnceFunc(func() { remarks.readTable(ctx, c.gateway) })
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
 		write: func(line []byte, holder keyfile.Holder) error {
 			readTable()

@@ -1,12 +1,30 @@
 package main
 
-import "ringkv/gateway/keyfile"
+import (
+	"context"
+	"slices"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+)
 
 // exportRemarks collect the keys of an export or a backup that aren't what they seem.
 type exportRemarks struct {
 	table     folderTable
 	ephemeral someKeys // keys that have to end with their sessions
 	shadowed  someKeys // keys of which clients of Consul's API see Consul's value
+}
+
+// readTable finds out which names are Consul's. Call it once the export's response has begun.
+func (r *exportRemarks) readTable(ctx context.Context, gateway *client.Client) {
+	var err error
+	if gateway.LeftOut() != "" {
+		r.table, err = readOwnKey[folderTable](ctx, gateway, record.FoldersKey)
+	}
+	if err != nil { // the token may be for one folder
+		r.table.Pins = slices.DeleteFunc(gateway.LeftOutNames(), func(name string) bool { return name == "*" })
+	}
 }
 
 func (r *exportRemarks) add(key string, endsWithSession bool) {

@@ -2,24 +2,17 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
-	"strconv"
-	"strings"
-	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
 
@@ -87,51 +80,12 @@ func readBody(body io.Reader) ([]byte, error) {
 	return value, nil
 }
 
-// getJSON reads at /kv/, since Consul's API doesn't tell versions. So it can't read the keys that are in Consul.
 func getJSON(ctx context.Context, c call) error {
-	var rec record.Record
-	err := c.gateway.Retry(ctx, func() (bool, error) {
-		resp, err := c.gateway.Fetch(ctx, client.Request{Path: "/kv/", Key: c.arg(), Query: url.Values{"raw": {""}}})
-		if err != nil {
-			return false, err
-		}
-		defer resp.Body.Close()
-		rec, err = readRecord(c.arg(), resp)
-		return false, err
-	})
-	if f, ok := errors.AsType[*client.Failure](err); ok && f.Missing {
-		if table, _ := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey); !table.isPinned(c.arg()) {
-			return c.explainNoKey(ctx)
-		}
-		err = errNoVersion
-	}
+	rec, err := c.readArgument(ctx)
 	if err != nil {
-		return fmt.Errorf("get %s: %w", printable(c.arg()), err)
+		return err
 	}
 	return c.printJSON(json.RawMessage(keyfile.AppendLine(nil, rec)))
-}
-
-var errNoVersion = errors.New("-consul-keys keeps this key in Consul, where it has no version: leave out -json")
-
-// readRecord reads a response of /kv/ with a raw value.
-func readRecord(key string, resp *http.Response) (rec record.Record, err error) {
-	h := resp.Header
-	if strings.HasPrefix(h.Get(keyname.WarningHeader), "-consul-keys") {
-		return rec, errNoVersion
-	}
-	if rec.Version, err = record.ParseVersion(client.ETagVersion(resp)); err != nil {
-		return rec, errors.New("the answer has no version: does a proxy change the header ETag?")
-	}
-	if rec.Key = key; h.Get("Content-Type") != "application/octet-stream" { // which stands for no type
-		rec.Type = h.Get("Content-Type")
-	}
-	rec.Flags, _ = strconv.ParseUint(h.Get("Ringkv-Flags"), 10, 64) // the header is absent for 0
-	if ttl, err := time.ParseDuration(h.Get("Ringkv-Ttl")); err == nil {
-		now, _ := http.ParseTime(h.Get("Date")) // a proxy may have removed it
-		rec.Expires = cmp.Or(now, time.Now()).Add(ttl).Unix()
-	}
-	rec.Value, err = readBody(resp.Body)
-	return rec, err
 }
 
 func getFolder(ctx context.Context, c call) error {

@@ -20,6 +20,15 @@ import (
 	"ringkv/gateway/settings"
 )
 
+func TestEachCommandWithAResultHasJSON(t *testing.T) {
+	withoutResult := []string{"completion"}
+	for _, c := range commands {
+		if flags, _, _ := c.newFlags(); (flags.Lookup("json") == nil) != slices.Contains(withoutResult, c.name) {
+			t.Errorf("ringkv %s needs -json if it has a result, and only then", c.name)
+		}
+	}
+}
+
 func TestReadingCommands(t *testing.T) {
 	addr := startNode(t)
 	t.Setenv("RINGKV_GATEWAY", addr)
@@ -72,14 +81,8 @@ func TestReadingCommands(t *testing.T) {
 			"app/logo:db1\x00\xff\n", "", "get", "-r", "app")
 		s.expect(0, stdout("export"), "", "get", "-r", "-json", "")
 		for line := range strings.Lines(stdout("export")) {
-			want, _ := keyfile.ParseLine([]byte(line))
-			got, err := keyfile.ParseLine([]byte(stdout("get", "-json", want.Key)))
-			if got.Expires == want.Expires+1 { // a second has begun between two headers
-				got.Expires--
-			}
-			if text := keyfile.AppendLine(nil, got); err != nil || string(text) != line || got.Version.IsZero() {
-				t.Errorf("get -json prints %s (%v), want %s", text, err, line)
-			}
+			rec, _ := keyfile.ParseLine([]byte(line))
+			s.expect(0, line, "", "get", "-json", rec.Key)
 		}
 		s.expect(1, "", "It is a folder", "get", "-json", "app")
 		s.expect(1, "", "there is no key", "get", "-r", "ap")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/schollz/progressbar/v3"
 
@@ -16,12 +17,19 @@ import (
 // keys on bar. It holds one page of keys at most. If it returns nil, the scan was complete and has found a key, or
 // there is no argument.
 func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(record.Record) error) error {
+	var remarks exportRemarks
+	readTable := sync.OnceFunc(func() { remarks.readTable(ctx, c.gateway) })
+	pass := func(rec record.Record) error {
+		readTable()
+		remarks.add(rec.Key, false)
+		return do(rec)
+	}
 	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: bar, write: func(line []byte, _ keyfile.Holder) error {
 		rec, err := keyfile.ParseLine(line)
 		if err != nil {
 			return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
 		}
-		return do(rec)
+		return pass(rec)
 	}}
 	err := e.run(ctx, "/export")
 	// An export has all keys or none. A list is slower, but leaves out those that the token can't read.
@@ -32,11 +40,12 @@ func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(re
 		err = l.Each(ctx, func(k client.Entry) error {
 			e.keys++
 			_ = bar.Add(1) // fails only if the terminal is gone
-			return do(record.Record{Key: k.Key, Value: k.Value, Version: k.Version, Type: k.Type, Flags: k.Flags,
+			return pass(record.Record{Key: k.Key, Value: k.Value, Version: k.Version, Type: k.Type, Flags: k.Flags,
 				Expires: k.Expires})
 		})
 	}
 	_ = bar.Finish()
+	remarks.printShadowed()
 	switch {
 	case errors.Is(err, client.ErrNoList):
 		return errors.New("this token can't read all keys there, and the gateway is too old to leave some out: name " +

@@ -33,6 +33,7 @@ func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
 	if rec.Key = key; rec.Exists() && !record.Hidden(key, key) {
+		s.router.WarnIfShadowed(w, key)
 		_, _ = w.Write(keyfile.AppendLineWithHolder(nil, rec)) // if this fails, the client is gone
 	}
 	return nil
