@@ -182,6 +182,8 @@ var variables = []struct{ name, readBy, help string }{
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
 		"two CPUs uses one, and both under heavy load"},
 	{"NOTIFY_SOCKET", "kvnode, kvgateway", "systemd sets it for `Type=notify`, and the program reports its start there"},
+	{"VISUAL", "ringkv", "editor for `edit`, which may have arguments"},
+	{"EDITOR", "ringkv", "default of `VISUAL`; `vi` if both are unset"},
 	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
 	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
 		"`export -data`; `/tmp` if unset"},
