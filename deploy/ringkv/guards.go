@@ -31,7 +31,7 @@ import (
 //	a name that can't be a key, or begins with /   stepFor
 //	a value that a copy would replace              draft
 //	a transaction that the export saw in part      settle
-//	the limits of one transaction                  draft.checkFits, and try
+//	the limits of one transaction                  chooseMode
 //	a token that may not write                     try, which is the gateway's dry run
 //	protected and shadowed keys, odd new names     try
 //	old gateways and nodes                         try, and warnIfBlindToLocks
@@ -124,19 +124,7 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 		return err
 	}
 	defer d.steps.Close()
-	if !p.keyByKey && !p.single {
-		if p.tooLarge = d.checkFits(p.maxBytes); p.tooLarge == nil {
-			if err = p.try(ctx, d, true); isTooLarge(err) && d.writes > 1 {
-				p.tooLarge = err
-			}
-		}
-	}
-	if p.atomic = !p.keyByKey && p.tooLarge == nil; p.tooLarge != nil && !p.mayGoKeyByKey {
-		return fmt.Errorf("%w: %w", p.tooLarge, checkout.ErrTooLarge)
-	} else if !p.atomic || p.single {
-		err = p.try(ctx, d, false)
-	}
-	if err != nil {
+	if err := p.chooseMode(ctx, d); err != nil {
 		return err
 	}
 	_, err = d.steps.Print(ctx, p.out, "", 1, func(_ context.Context, s *guardedStep) (string, error) {
@@ -153,6 +141,27 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 		warnIfBlindToLocks(ctx, p.gateway)
 	}
 	return err
+}
+
+// chooseMode decides whether the plan is atomic, and returns the error with which the gateway would refuse it.
+func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
+	if p.keyByKey {
+		return p.try(ctx, d)
+	}
+	err := d.checkFits(p.maxBytes)
+	if p.atomic = err == nil; p.atomic {
+		if err = p.try(ctx, d); !isTooLarge(err) {
+			return err
+		}
+	}
+	switch {
+	case d.count == 1: // it would be too large key by key, too
+		return err
+	case !p.mayGoKeyByKey:
+		return fmt.Errorf("%w: %w", err, checkout.ErrTooLarge)
+	}
+	p.atomic, p.tooLarge = false, err
+	return p.try(ctx, d)
 }
 
 // A draft is the steps for one call of a proposer.
@@ -320,8 +329,9 @@ func checkNewName(key string) error {
 	return nil
 }
 
-// try returns the error with which the gateway would refuse any of the steps, as one transaction or one by one.
-func (p *guardedPlan) try(ctx context.Context, d *draft, atOnce bool) error {
+// try returns the error with which the gateway would refuse any of the steps. Unless the plan is atomic, it
+// tries as many at a time as fit into a request.
+func (p *guardedPlan) try(ctx context.Context, d *draft) error {
 	const overhead = 128 // more than a gateway counts for a key, besides its name, value and type
 	bar := output.NewProgress(int64(d.count), nil, progressbar.OptionSetDescription("checking"))
 	defer func() { _ = bar.Finish() }()
@@ -345,7 +355,7 @@ func (p *guardedPlan) try(ctx context.Context, d *draft, atOnce bool) error {
 		for _, c := range changes {
 			more += int64(len(c.Key) + len(c.Value) + 2*len(*cmp.Or(c.Type, new(string))) + overhead)
 		}
-		if !atOnce && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > p.maxBytes) {
+		if !p.atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > p.maxBytes) {
 			if err := send(); err != nil {
 				return err
 			}
