@@ -72,6 +72,8 @@ func seesCluster(o *operator) {
 	o.await(`/app\/<img>\s+1,210\s+0\s.*1 gateway didn't answer: g3: <img>/s.test(all('#busiest')[0])`)
 	o.activate("clients")
 	o.await(`/10.0.4.7\s+<img>‹202E›\s.*1,190/s.test(all('#busiest')[0]) && document.images.length === 0`)
+	o.run(`Object.assign(canned.top, { restricted: true, clients: [] })`)
+	o.shows("#busiest", "needs a token that may read all keys")
 	o.activate("Keys")
 	o.await(`$('textarea').checkVisibility() && $('textarea').value === 'unsaved app/x'`)
 	o.run(`requests = []; pauses = []`)

@@ -104,11 +104,10 @@ export function deleteFolder(folder, changed) {
 }
 
 function refusal(folder, { going, complete }) {
-  const limit = integer.format(maxKeys);
   const gateway = new URL('.', location).href.slice(0, -1); // the user's shell may be set up for another cluster
+  const keys = `${complete ? '' : 'at least '}${count(going.length, 'key')}`;
   return [paragraph(going.length <= maxKeys ? 'This folder has too many keys to count them here.'
-    : `This folder has ${complete ? count(going.length, 'key') : `more than ${limit} keys`}. The page deletes only ` +
-      `as many as one transaction takes, which is ${limit}.`),
+    : `This folder has ${keys}, and the page deletes at most ${integer.format(maxKeys)} at once.`),
   paragraph('This command shows its plan, asks, and deletes them:'),
   make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', '-gateway', gateway], folder))];
 }
@@ -141,6 +140,8 @@ function offerUndo(folder, { going, staying }, version, changed) {
     toast.focus();
   };
   const undo = button('Undo', async () => {
+    close.disabled = true; // the user has to learn the outcome
+    report(paragraph(`Restoring ${count(keys.length, 'key')} …`));
     try {
       await changeFolder('undo/', folder, keys, `?to=${justBefore(version)}`);
       undo.remove();
@@ -148,6 +149,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
     } catch (problem) {
       leaveOut(problem);
     }
+    close.disabled = false;
     changed();
   });
 

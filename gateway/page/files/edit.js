@@ -78,7 +78,7 @@ const isJSON = ({ text, type }) => (/^\s*[[{]/.test(text) || /[/+]json\b/.test(t
 // askAboutJSON asks in container whether to save the text of area, and calls save if so.
 function askAboutJSON(mistake, container, area, save) {
   const back = make('button', { type: 'button' }, 'Keep editing');
-  const anyway = make('button', { type: 'button', id: 'anyway' }, withLabel('Save anyway'));
+  const anyway = make('button', { type: 'button' }, withLabel('Save anyway'));
   const close = () => {
     container.replaceChildren();
     area.focus();
@@ -88,8 +88,8 @@ function askAboutJSON(mistake, container, area, save) {
     close();
     save();
   });
-  container.replaceChildren(make('p', {}, make('strong', {}, 'This is no longer valid JSON.'), ' ',
-    ...visible(`${mistake}.`), ' Nothing was written yet.'), make('p', { class: 'actions' }, back, anyway));
+  container.replaceChildren(make('p', {}, make('strong', {}, 'This is no longer valid JSON.'), ' Save it anyway?'),
+    make('p', {}, make('code', {}, ...visible(mistake))), make('p', { class: 'actions' }, back, anyway));
   back.focus(); // so that pressing Enter twice saves nothing
 }
 

@@ -1,21 +1,22 @@
 // Shows the busiest keys, folders and clients of all gateways, as `ringkv top` does.
 import { requestWithToken } from './api.js';
 import { changed, count, find, make, rate, size, visible, visibleName } from './dom.js';
-import { linkTo } from './folder.js';
+import { folderOf, linkTo } from './folder.js';
 
 // A column has a heading, a class, and a function that returns the content of its cell in a row.
 const number = (heading, field, format = rate, kind = '') => [heading, `number ${kind}`,
   (row) => [format(row[field] ?? 0)]];
 const text = (heading, field, kind = '') => [heading, kind, (row) => visible(row[field] || '–')];
-const load = (heading, field) => [
-  [heading, '', (row) => [make('a', { href: linkTo(field, row[field]) }, ...visibleName(row[field] || '/'))]],
+const load = (heading, field, target) => [
+  [heading, '', (row) => [make('a', { href: linkTo(field, target(row[field])) },
+    ...visibleName(row[field] || 'All keys'))]],
   number('Reads/s', 'reads_per_second'), number('Writes/s', 'writes_per_second'),
   number('Bytes/s', 'bytes_per_second', (bytes) => size(Math.round(bytes)), 'wide'),
   text('Busiest client', 'client', 'client wide')];
 
 const tables = {
-  keys: load('Key', 'key'),
-  folders: load('Folder', 'folder'),
+  keys: load('Key', 'key', (key) => key),
+  folders: load('Folder', 'folder', folderOf), // a client may list any prefix, such as app/d
   clients: [text('Client', 'address'), text('User agent', 'user_agent'), text('Token', 'token', 'wide'),
     number('Requests/s', 'requests_per_second')],
 };
@@ -40,11 +41,15 @@ export async function refreshTop() {
 }
 
 function showTable() {
-  const [rows, silent] = [top?.[chosen] ?? [], top?.silent ?? []];
-  if (changed(container, [chosen, rows, silent])) {
+  const rows = top?.[chosen] ?? [];
+  const remarks = [
+    top?.silent?.length > 0 && `${count(top.silent.length, 'gateway')} didn't answer: ${top.silent.join('; ')}.`,
+    top?.restricted && (chosen === 'clients' ? 'The list of clients needs a token that may read all keys.'
+      : `Only ${chosen} that your token may read are shown.`),
+  ].filter(Boolean);
+  if (changed(container, [chosen, rows, remarks])) {
     container.replaceChildren(...(rows.length > 0 ? [table(tables[chosen], rows)] : []),
-      ...(silent.length > 0 ? [make('p', { class: 'incomplete' },
-        ...visible(`${count(silent.length, 'gateway')} didn't answer: ${silent.join('; ')}.`))] : []));
+      ...remarks.map((remark) => make('p', { class: 'incomplete' }, ...visible(remark))));
   }
 }
 
