@@ -76,7 +76,8 @@ stay away. The plan names them. With -to and a folder, they don't count for the 
 			if only.isSet() {
 				*to = only.before()
 			}
-			u := &undoRun{to: *to, only: only, includeShadowed: *includeShadowed, plan: plan[change]{call: c, includeLocked: includeLocked}}
+			u := &undoRun{to: *to, only: only, includeShadowed: *includeShadowed,
+				plan: plan[change]{call: c, includeLocked: includeLocked}}
 			return u.run(ctx, *keyByKey, ask)
 		}
 	},
