@@ -42,7 +42,8 @@ func TestPage(t *testing.T) {
 	home.await(`all('#label') === 'Staging' && document.title === 'ringkv Staging'`)
 	home.await(`all('tbody').match(/up/g).length === 4`)
 	home.await(`all('#consul') === 'Consul UI'`)
-	home.await(fmt.Sprintf(`all('#nodes').includes(%q)`, c.Address(t, "n1")))
+	_, port, _ := strings.Cut(c.Address(t, "n1"), ":") // the node advertises another host than loopback
+	home.await(fmt.Sprintf(`all('[data-node=n1] .address').endsWith(':%s')`, port))
 
 	t.Run("look up and edit a key", func(t *testing.T) {
 		tab := openTab(t, b, "http://"+gateway+"/")
