@@ -70,7 +70,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	if client.Anonymous() && folderDenied != nil && p.last == "" && req.after == "" {
 		return folderDenied
 	}
-	return httpapi.RawJSON(w, http.StatusOK, p.body(l.filtered && !client.Anonymous()))
+	return httpapi.RawJSON(w, http.StatusOK, p.body((l.filtered || folderDenied != nil) && !client.Anonymous()))
 }
 
 // inConsul returns what Consul has of a folder: see httpapi.Owners.

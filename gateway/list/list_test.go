@@ -217,6 +217,24 @@ func TestPagesAgreeWithModel(t *testing.T) {
 	}
 }
 
+// Otherwise a client could find a denied name by bisection, in a few dozen requests.
+func TestFilteredSaysNothingOfWhereDeniedKeysAre(t *testing.T) {
+	store := clustertest.NewStore(t)
+	store.Fill("app/a", "app/hidden/m", "app/z", "other/m")
+	h := newRouter(t, store)
+	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"t": {"app/": access.Read, "app/hidden/": ""}}))
+	for folder, denied := range map[string]string{"other/": "other/", "app/": "app/hidden/"} {
+		target := route + folder + "?token=t&recursive&after=" + denied
+		if before, behind := get(h, target+"l").Body.String(), get(h, target+"n").Body.String(); before != behind {
+			t.Errorf("/list/%s before a denied key: %s\nbehind it: %s", folder, before, behind)
+		}
+	}
+	if _, pages := walk(t, h, route+"app/?token=t&recursive&limit=1"); !pages[0].Filtered {
+		t.Errorf("no page reports the denied key between two pages: %+v", pages)
+	}
+}
+
 func TestClientsWithoutValidToken(t *testing.T) {
 	store := clustertest.NewStore(t)
 	store.Fill("public/a", "secret/a")

@@ -22,7 +22,9 @@ type lister struct {
 	page   *page
 	// hasOldCopies says that the store drops keys which are Consul's. The first key of a subfolder may be one of them.
 	hasOldCopies bool
-	filtered     bool // the scan has met a key that the client may not read
+	// filtered says that the scan has met a key that the client may not read. Those between ?after and the page's first
+	// name don't count: a client could find their names by bisection. The page before has reported them.
+	filtered bool
 }
 
 // fill adds names to the page until it is full, or the folder ends.
@@ -54,7 +56,9 @@ func (l *lister) fill(ctx context.Context, store kv.Lister) error {
 		if after = cmp.Or(undecided, scanned.Next); after == "" || l.page.more {
 			return nil
 		}
-		if l.page.last != "" && (l.page.names == l.limit || l.page.isLarge() || scans >= maxScans) {
+		// With a token, a full page goes on to the next name, so that it reports the denied keys before that.
+		isFull := l.client.Free() && (l.page.names == l.limit || l.page.isLarge())
+		if l.page.last != "" && (isFull || scans >= maxScans) {
 			l.page.more = true
 			return nil
 		}
@@ -81,7 +85,7 @@ func (l *lister) visible(ctx context.Context, scanned []coordinator.Listed, skip
 		switch name, nested := l.nameOf(k.Key); {
 		case name == last: // another key of a subfolder that shows
 		case !may.Has(i):
-			l.filtered = true
+			l.filtered = l.filtered || l.after == "" || l.page.names+len(keys)+len(folders) > 0
 			if nested && skipped {
 				return keys, folders, k.Key, nil
 			}
