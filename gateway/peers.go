@@ -30,9 +30,10 @@ const (
 // isPeer reports whether a request comes from an authenticated gateway, which authorizes its own client.
 func (g *gateway) isPeer(r *http.Request) bool { return g.Callers != nil && g.Callers.Knows(r) }
 
-// askPeers calls ask for each other gateway that passes its check in Consul. It returns the answers, and a sorted
-// list of the gateways that gave none, each with the reason. That list is never nil.
-func askPeers[T any](ctx context.Context, g *gateway, ask func(context.Context, *api.AgentService) (T, error),
+// askPeers calls ask for each other gateway that is registered in Consul, or only for those that pass their check.
+// It returns the answers, and a sorted list of the gateways that gave none, each with the reason. That list is never nil.
+func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
+	ask func(context.Context, *api.AgentService) (T, error),
 ) (answers []T, silent []string) {
 	silent = []string{}
 	if g.Consul == nil {
@@ -40,11 +41,13 @@ func askPeers[T any](ctx context.Context, g *gateway, ask func(context.Context, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	all, _, err := g.Consul.Client.Health().Service(program.GatewayService(g.Service), "", true,
+	all, _, err := g.Consul.Client.Health().Service(program.GatewayService(g.Service), "", passingOnly,
 		new(api.QueryOptions).WithContext(ctx))
 	if err != nil {
 		return nil, []string{fmt.Sprintf("all others: Consul doesn't name them: %v", err)}
 	}
+	// Those that fail their check come last, so that they don't use up the others' time.
+	slices.SortStableFunc(all, func(a, b *api.ServiceEntry) int { return cmp.Compare(rankOf(a), rankOf(b)) })
 	var asking errgroup.Group
 	asking.SetLimit(16)
 	var mu sync.Mutex // guards answers and silent
@@ -68,6 +71,13 @@ func askPeers[T any](ctx context.Context, g *gateway, ask func(context.Context, 
 	_ = asking.Wait() // failures are in silent
 	slices.Sort(silent)
 	return answers, silent
+}
+
+func rankOf(e *api.ServiceEntry) int {
+	if e.Checks.AggregatedStatus() == api.HealthPassing {
+		return 0
+	}
+	return 1
 }
 
 var errPeerTooOld = errors.New("it is too old for this request: upgrade it")

@@ -88,7 +88,7 @@ func (g *readersHandler) here(ctx context.Context, key string) ([]reader, error)
 // addOthers adds what the other gateways know.
 func (g *readersHandler) addOthers(ctx context.Context, page *readersPage) {
 	query := url.Values{"key": {page.Key}, "here": {"true"}}
-	others, silent := askPeers(ctx, g.gateway, func(ctx context.Context, peer *api.AgentService) ([]reader, error) {
+	others, silent := askPeers(ctx, g.gateway, true, func(ctx context.Context, peer *api.AgentService) ([]reader, error) {
 		var theirs readersPage
 		err := g.getFromPeer(ctx, peer, "/readers?"+query.Encode(), &theirs)
 		return theirs.Readers, err

@@ -65,7 +65,7 @@ func (t *topHandler) ownReport(ctx context.Context) top.Report {
 func (t *topHandler) mergeAll(ctx context.Context) top.Report {
 	ctx = context.WithoutCancel(ctx) // the deadline of a shared value is too short, and both steps have their own
 	own := t.ownReport(ctx)
-	others, silent := askPeers(ctx, t.gateway, t.fetchReport)
+	others, silent := askPeers(ctx, t.gateway, false, t.fetchReport) // an overloaded gateway may fail its check
 	report := top.Merge(append(others, own))
 	report.Silent = silent
 	return report

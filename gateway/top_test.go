@@ -92,7 +92,11 @@ func (g *loadedGateway) register(t *testing.T, others map[string]http.Handler) {
 		all = append(all, api.ServiceEntry{Service: &api.AgentService{ID: id, Address: "127.0.0.1",
 			Port: server.Listener.Addr().(*net.TCPAddr).Port}})
 	}
-	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("passing") { // the others are so busy that they fail their checks
+			_ = json.NewEncoder(w).Encode(all[:1])
+			return
+		}
 		_ = json.NewEncoder(w).Encode(all)
 	}))
 	t.Cleanup(consul.Close)
