@@ -41,7 +41,7 @@ file don't count for the exit status.`,
 		flags.BoolVar(&a.dryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {
-			a.call, a.scope.KeyByKey = c, a.keyByKey
+			a.call, a.scope.KeyByKey, a.newValueFirst = c, a.keyByKey, true
 			prefix := ""
 			if len(c.args) > 1 {
 				prefix = c.args[1]

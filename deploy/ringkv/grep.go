@@ -37,6 +37,7 @@ the search is incomplete, or if no key begins with PREFIX.`,
 		ignoreCase := flags.Bool("i", false, "ignore the case of letters")
 		onlyKeys := flags.Bool("l", false, "print only the keys whose values match")
 		fixed := flags.Bool("F", false, "take PATTERN as plain text, and not as a regular expression")
+		flags.Bool("r", false, "accepted out of habit: all subfolders are searched anyway")
 		return func(ctx context.Context, c call) error {
 			pattern, err := compilePattern(c.arg(), *fixed, *ignoreCase)
 			if err != nil {

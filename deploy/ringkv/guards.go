@@ -62,6 +62,7 @@ type guardedPlan struct {
 	single        bool // the command names one key
 	keyByKey      bool // the user has asked for that
 	mayGoKeyByKey bool // a plan that is too large for a transaction doesn't need keyByKey
+	newValueFirst bool // rows show the new value before the present one, as undo does
 	replace       bool // a copy may replace another value
 
 	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
@@ -218,7 +219,7 @@ func (p *guardedPlan) draft(ctx context.Context, propose proposer, d *draft) err
 		return d.add(s)
 	})
 	if err == nil && existing.n > 0 {
-		return fmt.Errorf("the destination has another value in %s: add -replace to overwrite it", existing)
+		return fmt.Errorf("the destination has another value, type, flags or expiry in %s: add -replace to overwrite it", existing)
 	}
 	return err
 }
@@ -297,10 +298,16 @@ func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written chan
 	if err != nil {
 		return err
 	}
-	if s.Values, s.NewTTL = fmt.Sprint(next, ", is ", is, " now"), next.hidesTTL; written.Delete {
+	s.NewTTL = next.hidesTTL
+	switch {
+	case written.Delete:
 		s.Action, s.Values = "delete", is.String()
-	} else if !now.Exists() {
+	case !now.Exists():
 		s.Action, s.Values = "create", next.String()
+	case p.newValueFirst:
+		s.Values = fmt.Sprint(next, ", is ", is, " now")
+	default:
+		s.Values = fmt.Sprint(is, " becomes ", next)
 	}
 	if s.Target != nil {
 		s.Action = strings.ToLower(p.verb.question)

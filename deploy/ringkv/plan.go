@@ -213,8 +213,8 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 	}
 	if p.json {
 		_ = p.printOutcome(ctx) // err is the error to report
-	} else {
-		p.undo.print(ctx, p.gateway)
+	} else if p.undo.print(ctx, p.gateway) != "" {
+		hint("keep that line: a second run prints the undo of only its own keys")
 	}
 	more := ""
 	if unknown > 0 {

@@ -31,8 +31,8 @@ else has changed one of them since the plan. Larger folders go key by key, and t
 so. At the end, rm prints the ringkv undo command that brings the keys back. Keys that a
 session holds stay, and the plan names them.
 
-The exit status is 1 if there is no such key, if a key stays, or if the outcome is unknown:
-the message says which.`,
+The exit status is 1 if there is no such key, if a key of the plan stays, or if the outcome is
+unknown: the message says which.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		p, ask := newGuardedPlan(flags, deletionEndsLock), yesFlag(flags)
 		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")

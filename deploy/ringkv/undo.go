@@ -101,7 +101,11 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if len(u.args) > 1 {
 		what += " and " + printable(u.args[1])
 	}
-	hint("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
+	if u.only.isSet() {
+		hint("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what, u.gateway)
+	} else {
+		hint("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
+	}
 	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
 	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
 	if keyname.CheckPath(u.arg()) != nil || u.only.isSet() { // the body names its keys in full anyway
@@ -182,9 +186,10 @@ func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool)
 	case !u.matched.Load():
 		return errors.New("no key there was written at that version: ringkv log -json shows the versions" + u.folderAdvice())
 	case printed == 0:
-		hint("this change has been taken back already")
+		hint("there is nothing to take back: those keys are as they were before that change")
 	case len(u.args) > 1 && u.skipped > 0: // a moved value could be deleted at its new place, and not return to its old one
-		return errors.New("not all keys can go back. To take back the others all the same, undo one place at a time")
+		return fmt.Errorf("not all keys can go back, so a moved value would be left in neither place. To bring back the "+
+			"others and keep %s as it is, name only %s", printable(u.args[1]), printable(u.args[0]))
 	case u.todo > 0:
 		u.mentionLocks(ctx)
 		u.atomic, err = u.announce(ctx, keyByKey)

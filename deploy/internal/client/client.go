@@ -93,6 +93,7 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 		return nil, err
 	}
 	maps.Copy(req.Header, r.Header)
+	req.Header.Set("User-Agent", "ringkv") // for ringkv top and the access log
 	if c.token != "" {
 		req.Header.Set(tokenHeader, c.token)
 	}
@@ -269,7 +270,7 @@ func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err err
 		if wait > maxBackoff {
 			return err
 		}
-		c.announce.Do(func() { output.Hint("trying again for a minute: %v", err) })
+		c.announce.Do(func() { output.Hint("trying again for up to a minute: %v", err) })
 		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
 			return err
 		}
