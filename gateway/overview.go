@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
@@ -60,6 +61,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
 			Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
+		facts.GatewayOpenToProxies = o.Access.Status().OpenToProxies
 		var about situation
 		var backup *cluster.Backup
 		var endless map[string]string
@@ -78,6 +80,9 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 			facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 			facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
+			if answer.Access.OpenToProxies {
+				facts.NodesOpenToProxies = append(facts.NodesOpenToProxies, id)
+			}
 			if strings.Contains(answer.Waiting, cluster.LeftOut) { // the status works out the other reasons by itself
 				facts.Waiting = max(facts.Waiting, answer.Waiting) // the same one each time
 			}
@@ -122,6 +127,7 @@ func outsiders(view *placement.View) []placement.Member {
 // A nodeStatus is what the overview uses of a node's /status.
 type nodeStatus struct {
 	cluster.Report
+	Access      access.Status         `json:"access"`
 	Limits      []limits.Report       `json:"limits"`
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 	Waiting     string                `json:"waiting"`

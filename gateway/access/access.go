@@ -49,6 +49,10 @@ type Options struct {
 	// Placement is the key in Consul's KV that holds the placement. Write permission on it authorizes
 	// operator commands: whoever has that can wreck the cluster anyway.
 	Placement string
+
+	// LoopbackConfirmed says that the operator has decided whether requests over loopback are local.
+	// See Status.OpenToProxies.
+	LoopbackConfirmed bool
 }
 
 // A Control authenticates clients and authorizes their requests. Run must be running as long as the
@@ -63,6 +67,8 @@ type Control struct {
 	outage  atomic.Pointer[time.Time]     // start of the current Consul outage; nil if there is none
 	failed  chan struct{}                 // makes Run probe Consul after a failed call
 	warning atomic.Pointer[string]        // the current Status.Warning
+
+	keyListPolicy atomic.Bool // the agent has acl.enable_key_list_policy
 
 	prover         prover                       // nil if no prefix is ever proven
 	verdict        atomic.Pointer[agentVerdict] // nil if the agent's settings have to be read
@@ -136,7 +142,7 @@ func (ac *Control) Client(ctx context.Context, r Request) (Client, error) {
 	if r.Token == "" {
 		ac.tokenless.Inc()
 	}
-	if ac.Trust.On() && !r.Trusted && ac.Consul != nil && ac.acls.Load() == nil {
+	if ac.Trust.On() && (!r.Trusted || ac.Trust.Auto()) && ac.Consul != nil && ac.acls.Load() == nil {
 		ac.awaitProbe(ctx, r)
 	}
 	return ac.classify(r, ac.acls.Load())
@@ -151,6 +157,13 @@ const anonymous = "anonymous"
 // that is unknown.
 func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	token := strings.TrimSpace(r.Token) // as HTTP does to header values
+	if ac.Trust.Auto() && ac.Consul != nil {
+		if acls == nil {
+			return Client{}, errACLsNotKnown
+		} else if *acls {
+			r.Trusted, r.Doubt = false, ""
+		}
+	}
 	switch {
 	case !ac.Trust.On(), r.Trusted:
 		return Client{}, nil
@@ -177,6 +190,9 @@ func (ac *Control) onlyTrusted(r Request) string {
 	text := ", so only callers from -trust are served (now " + ac.Trust.String() + ")"
 	if r.Doubt != "" {
 		return text + ". " + r.Doubt
+	}
+	if ac.Trust.Auto() {
+		return text + ": add the client's network, as in -trust auto,10.0.0.0/8"
 	}
 	return text + ": start with -trust loopback,10.0.0.0/8"
 }

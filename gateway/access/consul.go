@@ -66,11 +66,15 @@ func NewConsul(config *api.Config) (Consul, error) {
 //
 // The transaction goes to the leader. ?stale would spread the load over all servers, but a follower
 // may not know a new token yet, and a server that is starting may know none at all.
+//
+// Each operation names the cluster's Scope. Consul Enterprise would otherwise take the token's own namespace and
+// partition, where it may well write all keys. Other editions ignore both fields.
 func (a agent) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
 	verbs := map[Permission]api.KVOp{Read: api.KVCheckIndex, Write: api.KVCheckNotExists}
-	ops := make(api.TxnOps, len(questions))
+	ops, scope := make(api.TxnOps, len(questions)), a.scope()
 	for i, q := range questions {
-		ops[i] = &api.TxnOp{KV: &api.KVTxnOp{Verb: verbs[q.Permission], Key: q.Key}}
+		ops[i] = &api.TxnOp{KV: &api.KVTxnOp{Verb: verbs[q.Permission], Key: q.Key,
+			Namespace: scope.Namespace, Partition: scope.Partition}}
 	}
 	_, resp, _, err := a.client.Txn().Txn(ops, (&api.QueryOptions{Token: token}).WithContext(ctx))
 	if forbidden := forbiddenError(""); errors.As(err, &forbidden) {

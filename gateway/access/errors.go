@@ -31,6 +31,8 @@ func denied(detail, consul string) *Error {
 var (
 	errNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul doesn't answer, and has to say what this " +
 		"token may do: try again"}
+	errACLsNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul hasn't answered since this program started, and " +
+		"-trust auto serves no client until it knows whether Consul has ACLs: check the agent, and try again"}
 	// errSlow is errNotKnown for a request that has stopped waiting for a call which may yet succeed.
 	errSlow = &Error{Err: ErrNotKnown, Detail: errNotKnown.Detail}
 	errBusy = &Error{Err: ErrOverloaded, Detail: "Consul has to say what this token may do, and too " +

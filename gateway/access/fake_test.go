@@ -183,16 +183,17 @@ func start(t testing.TB, f *fake, trust string, reached ...string) *Control {
 	if err := o.Trust.Set(trust); err != nil {
 		t.Fatal(err)
 	}
-	ac := run(t, o)
+	ac := New(o)
 	if f.proves {
 		ac.prover = f
 	}
-	return ac
+	return keepRunning(t, ac)
 }
 
 // run returns a Control that runs until the test ends.
-func run(t testing.TB, o Options) *Control {
-	ac := New(o)
+func run(t testing.TB, o Options) *Control { return keepRunning(t, New(o)) }
+
+func keepRunning(t testing.TB, ac *Control) *Control {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); _ = ac.Run(ctx) }()

@@ -64,16 +64,38 @@ func (ac *Control) probe(ctx context.Context) bool {
 	ac.outage.Store(nil)
 	ac.acls.Store(&has)
 	ac.announceProbe()
+	ac.readKeyListPolicy(ctx, has)
 	switch {
 	case has && !ac.Trust.On():
 		ac.warnAuthOff()
 	case has && open:
 		ac.warn("Consul's ACLs allow anonymous writes, so everybody can write ringkv's keys as well: " +
 			`set default_policy = "deny" in Consul's acl block, or restrict its anonymous token`)
+	case ac.keyListPolicy.Load():
+		ac.warn(keyListWarning)
 	default:
 		ac.warn("")
 	}
 	return true
+}
+
+const keyListWarning = "Consul has acl.enable_key_list_policy, which ringkv doesn't enforce: a token that may read " +
+	"keys in ringkv can also list them, without key:list"
+
+// readKeyListPolicy notes whether the agent has acl.enable_key_list_policy. If the agent doesn't tell, the last
+// answer stands.
+func (ac *Control) readKeyListPolicy(ctx context.Context, hasACLs bool) {
+	if !hasACLs || ac.prover == nil {
+		ac.keyListPolicy.Store(false)
+	} else if s, err := ac.prover.settings(ctx); err == nil {
+		ac.keyListPolicy.Store(s.DebugConfig.ACLEnableKeyListPolicy)
+	}
+}
+
+// isOpenToProxies computes Status.OpenToProxies.
+func (ac *Control) isOpenToProxies() bool {
+	acls, trust := ac.acls.Load(), ac.Trust.WithACLs()
+	return acls != nil && *acls && !ac.LoopbackConfirmed && trust.On() && (trust.Has("127.0.0.1") || trust.Has("::1"))
 }
 
 // awaitProbe waits for the first successful probe, for consulTimeout at most unless r is patient.
@@ -115,6 +137,11 @@ func (ac *Control) onLoopback() bool {
 type Status struct {
 	On      bool   `json:"on"`                // authentication is enabled
 	Warning string `json:"warning,omitempty"` // an unsafe configuration, or a Consul outage
+	// OpenToProxies says that Consul has ACLs, but a reverse proxy on this machine that adds no header would let its
+	// clients bypass them, and that the operator hasn't confirmed that setting. With -trust any, Warning says more.
+	OpenToProxies bool `json:"open_to_proxies,omitempty"`
+	// IgnoresKeyListPolicy says that the agent has acl.enable_key_list_policy, which ringkv doesn't enforce.
+	IgnoresKeyListPolicy bool `json:"ignores_key_list_policy,omitempty"`
 }
 
 // Status returns the current Status. A nil Control has the zero Status.
@@ -122,7 +149,7 @@ func (ac *Control) Status() Status {
 	if ac == nil {
 		return Status{}
 	}
-	s := Status{On: ac.Trust.On()}
+	s := Status{On: ac.Trust.On(), OpenToProxies: ac.isOpenToProxies(), IgnoresKeyListPolicy: ac.keyListPolicy.Load()}
 	if text := ac.warning.Load(); text != nil {
 		s.Warning = *text
 	}

@@ -21,7 +21,10 @@ type agentSettings struct {
 		Datacenter, PrimaryDatacenter, Version string
 		Server                                 bool
 	}
-	DebugConfig struct{ ACLResolverSettings aclSettings }
+	DebugConfig struct {
+		ACLResolverSettings    aclSettings
+		ACLEnableKeyListPolicy bool
+	}
 }
 
 type aclSettings struct {

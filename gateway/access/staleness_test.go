@@ -85,8 +85,8 @@ func TestTheAgentsSettingsAreReadAgain(t *testing.T) {
 						time.Sleep(recheckInterval)
 					}
 					f.change(func() {
-						if f.reads != 1 {
-							t.Errorf("the settings were read %d times, want once", f.reads)
+						if f.reads != 2 {
+							t.Errorf("the settings were read %d times, want once by the probe, and once for proofs", f.reads)
 						}
 						if f.noAgent = unreadable; unreadable == nil {
 							f.acl().ACLPolicyTTL = "1h0m0s"

@@ -136,6 +136,9 @@ type Facts struct {
 	Refusing []string
 	// Dissenters has the ids of gateways whose -consul-keys or -from-consul differs from this one's.
 	Dissenters []string
+	// The programs whose access.Status has OpenToProxies: nodes by id, and the gateway that is asked.
+	NodesOpenToProxies   []string
+	GatewayOpenToProxies bool
 	// Folders says what keeps this gateway from serving the folders of a migration.
 	Folders []Todo
 	// WritesBlocked says that this gateway acknowledges no write, since it can't confirm the table of folders.
@@ -203,6 +206,7 @@ func Judge(f Facts) Status {
 	f.addDissenters(&s)
 	s.Todo = append(s.Todo, f.Folders...)
 	f.addConflicts(&s)
+	f.addOpenToProxies(&s)
 	s.groupTodo()
 	return s
 }

@@ -74,7 +74,7 @@ const rebindingDoubt = "Your network is in -trust, but this has Accept-Language,
 // see them all if it weren't taken for a web page: that one has sent no token, and would take the folder for empty.
 // Only the prefix counts. A refusal that depended on the keys would tell a web page which ones exist.
 func (r *Router) CheckList(req *http.Request, client access.Client, prefix string) error {
-	if !client.Anonymous() || !r.Access.Trust.Has(req.RemoteAddr) || !r.mayBeRebinding(req) {
+	if !client.Anonymous() || !r.Access.Trust.WithACLs().Has(req.RemoteAddr) || !r.mayBeRebinding(req) {
 		return nil
 	}
 	_, err := client.AuthorizePrefix(req.Context(), access.Read, prefix, nil)
@@ -98,7 +98,8 @@ func FromLoopback(r *http.Request) bool {
 }
 
 // DirectSender returns the source address of a request. direct is false if a reverse proxy may have forwarded it, so
-// that the address isn't the client's. A proxy for plain TCP and a NAT can't be detected.
+// that the address isn't the client's. The reverse doesn't hold: a proxy that adds no header, as nginx and HAProxy
+// by default, looks like a direct sender.
 func DirectSender(r *http.Request) (addr netip.Addr, direct bool) {
 	for name := range r.Header {
 		if name == "Via" || strings.Contains(name, "Forwarded") || strings.HasSuffix(name, "-Ip") {
@@ -106,7 +107,7 @@ func DirectSender(r *http.Request) (addr netip.Addr, direct bool) {
 		}
 	}
 	from, err := netip.ParseAddrPort(r.RemoteAddr) // fails for an address that TrustLoopback marked
-	// By default nginx adds no forwarding header, but it speaks HTTP/1.0, which clients no longer do.
+	// Clients no longer speak HTTP/1.0, but nginx before 1.29.7 does by default.
 	return from.Addr().Unmap(), err == nil && r.ProtoAtLeast(1, 1)
 }
 
@@ -128,8 +129,8 @@ func isRemote(r *http.Request) bool {
 var CommandIP = net.IPv4(127, 82, 75, 86)
 
 // TrustLoopback implements -trust-loopback. If trusted is false, it wraps h so that no request
-// counts as local, except from CommandIP. That is for a program behind a reverse proxy that can't
-// be detected, such as a TCP proxy.
+// counts as local, except from CommandIP. That is for a program behind a reverse proxy that adds
+// no X-Forwarded-For, such as a TCP proxy.
 func TrustLoopback(h http.Handler, trusted bool) http.Handler {
 	if trusted {
 		return h

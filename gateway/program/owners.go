@@ -56,12 +56,13 @@ func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *w
 		NodesKeepCopy: p.hasRecentNode, Trusted: p.trusted}
 }
 
-// trustMeta is the member of a registration that has the program's -trust. Release 0.4 lacks it.
+// trustMeta is the member of a registration that has the program's -trust, as it applies if Consul has ACLs.
+// Release 0.4 lacks it.
 const trustMeta = "trust"
 
-// trusted returns the entries of -trust of this program, and of all that may be running.
+// trusted returns the entries of -trust that apply with ACLs, of this program and of all that may be running.
 func (p *Program) trusted(ctx context.Context) (string, error) {
-	entries := strings.Split(p.Trust.String(), ",")
+	entries := strings.Split(p.Trust.WithACLs().String(), ",")
 	for _, service := range []string{p.Service, GatewayService(p.Service)} {
 		options := &api.QueryOptions{Filter: fmt.Sprintf("Service.Meta.%s != none", trustMeta)}
 		all, _, err := p.Consul.Health().Service(service, "", false, options.WithContext(ctx))

@@ -192,7 +192,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 	if !p.isNode {
 		opt.RoutineEvery = 15 * time.Second
 	}
-	accessOpt := access.Options{Trust: p.Trust, Log: p.Log,
+	accessOpt := access.Options{Trust: p.Trust, LoopbackConfirmed: p.TrustLoopbackGiven, Log: p.Log,
 		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // ":8001", not "[::]:8001"
 		Metrics: p.Metrics, Limits: p.Limits, Placement: membership.Key(p.Service)}
 	if len(p.Nodes) > 0 {
@@ -227,7 +227,7 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 	if self.Meta == nil {
 		self.Meta = map[string]string{}
 	}
-	self.Meta[trustMeta] = fmt.Sprintf("%.400s", p.Trust.String()) // Consul takes 512 bytes
+	self.Meta[trustMeta] = fmt.Sprintf("%.400s", p.Trust.WithACLs().String()) // Consul takes 512 bytes
 	if p.Identity != nil {
 		self.Meta["key"] = p.Identity.Hash
 	}

@@ -211,6 +211,7 @@ type Flags struct {
 	MaxSkew                  time.Duration
 	Trust                    Trust
 	TrustLoopback            bool
+	TrustLoopbackGiven       bool   // the operator has set TrustLoopback, and so has considered local proxies
 	HostNames                List   // further DNS names of this program: see OwnNames
 	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
 	LogLevel                 slog.Level
@@ -245,14 +246,16 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 			"take more memory. Never lower it below the size of a stored value, which would "+
 			"become unreadable")
 	fs.Var(&f.Trust, "trust",
-		"`clients` that are exempt from authentication: any, none, loopback, or a list with "+
-			"networks such as loopback,10.0.0.0/8. Every setting but any requires a Consul ACL "+
+		"`clients` that are exempt from authentication: any, none, auto, loopback, or a list with "+
+			"networks such as loopback,10.0.0.0/8. auto is none if Consul has ACLs, and otherwise "+
+			"loopback and the rest of the list. Every setting but any requires a Consul ACL "+
 			"token of all other clients, and enables mutual TLS between nodes and gateways that "+
 			"use Consul. With any, everyone who can reach this program can read and write all "+
 			"keys (default any)") // package flag doesn't print a default that is the zero value
 	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true,
-		"treat requests from loopback addresses as local. Set it to false behind a reverse proxy "+
-			"on the same machine, so that the proxy's clients don't count as local")
+		"treat requests from loopback addresses as local. Every reverse proxy on the same machine "+
+			"must add X-Forwarded-For, or else set this to false: otherwise the proxy's clients count "+
+			"as local. Setting it to true confirms that, and ends the reminder in ringkv status")
 	fs.Var(&f.HostNames, "host-names",
 		"comma-separated DNS `names` by which clients address this program, such as kv.corp.internal. "+
 			"Browsers and Node.js are trusted only if they use one of these, an IP address or a name "+

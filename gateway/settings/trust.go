@@ -14,6 +14,7 @@ import (
 // Every other value enables access control.
 type Trust struct {
 	on   bool
+	auto bool
 	text string // the flag as the user wrote it
 	nets []netip.Prefix
 }
@@ -33,7 +34,8 @@ func (t *Trust) Set(text string) error {
 	}
 	for part := range strings.SplitSeq(text, ",") {
 		part = strings.TrimSpace(part)
-		if part == "loopback" {
+		if part == "loopback" || part == "auto" {
+			next.auto = next.auto || part == "auto"
 			next.nets = append(next.nets, loopback...)
 			continue
 		}
@@ -45,7 +47,7 @@ func (t *Trust) Set(text string) error {
 		case part == "any" || part == "none":
 			return fmt.Errorf("%s stands alone: leave out the rest", part)
 		case err != nil:
-			return errors.New("want any, none, or loopback and networks such as loopback,10.0.0.0/8")
+			return errors.New("want any, none, or auto or loopback and networks, such as auto,10.0.0.0/8")
 		case network.Addr().Is4In6(): // Has unmaps client addresses, so this could never match
 			return fmt.Errorf("write %s as IPv4", part)
 		}
@@ -58,7 +60,19 @@ func (t *Trust) Set(text string) error {
 // On reports whether access control is enabled.
 func (t *Trust) On() bool { return t.on }
 
-// Has reports whether a client at the IP address from, which may include a port, needs no token.
+// Auto reports whether the list holds only if Consul has no ACLs. With ACLs, every client needs a token.
+func (t *Trust) Auto() bool { return t.auto }
+
+// WithACLs returns the value that is in effect if Consul has ACLs.
+func (t *Trust) WithACLs() *Trust {
+	if t.auto {
+		return &Trust{on: true, text: "none"}
+	}
+	return t
+}
+
+// Has reports whether the list has the IP address from, which may include a port. A client there needs no token,
+// except as Auto says.
 func (t *Trust) Has(from string) bool {
 	if !t.on {
 		return true

@@ -19,6 +19,7 @@ func TestTrust(t *testing.T) {
 		{"loopback", true, "127.0.0.1:1 127.9.9.9:1 [::1]:1 [::ffff:127.0.0.1]:1",
 			"10.1.2.3:80 [fe80::1%eth0]:1 nonsense"},
 		{"loopback, 10.0.0.0/8", true, "127.0.0.1:1 10.1.2.3:80 [::ffff:10.1.2.3]:80", "11.0.0.1:1"},
+		{"auto,10.0.0.0/8", true, "127.0.0.1:1 [::1]:1 10.1.2.3:80", "11.0.0.1:1"},
 		{"10.1.2.3", true, "10.1.2.3:80 10.1.2.3", "10.1.2.4:80 127.0.0.1:1"},
 		{"fe80::/10", true, "[fe80::1%eth0]:1", "[::1]:1"},
 		{"0.0.0.0/0,::/0", true, "1.2.3.4:5 [2001:db8::1]:1", "nonsense"},
@@ -48,7 +49,7 @@ func TestTrust(t *testing.T) {
 }
 
 func TestTrustThatMeansNothing(t *testing.T) {
-	for _, value := range []string{"", "any,loopback", "loopback,none", "localhost", "10.0.0.0/33",
+	for _, value := range []string{"", "any,loopback", "loopback,none", "auto,any", "localhost", "10.0.0.0/33",
 		"loopback,", "::ffff:10.0.0.0/104", "fe80::1%eth0"} {
 		var trust settings.Trust
 		if err := trust.Set(value); err == nil || trust.On() {

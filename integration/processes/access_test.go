@@ -121,6 +121,7 @@ func TestTokensOpenKeys(t *testing.T) {
 	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
 	t.Run("who changed it", func(t *testing.T) { c.expectNamed(t, app) })
 	t.Run("who makes the load", func(t *testing.T) { c.expectTop(t, app) })
+	c.expectProxyAdvice(t, app)
 }
 
 // expectNamed changes a key in each way that a gateway offers. The log names the token, also once that
@@ -455,7 +456,7 @@ func (c *Cluster) registerByNomad(t *testing.T) {
 func TestAccessWithoutACLs(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	const trust = "RINGKV_TRUST=loopback"
+	const trust = "RINGKV_TRUST=auto"
 	c := NewCluster(t, Options{Away: true, NodeEnv: []string{trust}, GatewayEnv: []string{trust}})
 	c.Start(t, "g2", "RINGKV_TRUST=loopback,192.0.2.0/24")
 	c.Start(t, "g3", "RINGKV_TRUST=any")
