@@ -153,7 +153,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 
 // checkPut returns the record that a PUT stores, without its value.
 func (s *server) checkPut(r *http.Request, q *query) (rec record.Record, err error) {
-	if err := q.checkEnterprise(); err != nil {
+	if err := s.checkScope(q); err != nil {
 		return rec, err
 	}
 	if q.key == "" {
@@ -218,7 +218,7 @@ func renews(held, rec record.Record) bool {
 
 // delete deletes one key, or all keys with a prefix.
 func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error {
-	if err := q.checkEnterprise(); err != nil {
+	if err := s.checkScope(q); err != nil {
 		return err
 	}
 	if err := q.checkConflicts("recurse", "cas"); err != nil {

@@ -126,28 +126,10 @@ func (q *query) checkConflicts(names ...string) error {
 // checkPlace refuses requests that mean another place than this cluster. Ignoring that would read
 // or write the wrong keys.
 func (s *server) checkPlace(q *query) error {
-	if err := q.checkEnterprise(); err != nil {
+	if err := s.checkScope(q); err != nil {
 		return err
 	}
 	return s.checkDatacenter(q)
-}
-
-func (q *query) checkEnterprise() error {
-	for _, place := range []struct{ parameter, header, what string }{
-		{"ns", "X-Consul-Namespace", "Namespaces"},
-		{"partition", "X-Consul-Partition", "Partitions"},
-	} {
-		const why = " are a Consul Enterprise feature"
-		if q.header.Get(place.header) != "" {
-			return badRequest(fmt.Sprintf("Invalid header: %q - %s%s",
-				place.header, place.what, why))
-		}
-		if q.Get(place.parameter) != "" {
-			return badRequest(fmt.Sprintf("Invalid query parameter: %q - %s%s",
-				place.parameter, place.what, why))
-		}
-	}
-	return nil
 }
 
 // datacenter returns the datacenter that the request names, empty for none.

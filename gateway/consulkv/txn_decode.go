@@ -85,9 +85,10 @@ func decodeKV(object strictjson.Value, kv *consul.KVTxnOp) error {
 			return v.Uint(&kv.Index)
 		case "Session":
 			return v.String(&kv.Session)
+		case "Namespace":
+			return v.String(&kv.Namespace)
 		}
-		// Namespace and Partition are only type-checked: they belong to Consul Enterprise.
-		return v.Want('"')
+		return v.String(&kv.Partition)
 	})
 }
 

@@ -151,9 +151,6 @@ func FuzzOperations(f *testing.F) {
 			if op == nil || *op == (consul.TxnOp{}) {
 				continue
 			}
-			if op.KV != nil {
-				op.KV.Namespace, op.KV.Partition = "", ""
-			}
 			want = append(want, &consul.TxnOp{KV: op.KV})
 		}
 		for _, name := range []string{"node", "service", "check"} {

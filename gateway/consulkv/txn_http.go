@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -78,7 +79,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 			return err
 		}
 	}
-	if err := s.checkDatacenter(q); err != nil {
+	if err := cmp.Or(s.checkScope(q, ops...), s.checkDatacenter(q)); err != nil {
 		return err
 	}
 	t.check()
