@@ -138,13 +138,14 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Already               bool
 		Keys, Copies, Deletes int
 		lostWrites
-		Held          float64 `json:"held_seconds"`
-		LeftInConsul  int     `json:"left_in_consul"`
-		Unprotected   string
-		Obstacles     []string
-		ObstacleCount int      `json:"obstacle_count"`
-		Revived       []string `json:"revived_locks"`
-		RevivedCount  int      `json:"revived_locks_count"`
+		Held                 float64 `json:"held_seconds"`
+		LeftInConsul         int     `json:"left_in_consul"`
+		Unprotected          string
+		IgnoresKeyListPolicy bool `json:"ignores_key_list_policy"`
+		Obstacles            []string
+		ObstacleCount        int      `json:"obstacle_count"`
+		Revived              []string `json:"revived_locks"`
+		RevivedCount         int      `json:"revived_locks_count"`
 		strays
 	}
 	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
@@ -199,6 +200,10 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
 				"without a token. To prevent that, first start all gateways and nodes with -trust none",
 				printable(result.Unprotected))
+		}
+		if result.IgnoresKeyListPolicy {
+			hint("Consul has acl.enable_key_list_policy, which ringkv doesn't enforce. Afterwards, a token that may " +
+				"read these keys can also list them, without key:list")
 		}
 		if err := ask(ctx, "Move it? [y/N] "); err != nil {
 			return fmt.Errorf("nothing was moved: %w", err)

@@ -88,6 +88,8 @@ type result struct {
 	Held float64 `json:"held_seconds"` // how long requests may have waited
 	// Unprotected is the -trust of gateways and nodes, if those clients need a token for the folder before its adoption only.
 	Unprotected string `json:"unprotected,omitempty"`
+	// IgnoresKeyListPolicy says that Consul's acl.enable_key_list_policy applies before the adoption only.
+	IgnoresKeyListPolicy bool `json:"ignores_key_list_policy,omitempty"`
 	obstacles
 }
 
@@ -203,6 +205,7 @@ func (v *mover) plan(ctx context.Context) (res result, err error) {
 		res, err = v.pass(ctx, nil)
 	}
 	res.Unprotected, res.obstacles = v.unprotected, *v.obstacles
+	res.IgnoresKeyListPolicy = v.To == inRingkv && v.Router.Access.Status().IgnoresKeyListPolicy
 	return res, err
 }
 

@@ -905,6 +905,7 @@ components:
         held_seconds: *number
         left_in_consul: *integer
         unprotected: *string
+        ignores_key_list_policy: {type: boolean}
         written_in_consul: *nullableStrings
         written_in_consul_count: *integer
         replaced_in_ringkv: *strings
