@@ -19,8 +19,9 @@ x-agent: &agent
   depends_on: [consul]
 
 # A request from outside a container is never from loopback. These are Docker's own networks.
+# With auto, they need no token only as long as Consul has no ACLs.
 x-trust: &trust
-  RINGKV_TRUST: loopback,172.16.0.0/12,192.168.0.0/16
+  RINGKV_TRUST: auto,172.16.0.0/12,192.168.0.0/16
 
 x-node: &node
   image: ringkv/node:dev

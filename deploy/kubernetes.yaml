@@ -3,6 +3,8 @@
 # UPGRADING a cluster whose manifest has no RINGKV_SERVICE: set both values of RINGKV_SERVICE below
 # to ringkv-node, and keep them so. Another name is another cluster. If you forget, the rollout stops
 # at its first pod while the others serve: correct the name, apply again, and delete that pod.
+# UPGRADING from 0.5 or earlier: keep your two values of RINGKV_TRUST until all clients and the backup
+# have tokens. If Consul has ACLs, the value below refuses those that have none.
 # Before any upgrade, set the StatefulSet's `replicas` to the number of nodes that you run, and wait
 # until all are ready.
 #
@@ -10,7 +12,8 @@
 #   make images REGISTRY=registry.example/team    # ARCH=arm64 builds for another CPU
 #   docker push ...                               # all images, as make prints them
 #   kubectl apply -f bin/kubernetes.yaml          # this file, with the names of these images
-# RINGKV_TRUST has the networks whose programs need no Consul token: name those of your pods.
+# RINGKV_TRUST begins with auto: if Consul has ACLs, every client needs a token. If it has none, the
+# networks after auto are served: name those of your pods.
 # RINGKV_HOST_NAMES has the names by which they ask the gateways, besides ringkv. Browsers and Node.js
 # need a token under any other name. Correct it if your cluster's domain isn't cluster.local. It lacks
 # ringkv.NAMESPACE, which may be somebody's public domain, as for the namespaces dev and app.
@@ -36,7 +39,7 @@
 # spec.nodeName). See deploy/docs/locks.md#sessions-of-remote-clients.
 #
 # Backups: in the CronJob at the end, name your place in `args`, and set `suspend` to false. Each entry
-# of its Secret is an environment variable: add AWS_ENDPOINT_URL and CONSUL_HTTP_TOKEN if you need them.
+# of its Secret is an environment variable: add AWS_ENDPOINT_URL if needed, and with ACLs CONSUL_HTTP_TOKEN.
 #   kubectl create secret generic ringkv-backup --from-literal=AWS_REGION=... \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl create job --from=cronjob/ringkv-backup first-backup    # try it once
@@ -84,7 +87,7 @@ spec:
             - name: RINGKV_SERVICE
               value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
-              value: loopback,10.0.0.0/8
+              value: auto,10.0.0.0/8
             - name: HOST
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - name: CONSUL_HTTP_ADDR
@@ -157,7 +160,7 @@ spec:
             - name: RINGKV_SERVICE
               value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
-              value: loopback,10.0.0.0/8
+              value: auto,10.0.0.0/8
             - name: RINGKV_HOST_NAMES
               value: ringkv.$(NAMESPACE).svc,ringkv.$(NAMESPACE).svc.cluster.local
             - name: HOST

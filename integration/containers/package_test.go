@@ -46,6 +46,16 @@ func TestPackage(t *testing.T) {
 	run(`echo '{"key":"a","value":"written"}' >/tmp/keys; ringkv import /tmp/keys`)
 	before, node := key(), m.pid("ringkv-node")
 
+	wantTrust := func(when, want string) {
+		t.Helper()
+		for _, unit := range []string{"ringkv-node", "ringkv-gateway"} {
+			if got := run("grep -z ^RINGKV_TRUST= /proc/" + m.pid(unit) + "/environ | tr -d '\\0'"); got != "RINGKV_TRUST="+want {
+				t.Errorf("%s, %s has %s, want %s", when, unit, got, want)
+			}
+		}
+	}
+	wantTrust("after the first installation", "auto")
+
 	run(`printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
 		dpkg -i ringkv_*.deb; rm /usr/sbin/policy-rc.d`)
 	if got := m.pid("ringkv-node"); got != node {
@@ -59,6 +69,13 @@ func TestPackage(t *testing.T) {
 		t.Errorf("after the upgrade, the keys are %q, want %q", got, before)
 	}
 
+	wantTrust("after an upgrade", "auto")
+
+	// An installation that began with 0.5 lacks this file, and keeps its setting.
+	const dropIn = "/etc/systemd/system/ringkv-.service.d/00-trust.conf"
+	run("mv " + dropIn + " /root/; dpkg -i ringkv_*.deb")
+	wantTrust("after an upgrade of an older installation", "loopback")
+
 	run("dpkg --remove ringkv")
 	if got := run("grep -ls '^kv' /proc/[0-9]*/comm || true"); got != "" {
 		t.Errorf("programs run after their removal: %s", got)
@@ -67,13 +84,18 @@ func TestPackage(t *testing.T) {
 	if got := key(); got != before {
 		t.Errorf("after the removal and another installation, the keys are %q, want %q", got, before)
 	}
+	wantTrust("after the removal of an older installation, and another installation", "loopback")
+	run("mv /root/00-trust.conf " + dropIn + "; systemctl daemon-reload")
+	run("echo RINGKV_TRUST=127.0.0.1 | tee -a /etc/default/ringkv-{node,gateway}; systemctl restart ringkv-node ringkv-gateway")
+	wantTrust("with a setting in /etc/default", "127.0.0.1")
+	key()
 	run("echo RINGKV_BACKUP=/var/backups/ringkv >>/etc/default/ringkv-backup; systemctl start ringkv-backup")
 
 	// An upgrade is complete even if a program doesn't start afterwards.
 	run("echo RINGKV_REPLICAS=0 >>/etc/default/ringkv-node; dpkg -i ringkv_*.deb; systemctl is-failed ringkv-node")
 
 	run("dpkg --purge ringkv; ls /var/backups/ringkv/ringkv-*")
-	if got := run("ls -d /var/lib/ringkv /etc/default/ringkv-* 2>/dev/null || true"); got != "" {
+	if got := run("ls -d /var/lib/ringkv /etc/default/ringkv-* /etc/systemd/system/ringkv-* 2>/dev/null || true"); got != "" {
 		t.Errorf("a purge leaves %s", got)
 	}
 }
