@@ -172,9 +172,9 @@ var variables = []struct{ name, readBy, help string }{
 	{"CONSUL_CLIENT_CERT", "all", "PEM file with a TLS client certificate. Nodes and gateways reload " +
 		"it when it changes"},
 	{"CONSUL_CLIENT_KEY", "all", "PEM file with the private key of `CONSUL_CLIENT_CERT`"},
-	{"CONSUL_NAMESPACE", "kvnode, kvgateway", "Consul Enterprise namespace, which Consul's client " +
-		"library adds to requests. ringkv is not tested with it"},
-	{"CONSUL_PARTITION", "kvnode, kvgateway", "Consul Enterprise admin partition; likewise untested"},
+	{"CONSUL_NAMESPACE", "kvnode, kvgateway", "the one namespace of Consul Enterprise that the cluster serves, " +
+		"and in which tokens are checked; `default` if unset. Tested only against a stand-in"},
+	{"CONSUL_PARTITION", "kvnode, kvgateway", "the admin partition of `CONSUL_NAMESPACE`; `default` if unset"},
 	{"GOGC", "kvnode, kvgateway", "Go's garbage collection target. If unset, a gateway uses 400, and " +
 		"a node keeps a small heap ballast to collect less often, and lowers the target as far as 10 as its keys grow"},
 	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives one from " +
