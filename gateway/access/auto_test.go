@@ -49,7 +49,7 @@ func TestAutoTrustsOnlyWhileConsulHasNoACLs(t *testing.T) {
 
 		f.change(func() { f.down = refused })
 		time.Sleep(time.Hour)
-		want("during an outage with ACLs", local, ErrNotKnown)
+		want("during an outage with ACLs", local, ErrDenied)
 	})
 }
 
