@@ -6,8 +6,6 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/coreos/go-systemd/v22/daemon"
-
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
@@ -64,7 +62,7 @@ func (p *Program) StandByIfDouble(ctx context.Context, err *error) {
 	}
 	p.Log.Error("this process has stopped serving", "reason", double.Error())
 	// Or the machine's boot would wait for this start. Without systemd, that does nothing.
-	if _, err := daemon.SdNotify(false, "STATUS="+double.Error()+"\n"+daemon.SdNotifyReady); err != nil {
+	if err := tellSystemd(startState{status: double.Error(), ready: true}); err != nil {
 		p.Log.Warn("can't tell systemd that this process stands by", "error", err)
 	}
 	original, notice := double.Original, p.registered

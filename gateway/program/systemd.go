@@ -2,9 +2,11 @@ package program
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
@@ -19,6 +21,8 @@ const (
 	clusterGrace = 5 * time.Second
 	// startCheckInterval is how often a program that doesn't serve keys yet looks again.
 	startCheckInterval = 100 * time.Millisecond
+	// maxStatusRunes keeps a status within the 4,096 bytes that systemd accepts in a message.
+	maxStatusRunes = 1000
 )
 
 // UnderSystemd reports whether systemd waits for this program's start.
@@ -29,11 +33,7 @@ func (p *Program) notifySystemd(ctx context.Context) error {
 	if !UnderSystemd() {
 		return nil
 	}
-	err := reportStart(ctx, p.waits, func(state string) error {
-		_, err := daemon.SdNotify(false, state)
-		return err
-	})
-	if err != nil { // no reason to stop serving
+	if err := reportStart(ctx, p.waits, tellSystemd); err != nil { // no reason to stop serving
 		p.Log.Warn("can't tell systemd that this program has started: check NOTIFY_SOCKET", "error", err)
 	}
 	return nil
@@ -48,23 +48,37 @@ func (p *Program) waits() string {
 	return why
 }
 
-// reportStart sends READY=1 as soon as waits returns the empty string, or else after clusterGrace. Until
-// then, and also after the grace, it keeps the reason in the line that `systemctl status` shows.
-func reportStart(ctx context.Context, waits func() string, send func(state string) error) error {
-	began, sent := time.Now(), ""
+// reportStart reports the program as ready as soon as waits returns the empty string, or else after clusterGrace.
+// Until then, and also after the grace, it keeps the reason in the line that `systemctl status` shows.
+func reportStart(ctx context.Context, waits func() string, tell func(startState) error) error {
+	began, told := time.Now(), startState{}
 	for ; ctx.Err() == nil; poll.Pause(ctx, startCheckInterval) {
 		why := waits()
-		state := "STATUS=" + strings.ReplaceAll(why, "\n", " ") // each line is an assignment
-		if why == "" || time.Since(began) >= clusterGrace {
-			state += "\n" + daemon.SdNotifyReady // systemd ignores a repetition
-		}
-		if state == sent {
+		state := startState{status: why, ready: why == "" || time.Since(began) >= clusterGrace}
+		if state == told {
 			continue
 		}
-		if err := send(state); err != nil || why == "" {
+		if err := tell(state); err != nil || why == "" {
 			return err
 		}
-		sent = state
+		told = state
 	}
 	return nil
+}
+
+// A startState is what systemd is told about a program's start.
+type startState struct {
+	status string // the line that `systemctl status` shows
+	ready  bool   // the start has ended; systemd ignores a repetition
+}
+
+// tellSystemd sends a state to NOTIFY_SOCKET, if that is set. A status may quote any response, and systemd drops
+// a message that it can't accept. So READY=1 is a message of its own.
+func tellSystemd(state startState) error {
+	line := strings.Join(strings.FieldsFunc(strings.ToValidUTF8(state.status, "?"), unicode.IsControl), " ")
+	_, err := daemon.SdNotify(false, fmt.Sprintf("STATUS=%.*s", maxStatusRunes, line))
+	if err == nil && state.ready {
+		_, err = daemon.SdNotify(false, daemon.SdNotifyReady)
+	}
+	return err
 }
