@@ -192,6 +192,9 @@ var variables = []struct{ name, readBy, help string }{
 	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},
 	{"AWS_ENDPOINT_URL_S3", "ringkv", "the same, and takes precedence"},
 	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, an endpoint is refused as a contradiction"},
+	{"AWS_USE_DUALSTACK_ENDPOINT", "ringkv", "if `true`, requests to Amazon S3 go to its dual-stack names, which have IPv6"},
+	{"RINGKV_S3_ADDRESSING_STYLE", "ringkv", "where requests to S3 name the bucket: `virtual` in the host name, `path` " +
+		"in the path. The default `auto` is `virtual` at Amazon, Google and Alibaba, and `path` elsewhere"},
 	{"AWS_CA_BUNDLE", "ringkv", "file of CA certificates that are trusted for S3, besides the system's"},
 	{"AWS_DEFAULT_REGION", "ringkv", "default of `AWS_REGION`, if an endpoint is set"},
 	{"AWS_REGION", "ringkv", "region of the S3 bucket. If unset, the service is asked for it"},

@@ -11,16 +11,27 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/minio/minio-go/v7"
+
 	"ringkv/deploy/internal/input"
 )
 
-// awsSettings are the values of AWS's environment variables.
+// styleVariable says whether requests name the bucket in the host or in the path. AWS has no variable for that,
+// so it takes the values of addressing_style in AWS's configuration file.
+const styleVariable = "RINGKV_S3_ADDRESSING_STYLE"
+
+var addressingStyles = map[string]minio.BucketLookupType{
+	"auto": minio.BucketLookupAuto, "virtual": minio.BucketLookupDNS, "path": minio.BucketLookupPath}
+
+// awsSettings are the values of the environment variables for S3.
 type awsSettings struct {
 	endpoint          *url.URL
 	endpointVariable  string // the one that has set endpoint, or would
 	region            string // if empty, the client asks the service
 	id, secret, token string
 	caBundle          string // a file of certificates; empty for none
+	dualStack         bool   // requests to Amazon go to its names that have IPv6 addresses, too
+	addressing        minio.BucketLookupType
 }
 
 // A cleanEnv reads variables without what echo, editors and Docker's env files leave around a value: white space,
@@ -40,7 +51,7 @@ func (e *cleanEnv) Getenv(name string) string {
 	return value
 }
 
-// readAWS reads AWS's variables. Its errors name the variable, and never repeat a value.
+// readAWS reads the variables for S3. Its errors name the variable, and never repeat a value.
 func readAWS() (awsSettings, error) {
 	var env cleanEnv
 	s := awsSettings{id: env.Getenv("AWS_ACCESS_KEY_ID"), secret: env.Getenv("AWS_SECRET_ACCESS_KEY"),
@@ -64,7 +75,13 @@ func readAWS() (awsSettings, error) {
 		return s, fmt.Errorf("%s: want https://HOST or http://HOST:PORT, without a path", s.endpointVariable)
 	}
 	s.endpoint = u
-	return s, nil
+	s.dualStack = strings.EqualFold(env.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), "true") ||
+		strings.Contains(u.Host, "dualstack.")
+	var known bool
+	if s.addressing, known = addressingStyles[cmp.Or(env.Getenv(styleVariable), "auto")]; !known {
+		return s, fmt.Errorf("%s: want virtual, path or auto", styleVariable)
+	}
+	return s, env.err
 }
 
 // trustBundle adds the certificates of a file to those that a client trusts.

@@ -49,6 +49,7 @@ func setAWS(t *testing.T, endpoint string) {
 		}
 	}
 	t.Setenv("AWS_ENDPOINT_URL", endpoint)
+	t.Setenv(styleVariable, "")
 	t.Setenv("AWS_REGION", "us-east-1")
 	t.Setenv("AWS_ACCESS_KEY_ID", "made-up")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "made-up-secret")

@@ -70,10 +70,11 @@ func openBucket(location string, useRole bool, dial dialFunc) (Place, error) {
 		return nil, err
 	}
 	client, err := minio.New(aws.endpoint.Host, &minio.Options{Creds: keys, Secure: secure, Region: aws.region,
-		Transport: conditionalCompletion{transport}})
+		BucketLookup: aws.addressing, Transport: conditionalCompletion{transport}})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", aws.endpointVariable, err)
 	}
+	client.SetS3EnableDualstack(aws.dualStack) // it is on by default, even if the endpoint names another host
 	return bucket{client, name, prefix, aws.endpointVariable}, nil
 }
 
@@ -220,6 +221,8 @@ func (b bucket) explain(err error, needs string) error {
 		return with(". Create the bucket, or check its name and " + b.endpointVariable)
 	case response.Code == "AuthorizationHeaderMalformed" || response.StatusCode == http.StatusMovedPermanently:
 		return with(". Set AWS_REGION to the region of the bucket")
+	case response.Code == "PathStyleDomainForbidden": // Tencent COS
+		return with(". This service wants the bucket in the host name: set " + styleVariable + "=virtual")
 	case response.StatusCode == http.StatusForbidden:
 		return forbiddenError{with(". Check the credentials, AWS_REGION and " + b.endpointVariable +
 			". The request needs " + needs)}
