@@ -1,13 +1,12 @@
 # Hourly backups of ringkv on Nomad. A periodic job needs a file of its own, beside nomad.hcl.
 #
-# Name your place in `args`, and a gateway in RINGKV_GATEWAY. Then, after `make images`:
+# Name your place in `args`. Then, after `make images`:
 #   nomad var put nomad/jobs/ringkv-backup AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... AWS_REGION=...
 #   nomad job run bin/nomad-backup.hcl
 #   nomad job periodic force ringkv-backup        # try it once
-# Each item of that variable becomes an environment variable: add AWS_ENDPOINT_URL and
-# CONSUL_HTTP_TOKEN if you need them. With -s3-role, the job runs without the variable.
-# The machines must resolve names in .consul, by forwarding DNS to Consul. Otherwise put an address
-# into RINGKV_GATEWAY. See deploy/docs/backup.md.
+# Each item of that variable becomes an environment variable: add AWS_ENDPOINT_URL if you need it. If Consul
+# has ACLs, add CONSUL_HTTP_TOKEN, with the policy ringkv-backup.hcl. With -s3-role and without ACLs, the job runs
+# without the variable. See deploy/docs/backup.md.
 
 job "ringkv-backup" {
   type = "batch"
@@ -31,8 +30,8 @@ job "ringkv-backup" {
         args         = ["backup", "-keep-days", "30", "s3://BUCKET/FOLDER"]
       }
       env {
-        # Outside of the namespace "default", the service is ringkv-NAMESPACE-gateway.
-        RINGKV_GATEWAY = "ringkv-gateway.service.consul:8001"
+        # The gateway of this machine. With several clusters, give this job the node_pool of its cluster's gateways.
+        RINGKV_GATEWAY = "127.0.0.1:8001"
         TMPDIR         = "/alloc/tmp"
 
         # These end with the job, so ringkv refuses a place in them.

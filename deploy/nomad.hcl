@@ -1,34 +1,33 @@
-# ringkv on Nomad: three nodes, and two gateways on port 8001 of their machines.
+# The nodes of ringkv on Nomad. The gateways are in nomad-gateway.hcl, and backups in nomad-backup.hcl.
+# The guide is deploy/docs/nomad.md.
 #
-# UPGRADING a job that has no `locals` block and runs in another namespace than "default": write its
-# namespace in place of "default" in that block, and keep it so. Another name is another cluster. If
-# you forget, the update stops at its first node and gateway while the others serve: correct it, and
-# run the job again. Before any upgrade, set `count` to the number of nodes that you run.
+# UPGRADING
+# - If your job has a group "gateways", run nomad-gateway.hcl FIRST: this file stops those gateways. Copy your
+#   RINGKV_TRUST into both files, until all clients have tokens. See deploy/docs/nomad.md#upgrading.
+# - If your job has no `locals` block and runs in another namespace than "default", write its namespace in place
+#   of "default" in that block of both files, and keep it so. Another name is another cluster. If you forget, the
+#   update stops at its first node while the others serve: correct it, and run the job again.
+# - Before any upgrade, set `count` to the number of nodes that you run.
 #
-# Install or upgrade: edit this file, except for the names of the images, and then
+# Install or upgrade: edit this file, except for the name of the image, and then
 #   make images REGISTRY=registry.example/team    # ARCH=arm64 builds for another CPU
 #   docker push ...                               # all images, as make prints them
-#   nomad job run bin/nomad.hcl                   # this file, with the names of these images
-# RINGKV_TRUST has the networks whose programs need no Consul token: name yours.
-# Each machine needs a Consul agent. If that has TLS or ACLs, add its CONSUL_ variables to both tasks.
+#   nomad job run bin/nomad.hcl                   # this file, with the name of that image
+# Each machine needs a Consul agent. If that has TLS, add its CONSUL_ variables to `env`.
 # Machines for nodes also offer a directory that belongs to the user 65532, in their client's
 # configuration: host_volume "ringkv" { path = "/var/lib/ringkv" }
-# Each namespace is a cluster. The ports are fixed, so a second one needs machines of its own. Give
-# their host_volume another name, also in `source` below: a node must never get the other's data.
 #
-# Backups are a job of their own: nomad-backup.hcl.
+# Remove a node: never just lower `count`. See deploy/docs/nomad.md#removing-a-node.
 #
-# Remove a node: never just lower `count`. Take one node at a time, and keep three. Nomad stops the
-# allocation with the highest index, so from five nodes to four, ALLOC is the one that
-# `nomad alloc status` names ringkv.nodes[4]:
-#   1. nomad alloc exec ALLOC /bin/kvnode leave
-#   2. Wait until `nomad alloc logs -stderr ALLOC` says "has left its cluster for good". From then on
-#      the task fails at each restart, with exit status 2.
-#   3. Lower `count` by one, and run the job again.
-#   4. On that machine, delete /var/lib/ringkv/5000, or a later node can't start there.
-#
-# Drain a machine with `nomad node drain -enable -no-deadline MACHINE`. A deadline stops nodes even if
-# another one still lacks its data.
+# Drain a machine with `nomad node drain -enable -no-deadline -ignore-system MACHINE`. A deadline stops nodes even
+# if another one still lacks its data. At "Drain complete", the node's keys have only two copies: KEEP THE MACHINE
+# ON until `ringkv status` says that all keys have three. If the old node won't return, `kvnode remove` takes it
+# out of the status.
+
+# If Consul has ACLs, set NOMAD_VAR_node_token to a token with the policy ringkv-node.hcl, at each run.
+variable "node_token" {
+  default = ""
+}
 
 locals {
   # All namespaces share Consul. One has the services ringkv-node and ringkv-gateway, and the others
@@ -74,6 +73,16 @@ job "ringkv" {
       interval = "1m"
     }
 
+    # Without this block, a missed heartbeat makes Nomad start an empty node elsewhere, and stop the node that has
+    # the data. With it, Nomad waits for the machine until lost_after has passed. To give a machine up sooner:
+    #   nomad operator api -X POST /v1/node/MACHINE_ID/purge
+    # Then wait for three copies, and run `kvnode remove`. See deploy/docs/nomad.md#giving-a-machine-up.
+    disconnect {
+      lost_after = "6h"
+      replace    = false
+      reconcile  = "keep_original"
+    }
+
     network {
       port "http" {
         static = 5000
@@ -105,7 +114,9 @@ job "ringkv" {
         network_mode = "host"
       }
       env {
-        RINGKV_TRUST = "loopback,10.0.0.0/8"
+        # A node serves keys too, and every job on its machine can reach it. Keep this as in nomad-gateway.hcl.
+        RINGKV_TRUST      = "auto"
+        CONSUL_HTTP_TOKEN = var.node_token
       }
       template {
         data        = local.cluster
@@ -123,54 +134,6 @@ job "ringkv" {
       resources {
         cpu    = 500
         memory = 2048
-      }
-    }
-  }
-
-  group "gateways" {
-    count = 2
-
-    constraint {
-      operator = "distinct_hosts"
-      value    = "true"
-    }
-
-    network {
-      port "http" {
-        static = 8001
-      }
-    }
-
-    service {
-      provider = "nomad"
-      name     = "ringkv-gateway"
-      port     = "http"
-      check {
-        type     = "http"
-        path     = "/readyz"
-        interval = "5s"
-        timeout  = "2s"
-      }
-    }
-
-    task "gateway" {
-      driver = "docker"
-      config {
-        image        = "registry.example/ringkv/gateway:VERSION"
-        network_mode = "host"
-      }
-      env {
-        RINGKV_TRUST = "loopback,10.0.0.0/8"
-      }
-      template {
-        data        = local.cluster
-        destination = "local/cluster.env"
-        env         = true
-      }
-      kill_timeout = "20s"
-      resources {
-        cpu    = 500
-        memory = 1024
       }
     }
   }

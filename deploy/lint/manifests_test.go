@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -21,6 +22,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	nomad "github.com/hashicorp/nomad/api"
 	"github.com/zclconf/go-cty/cty"
+	"github.com/zclconf/go-cty/cty/convert"
 	"github.com/zclconf/go-cty/cty/gocty"
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
@@ -170,11 +172,17 @@ func parseJob(t *testing.T, name string) (*hclsyntax.Body, *hcl.EvalContext) {
 			ID string `hcl:",label"`
 			nomad.Job
 		} `hcl:"job,block"`
-		Locals map[string]string `hcl:"locals,block"`
+		Locals    map[string]string `hcl:"locals,block"`
+		Variables []struct {
+			Default string `hcl:"default"`
+		} `hcl:"variable,block"`
 	}
 	body := file.Body.(*hclsyntax.Body)
-	locals := map[string]cty.Value{}
+	locals, variables := map[string]cty.Value{}, map[string]cty.Value{}
 	for _, block := range body.Blocks {
+		if block.Type == "variable" {
+			variables[block.Labels[0]] = cty.StringVal("the value of " + block.Labels[0])
+		}
 		for name, attribute := range block.Body.Attributes {
 			if block.Type != "locals" {
 				break
@@ -183,7 +191,8 @@ func parseJob(t *testing.T, name string) (*hclsyntax.Body, *hcl.EvalContext) {
 			}
 		}
 	}
-	scope := &hcl.EvalContext{Variables: map[string]cty.Value{"local": cty.ObjectVal(locals)}}
+	scope := &hcl.EvalContext{Variables: map[string]cty.Value{
+		"local": cty.ObjectVal(locals), "var": cty.ObjectVal(variables)}}
 	for _, problem := range check(body, reflect.TypeFor[root](), scope) {
 		t.Error(problem)
 	}
@@ -211,21 +220,28 @@ func TestNomadBackup(t *testing.T) {
 	}
 }
 
-func TestNomad(t *testing.T) {
-	body, scope := parseJob(t, "nomad.hcl")
-
-	// setting returns an attribute of a block of the job.
-	setting := func(path, name string) string {
+// settingsOf parses a file of Nomad, and returns a function that looks up an attribute of its job as text.
+// The path of a block is relative to the job.
+func settingsOf(t *testing.T, file string) func(path, name string) string {
+	body, scope := parseJob(t, file)
+	return func(path, name string) string {
 		t.Helper()
-		attribute := findBlock(t, body, "ringkv/"+path).Attributes[name]
+		attribute := findBlock(t, body, strings.TrimSuffix("job/"+path, "/")).Attributes[name]
 		if attribute == nil {
-			t.Fatalf("%s has no %s", path, name)
+			t.Fatalf("%s: %s has no %s", file, path, name)
 		}
 		value, _ := attribute.Expr.Value(scope) // check has reported errors
-		return value.AsString()
+		text, err := convert.Convert(value, cty.String)
+		if err != nil || !text.IsKnown() {
+			t.Fatalf("%s: %s of %s is no text: %v", file, name, path, err)
+		}
+		return text.AsString()
 	}
-	for _, program := range []string{"node", "gateway"} {
-		task := program + "s/" + program
+}
+
+func TestNomadTasks(t *testing.T) {
+	for program, file := range map[string]string{"node": "nomad.hcl", "gateway": "nomad-gateway.hcl"} {
+		setting, task := settingsOf(t, file), program+"s/"+program
 		checkImage(t, program, setting(task+"/config", "image"))
 		for namespace, want := range map[string]string{
 			"default": "RINGKV_SERVICE=ringkv-node", // as released: an upgrade keeps its cluster
@@ -235,7 +251,22 @@ func TestNomad(t *testing.T) {
 				t.Errorf("%s in the namespace %s gets %q, want %q", program, namespace, got, want)
 			}
 		}
+		if trust := setting(task+"/env", "RINGKV_TRUST"); trust != "auto" {
+			t.Errorf("%s trusts %q: with ACLs, every job must need a token, and without them it must be served", program, trust)
+		}
+		if token := setting(task+"/env", "CONSUL_HTTP_TOKEN"); token != "the value of "+program+"_token" {
+			t.Errorf("the token of a %s is %q", program, token)
+		}
+		if mode := setting("group/restart", "mode"); mode != "delay" {
+			t.Errorf("with the restart mode %s, Nomad gives up a %s that keeps failing", mode, program)
+		}
 	}
+}
+
+func TestNomadNodes(t *testing.T) {
+	body, _ := parseJob(t, "nomad.hcl")
+	findBlock(t, body, "ringkv/nodes") // as released: under other names, an upgrade would start empty nodes
+	setting := settingsOf(t, "nomad.hcl")
 	if path := setting("nodes/service/check", "path"); path != "/in-sync" {
 		t.Errorf("updates wait for %s, which passes before a node has its data", path)
 	}
@@ -249,6 +280,46 @@ func TestNomad(t *testing.T) {
 	}
 	if deadline("update", "progress_deadline") <= update {
 		t.Error("Nomad refuses a progress_deadline that isn't above healthy_deadline")
+	}
+	if deadline("disconnect", "lost_after") < time.Hour || setting("nodes/disconnect", "replace") != "false" ||
+		setting("nodes/disconnect", "reconcile") != nomad.ReconcileOptionKeepOriginal {
+		t.Error("after a missed heartbeat, Nomad may replace a node that has the data with an empty one")
+	}
+}
+
+func TestNomadGateways(t *testing.T) {
+	setting := settingsOf(t, "nomad-gateway.hcl")
+	if kind := setting("", "type"); kind != nomad.JobTypeSystem {
+		t.Errorf("a job of type %s leaves machines without a gateway for their templates", kind)
+	}
+	backup := settingsOf(t, "nomad-backup.hcl")("group/task/env", "RINGKV_GATEWAY")
+	if local := "127.0.0.1:" + setting("gateways/network/port", "static"); backup != local {
+		t.Errorf("backups ask %s, but without ACLs only %s serves them", backup, local)
+	}
+
+	// Nomad may reach Consul only through the gateway that it is about to start.
+	if provider := setting("gateways/service", "provider"); provider != "nomad" {
+		t.Errorf("a gateway can't start before %s has its service", provider)
+	}
+	body, _ := parseJob(t, "nomad-gateway.hcl")
+	for _, path := range []string{"job/gateways", "job/gateways/gateway"} {
+		if slices.ContainsFunc(findBlock(t, body, path).Blocks, func(b *hclsyntax.Block) bool { return b.Type == "consul" }) {
+			t.Errorf("%s can't start before it has logged in to Consul", path)
+		}
+	}
+}
+
+// The images in the files have names that no registry has, until `make images` replaces them.
+func TestMakeImagesWritesAllJobs(t *testing.T) {
+	makefile, err := os.ReadFile("../release.mk")
+	files, _ := filepath.Glob("../nomad*.hcl")
+	if err != nil || len(files) == 0 {
+		t.Fatal(err, files)
+	}
+	for _, file := range files {
+		if !bytes.Contains(makefile, []byte(" "+filepath.Base(file))) {
+			t.Errorf("release.mk doesn't write %s to bin/", filepath.Base(file))
+		}
 	}
 }
 
