@@ -19,6 +19,8 @@ import (
 //	 24  the gateway's own client, and the machine's other programs
 //
 // If the agent refuses a connection all the same, the other programs have more, and the proxy takes fewer.
+//
+// Over HTTP/2, requests share connections, so only a refusal limits them: see http2.go.
 
 const (
 	// defaultConnections is the default of the agent's http_max_conns_per_client.
@@ -37,7 +39,8 @@ const (
 
 // connections counts the proxy's requests at the agent. It is safe for concurrent use.
 type connections struct {
-	limit *limits.Limit
+	limit         *limits.Limit
+	isMultiplexed func() bool // reports whether requests share connections
 
 	asking chan struct{} // held while the agent is asked for its limit; guards asked
 	asked  time.Time
@@ -54,7 +57,8 @@ type connections struct {
 type wait struct{ shed context.CancelFunc }
 
 func newConnections() *connections {
-	return &connections{asking: make(chan struct{}, 1), accepted: defaultConnections, waits: map[*wait]struct{}{}}
+	return &connections{asking: make(chan struct{}, 1), accepted: defaultConnections, waits: map[*wait]struct{}{},
+		isMultiplexed: func() bool { return false }}
 }
 
 // learnLimit asks the agent for its limit, unless that was done recently. If it doesn't say, as to a token
@@ -137,6 +141,9 @@ func (c *connections) refused() {
 // roomLocked returns how many connections the proxy may take.
 func (c *connections) roomLocked() int {
 	room := c.accepted - othersConnections
+	if c.isMultiplexed() {
+		room = math.MaxInt
+	}
 	if time.Since(c.refusedAt) < limitMemory {
 		return min(room, c.reduced)
 	}

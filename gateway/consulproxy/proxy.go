@@ -75,7 +75,13 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 		agent.Host = "localhost"
 	}
 	p := &Proxy{agent: address, url: agent, maxBody: maxBody, connections: newConnections(),
-		transport: newTransport(config.HttpClient.Transport.(*http.Transport)), sending: make(chan struct{}, maxSending)}
+		sending: make(chan struct{}, maxSending)}
+	if base := config.HttpClient.Transport.(*http.Transport); agent.Scheme == "https" {
+		secure := newHTTPSTransport(base)
+		p.transport, p.connections.isMultiplexed = secure, secure.isMultiplexed
+	} else {
+		p.transport = newTransport(base)
+	}
 	p.DeclareLimits(nil)
 	p.reverse = httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },
