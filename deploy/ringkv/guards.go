@@ -340,6 +340,8 @@ func checkNewName(key string) error {
 // tries as many at a time as fit into a request.
 func (p *guardedPlan) try(ctx context.Context, d *draft) error {
 	const overhead = 128 // more than a gateway counts for a key, besides its name, value and type
+	// JSON takes up to six times as many bytes, and nginx by default no more than 1 MiB.
+	maxTrial := min(p.maxBytes, 160<<10)
 	bar := output.NewProgress(int64(d.count), nil, progressbar.OptionSetDescription("checking"))
 	defer func() { _ = bar.Finish() }()
 	trial, size := p.request, int64(0)
@@ -362,7 +364,7 @@ func (p *guardedPlan) try(ctx context.Context, d *draft) error {
 		for _, c := range changes {
 			more += int64(len(c.Key) + len(c.Value) + 2*len(*cmp.Or(c.Type, new(string))) + overhead)
 		}
-		if !p.atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > p.maxBytes) {
+		if !p.atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > maxTrial) {
 			if err := send(); err != nil {
 				return err
 			}

@@ -317,7 +317,7 @@ func (i *importer) post(ctx context.Context, b batch) {
 		return counts.Line > 1, err
 	})
 	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusRequestEntityTooLarge &&
-		f.Key == "" && len(b.lines) == 1 { // the gateway hasn't read it
+		!f.FromProxy && f.Key == "" && len(b.lines) == 1 { // the gateway hasn't read it
 		rec, _ := keyfile.ParseLine(b.text) // AppendLine has written it
 		err = fmt.Errorf("%s: the value has %d bytes, which is too much for the gateway: raise its -max-value, or "+
 			"-max-inflight", printable(rec.Key), len(rec.Value))

@@ -283,6 +283,15 @@ func TestExportThatFails(t *testing.T) {
 	if h.ServeHTTP(w, old); w.Code != 505 {
 		t.Errorf("over HTTP/1.0, which can't tell: %d, want 505", w.Code)
 	}
+	if !strings.Contains(w.Body.String(), "clients would count as local") {
+		t.Errorf("the advice to use HTTP/1.1 lacks its warning: %s", w.Body)
+	}
+	old.Header.Set("Ringkv-End-Marker", "true")
+	goodPages.Store(100)
+	w = httptest.NewRecorder()
+	if h.ServeHTTP(w, old); !strings.HasSuffix(w.Body.String(), "}\n{\"end\":true}\n") || w.Header().Get("Ringkv-End-Marker") == "" {
+		t.Errorf("over HTTP/1.0 with an end marker: %d %v, and no marker", w.Code, w.Header())
+	}
 }
 
 func TestSizesOfFolders(t *testing.T) {

@@ -56,7 +56,7 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 	if err != nil {
 		return nil, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
 	}
-	if err := httpapi.RequireHTTP11(r); err != nil {
+	if err := httpapi.StartLines(w, r); err != nil {
 		return nil, err
 	}
 	e := &exporter{server: s, mem: s.values.Open(), scan: kv.Scanner{From: s.source, Prefix: q.Get("prefix"),
@@ -78,8 +78,6 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 			return nil, err
 		}
 	}
-	w.Header().Set("Content-Type", "application/x-ndjson")
-	w.Header().Set("Cache-Control", "no-store")
 	return e, nil
 }
 

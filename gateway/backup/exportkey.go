@@ -2,6 +2,7 @@ package backup
 
 import (
 	"net/http"
+	"strconv"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
@@ -34,7 +35,10 @@ func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Cache-Control", "no-store")
 	if rec.Key = key; rec.Exists() && !record.Hidden(key, key) {
 		s.router.WarnIfShadowed(w, key)
-		_, _ = w.Write(keyfile.AppendLineWithHolder(nil, rec)) // if this fails, the client is gone
+		line := keyfile.AppendLineWithHolder(nil, rec)
+		w.Header().Set("Content-Length", strconv.Itoa(len(line))) // shows a cut over HTTP/1.0, too
+
+		_, _ = w.Write(line) // if this fails, the client is gone
 	}
 	return nil
 }

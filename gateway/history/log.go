@@ -39,7 +39,7 @@ func (s *server) mountLog() {
 // log serves the change log of a key, one JSON line per change. A name that is empty or ends in a
 // slash is a folder, and stands for all keys in it.
 func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error {
-	if err := httpapi.RequireHTTP11(r); err != nil {
+	if err := httpapi.StartLines(w, r); err != nil {
 		return err
 	}
 	client, err := s.router.Client(r)
@@ -117,15 +117,12 @@ func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, d
 // the connection, so that no client mistakes a part of the log for all of it.
 func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, end logEnd,
 	check func([]past.Line) error) error {
-	h := w.Header()
-	h.Set("Content-Type", "application/x-ndjson")
-	h.Set("Cache-Control", "no-store")
 	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), router: s.router}, time.Now()
 	return s.forEachLogPage(ctx, q, end, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
 		}
-		h.Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // a quorum covers it
+		w.Header().Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // a quorum covers it
 		if err := c.write(ctx, w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
 			return err
 		}

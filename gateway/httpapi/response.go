@@ -70,16 +70,6 @@ func (a *deadlineWriter) WriteString(s string) (int, error) { return a.Write([]b
 // Unwrap is for http.ResponseController.
 func (a *deadlineWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// RequireHTTP11 refuses HTTP/1.0 on a route that streams its response. Without chunked encoding, a
-// client can't tell a truncated response from a complete one.
-func RequireHTTP11(r *http.Request) error {
-	if r.ProtoAtLeast(1, 1) {
-		return nil
-	}
-	return VersionNotSupported.WithDetail(
-		"speak HTTP/1.1: with HTTP/1.0, a list that breaks off looks like a whole one")
-}
-
 // Begun reports whether a part of the response was written, so that its headers can't change any
 // more. w must be the writer that a Handler got, or have the same method Written.
 func Begun(w http.ResponseWriter) bool { return w.(interface{ Written() bool }).Written() }

@@ -23,10 +23,10 @@ var (
 // If send fails after its first line, the error becomes the last line, and the connection is aborted. So no client
 // takes that for a proper end. A handler returns the result.
 func Stream(w http.ResponseWriter, r *http.Request, send func(ctx context.Context, stop func(error)) error) error {
+	if err := StartLines(w, r); err != nil {
+		return err
+	}
 	h := w.Header()
-	h.Set("Content-Type", "application/x-ndjson")
-	h.Set("X-Accel-Buffering", "no") // nginx would hold lines back
-	h["Cache-Control"], h["X-Content-Type-Options"] = noStore, nosniff
 	abort := func() {}
 	if c := connOf(r); c != nil {
 		abort = func() { _ = c.Conn.Close() } // it may be closed already

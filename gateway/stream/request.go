@@ -29,9 +29,6 @@ var errBrowser = httpapi.BadRequest.WithDetail("this stream is lines of JSON wit
 
 func parseRequest(r *http.Request, isKey bool) (request, error) {
 	req := request{heartbeat: defaultHeartbeat}
-	if err := httpapi.RequireHTTP11(r); err != nil {
-		return req, err
-	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return req, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())

@@ -152,6 +152,7 @@ func clientOf(u *url.URL, token string) (c *Client, err error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.ResponseHeaderTimeout = IdleTimeout
 	transport.MaxIdleConnsPerHost = Concurrency
+	transport.DisableCompression = true // a proxy that compresses changes ETags, and holds the lines of a stream back
 	// An http:// address may redirect to https, so it gets the TLS settings too. It may never need
 	// them, so an error in them is ignored.
 	if transport.TLSClientConfig, err = consulTLS(); err != nil && u.Scheme == "https" {

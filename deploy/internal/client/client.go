@@ -94,6 +94,7 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 	}
 	maps.Copy(req.Header, r.Header)
 	req.Header.Set("User-Agent", "ringkv") // for ringkv top and the access log
+	req.Header.Set(endMarkerHeader, "true")
 	if c.token != "" {
 		req.Header.Set(tokenHeader, c.token)
 	}
@@ -125,7 +126,9 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.reached.Store(true)
+	if resp.StatusCode < http.StatusBadGateway { // otherwise it may be only a proxy: see failureOf
+		c.reached.Store(true)
+	}
 	c.noteLeftOut(resp)
 	c.warnings.print(resp)
 	if err := checkEcho(r, resp); err != nil {
@@ -216,19 +219,25 @@ func (c *Client) FetchLines(ctx context.Context, r Request, do func(line []byte)
 	return EachLine(resp, do)
 }
 
-// EachLine calls do with each line of a streamed response other than keep-alives, and closes its body. If it
-// returns nil, the stream was complete.
+// EachLine calls do with each line of a streamed response other than keep-alives and the end marker, and closes its
+// body. If it returns nil, the stream was complete.
 func EachLine(resp *http.Response, do func(line []byte) error) error {
 	defer resp.Body.Close()
-	limited := &io.LimitedReader{R: resp.Body}
+	limited, needsMarker := &io.LimitedReader{R: resp.Body}, resp.Header.Get(endMarkerHeader) != ""
 	for in := bufio.NewReaderSize(limited, 256<<10); ; {
 		limited.N = input.MaxLine
 		line, err := in.ReadBytes('\n')
-		if err == io.EOF && len(line) == 0 {
+		switch {
+		case err == io.EOF && len(line) == 0 && !needsMarker:
 			return nil
-		} else if err != nil {
+		case err == io.EOF:
+			return Truncated(io.ErrUnexpectedEOF)
+		case err != nil:
 			return Truncated(err)
-		} else if string(line) == "\n" {
+		case isEndMarker(line):
+			needsMarker = false // reading on to the end lets the connection serve again
+			continue
+		case string(line) == "\n":
 			continue
 		}
 		if err := do(line); err != nil {

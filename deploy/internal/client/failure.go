@@ -20,6 +20,7 @@ type Failure struct {
 	Status    int            // the HTTP status code; 0 if there was no response
 	Transient bool           // a retry may succeed
 	NoEffect  bool           // the request is certain to have changed nothing
+	FromProxy bool           // the response is a reverse proxy's own
 	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key
 	Date      time.Time      // when the gateway responded, by its clock; zero if a proxy has removed the header
 	Present   record.Version // the key's current version after a failed precondition, or zero
@@ -62,9 +63,15 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f.Present, _ = record.ParseVersion(ETagVersion(resp))          // most errors have no ETag
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body fails to decode below
 	isJSON := json.Unmarshal(body, &f.Answer) == nil && f.Answer.Error != ""
+	if own := c.proxyFailure(r, resp); own != nil && !isJSON {
+		return own
+	}
+	c.reached.Store(true)
 	isConsulText := strings.HasPrefix(r.Path, ConsulKV) && status >= 400 && len(body) > 0 &&
 		strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain")
 	switch {
+	case status == http.StatusHTTPVersionNotSupported:
+		f.Detail, f.NoEffect = adviceOnHTTP10, true
 	case isJSON && f.Answer.Error != "not_found":
 		f.Transient, f.NoEffect = f.Retryable, f.Outcome == "none"
 	case isConsulText && status != http.StatusNotFound:

@@ -71,15 +71,20 @@ func (w *warnings) print(resp *http.Response) {
 	}
 }
 
+const healthPath = "/health-check"
+
 // CheckIsGateway returns an error unless a gateway or a node answers, healthy or not. A Consul agent
 // serves /v1/kv/ too, so a wrong address would otherwise succeed, on Consul's keys.
 func (c *Client) CheckIsGateway(ctx context.Context) error {
-	resp, err := c.do(ctx, Request{Method: http.MethodHead, Path: "/health-check"})
+	r := Request{Method: http.MethodHead, Path: healthPath}
+	resp, err := c.do(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
+	if f := c.proxyFailure(r, resp); f != nil {
+		return f
+	} else if resp.StatusCode == http.StatusNotFound {
 		return fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
 			"with -gateway or RINGKV_GATEWAY", c)
 	}

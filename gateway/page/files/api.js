@@ -1,7 +1,15 @@
 // Sends requests to the gateway, with the user's ACL token where keys are involved. All URLs are
 // relative to the page.
 
-// A Problem is an error response. Its message is the gateway's own.
+const unreachable = 'it can\'t reach the gateway, or has lost the connection';
+const proxyCauses = {
+  413: 'the request is too large for it. Raise its limit (nginx: client_max_body_size)',
+  502: unreachable,
+  503: unreachable,
+  504: 'the gateway hasn\'t responded within its timeout',
+};
+
+// A Problem is an error response. Its message is the gateway's own, unless a proxy has made the response.
 export class Problem extends Error {
   constructor(response, text) {
     let problem = {};
@@ -11,17 +19,25 @@ export class Problem extends Error {
       // Consul's API answers in plain text, and a proxy may say anything.
     }
     const plain = text.length < 1000 && !text.includes('<') && text.trim();
-    super(problem.detail || plain || `HTTP ${response.status} ${response.statusText}`);
+    const status = `HTTP ${response.status} ${response.statusText}`.trim();
+    const cause = !problem.outcome && proxyCauses[response.status];
+    super(cause ? `the proxy answers ${status}: ${cause}` : problem.detail || plain || status);
+    this.fromProxy = Boolean(cause);
     this.status = response.status;
     this.headers = response.headers;
-    this.outcome = problem.outcome; // "none" if nothing was written
+    this.outcome = cause && response.status === 413 ? 'none' : problem.outcome; // "none" if nothing was written
     this.key = problem.key; // the key at fault, if the request named several
     this.changed = problem.changed; // the keys that lack the expected version
   }
 }
 
-export async function request(path, options) {
-  const response = await fetch(path, { cache: 'no-store', redirect: 'error', ...options });
+// The header with which a request asks for the last line {"end":true}, and a response of JSON lines promises it.
+export const endMarkerHeader = 'Ringkv-End-Marker';
+
+export async function request(path, options = {}) {
+  const headers = new Headers(options.headers);
+  headers.set(endMarkerHeader, 'true');
+  const response = await fetch(path, { cache: 'no-store', redirect: 'error', ...options, headers });
   if (!response.ok) {
     throw new Problem(response, await response.text());
   }

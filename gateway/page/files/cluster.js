@@ -18,7 +18,7 @@ export async function refreshCluster() {
     const since = lastResponse.toLocaleTimeString();
     const words = error.outcome ? `The gateway refused the status request: ${error.message}.`
       : `The gateway has been unreachable since ${since}. The status is stale.`;
-    const text = `${words} Retrying.`;
+    const text = `${words}${error.fromProxy ? ` The proxy answers HTTP ${error.status}.` : ''} Retrying.`;
     if (changed(silent, text)) {
       silent.textContent = text;
     }

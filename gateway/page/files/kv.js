@@ -6,11 +6,12 @@ import { requestWithToken, pathOf } from './api.js';
 export async function read(key, maxBytes, headers = {}, at = '') {
   const answer = await requestWithToken(`${pathOf(`${at}kv/`, key)}?raw`, { headers });
   const reader = answer.body.getReader();
+  const mayStop = answer.headers.has('Content-Length'); // a proxy that compresses hides the size
   const parts = [];
   let length = 0;
   for (;;) {
     const { done, value } = await reader.read();
-    if (done || length >= maxBytes) {
+    if (done || (mayStop && length >= maxBytes)) {
       await reader.cancel();
       return {
         key, at, bytes: new Uint8Array(await new Blob(parts).arrayBuffer()), whole: done,

@@ -1,5 +1,5 @@
 // Reads the change log of a key from /log/.
-import { requestWithToken, pathOf } from './api.js';
+import { requestWithToken, pathOf, endMarkerHeader } from './api.js';
 
 const maxChanges = 10_000; // about 3 MB
 
@@ -22,8 +22,12 @@ async function readSome(key, since) {
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
   const changes = [];
   let rest = '';
+  let needsMarker = answer.headers.has(endMarkerHeader);
   for (;;) {
     const { done, value } = await reader.read();
+    if (done && needsMarker) {
+      throw new Error('the response breaks off. Try again');
+    }
     if (done || changes.length > maxChanges) {
       await reader.cancel();
       const start = answer.headers.get('Ringkv-Since');
@@ -33,6 +37,7 @@ async function readSome(key, since) {
     }
     const lines = (rest + value).split('\n');
     rest = lines.pop();
+    needsMarker &&= lines.at(-1) !== '{"end":true}';
     // For a key such as app/, the gateway returns the changes of the whole prefix.
     changes.push(...lines.map((line) => JSON.parse(line)).filter((change) => change.key === key));
   }

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// A proxy's own error is named as that. A write behind it is never repeated, and has failed for certain only after 413.
+func TestErrorsOfAProxy(t *testing.T) {
+	for status, says := range map[int]string{502: "can't reach a gateway", 503: "can't reach a gateway",
+		504: "proxy_read_timeout", 413: "client_max_body_size"} {
+		writes := 0
+		_, _, err := play(t, putCommand, []string{"a", "1"}, func(r *http.Request, _ string) (int, io.Reader) {
+			if r.Method == http.MethodHead {
+				return http.StatusOK, strings.NewReader("")
+			}
+			writes++
+			return status, page{strings.NewReader("<html>")}
+		})
+		if err == nil || writes != 1 || !strings.Contains(err.Error(), "the proxy at gw:8001") ||
+			!strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "outcome is unknown") == (status == 413) {
+			t.Errorf("after %d: %d writes, %v", status, writes, err)
+		}
+	}
+}
+
+func TestExportOutlastsARestartBehindAProxy(t *testing.T) {
+	requests := 0
+	out, _, err := play(t, exportCommand, nil, func(r *http.Request, _ string) (int, io.Reader) {
+		if r.URL.Path != "/export" {
+			return http.StatusNotFound, strings.NewReader("")
+		}
+		switch requests++; requests {
+		case 1:
+			return http.StatusOK, breakOff(line(1))
+		case 2:
+			return http.StatusBadGateway, page{strings.NewReader("<html>")}
+		}
+		return http.StatusOK, strings.NewReader(line(2))
+	})
+	if err != nil || out != line(1)+line(2) {
+		t.Errorf("got %q, %v, want both keys", out, err)
+	}
+}
+
+// Release 0.5 knows no end marker.
+func TestOldGatewayBehindHTTP10(t *testing.T) {
+	_, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
+		return http.StatusHTTPVersionNotSupported, strings.NewReader(`{"error":"not_supported","detail":"speak HTTP/1.1"}`)
+	})
+	for _, want := range []string{"too old", "proxy_http_version 1.1", "X-Forwarded-For", "-trust-loopback=false"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q in it", err, want)
+		}
+	}
+}
