@@ -17,7 +17,6 @@ require (
 	// Later versions of gin link QUIC, BSON and a second YAML parser into every server. No build tag leaves those out.
 	github.com/gin-gonic/gin v1.10.1
 	github.com/gofrs/flock v0.13.2
-	github.com/google/btree v1.1.3
 	// v1.35 needs Go 1.27.
 	github.com/hashicorp/consul/api v1.34.5
 	github.com/johannesboyne/gofakes3 v1.4.0
@@ -29,6 +28,7 @@ require (
 	github.com/prometheus/client_model v0.6.3
 	github.com/schollz/progressbar/v3 v3.19.1
 	github.com/testcontainers/testcontainers-go v0.45.0
+	github.com/tidwall/btree v1.8.2
 	go.uber.org/goleak v1.3.0
 	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/sync v0.25.0

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/google/btree"
+	"github.com/tidwall/btree"
 
 	"ringkv/hashring"
 )
@@ -99,7 +99,7 @@ func (s *snapshot) sort(ctx context.Context, items []sortItem, depth int) {
 func (o *keyOrder) treeOf(sorted []sortItem) *btree.BTreeG[ref] {
 	var greatest ref
 	filling := true
-	tree := btree.NewG(treeDegree, func(a, b ref) bool {
+	tree := newTree(func(a, b ref) bool {
 		if filling {
 			return b == greatest
 		}
@@ -107,7 +107,7 @@ func (o *keyOrder) treeOf(sorted []sortItem) *btree.BTreeG[ref] {
 	})
 	for _, item := range sorted {
 		greatest = item.ref
-		tree.ReplaceOrInsert(greatest)
+		tree.Load(greatest)
 	}
 	filling = false
 	return tree
@@ -120,7 +120,7 @@ func (o *keyOrder) catchUp(slot, bytes int) {
 	defer o.mu.Unlock()
 	t := o.tables(slot)
 	for i := len(t.entries) - 1; i >= 0 && int(t.entries[i].key) >= bytes; i-- {
-		o.tree.ReplaceOrInsert(refOf(slot, &t.entries[i]))
+		o.tree.Set(refOf(slot, &t.entries[i]))
 	}
 	o.slots = slot + 1
 }

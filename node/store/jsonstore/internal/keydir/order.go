@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/google/btree"
+	"github.com/tidwall/btree"
 
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
@@ -47,11 +47,14 @@ func (r ref) in(keys []byte) []byte { return keys[uint32(r):][:uint16(r>>32)] }
 
 func newOrder(tables func(slot int) *table) *keyOrder {
 	o := &keyOrder{tables: tables}
-	o.tree = btree.NewG(treeDegree, o.lessLocked)
+	o.tree = newTree(o.lessLocked)
 	return o
 }
 
-const treeDegree = 64
+// newTree returns an empty tree. It has no lock of its own, since keyOrder.mu guards it.
+func newTree(less func(a, b ref) bool) *btree.BTreeG[ref] {
+	return btree.NewBTreeGOptions(less, btree.Options{Degree: 64, NoLocks: true})
+}
 
 func (o *keyOrder) lessLocked(a, b ref) bool { return o.keyLocked(a) < o.keyLocked(b) }
 
@@ -65,7 +68,7 @@ func (o *keyOrder) keyLocked(r ref) string {
 // addLocked adds a key, or leaves it to BuildOrder.
 func (o *keyOrder) addLocked(slot int, e *Entry) {
 	if slot < o.slots {
-		o.tree.ReplaceOrInsert(refOf(slot, e))
+		o.tree.Set(refOf(slot, e))
 	}
 }
 
@@ -83,7 +86,7 @@ func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Liste
 	defer o.mu.Unlock()
 	refs := make([]ref, 0, ListStep)
 	o.sought = max(prefix, after)
-	o.tree.AscendGreaterOrEqual(refSought, func(r ref) bool {
+	o.tree.Ascend(refSought, func(r ref) bool {
 		refs = append(refs, r)
 		// Most folders are small. But each look at a key waits for memory, so only a few are looked at here.
 		if n := len(refs); n <= fetchStep && bits.OnesCount(uint(n)) == 1 {
