@@ -72,7 +72,7 @@ job "ringkv-gateway" {
       env {
         # If Consul has ACLs, "auto" means "none": every client needs a token. Don't write "loopback" then. Nomad
         # renders the templates of all jobs over loopback, so every job could read every key.
-        # Without ACLs, "auto" means "loopback". To serve other machines too, write "loopback,10.0.0.0/8".
+        # Without ACLs, "auto" means "loopback". To serve other machines too, write "auto,10.0.0.0/8".
         RINGKV_TRUST      = "auto"
         CONSUL_HTTP_TOKEN = var.gateway_token
       }
