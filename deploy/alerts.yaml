@@ -26,6 +26,15 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: Keys can't be read or written
 
+      - alert: RingkvSplitBrain
+        expr: max by (job) (ringkv_cluster_split_locks) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Locks of adopted folders that have another holder in Consul: {{ $value }}. See ringkv status'
+          page: deploy/docs/troubleshooting.md
+          line: Split brain
+
       # Only nodes have ringkv_replica_slots, so the other programs are gateways.
       - alert: RingkvNoGateway
         expr: >-

@@ -237,6 +237,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingkvSilent"}', value: 1}
 
+  - name: a lock has another holder in Consul, and only one gateway sees that
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x10'}
+      - {series: 'ringkv_cluster_split_locks{instance="g"}', values: '0x4 1x5'}
+      - {series: 'ringkv_cluster_split_locks{instance="h"}', values: '0x10'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RingkvSplitBrain"}', value: 1}
+
   - name: one disk is full, and then one node is down
     interval: 1m
     input_series:

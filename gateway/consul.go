@@ -1,6 +1,10 @@
 package main
 
 import (
+	"net/http"
+
+	"github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
@@ -13,7 +17,7 @@ import (
 func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
 	changes *watch.Watcher, agent *consulproxy.Proxy) {
 	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
-		Datacenters: g.cfg.datacenters, Readers: &g.watchers, Outdated: g.Outdated(), ObserveTxn: g.load.CountOperations}
+		Datacenters: g.cfg.datacenters, Readers: &g.watchers, Outdated: g.Outdated(), ObserveTxn: g.observeTxn}
 	if agent != nil {
 		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
 		keys.Sessions = g.Sessions
@@ -24,4 +28,11 @@ func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.C
 	consulkv.Mount(router, keys)
 	router.Get("/readers", (&readersHandler{g, router, keys.Readers, keys.IsNewest}).show)
 	consulproxy.Mount(router, keys.Consul)
+}
+
+func (g *gateway) observeTxn(r *http.Request, ops api.TxnOps) {
+	g.load.CountOperations(r, ops)
+	if len(g.cfg.fromConsul) > 0 {
+		g.seen.noteTxn(ops)
+	}
 }

@@ -6,12 +6,10 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
@@ -25,8 +23,6 @@ import (
 const (
 	// pausePerSession spaces the searches, each of which reads all of Consul's sessions.
 	pausePerSession = time.Millisecond
-	// maxNamedLocks bounds the locks that the status names.
-	maxNamedLocks = 5
 )
 
 // endlessLocks remembers the last search. Only the caller of overview.last uses it, so it needs no mutex.
@@ -71,37 +67,17 @@ func (o *overview) findEndlessLocks(ctx context.Context, view *placement.View) m
 	})
 }
 
-// endlessLocksTodo describes the locks, of which there are some. The status is open to everybody, so it names only
-// keys that the sender of r may read.
+// endlessLocksTodo describes the locks, of which there are some.
 func endlessLocksTodo(router *httpapi.Router, r *http.Request, holders map[string]string) cluster.Todo {
-	keys := slices.Sorted(maps.Keys(holders))
-	ctx, cancel := context.WithTimeout(r.Context(), nodesTimeout)
-	defer cancel()
-	var may access.Verdicts
-	client, err := router.Client(r.WithContext(ctx))
-	if err == nil {
-		may, err = client.Which(ctx, access.Read, keys)
-	}
-	var named []string
-	for i, key := range keys {
-		if err == nil && may.Has(i) && len(named) < maxNamedLocks {
-			named = append(named, fmt.Sprintf("%.200q of session %.36s", key, holders[key]))
-		}
-	}
-	amount := fmt.Sprint(len(keys), " locks")
-	if len(keys) == 1 {
+	amount := fmt.Sprint(len(holders), " locks")
+	if len(holders) == 1 {
 		amount = "1 lock"
-	} else if len(keys) >= nodeclient.MaxLocks {
+	} else if len(holders) >= nodeclient.MaxLocks {
 		amount = "at least " + amount
-	}
-	if more := len(keys) - len(named); len(named) == 0 {
-		named = []string{"a token that may read the keys shows them"}
-	} else if more > 0 {
-		named = append(named, fmt.Sprint(more, " more"))
 	}
 	return cluster.Todo{
 		Trouble: fmt.Sprintf("nothing would end %s if the holder died, since a remote client's session has no TTL, "+
-			"and belongs to a gateway's machine (%s)", amount, strings.Join(named, ", ")),
+			"and belongs to a gateway's machine (%s)", amount, nameLocks(router, r, holders)),
 		Do: `have the client create its session with a "TTL", or with its own "Node". ` +
 			"If the holder is gone, PUT /v1/session/destroy/SESSION"}
 }

@@ -17,12 +17,15 @@ const maxStatusAge = 5 * time.Minute
 var (
 	stateDesc = prometheus.NewDesc("ringkv_cluster_state",
 		"1 for the cluster's state as ringkv status reports it through this gateway: well, "+
-			"short (copies are missing, or a node takes no writes) or down (keys are unavailable).",
+			"short (copies are missing, a node takes no writes, or a lock has another holder in Consul) or down (keys are unavailable).",
 		[]string{"state"}, nil)
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
 		"Slots, out of 4096, whose keys this gateway can't serve, or can only read.", nil, nil)
 	roomLackingDesc = prometheus.NewDesc("ringkv_cluster_room_lacking_bytes",
 		"Disk space that the other nodes lack to replace the copies of the nodes that are down, or else of the largest node.",
+		nil, nil)
+	splitLocksDesc = prometheus.NewDesc("ringkv_cluster_split_locks",
+		"Locks of adopted folders that have another holder in Consul. With ACLs, only keys that the gateway's token may read count.",
 		nil, nil)
 )
 
@@ -85,6 +88,7 @@ func (m *statusMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- stateDesc
 	to <- unavailableDesc
 	to <- roomLackingDesc
+	to <- splitLocksDesc
 }
 
 // Collect implements prometheus.Collector.
@@ -100,6 +104,7 @@ func (m *statusMetrics) Collect(to chan<- prometheus.Metric) {
 	to <- prometheus.MustNewConstMetric(unavailableDesc, prometheus.GaugeValue,
 		float64(s.Unavailable))
 	to <- prometheus.MustNewConstMetric(roomLackingDesc, prometheus.GaugeValue, float64(s.RoomLacking))
+	to <- prometheus.MustNewConstMetric(splitLocksDesc, prometheus.GaugeValue, float64(s.SplitLocks))
 }
 
 func (o *overview) observe() situation {
@@ -123,7 +128,7 @@ func (o *overview) judge(view *placement.View) *cluster.Status {
 	defer cancel()
 	facts := cluster.Facts{View: view, Contested: o.Source.Contested(), ClockError: o.Clock.Await(ctx)}
 	facts.Copies, facts.WritesBlocked = o.survey(view)
-	return new(cluster.Judge(facts))
+	return cluster.Judge(facts).WithSplitLocks(len(o.split.find(view).found))
 }
 
 // scraped returns the program's metrics together with the status. That is kept out of the program's

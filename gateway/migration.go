@@ -3,6 +3,9 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/consulproxy"
@@ -62,9 +65,18 @@ func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coo
 	opt.Folders, opt.ConsulKeys, opt.Router = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys), router
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.Dissenters, opt.Outdated = g.otherGateways, g.dissenters, g.Outdated()
+	opt.UnseenSessions, opt.ConsulAddress = g.unseenSessions, addressOf(g.Consul.Config())
 	m := migration.New(opt)
 	router.Owners = m
 	return m
+}
+
+// addressOf returns the address of a Consul client as consul's flag -http-addr takes it.
+func addressOf(config *api.Config) string {
+	if strings.Contains(config.Address, "://") || config.Scheme == "http" {
+		return config.Address
+	}
+	return config.Scheme + "://" + config.Address
 }
 
 // otherGateways returns the registered gateways that may be running with another -from-consul.

@@ -35,18 +35,21 @@ type overview struct {
 	exported statusMetrics
 	backup   lastBackup
 	endless  endlessLocks
+	split    *splitFinder
 }
 
 // findings are what all clients share of a status.
 type findings struct {
 	status  *cluster.Status
 	endless map[string]string // see endlessLocks
+	split   splitLocks        // not counted in status
 }
 
 func newOverview(g *gateway, router *httpapi.Router, nodes *nodeclient.Client,
 	requests *coordinator.Coordinator) *overview {
 	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
 		fullDisks: requests.FullDisks, router: router, last: newShared[findings]()}
+	o.split = newSplitFinder(o)
 	o.exported.observe, o.exported.judge = o.observe, o.judge
 	return o
 }
@@ -65,8 +68,10 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		var about situation
 		var backup *cluster.Backup
 		var endless map[string]string
+		var split splitLocks
 		var asking sync.WaitGroup
 		asking.Go(func() { endless = o.findEndlessLocks(ctx, view) })
+		asking.Go(func() { split = o.split.find(view) })
 		asking.Go(func() { backup = o.backup.get(ctx, 0) })
 		asking.Go(func() { about = o.observe() })
 		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
@@ -91,16 +96,18 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		status := cluster.Judge(facts)
 		status.Backup = backup
 		if about.view == view {
-			o.exported.note(about, &status)
+			o.exported.note(about, status.WithSplitLocks(len(split.found)))
 		}
-		return findings{&status, endless}
+		return findings{&status, endless, split}
 	})
-	if len(found.endless) == 0 {
-		return found.status
+	if found.status == nil {
+		return nil
 	}
-	status := *found.status
-	status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
-	return &status
+	status := o.split.report(r, *found.status, found.split)
+	if len(found.endless) > 0 {
+		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
+	}
+	return status
 }
 
 // survey asks the nodes for their copies. If some keys have no quorum, the table of folders may be among them.

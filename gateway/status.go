@@ -25,6 +25,7 @@ type gateway struct {
 
 	watchers  readers.Readers
 	load      *top.Sketch
+	seen      seenSessions         // empty without -from-consul
 	migration *migration.Migration // nil without Consul
 }
 
@@ -36,6 +37,7 @@ func (g *gateway) mount(r *httpapi.Router) {
 	r.Open.Get("/readyz", g.ready)
 	r.Open.Get("/health-check", httpapi.Health(g.health))
 	r.Get("/status", g.status)
+	r.Get("/sessions/seen", g.seen.show)
 }
 
 func live(w http.ResponseWriter, r *http.Request) error {

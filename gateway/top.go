@@ -23,6 +23,9 @@ type topHandler struct {
 func (g *gateway) mountTop(router *httpapi.Router) {
 	router.Observe = func(e httpapi.Exchange) {
 		g.load.Count(e)
+		if len(g.cfg.fromConsul) > 0 {
+			g.seen.noteRequest(e)
+		}
 		if g.cfg.accessLog {
 			top.Log(g.Log, e)
 		}

@@ -28,7 +28,8 @@ var adoptCommand = moveCommand("adopt", "ringkv", "moves FOLDER from Consul's KV
   ringkv adopt -all
 
 All gateways need the same -from-consul, and all clients of the folder have to use
-gateways. The old keys stay in Consul. A held lock moves with its holder.`)
+gateways. A held lock moves with its holder. The old keys stay in Consul: the move is
+finished when you have deleted them there, with the command that is printed at the end.`)
 
 var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Consul's KV, while it is in use", `
   ringkv release app/
@@ -147,6 +148,8 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		Revived              []string `json:"revived_locks"`
 		RevivedCount         int      `json:"revived_locks_count"`
 		strays
+		unseenHolders
+		OldKeys oldKeys `json:"old_keys"`
 	}
 	c.gateway.SetHeaderTimeout(0) // a move takes as long as its folder is large
 	var answer json.RawMessage
@@ -191,6 +194,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		}
 		planned := result.strays
 		planned.warn("will be")
+		result.unseenHolders.warn()
 		if result.RevivedCount > 0 {
 			hint("these locks go back to the sessions that hold their copies in %s. If a session has given its lock up "+
 				"since, end that session, or delete the key afterwards:", store)
@@ -217,7 +221,10 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)
 		}
 		if result.ReplacedCount > planned.ReplacedCount {
-			result.warn("has been")
+			result.strays.warn("has been")
+		}
+		if store == "ringkv" && !query.Has("no-copy") && result.Keys > 0 {
+			defer result.OldKeys.advise(folder) // after the result
 		}
 	}
 	if c.json {

@@ -153,6 +153,7 @@ type importer struct {
 	locked    someKeys      // were kept in spite of -replace
 	consul    someKeys      // were skipped, since they aren't ringkv's
 	oldCopies someKeys      // were skipped, since their values may have been shadowed
+	different differences   // were kept, with another value than the file's
 	line      int           // the earliest line that failed, with err
 	err       error
 }
@@ -213,6 +214,9 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 	if i.oldCopies.n > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored: %s. Those values may be from a time when -consul-keys left the keys "+
 			"to Consul, so that clients saw others. If you do want them, %s, with -include-shadowed", i.oldCopies, i.again))
+	}
+	if i.query.Has("compare") {
+		i.different.warn(i.dryRun)
 	}
 	if i.locked.n > 0 {
 		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)
@@ -334,6 +338,7 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Stored += counts.Stored
 	i.counts.Kept += counts.Kept
 	i.counts.Expired += counts.Expired
+	i.different.add(counts)
 	i.locked.add(counts.Locked, counts.LockedKey)
 	i.consul.add(counts.InConsul, counts.InConsulKey)
 	i.oldCopies.add(counts.WasShadowed, counts.WasShadowedKey)

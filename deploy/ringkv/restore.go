@@ -37,8 +37,9 @@ copied to TMPDIR and verified before the first key is stored. If it is damaged, 
 is stored, and no older backup is taken instead.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
-repeated. No key is deleted. Keys that are in Consul are skipped too, as are old copies
-of keys that were, and then the exit status is 1.`,
+repeated. Those that have another value than the backup's are named on standard error.
+No key is deleted. Keys that are in Consul are skipped too, as are old copies of keys
+that were, and then the exit status is 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
@@ -200,6 +201,9 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
 	i.describe(backup.About)
 	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
+	if !r.replace.existing {
+		i.query.Set("compare", "")
+	}
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
 	if backup.About.Folders != nil && !r.dryRun {

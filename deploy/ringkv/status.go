@@ -19,8 +19,12 @@ The exit status is 0 if the cluster is healthy, 1 if some keys are under-replica
 node takes no writes, 2 if some keys can't be read or written, and 3 if no gateway
 answers. A cluster with fewer nodes than -replicas is under-replicated. A node that is
 down stays listed until it is restarted or removed with kvnode remove, even after
-the other nodes have replaced its replicas. Folders of a migration that need attention
-are named, but count only for the exit status of ringkv folders.`,
+the other nodes have replaced its replicas.
+
+The exit status is also 1 if a lock of an adopted folder has another holder in Consul.
+With ACLs, that takes a token that may read the lock: the gateway's, or this command's.
+Other problems of a migration are named, but count only for the exit status of
+ringkv folders.`,
 }
 
 // exitStatusOf maps the health of a cluster to the exit status.

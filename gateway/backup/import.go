@@ -35,13 +35,14 @@ const (
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
 // With skip-consul, keys that are Consul's are counted, and no error. The same goes for their old copies: see shadowed.go.
+// With compare, the response names the skipped keys that have another value than their line.
 //
 // The first line with an error ends the import. All lines before that one are done, unless the error puts their
 // encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	b := batch{server: s}
-	err := cmp.Or(b.origin.parse(query),
+	err := cmp.Or(b.origin.parse(query), httpapi.ParseFlag(query, "compare", &b.compare),
 		httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
 		httpapi.ParseFlag(query, "skip-consul", &b.skipConsul), httpapi.ParseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {
@@ -134,6 +135,7 @@ type batch struct {
 	client                      access.Client
 	overwrite, includeLocked    bool
 	skipConsul, includeShadowed bool
+	compare                     bool
 	origin                      origin
 	results                     []lineResult // the result for each key in the file, by index
 	warning                     string       // a JSON member for a successful response, or empty
@@ -145,6 +147,8 @@ type batch struct {
 	// examples has the least key of each result that an answer names. That of stored deserves a warning.
 	examples [expired + 1]string
 	doubtful string // the least new key whose value may be an old copy
+	// different has the first maxDifferent lines whose result is differs, in order and without their values.
+	different []parsed
 }
 
 // A lineResult is the outcome of one line.
@@ -154,7 +158,8 @@ const (
 	notDone  lineResult = iota // the line wasn't written
 	stored                     // the key has the line's value
 	kept                       // the key had a value already
-	locked                     // the same, and it would have been replaced but for changeset.Spared
+	differs                    // the key had a value already, and not that of the line
+	locked                     // the key had a value, which would have been replaced but for changeset.Spared
 	inConsul                   // the key isn't ringkv's
 	oldCopy                    // the value was shadowed, and the key isn't
 	expired                    // the value's TTL has run out
@@ -172,8 +177,11 @@ func (b *batch) counts() string {
 			storedLater++
 		}
 	}
-	members := httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]+n[locked]) +
+	members := httpapi.JSONMember("stored", n[stored]) + httpapi.JSONMember("kept", n[kept]+n[differs]+n[locked]) +
 		httpapi.JSONMember("expired", n[expired])
+	if b.compare {
+		members += b.differences(n[differs])
+	}
 	if n[locked] > 0 {
 		members += httpapi.JSONMember("locked", n[locked]) + httpapi.JSONMember("locked_key", b.examples[locked])
 	}
@@ -342,7 +350,7 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 	rec.Version = record.Version{}
 	switch {
 	case b.isOldCopy(rec.Key):
-		return b.refuseOldCopy(ctx, rec.Key)
+		return b.refuseOldCopy(ctx, rec)
 	case b.mayBeOldCopy(rec.Key, written):
 		return b.writeDoubtful(ctx, rec)
 	case b.overwrite:
@@ -355,13 +363,17 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 func (b *batch) create(ctx context.Context, rec record.Record) (lineResult, error) {
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
 		if held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{}); held.Exists() {
-			return kept, err
+			return keptOrDiffers(held, rec), err
 		}
 	}
-	_, err := b.keys.PutIf(ctx, rec, absent)
+	result := kept
+	_, err := b.keys.PutIf(ctx, rec, func(present record.Record) bool {
+		result = keptOrDiffers(present, rec)
+		return !present.Exists()
+	})
 	if errors.Is(err, coordinator.ErrPreconditionFailed) {
 		b.metExisting.Store(true)
-		return kept, nil
+		return result, nil
 	}
 	return stored, err
 }
@@ -383,6 +395,9 @@ func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, e
 // note records the result of a line.
 func (b *batch) note(l parsed, result lineResult) {
 	b.results[l.index] = result
+	if result == differs {
+		b.noteDifferent(l)
+	}
 	if result == locked || result == inConsul || result == oldCopy ||
 		result == stored && (keyname.Warning(l.Key) != "" || b.router.Shadows(l.Key)) {
 		b.mu.Lock()
@@ -390,5 +405,3 @@ func (b *batch) note(l parsed, result lineResult) {
 		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)
 	}
 }
-
-func absent(present record.Record) bool { return !present.Exists() }

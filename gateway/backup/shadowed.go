@@ -70,10 +70,10 @@ func (b *batch) mayBeOldCopy(key string, written record.Version) bool {
 }
 
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.
-func (b *batch) refuseOldCopy(ctx context.Context, key string) (lineResult, error) {
-	held, err := b.keys.Get(ctx, key, coordinator.ReadOptions{})
+func (b *batch) refuseOldCopy(ctx context.Context, rec record.Record) (lineResult, error) {
+	held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{})
 	if err != nil || held.Exists() && !b.overwrite {
-		return kept, err
+		return keptOrDiffers(held, rec), err
 	}
 	return notDone, errOldCopy
 }

@@ -27,7 +27,7 @@ type Level string
 // The levels.
 const (
 	Well  Level = "well"  // all keys have all of their copies, and all replicas serve
-	Short Level = "short" // some keys lack copies, or a replica doesn't serve
+	Short Level = "short" // some keys lack copies, a replica doesn't serve, or a lock is split
 	Down  Level = "down"  // some keys can't be served, or can only be read
 )
 
@@ -61,6 +61,8 @@ type Status struct {
 	Foreign []ForeignNode `json:"foreign_nodes"`
 	// WrongClocks has the programs whose clock is off by more than -max-clock-skew. Todo has them, too.
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
+	// SplitLocks is the number of locks in adopted folders that have another holder in Consul.
+	SplitLocks int `json:"split_locks"`
 }
 
 // A Node is one row of the table.

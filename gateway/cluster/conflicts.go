@@ -124,3 +124,16 @@ func (f *Facts) addDissenters(s *Status) {
 	s.Todo = append(s.Todo, Todo{who + " another -consul-keys or -from-consul than this one, so clients may look for " +
 		"a key or a lock in two places", "start all gateways with the same values"})
 }
+
+// WithSplitLocks returns a copy of s in which n locks of adopted folders have another holder in Consul. Like a node
+// that runs twice, that is a split brain in which all keys are served, so the state is Short unless it is worse.
+func (s Status) WithSplitLocks(n int) *Status {
+	if s.SplitLocks = n; n == 0 {
+		return &s
+	}
+	if s.State == Well {
+		s.State = Short
+	}
+	s.Summary = "Split brain: " + count(n, "lock has", "locks have") + " another holder in Consul. " + s.Summary
+	return &s
+}

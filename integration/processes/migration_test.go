@@ -36,6 +36,7 @@ func TestMigration(t *testing.T) {
 	t.Run("killed movers", func(t *testing.T) { m.killMovers(t, "command closed", "gateway copy") })
 	t.Run("a late write", m.writeLate)
 	t.Run("locks", m.moveHeldLocks)
+	t.Run("a forgotten client", m.forgetAClient)
 	t.Run("large values", m.releaseLargeValues)
 	t.Run("ringkv's own routes", m.refuseOwnRoutes)
 	t.Run("backup", m.backUp)
@@ -464,4 +465,5 @@ func TestMigrationWithACLs(t *testing.T) {
 	m.move(t, "release", "app/", "g1")
 	expectKey(t, m.Consul.Client.KV(), "app/new", "value")
 	expectRights()
+	t.Run("a second holder", m.reportSecondHolderWithACLs)
 }

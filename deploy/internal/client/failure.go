@@ -48,6 +48,10 @@ type Answer struct {
 	InConsulKey           string `json:"in_consul_key"`    // one of them
 	WasShadowed           int    `json:"was_shadowed"`     // keys that were skipped, since their values may be old copies
 	WasShadowedKey        string `json:"was_shadowed_key"` // one of them
+
+	// Different counts the kept keys that have another value than their line. It is nil unless the gateway has compared.
+	Different     *int
+	DifferentKeys []string `json:"different_keys"` // the first of them
 }
 
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.

@@ -28,6 +28,7 @@ func (v *mover) lockFor(ctx context.Context, p *consul.KVPair) (*record.Lock, er
 		v.mayBeDelayed[p.Key] = true
 		return &record.Lock{Index: p.LockIndex}, nil
 	}
+	v.noteHolder(p)
 	// What a session does to its keys never changes, so an earlier pass may have asked.
 	lock, known := v.sessions[p.Session]
 	if !known {
@@ -116,9 +117,7 @@ func isMoversLock(p *consul.KVPair) bool { return p.LockIndex == 2 && p.CreateIn
 // checkOldHolder refuses to replace a lock that a client of Consul itself has acquired since the adoption, or
 // that an adoption without a copy has left there.
 func (v *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
-	_, entry, _ := v.layout.owners.of(rec.Key)
-	if old == nil || old.Session == "" || strings.EqualFold(old.Session, rec.Holder()) ||
-		old.ModifyIndex <= entry.ConsulIndex && !entry.NoCopy || isMoversLock(old) {
+	if old == nil || !v.layout.hasOtherHolder(old, rec.Holder()) {
 		return nil
 	}
 	var found []struct{ Name, Node string }

@@ -86,6 +86,10 @@ type Options struct {
 	OtherGateways func(context.Context) ([]string, error)
 	// Dissenters returns those whose -from-consul or -consul-keys differs, without gateways of release 0.4.
 	Dissenters func(context.Context) ([]string, error)
+	// UnseenSessions returns the sessions that no client has used through a gateway, and the gateways that didn't say.
+	UnseenSessions func(ctx context.Context, sessions []string) (unseen, silent []string)
+	// ConsulAddress is the address of the agent, in the form of CONSUL_HTTP_ADDR.
+	ConsulAddress string
 	// Trusted names the clients that need no token at some gateway or node, such as "loopback". It returns "" if all need one.
 	Trusted func(context.Context) (string, error)
 	// HasGateways reports whether gateways that enter their flags into a table run in a datacenter.

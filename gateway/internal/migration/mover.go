@@ -69,6 +69,7 @@ type mover struct {
 	noLocks      string                 // why the cluster can't store locks; empty if it can
 	sessions     map[string]record.Lock // what each session, by its ID, does to its keys
 	mayBeDelayed map[string]bool        // keys of Consul that have been locked, unless the last pass has found them held
+	heldKeys     map[string]string      // see noteHolder
 	movedLocks   lockFilter
 	lockInfo     string // the key that would show the latest held lock of this pass to be Terraform's
 }
@@ -83,6 +84,9 @@ type result struct {
 	// LeftInConsul counts the keys that an adoption without a copy hides. Only a plan has it.
 	LeftInConsul int `json:"left_in_consul,omitempty"`
 	revivedLocks
+	unseenHolders
+	// OldKeys is set after an adoption that has copied keys.
+	OldKeys *oldKeys `json:"old_keys,omitempty"`
 	lostWrites
 	strays
 	Held float64 `json:"held_seconds"` // how long requests may have waited
@@ -185,7 +189,7 @@ func (v *mover) prepare(ctx context.Context) (todo bool, err error) {
 		if v.noLocks, err = retryOverloaded(ctx, v.agent, v.Outdated); err != nil {
 			v.noLocks = err.Error()
 		}
-		v.sessions, v.mayBeDelayed = map[string]record.Lock{}, map[string]bool{}
+		v.sessions, v.mayBeDelayed, v.heldKeys = map[string]record.Lock{}, map[string]bool{}, map[string]string{}
 		if err := v.checkACLs(ctx); err != nil {
 			return false, err
 		}
@@ -201,8 +205,8 @@ func (v *mover) plan(ctx context.Context) (res result, err error) {
 	}
 	if v.noCopy {
 		res, err = v.planWithoutCopy(ctx)
-	} else {
-		res, err = v.pass(ctx, nil)
+	} else if res, err = v.pass(ctx, nil); err == nil {
+		res.unseenHolders = v.findUnseenHolders(ctx)
 	}
 	res.Unprotected, res.obstacles = v.unprotected, *v.obstacles
 	res.IgnoresKeyListPolicy = v.To == inRingkv && v.Router.Access.Status().IgnoresKeyListPolicy
@@ -218,7 +222,11 @@ func (v *mover) run(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 	v.ID, v.Step = rand.Text(), copying
+	old := v.oldKeys()
 	res, err := v.switchOrCancel(ctx)
+	if v.To == inRingkv && !v.noCopy && res.Keys > 0 {
+		res.OldKeys = old
+	}
 	if err == nil && v.To == inConsul && !v.noCopy {
 		if err := v.markOldCopies(ctx); err != nil {
 			v.Log.Warn("can't mark the old copies of a released folder, so its next adoption may name them as written "+

@@ -146,11 +146,12 @@ func (w *world) lazyGateway(flag string) *gateway {
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Router: router, Log: log,
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepCopy: func() bool { return !w.hasOldNodes },
 		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
-		HasGateways:   func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
-		Trusted:       func(context.Context) (string, error) { return "", nil },
-		OtherGateways: func(context.Context) ([]string, error) { return g.others, nil },
-		Dissenters:    func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
-		Outdated:      func(context.Context) (string, error) { return "", nil }})
+		HasGateways:    func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
+		Trusted:        func(context.Context) (string, error) { return "", nil },
+		OtherGateways:  func(context.Context) ([]string, error) { return g.others, nil },
+		Dissenters:     func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
+		UnseenSessions: func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
+		Outdated:       func(context.Context) (string, error) { return "", nil }})
 	router.Owners = g.Migration
 	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,

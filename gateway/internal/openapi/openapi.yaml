@@ -280,6 +280,8 @@ paths:
         - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: Replace existing values.}
         - {name: include-locked, in: query, allowEmptyValue: true, schema: *boolean,
            description: Replace the keys of locks too.}
+        - {name: compare, in: query, allowEmptyValue: true, schema: *boolean,
+           description: Count the kept keys that have another value than their line. The first 20 are named.}
         - {name: skip-consul, in: query, allowEmptyValue: true, schema: *boolean,
            description: Count the keys that are in Consul instead of failing.}
         - $ref: '#/components/parameters/includeShadowed'
@@ -369,6 +371,19 @@ paths:
           description: What the move has done, or would do.
           content: {application/json: {schema: {$ref: '#/components/schemas/FolderMoved'}}}
         '409': *error
+        default: *error
+
+  /sessions/seen:
+    get:
+      operationId: getSeenSessions
+      tags: [migration]
+      summary: Tell which sessions clients have used through this gateway
+      description: The plan of an adoption asks all gateways. Only a gateway with -from-consul remembers sessions.
+      parameters: [{name: ids, in: query, schema: *string, description: The IDs of sessions with commas between them.}]
+      responses:
+        '200':
+          description: Those of the IDs that this gateway has seen.
+          content: {application/json: {schema: *strings}}
         default: *error
 
   /folders/restored:
@@ -733,6 +748,8 @@ components:
           stored: *integer
           kept: *integer
           expired: *integer
+          different: *integer
+          different_keys: *strings
           locked: *integer
           locked_key: *string
           in_consul: *integer
@@ -915,6 +932,9 @@ components:
         replaced_in_ringkv_count: *integer
         revived_locks: *strings
         revived_locks_count: *integer
+        unseen_holders: *strings
+        silent_gateways: *strings
+        old_keys: {type: object, properties: {consul_address: *string, folders: *strings}}
         obstacles: *strings
         obstacle_count: *integer
 
@@ -936,6 +956,7 @@ components:
         awaited: *nullableStrings
         awaited_room: *nullableStrings
         room_lacking_bytes: *integer
+        split_locks: {type: integer, description: Locks of adopted folders that have another holder in Consul.}
         backup:
           type: object
           nullable: true

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"slices"
+
+	"ringkv/deploy/internal/client"
+)
+
+// maxDifferent bounds the keys that a restore names.
+const maxDifferent = 20
+
+// differences are the keys that a restore leaves with another value than the backup's.
+type differences struct {
+	n          int
+	names      []string // the least maxDifferent
+	uncompared int      // keys that an older gateway has kept, without comparing their values
+}
+
+// add takes the response to one batch.
+func (d *differences) add(counts client.Answer) {
+	if counts.Different == nil {
+		d.uncompared += counts.Kept
+		return
+	}
+	d.n += *counts.Different
+	d.names = append(d.names, counts.DifferentKeys...)
+	slices.Sort(d.names)
+	d.names = d.names[:min(len(d.names), maxDifferent)]
+}
+
+func (d *differences) warn(dryRun bool) {
+	if d.n > 0 {
+		has, was := "has", "was"
+		if d.n > 1 {
+			has, was = "have", "were"
+		}
+		if dryRun {
+			was = "would be"
+		}
+		hint("%s %s another value than in the backup, and %s left alone:", count(d.n, "key"), has, was)
+		hintKeys(d.names, d.n)
+	}
+	if d.uncompared > 0 {
+		hint("can't tell whether %s that existed already had the backup's value: the gateway is too old to compare",
+			count(d.uncompared, "key"))
+	}
+	if d.n+d.uncompared > 0 {
+		hint("to get the backup's values, stop the programs that use these keys, and restore again with -replace")
+	}
+}

@@ -1,0 +1,54 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"ringkv/deploy/internal/client"
+)
+
+func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
+	const backup = "testdata/backups/plain"
+	t.Setenv("RINGKV_GATEWAY", startNode(t))
+	said := hints(t)
+	restore := func(wantOut, wantSaid string, flags ...string) {
+		t.Helper()
+		said()
+		status, out, _ := ringkv(append(append([]string{"restore"}, flags...), backup)...)
+		text := said()
+		if status != 0 || out != wantOut || !strings.Contains(text, wantSaid) ||
+			strings.Contains(text, "-replace") != (wantSaid != "") {
+			t.Errorf("restore %q ends with %d, prints %q, and says %q", flags, status, out, text)
+		}
+	}
+	const kept = "0 keys stored, 6 left alone since they were there, 1 expired\n"
+	restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "")
+	restore(kept, "")
+	_, names, _ := ringkv("export")
+	key := strings.Split(names, `"`)[3]
+	ringkv("put", key, "later")
+	named := " left alone:\nringkv:   " + key + "\nringkv: to get"
+	restore(kept, "1 key has another value than in the backup, and was"+named)
+	restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
+	restore(`{"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
+	restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
+}
+
+func TestDifferencesOfSeveralBatches(t *testing.T) {
+	said := hints(t)
+	var d differences
+	for n := range 30 {
+		d.add(client.Answer{Kept: 5, Different: new(2), DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
+	}
+	d.add(client.Answer{Kept: 3}) // from an older gateway
+	d.warn(false)
+	text := said()
+	for _, want := range []string{"60 keys have", `"k19\n"` + "\nringkv:   … and 40 more\n", "can't tell whether 3 keys"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("restore says %q, want %q", text, want)
+		}
+	}
+}

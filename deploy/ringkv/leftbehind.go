@@ -1,0 +1,61 @@
+package main
+
+import (
+	"cmp"
+	"strings"
+
+	"ringkv/deploy/internal/output"
+)
+
+// This file has what ringkv adopt says about the clients and the keys that an adoption leaves behind in Consul.
+
+// unseenHolders are the locks whose sessions no client has used through a gateway.
+type unseenHolders struct {
+	Unseen []string `json:"unseen_holders"`
+	Silent []string `json:"silent_gateways"`
+}
+
+func (u unseenHolders) warn() {
+	if len(u.Unseen) == 0 {
+		return
+	}
+	hint("no gateway has seen the holders of these locks, so they may still use Consul directly. After the move, each " +
+		"lock could then have one holder in Consul and another in ringkv. First restart these programs, and their " +
+		"standbys, with a gateway's address:")
+	hintKeys(u.Unseen, len(u.Unseen))
+	if len(u.Silent) > 0 {
+		hint("a holder may also use a gateway that couldn't be asked, such as %s", output.Line(u.Silent[0]))
+	}
+}
+
+// oldKeys says how to delete what Consul still has of an adopted folder. It is empty if the gateway is too old to say.
+type oldKeys struct {
+	ConsulAddress string `json:"consul_address"`
+	Folders       []string
+}
+
+// advise prints the last step of a move. Its command always has -http-addr, since CONSUL_HTTP_ADDR may name a gateway,
+// where the command would delete the live keys.
+func (o oldKeys) advise(folder string) {
+	hint("Consul keeps its old keys of %s, also those that you delete in ringkv. The move is finished when they are "+
+		"deleted in Consul.", folder)
+	command := "consul kv delete -http-addr=" + shellWord(cmp.Or(o.ConsulAddress, "CONSUL_AGENT")) + " -recurse "
+	where := "on the gateway's machine"
+	if o.ConsulAddress == "" {
+		where = "with the address of a Consul agent, and never a gateway's"
+	}
+	if len(o.Folders) == 0 {
+		hint("when no client uses Consul directly any more, run this for each adopted folder, %s. Skip ringkv/, and "+
+			"folders with keys of -consul-keys or keys that -no-copy has left behind:", where)
+		hint("  %sFOLDER/", command)
+		return
+	}
+	hint("when no client uses Consul directly any more, run this %s:", where)
+	for _, name := range o.Folders {
+		if strings.HasPrefix(name, "-") {
+			hint("  %s-- %s", command, shellWord(name))
+		} else {
+			hint("  %s%s", command, shellWord(name))
+		}
+	}
+}

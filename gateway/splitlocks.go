@@ -1,0 +1,143 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/placement"
+)
+
+// This file finds split locks: locks of adopted folders that have another holder in Consul, as when a forgotten standby
+// of Vault takes over. It reads only Consul's copies of the locks that ringkv knows, since a folder may be large.
+
+const (
+	// splitFresh is how long all statuses and scrapes reuse a search.
+	splitFresh = 5 * time.Second
+	// locksPerRead is the number of operations that any version of Consul takes in a transaction.
+	locksPerRead = 64
+)
+
+// splitLocks is the result of a search. Its maps are never changed once it is returned.
+type splitLocks struct {
+	found  map[string]string // the session in Consul, by key
+	hidden map[string]string // locks whose copies Consul's ACLs may have hidden, with their sessions in ringkv
+}
+
+// A splitFinder searches with the gateway's token. The package's policy lets that token read no client's keys, so a
+// status request repeats the search for the hidden locks with its own token.
+type splitFinder struct {
+	router *httpapi.Router
+	// locks returns the locks of adopted folders, with their sessions in ringkv.
+	locks          func(context.Context, *placement.View) map[string]string
+	hasOtherHolder func(old *api.KVPair, holder string) bool
+	consul         *api.Client // nil with -nodes
+
+	own, ofClient shared[splitLocks]
+}
+
+func newSplitFinder(o *overview) *splitFinder {
+	f := &splitFinder{router: o.router,
+		own: newSharedFor[splitLocks](splitFresh), ofClient: newSharedFor[splitLocks](splitFresh)}
+	if o.migration != nil {
+		f.consul, f.hasOtherHolder = o.Consul.Client, o.migration.HasOtherHolder
+		f.locks = func(ctx context.Context, view *placement.View) map[string]string {
+			return o.migration.AdoptedLocks(func() map[string]string { return o.heldLocks(ctx, view, "", nil) })
+		}
+	}
+	return f
+}
+
+// find searches with the gateway's token. If Consul doesn't answer, the last result stands.
+func (f *splitFinder) find(view *placement.View) splitLocks {
+	if f.consul == nil {
+		return splitLocks{}
+	}
+	return f.own.get(context.Background(), nil, func(ctx context.Context) splitLocks {
+		split, err := f.search(ctx, "", f.locks(ctx, view))
+		if err != nil { // the status reports that by itself
+			return f.own.last
+		}
+		return split
+	})
+}
+
+// search reads Consul's copies of some locks. The empty token stands for the gateway's.
+func (f *splitFinder) search(ctx context.Context, token string, holders map[string]string) (splitLocks, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodesTimeout) // a silent node may have used ctx up
+	defer cancel()
+	split := splitLocks{map[string]string{}, map[string]string{}}
+	for keys := range slices.Chunk(slices.Collect(maps.Keys(holders)), locksPerRead) {
+		var ops api.TxnOps
+		for _, key := range keys { // a get would fail the whole transaction if its key is missing
+			ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVGetTree, Key: key}})
+		}
+		var copies struct {
+			Results               []struct{ KV api.KVPair }
+			ResultsFilteredByACLs bool // Consul sends no header for this, and the Txn of its client drops the field
+		}
+		options := (&api.WriteOptions{Token: token}).WithContext(ctx)
+		if _, err := f.consul.Raw().Write("/v1/txn", ops, &copies, options); err != nil {
+			return splitLocks{}, err
+		}
+		for _, key := range keys {
+			if copies.ResultsFilteredByACLs {
+				split.hidden[key] = holders[key]
+			}
+		}
+		for _, old := range copies.Results {
+			delete(split.hidden, old.KV.Key)
+			if holder, isLock := holders[old.KV.Key]; isLock && f.hasOtherHolder(&old.KV, holder) {
+				split.found[old.KV.Key] = old.KV.Session
+			}
+		}
+	}
+	return split, nil
+}
+
+// findAsClient searches those of the hidden locks that the sender of r may read, with its token.
+func (f *splitFinder) findAsClient(r *http.Request, hidden map[string]string) map[string]string {
+	token := httpapi.TokenOf(r)
+	if token == "" || len(hidden) == 0 {
+		return nil
+	}
+	readable := map[string]string{}
+	for _, key := range readableLocks(f.router, r, hidden) {
+		readable[key] = hidden[key]
+	}
+	if len(readable) == 0 {
+		return nil
+	}
+	return f.ofClient.get(r.Context(), token, func(ctx context.Context) splitLocks {
+		split, _ := f.search(ctx, token, readable) // the status says in any case that locks are hidden
+		return split
+	}).found
+}
+
+// report returns a copy of s with what the sender of r learns of split locks. own is the result of find.
+func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) *cluster.Status {
+	found := map[string]string{}
+	maps.Copy(found, own.found)
+	maps.Copy(found, f.findAsClient(r, own.hidden))
+	if len(found) > 0 {
+		s.Todo = append([]cluster.Todo{{
+			Trouble: "a client that still uses Consul directly holds the old copy of an adopted lock (" +
+				nameLocks(f.router, r, found) + ")",
+			Do: "stop that program now, and restart it with a gateway's address. GET /v1/session/info/SESSION names its " +
+				"machine. ringkv folders names the keys that it has written in Consul"}}, s.Todo...)
+	}
+	if len(own.hidden) > 0 {
+		s.Todo = append(slices.Clip(s.Todo), cluster.Todo{
+			Trouble: "Consul has copies of adopted locks that this gateway's token may not read, so no alert would report " +
+				"a second holder there",
+			Do: "check them by running ringkv status with a token that may read them. Then finish the move by deleting " +
+				"the old keys in Consul, or give the gateways' token key:read on the locks"})
+	}
+	return s.WithSplitLocks(len(found))
+}
