@@ -46,12 +46,12 @@ type findings struct {
 }
 
 func newOverview(g *gateway, router *httpapi.Router, nodes *nodeclient.Client,
-	requests *coordinator.Coordinator) *overview {
-	o := &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
+	requests *coordinator.Coordinator) (o *overview, err error) {
+	o = &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
 		fullDisks: requests.FullDisks, router: router, last: newShared[findings]()}
-	o.split = newSplitFinder(o)
 	o.exported.observe, o.exported.judge = o.observe, o.judge
-	return o
+	o.split, err = newSplitFinder(o)
+	return o, err
 }
 
 // status returns how the cluster is, nil if nobody waits for it any more.

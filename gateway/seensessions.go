@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 )
 
@@ -66,9 +67,16 @@ func (s *seenSessions) among(ids []string) []string {
 	return slices.DeleteFunc(append([]string{}, ids...), func(id string) bool { return !s.recent[id] && !s.older[id] })
 }
 
-// show serves GET /sessions/seen?ids=ID,ID. It needs no token, since it only repeats IDs that the client knows.
-func (s *seenSessions) show(w http.ResponseWriter, r *http.Request) error {
-	return httpapi.JSON(w, http.StatusOK, s.among(strings.Split(r.URL.Query().Get("ids"), ",")))
+// mountSeenSessions adds GET /sessions/seen?ids=ID,ID, which is for other gateways.
+func (g *gateway) mountSeenSessions(router *httpapi.Router) {
+	router.Get("/sessions/seen", func(w http.ResponseWriter, r *http.Request) error {
+		if !g.isPeer(r) {
+			if err := router.May(r, access.Read, ""); err != nil {
+				return err
+			}
+		}
+		return httpapi.JSON(w, http.StatusOK, g.seen.among(strings.Split(r.URL.Query().Get("ids"), ",")))
+	})
 }
 
 // unseenSessions returns those of ids that no gateway has seen, and the gateways that didn't answer.

@@ -37,21 +37,23 @@ type splitFinder struct {
 	// locks returns the locks of adopted folders, with their sessions in ringkv.
 	locks          func(context.Context, *placement.View) map[string]string
 	hasOtherHolder func(old *api.KVPair, holder string) bool
-	consul         *api.Client // nil with -nodes
+	// consul sends the gateway's token whatever a request says, so forClients is another client. Both are nil with -nodes.
+	consul, forClients *api.Client
 
 	own, ofClient shared[splitLocks]
 }
 
-func newSplitFinder(o *overview) *splitFinder {
-	f := &splitFinder{router: o.router,
+func newSplitFinder(o *overview) (f *splitFinder, err error) {
+	f = &splitFinder{router: o.router,
 		own: newSharedFor[splitLocks](splitFresh), ofClient: newSharedFor[splitLocks](splitFresh)}
 	if o.migration != nil {
 		f.consul, f.hasOtherHolder = o.Consul.Client, o.migration.HasOtherHolder
 		f.locks = func(ctx context.Context, view *placement.View) map[string]string {
 			return o.migration.AdoptedLocks(func() map[string]string { return o.heldLocks(ctx, view, "", nil) })
 		}
+		f.forClients, err = api.NewClient(o.Consul.Config())
 	}
-	return f
+	return f, err
 }
 
 // find searches with the gateway's token. If Consul doesn't answer, the last result stands.
@@ -60,7 +62,7 @@ func (f *splitFinder) find(view *placement.View) splitLocks {
 		return splitLocks{}
 	}
 	return f.own.get(context.Background(), nil, func(ctx context.Context) splitLocks {
-		split, err := f.search(ctx, "", f.locks(ctx, view))
+		split, err := f.search(ctx, f.consul, "", f.locks(ctx, view))
 		if err != nil { // the status reports that by itself
 			return f.own.last
 		}
@@ -68,8 +70,10 @@ func (f *splitFinder) find(view *placement.View) splitLocks {
 	})
 }
 
-// search reads Consul's copies of some locks. The empty token stands for the gateway's.
-func (f *splitFinder) search(ctx context.Context, token string, holders map[string]string) (splitLocks, error) {
+// search reads Consul's copies of some locks.
+func (f *splitFinder) search(ctx context.Context, consul *api.Client, token string, holders map[string]string) (
+	splitLocks, error,
+) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodesTimeout) // a silent node may have used ctx up
 	defer cancel()
 	split := splitLocks{map[string]string{}, map[string]string{}}
@@ -83,7 +87,7 @@ func (f *splitFinder) search(ctx context.Context, token string, holders map[stri
 			ResultsFilteredByACLs bool // Consul sends no header for this, and the Txn of its client drops the field
 		}
 		options := (&api.WriteOptions{Token: token}).WithContext(ctx)
-		if _, err := f.consul.Raw().Write("/v1/txn", ops, &copies, options); err != nil {
+		if _, err := consul.Raw().Write("/v1/txn", ops, &copies, options); err != nil {
 			return splitLocks{}, err
 		}
 		for _, key := range keys {
@@ -115,7 +119,7 @@ func (f *splitFinder) findAsClient(r *http.Request, hidden map[string]string) ma
 		return nil
 	}
 	return f.ofClient.get(r.Context(), token, func(ctx context.Context) splitLocks {
-		split, _ := f.search(ctx, token, readable) // the status says in any case that locks are hidden
+		split, _ := f.search(ctx, f.forClients, token, readable) // the status says in any case that locks are hidden
 		return split
 	}).found
 }

@@ -52,15 +52,18 @@ func (c *oldCopies) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (c *oldCopies) finder(t *testing.T, router *httpapi.Router) *splitFinder {
 	t.Setenv("CONSUL_HTTP_TOKEN", "")
-	f := newSplitFinder(&overview{gateway: new(gateway), router: router})
+	f, err := newSplitFinder(&overview{gateway: new(gateway), router: router})
+	if err != nil {
+		t.Fatal(err)
+	}
 	f.hasOtherHolder = func(old *api.KVPair, holder string) bool { return old.Session != holder }
 	f.locks = func(context.Context, *placement.View) map[string]string {
 		return map[string]string{"app/lock": "ours", "vault/lock": "ours", "only/in/ringkv": "ours"}
 	}
-	var err error
 	if f.consul, err = api.NewClient(&api.Config{HttpClient: &http.Client{Transport: c}}); err != nil {
 		t.Fatal(err)
 	}
+	f.forClients = f.consul
 	return f
 }
 

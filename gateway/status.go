@@ -37,7 +37,7 @@ func (g *gateway) mount(r *httpapi.Router) {
 	r.Open.Get("/readyz", g.ready)
 	r.Open.Get("/health-check", httpapi.Health(g.health))
 	r.Get("/status", g.status)
-	r.Get("/sessions/seen", g.seen.show)
+	g.mountSeenSessions(r)
 }
 
 func live(w http.ResponseWriter, r *http.Request) error {
