@@ -67,7 +67,7 @@ func (s *seenSessions) among(ids []string) []string {
 	return slices.DeleteFunc(append([]string{}, ids...), func(id string) bool { return !s.recent[id] && !s.older[id] })
 }
 
-// mountSeenSessions adds GET /sessions/seen?ids=ID,ID, which is for other gateways.
+// mountSeenSessions adds GET /sessions/seen?session=ID,ID, which is for other gateways.
 func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 	router.Get("/sessions/seen", func(w http.ResponseWriter, r *http.Request) error {
 		if !g.isPeer(r) {
@@ -75,13 +75,13 @@ func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 				return err
 			}
 		}
-		return httpapi.JSON(w, http.StatusOK, g.seen.among(strings.Split(r.URL.Query().Get("ids"), ",")))
+		return httpapi.JSON(w, http.StatusOK, g.seen.among(strings.Split(r.URL.Query().Get("session"), ",")))
 	})
 }
 
 // unseenSessions returns those of ids that no gateway has seen, and the gateways that didn't answer.
 func (g *gateway) unseenSessions(ctx context.Context, ids []string) (unseen, silent []string) {
-	target := "/sessions/seen?" + url.Values{"ids": {strings.Join(ids, ",")}}.Encode()
+	target := "/sessions/seen?" + url.Values{"session": {strings.Join(ids, ",")}}.Encode()
 	ask := func(ctx context.Context, peer *api.AgentService) (seen []string, err error) {
 		err = g.getFromPeer(ctx, peer, target, &seen)
 		return seen, err

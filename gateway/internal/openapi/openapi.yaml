@@ -379,7 +379,7 @@ paths:
       tags: [migration]
       summary: Tell which sessions clients have used through this gateway
       description: The plan of an adoption asks all gateways. Only a gateway with -from-consul remembers sessions.
-      parameters: [{name: ids, in: query, schema: *string, description: The IDs of sessions with commas between them.}]
+      parameters: [{name: session, in: query, schema: *string, description: The IDs of sessions with commas between them.}]
       responses:
         '200':
           description: Those of the IDs that this gateway has seen.
