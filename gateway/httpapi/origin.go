@@ -30,13 +30,18 @@ func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
 		return Forbidden.WithDetail("a web page of another site sent this request, or a proxy in " +
 			"between has changed Host: " + err.Error())
 	}
-	if overLoopback(req) && !r.isSafeHost(hostOf(req.Host)) {
-		return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +
-			"with an unknown Host, which a web page could have made up. If a proxy there handed it " +
-			"on, start the server with -trust-loopback=false. On that machine itself, ask for localhost, " +
-			"or add the name to -host-names")
+	if !overLoopback(req) || r.isSafeHost(hostOf(req.Host)) {
+		return nil
 	}
-	return nil
+	// A proxy passes its clients' Host on. If it has marked the request, that isn't trusted. A web page could forge the
+	// mark, but can't hide that it is one.
+	if _, direct := DirectSender(req); !direct && !r.mayBeRebinding(req) {
+		return nil
+	}
+	return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +
+		"with an unknown Host, which a web page could have made up. On that machine itself, ask for localhost. " +
+		"Otherwise add the name to -host-names. A proxy there must also add X-Forwarded-For, or else the server " +
+		"needs -trust-loopback=false")
 }
 
 // fromOwnPage reports whether the gateway's own web page sent a request. Behind a reverse proxy
