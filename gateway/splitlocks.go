@@ -140,8 +140,8 @@ func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) 
 		s.Todo = append(slices.Clip(s.Todo), cluster.Todo{
 			Trouble: "Consul has copies of adopted locks that this gateway's token may not read, so no alert would report " +
 				"a second holder there",
-			Do: "check them by running ringkv status with a token that may read them. Then finish the move by deleting " +
-				"the old keys in Consul, or give the gateways' token key:read on the locks"})
+			Do: "finish the move by deleting the old keys in Consul, or give the gateways' token key:read on the locks. " +
+				"Until then, ringkv status checks them only if its own token may read them"})
 	}
 	return s.WithSplitLocks(len(found))
 }

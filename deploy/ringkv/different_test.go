@@ -33,7 +33,7 @@ func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
 	named := " left alone:\nringkv:   " + key + "\nringkv: to get"
 	restore(kept, "1 key has another value than in the backup, and was"+named)
 	restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
-	restore(`{"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
+	restore(`{"different":1,"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
 	restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
 }
 

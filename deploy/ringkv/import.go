@@ -225,6 +225,9 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)
 	}
 	counts, stored := map[string]any{"stored": i.counts.Stored, "kept": i.counts.Kept, "expired": i.counts.Expired}, "stored"
+	if i.query.Has("compare") && i.different.uncompared == 0 {
+		counts["different"] = i.different.n
+	}
 	if i.dryRun {
 		counts["dry_run"], stored = true, "would be stored"
 	}

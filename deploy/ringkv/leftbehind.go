@@ -50,7 +50,7 @@ func (o oldKeys) advise(folder string) {
 		hint("  %sFOLDER/", command)
 		return
 	}
-	hint("when no client uses Consul directly any more, run this %s:", where)
+	hint("when no client uses Consul directly any more, run this %s, with a token that may write these keys:", where)
 	for _, name := range o.Folders {
 		if strings.HasPrefix(name, "-") {
 			hint("  %s-- %s", command, shellWord(name))
