@@ -98,6 +98,8 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 	until := time.Now().Add(time.Until(p.deadline) / 2) // a ballot begun later could end as unknown
 	if p.patient {
 		until = time.Now().Add(p.c.timing.latchWait) // acquireLatch may add to that
+	} else if isRead { // it has no outcome that could be unknown
+		until = p.deadline
 	}
 	for {
 		// The key held that record at some moment of that ballot, and so of this operation. But a

@@ -306,6 +306,27 @@ func TestAFleetGetsPastAnAbandonedIntent(t *testing.T) {
 	})
 }
 
+// A ballot stalls for most of the timeout, as on a node that has just joined. A read has no outcome that could be left in
+// doubt, so it uses all of its time to wait for that ballot.
+func TestAReadOutlastsASlowBallot(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		mustPut(t, co, "k", "v")
+		var reader sync.WaitGroup
+		defer reader.Wait()
+		_, _, _ = co.ChangeWithIntent(t.Context(), "k", coordinator.Intent{Checks: true},
+			func(record.Record) (*record.Record, error) {
+				reader.Go(func() {
+					if rec, err := co.Get(t.Context(), "k", coordinator.ReadOptions{}); err != nil || string(rec.Value) != "v" {
+						t.Errorf("Get = %q, %v", rec.Value, err)
+					}
+				})
+				time.Sleep(1700 * time.Millisecond) // fake time
+				return nil, nil
+			})
+	})
+}
+
 // The check takes all of the time. The write isn't sent, and no intent is left for readers to wait for.
 func TestASlowCheckLeavesNothingInDoubt(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
