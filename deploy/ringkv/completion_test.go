@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/integration/tier"
 )
 
 func TestCandidates(t *testing.T) {
@@ -58,6 +59,7 @@ func TestCandidates(t *testing.T) {
 
 // An interactive bash gets lines with tabs in them, and runs what it has completed.
 func TestCompletionInBash(t *testing.T) {
+	tier.SkipUnderRace(t)
 	bash, err := exec.LookPath("bash")
 	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {
 		t.Skip("there is no bash of version 4 or later")

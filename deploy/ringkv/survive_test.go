@@ -17,6 +17,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/settings"
+	"ringkv/integration/tier"
 )
 
 // ringkv runs the program, and returns its exit status and what it prints.
@@ -128,6 +129,7 @@ func escape(key string) string {
 
 // What was stored comes back after an export, the loss of all keys, and an import.
 func TestEverythingSurvives(t *testing.T) {
+	tier.SkipUnderRace(t)
 	addr := startNode(t)
 	t.Setenv("RINGKV_GATEWAY", addr)
 	for _, key := range []string{"a b ", " ", "a//b", "a/b", "a/b/", ".env", "//x", "/", "/a", "é%2F",

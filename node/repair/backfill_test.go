@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -159,6 +160,7 @@ func (e *era) compare(since time.Time) (wrong string, err error) {
 // The past stays known though no replica is there any more that saw it. Each new one copies it. If
 // they come too fast for that, or nodes are down, there may be an error, and no wrong answer.
 func TestThePastOutlivesReplicas(t *testing.T) {
+	tier.SkipUnderRace(t)
 	for seed := range uint64(2) {
 		synctest.Test(t, func(t *testing.T) {
 			e, refused := newEra(t, seed, seed%2 == 1), 0

@@ -139,6 +139,7 @@ func compare(t *testing.T, got map[string]record.Record, want map[string]expecta
 }
 
 func TestReadsWhatReleasedVersionsStored(t *testing.T) {
+	tier.SkipUnderRace(t)
 	for _, version := range released {
 		t.Run(version, func(t *testing.T) {
 			dirs, expected := unpack(t, version)
@@ -266,6 +267,7 @@ func TestTornEndsAndDamage(t *testing.T) {
 
 // A copy of a directory may have broken off, or lack a file. What is left counts.
 func TestIncompleteCopies(t *testing.T) {
+	tier.SkipUnderRace(t)
 	for _, version := range onePerFormat {
 		for what, change := range map[string]func(t *testing.T, dir string){
 			"a cut segment": func(t *testing.T, dir string) {

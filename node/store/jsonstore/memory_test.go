@@ -5,12 +5,14 @@ import (
 	"runtime"
 	"testing"
 
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 )
 
 // TestMemoryForEachKey holds the figure of the README. A key takes at most 85 bytes of the heap and
 // 9/8 of its length, whatever its value. The heap may grow to twice what lives in it.
 func TestMemoryForEachKey(t *testing.T) {
+	tier.SkipUnderRace(t)
 	for _, length := range []int{20, 86} {
 		t.Run(fmt.Sprint(length, " bytes"), func(t *testing.T) { testMemory(t, length) })
 	}
