@@ -93,6 +93,9 @@ func TestWhoNeedsNoToken(t *testing.T) {
 		{"loopback", "[::1]:1", "[::1]:8001", "", 404, ""},
 		{"loopback", "127.0.0.1:1", "localhost", "X-Forwarded-For", 403, "through a proxy"},
 		{"loopback", "127.0.0.1:1", "evil.example", "", 403, "web page"},
+		{"loopback", "127.0.0.1:1", "proxy.example", "X-Forwarded-For", 403, "needs a Consul token"},
+		{"loopback", "127.0.0.1:1", "evil.example", "X-Forwarded-For Accept-Language", 403, "could have made up"},
+		{"any", "127.0.0.1:1", "evil.example", "X-Forwarded-For", 403, "could have made up"},
 		{"loopback", "10.0.0.7:1", "x", "", 403, "needs a Consul token"},
 		{"loopback", "10.0.0.7:1", "localhost", "X-Forwarded-For", 403, "needs a Consul token"},
 		{"10.0.0.0/8", "10.0.0.7:1", "10.0.0.1:8001", "", 404, ""},
@@ -108,8 +111,9 @@ func TestWhoNeedsNoToken(t *testing.T) {
 		r.Names = []string{"kv.example"}
 		r.Access = accesstest.Start(t, tt.trust, newConsul())
 		req := httptest.NewRequest("GET", "/kv/a", nil)
-		if req.RemoteAddr, req.Host = tt.from, tt.host; tt.header != "" {
-			req.Header.Set(tt.header, "127.0.0.1")
+		req.RemoteAddr, req.Host = tt.from, tt.host
+		for header := range strings.FieldsSeq(tt.header) {
+			req.Header.Set(header, "127.0.0.1")
 		}
 		w := httptest.NewRecorder()
 		TrustLoopback(r, tt.trust != "10.0.0.0/8").ServeHTTP(w, req)

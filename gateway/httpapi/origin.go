@@ -33,9 +33,9 @@ func (r *Router) checkOrigin(_ http.ResponseWriter, req *http.Request) error {
 	if !overLoopback(req) || r.isSafeHost(hostOf(req.Host)) {
 		return nil
 	}
-	// A proxy passes its clients' Host on. If it has marked the request, that isn't trusted. A web page could forge the
-	// mark, but can't hide that it is one.
-	if _, direct := DirectSender(req); !direct && !r.mayBeRebinding(req) {
+	// A proxy may pass its clients' Host on. If it has marked the request, and authentication is on, the client isn't
+	// trusted. A web page could forge the mark, but can't hide that it is a web page.
+	if _, direct := DirectSender(req); !direct && r.Access != nil && r.Access.Trust.On() && !r.mayBeRebinding(req) {
 		return nil
 	}
 	return Forbidden.WithDetail("this came over the loopback interface of the server's machine, " +

@@ -35,8 +35,6 @@ func TestWebPagesReachNoKeys(t *testing.T) {
 		{"GET /kv/a", here, "KV.example.com.:8001", "", "", 200}, // its own name
 		{"GET /kv/a", here, "evil.example:8001", "", "", 403},
 		{"GET /kv/a", here, "127.0.0.1.evil.example", "", "", 403},
-		{"PUT /kv/a", here, "proxy.example.com", "X-Forwarded-For", "10.0.0.7", 200},
-		{"GET /kv/a", here, "evil.example", "X-Forwarded-For Accept-Language", "forged", 403},
 		{"GET /kv/a", away, "other.example.com", "", "", 200}, // passed on by a load balancer
 		{"GET /metrics", here, "evil.example:8001", "", "", 200},
 	} {
@@ -54,8 +52,8 @@ func TestWebPagesReachNoKeys(t *testing.T) {
 			req = httptest.NewRequest(method, path, strings.NewReader("value"))
 		}
 		req.RemoteAddr, req.Host = tt.remote, tt.host
-		for header := range strings.FieldsSeq(tt.header) {
-			req.Header.Set(header, tt.text)
+		if tt.header != "" {
+			req.Header.Set(tt.header, tt.text)
 		}
 		w := httptest.NewRecorder()
 		r.ServeHTTP(w, req)
