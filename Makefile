@@ -81,7 +81,7 @@ PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 SEEDS := 24
 
 .PHONY: test-long long-clusters long-fake-time race race-build timing
-test: consul ## prove what the README promises: 8 minutes on two cores
+test: consul ## prove what the README promises: 10 minutes on two cores
 	$(TEST) $(PACKAGES)
 	$(TEST) ./integration/simulation -seeds $(SEEDS) -fewslots
 	$(CLUSTERS) $(CLUSTER_DIRS:%=./%)

@@ -19,6 +19,7 @@ import (
 
 // Consul's clients follow the redirect from dc2 to dc1 with their body, and with a token that only dc1 knows.
 func TestOtherDatacenter(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	far := newGuarded(t, "loopback", Options{Nodes: 1, Replicas: 1})
 	token := far.Consul.Grant(appRules).SecretID

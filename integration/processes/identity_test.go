@@ -178,6 +178,7 @@ func (c *Cluster) awaitFailingCheck(t *testing.T, id, reason string) {
 // A power cut costs Consul its data and one of five nodes its disk. That node boots first, and founds a
 // new cluster. No key of either cluster is lost, and ringkv status names the way back to the old one.
 func TestClusterFoundedByMistake(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Nodes: 5, Gateways: 2})
 	old := numberedKeys("app/", 300, "old")
@@ -386,6 +387,7 @@ func TestFixedListsDoNotMix(t *testing.T) {
 
 // Only the cluster's own Consul can say that a session has ended.
 func TestForeignConsulFreesNoLock(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Nodes: none, Gateways: none})
 	agent := newMovingAgent(t, c.Consul.Addr)

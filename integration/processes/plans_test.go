@@ -16,10 +16,12 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/hashring/poll"
+	"ringkv/integration/tier"
 )
 
 // Undo meets what clients do besides plain writes. The parts share a cluster, whose history takes seconds to begin.
 func TestUndoKnowsMoreThanValues(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 1})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })

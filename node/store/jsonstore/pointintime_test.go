@@ -26,7 +26,7 @@ import (
 //   - Nor do files, for a slot, that were made before it was last dropped.
 //   - A line with a ballot and no version means that there was no value.
 func TestThePastIsRight(t *testing.T) {
-	tier.SkipUnderRace(t)
+	tier.Long(t)
 	asked, wrong := 0, 0
 	did := map[string]int{}
 	for seed := range uint64(20) {
