@@ -46,7 +46,7 @@ type proposal struct {
 	// target is what the key holds to which now is copied, with only its Key if it has no value. It is nil if there
 	// is no copy. With a copy, the Change is a Check, or for a move a Delete.
 	target   *record.Record
-	reason   string // for the key's row, in place of the time of its last write
+	reason   string // the explanation in the key's row; if empty, the row has the time of the last write
 	optional bool   // the command succeeds even if a lock keeps the key as it is
 }
 
@@ -66,7 +66,7 @@ type guardedPlan struct {
 	replace       bool // a copy may replace another value
 
 	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
-	remarks  []string // of the proposer, to print after the rows
+	remarks  []string // notes that the proposer wants printed after the plan's rows
 	tooLarge error    // why the plan isn't atomic, though keyByKey isn't set
 }
 
@@ -168,10 +168,10 @@ func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
 // A draft is the steps for one call of a proposer.
 type draft struct {
 	steps output.Spool[*guardedStep]
-	keys  []changeset.Change // of the first steps, without values: as many as fit into a transaction
+	keys  []changeset.Change // the first MaxKeys changes without their values, by which drafts are compared
 	late  map[string]bool    // keys that were created while the plan was made, and stay out of it
 
-	count, writes      int // of steps to take, and of the keys that they write
+	count, writes      int // how many steps there are to take, and how many keys they write
 	newBytes, oldBytes int64
 	deletes            bool
 }

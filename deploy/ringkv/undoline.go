@@ -70,7 +70,7 @@ func (r *versionRange) parse(text string) error {
 
 // An undoLine collects what the ringkv undo command for a plan needs.
 type undoLine struct {
-	flags   *flag.FlagSet // of the plan's command
+	flags   *flag.FlagSet // the flags of the command that made the plan; the undo repeats some
 	places  []string      // the keys or folders that the plan writes; without any, there is no line
 	writes  versionRange
 	samples []string // written keys, one of each place

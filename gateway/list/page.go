@@ -85,7 +85,7 @@ func (p *page) addName(name string, rec *record.Record) (ok bool, err error) {
 	switch {
 	case rec == nil:
 		p.folders = httpapi.AppendString(appendComma(p.folders), name)
-	case rec.Exists(): // it may have been deleted since the scan
+	case rec.Exists(): // a key that was deleted since the scan is left out
 		p.keys = appendKey(appendComma(p.keys), name, rec, p.withValues)
 		p.read += len(rec.Value)
 	}

@@ -84,7 +84,7 @@ func (c *comparison) round(ctx context.Context) error {
 			differing++
 		}
 		c.unanswered = c.unanswered || s.uncompared() > s.mayDoubt()
-		switch { // replicas that are in a handoff neither end a doubt nor raise one
+		switch { // replicas that are in a handoff end no doubt, and raise one only together with a replica that differs
 		case s.uncompared()+len(due[i]) <= s.mayDoubt():
 			c.r.Vouch(s.number)
 		case s.silent > s.mayDoubt(), len(due[i]) > 0:
