@@ -27,7 +27,6 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -150,7 +149,6 @@ func (b *bank) logged(since record.Version) map[record.Version]int {
 
 // The gateway of a transfer stops after each number of its requests, for a while and for ever.
 func TestEveryTimeHasAllOfATransferOrNone(t *testing.T) {
-	tier.SkipUnderRace(t)
 	for seed := range *seeds {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log("seed", seed)
