@@ -58,6 +58,12 @@ func searchesNamesAndEdits(o *operator) {
 	o.await(`all('#value pre')[0] === 'app/db/limits'`)
 	o.press("/", "Escape")
 	o.await(`$('#found').hidden && all('#folder li').join() === 'a/,app/,web/'`)
+
+	o.visit("?folder=app/") // a name without a match may have a history, in this folder
+	o.press("/")
+	o.write("gone")
+	o.press("Enter")
+	o.await(`all('#value h2')[0] === 'app/gone'`)
 }
 
 func searchesValues(o *operator) {

@@ -52,7 +52,7 @@ export async function bestMatch() {
     return link.getAttribute('href');
   }
   endSearch();
-  return linkTo('key', text);
+  return linkTo('key', text.includes('/') ? text : folder + text);
 }
 
 const linkIn = (list, key) => list.querySelector(`[data-key="${CSS.escape(key)}"]`);
