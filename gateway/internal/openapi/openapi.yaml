@@ -731,7 +731,7 @@ components:
         retryable: {type: boolean, description: The same request may succeed later.}
         changed:
           type: array
-          description: From /apply/ and /undo/, the keys that lack the expected version.
+          description: From /apply/ and /undo/, the keys that lack the expected version or whose new value has expired.
           items:
             type: object
             required: [key]
