@@ -168,7 +168,7 @@ func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
 // A draft is the steps for one call of a proposer.
 type draft struct {
 	steps output.Spool[*guardedStep]
-	keys  []changeset.Change // the first MaxKeys changes without their values, by which drafts are compared
+	keys  []changeset.Change // the first MaxKeys steps without values and copies, by which drafts are compared
 	late  map[string]bool    // keys that were created while the plan was made, and stay out of it
 
 	count, writes      int // how many steps there are to take, and how many keys they write

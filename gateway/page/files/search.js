@@ -34,7 +34,8 @@ function showResults(shown) {
 }
 
 // bestMatch returns the URL that Enter opens: the key with the very name in the field, or else the first match, or
-// else that name, which may have a history. It returns null if the user has typed on meanwhile.
+// else that name, which may have a history. A name without a slash is in the searched folder. It returns null if the
+// user has typed on meanwhile.
 export async function bestMatch() {
   const search = current;
   await search?.finished;
