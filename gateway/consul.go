@@ -9,25 +9,26 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/routes"
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/usage"
 	"ringkv/gateway/watch"
 )
 
-// mountConsulAPI adds Consul's API: ringkv serves the keys, and a reverse proxy forwards the rest
-// to the Consul agent, which is nil with -nodes. It also adds /readers.
-func (g *gateway) mountConsulAPI(router *httpapi.Router, requests *coordinator.Coordinator,
+// mountKeys adds the routes that serve keys, the rest of Consul's API, and /readers. agent is nil with -nodes.
+func (g *gateway) mountKeys(router *httpapi.Router, nodes *nodeclient.Client, requests *coordinator.Coordinator,
 	changes *watch.Watcher, agent *consulproxy.Proxy) {
-	keys := consulkv.Options{Store: requests, Watcher: changes, Datacenter: g.Datacenter,
-		Datacenters: g.cfg.datacenters, Readers: &g.watchers, Outdated: g.Outdated(), ObserveTxn: g.observeTxn}
+	opt := routes.Options{Store: requests, Watcher: changes, View: g.Source.View, Past: nodes.Past,
+		Usage: usage.NewNodes(g.Source.View, nodes.Usage), Migration: g.migration, Datacenter: g.Datacenter,
+		Datacenters: g.cfg.datacenters, ConsulKeys: consulproxy.Keys(g.cfg.consulKeys), MaxSkew: g.cfg.MaxSkew,
+		Limits:   httpapi.Limits{MaxValue: int64(g.cfg.MaxValue), MaxInflight: int64(g.cfg.maxInflight)},
+		Outdated: g.Outdated(), ObserveTxn: g.observeTxn, ClusterID: g.ClusterID, Readers: &g.watchers, Metrics: g.Metrics}
 	if agent != nil {
-		keys.Consul, keys.InConsul = agent, consulproxy.Keys(g.cfg.consulKeys).Has
-		keys.Sessions = g.Sessions
+		opt.Consul, opt.Sessions = agent, g.Sessions
 	}
-	if g.migration != nil {
-		keys.Migration = g.migration
-	}
-	consulkv.Mount(router, keys)
-	router.Get("/readers", (&readersHandler{g, router, keys.Readers, keys.IsNewest}).show)
-	consulproxy.Mount(router, keys.Consul)
+	routes.Mount(router, opt)
+	keys := consulkv.Options{Store: requests, Watcher: changes}
+	router.Get("/readers", (&readersHandler{g, router, &g.watchers, keys.IsNewest}).show)
 }
 
 func (g *gateway) observeTxn(r *http.Request, ops api.TxnOps) {

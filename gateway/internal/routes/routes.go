@@ -1,0 +1,129 @@
+// Package routes mounts all routes of a gateway that serve keys, and connects each to the migration, which knows
+// whether a key belongs to Consul or to ringkv. The gateway and the tests of the migration both call Mount, so the
+// tests see the wiring that is shipped. The routes for status, health and metrics are in package main.
+package routes
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/backup"
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/list"
+	"ringkv/gateway/past"
+	"ringkv/gateway/readers"
+	"ringkv/gateway/record"
+	"ringkv/gateway/stream"
+	"ringkv/gateway/usage"
+	"ringkv/gateway/watch"
+	"ringkv/hashring/placement"
+)
+
+// historyTimeout limits one history query, for which nodes may have to read many files.
+const historyTimeout = 30 * time.Second
+
+// A Store reads and writes keys on the nodes, whoever owns them. *coordinator.Coordinator implements it, and
+// documents the methods.
+type Store interface {
+	kv.Store
+	consulkv.Store
+	Outcome(ctx context.Context, id record.Version) (record.Verdict, map[string]record.Record, error)
+}
+
+// Options are the dependencies of the routes.
+type Options struct {
+	Store   Store
+	Watcher *watch.Watcher
+	// View returns the current placement, or nil until one is known.
+	View func() *placement.View
+	// Past sends a history query to one node.
+	Past func(context.Context, placement.Member, past.Query) (*past.Answer, error)
+	// Usage has the nodes add up sizes for /du. If it is nil, /du reads the values.
+	Usage *usage.Nodes
+
+	// Consul forwards requests to the Consul agent. It is nil in a cluster without Consul, as are Sessions,
+	// Migration and Datacenter.
+	Consul      http.Handler
+	Sessions    consulkv.Sessions
+	Migration   *migration.Migration
+	Datacenter  func() string        // see consulkv.Options
+	Datacenters consulkv.Datacenters // -datacenters
+	ConsulKeys  consulproxy.Keys     // -consul-keys
+
+	Limits  httpapi.Limits
+	MaxSkew time.Duration // -max-clock-skew, or zero for the default
+
+	// The remaining options may be nil.
+	Outdated   func(context.Context) (string, error) // see consulkv.Options
+	ObserveTxn func(*http.Request, consul.TxnOps)    // see consulkv.Options
+	ClusterID  func() string
+	Readers    *readers.Readers // records the clients of blocking queries and streams
+	Metrics    prometheus.Registerer
+}
+
+// Mount adds the routes, and sets router.Owners. It also adds the fallback that forwards the rest of /v1/ to Consul.
+// The first fallback that matches a request serves it, so add other fallbacks below /v1/ before calling Mount.
+func Mount(router *httpapi.Router, o Options) {
+	owned := o.ownedKeys()
+	if o.Migration != nil {
+		router.Owners = o.Migration
+	}
+	httpapi.MountKV(router, owned.store, o.Limits) // first, since it creates the memory budget of all routes
+	o.mountConsulAPI(router)
+	backup.MountWithUsage(router, owned.store, o.ConsulKeys.Has, o.Usage)
+	list.Mount(router, owned.store)
+	migration.Mount(router, o.Migration)
+	folders := apply.Mount(router, apply.Options{Store: owned.store, Reader: owned.store, Outdated: o.Outdated,
+		CheckOwned: owned.checkKeys, InConsul: o.ConsulKeys.Has})
+	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
+		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, InConsul: o.ConsulKeys.Has})
+	stream.Mount(router, stream.Options{Watcher: o.Watcher, History: owned.history, Owned: owned.checkFolder,
+		Readers: o.Readers, Metrics: o.Metrics, Cluster: o.ClusterID})
+}
+
+// ownedKeys gives access to the keys that ringkv owns. The routes outside Consul's API use it, because they can't
+// forward a request to Consul, and so must refuse Consul's keys.
+type ownedKeys struct {
+	store   kv.Store
+	history history.Source
+	// checkKeys is apply.Options.CheckOwned, and checkFolder is stream.Options.Owned. Both are nil without a migration.
+	checkKeys   func(ctx context.Context, keys []string) error
+	checkFolder func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
+}
+
+func (o *Options) ownedKeys() ownedKeys {
+	nodes := &history.Nodes{View: o.View, Ask: o.Past, Timeout: historyTimeout, Random: rand.Float64, MaxSkew: o.MaxSkew}
+	source := &history.Transactions{Source: nodes, Outcome: o.Store.Outcome}
+	if o.Migration == nil {
+		return ownedKeys{store: o.Store, history: source}
+	}
+	guarded := o.Migration.Guarded()
+	return ownedKeys{store: guarded, history: o.Migration.History(source), checkKeys: guarded.CheckOwned,
+		checkFolder: o.Migration.Owned}
+}
+
+// mountConsulAPI adds /v1/kv/ and /v1/txn, which send each request to the owner of its keys, and the fallback that
+// forwards the rest of Consul's API to the agent.
+func (o *Options) mountConsulAPI(router *httpapi.Router) {
+	api := consulkv.Options{Store: o.Store, Watcher: o.Watcher, Datacenter: o.Datacenter, Datacenters: o.Datacenters,
+		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn}
+	if o.Consul != nil {
+		api.Consul, api.Sessions, api.InConsul = o.Consul, o.Sessions, o.ConsulKeys.Has
+	}
+	if o.Migration != nil { // a nil pointer would make a non-nil interface
+		api.Migration = o.Migration
+	}
+	consulkv.Mount(router, api)
+	consulproxy.Mount(router, o.Consul)
+}
