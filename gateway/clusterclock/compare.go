@@ -121,7 +121,7 @@ func (c *Clock) compare(ctx context.Context) bool {
 				answered = true
 				timeout.Reset(stragglerWait + time.Since(began))
 			}
-			if reply.Response.Status != wire.OK { // nodes before 0.5 don't know the request
+			if reply.Response.Status != wire.OK { // nodes without capability.ClockChecks don't know the request
 				older = true
 				continue
 			}

@@ -50,7 +50,7 @@ const (
 )
 
 // ClustersHeader is in the requests of programs that tell the placements of different clusters apart.
-// Releases before 0.5 don't: their controller restores whichever has the highest generation.
+// Those without capability.ClusterID don't: their controller restores whichever has the highest generation.
 const ClustersHeader = "Ringkv-Knows-Clusters"
 
 // A Client asks nodes over HTTP. It uses no proxy and follows no redirect. It keeps connections for
@@ -86,7 +86,7 @@ func (c *Client) Progress(
 	return p, err
 }
 
-// Roster asks node m what it knows of all nodes. A node of release 0.5 or earlier answers with ErrOutdated.
+// Roster asks node m what it knows of all nodes. A node without capability.Roster answers with ErrOutdated.
 func (c *Client) Roster(ctx context.Context, m placement.Member) (r membership.Roster, err error) {
 	err = c.decode(ctx, m, "/members", nil, maxRoster, &r)
 	return r, err

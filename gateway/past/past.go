@@ -95,7 +95,7 @@ type Line struct {
 	Size    int            `json:"size,omitempty"`    // length of the value in bytes
 	Damaged bool           `json:"damaged,omitempty"` // the value is corrupt on this node
 
-	// Lock is nil for most lines. Programs of release 0.3 neither send nor read it.
+	// Lock is nil for most lines. Programs without capability.Locks neither send nor read it.
 	Lock *record.Lock `json:"lock,omitempty"`
 
 	// These are set only if the query asks for values.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/nodeclient"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 	"ringkv/hashring/registry"
@@ -141,13 +141,13 @@ func versionsOf(view *placement.View) *nodeVersions {
 		case version == 0 && v.unknown == "":
 			v.unknown = fmt.Sprintf("node %s is down, and may be too old: start it, or remove it "+
 				"from the cluster", id)
-		case version != 0 && version < wire.LocksVersion && v.old == "":
+		case version != 0 && version < capability.Locks && v.old == "":
 			v.old = fmt.Sprintf("node %s is too old, or runs with -format 4: upgrade it, or restart "+
 				"it without that flag", id)
 		}
 	}
 	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
-		if known := view.Document().Wire; n.Wire == 0 && known >= wire.LocksVersion {
+		if known := view.Document().Wire; n.Wire == 0 && known >= capability.Locks {
 			n.Wire = known // it was down before this program started, and the controller has seen it
 		}
 		note(n.ID, n.Wire)

@@ -8,7 +8,7 @@ const number = "0.6.0-dev"
 
 // Version returns the version that a program reports, given its variable main.version. A value that
 // the linker has set is returned as it is. The unset value, "dev", becomes the version number with
-// the commit that the Go toolchain recorded, if any: 0.6.0-dev+b74dc93.
+// the commit that the Go toolchain recorded, if any: NUMBER+COMMIT.
 func Version(linked string) string {
 	if linked != "dev" {
 		return linked

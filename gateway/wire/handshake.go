@@ -12,19 +12,21 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"ringkv/hashring/capability"
 )
 
 // Path is where a node's HTTP server takes the handshake: an HTTP/1.1 Upgrade (RFC 9110, 7.8).
 const Path = "/wire"
 
 // LocksVersion is the first version of the protocol that has locks and intents.
-const LocksVersion = 4
+const LocksVersion = capability.Locks
 
 // ClusterVersion is the first version of the protocol that names the cluster's ID, and has OpTime.
-const ClusterVersion = 5
+const ClusterVersion = capability.ClusterID
 
 // ConditionVersion is the first version of the protocol that has Response.DiskFull and SlotReport.Condition.
-const ConditionVersion = 6
+const ConditionVersion = capability.DiskCondition
 
 const (
 	oldestVersion  = 3 // oldest protocol version that this program speaks

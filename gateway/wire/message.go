@@ -95,7 +95,7 @@ type Request struct {
 	AskedFirst bool           // OpWrite: Record's version was made after a query
 	Prefix     bool           // OpWatch: Key is a prefix
 	// OpList: this replica is to add the values of even or odd slots, and not of those where it is
-	// the first one. Nodes of f621583 ignore that. So some values don't come, and are read.
+	// the first one. The oldest nodes that speak version 3 ignore that. So some values don't come, and are read.
 	Even, Odd bool
 	List      ListOptions // options of OpList
 
@@ -241,7 +241,7 @@ type SlotReport struct {
 	Epoch uint64
 	// DiskFull answers ListOptions.DiskState: the node rejects writes for lack of space.
 	DiskFull bool
-	// Condition answers ListOptions.DiskState, too. It is nil for a node before version 6.
+	// Condition answers ListOptions.DiskState, too. It is nil for a node without capability.DiskCondition.
 	Condition *Condition
 	// Ceiling, for OpHandoff, is the highest that reads and history queries have named in the slot.
 	Ceiling record.Version

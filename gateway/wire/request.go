@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 )
 
@@ -115,12 +116,12 @@ func (o *ListOptions) needsVersion5() bool { return !o.SumBefore.IsZero() || o.U
 // inVersion returns req without the optional fields that this version of the protocol lacks. Intents
 // and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
-	if version == 4 && req.List.needsVersion5() {
+	if version >= capability.Locks && version < capability.TombstoneSums && req.List.needsVersion5() {
 		old := *req
 		old.List.SumBefore, old.List.UpTo = record.Version{}, ""
 		return &old
 	}
-	if version >= 4 || !req.needsVersion4() {
+	if version >= capability.Locks || !req.needsVersion4() {
 		return req
 	}
 	old := *req

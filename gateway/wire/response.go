@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 )
 
@@ -28,13 +29,14 @@ func (resp *Response) check(maxValue int) error {
 
 // inVersion leaves out the members that an older caller doesn't know, and that are sent without being asked for.
 func (resp *Response) inVersion(version int) {
-	if version >= ConditionVersion {
+	if version >= capability.DiskCondition {
 		return
 	}
 	resp.DiskFull = false
-	if p := resp.Report; p != nil && (p.Condition != nil || version == 3 && !p.Ceiling.IsZero()) {
+	if p := resp.Report; p != nil && (p.Condition != nil || version < capability.Locks && !p.Ceiling.IsZero()) {
 		old := *p
-		if old.Condition = nil; version == 3 {
+		old.Condition = nil
+		if version < capability.Locks {
 			old.Ceiling = record.Version{}
 		}
 		resp.Report = &old

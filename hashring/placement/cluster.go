@@ -12,8 +12,8 @@ import (
 // This file says which cluster a document or a node belongs to. Generations and epochs count within one
 // cluster, so those of another one must never be compared with them.
 //
-// A cluster's ID is Document.Cluster. Releases before 0.5 write none, and drop one that they find. Their
-// documents are told apart by their logs, in which the random IDs of disks stand.
+// A cluster's ID is Document.Cluster. Programs without capability.ClusterID write none, and drop one that they find.
+// Their documents are told apart by their logs, in which the random IDs of disks stand.
 
 // UnknownCluster is the cluster of a node that has data, and has lost its copy of the placement.
 const UnknownCluster = "unknown"
@@ -64,7 +64,8 @@ func (d *Document) SameCluster(o *Document) bool {
 	if ours[0].Generation < theirs[0].Generation {
 		d, o = o, d
 	}
-	// The log of d begins later. A node that joined it since proves nothing: release 0.4 takes in any.
+	// The log of d begins later. A node that joined it since proves nothing: a controller without capability.ClusterID
+	// takes in any.
 	return slices.ContainsFunc(d.generations()[0].Nodes,
 		func(n Node) bool { return o.Knows(Identity(n.ID, n.Disk)) }) ||
 		slices.ContainsFunc(slices.Concat(d.Lost, d.Left), o.Knows)

@@ -55,8 +55,8 @@ type Entry struct {
 // that follows.
 type Document struct {
 	// Cluster is the ID of the cluster: see cluster.go. Founded is when that began, zero if it was before
-	// release 0.5. Wire is the lowest version of the wire protocol that a node was last seen to offer, 0
-	// if that isn't known. Earlier releases drop these three, and the controller writes them again.
+	// capability.ClusterID. Wire is the lowest version of the wire protocol that a node was last seen to offer, 0 if
+	// that isn't known. Programs without that capability drop these three, and the controller writes them again.
 	Cluster string    `json:"cluster,omitempty"`
 	Founded time.Time `json:"founded,omitzero"`
 	Wire    int       `json:"wire,omitempty"`

@@ -64,7 +64,7 @@ type Node struct {
 	// Displaced says why the node stays out of the cluster that it was started in; empty if it doesn't.
 	// It may be nil.
 	Displaced func() string
-	// HasOlderPeer reports whether the node's Consul lists a node of a release before 0.5. If it is nil,
+	// HasOlderPeer reports whether the node's Consul lists a node without capability.ClusterID. If it is nil,
 	// there may always be one.
 	HasOlderPeer func() bool
 	// Cluster is that of the router.
@@ -183,14 +183,14 @@ func (n *Node) move(w http.ResponseWriter, _ *http.Request) error {
 }
 
 func (n *Node) placement(w http.ResponseWriter, r *http.Request) error {
-	if n.Displaced != nil && n.Displaced() != "" { // a controller of release 0.4 would restore it
+	if n.Displaced != nil && n.Displaced() != "" { // a controller without capability.ClusterID would restore it
 		return httpapi.NotReady.WithDetail(n.Displaced())
 	}
 	doc := n.Placement()
 	if doc == nil {
 		return httpapi.NotFound.WithDetail("this node has not seen a placement yet")
 	}
-	// A controller of release 0.4 goes on asking a node that once strayed into its cluster.
+	// A controller without capability.ClusterID goes on asking a node that once strayed into its cluster.
 	older := r.URL.Query().Has("disk") && r.Header.Get(nodeclient.ClustersHeader) == ""
 	if older && n.HasOlderPeer != nil && !n.HasOlderPeer() {
 		return httpapi.NotReady.WithDetail("the asker is of a release before 0.5, and this node's Consul " +

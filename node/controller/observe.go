@@ -95,7 +95,7 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 			if _, answered := s.loads[m.ID]; !answered {
 				s.roomUnknown = append(s.roomUnknown, m.ID)
 			}
-			// A node of release 0.4 follows any placement, whatever it stores.
+			// A node without capability.ClusterID follows any placement, whatever it stores.
 			if m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk)) {
 				delete(s.loads, m.ID)
 			}

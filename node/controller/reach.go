@@ -17,8 +17,8 @@ import (
 // errUnconfirmed keeps a node out until the others have probed it, and it them. That takes a second or two.
 var errUnconfirmed = errors.New("it has yet to be probed")
 
-// pollRosters asks the nodes which others they reach, if a node wants to join. A node of release 0.5 or earlier
-// can't tell, and gets an empty roster.
+// pollRosters asks the nodes which others they reach, if a node wants to join. A node without capability.Roster can't
+// tell, and gets an empty roster.
 func (c *Controller) pollRosters(ctx context.Context, nodes []placement.Member, s *state) {
 	if c.o.Roster == nil || s.stored == nil || !slices.ContainsFunc(nodes, func(m placement.Member) bool {
 		return !m.Failing && isJoining(s.stored, m)

@@ -68,8 +68,8 @@ type Options struct {
 	// NoLocks keeps the store in the format of releases without locks, as on the way back to one: the
 	// node refuses intents, pending records and decisions, and stores other records without their Lock.
 	NoLocks bool
-	// AfterOlderRelease says that the last program on this store may have been of release 0.4, which
-	// takes ceilings up to MaxSkew ahead.
+	// AfterOlderRelease says that the last program on this store may have lacked capability.ClockChecks, and so have
+	// taken ceilings up to MaxSkew ahead.
 	AfterOlderRelease bool
 }
 

@@ -79,7 +79,7 @@ func checkOneCluster(dirs []string) error {
 	docs := map[string]*placement.Document{}
 	var named []string
 	for _, dir := range dirs {
-		// A placement that is damaged, or of release 0.1, says nothing. The keys can be read all the same.
+		// A placement that is damaged, or in the unnumbered format, says nothing. The keys can be read all the same.
 		if doc, _ := (datadir.Placement{Disk: disk.OpenReadOnly(dir, "")}).Load(); doc != nil {
 			docs[dir], named = doc, append(named, dir)
 		}

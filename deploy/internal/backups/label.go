@@ -12,15 +12,16 @@ import (
 )
 
 // A label is what retention has to know of a backup. It stands in the header of gzip or age, whose readers skip it. So
-// it takes neither a private key nor more than the file's first bytes. Backups of release 0.4 have none.
+// it takes neither a private key nor more than the file's first bytes. Backups from before capability.BackupManifest
+// have none.
 type label struct {
 	origin
 	keys int
 	size int64 // bytes of the whole file
 }
 
-// An origin tells clusters apart. Either field is 0 if release 0.4 was involved: its gateways have no cluster ID, and
-// its ringkv backup makes the cluster forget the time.
+// An origin tells clusters apart. Its cluster is 0 if the gateway lacked capability.ClusterID, and its time is 0 once a
+// ringkv backup without capability.BackupManifest has made the cluster forget it.
 type origin struct {
 	cluster     uint32 // a hash of Manifest.Cluster
 	firstBackup int64  // Manifest.FirstBackup in Unix seconds

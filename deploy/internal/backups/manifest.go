@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A Manifest is what a backup knows about itself. Backups of release 0.4 have none.
+// A Manifest is what a backup knows about itself. Backups from before capability.BackupManifest have none.
 //
 // It follows the keys, in the Extra fields of empty gzip members. So zcat and earlier releases see only the keys.
 type Manifest struct {
@@ -24,15 +24,17 @@ type Manifest struct {
 	Folders json.RawMessage `json:"folders,omitempty"`
 	// ConsulKeys has the entries of -consul-keys. The backup's keys under them were shadowed by Consul's.
 	ConsulKeys []string `json:"consul_keys,omitempty"`
-	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 has made that.
+	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if that backup was made without
+	// capability.BackupManifest.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 }
 
 const (
 	// hasManifest is the comment of the first member, so that a file can't lose its last members unnoticed.
 	hasManifest = "ringkv backup with manifest"
-	// headerOf04 begins each backup of release 0.4. Other programs add a name, a time, their level or their system.
-	headerOf04 = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
+	// headerWithoutManifest begins each backup from before capability.BackupManifest. Other programs add a name, a
+	// time, their level or their system.
+	headerWithoutManifest = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
 	// A subfield of Extra has two letters, a length of two bytes, and its data.
 	subfieldID, subfieldHeader, maxSubfield = "RK", 4, 60_000
 	maxManifest                             = 4 << 20
@@ -70,14 +72,14 @@ type members struct {
 
 func newMembers(file io.Reader) (m *members, err error) {
 	m = &members{file: bufio.NewReaderSize(file, bufferSize)}
-	start, _ := m.file.Peek(len(headerOf04)) // the next read fails again
-	isOf04 := string(start) == headerOf04
+	start, _ := m.file.Peek(len(headerWithoutManifest)) // the next read fails again
+	predatesManifest := string(start) == headerWithoutManifest
 	if m.zipped, err = gzip.NewReader(m.file); err != nil {
 		return nil, err
 	}
 	m.zipped.Multistream(false)
 	m.promised = m.zipped.Comment == hasManifest
-	m.foreign = !m.promised && !isOf04
+	m.foreign = !m.promised && !predatesManifest
 	return m, nil
 }
 

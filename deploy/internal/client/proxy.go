@@ -44,8 +44,8 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 	return f
 }
 
-// adviceOnHTTP10 replaces the 505 of a gateway that hasn't seen or understood endMarkerHeader. Releases before 0.6
-// advise HTTP/1.1, which this client speaks anyway.
+// adviceOnHTTP10 replaces the 505 of a gateway that hasn't seen or understood endMarkerHeader. Gateways without
+// capability.StreamOptions advise HTTP/1.1, which this client speaks anyway.
 const adviceOnHTTP10 = "a proxy speaks HTTP/1.0 to the gateway, which is too old for that, or doesn't get the header " +
 	endMarkerHeader + ". Upgrade the gateway, or have the proxy use HTTP/1.1 (nginx: proxy_http_version 1.1). Every " +
 	"proxy on the gateway's machine must also add X-Forwarded-For, or else the gateway needs -trust-loopback=false, " +

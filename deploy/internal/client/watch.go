@@ -69,7 +69,7 @@ func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLi
 	}
 }
 
-// refusalOfKeys is in the error with which release 0.5 answers /watch/KEY?single.
+// refusalOfKeys is in the error with which a gateway without capability.StreamOptions answers /watch/KEY?single.
 const refusalOfKeys = "the name of a folder ends in a slash"
 
 // reloadToken reads the token's file again, and reports whether it has another token. No request may be under way.

@@ -55,7 +55,7 @@ func unsettled(records []record.Record, keys []Entry) (newer []record.Record) {
 		if len(keys) == 0 { // the remaining records belong to the next list round
 			break
 		}
-		if record.IsDecisionKey(rec.Key) { // only nodes of 0.4 name it, so it may never be settled
+		if record.IsDecisionKey(rec.Key) { // only nodes without capability.TombstoneSums name it: it may never settle
 			continue
 		}
 		if rec.Version.After(keys[0].Stored) || rec.Version.IsZero() && rec.Ballot == unusable {

@@ -8,9 +8,9 @@ import (
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
-// A store writes jsonl.Format, which release 0.3 opens, until it has to keep a lock. Then it begins a
-// segment of jsonl.LocksFormat, and all later ones have that format. Compaction never replaces the
-// active segment, so its header is the durable record of the upgrade.
+// A store writes jsonl.Format, which can be read without capability.Locks, until it has to keep a lock. Then it
+// begins a segment of jsonl.LocksFormat, and all later ones have that format. Compaction never replaces the active
+// segment, so its header is the durable record of the upgrade.
 
 var _ store.Upgradable = (*Store)(nil)
 

@@ -37,7 +37,7 @@ const (
 type Builder struct {
 	text []byte
 	all  []span
-	// Legacy has Finish write index blocks without newest versions, as release 3b7a25c did. It is
+	// Legacy has Finish write index blocks without newest versions, as releases before segment format 5 did. It is
 	// for tests.
 	Legacy bool
 }

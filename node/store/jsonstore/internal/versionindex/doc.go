@@ -25,11 +25,11 @@
 // Numbers of 4 bytes are little-endian, v is a uvarint, and versions are big-endian so that their
 // bytes sort. Keys are prefix-compressed: shared counts the bytes in common with the previous key
 // of the block. The last four fields are present only if the flags say so. Only the index of a
-// segment of format 5 has locks, and release 3b7a25c never opens that.
+// segment of format 5 has locks, and a program without capability.Locks never opens that.
 //
 // In an index block, the origin field holds the newest version in the block that the entry points
-// to, so that a search for recent changes can skip that block. Release 3b7a25c ignores this field,
-// and leaves it out of the indexes that it writes.
+// to, so that a search for recent changes can skip that block. Releases before segment format 5
+// ignore this field, and leave it out of the indexes that they write.
 //
 // The package opens no files and reads no values. Start reading at Builder.Finish and
 // Reader.Search. A Collector merges the entries of several files into one page of results.

@@ -1,0 +1,76 @@
+// Package capability names what older programs lack. Programs of several releases run side by side during an upgrade,
+// and read what the others have stored. Code and comments elsewhere name a capability, and only this file says which
+// release has introduced it. deploy/docs/versions.md has the releases' commits and formats.
+//
+// The value of a capability is the newest version of the wire protocol in that release. So a program has it if it
+// offers at least that version, in the handshake or in its registration (registry.WireMeta):
+//
+//	if member.Wire < capability.Locks { ... }
+//
+// Where no wire version is at hand, the capability's comment says how it is detected.
+package capability
+
+import "strings"
+
+// Introduced by release 0.4.
+const (
+	// Locks are locks, intents and transactions of several keys, and the optional members of messages that came with
+	// them. A store has segment format 5 from its first lock on. Detected by the wire version. A node with -format 4
+	// registers with the version before, and so counts as lacking this and all later capabilities.
+	Locks = 4
+)
+
+// Introduced by release 0.5.
+const (
+	// ClusterID tells clusters apart: the placement, registrations, the handshake and /status name the cluster's ID.
+	// A program without it follows any placement, takes in any node, and drops the ID from a placement that it
+	// writes. Detected by the wire version, and in a controller's requests by nodeclient.ClustersHeader.
+	ClusterID = 5
+
+	// ClockChecks limit the harm of a wrong clock: programs compare their clocks by wire.OpTime, and nodes keep
+	// ceilings within record.MaxCeilingLead. Detected by the answer to wire.OpTime, and in a data directory by
+	// short_ceilings in node.json.
+	ClockChecks = 5
+
+	// TombstoneSums spare a node sending keys that no client sees: lists have sums in place of tombstones, a write
+	// fence compares digests, and change feeds leave out the decisions of transactions. Detected by the wire version.
+	TombstoneSums = 5
+
+	// TableMirror is a node's keeping a copy of the table of folders in Consul. Detected by the wire version.
+	TableMirror = 5
+
+	// EnforcedOwners has every program obey the table of folders, with or without -from-consul. The table records the
+	// entries of -consul-keys, moves note their folders and mark old copies, and /folders/restored takes a backup's
+	// table. A program without it drops the table's newer members. Detected by the members "owners" and "trust" of a
+	// gateway's registration, and by the version in /status.
+	EnforcedOwners = 5
+
+	// LockListing is a gateway's telling which keys are locks, as by /locks, so that commands can spare them.
+	// Detected by the version in /status, or by a 404 of that route.
+	LockListing = 5
+
+	// BackupManifest is the manifest at the end of a backup and the label in its header. Detected by the file's header.
+	BackupManifest = 5
+)
+
+// Introduced by release 0.6.
+const (
+	// DiskCondition is a node's reporting a full disk in its answers, and its wire.Condition. Detected by the wire
+	// version.
+	DiskCondition = 6
+
+	// Roster is a node's telling by /members which nodes it reaches, and the rank that decides between two processes
+	// with one ID. Detected by the answer of that route, and by the absence of a rank.
+	Roster = 6
+
+	// StreamOptions are the watch of a single key, /watch/KEY?single, and the end marker that lets streamed responses
+	// pass a proxy with HTTP/1.0. Detected by the gateway's refusal, and by the header Ringkv-End-Marker.
+	StreamOptions = 6
+)
+
+// Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
+// 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
+func Lacks(version string, capability int) bool {
+	return strings.HasPrefix(version, "0.4.") && capability > Locks ||
+		strings.HasPrefix(version, "0.5.") && capability > ClusterID
+}
