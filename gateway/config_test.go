@@ -24,8 +24,8 @@ func TestDefaults(t *testing.T) {
 func TestAnExplicitTimeoutAlsoHoldsForConsulsAPI(t *testing.T) {
 	wantPatience := func(want time.Duration, args ...string) {
 		t.Helper()
-		if c, err := parseConfig(args, io.Discard); err != nil || c.patience != want {
-			t.Errorf("parseConfig(%q) has the patience %v, %v, want %v", args, c.patience, err, want)
+		if c, err := parseConfig(args, io.Discard); err != nil || c.consulAPITimeout != want {
+			t.Errorf("parseConfig(%q) has the timeout %v under /v1/, %v, want %v", args, c.consulAPITimeout, err, want)
 		}
 	}
 	wantPatience(7 * time.Second)

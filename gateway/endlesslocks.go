@@ -17,28 +17,29 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file names the locks that would outlast their holders: see consulproxy.OutlivesClient. Consul knows the
-// sessions, and the nodes know their keys.
+// This file finds endless locks for the status: locks that nothing would release if their holder died. See
+// consulproxy.OutlivesClient. Consul lists the sessions, and the nodes know which keys each session holds.
 
-const (
-	// pausePerSession spaces the searches, each of which reads all of Consul's sessions.
-	pausePerSession = time.Millisecond
-)
+// pausePerSession, times the number of Consul's sessions, is the minimum time between two searches. Each search
+// reads all sessions.
+const pausePerSession = time.Millisecond
 
-// endlessLocks remembers the last search. Only the caller of overview.last uses it, so it needs no mutex.
+// endlessLocks caches the result of the last search. It is only used under the lock of overview.last, so it needs no
+// mutex.
 type endlessLocks struct {
-	holders map[string]string // the session of each key; never changed once it is set
-	next    time.Time         // no search begins before this
+	holders    map[string]string // the session of each key; never changed once it is set
+	nextSearch time.Time         // the earliest time of the next search
 }
 
-// find returns the keys with their sessions. If Consul doesn't answer, the last result stands.
+// find returns the session of each key that has an endless lock. It returns the previous result if that is recent, or
+// if Consul doesn't answer.
 func (e *endlessLocks) find(ctx context.Context, consul *api.Client,
 	locksOf func(ctx context.Context, sessions []string) map[string]string) map[string]string {
-	if time.Now().Before(e.next) {
+	if time.Now().Before(e.nextSearch) {
 		return e.holders
 	}
 	all, _, err := consul.Session().List((&api.QueryOptions{AllowStale: true}).WithContext(ctx))
-	if err != nil { // the status reports that by itself
+	if err != nil { // overview.checkConsul reports the outage
 		return e.holders
 	}
 	var sessions []string
@@ -48,12 +49,12 @@ func (e *endlessLocks) find(ctx context.Context, consul *api.Client,
 		}
 	}
 	holders := map[string]string{}
-	for some := range slices.Chunk(sessions, nodeclient.MaxLocks) {
+	for batch := range slices.Chunk(sessions, nodeclient.MaxLocks) {
 		if len(holders) < nodeclient.MaxLocks && ctx.Err() == nil {
-			maps.Copy(holders, locksOf(ctx, some))
+			maps.Copy(holders, locksOf(ctx, batch))
 		}
 	}
-	e.holders, e.next = holders, time.Now().Add(time.Duration(len(all))*pausePerSession)
+	e.holders, e.nextSearch = holders, time.Now().Add(time.Duration(len(all))*pausePerSession)
 	return holders
 }
 
@@ -67,7 +68,7 @@ func (o *overview) findEndlessLocks(ctx context.Context, view *placement.View) m
 	})
 }
 
-// endlessLocksTodo describes the locks, of which there are some.
+// endlessLocksTodo returns the status entry for endless locks. holders must not be empty.
 func endlessLocksTodo(router *httpapi.Router, r *http.Request, holders map[string]string) cluster.Todo {
 	amount := fmt.Sprint(len(holders), " locks")
 	if len(holders) == 1 {
@@ -77,7 +78,7 @@ func endlessLocksTodo(router *httpapi.Router, r *http.Request, holders map[strin
 	}
 	return cluster.Todo{
 		Trouble: fmt.Sprintf("nothing would end %s if the holder died, since a remote client's session has no TTL, "+
-			"and belongs to a gateway's machine (%s)", amount, nameLocks(router, r, holders)),
+			"and belongs to a gateway's machine (%s)", amount, describeLocks(router, r, holders)),
 		Do: `have the client create its session with a "TTL", or with its own "Node". ` +
 			"If the holder is gone, PUT /v1/session/destroy/SESSION"}
 }

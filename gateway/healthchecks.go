@@ -12,11 +12,11 @@ import (
 
 const leaderPath = "/v1/status/leader"
 
-// mountConsulChecks must come before mountConsulAPI, whose fallback takes all of /v1/.
+// mountConsulChecks adds the health checks. Call it before routes.Mount, whose fallback takes all of /v1/.
 func (g *gateway) mountConsulChecks(r *httpapi.Router) {
 	r.Open.Rest("/readyz", func(req *http.Request) bool { // HAProxy's default
 		return req.Method == http.MethodOptions && req.URL.Path == "/"
-	}, g.ready)
+	}, g.showReadiness)
 	r.Open.Rest("/readyz", g.isLeaderCheck, g.leaderCheck)
 }
 
@@ -26,10 +26,10 @@ func (g *gateway) isLeaderCheck(r *http.Request) bool {
 		(g.Consul == nil || !httpapi.FromLoopback(r))
 }
 
-// leaderCheck names the gateway's own address, since some checks take an empty one for a failure. It doesn't ask
-// Consul: a gateway serves keys while Consul has no leader.
+// leaderCheck responds with the gateway's own address as the leader, since some load balancers treat an empty address
+// as a failure. It doesn't ask Consul, because a gateway also serves keys while Consul has no leader.
 func (g *gateway) leaderCheck(w http.ResponseWriter, r *http.Request) error {
-	if why := g.notReady(r.Context()); why != "" {
+	if why := g.whyNotReady(r.Context()); why != "" {
 		httpapi.Text(w, http.StatusServiceUnavailable, why+"\n")
 		return httpapi.NotReady
 	}

@@ -17,7 +17,8 @@ import (
 // maxNamedLocks bounds the locks that one line of the status names.
 const maxNamedLocks = 5
 
-// heldLocks returns what the nodes that answer say to nodeclient.Client.Locks. A replica that is behind may name a
+// heldLocks asks all passing nodes for the locked keys with a prefix, and returns the session of each key. If sessions
+// isn't empty, only their locks count. Nodes that don't answer are skipped, and a replica that is behind may report a
 // lock that has been released.
 func (o *overview) heldLocks(ctx context.Context, view *placement.View, prefix string,
 	sessions []string) map[string]string {
@@ -25,7 +26,7 @@ func (o *overview) heldLocks(ctx context.Context, view *placement.View, prefix s
 		return o.nodes.Locks(ctx, m, prefix, sessions)
 	}
 	holders := map[string]string{}
-	for _, ofNode := range nodeclient.AskAll(ctx, members(view.Nodes()), ask) {
+	for _, ofNode := range nodeclient.AskAll(ctx, toMembers(view.Nodes()), ask) {
 		maps.Copy(holders, ofNode)
 	}
 	return holders
@@ -38,43 +39,44 @@ func (o *overview) showLocks(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	} else if view == nil {
-		return httpapi.NotReady.WithDetail(o.waits())
+		return httpapi.NotReady.WithDetail(o.whyNotServing())
 	}
 	holders := o.heldLocks(r.Context(), view, r.URL.Query().Get("prefix"), nil)
 	keys := slices.Sorted(maps.Keys(holders))
-	may, err := client.Which(r.Context(), access.Read, keys)
+	allowed, err := client.Which(r.Context(), access.Read, keys)
 	if err != nil {
 		return err
 	}
 	for i, key := range keys {
-		if !may.Has(i) {
+		if !allowed.Has(i) {
 			delete(holders, key)
 		}
 	}
 	return httpapi.JSON(w, http.StatusOK, holders)
 }
 
-// readableLocks returns the keys of holders that the sender of r may read, sorted. It returns none if Consul doesn't say.
+// readableLocks returns the keys of holders that the client of r may read, sorted. It returns none if the client's
+// permissions can't be determined.
 func readableLocks(router *httpapi.Router, r *http.Request, holders map[string]string) (readable []string) {
 	keys := slices.Sorted(maps.Keys(holders))
-	ctx, cancel := context.WithTimeout(r.Context(), nodesTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), nodeQueryTimeout)
 	defer cancel()
-	var may access.Verdicts
+	var allowed access.Verdicts
 	client, err := router.Client(r.WithContext(ctx))
 	if err == nil {
-		may, err = client.Which(ctx, access.Read, keys)
+		allowed, err = client.Which(ctx, access.Read, keys)
 	}
 	for i, key := range keys {
-		if err == nil && may.Has(i) {
+		if err == nil && allowed.Has(i) {
 			readable = append(readable, key)
 		}
 	}
 	return readable
 }
 
-// nameLocks lists a few locks with their sessions. The status is open to everybody, so it names only keys that the
-// sender of r may read.
-func nameLocks(router *httpapi.Router, r *http.Request, holders map[string]string) string {
+// describeLocks lists a few locks with their sessions, for a line of the status. The status needs no token, so the
+// list has only keys that the client of r may read.
+func describeLocks(router *httpapi.Router, r *http.Request, holders map[string]string) string {
 	keys := readableLocks(router, r, holders)
 	if len(keys) == 0 {
 		return "a token that may read the keys shows them"

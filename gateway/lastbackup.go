@@ -19,24 +19,24 @@ const maxBackupNoteAge = 15 * time.Second
 var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
 	"Unix time of the last successful ringkv backup, or 0 if there was none.", nil, nil)
 
-// lastBackup reads record.BackupKey, but only when somebody asks: there may be thousands of gateways,
-// and the key has three replicas.
+// lastBackup caches the description of the last backup, which is the value of record.BackupKey. It reads the key on
+// demand and never polls: there may be thousands of gateways, and the key has only three replicas.
 type lastBackup struct {
 	keys httpapi.Reader
 
-	mu    sync.Mutex // guards the rest, and is held during a read
-	asked time.Time  // when the last read began
-	note  *cluster.Backup
+	mu       sync.Mutex // guards the fields below, and is held during a read
+	lastRead time.Time  // when the last read began
+	note     *cluster.Backup
 }
 
-// get returns the last backup, or nil if none is known. It reads the key unless it has tried that within
-// maxAge. If the read fails, the last result stands.
+// get returns the last backup, or nil if none is known. It reads the key unless the previous read began less than
+// maxAge ago. If the read fails, it returns the previous result.
 func (l *lastBackup) get(ctx context.Context, maxAge time.Duration) *cluster.Backup {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := time.Now(); now.Sub(l.asked) >= maxAge {
-		l.asked = now
-		ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
+	if now := time.Now(); now.Sub(l.lastRead) >= maxAge {
+		l.lastRead = now
+		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 		defer cancel()
 		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
 			l.note = cluster.ParseBackup(rec.Value, now)

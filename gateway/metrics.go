@@ -29,56 +29,56 @@ var (
 		nil, nil)
 )
 
-// A situation is what a gateway knows of the cluster without asking the nodes. A node that dies,
-// hangs, returns or refuses the gateway changes it.
-type situation struct {
-	view   *placement.View
-	ready  bool
-	silent int // connections to nodes that don't work
-	full   int // nodes that have said that their disk is full
+// localSignals are what a gateway knows of the cluster without asking the nodes. They change when a node dies, hangs,
+// returns or refuses the gateway, which invalidates the cached status.
+type localSignals struct {
+	view        *placement.View
+	ready       bool
+	silentNodes int // connections to nodes that don't work
+	fullDisks   int // nodes that have said that their disk is full
 }
 
-// statusMetrics exports the cluster's status to Prometheus. Finding it takes a request to every
-// node, and there may be thousands of gateways. So scrapes reuse the last status until the situation
-// changes, or for maxStatusAge. Trouble may end without such a change, so a status that isn't well
-// is reused only for as long again as its state has lasted.
+// statusMetrics exports the cluster's status to Prometheus. Computing the status takes a request to every node, and
+// there may be thousands of gateways. So scrapes reuse the last status until the localSignals change, or for
+// maxStatusAge. A problem may end without such a change, so a status other than cluster.Well is reused only for as
+// long as its state has already lasted.
 type statusMetrics struct {
-	observe func() situation
-	judge   func(*placement.View) *cluster.Status
+	readSignals func() localSignals
+	compute     func(*placement.View) *cluster.Status
 
-	judging sync.Mutex // held by the scrape that asks the nodes
+	computeMu sync.Mutex // held by the scrape that asks the nodes
 
-	mu      sync.Mutex // guards the rest
-	about   situation
+	mu      sync.Mutex // guards the fields below
+	signals localSignals
 	last    *cluster.Status
-	since   time.Time // when the situation or the state last changed
+	since   time.Time // when the signals or the state last changed
 	expires time.Time
 }
 
-// note stores a status that was just found, by a scrape or for a user.
-func (m *statusMetrics) note(about situation, s *cluster.Status) {
+// store caches a status that was just computed, for a scrape or for a client of /cluster.
+func (m *statusMetrics) store(signals localSignals, s *cluster.Status) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	if m.last == nil || m.about != about || m.last.State != s.State {
+	if m.last == nil || m.signals != signals || m.last.State != s.State {
 		m.since = now
 	}
-	m.about, m.last, m.expires = about, s, now.Add(maxStatusAge)
+	m.signals, m.last, m.expires = signals, s, now.Add(maxStatusAge)
 	if s.State != cluster.Well {
 		m.expires = now.Add(min(now.Sub(m.since), maxStatusAge))
 	}
 }
 
 func (m *statusMetrics) current() *cluster.Status {
-	m.judging.Lock()
-	defer m.judging.Unlock()
-	about := m.observe()
+	m.computeMu.Lock()
+	defer m.computeMu.Unlock()
+	signals := m.readSignals()
 	m.mu.Lock()
-	s, valid := m.last, m.about == about && time.Now().Before(m.expires)
+	s, valid := m.last, m.signals == signals && time.Now().Before(m.expires)
 	m.mu.Unlock()
 	if !valid {
-		s = m.judge(about.view)
-		m.note(about, s)
+		s = m.compute(signals.view)
+		m.store(signals, s)
 	}
 	return s
 }
@@ -107,34 +107,36 @@ func (m *statusMetrics) Collect(to chan<- prometheus.Metric) {
 	to <- prometheus.MustNewConstMetric(splitLocksDesc, prometheus.GaugeValue, float64(s.SplitLocks))
 }
 
-func (o *overview) observe() situation {
-	now := situation{view: o.Source.View(), ready: o.notReady(context.Background()) == "", full: o.fullDisks()}
-	if now.view != nil {
-		for _, m := range now.view.Members() {
+func (o *overview) readSignals() localSignals {
+	signals := localSignals{view: o.Source.View(), ready: o.whyNotReady(context.Background()) == "",
+		fullDisks: o.fullDisks()}
+	if signals.view != nil {
+		for _, m := range signals.view.Members() {
 			if o.Pool.Silent(m.ID) {
-				now.silent++
+				signals.silentNodes++
 			}
 		}
 	}
-	return now
+	return signals
 }
 
-// judge returns the part of the status that metrics show, which needs no reports of the nodes.
-func (o *overview) judge(view *placement.View) *cluster.Status {
+// statusForMetrics computes the part of the status that the metrics show. It doesn't fetch the nodes' /status.
+func (o *overview) statusForMetrics(view *placement.View) *cluster.Status {
 	if view == nil {
-		return cluster.Unknown(o.waits())
+		return cluster.Unknown(o.whyNotServing())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), nodesTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), nodeQueryTimeout)
 	defer cancel()
 	facts := cluster.Facts{View: view, Contested: o.Source.Contested(), ClockError: o.Clock.Await(ctx)}
-	facts.Copies, facts.WritesBlocked = o.survey(view)
-	return cluster.Judge(facts).WithSplitLocks(len(o.split.find(view).found))
+	facts.Copies, facts.WritesBlocked = o.surveyCopies(view)
+	return cluster.Judge(facts).WithSplitLocks(len(o.splitLocks.find(view).found))
 }
 
-// scraped returns the program's metrics together with the status. That is kept out of the program's
-// own registry, which package traffic reads every few seconds.
-func (o *overview) scraped() *prometheus.Registry {
+// scrapeRegistry returns the registry of /metrics: the program's metrics, the cluster's status and the last backup.
+// The latter two cost requests to the nodes, so they are kept out of the program's own registry, which package traffic
+// reads every few seconds.
+func (o *overview) scrapeRegistry() *prometheus.Registry {
 	all := prometheus.NewRegistry()
-	all.MustRegister(o.Metrics, &o.exported, &o.backup)
+	all.MustRegister(o.Metrics, &o.metrics, &o.backup)
 	return all
 }

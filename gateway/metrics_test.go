@@ -11,10 +11,10 @@ import (
 
 func TestScrapesSeldomAskTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		now, state, asked := situation{view: new(placement.View), ready: true}, cluster.Well, 0
+		now, state, asked := localSignals{view: new(placement.View), ready: true}, cluster.Well, 0
 		m := &statusMetrics{
-			observe: func() situation { return now },
-			judge: func(*placement.View) *cluster.Status {
+			readSignals: func() localSignals { return now },
+			compute: func(*placement.View) *cluster.Status {
 				asked++
 				return &cluster.Status{State: state}
 			},
@@ -41,7 +41,7 @@ func TestScrapesSeldomAskTheNodes(t *testing.T) {
 		now.ready, state = false, cluster.Down
 		scrape("nodes refuse the gateway", 1, 1)
 		now.ready, state = true, cluster.Well
-		m.note(now, &cluster.Status{State: state})
+		m.store(now, &cluster.Status{State: state})
 		scrape("a user has just asked", 1, 0)
 	})
 }

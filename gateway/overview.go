@@ -23,115 +23,119 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// An overview asks all nodes how the cluster is.
+// An overview computes the status of the whole cluster from the reports of all nodes and of Consul. It serves
+// /cluster, / and /locks, and the metrics of the status.
 type overview struct {
 	*gateway
 	nodes     *nodeclient.Client
 	copies    func(*placement.View, time.Duration) coordinator.Copies
 	fullDisks func() int
 	router    *httpapi.Router
-	last      shared[findings]
+	last      cached[findings]
 
-	exported statusMetrics
-	backup   lastBackup
-	endless  endlessLocks
-	split    *splitFinder
+	metrics    statusMetrics
+	backup     lastBackup
+	endless    endlessLocks
+	splitLocks *splitFinder
 }
 
-// findings are what all clients share of a status.
+// findings is the part of the status that is the same for every client. Which locks a status names depends on the
+// client's token.
 type findings struct {
 	status  *cluster.Status
-	endless map[string]string // see endlessLocks
-	split   splitLocks        // not counted in status
+	endless map[string]string // the session of each key that has an endless lock
+	split   splitLocks        // status doesn't include them
 }
 
 func newOverview(g *gateway, router *httpapi.Router, nodes *nodeclient.Client,
-	requests *coordinator.Coordinator) (o *overview, err error) {
-	o = &overview{gateway: g, nodes: nodes, copies: requests.Copies, backup: lastBackup{keys: requests},
-		fullDisks: requests.FullDisks, router: router, last: newShared[findings]()}
-	o.exported.observe, o.exported.judge = o.observe, o.judge
-	o.split, err = newSplitFinder(o)
+	coord *coordinator.Coordinator) (o *overview, err error) {
+	o = &overview{gateway: g, nodes: nodes, copies: coord.Copies, backup: lastBackup{keys: coord},
+		fullDisks: coord.FullDisks, router: router, last: newCached[findings]()}
+	o.metrics.readSignals, o.metrics.compute = o.readSignals, o.statusForMetrics
+	o.splitLocks, err = newSplitFinder(o)
 	return o, err
 }
 
-// status returns how the cluster is, nil if nobody waits for it any more.
+// status returns the cluster's status as the client of r may see it, or nil if the request is cancelled while it
+// waits.
 func (o *overview) status(r *http.Request) *cluster.Status {
 	view := o.Source.View()
 	if view == nil {
-		return cluster.Unknown(o.waits())
+		return cluster.Unknown(o.whyNotServing())
 	}
 	found := o.last.get(r.Context(), view, func(ctx context.Context) findings {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
 			Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
 		facts.GatewayOpenToProxies = o.Access.Status().OpenToProxies
-		var about situation
+		var signals localSignals
 		var backup *cluster.Backup
 		var endless map[string]string
 		var split splitLocks
-		var asking sync.WaitGroup
-		asking.Go(func() { endless = o.findEndlessLocks(ctx, view) })
-		asking.Go(func() { split = o.split.find(view) })
-		asking.Go(func() { backup = o.backup.get(ctx, 0) })
-		asking.Go(func() { about = o.observe() })
-		asking.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.askConsul(ctx)) })
-		asking.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
-		asking.Go(func() { facts.Copies, facts.WritesBlocked = o.survey(view) })
-		asking.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
-		asking.Go(func() { facts.Refusing = o.refusing(ctx, view) })
-		asking.Go(func() { facts.Move = o.moves.of(ctx, view) })
-		all := members(append(view.Nodes(), view.Down()...))
-		all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), outsiders(view)...)
+		var queries sync.WaitGroup
+		queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
+		queries.Go(func() { split = o.splitLocks.find(view) })
+		queries.Go(func() { backup = o.backup.get(ctx, 0) })
+		queries.Go(func() { signals = o.readSignals() })
+		queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.checkConsul(ctx)) })
+		queries.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
+		queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
+		queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
+		queries.Go(func() { facts.Refusing = o.refusingNodes(ctx, view) })
+		queries.Go(func() { facts.Move = o.rebalance.get(ctx, view) })
+		all := toMembers(append(view.Nodes(), view.Down()...))
+		all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
 		for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 			facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 			facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
 			if answer.Access.OpenToProxies {
 				facts.NodesOpenToProxies = append(facts.NodesOpenToProxies, id)
 			}
-			if strings.Contains(answer.Waiting, cluster.LeftOut) { // the status works out the other reasons by itself
-				facts.Waiting = max(facts.Waiting, answer.Waiting) // the same one each time
+			// cluster.Judge derives a node's other reasons for waiting from the facts.
+			if strings.Contains(answer.Waiting, cluster.LeftOut) {
+				facts.Waiting = max(facts.Waiting, answer.Waiting) // max makes the choice independent of map order
 			}
 		}
-		asking.Wait()
+		queries.Wait()
 		status := cluster.Judge(facts)
 		status.Backup = backup
-		if about.view == view {
-			o.exported.note(about, status.WithSplitLocks(len(split.found)))
+		if signals.view == view {
+			o.metrics.store(signals, status.WithSplitLocks(len(split.found)))
 		}
 		return findings{&status, endless, split}
 	})
 	if found.status == nil {
 		return nil
 	}
-	status := o.split.report(r, *found.status, found.split)
+	status := o.splitLocks.report(r, *found.status, found.split)
 	if len(found.endless) > 0 {
 		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
 	}
 	return status
 }
 
-// survey asks the nodes for their copies. If some keys have no quorum, the table of folders may be among them.
-// survey then finds out whether that keeps all other keys from being written.
-func (o *overview) survey(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
-	copies = o.copies(view, nodesTimeout)
+// surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in
+// one of them, so surveyCopies then also checks whether that blocks the writes of all other keys.
+func (o *overview) surveyCopies(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
+	copies = o.copies(view, nodeQueryTimeout)
 	if o.migration == nil || copies.Silent == 0 || copies.Silent == hashring.Slots {
 		return copies, false
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), nodesTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), nodeQueryTimeout)
 	defer cancel()
 	return copies, o.migration.BlocksWrites(ctx)
 }
 
-// outsiders returns the registered nodes that have no part in the placement. One that fails its check may run all
-// the same, and say why.
-func outsiders(view *placement.View) []placement.Member {
+// unplacedNodes returns the registered nodes that aren't in the placement, or whose -replicas differs from it. Those
+// that fail their health check are included, since they may be running and able to report the reason.
+func unplacedNodes(view *placement.View) []placement.Member {
 	doc := view.Document()
 	return slices.DeleteFunc(slices.Clone(view.Members()), func(m placement.Member) bool {
 		return doc.Has(m.ID, m.Disk) && (m.Replicas == 0 || m.Replicas == doc.Replicas)
 	})
 }
 
-// A nodeStatus is what the overview uses of a node's /status.
+// A nodeStatus is the part of a node's /status that the overview uses.
 type nodeStatus struct {
 	cluster.Report
 	Access      access.Status         `json:"access"`
@@ -145,9 +149,9 @@ func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatu
 	return s, err
 }
 
-// askConsul returns why Consul can't be used now. It may take a minute until the program itself notices
-// that a Consul hangs: it waits for changes.
-func (o *overview) askConsul(ctx context.Context) error {
+// checkConsul returns an error if Consul is unreachable or has no leader. The gateway's other calls to Consul are
+// blocking queries, which may take a minute to notice that it hangs.
+func (o *overview) checkConsul(ctx context.Context) error {
 	if o.Consul == nil {
 		return nil
 	}
@@ -159,8 +163,8 @@ func (o *overview) askConsul(ctx context.Context) error {
 	return err
 }
 
-// asJSON is for scripts.
-func (o *overview) asJSON(w http.ResponseWriter, r *http.Request) error {
+// showJSON serves GET /cluster with the status as JSON, for scripts.
+func (o *overview) showJSON(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, o.status(r))
 }
 
@@ -169,8 +173,8 @@ func isRoot(r *http.Request) bool {
 	return r.URL.Path == "/" && (r.Method == http.MethodGet || r.Method == http.MethodHead)
 }
 
-// asText is for people at a terminal.
-func (o *overview) asText(w http.ResponseWriter, r *http.Request) error {
+// showText serves GET / with the status as text, for people at a terminal.
+func (o *overview) showText(w http.ResponseWriter, r *http.Request) error {
 	if status := o.status(r); status != nil {
 		httpapi.Text(w, http.StatusOK, status.Text())
 	}

@@ -37,13 +37,13 @@ func TestAskConsul(t *testing.T) {
 			patience = 50 * time.Millisecond
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		if err := o.askConsul(ctx); (err == nil) != well {
+		if err := o.checkConsul(ctx); (err == nil) != well {
 			t.Errorf("Consul answers %q: %v, want that all is well: %v", text, err, well)
 		}
 		cancel()
 	}
 	o.Consul = nil
-	if err := o.askConsul(t.Context()); err != nil {
+	if err := o.checkConsul(t.Context()); err != nil {
 		t.Errorf("without Consul: %v", err)
 	}
 }

@@ -20,14 +20,16 @@ import (
 	"ringkv/gateway/program"
 )
 
-// This file asks all other gateways for what only each of them knows: its readers, and its load.
+// This file queries the other gateways for state that only each of them has: its readers, its load, and the sessions
+// that its clients use.
 
 const (
 	peerTimeout     = 2 * time.Second // timeout for collecting the responses of all other gateways
-	maxPeerResponse = 8 << 20         // byte limit of one response; a reader takes 200 plus its key
+	maxPeerResponse = 8 << 20         // byte limit of one response; an entry of /readers takes 200 bytes plus its key
 )
 
-// isPeer reports whether a request comes from an authenticated gateway, which authorizes its own client.
+// isPeer reports whether a request comes from another gateway, authenticated by mutual TLS. Such a request needs no
+// token, because that gateway authorizes its own client.
 func (g *gateway) isPeer(r *http.Request) bool { return g.Callers != nil && g.Callers.Knows(r) }
 
 // askPeers calls ask for each other gateway that is registered in Consul, or only for those that pass their check.
@@ -46,17 +48,17 @@ func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
 	if err != nil {
 		return nil, []string{fmt.Sprintf("all others: Consul doesn't name them: %v", err)}
 	}
-	// Those that fail their check come last, so that they don't use up the others' time.
-	slices.SortStableFunc(all, func(a, b *api.ServiceEntry) int { return cmp.Compare(rankOf(a), rankOf(b)) })
-	var asking errgroup.Group
-	asking.SetLimit(16)
+	// Gateways that fail their health check are asked last, so that they can't use up the timeout of the others.
+	slices.SortStableFunc(all, func(a, b *api.ServiceEntry) int { return cmp.Compare(healthRank(a), healthRank(b)) })
+	var queries errgroup.Group
+	queries.SetLimit(16)
 	var mu sync.Mutex // guards answers and silent
 	for _, e := range all {
 		id := cmp.Or(e.Service.Meta["node_id"], e.Service.ID)
 		if id == g.id {
 			continue
 		}
-		asking.Go(func() error {
+		queries.Go(func() error {
 			answer, err := ask(ctx, e.Service)
 			mu.Lock()
 			defer mu.Unlock()
@@ -68,12 +70,13 @@ func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
 			return nil
 		})
 	}
-	_ = asking.Wait() // failures are in silent
+	_ = queries.Wait() // failures are in silent
 	slices.Sort(silent)
 	return answers, silent
 }
 
-func rankOf(e *api.ServiceEntry) int {
+// healthRank sorts gateways that pass their health check before those that fail it.
+func healthRank(e *api.ServiceEntry) int {
 	if e.Checks.AggregatedStatus() == api.HealthPassing {
 		return 0
 	}
@@ -82,7 +85,8 @@ func rankOf(e *api.ServiceEntry) int {
 
 var errPeerTooOld = errors.New("it is too old for this request: upgrade it")
 
-// getFromPeer decodes another gateway's response to a path with its query. It uses mutual TLS if both have a key.
+// getFromPeer sends a GET for target, a path with its query, to another gateway, and decodes the JSON response. It
+// uses mutual TLS if both gateways have a key.
 func (g *gateway) getFromPeer(ctx context.Context, peer *api.AgentService, target string, into any) error {
 	addr := net.JoinHostPort(peer.Address, strconv.Itoa(peer.Port))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+target, nil)
@@ -106,7 +110,8 @@ func (g *gateway) getFromPeer(ctx context.Context, peer *api.AgentService, targe
 		return nil
 	}
 	var problem struct{ Error, Detail string }
-	if _ = body.Decode(&problem); problem.Error == "not_found" { // without a problem, the status has to do
+	_ = body.Decode(&problem) // if the body isn't a JSON error, the HTTP status is reported alone
+	if problem.Error == "not_found" {
 		return errPeerTooOld
 	}
 	return fmt.Errorf("it answers %s: %s", resp.Status, problem.Detail)

@@ -15,7 +15,7 @@ import (
 	"ringkv/gateway/readers"
 )
 
-// A readersPage is what /readers shows of a key.
+// A readersPage is the response of /readers: the clients that watch a key.
 type readersPage struct {
 	Key     string   `json:"key"`
 	Readers []reader `json:"readers"` // oldest first
@@ -42,7 +42,7 @@ type readersHandler struct {
 	isNewest func(context.Context, readers.Reader) (bool, error)
 }
 
-// show answers with the readers of all gateways, or with ?here=true of this one.
+// show responds with the key's readers at all gateways, or with ?here=true only at this gateway.
 func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 	key, err := httpapi.QueryKey(r)
 	if err != nil {
@@ -54,39 +54,39 @@ func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	page := readersPage{Key: key, Silent: []string{}}
-	if page.Readers, err = g.here(r.Context(), key); err != nil {
+	if page.Readers, err = g.localReaders(r.Context(), key); err != nil {
 		return err
 	}
 	if here, _ := strconv.ParseBool(r.URL.Query().Get("here")); !here {
-		g.addOthers(r.Context(), &page)
+		g.addPeerReaders(r.Context(), &page)
 		slices.SortStableFunc(page.Readers, func(a, b reader) int { return a.Since.Compare(b.Since) })
 	}
 	return httpapi.JSON(w, http.StatusOK, page)
 }
 
-// here returns the readers that this gateway knows.
-func (g *readersHandler) here(ctx context.Context, key string) ([]reader, error) {
-	type have struct {
+// localReaders returns the readers of key that this gateway serves.
+func (g *readersHandler) localReaders(ctx context.Context, key string) ([]reader, error) {
+	type keyAtIndex struct {
 		key   string
 		index uint64
 	}
-	found, newest := []reader{}, map[have]bool{} // cached: most readers have the same index
+	found, newest := []reader{}, map[keyAtIndex]bool{} // newest caches isNewest: most readers have the same index
 	for _, r := range g.readers.Of(key) {
-		is, known := newest[have{r.Key, r.Index}]
+		isNewest, known := newest[keyAtIndex{r.Key, r.Index}]
 		if !known {
 			var err error
-			if is, err = g.isNewest(ctx, r); err != nil {
+			if isNewest, err = g.isNewest(ctx, r); err != nil {
 				return nil, err
 			}
-			newest[have{r.Key, r.Index}] = is
+			newest[keyAtIndex{r.Key, r.Index}] = isNewest
 		}
-		found = append(found, reader{r.Client, g.id, r.Key, r.Prefix, r.Since.UTC(), is, r.Waits})
+		found = append(found, reader{r.Client, g.id, r.Key, r.Prefix, r.Since.UTC(), isNewest, r.Waits})
 	}
 	return found, nil
 }
 
-// addOthers adds what the other gateways know.
-func (g *readersHandler) addOthers(ctx context.Context, page *readersPage) {
+// addPeerReaders adds the readers of the other gateways to page.
+func (g *readersHandler) addPeerReaders(ctx context.Context, page *readersPage) {
 	query := url.Values{"key": {page.Key}, "here": {"true"}}
 	others, silent := askPeers(ctx, g.gateway, true, func(ctx context.Context, peer *api.AgentService) ([]reader, error) {
 		var theirs readersPage

@@ -14,13 +14,14 @@ import (
 // This file decides whether the gateway is ready. It is not while too many nodes refuse it because
 // they have reached their limit of gateways.
 
-// connectTime bounds the wait for first connections. Consul gives a check 500 ms.
-const connectTime = 350 * time.Millisecond
+// connectTimeout bounds the wait for the first connections to the nodes. It must be below the 500 ms after which
+// Consul fails a health check.
+const connectTimeout = 350 * time.Millisecond
 
-// refusing returns the ids of the nodes that are full. It connects to all passing nodes, so that a
-// gateway knows before its first request.
-func (g *gateway) refusing(ctx context.Context, view *placement.View) []string {
-	ctx, cancel := context.WithTimeout(ctx, connectTime)
+// refusingNodes returns the ids of the nodes that refuse this gateway because they have reached their limit of
+// gateways. It connects to all passing nodes, so that the gateway finds out before its first request.
+func (g *gateway) refusingNodes(ctx context.Context, view *placement.View) []string {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	addrs := map[string]string{}
 	for _, n := range view.Nodes() {
@@ -29,23 +30,23 @@ func (g *gateway) refusing(ctx context.Context, view *placement.View) []string {
 	return g.Pool.Refusing(ctx, addrs)
 }
 
-// notReady says why this gateway should get no requests; empty if it should.
-func (g *gateway) notReady(ctx context.Context) string {
+// whyNotReady returns why load balancers should send this gateway no requests, or "" if it is ready.
+func (g *gateway) whyNotReady(ctx context.Context) string {
 	view := g.Source.View()
-	if why := g.waits(); why != "" || view == nil {
+	if why := g.whyNotServing(); why != "" || view == nil {
 		return why
 	}
-	refusing := g.refusing(ctx, view)
-	if !leavesNoQuorum(view, refusing, g.cfg.writeQuorum) {
+	refusing := g.refusingNodes(ctx, view)
+	if !lacksQuorumWithout(view, refusing, g.cfg.writeQuorum) {
 		return ""
 	}
 	return fmt.Sprintf("nodes refuse this gateway, since they have reached their limit of "+
 		"gateways (see ringkv status): %s", strings.Join(refusing, ", "))
 }
 
-// leavesNoQuorum reports whether some slot has too few replicas without these nodes. A quorum of 0
-// is a majority.
-func leavesNoQuorum(view *placement.View, without []string, quorum int) bool {
+// lacksQuorumWithout reports whether some slot has no quorum once the nodes with the ids in without are left out. A
+// quorum of 0 means a majority.
+func lacksQuorumWithout(view *placement.View, without []string, quorum int) bool {
 	if len(without) == 0 {
 		return false
 	}

@@ -11,29 +11,29 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// moves reports the progress of a rebalance. Only the nodes know it, so they are queried on demand.
-type moves struct {
-	progress func(context.Context, placement.Member) (placement.Progress, error)
-	last     shared[*cluster.Move]
+// rebalanceProgress reports the progress of a rebalance. Only the nodes know it, so they are queried on demand.
+type rebalanceProgress struct {
+	askNode func(context.Context, placement.Member) (placement.Progress, error)
+	last    cached[*cluster.Move]
 }
 
-func newMoves(progress func(context.Context, placement.Member) (placement.Progress, error)) *moves {
-	return &moves{progress, newShared[*cluster.Move]()}
+func newRebalanceProgress(askNode func(context.Context, placement.Member) (placement.Progress, error)) *rebalanceProgress {
+	return &rebalanceProgress{askNode, newCached[*cluster.Move]()}
 }
 
-// of returns the rebalance towards the placement of view, nil if there is none. A placement that
-// never changed needs none.
-func (m *moves) of(ctx context.Context, view *placement.View) *cluster.Move {
+// get returns the progress of the rebalance towards the placement of view, or nil if none is under way. It asks no
+// node if the placement has never changed.
+func (p *rebalanceProgress) get(ctx context.Context, view *placement.View) *cluster.Move {
 	if len(view.Document().Log) == 0 {
 		return nil
 	}
-	return m.last.get(ctx, view, func(ctx context.Context) *cluster.Move {
-		return moveOf(view, nodeclient.AskAll(ctx, members(view.Nodes()), m.progress))
+	return p.last.get(ctx, view, func(ctx context.Context) *cluster.Move {
+		return sumProgress(view, nodeclient.AskAll(ctx, toMembers(view.Nodes()), p.askNode))
 	})
 }
 
-// members returns nodes as package nodeclient wants them.
-func members(nodes []placement.RingNode) []placement.Member {
+// toMembers converts nodes of the ring to the type that package nodeclient takes.
+func toMembers(nodes []placement.RingNode) []placement.Member {
 	all := make([]placement.Member, len(nodes))
 	for i, n := range nodes {
 		all[i] = placement.Member{Member: hashring.Member{ID: n.ID}, Disk: n.Disk, Addr: n.Addr}
@@ -41,9 +41,9 @@ func members(nodes []placement.RingNode) []placement.Member {
 	return all
 }
 
-// moveOf sums up the nodes' progress towards the placement of view. It returns nil if all passing
+// sumProgress sums up the nodes' progress towards the placement of view. It returns nil if all passing
 // nodes are in sync.
-func moveOf(view *placement.View, progress map[string]placement.Progress) *cluster.Move {
+func sumProgress(view *placement.View, progress map[string]placement.Progress) *cluster.Move {
 	doc := view.Document()
 	move := &cluster.Move{To: doc.Generation, Why: doc.Why, Waiting: []string{}}
 	oldest := doc.Generation

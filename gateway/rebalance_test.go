@@ -87,7 +87,7 @@ func TestMoveOf(t *testing.T) {
 			"0 to 1: 8192 of 12288, 0.666, [f]"},
 	} {
 		got := "nothing"
-		if m := moveOf(tt.view, tt.nodes); m != nil {
+		if m := sumProgress(tt.view, tt.nodes); m != nil {
 			got = fmt.Sprintf("%d to %d: %d of %d, %.3f, %v",
 				m.From, m.To, m.Settled, m.Slots, m.Progress, m.Waiting)
 			if !strings.HasPrefix(m.Why, "nodes are now") {
@@ -95,7 +95,7 @@ func TestMoveOf(t *testing.T) {
 			}
 		}
 		if got != tt.want {
-			t.Errorf("%s: moveOf = %s, want %s", tt.name, got, tt.want)
+			t.Errorf("%s: sumProgress = %s, want %s", tt.name, got, tt.want)
 		}
 	}
 }
@@ -104,17 +104,17 @@ func TestMoveOf(t *testing.T) {
 func TestWhoWaitsForTheMoveGivesUpWithItsClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		m := newMoves(func(context.Context, placement.Member) (placement.Progress, error) {
+		m := newRebalanceProgress(func(context.Context, placement.Member) (placement.Progress, error) {
 			<-release
 			return placement.Progress{}, nil
 		})
 		var first sync.WaitGroup
-		first.Go(func() { m.of(t.Context(), moving(t, "d e f", "a b c", "d e f")) })
+		first.Go(func() { m.get(t.Context(), moving(t, "d e f", "a b c", "d e f")) })
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
-		got := m.of(ctx, moving(t, "d e f", "a b c", "d e f"))
+		got := m.get(ctx, moving(t, "d e f", "a b c", "d e f"))
 		if took := time.Since(began); got != nil || took != time.Second {
 			t.Errorf("move = %+v after %v, want none after 1s", got, took)
 		}
@@ -129,7 +129,7 @@ func TestNodesAreAskedOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		view := moving(t, "d e f", "a b c", "d e f")
 		var asked atomic.Int64
-		m := newMoves(func(ctx context.Context, n placement.Member) (placement.Progress, error) {
+		m := newRebalanceProgress(func(ctx context.Context, n placement.Member) (placement.Progress, error) {
 			asked.Add(1)
 			if n.ID == "e" {
 				<-ctx.Done()
@@ -141,22 +141,22 @@ func TestNodesAreAskedOnceASecond(t *testing.T) {
 		var askers sync.WaitGroup
 		for range 50 {
 			askers.Go(func() {
-				if got := m.of(t.Context(), view); got == nil || fmt.Sprint(got.Waiting) != "[e]" {
+				if got := m.get(t.Context(), view); got == nil || fmt.Sprint(got.Waiting) != "[e]" {
 					t.Errorf("move = %+v, want one that waits for e", got)
 				}
 			})
 		}
 		askers.Wait()
-		if took := time.Since(began); took != nodesTimeout || asked.Load() != 3 {
+		if took := time.Since(began); took != nodeQueryTimeout || asked.Load() != 3 {
 			t.Errorf("50 at once took %v and %d questions, want %v and 3",
-				took, asked.Load(), nodesTimeout)
+				took, asked.Load(), nodeQueryTimeout)
 		}
-		time.Sleep(sharedFresh)
-		m.of(t.Context(), view)
+		time.Sleep(defaultCacheTTL)
+		m.get(t.Context(), view)
 		if asked.Load() != 6 {
 			t.Errorf("%d questions after a second more, want 6", asked.Load())
 		}
-		if got := m.of(t.Context(), moving(t, "a b c", "a b c")); got != nil || asked.Load() != 6 {
+		if got := m.get(t.Context(), moving(t, "a b c", "a b c")); got != nil || asked.Load() != 6 {
 			t.Errorf("move of a placement that never changed = %+v after %d questions, want none, "+
 				"and nobody asked", got, asked.Load())
 		}

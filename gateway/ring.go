@@ -41,22 +41,22 @@ type awayNode struct {
 	Since  string `json:"since,omitempty"` // RFC 3339
 }
 
-// An ownersPage is what /ring/owners shows.
+// An ownersPage is the response of /ring/owners: the replica set of a key.
 type ownersPage struct {
-	Key        string  `json:"key"`
-	Slot       int     `json:"slot"`
-	Generation uint64  `json:"generation"` // epoch of the slot's replica set
-	Owners     []owner `json:"owners"`     // in the order of the ring
+	Key        string        `json:"key"`
+	Slot       int           `json:"slot"`
+	Generation uint64        `json:"generation"` // epoch of the slot's replica set
+	Owners     []replicaNode `json:"owners"`     // in the order of the ring
 }
 
-// An owner is a node that should hold the key.
-type owner struct {
+// A replicaNode is a node in a key's replica set.
+type replicaNode struct {
 	ID      string `json:"id"`
 	Address string `json:"address,omitempty"` // empty if the node isn't passing
 	Passing bool   `json:"passing"`
 }
 
-func (g *gateway) ring(w http.ResponseWriter, r *http.Request) error {
+func (g *gateway) showRing(w http.ResponseWriter, r *http.Request) error {
 	view := g.Source.View()
 	if view == nil {
 		return errNoRing
@@ -66,7 +66,7 @@ func (g *gateway) ring(w http.ResponseWriter, r *http.Request) error {
 		Generation: doc.Generation, Age: g.Source.Age().Seconds(),
 		Replicas: doc.Replicas, Slots: doc.Slots, Nodes: []ringNode{}, Away: []awayNode{},
 		Joining: []ringNode{}, Lost: append([]string{}, doc.Lost...),
-		Move: g.moves.of(r.Context(), view),
+		Move: g.rebalance.get(r.Context(), view),
 	}
 	for _, n := range view.Nodes() {
 		page.Nodes = append(page.Nodes, ringNode{ID: n.ID, Address: n.Addr,
@@ -83,10 +83,10 @@ func (g *gateway) ring(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, page)
 }
 
-func (g *gateway) owners(w http.ResponseWriter, r *http.Request) error {
-	key, bad := httpapi.QueryKey(r)
-	if bad != nil {
-		return bad
+func (g *gateway) showOwners(w http.ResponseWriter, r *http.Request) error {
+	key, err := httpapi.QueryKey(r)
+	if err != nil {
+		return err
 	}
 	view := g.Source.View()
 	if view == nil {
@@ -94,9 +94,9 @@ func (g *gateway) owners(w http.ResponseWriter, r *http.Request) error {
 	}
 	slot := view.Slot(key)
 	page := ownersPage{Key: key, Slot: slot, Generation: view.ReplicaSet(slot).Epoch,
-		Owners: []owner{}}
+		Owners: []replicaNode{}}
 	for _, o := range view.Replicas(slot) {
-		shown := owner{ID: o.ID, Passing: o.Passing}
+		shown := replicaNode{ID: o.ID, Passing: o.Passing}
 		if o.Passing {
 			shown.Address = o.Addr
 		}

@@ -16,7 +16,7 @@ func TestTheMemoryLimitFollowsWhatIsInUse(t *testing.T) {
 	inUse := make([]byte, used)
 	runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
-		go func() { _ = spendMemory(t.Context(), usual) }() // it never fails
+		go func() { _ = tuneGC(t.Context(), usual) }() // it never fails
 		synctest.Wait()
 		if limit := debug.SetMemoryLimit(-1); limit < used*3/2 || limit > 4*used {
 			t.Errorf("the limit is %d with %d bytes in use", limit, used)

@@ -14,8 +14,8 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// This file tells which sessions are used through gateways. The holder of any other lock talks to Consul directly, and
-// an adoption would leave it behind.
+// This file tracks which sessions clients use through gateways. A lock whose session no gateway has seen belongs to a
+// client that talks to Consul directly, and that client would keep using Consul's copy after ringkv adopt.
 
 const (
 	// maxSeenSessions bounds each of the two generations of seenSessions.
@@ -23,13 +23,14 @@ const (
 	sessionIDLength = 36
 )
 
-// seenSessions are the latest sessions that clients have renewed or locked with. The zero value is ready to use.
+// seenSessions is the set of sessions that clients have recently renewed, or used for a lock, through this gateway.
+// When recent is full, it replaces older. The zero value is ready to use.
 type seenSessions struct {
 	mu            sync.Mutex
 	recent, older map[string]bool
 }
 
-func (s *seenSessions) noteRequest(e httpapi.Exchange) {
+func (s *seenSessions) addFromRequest(e httpapi.Exchange) {
 	if e.Request.Method != http.MethodPut || e.Status != http.StatusOK {
 		return
 	}
@@ -37,18 +38,18 @@ func (s *seenSessions) noteRequest(e httpapi.Exchange) {
 	if !found {
 		id, _ = e.Parameter("acquire")
 	}
-	s.note(id)
+	s.add(id)
 }
 
-func (s *seenSessions) noteTxn(ops api.TxnOps) {
+func (s *seenSessions) addFromTxn(ops api.TxnOps) {
 	for _, op := range ops {
 		if op.KV != nil {
-			s.note(op.KV.Session)
+			s.add(op.KV.Session)
 		}
 	}
 }
 
-func (s *seenSessions) note(id string) {
+func (s *seenSessions) add(id string) {
 	if len(id) != sessionIDLength {
 		return
 	}
@@ -57,17 +58,18 @@ func (s *seenSessions) note(id string) {
 	if s.recent == nil || len(s.recent) == maxSeenSessions {
 		s.recent, s.older = map[string]bool{}, s.recent
 	}
-	s.recent[strings.Clone(strings.ToLower(id))] = true // id may be a part of a long request line
+	s.recent[strings.Clone(strings.ToLower(id))] = true // the clone doesn't keep a long request line in memory
 }
 
-// among returns those of ids that were seen, and never nil.
-func (s *seenSessions) among(ids []string) []string {
+// filter returns the ids that are in the set. The result is never nil, so that it is an array in JSON.
+func (s *seenSessions) filter(ids []string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.DeleteFunc(append([]string{}, ids...), func(id string) bool { return !s.recent[id] && !s.older[id] })
 }
 
-// mountSeenSessions adds GET /sessions/seen?session=ID,ID, which is for other gateways.
+// mountSeenSessions adds GET /sessions/seen?session=ID,ID, by which other gateways ask which of these sessions this
+// gateway has seen.
 func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 	router.Get("/sessions/seen", func(w http.ResponseWriter, r *http.Request) error {
 		if !g.isPeer(r) {
@@ -75,7 +77,7 @@ func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 				return err
 			}
 		}
-		return httpapi.JSON(w, http.StatusOK, g.seen.among(strings.Split(r.URL.Query().Get("session"), ",")))
+		return httpapi.JSON(w, http.StatusOK, g.seenSessions.filter(strings.Split(r.URL.Query().Get("session"), ",")))
 	})
 }
 
@@ -87,6 +89,6 @@ func (g *gateway) unseenSessions(ctx context.Context, ids []string) (unseen, sil
 		return seen, err
 	}
 	others, silent := askPeers(ctx, g, false, ask)
-	seen := slices.Concat(append(others, g.seen.among(ids))...)
+	seen := slices.Concat(append(others, g.seenSessions.filter(ids))...)
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(seen, id) }), silent
 }

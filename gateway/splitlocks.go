@@ -18,10 +18,10 @@ import (
 // of Vault takes over. It reads only Consul's copies of the locks that ringkv knows, since a folder may be large.
 
 const (
-	// splitFresh is how long all statuses and scrapes reuse a search.
-	splitFresh = 5 * time.Second
-	// locksPerRead is the number of operations that any version of Consul takes in a transaction.
-	locksPerRead = 64
+	// splitLocksTTL is how long status requests and scrapes reuse the result of a search.
+	splitLocksTTL = 5 * time.Second
+	// maxTxnOps is the number of operations that every version of Consul accepts in one transaction.
+	maxTxnOps = 64
 )
 
 // splitLocks is the result of a search. Its maps are never changed once it is returned.
@@ -30,22 +30,23 @@ type splitLocks struct {
 	hidden map[string]string // locks whose copies Consul's ACLs may have hidden, with their sessions in ringkv
 }
 
-// A splitFinder searches with the gateway's token. The package's policy lets that token read no client's keys, so a
-// status request repeats the search for the hidden locks with its own token.
+// A splitFinder searches for split locks with the gateway's token. The ACL policy that ships with ringkv doesn't let
+// that token read clients' keys, so a status request repeats the search for the hidden locks with its own token.
 type splitFinder struct {
 	router *httpapi.Router
 	// locks returns the locks of adopted folders, with their sessions in ringkv.
 	locks          func(context.Context, *placement.View) map[string]string
 	hasOtherHolder func(old *api.KVPair, holder string) bool
-	// consul sends the gateway's token whatever a request says, so forClients is another client. Both are nil with -nodes.
+	// consul always sends the gateway's token, so searches with a client's token use forClients. Both are nil with
+	// -nodes.
 	consul, forClients *api.Client
 
-	own, ofClient shared[splitLocks]
+	own, ofClient cached[splitLocks]
 }
 
 func newSplitFinder(o *overview) (f *splitFinder, err error) {
 	f = &splitFinder{router: o.router,
-		own: newSharedFor[splitLocks](splitFresh), ofClient: newSharedFor[splitLocks](splitFresh)}
+		own: newCachedFor[splitLocks](splitLocksTTL), ofClient: newCachedFor[splitLocks](splitLocksTTL)}
 	if o.migration != nil {
 		f.consul, f.hasOtherHolder = o.Consul.Client, o.migration.HasOtherHolder
 		f.locks = func(ctx context.Context, view *placement.View) map[string]string {
@@ -56,28 +57,29 @@ func newSplitFinder(o *overview) (f *splitFinder, err error) {
 	return f, err
 }
 
-// find searches with the gateway's token. If Consul doesn't answer, the last result stands.
+// find searches with the gateway's token. If Consul doesn't answer, it returns the previous result.
 func (f *splitFinder) find(view *placement.View) splitLocks {
 	if f.consul == nil {
 		return splitLocks{}
 	}
 	return f.own.get(context.Background(), nil, func(ctx context.Context) splitLocks {
 		split, err := f.search(ctx, f.consul, "", f.locks(ctx, view))
-		if err != nil { // the status reports that by itself
+		if err != nil { // overview.checkConsul reports the outage
 			return f.own.last
 		}
 		return split
 	})
 }
 
-// search reads Consul's copies of some locks.
+// search reads Consul's copies of the locks in holders, and compares their sessions with those in ringkv.
 func (f *splitFinder) search(ctx context.Context, consul *api.Client, token string, holders map[string]string) (
 	splitLocks, error,
 ) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodesTimeout) // a silent node may have used ctx up
+	// The search gets a new deadline, since the wait for an unresponsive node may have used up that of ctx.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeQueryTimeout)
 	defer cancel()
 	split := splitLocks{map[string]string{}, map[string]string{}}
-	for keys := range slices.Chunk(slices.Collect(maps.Keys(holders)), locksPerRead) {
+	for keys := range slices.Chunk(slices.Collect(maps.Keys(holders)), maxTxnOps) {
 		var ops api.TxnOps
 		for _, key := range keys { // a get would fail the whole transaction if its key is missing
 			ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVGetTree, Key: key}})
@@ -105,7 +107,7 @@ func (f *splitFinder) search(ctx context.Context, consul *api.Client, token stri
 	return split, nil
 }
 
-// findAsClient searches those of the hidden locks that the sender of r may read, with its token.
+// findAsClient searches the hidden locks that the client of r may read, with that client's token.
 func (f *splitFinder) findAsClient(r *http.Request, hidden map[string]string) map[string]string {
 	token := httpapi.TokenOf(r)
 	if token == "" || len(hidden) == 0 {
@@ -119,12 +121,13 @@ func (f *splitFinder) findAsClient(r *http.Request, hidden map[string]string) ma
 		return nil
 	}
 	return f.ofClient.get(r.Context(), token, func(ctx context.Context) splitLocks {
-		split, _ := f.search(ctx, f.forClients, token, readable) // the status says in any case that locks are hidden
+		split, _ := f.search(ctx, f.forClients, token, readable) // after an error, report still says that locks are hidden
 		return split
 	}).found
 }
 
-// report returns a copy of s with what the sender of r learns of split locks. own is the result of find.
+// report returns a copy of s with the split locks added, as far as the client of r may see them. own is the result of
+// find.
 func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) *cluster.Status {
 	found := map[string]string{}
 	maps.Copy(found, own.found)
@@ -132,7 +135,7 @@ func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) 
 	if len(found) > 0 {
 		s.Todo = append([]cluster.Todo{{
 			Trouble: "a client that still uses Consul directly holds the old copy of an adopted lock (" +
-				nameLocks(f.router, r, found) + ")",
+				describeLocks(f.router, r, found) + ")",
 			Do: "stop that program now, and restart it with a gateway's address. GET /v1/session/info/SESSION names its " +
 				"machine. ringkv folders names the keys that it has written in Consul"}}, s.Todo...)
 	}

@@ -8,53 +8,38 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/migration"
-	"ringkv/gateway/internal/top"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/program"
-	"ringkv/gateway/readers"
 	"ringkv/hashring"
 )
 
-// gateway holds the state that the status and health routes report.
-type gateway struct {
-	*program.Program
-	cfg   config
-	id    string
-	moves *moves
-
-	watchers  readers.Readers
-	load      *top.Sketch
-	seen      seenSessions         // empty without -from-consul
-	migration *migration.Migration // nil without Consul
-}
-
-// mount adds the routes for status, health checks and the ring.
-func (g *gateway) mount(r *httpapi.Router) {
-	r.Get("/ring", g.ring)
-	r.Get("/ring/owners", g.owners)
-	r.Open.Get("/livez", live)
-	r.Open.Get("/readyz", g.ready)
+// mountStatus adds the routes for the status and health of this gateway, and for its view of the ring.
+func (g *gateway) mountStatus(r *httpapi.Router) {
+	r.Get("/ring", g.showRing)
+	r.Get("/ring/owners", g.showOwners)
+	r.Open.Get("/livez", showLiveness)
+	r.Open.Get("/readyz", g.showReadiness)
 	r.Open.Get("/health-check", httpapi.Health(g.health))
-	r.Get("/status", g.status)
+	r.Get("/status", g.showStatus)
 	g.mountSeenSessions(r)
 }
 
-func live(w http.ResponseWriter, r *http.Request) error {
+func showLiveness(w http.ResponseWriter, r *http.Request) error {
 	httpapi.Text(w, http.StatusOK, "ok\n")
 	return nil
 }
 
-func (g *gateway) ready(w http.ResponseWriter, r *http.Request) error {
-	if why := g.notReady(r.Context()); why != "" {
+func (g *gateway) showReadiness(w http.ResponseWriter, r *http.Request) error {
+	if why := g.whyNotReady(r.Context()); why != "" {
 		httpapi.Text(w, http.StatusServiceUnavailable, why+"\n")
 		return httpapi.NotReady
 	}
-	return live(w, r)
+	return showLiveness(w, r)
 }
 
-// waits returns why the gateway can't serve, or the empty string if it can.
-func (g *gateway) waits() string {
+// whyNotServing returns why the gateway can't serve requests: it is starting or shutting down. It returns "" if the
+// gateway can serve. Unlike whyNotReady, it doesn't contact the nodes.
+func (g *gateway) whyNotServing() string {
 	if g.Draining.Load() {
 		return "this gateway is shutting down"
 	}
@@ -68,7 +53,7 @@ func (g *gateway) waits() string {
 
 func (g *gateway) health() httpapi.HealthPage {
 	page := httpapi.HealthPage{ID: g.id, State: httpapi.Ready,
-		Reason: g.notReady(context.Background()),
+		Reason: g.whyNotReady(context.Background()),
 		Lines:  []string{fmt.Sprintf("gateway: %s  version: %s", g.id, version)}}
 	switch {
 	case g.Draining.Load():
@@ -84,7 +69,7 @@ func (g *gateway) health() httpapi.HealthPage {
 	return page
 }
 
-func (g *gateway) status(w http.ResponseWriter, r *http.Request) error {
+func (g *gateway) showStatus(w http.ResponseWriter, r *http.Request) error {
 	if g.Callers != nil {
 		g.Callers.Refresh(r.Context())
 	}
@@ -96,7 +81,7 @@ func (g *gateway) status(w http.ResponseWriter, r *http.Request) error {
 	out := struct {
 		ID          string     `json:"id"`
 		Version     string     `json:"version"`
-		Cluster     string     `json:"cluster"` // its ID; empty while it has none
+		Cluster     string     `json:"cluster"` // the cluster's ID; empty while it has none
 		Uptime      float64    `json:"uptime_seconds"`
 		Ring        *ring      `json:"ring"`
 		LastContact *time.Time `json:"last_contact"` // with Consul, or with the nodes of -nodes

@@ -42,14 +42,14 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	}
 	g := &gateway{id: "gw-1", Program: &program.Program{Flags: settings.Flags{Replicas: 1, Service: "ringkv-node"},
 		Started: time.Now(), Source: source},
-		moves: newMoves(nil)} // a list never changes, so that nobody is asked
+		rebalance: newRebalanceProgress(nil)} // a list never changes, so that nobody is asked
 	newPool := func() {
 		g.Pool = wire.NewPool(wire.PoolOptions{DialTimeout: time.Minute})
 		t.Cleanup(g.Pool.Close)
 	}
 	newPool()
 	h := httpapi.NewRouter(prometheus.NewRegistry(), quiet)
-	g.mount(h)
+	g.mountStatus(h)
 	type answer struct {
 		code int
 		body string // a part of it
@@ -95,7 +95,7 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	})
 	full.Store(true)
 	newPool()
-	for deadline := time.Now().Add(10 * time.Second); g.notReady(ctx) == ""; {
+	for deadline := time.Now().Add(10 * time.Second); g.whyNotReady(ctx) == ""; {
 		if time.Now().After(deadline) {
 			t.Fatal("it is ready, though its node refuses it")
 		}

@@ -11,18 +11,19 @@ import (
 )
 
 const (
-	// longRunQueue is the number of runnable goroutines from which a second thread finds enough to do.
-	// With 64 clients it costs a tenth of the throughput, and with some hundred it adds as much.
+	// longRunQueue is the number of runnable goroutines from which a second thread pays off. A second thread costs a
+	// tenth of the throughput with 64 clients, and adds as much with some hundred.
 	longRunQueue = 256
-	// runQueueEvery is the interval at which the run queue is sampled.
-	runQueueEvery = 100 * time.Millisecond
-	// secondThreadFor is how long the second thread outlasts a long run queue, which comes in bursts.
-	secondThreadFor = time.Second
+	// runQueueSampleInterval is how often the length of the run queue is read.
+	runQueueSampleInterval = 100 * time.Millisecond
+	// secondThreadLinger is how long the second thread stays after the run queue was last long, since load comes in
+	// bursts.
+	secondThreadLinger = time.Second
 )
 
-// adaptThreads has Go run on one thread of two CPUs, unless its run queue is long. A request goes through
-// the gateway several times, and most of the work would be to wake a thread that finds little to do.
-// GOMAXPROCS in the environment takes precedence. adaptThreads returns nil when ctx is done.
+// adaptThreads sets GOMAXPROCS to 1 on a machine with two CPUs, and to 2 while the run queue is long. A request passes
+// between goroutines several times, and under light load most of the CPU time would go to waking a second thread that
+// finds little to do. GOMAXPROCS in the environment takes precedence. adaptThreads returns nil when ctx is done.
 func adaptThreads(ctx context.Context) error {
 	if os.Getenv("GOMAXPROCS") != "" || runtime.GOMAXPROCS(0) != 2 {
 		return nil
@@ -38,9 +39,9 @@ func adaptThreads(ctx context.Context) error {
 // followRunQueue samples the length of the run queue, and sets the number of threads, until ctx is done.
 func followRunQueue(ctx context.Context, length func() uint64, setThreads func(int)) {
 	var busyUntil time.Time
-	poll.Every(ctx, runQueueEvery, nil, func(context.Context) {
+	poll.Every(ctx, runQueueSampleInterval, nil, func(context.Context) {
 		if length() >= longRunQueue {
-			busyUntil = time.Now().Add(secondThreadFor)
+			busyUntil = time.Now().Add(secondThreadLinger)
 		}
 		if time.Now().Before(busyUntil) {
 			setThreads(2)

@@ -38,9 +38,9 @@ func TestASecondThreadRunsWhileTheRunQueueIsLong(t *testing.T) {
 			want   int64
 		}{
 			{longRunQueue - 1, time.Minute, 1},
-			{longRunQueue, 2 * runQueueEvery, 2},
-			{0, secondThreadFor / 2, 2},
-			{0, secondThreadFor, 1},
+			{longRunQueue, 2 * runQueueSampleInterval, 2},
+			{0, secondThreadLinger / 2, 2},
+			{0, secondThreadLinger, 1},
 		} {
 			length.Store(step.length)
 			time.Sleep(step.lasts) // fake time

@@ -16,25 +16,26 @@ import (
 type topHandler struct {
 	*gateway
 	router      *httpapi.Router
-	own, merged shared[top.Report]
+	own, merged cached[top.Report]
 }
 
-// mountTop adds /top, and has the router's requests counted, and logged with -access-log.
+// mountTop adds /top. It also sets router.Observe, which counts each request for /top, records the session that it
+// uses, and writes the access log.
 func (g *gateway) mountTop(router *httpapi.Router) {
 	router.Observe = func(e httpapi.Exchange) {
 		g.load.Count(e)
 		if len(g.cfg.fromConsul) > 0 {
-			g.seen.noteRequest(e)
+			g.seenSessions.addFromRequest(e)
 		}
 		if g.cfg.accessLog {
 			top.Log(g.Log, e)
 		}
 	}
-	router.Get("/top", (&topHandler{g, router, newShared[top.Report](), newShared[top.Report]()}).show)
+	router.Get("/top", (&topHandler{g, router, newCached[top.Report](), newCached[top.Report]()}).show)
 }
 
-// show answers with the load of all gateways. With ?here, it answers with the longer report of this gateway, from
-// which another one makes its sums.
+// show responds with the load of all gateways. With ?here, it responds with the longer report of this gateway alone,
+// which another gateway merges into its own.
 func (t *topHandler) show(w http.ResponseWriter, r *http.Request) (err error) {
 	var here bool
 	if err := httpapi.ParseFlag(r.URL.Query(), "here", &here); err != nil {
@@ -66,15 +67,18 @@ func (t *topHandler) ownReport(ctx context.Context) top.Report {
 }
 
 func (t *topHandler) mergeAll(ctx context.Context) top.Report {
-	ctx = context.WithoutCancel(ctx) // the deadline of a shared value is too short, and both steps have their own
+	// The deadline that cached.get sets is too short here. ownReport and askPeers each have their own.
+	ctx = context.WithoutCancel(ctx)
 	own := t.ownReport(ctx)
-	others, silent := askPeers(ctx, t.gateway, false, t.fetchReport) // an overloaded gateway may fail its check
+	// Gateways that fail their health check are asked too, since overload may be the reason.
+	others, silent := askPeers(ctx, t.gateway, false, t.fetchReport)
 	report := top.Merge(append(others, own))
 	report.Silent = silent
 	return report
 }
 
-// fetchReport sends no token: the result is for all callers, and without mutual TLS a token could be overheard.
+// fetchReport gets the report of another gateway. It sends no token, because the result is cached for all callers, and
+// without mutual TLS a token could be intercepted.
 func (t *topHandler) fetchReport(ctx context.Context, peer *api.AgentService) (report top.Report, err error) {
 	if err = t.getFromPeer(ctx, peer, "/top?here", &report); err == nil && report.Restricted {
 		err = errors.New("it takes this gateway for an anonymous client: start both with the same -trust")

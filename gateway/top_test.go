@@ -169,7 +169,7 @@ func TestTopOfAllGatewaysByToken(t *testing.T) {
 	strict := newLoadedGateway(t, "gw-3", config{}, "GET /kv/app/a")
 	strict.router.Access = here.router.Access
 	old := httpapi.NewRouter(prometheus.NewRegistry(), here.Log)
-	old.Get("/livez", live)
+	old.Get("/livez", showLiveness)
 	here.register(t, map[string]http.Handler{"gw-2": other.router, "gw-3": strict.router, "gw-4": old})
 
 	all, text := here.top(t, "/top?token=all", 200)
