@@ -187,13 +187,13 @@ func (b *backupRun) save(ctx context.Context) error {
 	}
 	defer draft.Close()
 	b.gateway.ForgetLeftOut()
-	var before, after folderTable
-	if before, err = readOwnKey[folderTable](ctx, b.gateway, record.FoldersKey); err == nil {
+	var before, after ownerTable
+	if before, err = readOwnerTable(ctx, b.gateway); err == nil {
 		b.remarks = exportRemarks{table: before}
 		err = b.export(ctx, draft)
 	}
 	if err == nil {
-		after, err = readOwnKey[folderTable](ctx, b.gateway, record.FoldersKey)
+		after, err = readOwnerTable(ctx, b.gateway)
 	}
 	if err != nil {
 		return b.readError(err)

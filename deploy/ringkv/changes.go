@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -64,13 +62,12 @@ func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 
 // adoptedAt names the folder that came from Consul at that time, "" if none did or the token may not know.
 func (c call) adoptedAt(ctx context.Context, t time.Time) string {
-	table, _ := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
-	owners := table.owners()
-	maps.DeleteFunc(owners, func(_ string, o folderOwner) bool { return o.In != "ringkv" || !o.Since.Equal(t) })
-	if len(owners) == 0 {
+	table, _ := readOwnerTable(ctx, c.gateway)
+	folders := table.owners().adoptedAt(t)
+	if len(folders) == 0 {
 		return ""
 	}
-	return printable(cmp.Or(slices.Min(slices.Collect(maps.Keys(owners))), "*"))
+	return printable(cmp.Or(folders[0], "*"))
 }
 
 // A tooOldError says that the requested time lies before the retained history.

@@ -2,17 +2,13 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 	"strings"
 
-	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
@@ -39,10 +35,9 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 	var oldCopies someKeys
 	damaged, err := cluster.Each(c.arg(), func(rec record.Record) error {
 		switch in := owners.of(rec.Key).In; {
-		case in == "" || in == "ringkv" || table.isPinned(rec.Key):
+		case in == "" || in == inRingkv || table.isPinned(rec.Key):
 			remarks.add(rec.Key, rec.EndsWithSession())
-		case in == "consul" && !incomplete &&
-			slices.ContainsFunc(table.Enforced, func(folder string) bool { return strings.HasPrefix(rec.Key, folder) }):
+		case in == inConsul && !incomplete && table.isEnforced(rec.Key):
 			oldCopies.add(1, rec.Key)
 			return nil
 		default: // under release 0.4, programs without -from-consul serve such keys
@@ -69,7 +64,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 	if remarks.print(); oldCopies.n > 0 {
 		hint("left out the old copies of keys that are in Consul: %s. -incomplete exports them", oldCopies)
 	}
-	if leftOut := inConsul(table, c.arg()); leftOut != "" && keys == 0 && c.arg() != "" && err == nil {
+	if leftOut := table.describeInConsul(c.arg()); leftOut != "" && keys == 0 && c.arg() != "" && err == nil {
 		err = allInConsul(leftOut)
 	} else if leftOut != "" {
 		hintLeftOut(leftOut)
@@ -77,12 +72,11 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 	return errors.Join(c.explainEmptyList(keys, err), flush(out, err))
 }
 
-// storedTable returns the table of folders in the data directories. It is zero if they have none.
-func storedTable(cluster *stopped.Cluster) (table folderTable) {
+// storedTable returns the ownership table in the data directories. It is zero if they have none.
+func storedTable(cluster *stopped.Cluster) (table ownerTable) {
 	damaged, err := cluster.Each(record.FoldersKey, func(rec record.Record) error {
-		// A client of an early release may have stored that key.
-		if rec.Key == record.FoldersKey && json.Unmarshal(rec.Value, &table) != nil {
-			table = folderTable{}
+		if rec.Key == record.FoldersKey {
+			table = parseOwnerTable(rec.Value)
 		}
 		return nil
 	})
@@ -90,20 +84,4 @@ func storedTable(cluster *stopped.Cluster) (table folderTable) {
 		hint("%s can't be read, so old copies of keys that are in Consul may pass for their values", record.FoldersKey)
 	}
 	return table
-}
-
-// inConsul names what Consul has of the keys with a prefix, as a gateway would.
-func inConsul(table folderTable, prefix string) string {
-	owners := table.owners()
-	names := []string{cmp.Or(prefix, "*")}
-	if owners.of(prefix).In != "consul" {
-		names = slices.DeleteFunc(slices.Sorted(maps.Keys(owners)),
-			func(folder string) bool { return owners[folder].In != "consul" || !strings.HasPrefix(folder, prefix) })
-	}
-	for _, pin := range table.Pins {
-		if strings.HasPrefix(pin, "*") || strings.HasPrefix(pin, prefix) || strings.HasPrefix(prefix, pin) {
-			names = append(names, pin)
-		}
-	}
-	return client.NameFolders(names)
 }

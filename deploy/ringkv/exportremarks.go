@@ -6,12 +6,11 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
 )
 
 // exportRemarks collect the keys of an export or a backup that aren't what they seem.
 type exportRemarks struct {
-	table     folderTable
+	table     ownerTable
 	ephemeral someKeys // keys that have to end with their sessions
 	shadowed  someKeys // keys of which clients of Consul's API see Consul's value
 }
@@ -20,7 +19,7 @@ type exportRemarks struct {
 func (r *exportRemarks) readTable(ctx context.Context, gateway *client.Client) {
 	var err error
 	if gateway.LeftOut() != "" {
-		r.table, err = readOwnKey[folderTable](ctx, gateway, record.FoldersKey)
+		r.table, err = readOwnerTable(ctx, gateway)
 	}
 	if err != nil { // the token may be for one folder
 		r.table.Pins = slices.DeleteFunc(gateway.LeftOutNames(), func(name string) bool { return name == "*" })

@@ -34,7 +34,7 @@ import (
 //	the limits of one transaction                  chooseMode
 //	a token that may not write                     try, which is the gateway's dry run
 //	protected and shadowed keys, odd new names     try
-//	old gateways and nodes                         try, and warnIfBlindToLocks
+//	old gateways and nodes                         try, and checkOldGateway
 //	a key that changes after the plan              the version in each change, and Client.Commit
 //
 // undo restores records that only the gateway reads, so it shares the plan and whyLocked, and not prepare.
@@ -138,10 +138,10 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 	for _, remark := range p.remarks {
 		hint("%s", remark)
 	}
-	if err == nil && d.deletes {
-		warnIfBlindToLocks(ctx, p.gateway)
+	if err != nil {
+		return err
 	}
-	return err
+	return checkOldGateway(ctx, p.gateway, writeRisks{endsLocks: d.deletes})
 }
 
 // chooseMode decides whether the plan is atomic, and returns the error with which the gateway would refuse it.

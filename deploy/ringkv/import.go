@@ -250,14 +250,11 @@ type batch struct {
 func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
-	if i.query.Has("replace") && !i.query.Has("include-shadowed") {
-		if err := checkGuardsOldCopies(ctx, i.gateway); err != nil {
-			i.tally(client.Answer{}, 1, err)
-			return
-		}
-	}
-	if i.query.Has("replace") {
-		warnIfBlindToLocks(ctx, i.gateway)
+	replaces := i.query.Has("replace")
+	risks := writeRisks{restoresOldCopies: replaces && !i.query.Has("include-shadowed"), endsLocks: replaces}
+	if err := checkOldGateway(ctx, i.gateway, risks); err != nil {
+		i.tally(client.Answer{}, 1, err)
+		return
 	}
 	post := func(b batch) {
 		weight := int64(min(max(len(b.text), maxInflight/requestConcurrency), maxInflight))

@@ -2,12 +2,9 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"flag"
 	"fmt"
-	"strings"
 
-	"ringkv/deploy/internal/client"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 )
@@ -47,12 +44,4 @@ func (k someKeys) String() string {
 		return printable(k.first)
 	}
 	return fmt.Sprintf("%d keys, such as %s", k.n, printable(k.first))
-}
-
-// warnIfBlindToLocks warns before a command replaces or deletes keys through a program of release 0.4.
-func warnIfBlindToLocks(ctx context.Context, gateway *client.Client) {
-	if strings.HasPrefix(statusOf(ctx, gateway).Version, "0.4.") {
-		hint("the gateway is too old to tell which keys are locks, so this ends any lock whose key it changes: upgrade " +
-			"the gateway, or stop the holders")
-	}
 }

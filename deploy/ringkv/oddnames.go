@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/gateway/record"
 )
 
 // This file reaches keys that Consul has, and that no path can name there.
@@ -19,7 +18,7 @@ func (c call) needsTransaction(ctx context.Context, err error) bool {
 	if client.IsConsulName(c.arg()) {
 		return false
 	} else if errors.Is(err, client.ErrNoKey) { // the token may not know -consul-keys
-		table, err := readOwnKey[folderTable](ctx, c.gateway, record.FoldersKey)
+		table, err := readOwnerTable(ctx, c.gateway)
 		return err != nil || table.isPinned(c.arg())
 	}
 	f, failed := errors.AsType[*client.Failure](err)

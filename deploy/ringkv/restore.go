@@ -235,8 +235,8 @@ func (r *restoreRun) checkDryRun(ctx context.Context) error {
 // table, or has never moved a folder. If it fails there, the keys are counted as skipped. It reports whether
 // Consul's keys may now pass for those of an adopted folder.
 func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage) (ownersLost bool) {
-	table := folderTable{Format: 1, Folders: folders}
-	present, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
+	table := newOwnerTable(folders)
+	present, err := readOwnerTable(ctx, r.gateway)
 	if err != nil { // the token may be for one folder
 		hint("can't restore which folders were adopted: get %s: %v", record.FoldersKey, err)
 		return false
@@ -244,7 +244,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 	here, then := present.owners(), table.owners()
 	// This may be another Consul than the backup's, such as that of staging. Its keys and locks must not be hidden.
 	changes := func(name string) bool {
-		return here.of(name).In == "consul" && then.of(name).In == "ringkv"
+		return here.of(name).In == inConsul && then.of(name).In == inRingkv
 	}
 	all := slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(then))
 	slices.Sort(all)
@@ -280,14 +280,14 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.
 func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
-	table, err := readOwnKey[folderTable](ctx, r.gateway, record.FoldersKey)
-	onlyConsulKeys := about.Folders != nil && len(folderTable{Folders: about.Folders}.owners()) == 0
+	table, err := readOwnerTable(ctx, r.gateway)
+	onlyConsulKeys := about.Folders != nil && len(newOwnerTable(about.Folders).owners()) == 0
 	switch {
 	case err != nil: // the token may be for one folder
 	case len(table.owners()) == 0 && about.InConsul != "" && !onlyConsulKeys:
 		hint("this cluster has no -from-consul. If it replaces the one of the backup, start its gateways with that " +
 			"flag before clients write")
-	case !slices.ContainsFunc(slices.Collect(maps.Values(table.owners())), func(o folderOwner) bool { return o.In == "unknown" }):
+	case !table.owners().hasUnknown():
 	case r.only != "":
 		hint("only a restore without -only gives folders of unknown owner back to ringkv")
 	default:

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"slices"
+	"testing"
+	"time"
+)
+
+// releasedTable returns an ownership table that a released gateway has stored.
+func releasedTable(t *testing.T, release string) ownerTable {
+	t.Helper()
+	value, err := os.ReadFile("../../gateway/internal/migration/testdata/" + release + ".json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parseOwnerTable(value)
+}
+
+func TestOwnerTableReadsWhatGatewaysHaveStored(t *testing.T) {
+	for _, tt := range []struct {
+		release, adoptedAt, inConsul string
+		enforced, pinned             bool
+		formerPins                   []string
+	}{
+		{"9779ff6d", "2026-12-27T11:51:10.506564977Z", "returned/, stays/", false, false, nil},
+		{"262088aa", "2026-12-30T03:20:25.804205734Z", "returned/, stays/, pinned/", true, true, []string{"former/"}},
+	} {
+		t.Run(tt.release, func(t *testing.T) {
+			table := releasedTable(t, tt.release)
+			owners := table.owners()
+			if want := newOwnerTable(nil).Format; table.Format != want {
+				t.Errorf("the format is %d, and restore writes %d", table.Format, want)
+			}
+			for key, want := range map[string]folderOwner{"adopted/a/b": {In: inRingkv, Turn: 1},
+				"returned/a": {In: inConsul, Turn: 3}, "stays/a": {In: inConsul}, "adopted": {}, "other/a": {}} {
+				if got := owners.of(key); got.In != want.In || got.Turn != want.Turn {
+					t.Errorf("%s has the owner %+v, want %+v", key, got, want)
+				}
+			}
+			at, err := time.Parse(time.RFC3339, tt.adoptedAt)
+			if got := owners.adoptedAt(at); err != nil || !slices.Equal(got, []string{"adopted/"}) {
+				t.Errorf("the folders adopted at %s are %q (%v), want adopted/", tt.adoptedAt, got, err)
+			}
+			if got := table.describeInConsul(""); got != tt.inConsul {
+				t.Errorf("Consul has %q, want %q", got, tt.inConsul)
+			}
+			if table.isEnforced("stays/a") != tt.enforced || table.isEnforced("other/a") {
+				t.Errorf("the enforced folders are %q", table.Enforced)
+			}
+			if table.isPinned("pinned/a") != tt.pinned || table.isPinned("former/a") {
+				t.Errorf("the pins are %q", table.Pins)
+			}
+			if got := slices.Sorted(maps.Keys(table.PinsUntil)); !slices.Equal(got, tt.formerPins) {
+				t.Errorf("the former pins are %q, want %q", got, tt.formerPins)
+			}
+		})
+	}
+}
+
+// A restore sends the table back to a gateway, which needs the members that the commands don't know.
+func TestOwnerTableKeepsOtherEntriesWhenAFolderIsLeftToConsul(t *testing.T) {
+	entries := func(table ownerTable) (all map[string]json.RawMessage) {
+		if err := json.Unmarshal(table.Folders, &all); err != nil {
+			t.Fatal(err)
+		}
+		return all
+	}
+	stored := releasedTable(t, "262088aa")
+	table := newOwnerTable(stored.Folders)
+	table.leaveToConsul("adopted/")
+	if got := table.owners().of("adopted/a"); got != (folderOwner{In: inConsul}) {
+		t.Errorf("adopted/ has the owner %+v, want Consul", got)
+	}
+	if got, want := string(entries(table)["returned/"]), string(entries(stored)["returned/"]); got != want {
+		t.Errorf("returned/ has the entry %s, want %s", got, want)
+	}
+}
