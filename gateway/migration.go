@@ -27,8 +27,8 @@ func (g *gateway) dissenters(ctx context.Context) ([]string, error) {
 	return g.GatewaysWithout(ctx, "", program.OwnersMeta, g.ownersHash(), "")
 }
 
-// allDissenters is dissenters with the gateways of release 0.4 whose -from-consul differs. It leaves it to the status to
-// name a Consul that is down.
+// allDissenters is dissenters with the gateways without capability.EnforcedOwners whose -from-consul differs. It leaves
+// it to the status to name a Consul that is down.
 func (g *gateway) allDissenters(ctx context.Context) []string {
 	recent, _ := g.dissenters(ctx)
 	all, _ := g.otherGateways(ctx)
@@ -45,7 +45,7 @@ func (g *gateway) foldersTodo() []cluster.Todo {
 	return nil
 }
 
-// hasGateways reports whether gateways later than release 0.4 run in a datacenter.
+// hasGateways reports whether gateways with capability.EnforcedOwners run in a datacenter.
 func (g *gateway) hasGateways(ctx context.Context, datacenter string) (bool, error) {
 	found, err := g.GatewaysWithout(ctx, datacenter, program.OwnersMeta, "")
 	if len(found) > 0 {

@@ -40,7 +40,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		case in == inConsul && !incomplete && table.isEnforced(rec.Key):
 			oldCopies.add(1, rec.Key)
 			return nil
-		default: // under release 0.4, programs without -from-consul serve such keys
+		default: // programs that lack capability.EnforcedOwners and -from-consul serve such keys
 			remarks.shadowed.add(1, rec.Key)
 		}
 		if keys++; keys%1000 == 0 {

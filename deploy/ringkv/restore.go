@@ -271,7 +271,8 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 		}
 	}
 	err = putJSON(ctx, r.gateway, "/folders/restored", table)
-	// Programs of release 0.4, and those without Consul, lack the route. checkOwners says what is left to do then.
+	// Programs without capability.EnforcedOwners, and those without Consul, lack the route. checkOwners says what is
+	// left to do then.
 	if f, failed := errors.AsType[*client.Failure](err); err != nil && (!failed || f.Status != http.StatusNotFound) {
 		hint("can't restore which folders were adopted: %v", err)
 	}

@@ -162,7 +162,7 @@ func (r topReport) text(rows int) string {
 	return b.String()
 }
 
-// formatRate keeps the decimal only of a small rate, as in 0.3 and 1,210.
+// formatRate keeps the decimal only of a small rate, as in 2.5 and 1,210.
 func formatRate(rate float64) string {
 	if rate >= 10 {
 		rate = math.Round(rate)

@@ -237,7 +237,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 // mentionLocks warns of a program that is running in the folder. It may have cached what the undo changes.
 func (u *undoRun) mentionLocks(ctx context.Context) {
 	var holders map[string]string
-	// Release 0.4 has no such route.
+	// A gateway without capability.LockListing has no such route.
 	_, err := u.gateway.FetchJSON(ctx, client.Request{Path: "/locks", Query: url.Values{"prefix": {u.arg()}}}, &holders)
 	if keys := slices.Sorted(maps.Keys(holders)); err == nil && len(keys) > 0 {
 		hint("a running program holds the lock %s. If it caches these keys, as Vault does, it won't notice the undo: "+
