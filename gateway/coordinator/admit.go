@@ -8,30 +8,29 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file is the admission control for operations on single keys. Without it, thousands of clients
-// would stand in the queues of the nodes, and their operations would time out after the work is done.
-// A write would then end in doubt. Here they wait in the order of their arrival before anything is
-// sent, and their timeout begins once they are admitted. One that waits too long fails with
-// ErrOverloaded, which is the backpressure that clients see.
+// This file is the admission control for operations on single keys. Without it, requests of thousands of clients
+// would wait in the nodes' queues and time out after the work is done, which leaves writes in doubt. Instead,
+// operations wait here in order of arrival before anything is sent, and their timeout begins once they are
+// admitted. An operation that waits too long fails with ErrOverloaded, which is the backpressure that clients see.
 //
-// An operation holds its permit only while the nodes work for it. It leaves early if it waits for
-// something else, so that one hot key or one unavailable slot doesn't hold up the other keys.
+// An operation holds its permit only while the nodes work for it. It releases the permit early if it waits for
+// anything else, so that one hot key or one unavailable slot doesn't hold up the other keys.
 
 const (
-	// Reads have permits of their own, since writes wait for disks. Each number allows 50,000 requests
-	// a second at a latency of 10 or 20 ms.
+	// maxReads and maxWrites bound the concurrent reads and writes. Reads have their own permits, since writes wait
+	// for disks. The bounds allow 50,000 requests a second, at a latency of 10 ms for reads and 20 ms for writes.
 	maxReads  = 512
 	maxWrites = 1024
 )
 
-// queues are the admission control of a Coordinator. They are separate so that no kind of work can take the
-// permits of the work that it waits for.
+// queues holds a Coordinator's admission queues. Each kind of work has its own queue, so that it can't take the
+// permits of other work that it is waiting for.
 type queues struct {
 	reads, writes *limits.Queue
-	transacting   *limits.Queue // a permit for each key, which is kept while the transaction waits
+	transacting   *limits.Queue // transactions, which take a permit per key and keep it while they wait
 	lists         *limits.Queue
 	intentLists   *limits.Queue // lists under an intent, for which all other lists may be waiting
-	scans         *limits.Queue // lists that fill a cache; they need a permit of lists as well
+	scans         *limits.Queue // lists that fill a cache; they also need a permit from the queue lists
 	disputed      *limits.Queue // the single-key reads of all lists and cached folders
 }
 
@@ -56,41 +55,44 @@ func newQueues(set *limits.Set, maxWait time.Duration) queues {
 	}
 }
 
-// overloaded returns a queue's refusal as an error of this package, and nil for nil.
-func overloaded(refusal error) error {
+// overloadError wraps an admission queue's refusal in ErrOverloaded. It returns nil if refusal is nil.
+func overloadError(refusal error) error {
 	if refusal == nil {
 		return nil
 	}
 	return &Error{Err: ErrOverloaded, NoEffect: true, Detail: refusal.Error()}
 }
 
-// admitList waits for a permit for a list. One that has begun waits longer.
+// admitList waits for a permit of q for a list. If begun is set, the list has already read some pages, and waits up
+// to listQueueTimeout.
 func (c *Coordinator) admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 	if !begun {
-		return overloaded(c.AcquireThroughStall(ctx, q, 1))
+		return overloadError(c.AcquireThroughStall(ctx, q, 1))
 	}
 	ctx, cancel := context.WithTimeout(ctx, listQueueTimeout)
 	defer cancel()
-	return overloaded(q.Continue(ctx, 1))
+	return overloadError(q.Continue(ctx, 1))
 }
 
-// admit waits for a permit, and then begins an operation on key. The caller must call leave.
-func (c *Coordinator) admit(ctx context.Context, a *limits.Queue, key string) (*register, error) {
-	if err := c.acquire(ctx, a, 1); err != nil {
+// admit waits for a permit of the queue, and then begins an operation on key. The caller must call releasePermit.
+func (c *Coordinator) admit(ctx context.Context, queue *limits.Queue, key string) (*register, error) {
+	if err := c.acquire(ctx, queue, 1); err != nil {
 		return nil, err
 	}
 	o, err := c.begin(ctx, key)
 	if err != nil {
-		a.Release(1)
+		queue.Release(1)
 		return nil, err
 	}
-	if o.admitted = a; a == c.writes {
+	o.permitQueue = queue
+	if queue == c.writes {
 		o.author = record.AuthorOf(ctx)
 	}
 	return o, nil
 }
 
-// acquire waits for n permits, and notes when it has had to.
+// acquire takes n permits of q. If it has to wait for them, it records the time in c.queuedAt as a sign of
+// overload.
 func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err error) {
 	if q.TryAcquire(n) {
 		return nil
@@ -102,36 +104,37 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err 
 		err = q.Acquire(ctx, n)
 	}
 	c.queuedAt.Store(new(time.Now()))
-	return overloaded(err)
+	return overloadError(err)
 }
 
-// renewUnderOverload gives the write of an operation a full timeout, once, if operations have
-// lately waited for admission. The read or prepare before it has then stood in the nodes' queues,
-// too. With only the rest of the time, the write would be carried out and still end in doubt.
+// renewUnderOverload gives an operation's write a full timeout, once, if operations have recently waited for
+// admission. Under such load, the read or prepare before the write has used up time in the nodes' queues. With only
+// the remaining time, the write would be carried out and still end with an unknown outcome.
 func (o *register) renewUnderOverload() {
-	if at := o.c.queuedAt.Load(); at != nil && !o.renewed && o.began.Sub(*at) < o.c.timing.timeout {
-		o.renewed = true
+	if at := o.c.queuedAt.Load(); at != nil && !o.deadlineRenewed && o.began.Sub(*at) < o.c.timing.timeout {
+		o.deadlineRenewed = true
 		o.extendDeadline(time.Now(), o.c.timing.timeout)
 	}
 }
 
-// leave gives up the operation's permit, if it still has one.
-func (o *register) leave() {
-	if o.admitted != nil {
-		o.admitted.Release(1)
-		o.admitted = nil
+// releasePermit releases the operation's admission permit, if it still holds one.
+func (o *register) releasePermit() {
+	if o.permitQueue != nil {
+		o.permitQueue.Release(1)
+		o.permitQueue = nil
 	}
 }
 
-// leaveIfStuck leaves if too few of the key's replicas are likely to answer.
-func (o *register) leaveIfStuck() {
+// releasePermitIfStuck releases the operation's admission permit if fewer than a quorum of the key's replicas are
+// likely to answer.
+func (o *register) releasePermitIfStuck() {
 	responsive := 0
 	for _, replica := range o.replicas {
 		if replica.Passing && !o.c.peers.Silent(replica.ID) {
 			responsive++
 		}
 	}
-	if responsive < o.w {
-		o.leave()
+	if responsive < o.quorumSize {
+		o.releasePermit()
 	}
 }

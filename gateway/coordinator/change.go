@@ -7,27 +7,29 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file is compare-and-set as in CASPaxos (Rystsov, 2018). contention.go says when to try again.
+// This file implements compare-and-set as in CASPaxos (Rystsov, 2018). A ballot has three steps, and the policy in
+// contention.go decides when a preempted ballot is retried.
 //
-//	prepare   a majority promises to refuse all below a ballot, and says what it holds
-//	decide    f makes the new record from that: nothing else can be accepted below the ballot any more
-//	accept    a quorum stores the record under the ballot
+//	prepare   a majority promises to reject all versions below the ballot, and reports the key's record
+//	decide    the caller's function computes the new record from the current record
+//	accept    a write quorum stores the new record under the ballot
 //
-// Without a change, what was found is accepted once more before a client learns of it. One replica alone may
-// have held it, and the next read would find something older.
+// If the function changes nothing, the current record is accepted again before the client sees it. Otherwise a
+// single replica might be its only holder, and the next read could return an older record.
 
-// A Condition says whether a write may happen, given what is there: the record may not exist. It
-// compares versions by Known, has no effects, and may be asked more than once.
+// A Condition reports whether a write may happen, given the key's current record, which may not exist. It must
+// compare versions by Record.Known and have no side effects, because it may be called more than once.
 type Condition func(present record.Record) bool
 
-// PutIf is Put if the condition holds. Check and write are one step. Errors as for Put, and
-// ErrPreconditionFailed.
+// PutIf stores rec if the condition holds for the key's current record, and returns the new version. The check and
+// the write are atomic. It returns the errors of Put, and ErrPreconditionFailed.
 func (c *Coordinator) PutIf(ctx context.Context, rec record.Record, holds Condition) (record.Version, error) {
 	_, v, err := c.changeIf(ctx, rec, holds)
 	return v, err
 }
 
-// DeleteIf is to Delete as PutIf is to Put.
+// DeleteIf deletes key if the condition holds for its current record. The check and the deletion are atomic.
+// deleted reports whether the key had a value. It returns the errors of Put, and ErrPreconditionFailed.
 func (c *Coordinator) DeleteIf(ctx context.Context, key string, holds Condition) (
 	v record.Version, deleted bool, err error,
 ) {
@@ -35,6 +37,7 @@ func (c *Coordinator) DeleteIf(ctx context.Context, key string, holds Condition)
 	return v, before.Exists() && err == nil, err
 }
 
+// changeIf implements PutIf and DeleteIf. It returns the key's previous record and its resulting version.
 func (c *Coordinator) changeIf(ctx context.Context, rec record.Record, holds Condition) (
 	record.Record, record.Version, error,
 ) {
@@ -51,23 +54,25 @@ func (c *Coordinator) changeIf(ctx context.Context, rec record.Record, holds Con
 	return before, after.Version, err
 }
 
-// Change replaces what key holds by f of it, in one step. f returns nil for no change. It has no
-// effects, and may be called more than once. Both records have the versions by which clients know
-// them. If f gives its record an Origin, clients go on knowing the value by that version.
-// If f gives it no Lock, the key keeps its lock: see record.LockAfterWrite.
+// Change atomically replaces the record of key with the result of f, and returns the records before and after. f
+// receives the current record, and returns nil to change nothing. It must have no side effects, because it may be
+// called more than once. Both returned records have the versions by which clients know them. If f sets Origin in
+// its record, clients keep knowing the value by that version. If f sets no Lock, the key keeps its lock, as far as
+// Record.LockAfterWrite allows.
 func (c *Coordinator) Change(ctx context.Context, key string,
 	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
 	return c.change(ctx, key, nil, f)
 }
 
+// change implements Change and ChangeWithIntent. intent is nil for Change.
 func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
 	o, err := c.admit(ctx, c.writes, key)
 	if err != nil {
 		return before, after, err
 	}
-	defer o.leave()
-	defer c.opt.Metrics.wrote(time.Now())
+	defer o.releasePermit()
+	defer c.opt.Metrics.observeWrite(time.Now())
 	p := o.propose(writer, intent)
 	if p.checksOthers() {
 		p.role = fencedWriter
@@ -75,11 +80,11 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	if held, done, err := p.refuseIfFull(f); done {
 		return held, held, err
 	}
-	defer p.awaitLead()
-	return p.changeLatched(f, record.Version{})
+	defer p.commitWait()
+	return p.changeUnderLatch(f, record.Version{})
 }
 
-// A changeFunc returns what is to replace a key's record, or nil for no change.
+// A changeFunc receives a key's current record, and returns the new record, or nil for no change.
 type changeFunc func(held record.Record) *record.Record
 
 func preconditionFailed(present record.Record) error {
@@ -92,11 +97,12 @@ func preconditionFailed(present record.Record) error {
 	return e
 }
 
-// change replaces what the key holds by f of it, atomically. The result is floor or later. Errors are *Error.
+// change runs ballots until it has atomically replaced the key's record with the result of f, or fails. The
+// resulting record is stored under the version floor or a later one. Errors are *Error.
 func (p *proposal) change(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	p.highestSeen = record.Later(p.highestSeen, floor)
 	for {
-		if held, done, err := p.readFirst(f, floor); done {
+		if held, done, err := p.readBeforePrepare(f, floor); done {
 			return held, held, err
 		}
 		if before, err = p.prepare(); err == nil {
@@ -108,112 +114,123 @@ func (p *proposal) change(f changeFunc, floor record.Version) (before, after rec
 	}
 }
 
-// decideAndAccept ends a ballot whose prepare has found before.
+// decideAndAccept completes a ballot whose prepare found the record before: it calls f, and has a quorum accept the
+// result. It returns errPreempted if the caller should start another ballot.
 func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after record.Record, err error) {
 	next := f(before)
 	p.renewUnderOverload()
 	switch {
 	case next == nil && before.Version.IsZero() && p.tag != nil:
-		p.tag = nil // the tombstone has no Origin, so history would take it for the client's delete
+		// Retry with a ballot that lacks the client's tag. The key has no record, so the accept stores a tombstone
+		// without an Origin, which history would attribute to the client as a delete.
+		p.tag = nil
 		return after, errPreempted
 	case next == nil:
-		p.c.hot.add(p.key)
-		after = unchanged(before)
-	case p.checksOthers() && !time.Now().Before(p.deadline): // no time to learn the outcome: only end the intent
-		p.c.hot.add(p.key)
+		p.c.hotKeys.add(p.key)
+		after = unchangedCopy(before)
+	case p.checksOthers() && !time.Now().Before(p.deadline):
+		// No time is left to learn the outcome of a write, so only end the intent by storing the old record again.
+		p.c.hotKeys.add(p.key)
 		p.timedOut = true
-		_ = p.accept(new(unchanged(before)), p.ballot, true)
-		return before, p.failed("reading the other keys of the transaction took too long")
-	case p.ballot.HLC <= before.Version.HLC: // they would share a Consul index
+		_ = p.accept(new(unchangedCopy(before)), p.ballot, true)
+		return before, p.newError("reading the other keys of the transaction took too long")
+	case p.ballot.HLC <= before.Version.HLC: // the old and the new value would share a Consul index
 		return after, errPreempted
 	default:
-		if after = *next; after.Lock == nil {
+		after = *next
+		if after.Lock == nil {
 			after.Lock = before.LockAfterWrite(after.Deleted, p.c.clock.Now())
 		}
 	}
 	if err = p.accept(&after, p.ballot, next == nil); err != nil {
 		return after, err
 	}
-	if p.highestSeen = record.Later(p.highestSeen, p.ballot); next != nil {
-		p.c.hot.won(p.key)
+	p.highestSeen = record.Later(p.highestSeen, p.ballot)
+	if next != nil {
+		p.c.hotKeys.noteSuccess(p.key)
 	}
 	return after, nil
 }
 
-// readFirst reads a contended key until the contention policy says to prepare. It is done if the time is up, or
-// if the read will do: it finds floor or a later version, and f changes nothing and checks no other keys.
-func (p *proposal) readFirst(f changeFunc, floor record.Version) (held record.Record, done bool, err error) {
-	for p.contended || p.c.hot.has(p.key) {
+// readBeforePrepare reads a contended key repeatedly until the contention policy allows a prepare. It sets done if
+// no ballot should follow: either the time is up, or the read answers the request. A read answers the request if it
+// finds the version floor or a later one, and f changes nothing and depends on no other keys.
+func (p *proposal) readBeforePrepare(f changeFunc, floor record.Version) (held record.Record, done bool, err error) {
+	for p.contended || p.c.hotKeys.has(p.key) {
 		if p.contended {
-			p.c.hot.add(p.key)
+			p.c.hotKeys.add(p.key)
 		}
 		read, err := p.readIfChosen()
 		if err == nil && p.mayDecideOn(read.record) && !floor.After(read.record.Version) && f(read.record) == nil {
-			p.c.hot.add(p.key)
+			p.c.hotKeys.add(p.key)
 			return read.record, true, nil
 		}
-		switch p.contend(conflict{kind: beforePrepare, ballot: p.openBallot(&read), version: read.record.Version}) {
+		seen := conflict{kind: beforePrepare, ballot: p.openBallot(&read), version: read.record.Version}
+		switch p.handleConflict(seen) {
 		case takeBallot:
 			return held, false, nil
 		case giveUp:
 			p.contended = true
-			return held, true, p.failed("the key didn't come to rest at a quorum in time")
+			return held, true, p.newError("the key didn't come to rest at a quorum in time")
 		}
 	}
 	return held, false, nil
 }
 
-// openBallot returns the highest ballot that is known above the record of a read, zero if there is none.
-func (o *register) openBallot(read *found) (ballot record.Version) {
+// openBallot returns the highest known ballot above the record that a read found, or zero if there is none. Such a
+// ballot has been promised, but its accept hasn't been seen.
+func (o *register) openBallot(read *quorumRead) (ballot record.Version) {
 	if o.highestSeen.After(read.record.Version) {
 		return o.highestSeen
 	}
 	return ballot
 }
 
-// Delete removes key, and returns the tombstone's version once W replicas hold it durably. deleted
-// says whether there was a value. If there was none, Delete writes nothing. Errors as for Put.
+// Delete removes key, and returns the tombstone's version once a write quorum holds it durably. deleted reports
+// whether the key had a value. If a quorum agrees that it had none, Delete writes nothing. It returns the same
+// errors as Put.
 func (c *Coordinator) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
 	o, err := c.admit(ctx, c.writes, key)
 	if err != nil {
 		return record.Version{}, false, err
 	}
-	defer o.leave()
-	f, err := o.queryQuorum(versions)
+	defer o.releasePermit()
+	f, err := o.queryQuorum(versionsOnly)
 	if err != nil {
 		return record.Version{}, false, err
 	}
-	if !f.record.Pending().IsZero() { // only its transaction tells whether there is a value
-		if f.record, err = o.read(versions, record.Version{}); err != nil {
+	if !f.record.Pending().IsZero() {
+		// The record is pending on a transaction, whose outcome decides whether the key has a value.
+		if f.record, err = o.read(versionsOnly, record.Version{}); err != nil {
 			return record.Version{}, false, err
 		}
-	} else if !f.record.Exists() && f.isChosen(o.w) {
+	} else if !f.record.Exists() && f.isChosen(o.quorumSize) {
 		return f.record.Version, false, nil
 	}
 	v, err = o.write(record.Record{Key: key, Deleted: true}, writeOptions{askedFirst: true})
 	return v, f.record.Exists() && err == nil, err
 }
 
-// An Intent says why a change needs a ballot that no read may pass. Take "if session s holds lock,
-// set k", by which a leader fences its writes:
+// An Intent marks the ballot of a change as one that reads of the key must wait for or preempt, and says why the
+// change needs that. For example, a leader fences its writes with "if session s holds lock, set k":
 //
-//	prepare 8, as an intent   the replicas of k refuse all below 8, and don't count for reads of k
+//	prepare 8, as an intent   the replicas of k reject versions below 8, and don't count for reads of k
 //	read lock                 an ordinary read: s holds it. The write takes effect here
 //	accept k at 8
 //
-// If the gateway freezes before the last line, the next leader's read of k meets the intent, waits a
-// moment, and takes ballot 9. So the write shows in that read, or never.
+// If the gateway freezes before the accept, the next leader's read of k meets the intent, waits a moment, and takes
+// ballot 9. So either the next leader's read sees the write, or the write never takes effect.
 type Intent struct {
 	// Checks says that the change depends on other keys, which it reads with ReadOptions.UnderIntent.
 	Checks bool
-	// Locking says that the change may acquire the key's lock. A Replace whose read doesn't show the
-	// lock is then certain to come before it. Reads wait longer for such an intent, so that the change has
+	// Locking says that the change may acquire the key's lock. A Replace whose read doesn't show the lock is then
+	// certain to be ordered before the acquisition. Reads wait longer for a locking intent, so that the change has
 	// time to ask Consul for its session.
 	Locking bool
 }
 
-// ChangeWithIntent is Change under an intent, for which all nodes must speak wire.LocksVersion. If f
-// fails, nothing is changed and its error is returned.
+// ChangeWithIntent is like Change, but its ballots are intents, which reads of the key can't bypass. All nodes must
+// support wire.LocksVersion. If f fails, nothing is changed and the error of f is returned.
 func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent Intent,
 	f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error) {
 	var failed error

@@ -9,82 +9,87 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file is the contention policy: what an operation does when another coordinator's ballot is in its way.
-// It decides progress only. Whatever it says, the replicas' rules keep each key linearizable. The loops that
-// obey it are proposal.change in change.go, and Transact in transaction.go.
+// This file is the contention policy: what an operation does when another coordinator's ballot blocks it. The
+// policy affects only progress: whatever it decides, the replicas' rules keep each key linearizable. Its main
+// callers are the retry loops in proposal.change and Transact.
 //
-// A ballot commits only if no later one is prepared while it runs. Backoff alone can't leave such gaps between
+// A ballot commits only if no later ballot is prepared while it runs. Backoff alone can't leave such gaps between
 // hundreds of coordinators: they would preempt each other until all time out. So a writer
 //
 //  1. waits a multiple of the time that its ballot took, if that was preempted;
 //  2. reads the key before each further prepare. A condition that fails then costs no fsync and preempts nobody;
 //  3. yields while it sees ballots follow each other and the key stay the same, so that the last ballot wins;
-//  4. prepares if no ballot is open (promised, and not yet accepted), if the same one is still open after a wait
+//  4. prepares if no ballot is open (promised, and not yet accepted), if the same ballot is still open after a wait
 //     (its owner may be dead), or if the key has changed meanwhile (or a busy coordinator could starve it) and
 //     the deadline isn't near.
 //
-// A transaction does the same for all of its keys, but leaves another one txnAbortAfter before it counts as dead.
+// A transaction follows the same rules for all of its keys. It waits txnAbortAfter for another transaction before
+// it treats that transaction as dead.
 
 const (
-	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large one needs that
-	// time, and if its gateway has died, it is how long its keys stall.
+	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large transaction needs
+	// this much time. If a transaction's gateway has died, its keys stall for this long.
 	txnAbortAfter = 500 * time.Millisecond
-	// Nobody waits for a transaction that began longer ago than txnStaleAfter, by the two clocks.
+	// txnStaleAfter is the age beyond which no request waits for a transaction. The age compares the local clock
+	// with the clock of the transaction's gateway, so the limit allows for clock skew.
 	txnStaleAfter = 2 * record.DefaultMaxSkew
 )
 
-// A role is what an operation is doing on its key.
+// A role says what an operation is doing on its key, and selects the operation's entry in roleRules.
 type role int
 
 const (
 	reader       role = iota
-	writer            // takes a ballot, be it for a read
+	writer            // runs a ballot, for a write or to complete a read
 	fencedWriter      // a writer that reads other keys under its intent
 	transaction       // a writer of several keys
-	inDoubt           // finds out what became of its write
+	inDoubt           // resolves the outcome of its own write
 )
 
-var rules = [...]struct {
-	// intentWaits is how often a read waits for the same intent before its owner counts as dead. With 0 the
-	// read never waits: the operation needs a ballot even if intents follow each other without a gap.
+// roleRules holds the parameters of the contention policy for each role.
+var roleRules = [...]struct {
+	// intentWaits is how many times a read waits for the same intent before the intent's owner counts as dead. With
+	// 0 the read never waits, so the operation gets its ballot even if intents follow each other without a gap.
 	intentWaits int
-	// longBackoff has the holder of a latch leave gaps as long as a ballot takes.
+	// longBackoff makes an operation that holds the key's latch back off for a multiple of the time that its
+	// preempted ballot took, so that a rival's ballot fits into the gap.
 	longBackoff bool
 }{
-	reader:       {intentWaits: 3}, // about 14 ms; otherwise readers would abort every intent that they meet
+	reader:       {intentWaits: 3}, // waits about 14 ms; otherwise readers would abort every intent that they meet
 	writer:       {intentWaits: 1, longBackoff: true},
 	fencedWriter: {longBackoff: true},
 	transaction:  {longBackoff: true},
-	inDoubt:      {}, // must have its answer before the deadline
+	inDoubt:      {}, // waits little: it must learn its write's outcome before the deadline
 }
 
+// A conflictKind says in which situation an operation consults the contention policy.
 type conflictKind int
 
 const (
 	missedQuorum  conflictKind = iota // a round was preempted, or too few replicas answered
-	metIntent                         // a read found an intent or a pending record, which it may not pass
+	metIntent                         // a read is blocked by an intent or a pending record
 	undecided                         // a transaction has no decision yet
 	beforePrepare                     // a writer has read a contended key
 )
 
-// A conflict is what an operation has seen, and all else that the policy needs to know.
+// A conflict is the input of the contention policy: what an operation has observed, and how much time it has left.
 type conflict struct {
-	kind    conflictKind
-	ballot  record.Version // the highest that replicas have named; beforePrepare: zero unless it is open
-	version record.Version // beforePrepare: of the record that was read
-	txn     txnConflict
-	txnLive bool          // beforePrepare: a transaction has met another one, which hasn't expired
-	took    time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
-	latched bool          // the operation holds the key's latch
-	left    time.Duration // until its deadline
-	jitter  float64       // in [0,1)
+	kind       conflictKind
+	ballot     record.Version // highest ballot that replicas reported; for beforePrepare, zero unless it is open
+	version    record.Version // for beforePrepare, the version of the record that was read
+	txn        txnConflict
+	txnLive    bool          // for beforePrepare, whether another, unexpired transaction blocks this transaction
+	ballotTime time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
+	latched    bool          // the operation holds the key's latch
+	timeLeft   time.Duration // time until the operation's deadline
+	jitter     float64       // random number in [0,1) that spreads the waits
 }
 
-// A txnConflict is a transaction that is in the way. It is zero if there is none.
+// A txnConflict describes a transaction that blocks an operation. It is zero if no transaction does.
 type txnConflict struct {
-	pending     record.Version // its ID, if the key's record is pending on it
-	intent      bool           // it has come no further than an intent, and the operation may wait for that
-	waited, age time.Duration  // since this coordinator first met it; since it began
+	pending     record.Version // the transaction's ID, if the key's record is pending on it
+	intent      bool           // the transaction has only placed an intent, for which the operation may wait
+	waited, age time.Duration  // time since this coordinator first saw the transaction, and since it began
 }
 
 func (t txnConflict) expired() bool { return t.waited >= txnAbortAfter || t.age >= txnStaleAfter }
@@ -95,23 +100,26 @@ type action int
 const (
 	retry        action = iota // wait, and then repeat the read or the round
 	takeBallot                 // prepare, which preempts the other ballot, or aborts its transaction
-	awaitOutcome               // of the transaction on which the record is pending; then read again
+	awaitOutcome               // wait for the outcome of the record's pending transaction, then read again
 	giveUp
 )
 
-// A contender is what the policy remembers of one operation.
+// A contender is the state that the contention policy keeps for one operation.
 type contender struct {
 	role     role
 	backoffs int
 
 	waitedFor   record.Version // the last ballot for which a read has waited
-	intentWaits int            // how often it has
-	awaited     record.Version // the last transaction whose outcome it has awaited
+	intentWaits int            // how many times the read has waited for the ballot waitedFor
+	awaited     record.Version // the last transaction whose outcome the read has awaited
 
-	yieldedTo, yieldedAt record.Version // ballot and version of the last read, if the writer yielded after it
+	// If the writer yielded after its last read, these are the open ballot and the record version that the read
+	// found.
+	yieldedTo, yieldedAt record.Version
 }
 
-// next says what to do about a conflict, and for retry how long to wait. It reads no clock and sends nothing.
+// next returns the action to take for a conflict and, if the action is retry, how long to wait first. It reads no
+// clock and sends nothing.
 func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
 	switch seen.kind {
 	case metIntent:
@@ -126,30 +134,32 @@ func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
 	return c.backOff(t, seen)
 }
 
-// backOff waits longer each time. There is no next try without time for its replies: it would only bring
-// what is certain by now into doubt.
+// backOff returns a wait that grows with each call. It gives up if no time would be left for the replies of another
+// try, because such a try would only turn a known outcome into an unknown outcome.
 func (c *contender) backOff(t *timing, seen conflict) (action, time.Duration) {
 	c.backoffs++
 	wait := time.Millisecond << min(c.backoffs, 5)
-	if rules[c.role].longBackoff && seen.latched && seen.took > 0 {
-		wait = min(seen.took<<min(2*c.backoffs, 10), t.maxBackoff)
+	if roleRules[c.role].longBackoff && seen.latched && seen.ballotTime > 0 {
+		wait = min(seen.ballotTime<<min(2*c.backoffs, 10), t.maxBackoff)
 	}
-	if wait = seen.jittered(wait); seen.left < wait+t.hedgeAfter {
+	wait = seen.jittered(wait)
+	if seen.timeLeft < wait+t.hedgeAfter {
 		return giveUp, 0
 	}
 	return retry, wait
 }
 
-// awaitIntent waits as long as ballots keep coming. Somebody is at work then, and thousands of readers that
-// all took their own ballot would preempt each other for ever.
+// awaitIntent decides whether a read waits for an intent or preempts it. The read keeps waiting as long as new
+// ballots appear: a writer is then alive, and thousands of readers that each started a ballot would preempt each
+// other forever.
 func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration) {
 	if seen.ballot != c.waitedFor {
 		c.waitedFor, c.intentWaits = seen.ballot, 0
 	}
 	c.intentWaits++
-	switch most := rules[c.role].intentWaits; {
+	switch most := roleRules[c.role].intentWaits; {
 	case most == 0, seen.txn.waited >= txnAbortAfter:
-		// No more waits: a list may meet that transaction on each of a thousand keys.
+		// Stop waiting. A list may meet the same transaction on each of a thousand keys.
 	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
 		return c.backOff(t, seen)
 	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:
@@ -159,54 +169,56 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	return takeBallot, 0
 }
 
-// yield is rules 3 and 4. Its wait is about as long as a ballot takes, and doesn't grow: the other ballot may
-// as well have been given up long ago.
+// yield decides whether a writer that has read a contended key prepares, or waits for another coordinator's open
+// ballot (rules 3 and 4 at the top of this file). The wait is about as long as a ballot takes. It doesn't grow,
+// because the other ballot may have been abandoned long ago.
 func (c *contender) yield(t *timing, seen conflict) (action, time.Duration) {
 	abandoned := seen.ballot == c.yieldedTo && !seen.txnLive
-	overtaken := !c.yieldedTo.IsZero() && seen.version != c.yieldedAt && seen.left >= t.nearDeadline
+	overtaken := !c.yieldedTo.IsZero() && seen.version != c.yieldedAt && seen.timeLeft >= t.nearDeadline
 	c.yieldedTo = record.Version{}
 	switch {
-	case seen.left <= 0:
+	case seen.timeLeft <= 0:
 		return giveUp, 0
 	case seen.ballot.IsZero() && !seen.txnLive, abandoned, overtaken:
 		return takeBallot, 0
-	case seen.left < t.lastRead:
+	case seen.timeLeft < t.minReadTime:
 		return giveUp, 0
 	}
 	c.yieldedTo, c.yieldedAt = seen.ballot, seen.version
-	return retry, seen.jittered(min(max(seen.took, 2*time.Millisecond), t.hedgeAfter, seen.left/4))
+	return retry, seen.jittered(min(max(seen.ballotTime, 2*time.Millisecond), t.hedgeAfter, seen.timeLeft/4))
 }
 
 func (seen conflict) jittered(wait time.Duration) time.Duration {
 	return wait/2 + time.Duration(seen.jitter*float64(wait))
 }
 
-// contendedKeys remembers for a second the keys on which a ballot was preempted or changed nothing. Each key
-// has one place, which another may take. It is safe for concurrent use.
+// contendedKeys remembers for one second the keys on which a ballot was preempted or changed nothing. It is a hash
+// table with one key per bucket, so a key may evict another. It is safe for concurrent use.
 type contendedKeys [256]atomic.Pointer[contendedKey]
 
 type contendedKey struct {
 	key string
 	at  time.Time
-	won bool // a write has succeeded since
+	won bool // a write of the key has succeeded since the entry was added
 }
 
-func (ks *contendedKeys) place(key string) *atomic.Pointer[contendedKey] {
+func (ks *contendedKeys) bucket(key string) *atomic.Pointer[contendedKey] {
 	return &ks[uint8(xxhash.Sum64String(key))]
 }
 
 func (ks *contendedKeys) has(key string) bool {
-	k := ks.place(key).Load()
+	k := ks.bucket(key).Load()
 	return k != nil && k.key == key && time.Since(k.at) < time.Second
 }
 
-func (ks *contendedKeys) add(key string) { ks.place(key).Store(&contendedKey{key, time.Now(), false}) }
+func (ks *contendedKeys) add(key string) { ks.bucket(key).Store(&contendedKey{key, time.Now(), false}) }
 
-// won forgets a key at its second successful write in a row, so that a steady winner is spared the read.
-func (ks *contendedKeys) won(key string) {
-	if k := ks.place(key).Load(); k != nil && k.key == key && k.won {
-		ks.place(key).Store(nil)
+// noteSuccess records a successful write of key. The second success in a row removes the key, so that a writer that
+// keeps winning skips the read before its prepare.
+func (ks *contendedKeys) noteSuccess(key string) {
+	if k := ks.bucket(key).Load(); k != nil && k.key == key && k.won {
+		ks.bucket(key).Store(nil)
 	} else if k != nil && k.key == key {
-		ks.place(key).Store(&contendedKey{key, k.at, true})
+		ks.bucket(key).Store(&contendedKey{key, k.at, true})
 	}
 }

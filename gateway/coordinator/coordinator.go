@@ -12,13 +12,22 @@
 //	If-*  PREPARE --condition holds--> ACCEPT the new value --2 accept--> 200
 //	              '-it doesn't-------> ACCEPT what is there --2 accept--> 412
 //
-// The last two lines are compare-and-set by Paxos, one instance for each key (CASPaxos). (*) also
-// goes this way: it accepts what is there.
+// The If-* lines are compare-and-set by Paxos, with one instance for each key (CASPaxos). The step marked (*) runs
+// Paxos too: it accepts the key's current record again, which makes the outcome of the write final.
 //
-// The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. All
-// operations are made of rounds, see round.go; lists are in list.go, and admission control is in
-// admit.go. Ballots are in change.go, waiting for others' in contention.go, and waiting for stalled
-// nodes in stall.go. node/README.md says why this is right.
+// The comments use these terms:
+//
+//   - A plain write is sent under a new version without a prepare, as Put does.
+//   - A ballot is one run of Paxos, a prepare and then an accept, and also the version under which it runs.
+//   - An intent is a ballot that reads of its key must wait for or preempt.
+//   - A ceiling is a version that a Replace won't exceed. Replicas keep later lock acquisitions above it.
+//   - A latch is a lock on a key within one coordinator, which keeps its own ballots from preempting each other.
+//
+// The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. An operation on one key
+// is a register (register.go). It stores a record by an attempt (write.go), which sends it to the replicas in one
+// or more rounds (round.go). Conditional writes are in change.go, and their ballots in proposal.go. contention.go
+// decides how to wait for other coordinators' ballots, and stall.go how to wait for stalled nodes. Lists are in
+// list.go, and admission control is in admit.go. node/README.md explains why the protocol is correct.
 package coordinator
 
 import (
@@ -38,31 +47,34 @@ import (
 
 // Peers carries requests to nodes.
 type Peers interface {
-	// Send puts req on its way to the node and returns at once. Exactly one Reply is sent to `to`,
-	// which has room for it. A reply may come later than the deadline.
+	// Send starts sending req to the node and returns at once. Exactly one Reply is sent to the channel `to`, which
+	// must have buffer space for it. The reply may arrive after the deadline.
 	Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply)
 	// Silent reports whether the node has recently left requests unanswered.
 	Silent(node string) bool
 }
 
-// Options are a Coordinator's settings. Zero fields mean the defaults that stand beside them.
+// Options are a Coordinator's settings. A zero field selects the default that its comment names.
 type Options struct {
-	Replicas    int           // N: copies of each key; default 3
-	WriteQuorum int           // W: replicas that must accept a write; default: a majority
-	Timeout     time.Duration // limit for one operation and its retries, but see timing; default 2 s
-	// HedgeAfter is how long replies may take before more replicas are asked; 15 ms. Raising it
-	// saves requests while nodes are slow, and costs as much latency while one of them hangs.
+	Replicas    int // N: copies of each key; default 3
+	WriteQuorum int // W: replicas that must accept a write; default: a majority
+	// Timeout is the time limit for one operation, including its retries; default 2 s. Large values, overload and
+	// stalls can extend an operation's deadline. Most other waits are fractions of Timeout.
+	Timeout time.Duration
+	// HedgeAfter is how long replies may take before more replicas are asked; default 15 ms. Raising it saves
+	// requests while nodes are slow, and adds the same time to the latency while a node hangs.
 	HedgeAfter time.Duration
 	Self       string         // id of the local node, which is asked first; empty in a gateway
 	Random     func() float64 // source of jitter in [0,1); default: math/rand/v2
 	Metrics    *Metrics       // default: metrics that aren't registered anywhere
-	Limits     *limits.Set    // where limits are declared; may be nil
-	// Only, if given, says of which slots nodes look after: lists leave out the others. It is for
-	// simulations, see package replica.
+	Limits     *limits.Set    // registry in which the coordinator declares its limits; may be nil
+	// Only, if set, reports whether the nodes maintain a slot. Lists leave out all other slots. It is for
+	// simulations, which run with few slots.
 	Only func(slot int) bool
 }
 
-// A Coordinator is safe for concurrent use.
+// A Coordinator runs reads, writes, lists and transactions against quorums of replicas. It is safe for concurrent
+// use.
 type Coordinator struct {
 	view   func() *placement.View
 	peers  Peers
@@ -70,15 +82,15 @@ type Coordinator struct {
 	opt    Options
 	timing timing
 
-	refused    recentNodes // nodes that couldn't store something: their disk is full, say
-	catchingUp recentNodes // nodes that recently had yet to copy keys that they were asked for
-	full       fullDisks
+	refusingNodes recentNodes // nodes that recently couldn't store a record, for example on a full disk
+	catchingUp    recentNodes // nodes that recently had to copy a requested key from its earlier replicas
+	fullDisks     fullDisks
 
 	queues
-	listed  atomic.Uint32 // counts lists, to rotate the nodes that are asked
-	latches latches
-	hot     contendedKeys // the keys that are read before a ballot
-	rounds  sync.Pool     // finished *round values, for reuse
+	listRotation atomic.Uint32 // counts lists, to rotate the nodes that are asked
+	latches      latches
+	hotKeys      contendedKeys // recently contended keys, which a writer reads before it starts a ballot
+	rounds       sync.Pool     // finished *round values, for reuse
 
 	transactions seenTransactions
 
@@ -86,8 +98,8 @@ type Coordinator struct {
 	queuedAt  atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
 
-// New returns a Coordinator. view says who holds what, and returns nil while nobody knows. clock
-// makes the versions.
+// New returns a Coordinator. view returns the current placement of slots on nodes, or nil while none is known.
+// clock generates the versions of writes.
 func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Options) (*Coordinator, error) {
 	opt.Replicas = cmp.Or(opt.Replicas, 3)
 	opt.Timeout = cmp.Or(opt.Timeout, 2*time.Second)
@@ -111,8 +123,8 @@ func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Opti
 	return c, nil
 }
 
-// CheckQuorums says what is wrong with N and W, in terms of the flags that set them. W may be 0 for
-// a majority.
+// CheckQuorums validates the replica count n and the write quorum w. Its error names the flags that set them. A w
+// of 0 stands for a majority.
 func CheckQuorums(n, w int) error {
 	switch {
 	case n < 1:
@@ -128,8 +140,9 @@ func CheckQuorums(n, w int) error {
 
 func majority(n int) int { return n/2 + 1 }
 
-// quorum returns how many of n replicas must hold the same for a read, which asks as many. That is a
-// majority while the cluster has fewer nodes than copies. For writes, see attempt.needs.
+// quorum returns how many of a key's n replicas a read asks, and how many must hold the record that it returns.
+// While the cluster has fewer nodes than Options.Replicas, the quorum is a majority of n. Writes use
+// attempt.acceptsNeeded instead.
 func (c *Coordinator) quorum(n int) int {
 	if n != c.opt.Replicas {
 		return majority(n)
@@ -138,22 +151,22 @@ func (c *Coordinator) quorum(n int) int {
 }
 
 var (
-	// ErrNoRing: nobody knows yet who holds what.
+	// ErrNoRing means that the coordinator doesn't know yet which nodes hold which keys.
 	ErrNoRing = errors.New("no_ring")
-	// ErrQuorumUnavailable: too few replicas can answer. A write is not acknowledged.
+	// ErrQuorumUnavailable means that too few replicas can answer. A write with this error is not acknowledged.
 	ErrQuorumUnavailable = errors.New("quorum_unavailable")
-	// ErrOverloaded: replicas refuse because too much is waiting already.
+	// ErrOverloaded means that the gateway, the replicas or the key have too many requests waiting.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrOutcomeUnknown: a write may have happened, or may still.
+	// ErrOutcomeUnknown means that a write may have taken effect, or may take effect later.
 	ErrOutcomeUnknown = errors.New("outcome_unknown")
-	// ErrPreconditionFailed: the condition of a write doesn't hold. Nothing was changed.
+	// ErrPreconditionFailed means that the condition of a write doesn't hold. Nothing was changed.
 	ErrPreconditionFailed = errors.New("precondition_failed")
 )
 
-// An Error says why an operation failed. errors.Is finds the error above that it wraps.
+// An Error says why an operation failed. It wraps one of this package's sentinel errors, for errors.Is.
 type Error struct {
 	Err      error  // one of this package's sentinel errors
-	NoEffect bool   // nothing was stored anywhere, and nothing will be
+	NoEffect bool   // the operation has stored nothing on any replica, and never will
 	Detail   string // a sentence for people: what each node answered
 
 	Present record.Version // with ErrPreconditionFailed: version of the current value, zero if none

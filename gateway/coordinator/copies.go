@@ -8,11 +8,12 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// Copies says how safe the keys are at this moment.
+// Copies describes how well the keys are replicated at one moment.
 type Copies merge.Copies
 
-// Copies asks the nodes what they hold: all of the placement, also if they fail their checks, and
-// others that may still hold slots. It waits no longer than timeout for their answers.
+// Copies asks the nodes which slots they hold, and summarizes how well the keys are replicated. It asks all nodes
+// of the placement, even if they fail their health checks, and other nodes that may still hold slots. It waits at
+// most timeout for their answers.
 func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
 	asked := time.Now()
 	deadline := asked.Add(timeout)
@@ -25,8 +26,9 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 		c.peers.Send(id, addr, req, deadline, to)
 	})
 	out := Copies(s.Copies(writer))
-	for identity, a := range s.Parts { // so that the next write is refused if the status says so
-		c.full.set(placement.NodeID(identity), a.DiskFull, asked)
+	// Note the full disks, so that the next write is refused if the status reports that writes are refused.
+	for identity, a := range s.Parts {
+		c.fullDisks.set(placement.NodeID(identity), a.DiskFull, asked)
 	}
 	out.Answered = answered
 	return out

@@ -13,19 +13,21 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// This file decides transactions, and deals with those that other requests meet. A decision is a hidden key, and
-// a Paxos register like any other, so a transaction has one verdict.
+// This file commits and aborts transactions, and resolves the transactions that other requests run into. A
+// transaction's decision is a hidden key, and a Paxos register like any other key, so a transaction has exactly one
+// verdict.
 //
-//   - Only its transaction writes it without a prepare, under the lowest ballot. Everybody else can only abort,
-//     by a higher ballot. An abort without one could be followed by the commit.
+//   - Only the transaction writes its decision without a prepare, under the lowest ballot. Others can only abort,
+//     by a higher ballot. An abort without a ballot could be followed by the commit.
 //   - No read passes a pending record: it asks the decision. Otherwise it could return the old value of one key
 //     after another read has returned the new value of another.
 //   - The decision is deleted after the last pending record, or that record would count as aborted.
 
-// commit writes the decision. After errPreempted the transaction has aborted.
+// commit writes the decision that commits transaction id, with the encoded changes as its value. If it returns
+// errPreempted, the transaction has aborted.
 func (o *register) commit(id record.Version, changes []byte) error {
 	defer o.allowToFinish()()
-	a := o.attempt(wire.OpAccept, record.Record{Key: o.key, Version: id, Derived: true, Value: changes,
+	a := o.newAttempt(wire.OpAccept, record.Record{Key: o.key, Version: id, Derived: true, Value: changes,
 		Lock: new(record.Lock)})
 	res := a.run()
 	switch {
@@ -37,24 +39,26 @@ func (o *register) commit(id record.Version, changes []byte) error {
 		return a.failure(res)
 	}
 	failure := a.failure(unknown)
-	o.extendDeadline(time.Now(), o.c.timing.finishWrite)
+	o.extendDeadline(time.Now(), o.c.timing.writeGrace)
 	switch verdict, _, err := o.settleDecision(id); {
 	case err != nil:
 	case verdict == record.Aborted:
 		return errPreempted
-	case verdict != record.Forgotten && o.w >= a.needs():
+	case verdict != record.Forgotten && o.quorumSize >= a.acceptsNeeded():
 		return nil
 	}
 	return failure
 }
 
-// giveUp aborts a transaction that will never write its decision, so that nobody waits for that.
-func (o *register) giveUp(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
+// abortUndecided aborts a transaction that will never write its decision, so that no request waits for the
+// decision.
+func (o *register) abortUndecided(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
 
-// discard deletes a committed decision that no key needs any more.
-func (o *register) discard(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
+// deleteDecision deletes a committed decision that no key needs any more.
+func (o *register) deleteDecision(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
 
-// sendTombstone doesn't wait for the replicas: if it is lost, others do the same by a ballot.
+// sendTombstone sends a tombstone for a decision to the replicas, and doesn't wait for their replies. If the
+// tombstone is lost, another coordinator later deletes the decision by a ballot.
 func (o *register) sendTombstone(version, origin record.Version) {
 	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: origin,
 		Record: record.Record{Key: o.key, Version: version, Origin: origin, Deleted: true, Derived: true}}
@@ -65,12 +69,12 @@ func (o *register) sendTombstone(version, origin record.Version) {
 	}
 }
 
-// settleDecision aborts the transaction unless it has committed, and returns the final verdict with the
-// value of the decision. o is an operation on that.
+// settleDecision aborts transaction id unless it has committed, and returns the final verdict and the decision's
+// value. o must be an operation on the transaction's decision key.
 func (o *register) settleDecision(id record.Version) (record.Verdict, []byte, error) {
 	p := o.propose(writer, nil)
 	p.tag = nil
-	_, after, err := p.changeLatched(func(held record.Record) *record.Record {
+	_, after, err := p.changeUnderLatch(func(held record.Record) *record.Record {
 		if record.VerdictOf(id, held) != record.Undecided {
 			return nil
 		}
@@ -80,10 +84,11 @@ func (o *register) settleDecision(id record.Version) (record.Verdict, []byte, er
 	return record.VerdictOf(id, after), after.Value, err
 }
 
-// readDecision returns the verdict that a quorum has, Undecided if there is none. It takes no ballot.
+// readDecision returns the verdict on transaction id that a quorum holds, and the decision's value. The verdict is
+// Undecided if no quorum agrees. It starts no ballot.
 func (o *register) readDecision(id record.Version) (record.Verdict, []byte, error) {
 	f, err := o.queryQuorum(allValues)
-	if err != nil || !f.isChosen(o.w) {
+	if err != nil || !f.isChosen(o.quorumSize) {
 		return record.Undecided, nil, err
 	}
 	return record.VerdictOf(id, f.record), f.record.Value, nil
@@ -95,12 +100,13 @@ func (c *Coordinator) isDecided(ctx context.Context, id record.Version) bool {
 	if err != nil {
 		return false
 	}
-	verdict, _, _ := o.readDecision(id) // it is Undecided after an error
+	verdict, _, _ := o.readDecision(id) // after an error, the verdict is Undecided
 	return verdict != record.Undecided
 }
 
-// Outcome returns the verdict of a transaction, which is never Undecided: it waits a moment for one that
-// is under way, and then aborts it. If the verdict is Committed, it also returns the new records by key.
+// Outcome returns the verdict of a transaction. Unless there is an error, the verdict is never Undecided: Outcome
+// waits briefly for a running transaction, and then aborts it. If the verdict is Committed, it also returns the new
+// records by key.
 func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	record.Verdict, map[string]record.Record, error,
 ) {
@@ -113,7 +119,7 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	}
 	verdict, value, err := o.readDecision(id)
 	for err == nil && verdict == record.Undecided {
-		if o.contend(conflict{kind: undecided, txn: o.meet(record.BallotOf(id))}) == retry {
+		if o.handleConflict(conflict{kind: undecided, txn: o.observeTxn(record.BallotOf(id))}) == retry {
 			verdict, value, err = o.readDecision(id)
 		} else {
 			verdict, value, err = o.settleDecision(id)
@@ -133,55 +139,60 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	return verdict, changes, err
 }
 
-// resolve returns what rec, which a ballot has found, stands for. It returns errPreempted if the key has
-// to be read again.
+// resolve returns the effective record for rec, which a prepare has found. If rec is pending on a transaction, the
+// result is the old or the new value, depending on the transaction's outcome. It returns errPreempted if the key
+// has to be read again.
 func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	id := rec.Pending()
 	if id.IsZero() {
 		return rec, nil
 	}
-	// The decision of a commit outlasts its pending records. So a record that is still pending belongs to an abort.
-	if rec.Key = p.key; id == p.forgotten {
+	// A committed decision is deleted only after all of its pending records are gone. So a record that is still
+	// pending after its decision was found deleted belongs to an aborted transaction.
+	rec.Key = p.key
+	if id == p.forgottenTxn {
 		return rec.Resolved(nil), nil
 	}
-	p.leave()
+	p.releasePermit()
 	verdict, changes, err := p.c.Outcome(p.ctx, id)
 	if err == nil && (verdict == record.Finished || verdict == record.Forgotten) {
-		p.forgotten, err = id, errPreempted
+		p.forgottenTxn, err = id, errPreempted
 	}
 	return rec.Resolved(changes), err
 }
 
-// transactionIn describes the transaction that a read has found in its way, if any. A read that bypasses the
-// latch doesn't wait for a transaction's intent either, whose owner may be waiting for the caller's.
-func (o *register) transactionIn(f *found) (txn txnConflict) {
+// transactionIn describes the transaction that blocks the read f, if any. A read that bypasses the latch doesn't
+// wait for a transaction's intent either, because that transaction may be waiting for the intent of the read's
+// caller.
+func (o *register) transactionIn(f *quorumRead) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
-		txn = o.meet(record.Later(f.transaction, record.BallotOf(id)))
+		txn = o.observeTxn(record.Later(f.transaction, record.BallotOf(id)))
 		txn.pending = id
 	} else if f.transaction.After(f.record.Version) && f.transaction != o.ownIntent {
-		txn = o.meet(f.transaction)
+		txn = o.observeTxn(f.transaction)
 		txn.intent = !o.bypassLatch
 	}
 	return txn
 }
 
-// meet says how long the transaction with that ballot has been in the way.
-func (o *register) meet(ballot record.Version) txnConflict {
-	if o.met == nil || o.met.ballot != ballot {
-		o.met = o.c.transactions.see(ballot)
+// observeTxn notes that the transaction with the given ballot blocks the operation. It returns the transaction's
+// age, and how long this coordinator has known of it.
+func (o *register) observeTxn(ballot record.Version) txnConflict {
+	if o.lastTxnSeen == nil || o.lastTxnSeen.ballot != ballot {
+		o.lastTxnSeen = o.c.transactions.firstSeenOf(ballot)
 	}
-	return txnConflict{waited: time.Since(o.met.at), age: time.Since(ballot.Time())}
+	return txnConflict{waited: time.Since(o.lastTxnSeen.at), age: time.Since(ballot.Time())}
 }
 
-// Settle makes sure that a quorum holds a record of key at or above floor that isn't pending. With the
-// ID of a transaction as floor, no later read finds the key pending on that.
+// Settle makes sure that a quorum holds a record of key that isn't pending, with the version floor or a later one.
+// If floor is the ID of a transaction, no later read finds the key pending on that transaction.
 func (c *Coordinator) Settle(ctx context.Context, key string, floor record.Version) error {
 	_, err := c.get(ctx, key, getOptions{floor: floor})
 	return err
 }
 
-// Finish ends a transaction that its gateway has left: it aborts it, or stores its new values. Then it
-// deletes the decision.
+// Finish completes a transaction that its gateway has abandoned. It aborts an undecided transaction. For a
+// committed transaction, it stores the new values and then deletes the decision.
 func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 	o, err := c.begin(ctx, record.DecisionKey(id))
 	if err != nil {
@@ -212,14 +223,14 @@ func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 	return err
 }
 
-// seenTransactions is what a coordinator remembers of the transactions that its requests have met, so that a
-// list of a thousand keys waits for one only once, and reads its decision only once.
+// seenTransactions caches what a coordinator knows of the transactions that have blocked its requests, so that a
+// list of a thousand keys waits for a transaction only once, and reads its decision only once.
 type seenTransactions struct {
-	first     [256]atomic.Pointer[firstSeen] // each has one place, which another may take
-	committed atomic.Pointer[committedTxn]   // the last one with more than two keys
+	first     [256]atomic.Pointer[firstSeen] // hash table by ballot; an entry may evict another
+	committed atomic.Pointer[committedTxn]   // the last committed transaction seen with more than two keys
 }
 
-// firstSeen is when the transaction with a ballot was first in the way.
+// firstSeen records when the transaction with a given ballot first blocked a request of this coordinator.
 type firstSeen struct {
 	ballot record.Version
 	at     time.Time
@@ -230,12 +241,12 @@ type committedTxn struct {
 	changes map[string]record.Record
 }
 
-func (t *seenTransactions) see(ballot record.Version) *firstSeen {
-	place := &t.first[(ballot.HLC^ballot.Writer)*0x9e3779b97f4a7c15>>56] // Fibonacci hashing
-	seen := place.Load()
+func (t *seenTransactions) firstSeenOf(ballot record.Version) *firstSeen {
+	bucket := &t.first[(ballot.HLC^ballot.Writer)*0x9e3779b97f4a7c15>>56] // Fibonacci hashing
+	seen := bucket.Load()
 	if seen == nil || seen.ballot != ballot {
 		seen = &firstSeen{ballot, time.Now()}
-		place.Store(seen)
+		bucket.Store(seen)
 	}
 	return seen
 }

@@ -12,53 +12,53 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file makes the error of an operation that has missed its quorum, and decides whether load is to blame
-// or nodes that are down. A missing answer alone doesn't tell: the node may be frozen, or the answer may lie
-// unread in a saturated gateway. Whether the node has been heard at all does.
+// This file builds the error of an operation that has missed its quorum, and decides whether to blame overload or
+// nodes that are down. A missing answer alone doesn't tell which: the node may be frozen, or its answer may lie
+// unread in a saturated gateway. The deciding evidence is whether the node has recently sent anything at all.
 
 // A cause is why a replica didn't count for a quorum.
 type cause int
 
 const (
-	nodeUnable cause = iota // it is up and gave a reason, such as a full disk
-	nodeDown                // it is dead, frozen, partitioned, or fails its check
-	nodeLate                // its answer timed out; it may or may not be down
-	nodeBusy                // it is overloaded with other requests
-	nodeFull                // it is up but accepts no more connections
+	nodeUnable           cause = iota // the node is up and gave a reason, such as a full disk
+	nodeDown                          // the node is dead, frozen or partitioned, or fails its health check
+	nodeLate                          // the node didn't answer in time, and may or may not be down
+	nodeBusy                          // the node is overloaded, or has rejected the request for a newer write
+	nodeOutOfConnections              // the node is up but accepts no more connections
 )
 
 type replicaError struct {
-	node, what string
-	why        cause
+	node, message string
+	why           cause
 }
 
 // replicaErrors has the last failure of each node in one operation.
 type replicaErrors []replicaError
 
-// add records why a node is of no help. The last try of an operation often runs out of time, and a reason
-// that the node has given before says more.
-func (es *replicaErrors) add(why cause, node, what string) {
+// add records why a node didn't count for a quorum, replacing the node's earlier entry. A timeout doesn't replace a
+// reason that the node itself gave, because an operation's last try often just runs out of time.
+func (es *replicaErrors) add(why cause, node, message string) {
 	if i := es.index(node); i < 0 {
-		*es = append(*es, replicaError{node, what, why})
+		*es = append(*es, replicaError{node, message, why})
 	} else if why != nodeLate || (*es)[i].why != nodeUnable {
-		(*es)[i] = replicaError{node, what, why}
+		(*es)[i] = replicaError{node, message, why}
 	}
 }
 
-// addReply is add for a reply that is an error or a refusal.
+// addReply records the cause of a reply that is a transport error or a refusal.
 func (es *replicaErrors) addReply(r wire.Reply) {
-	why, what := nodeUnable, r.Response.Detail
+	why, message := nodeUnable, r.Response.Detail
 	switch status := r.Response.Status; {
 	case errors.Is(r.Err, wire.ErrBacklog):
-		why, what = nodeLate, r.Err.Error()
+		why, message = nodeLate, r.Err.Error()
 	case errors.Is(r.Err, wire.ErrNodeFull):
-		why, what = nodeFull, r.Err.Error()
+		why, message = nodeOutOfConnections, r.Err.Error()
 	case r.Err != nil:
-		why, what = nodeDown, r.Err.Error()
+		why, message = nodeDown, r.Err.Error()
 	case status == wire.Overloaded, status == wire.Rejected:
 		why = nodeBusy
 	}
-	es.add(why, r.Node, cmp.Or(what, "answered "+r.Response.Status.String()))
+	es.add(why, r.Node, cmp.Or(message, "answered "+r.Response.Status.String()))
 }
 
 // clear removes the failure of a node that has answered after all.
@@ -72,8 +72,9 @@ func (es *replicaErrors) index(node string) int {
 	return slices.IndexFunc(*es, func(e replicaError) bool { return e.node == node })
 }
 
-// A Hearer is a Peers that knows whether nodes are alive. *wire.Pool is one, and has the comment.
-// With other Peers, each node that doesn't answer in time counts as down.
+// A Hearer is a Peers that knows whether nodes are alive, as *wire.Pool does. Unheard returns how long a node has
+// sent nothing although an answer is awaited. If the Peers isn't a Hearer, every node that doesn't answer in time
+// counts as down.
 type Hearer interface {
 	Unheard(node string) time.Duration
 }
@@ -101,40 +102,48 @@ func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 	return known && !o.isUnheard(node)
 }
 
-// failure says which quorum was missed, and what each replica had to say.
+// failure returns the error for a missed quorum: only got of the need replicas did what the phrase did says, such
+// as "answered". The error also lists each replica's failure.
 func (o *register) failure(got, need int, did string) *Error {
-	return o.failed(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
+	return o.newError(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
 }
 
-func (o *register) failed(detail string) *Error {
-	e := o.explain(detail, o.replicas)
+// newError returns the operation's error, with detail followed by each replica's failure. NoEffect is set unless
+// the client's write may be stored.
+func (o *register) newError(detail string) *Error {
+	e := o.explainFailure(detail, o.replicas)
 	e.NoEffect = !o.maybeStored
 	return e
 }
 
-// listFailed takes one slot's replicas for those of all.
-func (o *call) listFailed(detail string) *Error { return o.explain(detail, o.c.view().Replicas(0)) }
+// newListError returns the error of a failed list. It judges the cause by the replicas of slot 0, as a sample of
+// all slots.
+func (o *call) newListError(detail string) *Error {
+	return o.explainFailure(detail, o.c.view().Replicas(0))
+}
 
-// explain says what went wrong, and what each replica had to say. It is ErrOverloaded if the nodes
-// that are down or unable don't explain the failure, and load does.
-func (o *call) explain(detail string, replicas []placement.Replica) *Error {
-	var told, slow []string
-	var count [nodeFull + 1]int
+// explainFailure returns an error with detail followed by each replica's failure. The error is ErrOverloaded if a
+// node reported overload, or if load or contention explains the failure and too few nodes are down or unable to
+// explain it. Otherwise it is ErrQuorumUnavailable.
+func (o *call) explainFailure(detail string, replicas []placement.Replica) *Error {
+	var reasons, slow []string
+	var count [nodeOutOfConnections + 1]int
 	for _, e := range o.errs {
 		if e.why == nodeLate && o.isAlive(e.node, replicas) {
 			slow = append(slow, e.node+" is up but did not answer in time")
 			continue
 		}
 		count[e.why]++
-		told = append(told, e.node+" "+e.what)
+		reasons = append(reasons, e.node+" "+e.message)
 	}
-	if told = append(told, slow...); len(told) > 0 {
-		detail += ": " + strings.Join(told, ", ")
+	reasons = append(reasons, slow...)
+	if len(reasons) > 0 {
+		detail += ": " + strings.Join(reasons, ", ")
 	}
-	// The cause of an overload comes first, since clients see the beginning of a long text only.
+	// The cause of an overload goes first, since clients may show only the beginning of a long text.
 	err, down := ErrOverloaded, count[nodeDown]+count[nodeLate]
 	switch explained := down+count[nodeUnable] > len(replicas)-o.c.quorum(len(replicas)); {
-	case !explained && count[nodeFull] > 0:
+	case !explained && count[nodeOutOfConnections] > 0:
 		detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
 	case o.overloaded, !explained && (len(slow) > 0 || o.timedOut):
 		detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail

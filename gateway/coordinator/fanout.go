@@ -8,21 +8,22 @@ import (
 )
 
 const (
-	listTick = 20 * time.Millisecond // least wait before a list proceeds without slow nodes
+	listTick = 20 * time.Millisecond // shortest wait before a list proceeds without slow nodes
 	listSlow = 5 * listTick          // wait before a list hedges to nodes that fail their checks
 )
 
-// A fanOut asks many nodes for their keys or changes. It is to a list what a round is to a key.
+// A fanOut sends a request for keys or changes to many nodes and collects their replies. Lists use it where
+// operations on one key use a round.
 //
-// Nodes are late in comparison with the first answer. If that took long too, the gateway or the whole
+// A node counts as late relative to the first reply. If the first reply was slow too, the gateway or the whole
 // cluster is busy, and asking more nodes would only add to the load.
 type fanOut struct {
-	o       *call
-	add     func(node string, report *wire.SlotReport) // takes in an answer
-	replies chan wire.Reply                            // has room for all
-	pending int                                        // replies that are still to come
-	backlog bool                                       // a request timed out, or found the queue to its node full
-	late    time.Duration                              // time after the start of gather at which nodes are late
+	o         *call
+	add       func(node string, report *wire.SlotReport) // called with each successful reply
+	replies   chan wire.Reply                            // buffered for one reply from every node
+	pending   int                                        // replies that are still to come
+	backlog   bool                                       // a request timed out, or found the queue to its node full
+	lateAfter time.Duration                              // time after the start of gather at which nodes are late
 }
 
 func (f *fanOut) send(id, addr string, req *wire.Request) {
@@ -30,36 +31,40 @@ func (f *fanOut) send(id, addr string, req *wire.Request) {
 	f.o.c.peers.Send(id, addr, req, f.o.deadline, f.replies)
 }
 
-// gather takes in replies until enough returns another result than waiting. It calls enough after each reply,
-// and every listTick. stalled says that no reply is pending, or that all are late: enough may then send more
-// requests, and must not go on waiting for none.
+// gather receives replies until the callback enough returns a result other than keepWaiting. It calls enough at the
+// start, after each reply, and every listTick. The argument stalled is true if no reply is pending, or if all
+// pending replies are late. The callback may then send more requests. It must not return keepWaiting while no reply
+// is pending.
 func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) result {
-	began, heard, tick := time.Now(), false, time.NewTicker(listTick)
+	began, gotReply, tick := time.Now(), false, time.NewTicker(listTick)
 	defer tick.Stop()
-	f.late = 5 * listSlow
+	f.lateAfter = 5 * listSlow
 	for late := false; ; {
-		if res := enough(late || f.pending == 0, time.Since(began)); res != waiting {
+		if res := enough(late || f.pending == 0, time.Since(began)); res != keepWaiting {
 			return res
 		}
-		if late = false; f.pending == 0 {
+		late = false
+		if f.pending == 0 {
 			continue
 		}
 		select {
 		case reply := <-f.replies:
-			if !heard {
-				heard, f.late = true, 2*time.Since(began)
+			if !gotReply {
+				gotReply, f.lateAfter = true, 2*time.Since(began)
 			}
-			f.take(reply)
+			f.handleReply(reply)
 		case <-tick.C:
-			late = len(f.replies) == 0 && time.Since(began) >= f.late
+			late = len(f.replies) == 0 && time.Since(began) >= f.lateAfter
 		case <-f.o.ctx.Done():
 			return gaveUp
 		}
 	}
 }
 
-func (f *fanOut) take(reply wire.Reply) {
-	if f.pending--; reply.Err == nil && reply.Response.Report != nil {
+// handleReply passes a successful reply to f.add, and records the cause of a failed reply.
+func (f *fanOut) handleReply(reply wire.Reply) {
+	f.pending--
+	if reply.Err == nil && reply.Response.Report != nil {
 		f.add(reply.Node, reply.Response.Report)
 		return
 	}

@@ -10,22 +10,23 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// A feedRead asks the nodes for the changes behind a Cursor.
+// A feedRead asks the nodes' change feeds for the changes after a Cursor.
 type feedRead struct {
 	*call
 	prefix      string
 	since, next *merge.Trail
 	opt         FollowOptions
 
-	// These describe one attempt.
+	// The next two fields are reset for each attempt.
 	s   *merge.Round // collects the nodes' answers
 	fan fanOut
 }
 
-// read asks until the answers include a quorum of every replica set that matters.
+// read asks the nodes for their changes until the answers include a quorum of every replica set that may have
+// stored a change.
 //
-// A Scan costs far more, and a fleet of gateways would begin theirs together. So read gives the
-// cursor up only if a Scan can do what the feeds can't, and never because all nodes are slow.
+// A Scan costs far more, and all gateways would begin their scans together. So read returns ErrCursorLost only if a
+// Scan can succeed where the feeds can't, and never because all nodes are slow.
 func (r *feedRead) read() error {
 	for {
 		r.s, r.fan = r.c.newListRound(), fanOut{o: r.call, add: r.add}
@@ -34,16 +35,16 @@ func (r *feedRead) read() error {
 		switch {
 		case res == answered:
 			return r.awaitPlacement()
-		case res == again && r.scanMayHelp() && time.Now().Before(r.deadline):
+		case res == tryAgain && r.scanMayHelp() && time.Now().Before(r.deadline):
 			return ErrCursorLost
-		case res == gaveUp || r.overloaded || r.fan.backlog || !r.pauseList():
-			return r.listFailed("too few nodes say which keys have changed")
+		case res == gaveUp || r.overloaded || r.fan.backlog || !r.backOffList():
+			return r.newListError("too few nodes say which keys have changed")
 		}
 	}
 }
 
-// scanMayHelp reports whether a list could succeed where the feeds haven't. It can use nodes that
-// have no feed, and it needs no replica sets that are fenced off by now.
+// scanMayHelp reports whether a Scan could succeed where the change feeds haven't. A Scan can use nodes that have
+// no feed, and doesn't need replica sets that have been fenced off since the cursor was made.
 func (r *feedRead) scanMayHelp() bool {
 	doc := r.s.View.Document()
 	return r.since.Generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
@@ -53,17 +54,18 @@ func (r *feedRead) scanMayHelp() bool {
 		})
 }
 
-// collect is one attempt. It returns again if the nodes that can be reached are too few.
+// collect makes one attempt to read the change feeds. It returns tryAgain if too few nodes can be reached.
 func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
 	if !r.s.Covers(r.since.Generation, func(identity string) bool { return slices.Contains(usable, identity) }) {
 		for _, n := range r.s.View.Down() {
 			r.errs.add(nodeDown, n.ID, "is not passing its check")
 		}
-		return again
+		return tryAgain
 	}
 	r.fan.replies = make(chan wire.Reply, len(nodes))
-	asked, judged := 0, -1 // judged is the number of answers that were last found too few
+	// answersChecked is the number of answers at the last check that found too few.
+	asked, answersChecked := 0, -1
 	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
 			r.fan.send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList, Key: r.prefix,
@@ -74,26 +76,27 @@ func (r *feedRead) collect() result {
 	sendTo(first)
 	return r.fan.gather(func(stalled bool, waited time.Duration) result {
 		if !stalled {
-			return waiting
+			return keepWaiting
 		}
-		if judged != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {
+		if answersChecked != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {
 			return answered
 		}
-		judged = len(r.s.Parts)
+		answersChecked = len(r.s.Parts)
 		sendTo(len(nodes))
-		if r.fan.pending == 0 || judged > 0 && waited > max(r.fan.late, r.c.timing.feedWait) && r.scanMayHelp() {
-			return again
+		if r.fan.pending == 0 ||
+			answersChecked > 0 && waited > max(r.fan.lateAfter, r.c.timing.feedWait) && r.scanMayHelp() {
+			return tryAgain
 		}
-		return waiting
+		return keepWaiting
 	})
 }
 
-// candidates returns the nodes whose feeds can be asked, with their identities, and how many of them
-// to ask at first. Nodes that are unlikely to answer are left for later. So is a spare one, in
-// turns, unless the caller has chosen the nodes, or wants all of them to pause at the same time.
+// candidates returns the nodes whose feeds can be asked, how many of them to ask at first, and their identities.
+// Nodes that are unlikely to answer are left for later. One spare node is left for later too, in rotation, unless
+// the caller has chosen the nodes, or wants all of them to pause at the same time.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
-	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listed.Add(1))
+	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))
 	for i := range all {
 		i = (i + turn) % len(all)
 		n := located[i]
@@ -117,7 +120,8 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 	return nodes, first, identities
 }
 
-// add takes in a node's answer.
+// add merges one node's changes into the round. If the node's feed isn't the feed that the cursor points into, add
+// drops the node from the next cursor instead.
 func (r *feedRead) add(_ string, p *wire.SlotReport) {
 	position := r.since.Feeds[p.Node]
 	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.At.Feed {
@@ -130,21 +134,21 @@ func (r *feedRead) add(_ string, p *wire.SlotReport) {
 	r.next.Epoch = max(r.next.Epoch, p.Epoch)
 }
 
-// awaitPlacement makes sure that the answers also cover replica sets which nodes knew of before
-// this program did. The placement that has them is usually on its way. A view's generation doesn't show
-// that it has them: if Consul has lost a placement, another one can get the same number.
+// awaitPlacement makes sure that the answers also cover replica sets that the nodes learned of before this process
+// did. The placement with those sets usually arrives soon. It compares epochs and not generations, because a new
+// placement can reuse the generation of a placement that Consul has lost.
 func (r *feedRead) awaitPlacement() error {
 	if r.next.Epoch <= r.s.View.Epoch() {
 		return nil
 	}
 	for r.c.view().Epoch() < r.next.Epoch {
-		if time.Since(r.began) > 5*listSlow || !r.pauseList() {
+		if time.Since(r.began) > 5*listSlow || !r.backOffList() {
 			return ErrCursorLost
 		}
 	}
 	r.s.View = r.c.view()
 	for _, p := range r.s.Parts {
-		p.Same = false // Same referred to the previous placement
+		p.Same = false // the node compared its placement with the previous view, not with this view
 	}
 	if !r.s.Covers(r.since.Generation, r.s.Answered) {
 		return ErrCursorLost

@@ -8,35 +8,38 @@ import (
 	"ringkv/gateway/internal/merge"
 )
 
-// This file keeps a cached copy of a folder up to date, at a cost that follows from the changes:
+// This file keeps a cached copy of a folder up to date, at a cost proportional to the number of changes:
 //
 //	Scan      all keys, and a cursor into the change feed of each node
-//	Changes   the keys that nodes have stored behind the cursor, and the next cursor
+//	Changes   the keys that nodes have stored after the cursor, and the next cursor
 //	Changes   …
 //	Scan      again, if too few of the feeds reach back to the cursor: ErrCursorLost
 //
-// After either call, the copy is what a List at that time could have returned. merge.Trail says why.
+// After either call, the copy is what a List at that time could have returned. The comment on merge.Trail explains
+// why.
 
 // ErrCursorLost says that the nodes can't name all changes since a Cursor. Too many of them have
 // restarted or are new, there were too many changes, or they are of an older release. Scan is the
 // way on.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
-// A Cursor says how far a cached copy of a folder has followed the nodes. It is immutable.
+// A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
+// immutable.
 type Cursor struct{ trail merge.Trail }
 
-// Recheck reports whether the folder may change although none of the nodes in ReadOptions.From
-// stores anything, or promises an epoch above the generation that the gateway knew before the read.
-// Watches on these nodes aren't enough then: the folder has to be polled.
+// Recheck reports whether the folder has to be polled because watches on the nodes in ReadOptions.From aren't
+// enough. That is the case if the folder may change although none of these nodes stores anything, or promises an
+// epoch above the generation that the gateway knew before the read.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
 // FollowOptions are the options of Scan and Changes.
 type FollowOptions struct {
 	ReadOptions
-	// Cached returns what the copy has of a key, and the zero Entry if it has no value. May be nil.
+	// Cached returns the cached copy's entry for a key, or the zero Entry if the copy has no value for it. It may
+	// be nil.
 	Cached func(key string) Entry
-	// Deleted is called by Scan with tombstones, which page doesn't get: with all that are Ordered, and all from
-	// the last moments. Older ones may be left out. May be nil.
+	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all Ordered
+	// tombstones and all recent tombstones; older tombstones may be left out. It may be nil.
 	Deleted func(Entry)
 }
 
@@ -47,11 +50,11 @@ const (
 	maxScans = 16
 )
 
-// Scan calls page with all keys that begin with prefix and have a value, in order. Each call has the
-// keys behind the previous upTo and up to this one, which is empty in the last call. page says
-// whether values are to come along with the next keys; for the first ones, opt does.
+// Scan calls page with all keys that begin with prefix and have a value, in order. Each call has the keys after the
+// previous call's upTo and up to its own upTo, which is empty in the last call. The result of page says whether to
+// fetch values with the next keys. For the first keys, opt.Values decides.
 //
-// With a separator, the Cursor is only good for Recheck.
+// If opt.Separator is set, the returned Cursor can be used only for Recheck, and not for Changes.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
 	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
@@ -82,8 +85,8 @@ func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error
 	return l.next(ctx, c, scanPage)
 }
 
-// Changes returns the keys with prefix that may have changed since a Cursor, in order, deleted ones
-// included, and the next Cursor. Errors are ErrCursorLost and those of List.
+// Changes returns the keys with prefix that may have changed since a Cursor, in order and including deleted keys,
+// and the next Cursor. It returns ErrCursorLost, or the same errors as List.
 func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor, opt FollowOptions) (
 	[]Entry, *Cursor, error,
 ) {
@@ -99,8 +102,8 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err := r.read(); err != nil {
 		return nil, nil, err
 	}
-	keys, unsure := r.s.Keys()
-	if err := c.readDisputed(ctx, keys, unsure, opt.ReadOptions); err != nil {
+	keys, disputed := r.s.Keys()
+	if err := c.readDisputed(ctx, keys, disputed, opt.ReadOptions); err != nil {
 		return nil, nil, err
 	}
 	r.next.Advance(r.s, keys)

@@ -8,40 +8,41 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file keeps the operations of one coordinator from preempting each other. Each prepare voids the ballots
-// before it, and so does each plain write. With hundreds of clients on one key, no ballot would reach its
-// accept. So:
+// This file keeps the operations of one coordinator from preempting each other. Each prepare voids the earlier
+// ballots of its key, and so does each plain write. With hundreds of clients on one key, no ballot would reach its
+// accept. Three mechanisms prevent that:
 //
 //   - Ballots hold the key's latch, which is granted in the order of arrival.
 //   - An operation that changes nothing, such as a failed condition, shares the result of a ballot that began
-//     after it did. One ballot answers all that wait, and reads don't need the latch for that.
+//     after the operation did. One ballot thus answers all waiting operations. Reads share it without the latch.
 //   - The write barrier keeps plain writes from being sent between a prepare and its accept.
 //
-// Latches only save work: safety rests on the replicas' rules. Between coordinators, see contention.go.
+// Latches only save work: safety rests on the replicas' rules. Conflicts between different coordinators are left to
+// the policy in contention.go.
 
 // A latch orders the operations on a key that has a ballot under way.
 type latch struct {
 	refs   int          // guarded by latches.mu
-	queued atomic.Int32 // operations that wait for ballots
-	// Both are FIFO locks, which are held by putting an element in.
+	queued atomic.Int32 // number of operations that are waiting for the latch
+	// ballots and barrier are FIFO locks. An operation acquires a lock by sending to its channel.
 	ballots chan struct{}                // the latch itself: held through all tries of one operation
 	barrier chan struct{}                // held from a prepare to the end of its accept, or while a write is sent
-	last    atomic.Pointer[ballotResult] // never nil
+	last    atomic.Pointer[ballotResult] // result of the key's latest ballot; never nil
 }
 
-// A ballotResult is what the latest ballot has committed. It is immutable.
+// A ballotResult is the record that a key's latest ballot has committed. It is immutable.
 type ballotResult struct {
 	record   record.Record
-	began    time.Time     // no later than the ballot's prepare
+	began    time.Time     // when the ballot began, no later than its prepare
 	replaced chan struct{} // closed once there is a later result
 }
 
-// publish tells those who wait that the key has held rec at some moment since began.
+// publish tells the operations waiting on the latch that the key held rec at some moment since began.
 func (l *latch) publish(rec record.Record, began time.Time) {
 	close(l.last.Swap(&ballotResult{rec, began, make(chan struct{})}).replaced)
 }
 
-// latches has the latches that are in use. It is safe for concurrent use.
+// latches is the table of the latches in use, by key. It is safe for concurrent use.
 type latches struct {
 	count atomic.Int32 // len(byKey); while it is zero, plain writes skip the mutex
 	mu    sync.Mutex   // guards byKey
@@ -57,7 +58,7 @@ func (ls *latches) has(key string) bool {
 	return ls.byKey[key] != nil
 }
 
-// ref returns the latch of key, which exists until each ref has had its unref.
+// ref returns the latch of key, creating it if necessary. The latch exists until every ref is matched by an unref.
 func (ls *latches) ref(key string) *latch {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -75,37 +76,41 @@ func (ls *latches) ref(key string) *latch {
 func (ls *latches) unref(key string, l *latch) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if l.refs--; l.refs == 0 {
+	l.refs--
+	if l.refs == 0 {
 		delete(ls.byKey, key)
 		ls.count.Add(-1)
 	}
 }
 
-// changeLatched is change under the key's latch, unless the result of another operation's ballot will do.
-// That has to be floor or later. f is nil for a read.
-func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, after record.Record, err error) {
+// changeUnderLatch acquires the key's latch and runs proposal.change. It skips the ballot if it can share the
+// result of another operation's ballot, which must have the version floor or a later one. f is nil for a read.
+func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	isRead := f == nil
 	if isRead {
 		f = func(record.Record) *record.Record { return nil }
 	}
-	if p.latch != nil || p.bypassLatch { // one that holds the latch is resolving its own accept
+	if p.latch != nil || p.bypassLatch {
+		// An operation that already holds the latch is resolving the outcome of its own accept.
 		return p.change(f, floor)
 	}
-	p.releaseBarrier() // the holder of the latch needs it
+	p.releaseBarrier() // the latch's current holder needs the write barrier to finish
 	l := p.c.latches.ref(p.key)
 	defer p.c.latches.unref(p.key, l)
 	defer p.releaseLatch()
-	until := time.Now().Add(time.Until(p.deadline) / 2) // a ballot begun later could end as unknown
+	// Wait for the latch for at most half of the remaining time: a later ballot could end with an unknown outcome.
+	until := time.Now().Add(time.Until(p.deadline) / 2)
 	if p.patient {
-		until = time.Now().Add(p.c.timing.latchWait) // acquireLatch may add to that
-	} else if isRead { // it has no outcome that could be unknown
+		until = time.Now().Add(p.c.timing.latchWait) // acquireLatch may extend this wait during a stall
+	} else if isRead { // a read may wait longer: it has no outcome that could become unknown
 		until = p.deadline
 	}
 	for {
-		// The key held that record at some moment of that ballot, and so of this operation. But a
-		// watcher must hear it from the nodes that it watches.
+		// If the last ballot began after this operation did, the key held its record at some moment during this
+		// operation, so the result can be shared. A read with a node filter can't share it: a watcher must get its
+		// answer from the nodes that it watches.
 		last := l.last.Load()
-		if last.began.After(p.began) && !floor.After(last.record.Version) && p.from == nil &&
+		if last.began.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
 			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {
 			p.highestSeen = record.Later(p.highestSeen, last.record.Version)
 			return last.record, last.record, nil
@@ -113,15 +118,15 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 		if p.latch != nil {
 			break
 		}
-		var news <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
-		if isRead && p.from == nil {
-			news = last.replaced
+		var newResult <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
+		if isRead && p.nodeFilter == nil {
+			newResult = last.replaced
 		}
-		if err := p.acquireLatch(news, until); err != nil {
+		if err := p.acquireLatch(newResult, until); err != nil {
 			return before, after, err
 		}
 	}
-	p.enter(nil)
+	p.refreshReplicaSet(nil)
 	began := time.Now()
 	if before, after, err = p.change(f, floor); err == nil {
 		l.publish(after, began)
@@ -129,22 +134,28 @@ func (p *proposal) changeLatched(f changeFunc, floor record.Version) (before, af
 	return before, after, err
 }
 
-// acquireLatch waits for the key's latch. If news is closed first, it returns nil without the latch.
-func (p *proposal) acquireLatch(news <-chan struct{}, until time.Time) error {
+// acquireLatch waits for the key's latch until the given time, or longer if the operation is patient. If the
+// channel newResult is closed first, it returns nil without the latch.
+func (p *proposal) acquireLatch(newResult <-chan struct{}, until time.Time) error {
 	o, l := p.register, p.c.latches.ref(p.key)
 	queued := int(l.queued.Add(1) - 1)
-	res := o.lock(l.ballots, news, until.Add(p.latchPatience(queued)))
-	if l.queued.Add(-1); res == answered {
-		if o.latch = l; o.patient {
-			o.extendDeadline(time.Now(), o.c.timing.latchWait) // as much as others have left at least
+	res := o.lock(l.ballots, newResult, until.Add(p.extraLatchWait(queued)))
+	l.queued.Add(-1)
+	if res == answered {
+		o.latch = l
+		if o.patient {
+			// Leave a patient operation at least the time that an ordinary operation has left after its wait.
+			o.extendDeadline(time.Now(), o.c.timing.latchWait)
 		}
 		return nil
 	}
-	if o.c.latches.unref(o.key, l); res == again {
+	o.c.latches.unref(o.key, l)
+	if res == tryAgain {
 		return nil
 	}
-	// The operations before this one may be many, or may wait for nodes that are down.
-	o.enter(nil)
+	// The wait has timed out. Find out for the error whether the key is overloaded, or the earlier operations are
+	// waiting for nodes that are down.
+	o.refreshReplicaSet(nil)
 	o.candidates() // called for the errors that it records
 	for _, replica := range o.replicas {
 		if o.isUnheard(replica.ID) {
@@ -152,24 +163,27 @@ func (p *proposal) acquireLatch(news <-chan struct{}, until time.Time) error {
 		}
 	}
 	o.contended = true
-	e := o.failed("earlier requests for this key took too long")
+	e := o.newError("earlier requests for this key took too long")
 	if e.Err == ErrOverloaded && o.ctx.Err() == nil {
 		o.c.latchWait.Reached()
 	}
 	return e
 }
 
-// releaseLatch releases the latch and the write barrier, as far as the operation holds them.
+// releaseLatch releases the key's latch and its write barrier, if the operation holds them.
 func (o *register) releaseLatch() {
-	if o.releaseBarrier(); o.latch != nil {
+	o.releaseBarrier()
+	if o.latch != nil {
 		<-o.latch.ballots
 		o.c.latches.unref(o.key, o.latch)
 		o.latch = nil
 	}
 }
 
-// acquireBarrier keeps others from sending a prepare or a write of the key. It must come before the version is
-// made, so that versions leave in their order. After a long wait, the operation goes on without the barrier.
+// acquireBarrier takes the key's write barrier, which keeps other operations of this coordinator from sending a
+// prepare or a write of the key. It does nothing if the key has no latch. Call it before generating a version, so
+// that versions are sent in order. After a quarter of its remaining time, the operation goes on without the
+// barrier.
 func (o *register) acquireBarrier() {
 	if o.writeBarrier != nil || o.bypassLatch || !o.c.latches.has(o.key) {
 		return
@@ -190,20 +204,21 @@ func (o *register) releaseBarrier() {
 	}
 }
 
-// lock takes one of a latch's locks, and then returns answered. It returns again if news is closed first,
-// and gaveUp if the time is up or the client has gone.
-func (o *register) lock(fifo chan<- struct{}, news <-chan struct{}, until time.Time) result {
+// lock acquires fifo, one of a latch's two locks, and returns answered. It returns tryAgain if newResult is closed
+// first, and gaveUp if the time is up or the context ends. It releases the operation's admission permit before it
+// waits.
+func (o *register) lock(fifo chan<- struct{}, newResult <-chan struct{}, until time.Time) result {
 	select {
 	case fifo <- struct{}{}:
 		return answered
 	default:
 	}
-	o.leave()
+	o.releasePermit()
 	select {
 	case fifo <- struct{}{}:
 		return answered
-	case <-news:
-		return again
+	case <-newResult:
+		return tryAgain
 	case <-time.After(time.Until(until)):
 	case <-o.ctx.Done():
 	}

@@ -20,17 +20,17 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// A Listed key has a value.
+// A Listed is one key in the result of List. Only keys that have a value are listed.
 type Listed struct {
 	Key     string
 	Version record.Version // version by which clients know the value
-	Record  *record.Record // includes the value; nil if that wasn't fetched, see ReadOptions.Values
+	Record  *record.Record // the record with its value; nil if the list didn't fetch the value
 }
 
-// An Entry is a key as a quorum of its replicas has it. Its Version is zero if it has no value.
+// An Entry is the state of a key on a quorum of its replicas. Its Version is zero if the key has no value.
 type Entry = merge.Entry
 
-// Keys returns the keys alone.
+// Keys returns the names of the listed keys.
 func Keys(listed []Listed) []string {
 	keys := make([]string, len(listed))
 	for i, l := range listed {
@@ -39,11 +39,11 @@ func Keys(listed []Listed) []string {
 	return keys
 }
 
-// A Page is some of the keys that have a common prefix, in the order of their bytes.
+// A Page is one part of the keys that have a common prefix, in byte order.
 type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
-	// Ordered says that the page's range has an ordered record or tombstone: see record.Record.Ordered.
+	// Ordered says that the page's range has a record or tombstone for which record.Record.Ordered is true.
 	Ordered bool
 	// Digest, if it was asked for, adds up the keys and versions in the page's range, tombstones included.
 	// If the sum over all pages of two lists is the same, no key was written in between.
@@ -51,7 +51,7 @@ type Page struct {
 }
 
 const (
-	// maxLists bounds the pages of lists that are read at a time. While many slots move, each takes
+	// maxLists bounds how many pages of lists are read concurrently. While many slots are moving, each page takes
 	// half a megabyte.
 	maxLists = 64
 	// listQueueTimeout is how long a list that has begun waits for its next turn. Refusing it would
@@ -59,32 +59,32 @@ const (
 	listQueueTimeout = 30 * time.Second
 
 	listReads  = 32        // concurrent single-key reads of one list
-	listValue  = 4 << 10   // largest value included if its key was read anyway
+	listValue  = 4 << 10   // largest value that a list includes after a single-key read
 	pageValues = 256 << 10 // a page ends once its values total this many bytes
 )
 
-// List returns the keys that begin with prefix and come after `after`: limit of them, or all if
-// there are fewer. With opt.Values, a page also ends once its values are large. Each key is as Get
-// would find it: no older than what was acknowledged before the call, and no later read finds
-// anything older. If some keys can't be known, List returns an error. Like Scan and Changes, it
-// leaves out the keys that are record.Hidden.
+// List returns the keys that begin with prefix and come after `after`, at most limit of them. With opt.Values, a
+// page also ends once its values are large. Each key is as Get would find it: no older than what was acknowledged
+// before the call, and no later read finds anything older. If the state of some keys can't be determined, List
+// returns an error. Like Scan and Changes, it leaves out the keys that are record.Hidden.
 //
-//	node a: x at 5, y at 7     Both hold x at 5: that is settled.
-//	node b: x at 5, y at 8     One of them is behind with y. So List reads y, as Get does.
+//	node a: x at 5, y at 7     Both hold x at 5: x is settled.
+//	node b: x at 5, y at 8     The nodes disagree on y, so List reads y, as Get does.
 //
-// List asks all nodes at once, and goes on when those that have answered hold a quorum of every
-// slot. One answer of each node makes a merge.Round. A page may need several rounds.
+// List asks the nodes in parallel, and proceeds when the nodes that have answered hold a quorum of every slot. One
+// answer from each node makes a merge.Round. A page may need several rounds.
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
-	turns := c.lists
-	if opt.UnderIntent { // the other lists may all be waiting for that intent
-		turns = c.intentLists
+	queue := c.lists
+	if opt.UnderIntent {
+		// Use a separate queue: all ordinary lists may be waiting for the caller's intent.
+		queue = c.intentLists
 	}
-	if err := c.admitList(ctx, turns, after != ""); err != nil {
+	if err := c.admitList(ctx, queue, after != ""); err != nil {
 		return Page{}, err
 	}
-	defer turns.Release(1)
+	defer queue.Release(1)
 	l := &listing{prefix: prefix, after: after, opt: opt}
 	for size := 0; ; {
 		keys, err := l.next(ctx, c, limit-len(page.Keys))
@@ -111,27 +111,27 @@ type listing struct {
 	after   string // the next list round starts after this key; empty after the last round
 	opt     ReadOptions
 	follow  *merge.Follower // nil unless this is a Scan
-	deleted func(Entry)     // see FollowOptions.Deleted
+	deleted func(Entry)     // called for each tombstone; may be nil
 
-	// exhaustive has the next round read all keys of subfolders, since skipping has failed.
+	// exhaustive makes the next round read all keys of subfolders, because skipping over subfolders has failed.
 	exhaustive bool
-	allValues  bool   // each node sends all of its values, since the share of one may be missing
+	allValues  bool   // every node sends all of its values, since one node's share may be missing
 	ordered    bool   // some round has had an ordered record or tombstone
-	digest     uint64 // see Page.Digest
+	digest     uint64 // running sum for Page.Digest
 	tombstones int    // number of deleted keys in the last round
-	sums       summing
+	sums       tombstoneSums
 
-	// The rest describes the round that is being read.
+	// The remaining fields describe the list round that is being read.
 	*call
-	wanted  int             // approximate number of keys to fetch
-	asked   map[string]bool // nodes that were sent the request, by id
-	halves  bool            // the first two nodes each send half of the values, unless allValues is set
-	fan     fanOut
-	awaited bool // the list has waited for a later placement, which it does once
+	wanted      int             // approximate number of keys to fetch
+	asked       map[string]bool // nodes that were sent the request, by id
+	splitValues bool            // the first two nodes each send half of the values, unless allValues is set
+	fan         fanOut
+	awaited     bool // the list has waited for a later placement, which it does once
 }
 
-// next returns the keys of the next round that have a value, at most so many, and advances
-// l.after. Each round has the time of one operation.
+// next reads one list round, and advances l.after. It returns the round's keys that have a value, no more than most
+// of them. Each round gets a full timeout.
 func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []Entry, err error) {
 	if l.call, err = c.beginList(ctx); err != nil {
 		return nil, err
@@ -178,7 +178,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	return keys, nil
 }
 
-// addToDigest adds the keys of a round, as far as the list has advanced.
+// addToDigest adds a round's keys and versions to the list's digest, up to the key l.after.
 func (l *listing) addToDigest(keys []Entry) {
 	for _, e := range keys {
 		if v := cmp.Or(e.Version, e.Stored); !v.IsZero() && (l.after == "" || e.Key <= l.after) {
@@ -191,32 +191,34 @@ func (c *Coordinator) newListRound() *merge.Round {
 	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
-// runRound collects answers, and settles the keys in them. Deleted keys are among those, unless
-// sums stand for them: see listsums.go.
+// runRound collects the nodes' answers, and reads the keys on which they disagree. The result includes deleted
+// keys, except those whose tombstones the nodes have sent only as sums.
 func (l *listing) runRound() (*merge.Round, []Entry, error) {
 	defer l.sums.endRound()
 	for {
 		s := l.c.newListRound()
-		if s.Prefix = l.prefix; !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
+		s.Prefix = l.prefix
+		if !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
 			s.Separator = l.opt.Separator
 		}
 		if l.follow != nil {
 			s.Cached = l.follow.Cached
 		}
 		if !l.opt.Digest { // a digest needs each tombstone
-			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.sumAfter)))
+			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge)))
 		}
 		began := time.Now()
 		res := l.collect(s)
 		var keys []Entry
-		var unsure []int
+		var disputed []int
 		if res == answered {
-			keys, unsure = s.Keys()
+			keys, disputed = s.Keys()
 		}
-		// One node is far behind, as a new one is. Another answer costs less than so many reads.
-		if len(unsure) > listReads && (l.askRemaining(s) || l.awaitsLiving(s)) {
+		// Many disputed keys mean that one node is far behind, as a new node is. Another node's answer costs less
+		// than reading each of those keys.
+		if len(disputed) > listReads && (l.askRemaining(s) || l.awaitsLiveNode(s)) {
 			if res = l.gather(s, true, l.c.timing.stragglerWait); res == answered {
-				keys, unsure = s.Keys()
+				keys, disputed = s.Keys()
 			}
 		}
 		if res == answered && !l.sums.accept(s) {
@@ -225,43 +227,45 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		}
 		if res == answered && l.opt.Values && !l.allValues && !l.overloaded &&
 			time.Until(l.deadline) > l.c.timing.listRefetch && s.MissingValues(keys, len(l.asked)) > listReads {
-			l.allValues = true // another round costs less than so many reads
+			l.allValues = true // another round costs less than reading each missing value
 			l.extendDeadline(time.Now(), l.c.timing.timeout)
 			continue
 		}
 		if res == answered {
-			return s, keys, l.c.readDisputed(l.ctx, keys, unsure, l.opt)
+			return s, keys, l.c.readDisputed(l.ctx, keys, disputed, l.opt)
 		}
-		// After again, some slots are moving to other nodes, which will know more soon. But asking an
-		// overloaded node again at once would only add to its load.
-		if res != again || l.overloaded || !l.pauseList() {
+		// The result tryAgain means that some slots are moving to other nodes, which will soon be able to answer.
+		// But an overloaded node isn't asked again, since that would only add to its load.
+		if res != tryAgain || l.overloaded || !l.backOffList() {
 			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
 			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
-			return nil, nil, l.listFailed("too few nodes say which keys they hold")
+			return nil, nil, l.newListError("too few nodes say which keys they hold")
 		}
 	}
 }
 
-// collect asks nodes what they hold, until they have a quorum of every slot.
+// collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
-// If all nodes are well, some aren't asked at first, in turns: each slot has a quorum without them.
-// But if there are more nodes than replicas, each has other values. Each value comes from one node,
-// unless some node is unlikely to send its share, and that is too large to read key by key.
+// If all nodes are healthy, spare nodes aren't asked at first, in rotation, since each slot has a quorum without
+// them. The exception is a list with values in a cluster with more nodes than replicas, where each node has
+// different values to send. Each value comes from one node, unless some node is unlikely to send its share and the
+// share is too large to read key by key.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked = map[string]bool{}
 	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, all+len(s.View.Members())),
 		add: func(node string, report *wire.SlotReport) {
-			if s.Add(report); s.IsCopying(report) {
-				l.c.catchingUp.add(node, catchUpTime)
+			s.Add(report)
+			if s.IsCopying(report) {
+				l.c.catchingUp.add(node, catchingUpTTL)
 			}
 		}}
-	enough, turn := len(nodes), int(l.c.listed.Add(1))
+	enough, turn := len(nodes), int(l.c.listRotation.Add(1))
 	alike := all == len(s.View.Replicas(0)) // every node holds every slot
 	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
 		enough -= s.Spare()
 	}
-	l.halves = alike && l.opt.Values && len(nodes) > 1
+	l.splitValues = alike && l.opt.Values && len(nodes) > 1
 	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.has(n.ID) })
 	l.allValues = l.allValues || l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
 		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }))
@@ -281,63 +285,66 @@ func (l *listing) askRemaining(s *merge.Round) bool {
 	return len(l.asked) > before
 }
 
-// awaitsLiving reports whether an answer is still to come from a node that answers other requests.
-func (l *listing) awaitsLiving(s *merge.Round) bool {
+// awaitsLiveNode reports whether an answer is still to come from a node that answers other requests.
+func (l *listing) awaitsLiveNode(s *merge.Round) bool {
 	return l.fan.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
 		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.hangs(n.ID)
 	})
 }
 
-// gather takes in answers until there is a quorum of every slot. If all are wanted, it waits for the
-// others, too, until they are late. Nodes that are alive get stragglerWait in any case.
+// gather receives answers until they include a quorum of every slot. If all is set, it also waits for the remaining
+// nodes until they are late. It waits at least stragglerWait for nodes that are alive.
 //
-// Many lists may wait here at once, so waiting must cost next to nothing. The slots are looked at
-// once for each answer at most, and only after all nodes have been asked.
+// Many lists may wait here at once, so waiting must be cheap. The coverage of the slots is computed at most once
+// per answer, and only after all nodes have been asked.
 func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) result {
 	var open []int
-	judged, widened := -1, false // judged is the number of answers from which open was computed
+	// answersChecked is the number of answers from which open was computed.
+	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
 		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.asked) ||
-			waited < stragglerWait && l.awaitsLiving(s)) {
+			waited < stragglerWait && l.awaitsLiveNode(s)) {
 			if !all && s.HasQuorum() {
 				return answered
 			}
-			return waiting
+			return keepWaiting
 		}
 		if s.HasQuorum() {
 			return answered
 		}
 		if l.askRemaining(s) {
-			return waiting
+			return keepWaiting
 		}
-		if judged != len(s.Parts) {
-			open, judged, widened = s.UncoveredSlots(), len(s.Parts), false
+		if answersChecked != len(s.Parts) {
+			open, answersChecked, widened = s.UncoveredSlots(), len(s.Parts), false
 		}
 		switch {
 		case len(open) == 0:
 			return answered
 		case pending && (widened || waited < listSlow):
-			return waiting
+			return keepWaiting
 		case !pending && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
-			return again
-		case !pending && l.learn(s, open):
-			judged = -1
-			return waiting
+			return tryAgain
+		case !pending && l.discoverReplicaSets(s, open):
+			answersChecked = -1
+			return keepWaiting
 		}
-		// Earlier replicas may have left the placement, and others may serve though they don't pass.
+		// Also ask the other replicas of the uncovered slots. Earlier replicas may have left the placement, and
+		// nodes that fail their health checks may still answer.
 		for _, n := range s.Replicas(open) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
-		if widened = true; l.fan.pending == 0 {
-			return again
+		widened = true
+		if l.fan.pending == 0 {
+			return tryAgain
 		}
-		return waiting
+		return keepWaiting
 	})
 }
 
-// awaitPlacement reports whether a later placement than that of view arrives within a moment. It
-// usually does, and then spares each list a read in every slot that has moved: see learn.
+// awaitPlacement waits briefly for a placement later than that of view, and reports whether one has arrived. It
+// usually does, which saves the list the read that discoverReplicaSets makes in every moved slot.
 func (l *listing) awaitPlacement(view *placement.View) bool {
 	if !l.awaited {
 		l.awaited = true
@@ -349,10 +356,11 @@ func (l *listing) awaitPlacement(view *placement.View) bool {
 	return l.c.view().Generation() != view.Generation()
 }
 
-// learn finds the replica sets of slots that have moved on without this program. It may have lost
-// touch with Consul, or know a placement that Consul has lost since. A read of any key finds them,
-// since a node that refuses it names the set in which it acts. learn reports whether it found any.
-func (l *listing) learn(s *merge.Round, slots []int) (learned bool) {
+// discoverReplicaSets finds the current replica sets of slots that have moved without this process knowing. The
+// process may have lost touch with Consul, or may know a placement that Consul has since lost. A read of any key in
+// a slot finds its set, since a node that refuses the read names its own replica set. The result says whether any
+// set was found.
+func (l *listing) discoverReplicaSets(s *merge.Round, slots []int) (learned bool) {
 	var mu sync.Mutex // guards s.Later and learned
 	var reads errgroup.Group
 	reads.SetLimit(listReads)
@@ -363,8 +371,8 @@ func (l *listing) learn(s *merge.Round, slots []int) (learned bool) {
 			if err != nil {
 				return err
 			}
-			o.from, o.began, o.deadline = l.opt.From, l.began, l.deadline
-			if _, err := o.queryQuorum(versions); err != nil {
+			o.nodeFilter, o.began, o.deadline = l.opt.From, l.began, l.deadline
+			if _, err := o.queryQuorum(versionsOnly); err != nil {
 				return err
 			}
 			mu.Lock()
@@ -389,22 +397,25 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	l.asked[id] = true
 	l.fan.send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
 		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
-		HeadOnly: !l.opt.Values || l.halves && place > 1 && !l.allValues,
-		Even:     l.halves && place == 0 || l.opt.Values && l.allValues,
-		Odd:      l.halves && place == 1 || l.opt.Values && l.allValues,
+		HeadOnly: !l.opt.Values || l.splitValues && place > 1 && !l.allValues,
+		Even:     l.splitValues && place == 0 || l.opt.Values && l.allValues,
+		Odd:      l.splitValues && place == 1 || l.opt.Values && l.allValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
 	})
 }
 
-// readDisputed reads the keys at the places in unsure, on which the nodes disagree.
-func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, unsure []int, opt ReadOptions) error {
+// readDisputed reads the keys on which the nodes disagree, one by one as Get does, and updates their entries.
+// disputed holds their indexes in keys.
+func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed []int, opt ReadOptions) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
-	bypassLatch := opt.UnderIntent || opt.Pause > 0 // the list's own pause may hold up the ballots that it meets
-	for _, i := range unsure {
+	// Bypass the latch if its holder may be waiting for the caller's intent, or for the pause that this list has
+	// requested.
+	bypassLatch := opt.UnderIntent || opt.Pause > 0
+	for _, i := range disputed {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
-			continue // it counts as deleted
+			continue // the unread key counts as deleted
 		}
 		reads.Go(func() error {
 			if err := c.admitList(ctx, c.disputed, false); err != nil {
@@ -412,9 +423,11 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, unsure []i
 			}
 			defer c.disputed.Release(1)
 			rec, err := c.get(ctx, keys[i].Key,
-				getOptions{stale: opt.Stale, from: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
-			if keys[i] = merge.EntryOf(keys[i].Key, &rec); opt.Values && len(rec.Value) <= listValue {
-				rec.Type = cmp.Or(rec.Type, wire.NoType) // as nodes list it
+				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
+			keys[i] = merge.EntryOf(keys[i].Key, &rec)
+			if opt.Values && len(rec.Value) <= listValue {
+				// Use the type that nodes report in lists for a value without a type.
+				rec.Type = cmp.Or(rec.Type, wire.NoType)
 				keys[i].Record = &rec
 			}
 			return err

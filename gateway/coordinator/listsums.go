@@ -10,26 +10,30 @@ import (
 //
 //  1. With sums. Nodes that hold different slots end their pages at different keys, so the sums may differ.
 //  2. With sums of the same range: up to where all pages have reached, and without skipping subfolders.
-//  3. With all tombstones, so that those which a replica lacks are read. The rest of the list does the same.
+//  3. With all tombstones, so that any that a replica lacks are read. Later rounds of the list do the same.
 
-// A summing is the state of those attempts.
-type summing struct {
+// tombstoneSums tracks which of three attempts a list round is in: with sums of tombstones, with sums over an equal
+// range, or with all tombstones.
+type tombstoneSums struct {
 	off     bool         // this list needs all tombstones
 	unequal *merge.Round // the first attempt of this round, if its sums have differed
 }
 
-// prepare sets the options of an attempt. Tombstones from the version before on may still be on their way.
-func (m *summing) prepare(s *merge.Round, before record.Version) {
+// prepare sets the summing options of the attempt s. Only tombstones older than the version before are summed,
+// since newer tombstones may not have reached all replicas yet.
+func (m *tombstoneSums) prepare(s *merge.Round, before record.Version) {
 	if m.off {
 		return
 	}
-	if s.SumBefore = before; m.unequal != nil {
+	s.SumBefore = before
+	if m.unequal != nil {
 		s.UpTo, s.Separator = m.unequal.End(), ""
 	}
 }
 
-// accept reports whether the keys of an attempt are valid, and otherwise chooses the next attempt.
-func (m *summing) accept(s *merge.Round) bool {
+// accept reports whether the nodes' tombstone sums agree in the attempt s, which makes its keys valid. If they
+// don't, it selects the next kind of attempt.
+func (m *tombstoneSums) accept(s *merge.Round) bool {
 	if s.SumsAgree() {
 		return true
 	}
@@ -37,9 +41,9 @@ func (m *summing) accept(s *merge.Round) bool {
 	return false
 }
 
-// endRound forgets the attempts of a round. Only one round of a list goes without skipping, since each such round
-// may pass just one large subfolder.
-func (m *summing) endRound() {
+// endRound resets the attempts at the end of a list round. Only one round of a list may go without skipping
+// subfolders, since each such round may advance past just one large subfolder.
+func (m *tombstoneSums) endRound() {
 	m.off = m.off || m.unequal != nil && len(m.unequal.Skipped) > 0
 	m.unequal = nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// Metrics count what the coordinator does.
+// Metrics are the coordinator's Prometheus metrics: quorum latencies, and counts of hedges, repairs and ballots.
 type Metrics struct {
 	read, write     prometheus.Observer
 	hedges, repairs prometheus.Counter
@@ -44,5 +44,5 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 }
 
-func (m *Metrics) readTook(since time.Time) { m.read.Observe(time.Since(since).Seconds()) }
-func (m *Metrics) wrote(since time.Time)    { m.write.Observe(time.Since(since).Seconds()) }
+func (m *Metrics) observeRead(since time.Time)  { m.read.Observe(time.Since(since).Seconds()) }
+func (m *Metrics) observeWrite(since time.Time) { m.write.Observe(time.Since(since).Seconds()) }

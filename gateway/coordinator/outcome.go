@@ -13,34 +13,41 @@ import (
 )
 
 const (
-	resolveTries = 4 // how often a write in doubt gets half a timeout, if only load is in its way
-	traceTries   = 6 // how often replicas are asked for the lineage of a key; one that lags needs a few
+	// resolveTries is how many times resolveOutcome tries under overload. Each try gets half a timeout.
+	resolveTries = 4
+	// traceTries is how many times trace asks the replicas for a key's lineage. A lagging replica needs a few
+	// tries.
+	traceTries = 6
 )
 
-// resolveOutcome finds out what became of a record that some replicas may hold and others have rejected.
-// First it has a quorum hold something at or above the record, after which the outcome is final.
+// resolveOutcome finds out whether a record took effect that some replicas may hold and others have rejected. It
+// first has a quorum store a version at or above the record's, after which the outcome can't change. It returns
+// committed, rejected or unknown.
 func (a *attempt) resolveOutcome() result {
 	o := a.o
 	defer o.allowToFinish()()
 	defer func(outer role) { o.role = outer }(o.role)
 	p := o.propose(inDoubt, nil)
 	p.tag = a.author
-	_, held, err := p.changeLatched(nil, a.rec.Version)
+	_, held, err := p.changeUnderLatch(nil, a.rec.Version)
 	for try := 1; try < resolveTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.releaseBarrier()
 		poll.Pause(o.ctx, o.c.timing.resolvePause)
 		o.allowToFinish()
-		_, held, err = p.changeLatched(nil, a.rec.Version)
+		_, held, err = p.changeUnderLatch(nil, a.rec.Version)
 	}
 	outcome := lineage.Unknown
 	switch {
 	case err != nil:
-	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted: // not a watermark at the ballot
+	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted:
+		// Deleted is compared because a GC watermark at the same version looks like a tombstone, and isn't this
+		// record.
 		outcome = lineage.Committed
 	case a.op == wire.OpWrite && held.Known() == a.rec.Version.Reindexed():
 		outcome, a.rec.Version = lineage.Committed, held.Known()
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
-		// The key is known by that version with the record and without it.
+		// Clients know the key by the version in Origin whether or not the record took effect, so compare the
+		// contents.
 		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
 			bytes.Equal(held.Value, a.rec.Value) {
 			outcome = lineage.Committed
@@ -56,13 +63,14 @@ func (a *attempt) resolveOutcome() result {
 	case outcome == lineage.Rejected:
 		o.maybeStored = o.maybeStored && a.op != wire.OpAccept
 		return rejected
-	case outcome == lineage.Committed && o.w >= a.needs():
+	case outcome == lineage.Committed && o.quorumSize >= a.acceptsNeeded():
 		return committed
 	}
 	return unknown
 }
 
-// trace asks the replicas whether chosen descends from the attempt's record: see package lineage.
+// trace asks the replicas for the key's lineage, to learn whether chosen, the record that a quorum holds, descends
+// from the attempt's record. lineage.Resolve derives the outcome from their reports.
 func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	o := a.o
 	defer o.allowToFinish()()
@@ -70,22 +78,24 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 		Replicas: len(a.set.Nodes)}
 	req := &wire.Request{Op: wire.OpTrace, ReplicaSet: a.set, Key: o.key, Ballot: a.rec.Version}
 	reports := map[string]lineage.Report{}
-	for try, res := 0, again; try < traceTries && res != gaveUp; try++ {
+	for try, res := 0, tryAgain; try < traceTries && res != gaveUp; try++ {
 		replicas, reserve := o.candidates()
-		r := o.round(req, nil, nil)
+		r := o.newRound(req, nil, nil)
 		for _, replica := range append(replicas, reserve...) {
 			r.send(replica, req)
 		}
-		if r.hasty = try == 0; !r.hasty {
-			o.releaseLatch() // the key must go on while this operation waits for a slow replica
+		r.skipSlowReplicas = try == 0
+		if !r.skipSlowReplicas {
+			o.releaseLatch() // don't block the key's other operations while waiting for a slow replica
 		}
 		for {
 			var reply wire.Reply
-			if reply, res = r.next(); res != answered {
+			if reply, res = r.nextReply(); res != answered {
 				break
 			}
 			if report := reply.Response.Report; report != nil && report.Lineage != nil {
-				if reports[reply.Node] = *report.Lineage; !report.Lineage.Complete {
+				reports[reply.Node] = *report.Lineage
+				if !report.Lineage.Complete {
 					o.errs.add(nodeUnable, reply.Node, "has restarted, has got new replicas for the key, or has "+
 						"had too many writes since")
 				}
@@ -101,15 +111,16 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	return lineage.Unknown
 }
 
-// failure says honestly what is known of a record that W replicas didn't accept.
+// failure returns the error for a record that no write quorum is known to have accepted. It is ErrOutcomeUnknown if
+// the record's fate couldn't be resolved, or if a replica may have stored it without confirming.
 func (a *attempt) failure(res result) *Error {
-	if a.restoring {
-		return a.o.failure(len(a.accepted), a.o.w, "hold the newest value")
+	if a.rewriteOnly {
+		return a.o.failure(len(a.accepted), a.o.quorumSize, "hold the newest value")
 	}
-	if res != unknown && !a.doubtful || res == rejected && a.op == wire.OpAccept {
-		return a.o.failure(len(a.accepted), a.needs(), "stored it")
+	if res != unknown && !a.copyInDoubt || res == rejected && a.op == wire.OpAccept {
+		return a.o.failure(len(a.accepted), a.acceptsNeeded(), "stored it")
 	}
-	e := a.o.failure(len(a.accepted), a.needs(), "are known to have stored it")
+	e := a.o.failure(len(a.accepted), a.acceptsNeeded(), "are known to have stored it")
 	e.Err = ErrOutcomeUnknown
 	return e
 }

@@ -20,8 +20,9 @@ func TestContentionPolicy(t *testing.T) {
 	intent := func(ballot uint64, txn txnConflict) conflict {
 		return conflict{kind: metIntent, ballot: v(ballot), txn: txn}
 	}
-	read := func(ballot, version uint64, left time.Duration) conflict {
-		return conflict{kind: beforePrepare, ballot: v(ballot), version: v(version), took: 10 * ms, left: left}
+	read := func(ballot, version uint64, timeLeft time.Duration) conflict {
+		return conflict{kind: beforePrepare, ballot: v(ballot), version: v(version),
+			ballotTime: 10 * ms, timeLeft: timeLeft}
 	}
 	inTxn := func(ballot, version uint64) conflict {
 		seen := read(ballot, version, 0)
@@ -30,7 +31,7 @@ func TestContentionPolicy(t *testing.T) {
 	}
 	var (
 		missed    = conflict{kind: missedQuorum}
-		preempted = conflict{kind: missedQuorum, took: 10 * ms, latched: true}
+		preempted = conflict{kind: missedQuorum, ballotTime: 10 * ms, latched: true}
 		none      = txnConflict{}
 		live      = txnConflict{intent: true, waited: 499 * ms}
 		expired   = txnConflict{intent: true, waited: 500 * ms}
@@ -44,11 +45,11 @@ func TestContentionPolicy(t *testing.T) {
 	}{
 		{"backoff doubles up to a bound", reader, []step{{missed, retry, 2 * ms}, {missed, retry, 4 * ms},
 			{missed, retry, 8 * ms}, {missed, retry, 16 * ms}, {missed, retry, 32 * ms}, {missed, retry, 32 * ms}}},
-		{"no try without time for its replies", reader, []step{{conflict{left: 16 * ms}, giveUp, 0}}},
+		{"no try without time for its replies", reader, []step{{conflict{timeLeft: 16 * ms}, giveUp, 0}}},
 		{"a preempted writer leaves gaps", writer, []step{{preempted, retry, 40 * ms},
 			{preempted, retry, 160 * ms}, {preempted, retry, 250 * ms}}},
 		{"a wait before the first ballot takes time", writer, []step{{conflict{latched: true}, retry, 2 * ms}}},
-		{"a writer without the latch leaves no gaps", writer, []step{{conflict{took: 10 * ms}, retry, 2 * ms}}},
+		{"a writer without the latch leaves no gaps", writer, []step{{conflict{ballotTime: 10 * ms}, retry, 2 * ms}}},
 		{"nor does a write in doubt", inDoubt, []step{{preempted, retry, 2 * ms}}},
 
 		{"a reader waits three times for an intent", reader, []step{{intent(8, none), retry, 2 * ms},
@@ -86,7 +87,7 @@ func TestContentionPolicy(t *testing.T) {
 	} {
 		timing, c := newTiming(Options{Timeout: 2 * time.Second, HedgeAfter: 15 * ms}), contender{role: tt.role}
 		for i, s := range tt.steps {
-			s.seen.left, s.seen.jitter = cmp.Or(s.seen.left, time.Second), 0.5
+			s.seen.timeLeft, s.seen.jitter = cmp.Or(s.seen.timeLeft, time.Second), 0.5
 			if act, wait := c.next(&timing, s.seen); act != s.want || wait != s.wait {
 				t.Errorf("%s, step %d: next = %d after %v, want %d after %v", tt.name, i, act, wait, s.want, s.wait)
 			}

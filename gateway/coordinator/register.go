@@ -12,56 +12,65 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// A register is an operation on one key, which it reads and writes by quorum rounds.
+// A register is the state of one operation on one key, which it reads and writes in quorum rounds.
 type register struct {
 	call
-	key    string
-	author record.Author          // the client whose tag is in the versions of the operation; nil for none
-	from   func(node string) bool // selects the nodes that may be asked; nil for all
+	key        string
+	author     record.Author          // the client whose tag goes into new versions; nil for none
+	nodeFilter func(node string) bool // selects the nodes that may be asked; nil for all
 
-	set      *placement.ReplicaSet // only replies of this set's epoch count towards a quorum
-	replicas []placement.Replica   // members of set, in ring order
-	w        int                   // replicas that a read asks, and that must hold what it returns
-	down     []string              // replicas that fail their checks and failed once here; not retried
+	set        *placement.ReplicaSet // only replies of this set's epoch count towards a quorum
+	replicas   []placement.Replica   // members of set, in ring order
+	quorumSize int                   // how many replicas a read asks, and how many must hold its result
+	down       []string              // replicas that fail their health checks and a request; not retried
 
-	highestSeen record.Version // of what replicas have reported; a new version must exceed it
-	ceiling     record.Version // named by reads; zero for none, or once a replica has refused it
-	maybeStored bool           // the client's write is, or may be, on some disk
-	prepared    time.Time      // start of the latest ballot
+	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
+	// ceiling is the highest version that a Replace may write. Its reads send the ceiling to the replicas, which
+	// keep later locks above it. It is zero in other operations, and once a replica has refused it.
+	ceiling     record.Version
+	maybeStored bool           // some replica has stored the client's write, or may have
+	preparedAt  time.Time      // when the operation sent its latest prepare
 	ballotTime  time.Duration  // how long the last preempted ballot had run; 0 if none was
-	met         *firstSeen     // the last transaction that was in the way
-	ownIntent   record.Version // the latest ballot of an acquisition, for which its own reads don't wait
+	lastTxnSeen *firstSeen     // the last transaction that blocked this operation
+	ownIntent   record.Version // this operation's latest ballot to acquire a lock; its own reads don't wait for it
 
-	admitted            *limits.Queue // in which the operation holds a permit; nil if none
-	fullFirst           bool          // see orderByRoom
-	renewed             bool          // see renewUnderOverload
-	latch, writeBarrier *latch        // the key's latch, while the operation holds it or its barrier
-	bypassLatch         bool          // the holder of the latch may be waiting for the caller
+	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
+	fullDisksFirst  bool          // ask replicas with full disks first: a read repair failed for lack of space
+	deadlineRenewed bool          // renewUnderOverload has already extended the deadline
+	// Each of these points to the key's latch while the operation holds the latch or its write barrier,
+	// respectively.
+	latch, writeBarrier *latch
+	// bypassLatch makes the operation skip the key's latch, whose holder may be waiting for this operation's
+	// caller.
+	bypassLatch bool
 }
 
 // begin starts an operation on key.
 func (c *Coordinator) begin(ctx context.Context, key string) (*register, error) {
 	o := &register{call: c.newCall(ctx), key: key}
-	if o.enter(nil); o.set == nil {
+	o.refreshReplicaSet(nil)
+	if o.set == nil {
 		return nil, noRing()
 	}
 	return o, nil
 }
 
-// writeRate is how many bytes a second of a large value are brought to the disks at least. Others
-// may stand before it. Without that time, many large writes at once would end in doubt.
-const writeRate = 1 << 20
+// minWriteRate is the assumed worst-case rate, in bytes per second, at which a large value reaches the disks behind
+// other writes. It extends the deadline of a large write. Without the extra time, many concurrent large writes
+// would end with unknown outcomes.
+const minWriteRate = 1 << 20
 
-// enter takes the replica set of the key from the current view, and learns who is passing. If a
-// replica has named a later epoch than the view's, enter takes that.
-func (o *register) enter(told *placement.ReplicaSet) {
+// refreshReplicaSet loads the key's replica set and the health of its replicas from the current view. If the
+// operation's own set, or the set that a replica has reported, has a later epoch than the view's, the latest set is
+// used. reported may be nil.
+func (o *register) refreshReplicaSet(reported *placement.ReplicaSet) {
 	view := o.c.view()
 	if view == nil {
 		return
 	}
 	slot := view.Slot(o.key)
 	set, replicas := view.ReplicaSet(slot), view.Replicas(slot)
-	for _, other := range []*placement.ReplicaSet{o.set, told} {
+	for _, other := range []*placement.ReplicaSet{o.set, reported} {
 		if other != nil && other.Epoch > set.Epoch {
 			set, replicas = other, view.Locate(other)
 		}
@@ -70,18 +79,19 @@ func (o *register) enter(told *placement.ReplicaSet) {
 		return
 	}
 	o.set, o.replicas = set, replicas
-	o.w = o.c.quorum(len(replicas))
+	o.quorumSize = o.c.quorum(len(replicas))
 }
 
-// contend is call.consult for a key. The operation holds no permit and no write barrier while it waits.
-func (o *register) contend(seen conflict) action {
-	seen.took, seen.latched = o.ballotTime, o.latch != nil
-	act, wait := o.consult(seen)
+// handleConflict asks the contention policy what to do about a conflict on the key. If the answer is retry, it
+// releases the operation's permit and write barrier, waits, and refreshes the replica set.
+func (o *register) handleConflict(seen conflict) action {
+	seen.ballotTime, seen.latched = o.ballotTime, o.latch != nil
+	act, wait := o.consultPolicy(seen)
 	if act == retry {
-		o.leave()
+		o.releasePermit()
 		o.releaseBarrier()
 		poll.Pause(o.ctx, wait)
-		o.enter(nil)
+		o.refreshReplicaSet(nil)
 	}
 	if o.ctx.Err() != nil {
 		return giveUp
@@ -89,17 +99,18 @@ func (o *register) contend(seen conflict) action {
 	return act
 }
 
-// pause backs off after a round has missed its quorum. It returns again or gaveUp.
-func (o *register) pause() result {
-	if o.contend(conflict{kind: missedQuorum}) == retry {
-		return again
+// backOffForRetry waits after a round has missed its quorum. It returns tryAgain, or gaveUp if no time is left or
+// the context has ended.
+func (o *register) backOffForRetry() result {
+	if o.handleConflict(conflict{kind: missedQuorum}) == retry {
+		return tryAgain
 	}
 	return gaveUp
 }
 
-// candidates returns the replicas that pass their checks. Those likely to answer soon come first.
-// The reserve is asked only if the others are too few, or fail: Consul doesn't recommend those
-// replicas, but they may serve all the same.
+// candidates returns the key's replicas in the order in which to ask them. passing has the replicas that pass their
+// health checks, with those likely to answer soon first. reserve has the replicas that fail their checks but may
+// still work. They are asked only if the passing replicas are too few, or fail.
 func (o *register) candidates() (passing, reserve []placement.Replica) {
 	good := make([]placement.Replica, 0, len(o.replicas))
 	var catchingUp, silent []placement.Replica
@@ -108,7 +119,7 @@ func (o *register) candidates() (passing, reserve []placement.Replica) {
 		case replica.Addr == "":
 			o.errs.add(nodeDown, replica.ID, "is not registered in Consul")
 		case slices.Contains(o.down, replica.ID): // the reason is already in o.errs
-		case o.from != nil && !o.from(replica.ID):
+		case o.nodeFilter != nil && !o.nodeFilter(replica.ID):
 			o.errs.add(nodeDown, replica.ID, "can't be watched now")
 		case !replica.Passing:
 			o.errs.add(nodeDown, replica.ID, "is not passing its check")
@@ -127,25 +138,28 @@ func (o *register) candidates() (passing, reserve []placement.Replica) {
 			good = append(good, replica)
 		}
 	}
-	o.orderByRoom(good)
+	o.orderByDiskSpace(good)
 	return append(append(good, catchingUp...), silent...), reserve
 }
 
-// fill moves as many replicas from the reserve to the others as need be to have so many of them.
-func fill(need int, replicas, reserve []placement.Replica) (first, rest []placement.Replica) {
+// fillFromReserve moves replicas from the front of reserve to the end of replicas, until replicas has need elements
+// or reserve is empty. It returns both lists.
+func fillFromReserve(need int, replicas, reserve []placement.Replica) (first, rest []placement.Replica) {
 	more := min(max(need-len(replicas), 0), len(reserve))
 	return append(replicas, reserve[:more]...), reserve[more:]
 }
 
 const (
-	// refusedTime is how long puts ask first after a replica couldn't store something.
-	refusedTime = 5 * time.Second
-	// catchUpTime is how long a node is asked last after it had to copy what it was asked for. The
-	// other replicas have most keys at hand. Then one request finds out whether it still has to.
-	catchUpTime = time.Second
+	// refusalTTL is how long Puts read the key's version before they write, after one of its replicas couldn't
+	// store a record.
+	refusalTTL = 5 * time.Second
+	// catchingUpTTL is how long a node is asked late after it had to copy a requested key from earlier replicas.
+	// The other replicas are likely to answer sooner. Afterwards, the next request shows whether the node is still
+	// copying.
+	catchingUpTTL = time.Second
 )
 
-// recentNodes remembers nodes for a while. It is safe for concurrent use.
+// recentNodes is a set of node ids whose entries expire. It is safe for concurrent use.
 type recentNodes struct {
 	until sync.Map // expiry time.Time of each entry, by node id
 }

@@ -8,36 +8,38 @@ import (
 	"ringkv/gateway/record"
 )
 
-// ceilingTries is how many reads Replace makes before it writes by a ballot instead.
+// ceilingTries is how many times Replace reads the key and tries a plain write, before it falls back to a ballot.
 const ceilingTries = 5
 
+// errAboveCeiling tells Replace that its write has had no effect, and that it has to read again with a higher
+// ceiling.
 var errAboveCeiling = errors.New("the write needs a version above its ceiling")
 
-// Replace is a Put that reads the key first, and keeps its lock: see record.LockAfterWrite. If keep
-// says so of what is there, it writes nothing and returns the version by which clients know that.
-// keep may be called more than once, and gets no value if rec is a tombstone. The new version has a
-// later Index than the one before.
+// Replace is like Put, but reads the key first and keeps its lock, as far as Record.LockAfterWrite allows. If keep
+// returns true for the current record, Replace writes nothing and returns the version by which clients know that
+// record. keep may be called more than once, and its argument may lack the value if rec is a tombstone. The new
+// version has a later Index than the previous version.
 //
-// Without a lock it needs no ballot. But a lock may be acquired between the read and the write. So
-// the read names a ceiling, which the write doesn't exceed, and replicas keep later locks above it.
+// An unlocked key needs no ballot. But a lock may be acquired between the read and the write. So the read sends a
+// ceiling: a version that the write won't exceed, and above which the replicas keep later locks.
 //
-// The first ceiling is the write's version itself, made beforehand. If the read finds something
-// newer, others write the key too, and the next ceiling lies ahead by twice the time taken so far.
-// Always lying ahead would date each lock in a busy slot ahead.
+// The first ceiling is the write's own version, generated before the read. If the read finds a newer version, other
+// clients are writing the key too, and the next ceiling lies in the future by twice the time taken so far. If every
+// ceiling lay in the future, every lock in a busy slot would be dated in the future too.
 func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
-	defer o.leave()
+	defer o.releasePermit()
 	rec.Lock = nil
 	first := oneValue
 	if rec.Deleted {
-		first = versions
+		first = versionsOnly
 	}
-	opt := writeOptions{askedFirst: true, first: c.clock.Stamp(record.Version{}).By(o.author)}
-	o.ceiling = opt.first
+	opt := writeOptions{askedFirst: true, presetVersion: c.clock.Stamp(record.Version{}).By(o.author)}
+	o.ceiling = opt.presetVersion
 	for range ceilingTries {
 		present, err := o.read(first, record.Version{})
 		if err != nil || keep(present) {
@@ -50,12 +52,12 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if v, err := o.write(rec, opt); err != errAboveCeiling {
 			return v, err
 		}
-		opt.first = record.Version{}
+		opt.presetVersion = record.Version{}
 		ahead := min(2*time.Since(o.began)+time.Millisecond, c.timing.maxCeiling)
 		o.ceiling = record.At(c.clock.Stamp(o.highestSeen).Moment().Add(ahead))
 	}
-	defer c.opt.Metrics.wrote(time.Now())
-	_, after, err := o.propose(writer, nil).changeLatched(func(held record.Record) *record.Record {
+	defer c.opt.Metrics.observeWrite(time.Now())
+	_, after, err := o.propose(writer, nil).changeUnderLatch(func(held record.Record) *record.Record {
 		if keep(held) {
 			return nil
 		}

@@ -12,11 +12,12 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file refuses new values before they are sent, if too many disks are full. Otherwise a replica with room
-// would store the value alone: its outcome would be unknown, and each read would have to repair it.
+// This file refuses new values before they are sent, if too many of a key's replicas have full disks. Otherwise
+// only a replica with free space would store the value: the write's outcome would be unknown, and each read would
+// have to repair it.
 //
-// A node says in its answers that its disk is full, and still takes some values from its reserve. So the
-// writes that are under way succeed, and the next ones are refused here.
+// A node reports a full disk in its answers while it can still store some values in its reserved space. So the
+// writes in flight succeed, and the coordinator refuses the next writes.
 
 // fullDisks has the nodes whose last answer said that their disk is full. It is safe for concurrent use.
 type fullDisks struct {
@@ -32,8 +33,9 @@ func (f *fullDisks) has(node string) bool {
 	return full
 }
 
-// set notes the answer to a request that was sent at asked or later. An answer can be old when it is read, so it
-// shows that there is room again only if the disk was known to be full by then.
+// set records whether a node's disk is full, according to the answer to a request sent at the time asked or later.
+// An answer can be old when it is read, so it clears the mark only if the disk was already known to be full at that
+// time.
 func (f *fullDisks) set(node string, full bool, asked time.Time) {
 	if full {
 		if _, known := f.ids.LoadOrStore(node, time.Now()); !known {
@@ -47,7 +49,8 @@ func (f *fullDisks) set(node string, full bool, asked time.Time) {
 	}
 }
 
-// note learns from the reply to a read, a write or a ballot.
+// note updates the set of full disks from the reply to a read, a write or a ballot that was sent at the time asked
+// or later.
 func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 	resp := &reply.Response
 	if full := resp.DiskFull || resp.Status == wire.Full; full || resp.Status == wire.OK {
@@ -56,13 +59,14 @@ func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 }
 
 // FullDisks returns how many nodes have last told this coordinator that their disk is full.
-func (c *Coordinator) FullDisks() int { return int(c.full.count.Load()) }
+func (c *Coordinator) FullDisks() int { return int(c.fullDisks.count.Load()) }
 
-// maxShrunkValue bounds a value that may replace a longer one on full disks. The reserve pays for it until compaction.
+// maxShrunkValue is the largest value that may replace a longer value while disks are full. It uses the nodes'
+// reserved space until compaction frees the old value.
 const maxShrunkValue = 16 << 10
 
-// addsValue reports whether next needs room for good if it replaces held. A change of the lock alone doesn't, and
-// neither does a small value that shrinks, as when a holder leaves a semaphore.
+// addsValue reports whether replacing held with next needs additional disk space permanently. A change of only the
+// lock doesn't, and neither does a small value that shrinks, as when a holder leaves a semaphore.
 func addsValue(held record.Record, next *record.Record) bool {
 	if next == nil || next.Deleted {
 		return false
@@ -72,55 +76,57 @@ func addsValue(held record.Record, next *record.Record) bool {
 	return !held.Exists() || size > 0 && !shrinks && !bytes.Equal(next.Value, held.Value)
 }
 
-// lacksRoom reports whether full disks leave too few replicas for a write, as far as is known.
-func (o *register) lacksRoom() bool {
-	if o.c.full.count.Load() == 0 {
+// lacksDiskSpace reports whether full disks leave too few replicas for a write, as far as is known.
+func (o *register) lacksDiskSpace() bool {
+	if o.c.fullDisks.count.Load() == 0 {
 		return false
 	}
 	full, others := 0, 0
 	for _, r := range o.replicas {
-		if o.c.full.has(r.ID) {
+		if o.c.fullDisks.has(r.ID) {
 			full++
 		} else if r.Passing || r.Addr != "" && !o.c.peers.Silent(r.ID) {
 			others++
 		}
 	}
-	return full > 0 && others < max(o.w, o.c.opt.WriteQuorum)
+	return full > 0 && others < max(o.quorumSize, o.c.opt.WriteQuorum)
 }
 
-// checkRoom returns an *Error if the key's replicas have no room for a new value. It asks those that are known
-// to be full once more, so that writes resume by themselves.
-func (o *register) checkRoom() error {
-	for res := again; res == again && o.lacksRoom(); {
+// checkDiskSpace returns an *Error if too few of the key's replicas have space for a new value. It first asks the
+// replicas that are known to be full again, so that writes resume as soon as there is space.
+func (o *register) checkDiskSpace() error {
+	for res := tryAgain; res == tryAgain && o.lacksDiskSpace(); {
 		req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true}
-		r := o.round(req, nil, nil)
+		r := o.newRound(req, nil, nil)
 		replicas, reserve := o.candidates()
 		for _, replica := range append(replicas, reserve...) {
-			if o.c.full.has(replica.ID) {
+			if o.c.fullDisks.has(replica.ID) {
 				r.send(replica, req)
 			}
 		}
-		for res = answered; res == answered && r.pending > 0 && o.lacksRoom(); {
+		for res = answered; res == answered && r.pending > 0 && o.lacksDiskSpace(); {
 			var reply wire.Reply
-			if reply, res = r.next(); res == answered && reply.Response.DiskFull {
+			if reply, res = r.nextReply(); res == answered && reply.Response.DiskFull {
 				o.errs.add(nodeUnable, reply.Node, "has a full disk")
 			}
 		}
 		r.end()
 	}
-	if !o.lacksRoom() {
+	if !o.lacksDiskSpace() {
 		return nil
 	}
-	return o.failed("no room for new values: delete keys, add a node, or free some space on the disks")
+	return o.newError("no room for new values: delete keys, add a node, or free some space on the disks")
 }
 
-// refuseIfFull is checkRoom for a change that may add no value. It finds that out by a read, since even a
-// prepare would leave a record for a new key. If the read settles the change, done is set.
+// refuseIfFull refuses a change that adds a value while too many disks are full. It finds out what the change does
+// by a read, since even a prepare would store a record for a new key. done is set if no ballot should follow: the
+// change is refused or changes nothing, or the read has failed.
 func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, err error) {
-	if (record.Record{Key: p.key}).IsOwnState() { // if the value is too large for that, the replicas may refuse it
+	if (record.Record{Key: p.key}).IsOwnState() {
+		// ringkv's own state is stored even on full disks. The replicas may still refuse an oversized value.
 		return held, false, nil
 	}
-	noRoom := p.checkRoom()
+	noRoom := p.checkDiskSpace()
 	if noRoom == nil {
 		return held, false, nil
 	}
@@ -135,24 +141,25 @@ func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, er
 	return held, next == nil && !p.checksOthers(), nil
 }
 
-// refuseIfFull is proposal.refuseIfFull for all keys. What keeps it from reading them is left to the first try.
+// refuseIfFull refuses a transaction that adds a value to a key whose replicas have too many full disks. If it
+// can't read the keys, it returns nil and leaves the failure to the transaction's first try.
 func (r *transactionRun) refuseIfFull() error {
-	if !slices.ContainsFunc(r.members, func(m *member) bool { return m.lacksRoom() }) {
+	if !slices.ContainsFunc(r.members, func(m *member) bool { return m.lacksDiskSpace() }) {
 		return nil
 	}
-	defer r.free()
-	if r.each(fetching, func(m *member) error {
+	defer r.releaseOldValues()
+	if r.forEachMember(firstBatchAhead, func(m *member) error {
 		if err := m.readOld(); err != nil {
 			return err
 		}
-		return r.hold(m.old)
+		return r.chargeOldValue(m.old)
 	}) != nil {
 		return nil
 	}
-	changes, _ := r.Decide(r.olds())
+	changes, _ := r.Decide(r.oldRecords())
 	for _, next := range changes {
 		if i, found := slices.BinarySearch(r.Keys, next.Key); found && addsValue(r.members[i].old, &next) {
-			if err := r.members[i].checkRoom(); err != nil {
+			if err := r.members[i].checkDiskSpace(); err != nil {
 				return err
 			}
 		}
@@ -160,15 +167,16 @@ func (r *transactionRun) refuseIfFull() error {
 	return nil
 }
 
-// orderByRoom puts the replicas with full disks last, since they may lack writes and have little room for a repair.
-// After a repair has failed for lack of room, it puts them first: if they agree, the read needs none.
-func (o *register) orderByRoom(replicas []placement.Replica) {
-	if o.c.full.count.Load() == 0 {
+// orderByDiskSpace moves the replicas with full disks to the end, since they may lack writes and have little space
+// for a read repair. After a repair has failed for lack of space, it moves them to the front instead: if they
+// agree, the read needs no repair.
+func (o *register) orderByDiskSpace(replicas []placement.Replica) {
+	if o.c.fullDisks.count.Load() == 0 {
 		return
 	}
 	var first, last []placement.Replica
 	for _, r := range replicas {
-		if o.c.full.has(r.ID) == o.fullFirst {
+		if o.c.fullDisks.has(r.ID) == o.fullDisksFirst {
 			first = append(first, r)
 		} else {
 			last = append(last, r)

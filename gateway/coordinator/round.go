@@ -13,68 +13,74 @@ import (
 type result int
 
 const (
-	gaveUp    result = iota // there is no time for another try, or it would do harm
-	again                   // nothing is decided: try again, perhaps in a newer epoch
-	waiting                 // more replies are needed: see fanOut.gather
-	answered                // a reply, or a quorum of replies, has arrived
-	committed               // W replicas have accepted the record
-	rejected                // a newer version or ballot is in the way
-	unknown                 // the record may have taken effect, before something newer did
+	gaveUp      result = iota // there is no time for another try, or a retry would do harm
+	tryAgain                  // nothing is decided: try again, perhaps in a newer epoch
+	keepWaiting               // a fanOut needs more replies
+	answered                  // a reply, or a quorum of replies, has arrived
+	committed                 // a write quorum has accepted the record
+	rejected                  // replicas have a newer version or ballot
+	unknown                   // the record may have taken effect before a newer record replaced it
 )
 
-// maxWait is the longest time until replicas are asked again while others are still waited for.
-const maxWait = 100 * time.Millisecond
+// maxHedgeInterval is the longest interval between two hedges of a round that is waiting for slow replicas.
+const maxHedgeInterval = 100 * time.Millisecond
 
 // A round sends a request to replicas of one epoch, and collects their replies until a quorum is
 // reached. It hedges: if a replica fails or is slow, others are asked. One goroutine owns it.
 type round struct {
-	o       *register
-	req     *wire.Request       // the request to send to replicas that are asked later
-	rest    []placement.Replica // replicas not asked yet
-	reserve []placement.Replica // replicas to ask after rest: see register.candidates
-	failed  []placement.Replica // replicas that failed; retried if the others are slow
-	full    int                 // number of replicas whose disk is full
-	pending int                 // replies that are still to come
-	waiting uint64              // bit i is set while a reply of o.replicas[i] is pending
-	hasty   bool                // a newer record exists, so slow replicas aren't awaited
-	linger  time.Duration       // how long they are awaited all the same
+	o               *register
+	req             *wire.Request       // the request to send to replicas that are asked later
+	unasked         []placement.Replica // replicas not asked yet
+	reserve         []placement.Replica // replicas that fail their health checks; asked last
+	failed          []placement.Replica // replicas whose request failed; retried at the next hedge
+	diskFullReplies int                 // number of replies that refused the request for a full disk
+	pending         int                 // replies that are still to come
+	pendingMask     uint64              // bit i is set while a reply of o.replicas[i] is pending
+	// skipSlowReplicas ends the round with the result rejected when its timer fires, instead of hedging. It is set
+	// when the caller can go on without the slow replicas, usually because a newer record or ballot exists.
+	skipSlowReplicas bool
+	// slowReplicaWait is how long after its start the round waits for slow replicas even if skipSlowReplicas is
+	// set.
+	slowReplicaWait time.Duration
 
 	preempted bool // a replica has refused the round's prepare
 
-	// One channel costs less to wait for than two, so the timer puts errSlow among the replies. A
-	// replica is asked again only after it has replied: there is always room.
-	replies chan wire.Reply
-	timer   *time.Timer
-	wait    time.Duration // interval after which the timer fires next
+	// replies receives the replicas' replies, and errSlow from the timer, because waiting on one channel is cheaper
+	// than on two. Its buffer never fills, since a replica is asked again only after it has replied.
+	replies       chan wire.Reply
+	timer         *time.Timer
+	hedgeInterval time.Duration // time between hedges; doubles up to maxHedgeInterval
 
-	began   time.Time
-	heard   bool          // some replica has replied
-	stalled bool          // the timer fired before any reply
-	grace   time.Duration // time after began at which the others count as slower than the first replier
+	began           time.Time
+	gotReply        bool          // some replica has replied
+	timerFiredFirst bool          // the timer fired before any reply
+	hedgeDelay      time.Duration // the round doesn't hedge until this long after began; set by the first reply
 }
 
+// errSlow is the error of the pseudo-reply that a round's timer sends when it fires.
 var errSlow = errors.New("replies are slow to come")
 
-// round begins a round, which must be ended. The caller sends the first requests.
-func (o *register) round(req *wire.Request, rest, reserve []placement.Replica) *round {
+// newRound starts a round, reusing a pooled round if it can. The caller sends the first requests, and must call
+// end. The round sends req to the replicas in unasked and reserve if the first replicas fail or are slow.
+func (o *register) newRound(req *wire.Request, unasked, reserve []placement.Replica) *round {
 	now := time.Now()
 	wait := min(o.c.timing.hedgeAfter, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
-	if r == nil || cap(r.replies) <= len(o.replicas) || !r.quiet(&o.c.full) {
+	if r == nil || cap(r.replies) <= len(o.replicas) || !r.drainLateReplies(&o.c.fullDisks) {
 		replies := make(chan wire.Reply, len(o.replicas)+1)
 		slow := func() { replies <- wire.Reply{Err: errSlow} }
 		r = &round{replies: replies, timer: time.AfterFunc(wait, slow)}
 	} else {
 		r.timer.Reset(wait)
 	}
-	*r = round{o: o, req: req, rest: rest, reserve: reserve, began: now,
-		replies: r.replies, timer: r.timer, wait: o.c.timing.hedgeAfter}
+	*r = round{o: o, req: req, unasked: unasked, reserve: reserve, began: now,
+		replies: r.replies, timer: r.timer, hedgeInterval: o.c.timing.hedgeAfter}
 	o.overloaded = false
 	return r
 }
 
-// end doesn't wait for the replies that are still to come. Another operation may have the round,
-// unless the timer has fired and may tell that one of slow replies.
+// end finishes the round without waiting for pending replies, and returns it to the pool. A round whose timer has
+// fired isn't reused, because the next operation could receive its errSlow.
 func (r *round) end() {
 	rounds := &r.o.c.rounds
 	if r.timer.Stop() {
@@ -83,27 +89,28 @@ func (r *round) end() {
 	}
 }
 
-// quiet reports whether all replies of the last operation have come, and drops them. A replica that always
-// replies last tells of its disk only in those.
-func (r *round) quiet(full *fullDisks) bool {
+// drainLateReplies reports whether all replies to a pooled round's previous operation have arrived, and if so
+// discards them. It first notes in fullDisks what they say about disk space, since a replica that always replies
+// last reports a full disk only in such late replies.
+func (r *round) drainLateReplies(fullDisks *fullDisks) bool {
 	if len(r.replies) < r.pending {
 		return false
 	}
 	for range r.pending {
 		reply := <-r.replies
-		full.note(&reply, r.began)
+		fullDisks.note(&reply, r.began)
 	}
 	return true
 }
 
 func (r *round) send(replica placement.Replica, req *wire.Request) {
 	r.pending++
-	r.waiting |= r.bit(replica.ID)
+	r.pendingMask |= r.replicaBit(replica.ID)
 	r.o.c.peers.Send(replica.ID, replica.Addr, req, r.o.deadline, r.replies)
 }
 
-// bit returns the bit of a replica in r.waiting.
-func (r *round) bit(node string) uint64 {
+// replicaBit returns the bit that stands for node in r.pendingMask, or 0 if node isn't a replica.
+func (r *round) replicaBit(node string) uint64 {
 	for i := range r.o.replicas {
 		if r.o.replicas[i].ID == node {
 			return 1 << i
@@ -112,77 +119,82 @@ func (r *round) bit(node string) uint64 {
 	return 0
 }
 
-// next waits for the next reply. Any other result than answered ends the round without a quorum. If
-// there may be another one, next has paused before it, and has gone on to the latest epoch.
-func (r *round) next() (wire.Reply, result) {
+// nextReply waits for the next reply, and hedges while it waits. Any result other than answered ends the round
+// without a quorum. Before it returns tryAgain, it has done any backoff that is due, and has moved the operation to
+// the latest known epoch.
+func (r *round) nextReply() (wire.Reply, result) {
 	for r.pending > 0 {
 		reply := <-r.replies
 		if reply.Err != errSlow {
 			r.pending--
-			r.waiting &^= r.bit(reply.Node)
-			if !r.heard {
-				r.hear()
+			r.pendingMask &^= r.replicaBit(reply.Node)
+			if !r.gotReply {
+				r.noteFirstReply()
 			}
-			return reply, r.take(&reply)
+			return reply, r.handleReply(&reply)
 		}
-		// The context is looked at only here: to wait for it as well would cost each operation more
-		// than what is done in vain for clients that have gone.
+		// The context is checked only when the timer fires. Selecting on it for every reply would cost more than
+		// the work that is wasted on clients that have gone.
 		left := time.Until(r.o.deadline)
-		r.o.leaveIfStuck()
+		r.o.releasePermitIfStuck()
 		switch {
 		case left <= 0 || r.o.ctx.Err() != nil:
-			r.noteLate()
+			r.noteTimeouts()
 			return wire.Reply{}, gaveUp
-		case r.hasty && time.Since(r.began) >= r.linger:
+		case r.skipSlowReplicas && time.Since(r.began) >= r.slowReplicaWait:
 			return wire.Reply{}, rejected
-		case !r.heard && r.pending > len(r.rest)+len(r.reserve):
-			// The others are too few without one of these. If none replies, it is likely this program
-			// that is slow, and more requests would make it slower.
-			r.stalled = true
-			r.timer.Reset(min(maxWait, left))
+		case !r.gotReply && r.pending > len(r.unasked)+len(r.reserve):
+			// Don't hedge yet: the replicas not yet asked can't make a quorum by themselves. If no replica has
+			// replied, this process is probably the slow one, and more requests would slow it further.
+			r.timerFiredFirst = true
+			r.timer.Reset(min(maxHedgeInterval, left))
 			continue
 		}
-		if grace := r.grace - time.Since(r.began); grace > 0 || len(r.replies) > 0 {
+		if grace := r.hedgeDelay - time.Since(r.began); grace > 0 || len(r.replies) > 0 {
 			r.timer.Reset(min(max(grace, time.Millisecond), left))
 			continue
 		}
-		r.wait = min(2*r.wait, maxWait)
-		r.timer.Reset(min(r.wait, left))
+		r.hedgeInterval = min(2*r.hedgeInterval, maxHedgeInterval)
+		r.timer.Reset(min(r.hedgeInterval, left))
 		r.hedge()
 	}
-	return wire.Reply{}, r.missed()
+	return wire.Reply{}, r.endWithoutQuorum()
 }
 
-// hear notes the first reply. The others get as long again, within bounds, before a hedge.
-func (r *round) hear() {
+// noteFirstReply delays hedging after the round's first reply: the other replicas get as much time again as that
+// reply took, up to maxHedgeGrace.
+func (r *round) noteFirstReply() {
 	took := time.Since(r.began)
 	more := min(took, r.o.c.timing.maxHedgeGrace)
-	r.heard, r.grace = true, took+more
-	if r.stalled && r.timer.Stop() { // if Stop fails, errSlow is already on its way
+	r.gotReply, r.hedgeDelay = true, took+more
+	if r.timerFiredFirst && r.timer.Stop() { // if Stop fails, errSlow is already on its way
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
 	}
 }
 
-// noteLate notes the replicas whose replies are still to come.
-func (r *round) noteLate() {
+// noteTimeouts marks the operation as timed out, and records an error for each replica that hasn't replied.
+func (r *round) noteTimeouts() {
 	r.o.timedOut = true
 	for i, replica := range r.o.replicas {
-		if r.waiting&(1<<i) != 0 {
+		if r.pendingMask&(1<<i) != 0 {
 			r.o.errs.add(nodeLate, replica.ID, "didn't answer in time")
 		}
 	}
 }
 
-// take learns from a reply what has to be done in this round.
-func (r *round) take(reply *wire.Reply) result {
+// handleReply updates the operation and the round from one reply. After a failure or a rejection it asks one more
+// replica, if any is left. It returns answered unless the round has to end.
+func (r *round) handleReply(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
-	o.c.full.note(reply, r.began)
+	o.c.fullDisks.note(reply, r.began)
 	if resp.CaughtUp {
-		o.c.catchingUp.add(reply.Node, catchUpTime)
+		o.c.catchingUp.add(reply.Node, catchingUpTTL)
 	}
-	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead { // see Coordinator.Replace
+	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead {
+		// The replica refuses the ceiling of a Replace. Read again without a ceiling; Replace then writes by a
+		// ballot.
 		o.ceiling = record.Version{}
-		return again
+		return tryAgain
 	}
 	if resp.Status == wire.BelowCeiling && o.c.clock.TooFarAhead(resp.Version, r.req.Ballot) {
 		resp.Status, resp.Detail = wire.TooFarAhead, "has had a clock that was too far ahead: see ringkv status"
@@ -192,35 +204,38 @@ func (r *round) take(reply *wire.Reply) result {
 		o.errs.clear(reply.Node)
 		return answered
 	case wire.OldEpoch:
-		if r.req.Op != wire.OpAccept { // an accept's ballot ends with the epoch, so it needs all replies
-			return r.follow(resp.ReplicaSet)
+		// An accept can't move to the new epoch, because its ballot ends with the old epoch. It keeps collecting
+		// replies to learn its outcome.
+		if r.req.Op != wire.OpAccept {
+			return r.followEpoch(resp.ReplicaSet)
 		}
-	case wire.BelowCeiling: // see proposal.collectPromises
+	case wire.BelowCeiling: // only a prepare gets this status, and collectPromises handles it
 	case wire.Rejected:
 		o.contended = true
-		if !o.prepared.IsZero() {
-			o.ballotTime = max(time.Since(o.prepared), time.Millisecond)
+		if !o.preparedAt.IsZero() {
+			o.ballotTime = max(time.Since(o.preparedAt), time.Millisecond)
 		}
-		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() { // a ceiling, which the next prepare meets
-			r.lingerFor(resp.Version)
+		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() {
+			// The version is a ceiling and not a rival's ballot. The next prepare will meet it and deal with it.
+			r.setSlowReplicaWait(resp.Version)
 		} else {
 			o.highestSeen = record.Later(o.highestSeen, resp.Version)
 		}
 	case wire.Overloaded:
 		o.overloaded = true
 	case wire.Full:
-		r.full++
+		r.diskFullReplies++
 	default:
 		backlog := errors.Is(reply.Err, wire.ErrBacklog)
 		o.timedOut = o.timedOut || backlog && !time.Now().Before(o.deadline)
 		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node, o.replicas) {
 			o.overloaded = true // the queue to the node is full, and retries would keep it full
 		} else {
-			r.fail(reply)
+			r.noteFailure(reply)
 		}
 	}
 	o.errs.addReply(*reply)
-	for _, list := range []*[]placement.Replica{&r.rest, &r.reserve} {
+	for _, list := range []*[]placement.Replica{&r.unasked, &r.reserve} {
 		if len(*list) > 0 {
 			r.send((*list)[0], r.req)
 			*list = (*list)[1:]
@@ -230,15 +245,19 @@ func (r *round) take(reply *wire.Reply) result {
 	return answered
 }
 
-// lingerFor has the round wait for slow replicas if a ceiling comes from a clock that is ahead of this one.
-// Passing it would date the write ahead.
-func (r *round) lingerFor(ceiling record.Version) {
-	if r.linger = 0; ceiling.Moment().Sub(r.o.c.clock.Now()) > record.MaxCeilingLead {
-		r.linger = min(r.o.c.timing.timeout, time.Until(r.o.deadline)) / 4
+// setSlowReplicaWait makes the round wait for slow replicas if a ceiling is more than record.MaxCeilingLead ahead
+// of the local clock. Those replicas may complete the quorum, whereas a ballot above the ceiling would date the
+// write in the future.
+func (r *round) setSlowReplicaWait(ceiling record.Version) {
+	r.slowReplicaWait = 0
+	if ceiling.Moment().Sub(r.o.c.clock.Now()) > record.MaxCeilingLead {
+		r.slowReplicaWait = min(r.o.c.timing.timeout, time.Until(r.o.deadline)) / 4
 	}
 }
 
-func (r *round) fail(reply *wire.Reply) {
+// noteFailure queues the replica of a failed request for a retry at the next hedge. If the replica also fails its
+// health check, and is unreachable or reports an internal failure, later rounds of the operation skip it.
+func (r *round) noteFailure(reply *wire.Reply) {
 	for _, replica := range r.o.replicas {
 		if replica.ID != reply.Node {
 			continue
@@ -251,15 +270,15 @@ func (r *round) fail(reply *wire.Reply) {
 	}
 }
 
-// hedge asks all replicas that could answer instead of the slow ones. A replica that has failed is
-// asked again only if there is time for its reply: else one more copy would be in doubt.
+// hedge sends the request to all replicas that could answer in place of the slow replicas. A replica that has
+// failed is asked again only if there is time for its reply. Otherwise one more copy of a write would be in doubt.
 func (r *round) hedge() {
-	if len(r.rest) > 0 {
+	if len(r.unasked) > 0 {
 		r.o.c.opt.Metrics.hedges.Inc()
 	}
-	replicas := r.rest
-	r.rest = nil
-	if r.wait == maxWait { // by now, the operation would fail without the reserve
+	replicas := r.unasked
+	r.unasked = nil
+	if r.hedgeInterval == maxHedgeInterval { // by now, the operation would fail without the reserve
 		replicas = append(replicas, r.reserve...)
 		r.reserve = nil
 	}
@@ -272,28 +291,31 @@ func (r *round) hedge() {
 	}
 }
 
-// missed ends a round in which too few have answered. There is another try, unless it would add to
-// the load, or would find the disks as full as they are. For tombstones and promises, compaction makes room.
-func (r *round) missed() result {
-	if r.o.overloaded || r.full > len(r.o.replicas)-r.o.w && r.req.Record.Exists() {
+// endWithoutQuorum ends a round in which too few replicas have answered. It backs off for a retry, unless the nodes
+// are overloaded, or full disks have refused a value. Tombstones and prepares are retried on full disks, because
+// compaction makes room for them.
+func (r *round) endWithoutQuorum() result {
+	if r.o.overloaded || r.diskFullReplies > len(r.o.replicas)-r.o.quorumSize && r.req.Record.Exists() {
 		return gaveUp
 	}
-	return r.pause()
+	return r.backOffForRetry()
 }
 
-// follow goes on in the epoch that a replica has promised.
-func (r *round) follow(later *placement.ReplicaSet) result {
+// followEpoch moves the operation to the later replica set that a replica has reported, and returns tryAgain. If
+// that set isn't later than the operation's own, it backs off instead.
+func (r *round) followEpoch(later *placement.ReplicaSet) result {
 	if later == nil || later.Epoch <= r.o.set.Epoch {
-		return r.pause()
+		return r.backOffForRetry()
 	}
-	r.o.enter(later)
-	return again
+	r.o.refreshReplicaSet(later)
+	return tryAgain
 }
 
-// pause backs off before the next round. A preempted transaction does that once it has released its other keys.
-func (r *round) pause() result {
+// backOffForRetry waits before the next round. It returns at once if the round is a preempted prepare of a
+// transaction or a lock acquisition, whose caller does the waiting: a transaction first releases its other keys.
+func (r *round) backOffForRetry() result {
 	if r.req.Transaction && r.preempted {
-		return again
+		return tryAgain
 	}
-	return r.o.pause()
+	return r.o.backOffForRetry()
 }

@@ -10,37 +10,38 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file lets an operation outlast a stall of the nodes if its context has patience: see package patience.
+// This file lets an operation wait out a stall of the nodes. An operation does so, and is called patient, if
+// package patience has marked its context with a time to wait.
 //
-// A patient operation has a later deadline, and is otherwise the same. It is never begun again: a write that
-// has been sent is sent again under its own version, which takes effect once. The durations in timing still
-// follow from the timeout, so patient and other operations compete for a key on equal terms.
+// A patient operation differs only in its later deadline. It is never restarted: a write that has been sent is sent
+// again under the same version, so it takes effect once. The durations in timing are still derived from
+// Options.Timeout, so patient and ordinary operations compete for a key on equal terms.
 //
-// Overload is no stall. A node that reports it ends the operation at once, and a long queue keeps a request
-// beyond its usual wait only while nodes are missing.
+// Overload doesn't count as a stall. A node that reports overload ends the operation at once, and a request stays
+// in a long queue beyond the usual wait only while nodes are missing.
 
-// shortLatchQueue is how many operations may wait for a key's latch before the key counts as overloaded.
-// If fewer wait for long, it is because ballots are slow.
+// shortLatchQueue is how many operations may wait for a key's latch before the key counts as overloaded. A long
+// wait in a shorter queue is blamed on slow ballots.
 const shortLatchQueue = 64
 
-// awaitReplicas is for an operation that has too few replicas left to ask. A patient one pauses, and then
-// forgets which have failed. It reports whether to try again.
+// awaitReplicas reports whether an operation that has too few replicas left to ask should try again. Only a patient
+// operation does: it backs off, and then forgets which replicas have failed.
 func (o *register) awaitReplicas() bool {
 	if !o.patient {
 		return false
 	}
-	o.leave()
+	o.releasePermit()
 	o.releaseBarrier()
-	if !o.pauseInStall() {
+	if !o.backOffInStall() {
 		return false
 	}
 	o.down = nil
-	o.enter(nil)
+	o.refreshReplicaSet(nil)
 	return true
 }
 
-// pauseInStall backs off for longer than after a conflict, and reports whether there is time for another try.
-func (o *call) pauseInStall() bool {
+// backOffInStall backs off for longer than after a conflict, and reports whether there is time for another try.
+func (o *call) backOffInStall() bool {
 	wait := conflict{jitter: o.c.opt.Random()}.jittered(patience.RetryInterval)
 	if time.Until(o.deadline) < wait+o.c.timing.hedgeAfter {
 		return false
@@ -49,23 +50,27 @@ func (o *call) pauseInStall() bool {
 	return o.ctx.Err() == nil
 }
 
-// latchPatience returns how much longer than usual the operation waits for its key's latch, behind so many
-// others. Those that acquire a lock are patient in a queue of any length, since the losers share a ballot.
-func (p *proposal) latchPatience(queued int) time.Duration {
+// extraLatchWait returns how much longer than usual the operation may wait for its key's latch, when queued
+// operations are ahead of it. A patient lock acquisition gets the extra time in a queue of any length, since all
+// losing acquisitions share one ballot.
+func (p *proposal) extraLatchWait(queued int) time.Duration {
 	if p.patient && (queued < shortLatchQueue || p.intent != nil && p.intent.Locking || p.c.stalled()) {
 		return max(patience.Of(p.ctx)-p.c.timing.latchWait, 0)
 	}
 	return 0
 }
 
-// AcquireThroughStall is q.Acquire for the queues of lists and transactions, which keep their permits during a
-// stall. Operations on single keys give theirs up: see leaveIfStuck.
+// AcquireThroughStall takes n permits of q, and keeps trying while the nodes are stalled if ctx is patient. It is
+// for the queues of lists and transactions, which keep their permits during a stall. Operations on single keys
+// release their permits instead.
 func (c *Coordinator) AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) (err error) {
 	if q.TryAcquire(n) {
 		return nil
 	}
 	patience.Retry(ctx, func() bool {
-		before := c.stalled() // if the stall ends just before the wait does, the queue hasn't drained yet
+		// Check for a stall before the wait too: if the stall ends just before the wait does, the queue hasn't
+		// drained yet.
+		before := c.stalled()
 		err = q.Acquire(ctx, n)
 		return err != nil && (before || c.stalled())
 	})

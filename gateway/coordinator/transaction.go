@@ -16,7 +16,8 @@ import (
 	"ringkv/hashring"
 )
 
-// This file writes several keys atomically. With the commit version 8, and the ballot 8⁻ just before:
+// This file writes several keys atomically. For example, a transaction on the keys a and b has the commit version
+// 8, and the ballot 8⁻, which is the version just before 8:
 //
 //	prepare 8⁻ on a and b, as intents
 //	Decide: read other keys, and compute the changes     if it commits, it has taken effect here
@@ -24,54 +25,58 @@ import (
 //	accept at 8: the decision, with the new values       committed
 //	accept at 8: the new values. Then the decision is deleted
 //
-// It is atomic because one write, the decision, turns all pending records from their old values into the new.
+// The transaction is atomic because one write, the decision, turns all pending records from their old values into
+// their new values.
 //
 //   - All intents stand before the first record is pending. Otherwise a plain write could replace that record,
 //     and its client could go on to read the old value of another key.
 //   - All records are pending before the decision. Otherwise another ballot could change a key unseen.
 //
-// Until the decision, anybody may abort the transaction, which then starts again. After it, anybody can
-// finish it: decision.go has those rules.
+// Until the decision is written, any coordinator may abort the transaction, which then starts again. Afterwards,
+// any coordinator can finish it. decision.go implements both.
 
 const (
 	// MaxTransactionKeys is how many keys one transaction may write.
 	MaxTransactionKeys = 1024
-	// MaxReplacedBytes bounds the old values of those keys, which the coordinator holds in memory.
+	// MaxReplacedBytes bounds the total size of the old values of a transaction's keys, which the coordinator holds
+	// in memory.
 	MaxReplacedBytes = 32 << 20
 
-	keysAtOnce   = 128                  // keys of a transaction that have a request in flight
-	maxReadFirst = 16                   // most keys for which it pays to read contended ones before a prepare
-	firstKeys    = 16                   // see fetching
-	timePerKey   = 2 * time.Millisecond // what a key adds to the timeout
+	maxKeysInFlight = 128                  // most keys of a transaction with a request in flight
+	maxReadFirst    = 16                   // most keys for which a contended transaction reads before it prepares
+	firstFetchKeys  = 16                   // keys whose old values are fetched before all others
+	timePerKey      = 2 * time.Millisecond // time that each key adds to a transaction's timeout
 	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
 	decisionChoices = 16
 )
 
-// ErrTooLarge: a transaction exceeds a limit. Nothing was changed.
+// ErrTooLarge means that a transaction exceeds a limit. Nothing was changed.
 var ErrTooLarge = errors.New("too_large")
 
-// A Transaction is a change of several keys atomically.
+// A Transaction is an atomic change of several keys.
 type Transaction struct {
-	// Keys are those that may be written: sorted, each once.
+	// Keys lists the keys that the transaction may write, sorted and without duplicates.
 	Keys []string
-	// Decide returns the new records of some of the keys, given what all of them hold. As with Change,
-	// a record without a Lock keeps the key's. Decide may read other keys with ReadOptions.UnderIntent,
-	// and may be called more than once. If it fails, nothing is changed and its error is returned. The keys
-	// may never have held those records together, so a condition that fails returns no records, and no error.
+	// Decide receives the current records of all Keys, and returns the new records of the keys to change. A record
+	// without a Lock keeps the key's lock, as in Change. Decide may read other keys with ReadOptions.UnderIntent,
+	// and may be called more than once. If it fails, nothing is changed and its error is returned. The keys may
+	// never have held the given records at the same moment, so for a failed condition Decide must return no records
+	// and no error, which makes Transact confirm the records.
 	Decide func(held map[string]record.Record) ([]record.Record, error)
-	// Locking is as in Intent.
+	// Locking says that the transaction may acquire locks on its keys, as Intent.Locking does for one key.
 	Locking bool
-	// MaxBytes bounds the decision, which has all new keys and values. It is -max-value.
+	// MaxBytes bounds the size of the decision record, which holds all new keys and values. The flag -max-value
+	// sets it.
 	MaxBytes int
-	// Memory is charged with the old values. It may be nil.
+	// Memory is the budget that is charged for the old values while the transaction holds them. It may be nil.
 	Memory interface {
 		Take(bytes int) error
 		Give(bytes int)
 	}
 }
 
-// Transact runs a transaction, for which all nodes must speak wire.LocksVersion. It returns the version
-// of all new records, zero if the last call of Decide returned none. Errors as for Put, and ErrTooLarge.
+// Transact runs a transaction. All nodes must support wire.LocksVersion. It returns the version of all new records,
+// or zero if the last call of Decide returned no records. It returns the errors of Put, and ErrTooLarge.
 func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Version, error) {
 	if len(t.Keys) > MaxTransactionKeys {
 		return record.Version{}, tooLarge("a transaction writes %d keys at most", MaxTransactionKeys)
@@ -88,16 +93,17 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 	if err := r.refuseIfFull(); err != nil {
 		return record.Version{}, err
 	}
-	defer c.opt.Metrics.wrote(time.Now())
+	defer c.opt.Metrics.observeWrite(time.Now())
 	for {
-		if done, err := r.readFirst(); done {
+		if done, err := r.readBeforePrepare(); done {
 			return record.Version{}, err
 		}
 		if id, err := r.try(); err != errPreempted {
 			return id, err
 		}
-		if r.markContended(); r.contend(conflict{kind: missedQuorum}) != retry {
-			return record.Version{}, r.exhausted()
+		r.markContended()
+		if r.handleConflict(conflict{kind: missedQuorum}) != retry {
+			return record.Version{}, r.outOfTimeError()
 		}
 	}
 }
@@ -106,27 +112,28 @@ func tooLarge(format string, args ...any) error {
 	return &Error{Err: ErrTooLarge, NoEffect: true, Detail: fmt.Sprintf(format, args...)}
 }
 
-// A transactionRun is a Transaction from its first try to its last.
+// A transactionRun is the state of one call of Transact, over all of its tries.
 type transactionRun struct {
 	Transaction
-	c       *Coordinator
-	ctx     context.Context
-	members []*member
-	places  int          // taken in Coordinator.transacting
-	held    atomic.Int64 // bytes of old values, which Memory is charged with
-	blamed  *member      // the one that ended the last try
+	c             *Coordinator
+	ctx           context.Context
+	members       []*member
+	permits       int          // permits held in the admission queue of transactions
+	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
+	failedMember  *member      // the member whose error ended the last try
 }
 
 // A member is one key of a transaction.
 type member struct {
 	*proposal
 	open      record.Version // the open ballot that the last read has found
-	inLiveTxn bool           // that read has met another transaction, which hasn't expired
-	old       record.Record  // what the key holds, as a record that clients know by the same version
-	err       error          // of the last call of each
+	inLiveTxn bool           // the last read met another transaction that hasn't expired
+	old       record.Record  // the key's current record, under the version by which clients know it
+	err       error          // this member's error in the last call of forEachMember
 }
 
-// begin takes the latch of each key. The order of the keys rules out a deadlock.
+// begin acquires the latch of each key, and then the transaction's admission permits. Latches are acquired in key
+// order, which rules out a deadlock.
 func (r *transactionRun) begin() error {
 	author := record.AuthorOf(r.ctx)
 	until := time.Now().Add(r.c.timing.latchWait)
@@ -142,14 +149,15 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 	}
-	places := min(len(r.Keys), keysAtOnce)
-	if err := r.c.acquire(r.ctx, r.c.transacting, places); err != nil {
+	permits := min(len(r.Keys), maxKeysInFlight)
+	if err := r.c.acquire(r.ctx, r.c.transacting, permits); err != nil {
 		return err
 	}
-	r.places = places
+	r.permits = permits
 	for _, m := range r.members {
 		m.extendDeadline(time.Now(), r.c.timing.timeout+time.Duration(len(r.Keys))*timePerKey)
-		m.ctx = context.WithoutCancel(r.ctx) // readers would wait for a try that is left half-way
+		// Finish a try even if the client has gone: readers would have to wait for a half-done try.
+		m.ctx = context.WithoutCancel(r.ctx)
 	}
 	return nil
 }
@@ -158,39 +166,43 @@ func (r *transactionRun) end() {
 	for _, m := range r.members {
 		m.releaseLatch()
 	}
-	r.c.transacting.Release(r.places)
+	r.c.transacting.Release(r.permits)
 	if len(r.members) > 0 {
-		r.members[0].awaitLead()
+		r.members[0].commitWait()
 	}
 }
 
-// exhausted is the error of a transaction that has no time for another try.
-func (r *transactionRun) exhausted() error {
-	m := cmp.Or(r.blamed, r.members[0])
+// outOfTimeError returns the error of a transaction that has no time for another try.
+func (r *transactionRun) outOfTimeError() error {
+	m := cmp.Or(r.failedMember, r.members[0])
 	m.contended = true
-	return m.failed("the transaction was aborted by other requests until its time was up")
+	return m.newError("the transaction was aborted by other requests until its time was up")
 }
 
+// An eachMode says how forEachMember schedules the members, and what it does after an error.
 type eachMode int
 
 const (
-	untilError eachMode = iota // members that haven't begun at an error are skipped
-	fetching                   // the same, and firstKeys go ahead, so that huge old values are refused early
+	untilError eachMode = iota // after an error, skip the members that haven't started
+	// firstBatchAhead is like untilError, but finishes the first firstFetchKeys members before it starts the
+	// others, so that huge old values are refused early.
+	firstBatchAhead
 	everyMember
 )
 
-// each calls do for the members, concurrently. It returns the first error other than errPreempted, or
-// else that one.
-func (r *transactionRun) each(how eachMode, do func(*member) error) (err error) {
+// forEachMember calls do for the members concurrently. It returns the first error other than errPreempted, or
+// errPreempted if that is the only error.
+func (r *transactionRun) forEachMember(how eachMode, do func(*member) error) (err error) {
 	var failed atomic.Bool
 	var group errgroup.Group
-	group.SetLimit(keysAtOnce)
+	group.SetLimit(maxKeysInFlight)
 	for i, m := range r.members {
-		if i == firstKeys && how == fetching {
+		if i == firstFetchKeys && how == firstBatchAhead {
 			_ = group.Wait()
 		}
 		run := func() error {
-			if m.err = nil; how == everyMember || !failed.Load() {
+			m.err = nil
+			if how == everyMember || !failed.Load() {
 				if m.err = do(m); m.err != nil {
 					failed.Store(true)
 				}
@@ -198,7 +210,7 @@ func (r *transactionRun) each(how eachMode, do func(*member) error) (err error) 
 			return nil
 		}
 		if i == len(r.members)-1 {
-			_ = run() // this and Wait return no error
+			_ = run() // run always returns nil: errors are kept in m.err
 		} else {
 			group.Go(run)
 		}
@@ -206,31 +218,32 @@ func (r *transactionRun) each(how eachMode, do func(*member) error) (err error) 
 	_ = group.Wait()
 	for _, m := range r.members {
 		if m.err != nil && (err == nil || err == errPreempted) {
-			err, r.blamed = m.err, m
+			err, r.failedMember = m.err, m
 		}
 	}
 	return err
 }
 
-// try makes one attempt, under a new ballot. After errPreempted it has had no effect.
+// try runs the transaction once, under a new ballot. If it returns errPreempted, the try has had no effect.
 func (r *transactionRun) try() (record.Version, error) {
 	id, decision, err := r.chooseVersion()
 	if err != nil {
 		return record.Version{}, err
 	}
-	defer r.free()
+	defer r.releaseOldValues()
 	ballot := record.BallotOf(id)
-	err = r.each(fetching, func(m *member) error { return r.prepare(m, id, decision.highestSeen) })
+	err = r.forEachMember(firstBatchAhead, func(m *member) error { return r.prepare(m, id, decision.highestSeen) })
 	var changes map[string]record.Record
 	var value []byte
 	if err == nil {
 		changes, value, err = r.decide(id)
 	}
 	if err != nil {
-		_ = r.each(everyMember, func(m *member) error { return m.store(m.old, ballot) }) // only ends the intents
+		// Store the old records again, only to end the intents.
+		_ = r.forEachMember(everyMember, func(m *member) error { return m.store(m.old, ballot) })
 		return record.Version{}, err
 	}
-	err = r.each(untilError, func(m *member) error {
+	err = r.forEachMember(untilError, func(m *member) error {
 		if _, changed := changes[m.key]; changed {
 			return m.store(m.old.WithPending(id), ballot)
 		}
@@ -243,71 +256,80 @@ func (r *transactionRun) try() (record.Version, error) {
 	if err == nil {
 		err = decision.commit(id, value)
 	} else if len(changes) > 0 {
-		decision.giveUp(id)
+		decision.abortUndecided(id)
 	}
 	if e, ok := errors.AsType[*Error](err); ok && !e.NoEffect {
 		return record.Version{}, err
 	}
 	if err != nil {
-		_ = r.each(everyMember, func(m *member) error { // spares readers a look at the decision
-			m.old.Origin = cmp.Or(m.old.Origin, ballot) // or history would show the client's delete
+		// The transaction has aborted. Store the old records without the pending mark, so that readers needn't look
+		// up the decision.
+		_ = r.forEachMember(everyMember, func(m *member) error {
+			// Without an Origin, history would show the tombstone of a missing key as a delete by the client.
+			m.old.Origin = cmp.Or(m.old.Origin, ballot)
 			return m.store(m.old.WithPending(record.Version{}), id)
 		})
 		return record.Version{}, err
 	}
-	// What fails from here on is left to the key's next reader or writer, and to the nodes.
-	if r.each(everyMember, func(m *member) error {
+	// The transaction has committed. If a new value can't be stored here, the key's next reader or writer stores
+	// it, or the nodes do.
+	if r.forEachMember(everyMember, func(m *member) error {
 		if next, changed := changes[m.key]; changed {
 			return m.store(next, id)
 		}
 		return nil
 	}) == nil {
-		decision.discard(id)
+		decision.deleteDecision(id)
 	}
 	return id, nil
 }
 
-// chooseVersion returns the commit version of the next try, and the operation on its decision.
+// chooseVersion returns the commit version of the next try, which is also the transaction's ID, and an operation on
+// its decision key.
 func (r *transactionRun) chooseVersion() (id record.Version, decision *register, err error) {
 	lead := r.members[0]
 	for _, m := range r.members {
 		lead.highestSeen = record.Later(lead.highestSeen, m.highestSeen)
 		lead.blockingCeiling = record.Later(lead.blockingCeiling, m.blockingCeiling)
-		m.promised, m.old = nil, record.Record{}
+		m.promisedIn, m.old = nil, record.Record{}
 	}
 	for choice := 1; ; choice++ {
 		var base record.Version
-		if id, base = lead.nextBallot(); id.Writer == 0 { // it would have no ballot
+		id, base = lead.nextBallot()
+		if id.Writer == 0 {
+			// The transaction's ballot is its ID with Writer-1, so Writer must not be zero.
 			id.Writer = 1
 		}
 		for !r.c.opt.Only(hashring.SlotOf(record.DecisionKey(id))) {
-			id.Writer = id.Writer*6364136223846793005 + 1 // a step of one could reach another transaction's
+			// Jump pseudo-randomly: adding 1 could reach the ID of another transaction.
+			id.Writer = id.Writer*6364136223846793005 + 1
 		}
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
 			return id, nil, err
 		}
 		decision.highestSeen, decision.author, decision.deadline = base, lead.author, lead.deadline
-		if passing, _ := decision.candidates(); len(passing) >= decision.w || choice == decisionChoices {
+		if passing, _ := decision.candidates(); len(passing) >= decision.quorumSize || choice == decisionChoices {
 			return id, decision, nil
 		}
 		lead.highestSeen = base
 	}
 }
 
-// prepare puts an intent on a key, and finds out what it holds.
+// prepare places the transaction's intent on the key of m, and saves the key's current record in m.old.
 func (r *transactionRun) prepare(m *member, id, base record.Version) error {
-	m.enter(nil)
+	m.refreshReplicaSet(nil)
 	m.ballot, m.highestSeen = record.BallotOf(id), base
 	m.contended, m.blockingCeiling, m.ballotTime = false, record.Version{}, 0
 	held, err := m.prepare()
 	if err != nil {
 		return err
 	}
-	if err := r.hold(held); err != nil { // the intent stays, since ending it takes the value
-		m.promised = nil
+	if err := r.chargeOldValue(held); err != nil {
+		// Leave the intent in place: ending it means storing the old value again, which exceeds the memory limits.
+		m.promisedIn = nil
 		return err
 	}
-	m.old = unchanged(held)
+	m.old = unchangedCopy(held)
 	m.old.Key = m.key
 	if id.HLC <= m.old.Version.HLC { // the old and the new value would share a Consul index
 		return errPreempted
@@ -315,27 +337,28 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	return nil
 }
 
-// hold counts an old value against the limits, until free is called.
-func (r *transactionRun) hold(old record.Record) error {
+// chargeOldValue counts an old value against Memory and MaxReplacedBytes, until releaseOldValues is called.
+func (r *transactionRun) chargeOldValue(old record.Record) error {
 	if r.Memory != nil {
 		if err := r.Memory.Take(len(old.Value)); err != nil {
 			return err
 		}
 	}
-	if r.held.Add(int64(len(old.Value))) > MaxReplacedBytes {
+	if r.oldValueBytes.Add(int64(len(old.Value))) > MaxReplacedBytes {
 		return tooLarge("the values that a transaction replaces may have %d bytes together", MaxReplacedBytes)
 	}
 	return nil
 }
 
-func (r *transactionRun) free() {
-	if held := r.held.Swap(0); r.Memory != nil {
+func (r *transactionRun) releaseOldValues() {
+	held := r.oldValueBytes.Swap(0)
+	if r.Memory != nil {
 		r.Memory.Give(int(held))
 	}
 }
 
-// olds returns what the keys hold.
-func (r *transactionRun) olds() map[string]record.Record {
+// oldRecords returns the current record of each of the transaction's keys.
+func (r *transactionRun) oldRecords() map[string]record.Record {
 	held := make(map[string]record.Record, len(r.members))
 	for _, m := range r.members {
 		held[m.key] = m.old
@@ -343,9 +366,10 @@ func (r *transactionRun) olds() map[string]record.Record {
 	return held
 }
 
-// decide returns the new records by key, and the value of their decision.
+// decide calls Transaction.Decide. It returns the new records by key, and their encoding, which is the value of the
+// decision record.
 func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []byte, error) {
-	held := r.olds()
+	held := r.oldRecords()
 	decided, err := r.Decide(held)
 	if err != nil || len(decided) == 0 {
 		return nil, nil, err
@@ -370,44 +394,49 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 	return changes, value, nil
 }
 
-// store accepts rec under the transaction's ballot or its commit version. The ballot's promise holds
-// for both, since no version lies between them. Its outcome needn't be known: without the decision, rec
-// stands for what the key held before, and with it, for what the decision has.
+// store has a quorum accept rec under the transaction's ballot or its commit version. The ballot's promise covers
+// both, since no version lies between them. The accept's outcome needn't be resolved: before the decision, rec
+// stands for the key's old value, and after it, for the value in the decision.
 func (m *member) store(rec record.Record, version record.Version) error {
-	if m.promised == nil {
+	if m.promisedIn == nil {
 		return nil
 	}
 	err := m.accept(&rec, version, true)
-	if m.parent = lineage.ParentOf(rec); err == nil && rec.Pending().IsZero() {
-		m.latch.publish(rec, m.prepared)
+	m.parent = lineage.ParentOf(rec)
+	if err == nil && rec.Pending().IsZero() {
+		m.latch.publish(rec, m.preparedAt)
 	}
 	return err
 }
 
 func (r *transactionRun) markContended() {
 	for _, m := range r.members {
-		r.c.hot.add(m.key)
+		r.c.hotKeys.add(m.key)
 	}
 }
 
-// contend asks the contention policy on behalf of all keys. The first one keeps its state.
-func (r *transactionRun) contend(seen conflict) action {
+// handleConflict asks the contention policy on behalf of all of the transaction's keys. The first member keeps the
+// policy's state.
+func (r *transactionRun) handleConflict(seen conflict) action {
 	lead := r.members[0]
 	for _, m := range r.members {
 		m.releaseBarrier()
 		lead.ballotTime = max(lead.ballotTime, m.ballotTime)
 	}
 	if r.ctx.Err() == nil {
-		if act := lead.contend(seen); r.ctx.Err() == nil { // the members' context outlives the client
+		if act := lead.handleConflict(seen); r.ctx.Err() == nil {
+			// Check the client's context again: the members' context is never canceled.
 			return act
 		}
 	}
 	return giveUp
 }
 
-// readFirst is proposal.readFirst for all keys: it treats their highest open ballot as that of one key.
-func (r *transactionRun) readFirst() (done bool, err error) {
-	isHot := func(m *member) bool { return r.c.hot.has(m.key) }
+// readBeforePrepare reads the keys of a small, contended transaction until the contention policy allows a prepare.
+// It treats the highest open ballot of all keys as if it were on a single key. done is set if no ballot should
+// follow: the reads have answered the request, or the transaction has failed.
+func (r *transactionRun) readBeforePrepare() (done bool, err error) {
+	isHot := func(m *member) bool { return r.c.hotKeys.has(m.key) }
 	for len(r.members) <= maxReadFirst && slices.ContainsFunc(r.members, isHot) {
 		if done, err := r.decideByReads(); done {
 			return true, err
@@ -418,36 +447,38 @@ func (r *transactionRun) readFirst() (done bool, err error) {
 			seen.version = record.Later(seen.version, m.old.Known())
 			seen.txnLive = seen.txnLive || m.inLiveTxn
 		}
-		switch r.contend(seen) {
+		switch r.handleConflict(seen) {
 		case retry:
 			r.markContended()
 		case takeBallot:
 			return false, nil
 		case giveUp:
-			if r.blamed != nil && errors.Is(r.blamed.err, ErrQuorumUnavailable) {
-				return true, r.blamed.err
+			if r.failedMember != nil && errors.Is(r.failedMember.err, ErrQuorumUnavailable) {
+				return true, r.failedMember.err
 			}
-			return true, r.exhausted()
+			return true, r.outOfTimeError()
 		}
 	}
 	return false, nil
 }
 
-// decideByReads reports whether the transaction is done because it changes nothing of what its keys hold.
+// decideByReads reads the keys without a ballot and calls Decide. It sets done if Decide fails, or if Decide
+// changes nothing and a second read finds the same records.
 func (r *transactionRun) decideByReads() (done bool, err error) {
-	defer r.free()
-	if r.each(everyMember, func(m *member) error {
+	defer r.releaseOldValues()
+	if r.forEachMember(everyMember, func(m *member) error {
 		err := m.readOld()
-		return cmp.Or(r.hold(m.old), err)
+		return cmp.Or(r.chargeOldValue(m.old), err)
 	}) != nil {
 		return false, nil
 	}
-	if changes, err := r.Decide(r.olds()); err != nil || len(changes) > 0 {
+	if changes, err := r.Decide(r.oldRecords()); err != nil || len(changes) > 0 {
 		return err != nil, err
 	}
 	r.markContended()
-	// The keys have held these records while Decide read others only if they still do.
-	return r.each(untilError, func(m *member) error {
+	// Read the keys again. Only if they are unchanged did they hold these records all the time while Decide read
+	// other keys.
+	return r.forEachMember(untilError, func(m *member) error {
 		if decidedOn := m.old.Known(); m.readOld() != nil || m.old.Known() != decidedOn {
 			return errPreempted
 		}
@@ -455,16 +486,19 @@ func (r *transactionRun) decideByReads() (done bool, err error) {
 	}) == nil, nil
 }
 
-// readOld reads the key without a ballot. Errors are those of readIfChosen.
+// readOld reads the member's key into m.old without a ballot, and notes any open ballot or transaction on the key.
+// It returns errPreempted if no quorum agrees on a record, and an *Error if too few replicas answer.
 func (m *member) readOld() error {
 	began, openBefore := time.Now(), m.open
 	read, err := m.readIfChosen()
 	m.releaseBarrier()
 	m.old, m.open, m.old.Key = read.record, m.openBallot(&read), m.key
 	txn := m.transactionIn(&read)
-	m.inLiveTxn = txn.intent && read.transaction != m.ballot && !txn.expired() // a refused prepare may leave its own
+	// Ignore this transaction's own intent, which a refused prepare may have left on some replica.
+	m.inLiveTxn = txn.intent && read.transaction != m.ballot && !txn.expired()
 	if !txn.pending.IsZero() {
-		// A record that stays pending may have lost its gateway after the decision.
+		// If a record stays pending, its transaction's gateway may have died after writing the decision. So check
+		// the decision before treating the transaction as live.
 		m.open = record.Later(m.open, record.BallotOf(txn.pending))
 		m.inLiveTxn = !txn.expired() && (m.open != openBefore || !m.c.isDecided(m.ctx, txn.pending))
 	}

@@ -14,138 +14,151 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// Put stores rec under a new version, and returns that once W replicas hold the record durably.
-// rec.Value must not be changed afterwards. Errors are *Error. Without NoEffect, the write may have
-// happened, or may still happen. Put doesn't look at what is there, so it ends the key's lock.
+// Put stores rec under a new version, and returns that version once a write quorum holds the record durably. The
+// caller must not modify rec.Value afterwards. Errors are *Error. Unless Error.NoEffect is set, a failed write may
+// have taken effect, or may take effect later. Put ignores the key's current record, so it releases any lock on the
+// key.
 func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
-	defer o.leave()
-	if rec.Lock = nil; o.healthy() {
+	defer o.releasePermit()
+	rec.Lock = nil
+	if o.allReplicasHealthy() {
 		c.opt.Metrics.fast.Inc()
 		return o.write(rec, writeOptions{})
 	}
 	c.opt.Metrics.twoPhase.Inc()
-	if _, err := o.queryQuorum(versions); err != nil {
+	if _, err := o.queryQuorum(versionsOnly); err != nil {
 		return record.Version{}, err
 	}
 	return o.write(rec, writeOptions{askedFirst: true})
 }
 
-// healthy reports whether all replicas can be expected to say what became of a write. If one says
-// nothing, a write that conflicts with another could stay in doubt, unless it asks first.
-func (o *register) healthy() bool {
+// allReplicasHealthy reports whether every replica of the key can be expected to answer a write. Only then may Put
+// skip reading the key's version: if a replica doesn't answer, a write that was sent without that read and
+// conflicts with another write could end with an unknown outcome.
+func (o *register) allReplicasHealthy() bool {
 	for _, replica := range o.replicas {
-		if !replica.Passing || o.c.peers.Silent(replica.ID) || o.c.refused.has(replica.ID) {
+		if !replica.Passing || o.c.peers.Silent(replica.ID) || o.c.refusingNodes.has(replica.ID) {
 			return false
 		}
 	}
 	return true
 }
 
+// writeOptions tell register.write what the operation has already read, and which versions it may use.
 type writeOptions struct {
-	askedFirst        bool           // since the operation began, a quorum has said which versions it holds
-	first, maxVersion record.Version // of a Replace: made before its read; that read's ceiling
+	// askedFirst is set if a quorum has reported its versions of the key since the operation began.
+	askedFirst bool
+	// Only Replace sets these versions. presetVersion was generated before its read, and is used if it is later
+	// than all that the replicas reported. maxVersion is that read's ceiling, which the write must not exceed.
+	presetVersion, maxVersion record.Version
 }
 
-// write stores rec under a new version, and under a higher one if that is rejected.
+// write stores rec on a write quorum under a new version, and returns the version. If the replicas reject the
+// record without effect, write retries under a higher version until the deadline.
 func (o *register) write(rec record.Record, opt writeOptions) (record.Version, error) {
-	defer o.c.opt.Metrics.wrote(time.Now())
+	defer o.c.opt.Metrics.observeWrite(time.Now())
 	defer o.releaseBarrier()
 	if !rec.Deleted && !rec.IsOwnState() {
-		if err := o.checkRoom(); err != nil {
+		if err := o.checkDiskSpace(); err != nil {
 			return record.Version{}, err
 		}
 	}
 	for {
 		o.acquireBarrier()
-		if rec.Version = opt.first; rec.Version.HLC <= o.highestSeen.HLC {
+		rec.Version = opt.presetVersion
+		if rec.Version.HLC <= o.highestSeen.HLC {
 			rec.Version = o.c.clock.Stamp(o.highestSeen).By(o.author)
 		}
 		if !opt.maxVersion.IsZero() && rec.Version.After(opt.maxVersion) {
 			return record.Version{}, errAboveCeiling
 		}
-		a := o.attempt(wire.OpWrite, rec)
+		a := o.newAttempt(wire.OpWrite, rec)
 		a.askedFirst = opt.askedFirst
 		res := a.run()
 		if res == committed {
 			return a.rec.Version, nil
 		}
-		// Replicas that have rejected the write have said what they hold. A quorum of them is as
-		// good as having asked first.
+		// A replica that rejects a write reports its own version. So a quorum of rejections replaces the read of
+		// versions that must precede the retry.
 		switch {
 		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
-		case opt.askedFirst: // only a ballot can have rejected the write: let its owner finish
-			if o.pause() != again {
+		case opt.askedFirst:
+			// After a read of versions, only a ballot can have caused the rejection. Let that ballot finish.
+			if o.backOffForRetry() != tryAgain {
 				return record.Version{}, a.failure(res)
 			}
-		case len(a.rejected) < o.w:
-			if _, err := o.queryQuorum(versions); err != nil {
+		case len(a.rejected) < o.quorumSize:
+			if _, err := o.queryQuorum(versionsOnly); err != nil {
 				return record.Version{}, err
 			}
 		}
-		opt.askedFirst, opt.first = true, record.Version{}
+		opt.askedFirst, opt.presetVersion = true, record.Version{}
 		o.c.opt.Metrics.retried.Inc()
 	}
 }
 
-// An attempt brings one record to W replicas. Its version stays the same over all tries: however
-// often a copy arrives, the record takes effect once.
+// An attempt stores one record on a write quorum of W replicas. The record keeps its version over all retries, so
+// it takes effect once, however often a replica receives it.
 //
 //	run ──► send ──► W replicas accept it ────────────────────────► committed
-//	 ▲       │  ├──► too few answer, and there is time: again
+//	 ▲       │  ├──► too few answer, and there is time: tryAgain
 //	 └───────┘  ├──► too few answer ──────────────────────────────► gaveUp
 //	            └──► something newer is there, and this record …
 //	                   has no copy, or no client can have seen it ► rejected
 //	                   may have been seen ──► resolveOutcome ─────► committed, rejected or unknown
 type attempt struct {
-	o          *register
-	author     record.Author
-	op         wire.Op
-	rec        record.Record
-	base       record.Version  // newest version known when rec.Version was chosen
-	parent     *lineage.Parent // what the ballot of an accept found
-	askedFirst bool
-	resent     bool // see retryCollision
-	restoring  bool // clients already see this record, so storing it again is harmless
+	o           *register
+	author      record.Author
+	op          wire.Op
+	rec         record.Record
+	base        record.Version  // newest version known when rec.Version was chosen
+	parent      *lineage.Parent // for an accept, the record that the ballot's prepare found
+	askedFirst  bool            // a quorum reported its versions before rec.Version was chosen
+	resent      bool            // retryCollision has already sent the record a second time
+	rewriteOnly bool            // rec repeats what clients already see, so storing it again is harmless
 
-	set      *placement.ReplicaSet // the replica set to which the next four fields refer
-	accepted []string              // replicas that hold the record
-	rejected []string              // replicas that refuse it for good: something newer is there
-	never    int                   // how many of the rejecting replicas never held the record
-	collided int                   // how many of them have nothing newer, but another value with its index
+	set        *placement.ReplicaSet // the replica set whose replies the next four fields count
+	accepted   []string              // replicas that hold the record
+	rejected   []string              // replicas that rejected the record: they have a newer version or epoch
+	neverHeld  int                   // how many of the rejecting replicas never held the record
+	collisions int                   // how many rejecting replicas hold another value with the record's index
 
-	stored   bool // the record is on some disk, from this epoch or an earlier one
-	doubtful bool // the record may be on another disk, or may still get there
-	earlier  bool // a stored or doubtful copy belongs to an earlier epoch
+	stored         bool // some replica has stored the record, in this epoch or an earlier one
+	copyInDoubt    bool // a replica that hasn't confirmed the record may hold it, or may get it later
+	inEarlierEpoch bool // a replica of an earlier epoch holds the record, or may hold it
 }
 
-func (o *register) attempt(op wire.Op, rec record.Record) *attempt {
+// newAttempt returns an attempt to store rec. It extends the operation's deadline if the value is large, or if the
+// coordinator is overloaded.
+func (o *register) newAttempt(op wire.Op, rec record.Record) *attempt {
 	if size := len(rec.Value); size > record.LargeValue {
-		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/writeRate)
+		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/minWriteRate)
 	}
 	if op != wire.OpWriteBack {
 		o.renewUnderOverload()
 	}
 	return &attempt{o: o, author: o.author, op: op, rec: rec, base: o.highestSeen, set: o.set,
-		restoring: op == wire.OpWriteBack}
+		rewriteOnly: op == wire.OpWriteBack}
 }
 
-// run sends the record until it is certain what became of it. If the result is rejected, the
-// record has no effect and never will. It may be tried under a higher version.
+// run sends the record until its outcome is known or the operation has to give up. If the result is rejected, the
+// record has had no effect and never will, so the caller may retry under a higher version.
 func (a *attempt) run() result {
-	if a.author != nil && !a.restoring {
+	if a.author != nil && !a.rewriteOnly {
 		a.author.Writes(a.rec.Version)
 	}
 	for {
 		switch res := a.send(); {
-		case res == again:
-		case res == rejected && record.IsDecisionKey(a.o.key): // resolveOutcome could store it without its verdict
+		case res == tryAgain:
+		case res == rejected && record.IsDecisionKey(a.o.key):
+			// Skip resolveOutcome, whose ballot could store a transaction's decision key without a verdict.
 			return res
-		case res == rejected && !a.restoring && !a.noEffect() && !a.neverSeen():
+		case res == rejected && !a.rewriteOnly && !a.noEffect() && !a.neverSeen():
 			if !a.retryCollision() {
 				return a.resolveOutcome()
 			}
@@ -155,101 +168,108 @@ func (a *attempt) run() result {
 	}
 }
 
-// send sends the record to every replica that passes and may still accept it, until W have. It asks
-// the others if there are too few.
+// send runs one round: it sends the record to every replica that passes its health check and hasn't yet accepted or
+// rejected it, and waits for a write quorum. If those replicas are too few, it also asks replicas that fail their
+// checks.
 func (a *attempt) send() result {
 	o := a.o
 	if !a.set.Equal(o.set) {
-		if a.op != wire.OpWrite { // a ballot, and what was read, count in their own epoch only
+		if a.op != wire.OpWrite {
+			// An accept or a read repair is valid only in the epoch of the prepare or read that preceded it.
 			return rejected
 		}
-		a.accepted, a.rejected, a.never, a.collided = nil, nil, 0, 0
-		a.set, a.earlier = o.set, !a.noEffect()
+		a.accepted, a.rejected, a.neverHeld, a.collisions = nil, nil, 0, 0
+		a.set, a.inEarlierEpoch = o.set, !a.noEffect()
 	}
 	replicas, reserve := o.candidates()
-	replicas, reserve = fill(a.needs()-len(a.accepted),
+	replicas, reserve = fillFromReserve(a.acceptsNeeded()-len(a.accepted),
 		slices.DeleteFunc(replicas, a.hasAnswered), slices.DeleteFunc(reserve, a.hasAnswered))
-	if needs := a.needs(); needs > len(o.replicas) {
+	if needs := a.acceptsNeeded(); needs > len(o.replicas) {
 		o.errs.add(nodeUnable, "the cluster", fmt.Sprintf("has too few nodes for -write-quorum %d", needs))
 		return gaveUp
 	}
-	if len(a.accepted)+len(replicas) < a.needs() {
-		if a.overtaken() {
+	if len(a.accepted)+len(replicas) < a.acceptsNeeded() {
+		if a.shouldSkipSlowReplicas() {
 			return rejected
 		}
 		if o.awaitReplicas() {
-			return again
+			return tryAgain
 		}
 		return gaveUp
 	}
 	req := &wire.Request{Op: a.op, ReplicaSet: o.set, Key: o.key, Record: a.rec, Base: a.base,
 		Parent: a.parent, AskedFirst: a.askedFirst}
-	r := o.round(req, nil, reserve)
+	r := o.newRound(req, nil, reserve)
 	for _, replica := range replicas {
 		r.send(replica, req)
 	}
 	if a.op == wire.OpWrite {
 		o.releaseBarrier()
 	}
-	res := a.collect(r)
-	a.doubtful = a.doubtful || r.pending > 0
-	o.maybeStored = o.maybeStored || !a.restoring && !a.noEffect()
+	res := a.collectReplies(r)
+	a.copyInDoubt = a.copyInDoubt || r.pending > 0
+	o.maybeStored = o.maybeStored || !a.rewriteOnly && !a.noEffect()
 	r.end()
 	return res
 }
 
-// needs returns how many replicas must accept the record. If there are fewer nodes than copies,
-// majorities are smaller, but the write quorum that was asked for stays.
-func (a *attempt) needs() int {
-	if a.restoring {
-		return a.o.w
+// acceptsNeeded returns how many replicas must accept the record. A cluster with fewer nodes than Options.Replicas
+// has smaller majorities, but a new value still needs the configured write quorum.
+func (a *attempt) acceptsNeeded() int {
+	if a.rewriteOnly {
+		return a.o.quorumSize
 	}
-	return max(a.o.w, a.o.c.opt.WriteQuorum)
+	return max(a.o.quorumSize, a.o.c.opt.WriteQuorum)
 }
 
-func (a *attempt) collect(r *round) result {
-	for len(a.accepted) < a.needs() {
+// collectReplies counts the replies of round r until a write quorum has accepted the record, the record is
+// rejected, or the round ends without a quorum.
+func (a *attempt) collectReplies(r *round) result {
+	for len(a.accepted) < a.acceptsNeeded() {
 		if a.neverSeen() {
 			return rejected
 		}
-		if len(a.rejected) > len(a.o.replicas)-a.needs() { // a write quorum is no longer possible
-			if a.restoring || r.pending == 0 {
+		if len(a.rejected) > len(a.o.replicas)-a.acceptsNeeded() { // a write quorum is no longer possible
+			if a.rewriteOnly || r.pending == 0 {
 				return rejected
 			}
-			r.failed = nil // only wait for the answers that are under way
+			r.failed = nil // wait for the pending replies, but don't retry the replicas that failed
 		}
-		if r.hasty && r.pending == 0 && !a.o.overloaded { // the others may go on refusing for long
+		if r.skipSlowReplicas && r.pending == 0 && !a.o.overloaded {
+			// Don't retry the replicas that failed: they may keep failing for a long time.
 			return rejected
 		}
-		reply, res := r.next()
+		reply, res := r.nextReply()
 		if res != answered {
 			return res
 		}
-		a.count(reply)
-		r.hasty = a.overtaken()
+		a.countReply(reply)
+		r.skipSlowReplicas = a.shouldSkipSlowReplicas()
 	}
 	return committed
 }
 
-// overtaken reports whether something newer is in the way, so that it is quicker to read the key
-// than to wait for slow replicas. Only a plain write waits: their answers may be all that tells
-// its outcome. But it doesn't wait for replicas that are down, which may be so for hours.
-func (a *attempt) overtaken() bool {
-	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.restAreDown())
+// shouldSkipSlowReplicas reports whether a replica has rejected the record and the attempt should stop waiting for
+// slow replicas, because reading the key is quicker. A plain write keeps waiting, since the slow replies may be the
+// only evidence of its outcome. But it doesn't wait for replicas that are down, which can last for hours.
+func (a *attempt) shouldSkipSlowReplicas() bool {
+	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.unansweredAreDown())
 }
 
-// restAreDown reports whether a quorum has answered, and all other replicas fail their checks.
-func (a *attempt) restAreDown() bool {
+// unansweredAreDown reports whether a quorum has accepted or rejected the record, and all replicas that haven't
+// done either fail their health checks.
+func (a *attempt) unansweredAreDown() bool {
 	awaited := func(r placement.Replica) bool { return r.Passing && !a.hasAnswered(r) }
-	return len(a.accepted)+len(a.rejected) >= a.o.w && !slices.ContainsFunc(a.o.replicas, awaited)
+	return len(a.accepted)+len(a.rejected) >= a.o.quorumSize && !slices.ContainsFunc(a.o.replicas, awaited)
 }
 
 func (a *attempt) hasAnswered(r placement.Replica) bool {
 	return slices.Contains(a.accepted, r.ID) || slices.Contains(a.rejected, r.ID)
 }
 
-// count counts one reply.
-func (a *attempt) count(reply wire.Reply) {
+// countReply records what one reply says about the record: the replica accepted it, rejected it, or may have stored
+// it. A node that couldn't store the record is remembered, so that later Puts read the version first.
+func (a *attempt) countReply(reply wire.Reply) {
 	resp := &reply.Response
 	switch {
 	case resp.Status == wire.OK, a.op == wire.OpWrite && resp.EverHeld == wire.HeldAccepted:
@@ -259,45 +279,46 @@ func (a *attempt) count(reply wire.Reply) {
 	case resp.Status == wire.Rejected, resp.Status == wire.OldEpoch:
 		a.rejected = append(a.rejected, reply.Node)
 		if resp.EverHeld == wire.HeldNever {
-			a.never++
+			a.neverHeld++
 		} else if resp.Status == wire.Rejected && a.rec.Collides(resp.Version) {
-			a.collided++
+			a.collisions++
 		}
 		return
 	case resp.Status == wire.Failed, reply.Err != nil && !errors.Is(reply.Err, wire.ErrNotSent):
-		a.doubtful = true
+		a.copyInDoubt = true
 	}
-	// Under overload, a two-phase write would add to the load.
+	// An overloaded node isn't marked as refusing: Puts would then read before they write, which adds to the load.
 	if reply.Err == nil && resp.Status != wire.Overloaded {
-		a.o.c.refused.add(reply.Node, refusedTime)
+		a.o.c.refusingNodes.add(reply.Node, refusalTTL)
 	}
 }
 
 // noEffect reports whether no replica holds the record, or ever will.
-func (a *attempt) noEffect() bool { return !a.stored && !a.doubtful }
+func (a *attempt) noEffect() bool { return !a.stored && !a.copyInDoubt }
 
-// retryCollision prepares to send a plain write that has collided once more, under the same version, and reports
-// whether to. Replicas can't say "never" to such a write, since they may yet get it as a copy. But if a majority has had
-// nothing newer, that is as good as having asked first: it counts as just before the next write. On a busy key that
-// spares a ballot, which would leave the other writes in flight in doubt.
+// retryCollision handles a plain write that has collided: a replica holds another value with the same index. It
+// reports whether to send the write a second time under the same version, and if so pauses and resets the counts of
+// rejections. Replicas can't promise never to hold a collided write, since they may still receive it as a copy. But
+// if a majority held nothing newer, the write is as safe as one that read the versions first, and is ordered just
+// before the next write. On a busy key this avoids a ballot, which would leave the other writes in flight in doubt.
 func (a *attempt) retryCollision() bool {
 	o := a.o
-	if a.op != wire.OpWrite || a.collided == 0 {
+	if a.op != wire.OpWrite || a.collisions == 0 {
 		return false
 	}
-	a.askedFirst = a.askedFirst || len(a.accepted)+a.collided >= majority(len(a.set.Nodes))
+	a.askedFirst = a.askedFirst || len(a.accepted)+a.collisions >= majority(len(a.set.Nodes))
 	if !a.askedFirst || a.resent || time.Until(o.deadline) < o.c.timing.nearDeadline+o.c.timing.hedgeAfter {
 		return false
 	}
 	poll.Pause(o.ctx, o.c.timing.hedgeAfter)
-	a.rejected, a.never, a.collided, a.resent = nil, 0, 0, true
+	a.rejected, a.neverHeld, a.collisions, a.resent = nil, 0, 0, true
 	return true
 }
 
-// neverSeen reports whether no client has read the record or ever will, though a replica may hold
-// it. Say A holds it, and B and C never did. Any two of the three include B or C, so no majority
-// has accepted the record, or ever will. Copies in earlier epochs void this.
+// neverSeen reports whether no client has read the record or ever will, even though a replica may hold it. For
+// example, replica A holds the record, and B and C never did and never will. Every majority includes B or C, so no
+// majority can accept the record. The argument fails if a replica of an earlier epoch may hold a copy.
 func (a *attempt) neverSeen() bool {
 	n := len(a.o.replicas)
-	return a.op == wire.OpWrite && !a.earlier && a.never >= n-majority(n)+1
+	return a.op == wire.OpWrite && !a.inEarlierEpoch && a.neverHeld >= n-majority(n)+1
 }

@@ -67,7 +67,7 @@ var protocolBugs = []testedBug{
 		b.out.Slots = append(`},
 		"./node/replica -run TestEpochsAreKeptApart"},
 	{bug{"acknowledgements of two epochs counted together", "gateway/coordinator/write.go",
-		"a.accepted, a.rejected, a.never, a.collided = nil, nil, 0, 0", "a.rejected, a.never = nil, 0"},
+		"a.accepted, a.rejected, a.neverHeld, a.collisions = nil, nil, 0, 0", "a.rejected, a.neverHeld = nil, 0"},
 		"./gateway/coordinator -run TestCopiesInTwoConfigs"},
 
 	// A losing write is acknowledged.
@@ -152,17 +152,17 @@ var protocolBugs = []testedBug{
 		"err != nil {\n\t\t\talone :=", "err != nil && it.answer.Status == wire.OK {\n\t\t\talone :="},
 		"./node/replica -run TestRefusalsWait"},
 	{bug{"one replica too few that never held it", "gateway/coordinator/write.go",
-		"a.never >= n-majority(n)+1", "a.never >= n-a.o.w+1"},
+		"a.neverHeld >= n-majority(n)+1", "a.neverHeld >= n-a.o.quorumSize+1"},
 		"./gateway/coordinator -run TestWhatBecomes"},
 	{bug{"copies in earlier epochs overlooked", "gateway/coordinator/write.go",
-		"a.op == wire.OpWrite && !a.earlier && ", "a.op == wire.OpWrite && "},
+		"a.op == wire.OpWrite && !a.inEarlierEpoch && ", "a.op == wire.OpWrite && "},
 		"./gateway/coordinator -run TestWhatBecomes"},
 	{bug{"put that doesn't ask first while a replica is silent", "gateway/coordinator/write.go",
 		"if !replica.Passing || o.c.peers.Silent(replica.ID) ||",
 		"if !replica.Passing && o.c.peers.Silent(replica.ID) ||"},
 		"./gateway/coordinator -run TestPutAsksFirst"},
 	{bug{"put that doesn't ask first while a replica takes nothing", "gateway/coordinator/write.go",
-		" || o.c.refused.has(replica.ID)", ""},
+		" || o.c.refusingNodes.has(replica.ID)", ""},
 		"./gateway/coordinator -run TestPutAsksFirst"},
 	{bug{"second attempt below what beat the first", "gateway/coordinator/round.go",
 		"o.highestSeen = record.Later(o.highestSeen, resp.Version)", "_ = record.Later(o.highestSeen, resp.Version)"},
@@ -258,10 +258,10 @@ var protocolBugs = []testedBug{
 
 	// Part of a write takes effect, later or twice.
 	{bug{"write tried under another version while a copy is stored", "gateway/coordinator/write.go",
-		"return !a.stored && !a.doubtful }", "return true }"},
+		"return !a.stored && !a.copyInDoubt }", "return true }"},
 		"./gateway/coordinator -run TestNoUpdateIsLost|TestLinearizable"},
 	{bug{"partial write reported as nothing", "gateway/coordinator/outcome.go",
-		"if res != unknown && !a.doubtful ||", "if res != unknown ||"},
+		"if res != unknown && !a.copyInDoubt ||", "if res != unknown ||"},
 		"./gateway/coordinator -run LeavesTheOutcomeUnknown|LeaveTheOutcomeUnknown"},
 	{bug{"body cut short stored as a value", "gateway/httpapi/body.go",
 		`case err != nil:

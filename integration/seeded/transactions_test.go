@@ -13,7 +13,7 @@ const (
 var transactionBugs = []testedBug{
 	// Part of a transaction is lost, or shows without the rest.
 	{bug{"pending record passed by reads", "gateway/coordinator/read.go",
-		" && !f.pending) && f.record.Pending().IsZero()", " && !f.pending)"},
+		" && !f.blockedByBallot) && f.record.Pending().IsZero()", " && !f.blockedByBallot)"},
 		deaths},
 	{bug{"pending record passed by lists", "gateway/internal/merge/merge.go",
 		"} else if !newest.Pending().IsZero() {", "} else if false {"},
@@ -22,7 +22,7 @@ var transactionBugs = []testedBug{
 		"return c.Settle(ctx, key, id) })", "_ = key; return nil })"},
 		deaths},
 	{bug{"decision deleted though a new value is missing", "gateway/coordinator/transaction.go",
-		"}) == nil {\n\t\tdecision.discard(id)", "}) == nil || true {\n\t\tdecision.discard(id)"},
+		"}) == nil {\n\t\tdecision.deleteDecision(id)", "}) == nil || true {\n\t\tdecision.deleteDecision(id)"},
 		bankSeeds},
 	{bug{"transaction taken for aborted without a ballot", "gateway/coordinator/decision.go",
 		"verdict, value, err = o.settleDecision(id)", "verdict = record.Aborted"},
