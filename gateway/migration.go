@@ -10,32 +10,32 @@ import (
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/program"
 	"ringkv/gateway/watch"
 )
 
-// fromConsulMeta is the member of a gateway's registration that has its -from-consul.
+// fromConsulMeta is the field of a gateway's registration in Consul that has its -from-consul.
 const fromConsulMeta = "from_consul"
 
 // ownersHash is equal for gateways that leave the same keys to Consul.
 func (g *gateway) ownersHash() string { return program.OwnersHash(g.cfg.fromConsul, g.cfg.consulKeys) }
 
-// dissenters returns the running gateways that leave other keys to Consul than this one.
-func (g *gateway) dissenters(ctx context.Context) ([]string, error) {
+// gatewaysWithOtherFlags returns the running gateways whose -from-consul or -consul-keys differs from this one's. It
+// leaves out gateways without capability.EnforcedOwners, which don't register a hash of those flags.
+func (g *gateway) gatewaysWithOtherFlags(ctx context.Context) ([]string, error) {
 	return g.GatewaysWithout(ctx, "", program.OwnersMeta, g.ownersHash(), "")
 }
 
-// allDissenters is dissenters with the gateways without capability.EnforcedOwners whose -from-consul differs. It leaves
-// it to the status to name a Consul that is down.
-func (g *gateway) allDissenters(ctx context.Context) []string {
-	recent, _ := g.dissenters(ctx)
+// disagreeingGateways is gatewaysWithOtherFlags for the status, and adds older gateways whose -from-consul differs. It
+// ignores errors, because the status names a Consul that is down anyway.
+func (g *gateway) disagreeingGateways(ctx context.Context) []string {
+	recent, _ := g.gatewaysWithOtherFlags(ctx)
 	all, _ := g.otherGateways(ctx)
 	return slices.Compact(slices.Sorted(slices.Values(append(all, recent...))))
 }
 
-// foldersTodo returns what the status says about a migration.
+// foldersTodo returns the status's advice if requests for some folders fail because of their ownership.
 func (g *gateway) foldersTodo() []cluster.Todo {
 	if g.migration == nil {
 		return nil
@@ -56,19 +56,17 @@ func (g *gateway) hasGateways(ctx context.Context, datacenter string) (bool, err
 
 // newMigration returns the migration from Consul's KV, or nil without Consul. Without -from-consul, it only
 // refuses the keys that Consul has.
-func (g *gateway) newMigration(router *httpapi.Router, requests *coordinator.Coordinator,
-	changes *watch.Watcher, agent *consulproxy.Proxy) *migration.Migration {
+func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch.Watcher,
+	agent *consulproxy.Proxy) *migration.Migration {
 	if agent == nil {
 		return nil
 	}
 	opt := g.MigrationOptions(requests, changes, agent)
-	opt.Folders, opt.ConsulKeys, opt.Router = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys), router
+	opt.Folders, opt.ConsulKeys = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys)
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
-	opt.OtherGateways, opt.Dissenters, opt.Outdated = g.otherGateways, g.dissenters, g.Outdated()
-	opt.UnseenSessions, opt.ConsulAddress = g.unseenSessions, addressOf(g.Consul.Config())
-	m := migration.New(opt)
-	router.Owners = m
-	return m
+	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
+	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, addressOf(g.Consul.Config()), g.Outdated()
+	return migration.New(opt)
 }
 
 // addressOf returns the address of a Consul client as consul's flag -http-addr takes it.

@@ -78,7 +78,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		queries.Go(func() { backup = o.backup.get(ctx, 0) })
 		queries.Go(func() { signals = o.readSignals() })
 		queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.checkConsul(ctx)) })
-		queries.Go(func() { facts.Dissenters, facts.Folders = o.allDissenters(ctx), o.foldersTodo() })
+		queries.Go(func() { facts.Dissenters, facts.Folders = o.disagreeingGateways(ctx), o.foldersTodo() })
 		queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
 		queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
 		queries.Go(func() { facts.Refusing = o.refusingNodes(ctx, view) })

@@ -6,7 +6,6 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulkv"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/openapi"
 	"ringkv/gateway/internal/routes"
@@ -72,8 +71,8 @@ func (g *gateway) mountMonitoring(router *httpapi.Router, b backends) error {
 func (g *gateway) keyRouteOptions(b backends) routes.Options {
 	opt := routes.Options{
 		Store: b.coordinator, Watcher: b.watcher, View: g.Source.View, Past: b.nodes.Past,
-		Usage:     usage.NewNodes(g.Source.View, b.nodes.Usage),
-		Migration: g.migration, ConsulKeys: consulproxy.Keys(g.cfg.consulKeys),
+		Usage:      usage.NewNodes(g.Source.View, b.nodes.Usage),
+		Migration:  g.migration,
 		Datacenter: g.Datacenter, Datacenters: g.cfg.datacenters,
 		Limits:  httpapi.Limits{MaxValue: int64(g.cfg.MaxValue), MaxInflight: int64(g.cfg.maxInflight)},
 		MaxSkew: g.cfg.MaxSkew, Outdated: g.Outdated(), ObserveTxn: g.observeTxn, ClusterID: g.ClusterID,

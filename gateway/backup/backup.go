@@ -62,7 +62,8 @@ const (
 )
 
 // Mount adds the routes to r. The routes of /kv/ must be mounted first: all share their limits.
-// inConsul says which keys are kept in Consul; nil for none.
+// The routes learn -consul-keys from the router's Owners. inConsul selects more keys that Consul stores. It is
+// deprecated, and should be nil.
 func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 	MountWithUsage(r, store, inConsul, nil)
 }
@@ -70,9 +71,6 @@ func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 // MountWithUsage is Mount with a /du for which the nodes add up sizes, so that no values are read.
 func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bool,
 	sums *usage.Nodes) {
-	if inConsul == nil {
-		inConsul = func(string) bool { return false }
-	}
 	s := mountExport(r, store)
 	s.keys, s.replace, s.inConsul, s.usage = store, replacerOf(store), inConsul, sums
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").

@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
@@ -62,7 +63,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
-	if err := s.router.AwaitOwners(r.Context()); err != nil {
+	if b.pinned, err = pins.Of(r.Context(), s.router, s.inConsul); err != nil {
 		return err
 	}
 	if err := s.importing.Acquire(r.Context(), 1); err != nil {
@@ -133,6 +134,7 @@ func unpack(mem *limits.Account, file []byte, limit int64) ([]byte, error) {
 type batch struct {
 	*server
 	client                      access.Client
+	pinned                      pins.Set
 	overwrite, includeLocked    bool
 	skipConsul, includeShadowed bool
 	compare                     bool
@@ -399,7 +401,7 @@ func (b *batch) note(l parsed, result lineResult) {
 		b.noteDifferent(l)
 	}
 	if result == locked || result == inConsul || result == oldCopy ||
-		result == stored && (keyname.Warning(l.Key) != "" || b.router.Shadows(l.Key)) {
+		result == stored && (keyname.Warning(l.Key) != "" || b.pinned.IsPinned(l.Key)) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.examples[result] = min(cmp.Or(b.examples[result], l.Key), l.Key)

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -46,14 +47,15 @@ var (
 const doubtfulWarning = "the key %+.200q is stored, and clients see it. Its value is from before it left -consul-keys, " +
 	"so it may be older than the one that Consul has"
 
-// isPinned reports whether -consul-keys keeps a key out of this import.
+// isPinned reports whether -consul-keys keeps a key out of this import. Only this gateway's own flag does so. As
+// released, a node or gateway without the flag stores the shadowed key, and warns of it.
 func (b *batch) isPinned(key string) bool {
-	return b.inConsul(key) && !b.includeShadowed && !b.origin.shadowed.Has(key)
+	return b.pinned.Pin(key) == ownership.PinnedHere && !b.includeShadowed && !b.origin.shadowed.Has(key)
 }
 
 // isOldCopy reports whether a line's value was shadowed, and its key isn't.
 func (b *batch) isOldCopy(key string) bool {
-	return !b.includeShadowed && b.origin.shadowed.Has(key) && !b.inConsul(key) && !b.router.Shadows(key)
+	return !b.includeShadowed && b.origin.shadowed.Has(key) && !b.pinned.IsPinned(key)
 }
 
 // mayBeOldCopy reports whether a line may be from before its key has left -consul-keys. Without the file's time it goes by
@@ -66,7 +68,7 @@ func (b *batch) mayBeOldCopy(key string, written record.Version) bool {
 	if at.After(b.router.Now().Add(time.Minute)) { // a wrong clock has dated it, so it may be from any time
 		at = time.Time{}
 	}
-	return b.router.WasShadowed(key, at)
+	return b.pinned.WasPinned(key, at)
 }
 
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.
@@ -81,7 +83,7 @@ func (b *batch) refuseOldCopy(ctx context.Context, rec record.Record) (lineResul
 // writeDoubtful stores a value that may be an old copy, unless that would replace another.
 func (b *batch) writeDoubtful(ctx context.Context, rec record.Record) (lineResult, error) {
 	result, err := b.create(ctx, rec)
-	if err == nil && result == stored && !b.router.Shadows(rec.Key) {
+	if err == nil && result == stored && !b.pinned.IsPinned(rec.Key) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.doubtful = min(cmp.Or(b.doubtful, rec.Key), rec.Key)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"net/http"
 
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -60,7 +60,7 @@ type ownerChecks interface {
 	CheckAcquire(r *http.Request, key, session string) error
 	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
 	CheckWritten(ctx context.Context, key string, prefix bool) error
-	Pins() (own, others consulproxy.Keys)
+	CurrentView() *ownership.View
 	CheckPins(ctx context.Context, key string) error
 }
 

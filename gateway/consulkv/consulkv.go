@@ -76,9 +76,12 @@ type Options struct {
 	Datacenter func() string
 	// Datacenters says where requests for other datacenters are redirected. It may be nil.
 	Datacenters Datacenters
-	// Consul serves the keys for which InConsul says so, and transactions on nodes, services and
-	// checks. Without it those are answered 501.
-	Consul   http.Handler
+	// Consul serves the keys of -consul-keys, and transactions on nodes, services and checks. Without
+	// it those are answered 501.
+	Consul http.Handler
+	// InConsul selects more keys for Consul to serve. It may be nil.
+	//
+	// Deprecated: A gateway's Migration knows -consul-keys.
 	InConsul func(key string) bool
 	Readers  *readers.Readers // records the clients of blocking queries; may be nil
 	// ObserveTxn is called with the operations of each transaction, before they are authorized. It may be nil.
@@ -128,9 +131,6 @@ func Mount(r *httpapi.Router, o Options) {
 }
 
 func newServer(r *httpapi.Router, o Options) *server {
-	if o.InConsul == nil {
-		o.InConsul = func(string) bool { return false }
-	}
 	s := &server{Options: o, extras: extrasOf(o), router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
 	// The quota for heads is a part of that for all that is optional. To be out of them is no limit that the
@@ -168,7 +168,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 	if q.key, err = keyOf(r.URL.Path[len(kvPath):]); err != nil {
 		return err
 	}
-	if !s.InConsul(q.key) { // Consul forwards requests for its own keys
+	if !s.isForwarded(q.key) { // Consul forwards requests for its own keys
 		if err := s.redirectToDatacenter(w, r, q); err != nil {
 			return err
 		}
@@ -189,7 +189,7 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 			return err
 		}
 	}
-	if s.InConsul(q.key) {
+	if s.isForwarded(q.key) {
 		if q.Has("ttl") {
 			return notSupported("this key is kept in Consul, where keys don't expire: leave out ttl")
 		} else if migration != nil && s.owners != nil {

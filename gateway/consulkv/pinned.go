@@ -7,7 +7,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
@@ -18,15 +18,21 @@ import (
 // flag may be one gateway's mistake, and an empty folder would be believed.
 
 // pinsBelow returns the entries of -consul-keys that select keys with a prefix: this gateway's, and those of others.
-func (e *extras) pinsBelow(prefix string) (own, others consulproxy.Keys) {
-	if e.owners != nil {
-		own, others = e.owners.Pins()
+func (e *extras) pinsBelow(prefix string) (own, others ownership.Patterns) {
+	if e.owners == nil {
+		return nil, nil
 	}
-	return own.Below(prefix), others.Below(prefix)
+	view := e.owners.CurrentView()
+	return view.Flags.ConsulKeys.Below(prefix), view.PinsElsewhere().Below(prefix)
+}
+
+// isForwarded reports whether this gateway's own -consul-keys has key, so that Consul serves it.
+func (s *server) isForwarded(key string) bool {
+	return s.owners != nil && s.owners.CurrentView().Pin(key) == ownership.PinnedHere || s.InConsul != nil && s.InConsul(key)
 }
 
 // shows reports whether pins select a key that a list would show by itself. A subfolder may have other keys.
-func (q *query) shows(pins consulproxy.Keys, key string) bool {
+func (q *query) shows(pins ownership.Patterns, key string) bool {
 	if !pins.Has(key) {
 		return false
 	}
@@ -38,7 +44,7 @@ func (q *query) shows(pins consulproxy.Keys, key string) bool {
 func (q *query) omits(key string) bool { return q.shows(q.pins, key) }
 
 // checkPins refuses a list that has one of the keys of other gateways' pins.
-func (e *extras) checkPins(ctx context.Context, q *query, others consulproxy.Keys, keys []string) error {
+func (e *extras) checkPins(ctx context.Context, q *query, others ownership.Patterns, keys []string) error {
 	for i := 0; len(others) > 0 && i < len(keys); i++ {
 		if q.shows(others, keys[i]) {
 			if err := e.owners.CheckPins(ctx, keys[i]); err != nil {

@@ -15,9 +15,9 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 )
 
 // A query is what a request asks for. Parameters that nobody knows are ignored, as in Consul. The
@@ -27,8 +27,8 @@ type query struct {
 	header http.Header
 	client access.Client // the sender, for authorization
 	key    string
-	prefix bool             // key stands for all keys that begin with it
-	pins   consulproxy.Keys // this gateway's entries of -consul-keys that overlap the listed prefix
+	prefix bool               // key stands for all keys that begin with it
+	pins   ownership.Patterns // this gateway's entries of -consul-keys that overlap the listed prefix
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most

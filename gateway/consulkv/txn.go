@@ -18,8 +18,8 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/access"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -41,7 +41,7 @@ type transaction struct {
 	client     access.Client
 	written    map[string]record.Record // the new records, after apply
 	unreadable map[string]bool          // keys of get-tree that the client may not see
-	pins       consulproxy.Keys         // this gateway's -consul-keys, which get-tree leaves out
+	pins       ownership.Patterns       // this gateway's -consul-keys, which get-tree leaves out
 	filtered   bool                     // get-tree has left out one of those
 
 	expires int64 // expiry time of a written value, from ?ttl of a lock request

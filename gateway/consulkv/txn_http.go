@@ -142,7 +142,7 @@ func tooLarge(format string, args ...any) error {
 func (s *server) isHere(ops consul.TxnOps) (bool, error) {
 	here := 0
 	for _, op := range ops {
-		if op.KV != nil && !s.InConsul(op.KV.Key) {
+		if op.KV != nil && !s.isForwarded(op.KV.Key) {
 			here++
 		}
 	}

@@ -2,8 +2,9 @@ package consulproxy
 
 import (
 	"fmt"
-	"slices"
 	"strings"
+
+	"ringkv/gateway/internal/ownership"
 )
 
 // Keys says which keys stay in Consul. Each entry is a prefix such as locks/, or a * and a suffix
@@ -11,21 +12,10 @@ import (
 type Keys []string
 
 // Has reports whether key stays in Consul.
-func (k Keys) Has(key string) bool {
-	return slices.ContainsFunc(k, func(entry string) bool {
-		if suffix, isSuffix := strings.CutPrefix(entry, "*"); isSuffix {
-			return strings.HasSuffix(key, suffix)
-		}
-		return strings.HasPrefix(key, entry)
-	})
-}
+func (k Keys) Has(key string) bool { return ownership.Patterns(k).Has(key) }
 
 // Below returns the entries that select some of the keys with a prefix.
-func (k Keys) Below(prefix string) []string {
-	return slices.DeleteFunc(slices.Clone(k), func(entry string) bool {
-		return !strings.HasPrefix(entry, "*") && !strings.HasPrefix(entry, prefix) && !strings.HasPrefix(prefix, entry)
-	})
-}
+func (k Keys) Below(prefix string) []string { return ownership.Patterns(k).Below(prefix) }
 
 // Check returns an error for the first invalid entry.
 func (k Keys) Check() error {

@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -38,10 +39,11 @@ func (s *server) mountAt() {
 
 type timeKey struct{}
 
-// A parsedTime is the TIME in the path of a request, or why it is invalid.
-type parsedTime struct {
+// A pastRequest is what a request below /at/TIME needs to know before it reads, or why it has to fail.
+type pastRequest struct {
 	at     record.Version
 	future record.Version // ?future, which only an export looks at: see past.Cut
+	pinned pins.Set       // the keys of -consul-keys, now and earlier
 	err    error
 }
 
@@ -51,6 +53,10 @@ type parsedTime struct {
 func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
 	text := unescapeTwice(strings.TrimPrefix(httpapi.Base(r.Context()), atPath))
 	at, err := s.parsePointInTime(text)
+	var pinned pins.Set
+	if err == nil {
+		pinned, err = pins.Of(r.Context(), s.router, s.InConsul)
+	}
 	if err == nil {
 		w.Header().Set("Ringkv-At", at.Moment().Format(time.RFC3339Nano))
 		_, name, _ := strings.Cut(r.URL.Path, "/kv/")
@@ -64,15 +70,18 @@ func (s *server) resolveTime(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	// r is a copy that Router.Below has made for these routes.
-	*r = *r.WithContext(context.WithValue(r.Context(), timeKey{}, parsedTime{at, future, err}))
+	*r = *r.WithContext(context.WithValue(r.Context(), timeKey{}, pastRequest{at, future, pinned, err}))
 	return nil
 }
 
 // requestTime returns the point in time that resolveTime has found in the path of a request.
 func requestTime(ctx context.Context) (record.Version, error) {
-	t := ctx.Value(timeKey{}).(parsedTime)
+	t := ctx.Value(timeKey{}).(pastRequest)
 	return t.at, t.err
 }
+
+// requestPins returns the pins that resolveTime has found for a request.
+func requestPins(ctx context.Context) pins.Set { return ctx.Value(timeKey{}).(pastRequest).pinned }
 
 // isConsulAPI reports whether a request is for Consul's API. If CONSUL_HTTP_ADDR ends in a slash,
 // Consul's clients request //v1/kv/a.
@@ -97,14 +106,12 @@ type pointInTimeStore struct {
 // timeFor returns the point in time of a request for a key or a prefix, or an error if the key is
 // stored in Consul, or may have been then.
 func (s *pointInTimeStore) timeFor(ctx context.Context, key string) (record.Version, error) {
-	if err := s.refuseConsulKey(key); err != nil {
+	pinned := requestPins(ctx)
+	if err := refuseConsulKey(pinned, key); err != nil {
 		return record.Version{}, err
 	}
 	at, err := requestTime(ctx)
-	if err == nil {
-		err = s.router.AwaitOwners(ctx)
-	}
-	if err == nil && s.router.WasShadowed(key, at.Time()) {
+	if err == nil && pinned.WasPinned(key, at.Time()) {
 		err = httpapi.NotSupported.WithDetail(wasShadowed + ". /at/TIME/kv/ and ringkv log show what ringkv had under its name")
 	}
 	return at, err
@@ -136,7 +143,7 @@ func (r reader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) 
 		rec, err = r.readAt(ctx, key, at)
 	}
 	if err == nil && !rec.Exists() { // Consul may have had one
-		err = cmp.Or(r.refuseConsulKey(key), error(httpapi.NotFound.WithDetail("this key had no value at that time")))
+		err = cmp.Or(refuseConsulKey(requestPins(ctx), key), error(httpapi.NotFound.WithDetail("this key had no value at that time")))
 	}
 	return rec, err
 }
@@ -159,6 +166,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 	}
 	q := past.Query{Prefix: prefix, After: afterKey(after), From: at, To: at, Most: limit,
 		Values: opt.Values}
+	pinned := requestPins(ctx)
 	var release func() // gives up this list's admission; nil while it has none
 	defer func() {
 		if release != nil {
@@ -176,7 +184,7 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 			return page, clientError(err)
 		}
 		for i, l := range lines {
-			if l.Deleted || s.router.Shadows(l.Key) || s.router.WasShadowed(l.Key, at.Time()) {
+			if l.Deleted || pinned.IsPinned(l.Key) || pinned.WasPinned(l.Key, at.Time()) {
 				continue
 			}
 			size += sizeOf(lines[i : i+1])

@@ -49,6 +49,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
@@ -85,13 +86,17 @@ type Store interface {
 type Options struct {
 	Source     Source
 	Store      Store
-	Datacenter func() string         // see consulkv.Options
-	InConsul   func(key string) bool // selects keys in Consul, which have no history; may be nil
-	MaxSkew    time.Duration         // -max-clock-skew, or zero for the default: see past.Margin
-	Notes      writers.Reader        // reads the notes of who wrote a version; if nil, logs name nobody
-	Folders    *apply.Server         // changes several keys in one step; if nil, only single keys are undone
+	Datacenter func() string  // see consulkv.Options
+	MaxSkew    time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
+	Notes      writers.Reader // reads the notes of who wrote a version; if nil, logs name nobody
+	Folders    *apply.Server  // changes several keys in one step; if nil, only single keys are undone
 
 	Datacenters consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
+
+	// InConsul selects more keys that Consul stores, and that so have no history. It may be nil.
+	//
+	// Deprecated: The routes learn -consul-keys from the router's Owners.
+	InConsul func(key string) bool
 }
 
 type server struct {
@@ -116,9 +121,6 @@ const queueTimeout = 10 * time.Second
 // Mount adds the history routes to r. The routes of /kv/ must be mounted first, since all share
 // their limits.
 func Mount(r *httpapi.Router, o Options) {
-	if o.InConsul == nil {
-		o.InConsul = func(string) bool { return false }
-	}
 	const refusal = "too many history queries are waiting on this gateway: try again in a moment"
 	limit := r.Limits.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
 		"spread /at/ and /log/ over more gateways")
@@ -242,8 +244,8 @@ func clientError(err error) error {
 }
 
 // refuseConsulKey returns an error for a key that is stored in Consul, and so has no history.
-func (s *server) refuseConsulKey(key string) error {
-	if s.InConsul(key) {
+func refuseConsulKey(pinned pins.Set, key string) error {
+	if pinned.IsPinned(key) {
 		return httpapi.NotSupported.WithDetail(
 			"this key is stored in Consul (-consul-keys), which has no history")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/past"
@@ -54,8 +55,12 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	} else {
 		err = client.May(ctx, access.Read, name)
 	}
+	var pinned pins.Set
 	if err == nil {
-		err = s.refuseConsulKey(name)
+		pinned, err = pins.Of(ctx, s.router, s.InConsul)
+	}
+	if err == nil {
+		err = refuseConsulKey(pinned, name)
 	}
 	if err == nil && q.Key == "" {
 		_, err = s.router.NoteLeftOut(w, r, name)
@@ -81,7 +86,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 			return err
 		}
 	}
-	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, q, end, check) }
+	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, q, end, pinned, check) }
 	if q.Key == "" && r.URL.Query().Has("snapshot") {
 		return s.sendSnapshot(ctx, w, q, send)
 	}
@@ -115,9 +120,9 @@ func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, d
 
 // send streams the log, and calls check on each page first. An error after the first bytes aborts
 // the connection, so that no client mistakes a part of the log for all of it.
-func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, end logEnd,
+func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, end logEnd, pinned pins.Set,
 	check func([]past.Line) error) error {
-	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), router: s.router}, time.Now()
+	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), pinned: pinned}, time.Now()
 	return s.forEachLogPage(ctx, q, end, func(lines []past.Line) error {
 		if err := check(lines); err != nil {
 			return err
@@ -183,7 +188,7 @@ type changeLog struct {
 	past.Query
 	before past.Line // the previous line, without its value
 	names  *writers.Names
-	router *httpapi.Router
+	pinned pins.Set
 }
 
 func (c *changeLog) write(ctx context.Context, w io.Writer, lines []past.Line) (err error) {
@@ -268,10 +273,10 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	if recordOf(l).EndsWithSession() {
 		b = append(b, `,"ends_with_session":true`...)
 	}
-	if c.router.Shadows(l.Key) {
+	if c.pinned.IsPinned(l.Key) {
 		b = append(b, `,"shadowed":true`...)
 	}
-	if c.router.WasShadowed(l.Key, c.From.Time()) {
+	if c.pinned.WasPinned(l.Key, c.From.Time()) {
 		b = append(b, `,"was_shadowed":true`...)
 	}
 	if by := c.names.JSON(v.Writer); by != "" && c.hasAuthor(l, what) {

@@ -127,7 +127,7 @@ func serveFrom(t *testing.T, source Source, store undoStore, reached ...string) 
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
 	Mount(r, Options{Source: source, Store: store, InConsul: inConsul,
-		Folders: apply.Mount(r, apply.Options{Store: store, InConsul: inConsul})})
+		Folders: apply.Mount(r, apply.Options{Store: store})})
 	t.Cleanup(func() {
 		if w := ask(r, "GET /metrics"); !strings.Contains(w.Body.String(), "inflight_bytes 0\n") {
 			t.Error("some room for values was not given back")

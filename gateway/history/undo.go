@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/record"
 )
 
@@ -24,12 +25,16 @@ const (
 type undoTarget struct {
 	at              record.Version
 	includeShadowed bool
+	pinned          pins.Set // the keys of -consul-keys, now and earlier
 }
 
 func (s *server) parseUndoTarget(r *http.Request) (to undoTarget, err error) {
 	query := r.URL.Query()
 	if to.at, err = s.parsePointInTime(query.Get("to")); err == nil {
 		err = httpapi.ParseFlag(query, includeShadowed, &to.includeShadowed)
+	}
+	if err == nil {
+		to.pinned, err = pins.Of(r.Context(), s.router, s.InConsul)
 	}
 	return to, err
 }
@@ -95,11 +100,11 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to u
 func (s *server) restoring(ctx context.Context, key string, to undoTarget, expectsValue bool) (record.Record, error) {
 	old, err := s.readAt(ctx, key, to.at)
 	switch {
-	case err == nil && !to.includeShadowed && s.router.WasShadowed(key, to.at.Time()):
+	case err == nil && !to.includeShadowed && to.pinned.WasPinned(key, to.at.Time()):
 		return record.Record{}, httpapi.NotSupported.WithDetail(wasShadowed + ". To go back to what ringkv had under its " +
 			"name, add ?include-shadowed, or -include-shadowed to ringkv undo")
 	case err == nil && !old.Exists() && !expectsValue:
-		return record.Record{Key: key, Deleted: true}, s.refuseConsulKey(key)
+		return record.Record{Key: key, Deleted: true}, refuseConsulKey(to.pinned, key)
 	case err != nil || !old.Exists():
 		return record.Record{Key: key, Deleted: true}, err
 	case old.Expires != 0 && old.Expires <= s.router.Now().Unix():

@@ -24,6 +24,8 @@ type Owners interface {
 }
 
 // AwaitOwners must precede Shadows and WasShadowed in a request that hasn't read or written a key yet.
+//
+// Deprecated: Use the methods of Router.Owners. ringkv's own routes ask one view of the ownership table instead.
 func (r *Router) AwaitOwners(ctx context.Context) error {
 	if r.Owners == nil {
 		return nil
@@ -32,10 +34,14 @@ func (r *Router) AwaitOwners(ctx context.Context) error {
 }
 
 // Shadows reports whether -consul-keys leaves a name to Consul.
+//
+// Deprecated: Use the methods of Router.Owners. ringkv's own routes ask one view of the ownership table instead.
 func (r *Router) Shadows(key string) bool { return r.Owners != nil && r.Owners.IsPinned(key) }
 
 // WasShadowed reports whether a key may have been shadowed at a time, and has left -consul-keys since, if only for a
 // while. Nobody knows when release 0.4 got an entry of that flag, so that is any time before the entry's end.
+//
+// Deprecated: Use the methods of Router.Owners. ringkv's own routes ask one view of the ownership table instead.
 func (r *Router) WasShadowed(key string, at time.Time) bool {
 	return r.Owners != nil && at.Before(r.Owners.PinnedUntil(key, false))
 }
@@ -43,7 +49,7 @@ func (r *Router) WasShadowed(key string, at time.Time) bool {
 // WarnIfShadowed tells a client that a response is about a shadowed key. Call it before WarnOfName, whose warning
 // matters less.
 func (r *Router) WarnIfShadowed(w http.ResponseWriter, key string) {
-	if r.Shadows(key) {
+	if r.Owners != nil && r.Owners.IsPinned(key) {
 		Warn(w, fmt.Sprintf("-consul-keys leaves the key %+.200q to Consul. This is about another key of that name, "+
 			"in ringkv, which only /kv/ shows", key))
 	}

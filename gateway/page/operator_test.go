@@ -64,7 +64,7 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	nodes := &history.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
 		MaxSkew: time.Nanosecond}
 	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
-		Folders: apply.Mount(r, apply.Options{Store: s, InConsul: func(string) bool { return false }})})
+		Folders: apply.Mount(r, apply.Options{Store: s})})
 	o := &operator{userOf(t, b, r), s}
 	o.must(o.tab.Do(o.ctx, "Page.enable", nil, nil))
 	o.onLoad(observed)

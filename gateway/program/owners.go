@@ -53,7 +53,7 @@ func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *w
 	agent *consulproxy.Proxy) migration.Options {
 	return migration.Options{MoverKey: path.Join(path.Dir(membership.Key(p.Service)), "mover"), Store: requests,
 		Watcher: changes, Consul: agent, Own: ownConsul{p.Consul.Client.KV(), p.Sessions}, Sessions: p.Sessions, Log: p.Log,
-		NodesKeepCopy: p.hasRecentNode, Trusted: p.trusted}
+		NodesKeepMirror: p.hasRecentNode, Trusted: p.trusted}
 }
 
 // trustMeta is the member of a registration that has the program's -trust, as it applies if Consul has ACLs.
@@ -92,15 +92,14 @@ func (p *Program) Obey(o Owners, router *httpapi.Router) {
 	if o.table == nil {
 		return
 	}
-	o.table.Router, router.Owners = router, o.table
-	migration.MountRestore(router, o.table)
+	migration.Mount(router, o.table)
 	p.Go(o.table.Run)
 }
 
 // consulKeyTimeout outlasts an election in Consul.
 const consulKeyTimeout = 10 * time.Second
 
-// ownConsul implements migration.Own.
+// ownConsul implements follower.OwnConsul.
 type ownConsul struct {
 	kv       *api.KV
 	sessions *sessions.Consul

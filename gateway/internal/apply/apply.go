@@ -28,6 +28,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -41,7 +42,6 @@ type Store interface {
 type Options struct {
 	Store    Store
 	Reader   kv.Reader                             // reads the keys that a request only checks
-	InConsul func(key string) bool                 // selects the keys of -consul-keys
 	Outdated func(context.Context) (string, error) // see consulkv.Options; may be nil
 	// CheckOwned returns the error with which Store would refuse some keys, as migration.Guarded does. It may
 	// be nil.
@@ -234,6 +234,10 @@ func tooLarge(most int64, have string) error {
 // Authorization comes last, so that a dry run tells a client that can only read about keys in Consul, too.
 func (s *Server) checkKeys(ctx context.Context, client access.Client, route Route, folder string,
 	changes []changeset.Change) (written, checked []string, _ error) {
+	pinned, err := pins.Of(ctx, s.router, nil)
+	if err != nil {
+		return nil, nil, err
+	}
 	keys := make([]string, len(changes))
 	for i, c := range changes {
 		err := httpapi.CheckWritable(c.Key)
@@ -242,7 +246,7 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, route Rout
 			return nil, nil, httpapi.CheckKey(c.Key)
 		case !strings.HasPrefix(c.Key, folder):
 			err = httpapi.BadKey.WithDetail("this key isn't in the folder of the path: name keys in full")
-		case !route.TakesShadowed && s.InConsul(c.Key):
+		case !route.TakesShadowed && pinned.IsPinned(c.Key):
 			err = httpapi.NotSupported.WithDetail("this key is stored in Consul (-consul-keys), and can't " +
 				"change in one step with ringkv's keys: leave it out")
 		}

@@ -113,7 +113,8 @@ func TestApply(t *testing.T) {
 		s := &store{err: tt.err}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
-		Mount(router, Options{Store: s, Reader: source{}, InConsul: func(key string) bool { return key == "locks/a" },
+		router.Owners = pinnedKey{key: "locks/a"}
+		Mount(router, Options{Store: s, Reader: source{},
 			Outdated: func(context.Context) (string, error) { return tt.outdated, nil }})
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,
@@ -128,3 +129,12 @@ func TestApply(t *testing.T) {
 		}
 	}
 }
+
+// pinnedKey is an httpapi.Owners for which one key is in -consul-keys.
+type pinnedKey struct {
+	httpapi.Owners
+	key string
+}
+
+func (pinnedKey) Await(context.Context) error { return nil }
+func (o pinnedKey) IsPinned(key string) bool  { return key == o.key }

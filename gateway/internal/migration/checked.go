@@ -8,8 +8,9 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// checkAfter has forward pass a write on to Consul. Its outcome is unknown unless check passes after Consul's response.
-func checkAfter(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
+// checkAfterWrite has forward send a write to Consul, and calls check before the client gets the response. If check
+// fails, the client is told that the outcome of the write is unknown.
+func checkAfterWrite(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
 	return serveChecked(w, r, forward, func() error {
 		if err := check(); err != nil {
 			return unknownOutcome(httpapi.ProblemOf(err).Detail)
@@ -18,14 +19,15 @@ func checkAfter(w http.ResponseWriter, r *http.Request, forward httpapi.Handler,
 	})
 }
 
-// serveChecked returns the error of check in place of the handler's response.
+// serveChecked runs a handler, and calls check when the handler begins a response with status 200 or 404. If check
+// fails, the response is discarded, and serveChecked returns that error.
 func serveChecked(w http.ResponseWriter, r *http.Request, serve httpapi.Handler, check func() error) error {
 	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
 	err := serve(checked, r)
 	return cmp.Or(checked.err, err)
 }
 
-// A checkedWriter discards a response about keys unless check passes at its start.
+// A checkedWriter is the http.ResponseWriter of serveChecked.
 type checkedWriter struct {
 	to     http.ResponseWriter
 	header http.Header
@@ -40,7 +42,8 @@ func (c *checkedWriter) WriteHeader(status int) {
 	if c.begun || status < http.StatusOK {
 		return
 	}
-	if c.begun = true; status == http.StatusOK || status == http.StatusNotFound {
+	c.begun = true
+	if status == http.StatusOK || status == http.StatusNotFound {
 		c.err = c.check()
 	}
 	if c.err == nil {
@@ -50,17 +53,18 @@ func (c *checkedWriter) WriteHeader(status int) {
 }
 
 func (c *checkedWriter) Write(b []byte) (int, error) {
-	if c.WriteHeader(http.StatusOK); c.err != nil {
-		return len(b), nil // an error would make the proxy abort the connection
+	c.WriteHeader(http.StatusOK)
+	if c.err != nil {
+		return len(b), nil // report no error, which would make the reverse proxy abort the connection
 	}
 	return c.to.Write(b)
 }
 
-// Written is for httpapi.Begun.
+// Written tells httpapi.Begun whether the response has begun.
 func (c *checkedWriter) Written() bool { return c.begun }
 
-// Flush keeps http.ResponseController from beginning a response that is discarded.
+// Flush does nothing. Without it, http.ResponseController would flush the client's writer, and so send a status.
 func (c *checkedWriter) Flush() {}
 
-// Unwrap is for http.ResponseController, by which handlers set read deadlines.
+// Unwrap lets http.ResponseController reach the connection, on which handlers set read deadlines.
 func (c *checkedWriter) Unwrap() http.ResponseWriter { return c.to }

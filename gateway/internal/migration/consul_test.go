@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"cmp"
@@ -20,6 +20,8 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 )
@@ -83,7 +85,7 @@ func (o fakeOwn) CAS(_ context.Context, p *consul.KVPair) (bool, error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.readOnly && !o.g.IsNode {
+	if o.readOnly && !o.g.Follower().IsNode {
 		return false, errDenied
 	}
 	op := &consul.KVTxnOp{Verb: consul.KVCAS, Key: p.Key, Value: p.Value, Index: p.ModifyIndex}
@@ -114,7 +116,7 @@ func (a fakeAgent) Send(r *http.Request) (*http.Response, error) {
 	if err := a.event("answered " + line); err != nil {
 		return nil, err
 	} else if r.Context().Err() != nil {
-		return nil, notReady("cancelled")
+		return nil, problem.NotReady("cancelled")
 	}
 	resp := w.Result()
 	a.busy.Add(1)
@@ -152,7 +154,7 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 	time.Sleep(time.Duration(c.latency.Swap(0)))
 	key, isKV := strings.CutPrefix(r.URL.Path, "/v1/kv/")
 	query := r.URL.Query()
-	if index := indexOf(query); isKV && index != 0 {
+	if index, _ := strconv.ParseUint(query.Get("index"), 10, 64); isKV && index != 0 {
 		wait, _ := consulapi.Wait(query)
 		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		defer cancel()
@@ -179,7 +181,7 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 	case !isKV:
 		w.WriteHeader(http.StatusUnauthorized)
-	case len(body) > cmp.Or(c.maxValue, maxConsulValue):
+	case len(body) > cmp.Or(c.maxValue, mover.MaxConsulValue):
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
 	case r.Method != http.MethodGet:
 		op := &consul.KVTxnOp{Verb: consul.KVSet, Key: key, Value: body}
@@ -197,9 +199,9 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		respond(len(c.txn(consul.TxnOps{{KV: op}}).Errors) == 0)
 	default:
-		w.Header().Set(indexHeader, fmt.Sprint(c.indexOf(key)))
+		w.Header().Set(consulapi.IndexHeader, fmt.Sprint(c.indexOf(key)))
 		if c.filters {
-			w.Header().Set(filteredHeader, "true")
+			w.Header().Set(consulapi.FilteredHeader, "true")
 		}
 		var pairs []consul.KVPair
 		var names []string

@@ -13,18 +13,26 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 )
 
-// This file checks the requests that Consul passes on to another datacenter. This gateway's flags say nothing about who
-// owns a key there, but that Consul has a copy of its own cluster's table.
+// This file checks the requests that Consul passes on to another datacenter. This gateway's flags and table say nothing
+// about who owns a key there. But if ringkv runs there too, that datacenter's Consul has a mirror of its table.
 
-// datacenterOf returns the datacenter that a request names, unless that is known to be this one.
+// datacenterOf returns the datacenter that a request names, or "" if it names none, or this one.
 func (m *Migration) datacenterOf(r *http.Request) string {
 	query := r.URL.Query()
-	if asked := cmp.Or(query.Get("datacenter"), query.Get("dc")); asked != "" && !m.IsNode && asked != m.Datacenter() {
-		return asked
+	asked := cmp.Or(query.Get("datacenter"), query.Get("dc"))
+	if asked == "" || m.opt.IsNode || asked == m.opt.Datacenter() {
+		return ""
 	}
-	return ""
+	return asked
+}
+
+// isForOtherDatacenter reports whether a request names a datacenter that is known not to be this one.
+func (m *Migration) isForOtherDatacenter(r *http.Request) bool {
+	return m.datacenterOf(r) != "" && m.opt.Datacenter() != ""
 }
 
 // opOf returns what a request for /v1/kv/ does, as an operation of a transaction.
@@ -46,9 +54,9 @@ func opOf(r *http.Request, key string) *consul.KVTxnOp {
 	return op
 }
 
-// inDatacenter has forward pass a request on to Consul. If it names another datacenter, the keys have to be Consul's
-// there: before the request, and after one that writes.
-func (m *Migration) inDatacenter(w http.ResponseWriter, r *http.Request, ops consul.TxnOps, forward httpapi.Handler) error {
+// forwardToDatacenter has forward send a request to Consul. If the request names another datacenter, Consul has to own
+// its keys there. That is checked before the request, and again after a write.
+func (m *Migration) forwardToDatacenter(w http.ResponseWriter, r *http.Request, ops consul.TxnOps, forward httpapi.Handler) error {
 	datacenter := m.datacenterOf(r)
 	if datacenter == "" {
 		return forward(w, r)
@@ -59,14 +67,14 @@ func (m *Migration) inDatacenter(w http.ResponseWriter, r *http.Request, ops con
 		return forward(w, r)
 	}
 	c := datacenterCheck{m, r, consul.QueryOptions{Datacenter: datacenter,
-		AllowStale: !writes && r.URL.Query().Has("stale")}} // that Consul may have no leader
+		AllowStale: !writes && r.URL.Query().Has("stale")}} // a stale read must work without a leader there
 	before, err := c.check(ops)
 	if err != nil {
 		return err
 	} else if !writes {
 		return forward(w, r)
 	}
-	return checkAfter(w, r, forward, func() error {
+	return checkAfterWrite(w, r, forward, func() error {
 		after, err := c.check(ops)
 		if err == nil && after != before {
 			return c.errMoving()
@@ -75,94 +83,95 @@ func (m *Migration) inDatacenter(w http.ResponseWriter, r *http.Request, ops con
 	})
 }
 
-// A datacenterCheck is about one request for another datacenter.
+// A datacenterCheck checks one request against the ownership table of another datacenter.
 type datacenterCheck struct {
-	*Migration
+	m     *Migration
 	r     *http.Request
-	there consul.QueryOptions
+	there consul.QueryOptions // has Consul send a query to that datacenter
 }
 
-func (c datacenterCheck) name() string { return quoted(c.there.Datacenter, shortName) }
+func (c datacenterCheck) name() string { return problem.Quote(c.there.Datacenter, problem.ShortName) }
 
 func (c datacenterCheck) errMoving() error {
-	return notReady("these keys are moving between Consul and ringkv in %s: try again", c.name())
+	return problem.NotReady("these keys are moving between Consul and ringkv in %s: try again", c.name())
 }
 
 func (c datacenterCheck) unanswered(err error) error {
 	if refused, ok := errors.AsType[consul.StatusError](err); ok && refused.Body == "No path to datacenter" {
-		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body} // as in Consul
+		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body} // Consul's own answer
 	}
-	return notReady("can't tell whether %s keeps these keys in Consul: %.200v", c.name(), err)
+	return problem.NotReady("can't tell whether %s keeps these keys in Consul: %.200v", c.name(), err)
 }
 
-// check returns an error unless the keys are Consul's there, and otherwise the turn of their last switch.
+// check returns the turn of the keys in the other datacenter, or an error unless Consul owns them there.
 func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
-	copied, err := c.readCopy(c.r.Context(), c.there)
-	if isDenied(err) { // ringkv's own token is local to this datacenter
-		c.warnedOfToken.Do(func() {
-			c.Log.Warn("requests with ?dc= go to Consul unchecked, and may get old copies if ringkv runs there, too: give "+
+	mirror, err := c.m.follower.ReadMirror(c.r.Context(), c.there)
+	if consulapi.IsDenied(err) { // this gateway's own token is valid only in its datacenter
+		c.m.tokenWarning.Do(func() {
+			c.m.opt.Log.Warn("requests with ?dc= go to Consul unchecked, and may get old copies if ringkv runs there, too: give "+
 				"this gateway a global token", "datacenter", c.name(), "error", err)
 		})
 		return 0, nil
 	} else if err != nil {
 		return 0, c.unanswered(err)
 	}
-	var spans []span
+	var spans []ownership.Span
 	for _, op := range ops {
-		if !copied.Table.Pins.Has(op.KV.Key) {
-			spans = append(spans, span{op.KV.Key, consulapi.IsTree(op.KV)})
-		} else if err := c.checkPin(copied.Table, op.KV); err != nil {
+		if !mirror.Table.Pins.Has(op.KV.Key) {
+			spans = append(spans, spanOf(op.KV))
+		} else if err := c.checkPin(mirror.Table, op.KV); err != nil {
 			return 0, err
 		}
 	}
 	if len(spans) == 0 {
 		return 0, nil
 	}
-	if len(copied.Table.Folders) == 0 { // the nodes there may have been lost after an adoption
-		copied.Table.Folders = copied.Lost
+	if len(mirror.Table.Folders) == 0 { // that cluster may have lost its nodes, and its table, after an adoption
+		mirror.Table.Folders = mirror.Lost
 	}
-	return c.checkOwners(copied.Table, spans)
+	return c.checkOwners(mirror.Table, spans)
 }
 
-// checkPin admits no new holder while ringkv may have one there. Only its own gateways can look.
-func (c datacenterCheck) checkPin(t *table, op *consul.KVTxnOp) error {
+// checkPin refuses to give a pinned lock a new holder while the other datacenter's ringkv may still hold it. Only that
+// datacenter's gateways can look for such a holder.
+func (c datacenterCheck) checkPin(t *ownership.Table, op *consul.KVTxnOp) error {
 	session, acquires := acquisition(op)
 	if !acquires || t.ClearPins.Has(op.Key) {
 		return nil
 	}
-	list, err := c.agentFor(c.r).list(c.r.Context(), op.Key, url.Values{"dc": {c.there.Datacenter}, "consistent": {""}})
+	list, err := c.m.agentFor(c.r).List(c.r.Context(), op.Key, url.Values{"dc": {c.there.Datacenter}, "consistent": {""}})
 	if err != nil {
 		return err
 	}
-	defer list.close()
+	defer list.Close()
 	var present consul.KVPair
-	if _, err := list.next(&present); err != nil || session != "" && strings.EqualFold(present.Session, session) {
+	if _, err := list.Next(&present); err != nil || session != "" && strings.EqualFold(present.Session, session) {
 		return err
 	}
-	return notReady("-consul-keys has named this lock in %s only recently, so it may still be held in ringkv: ask a "+
+	return problem.NotReady("-consul-keys has named this lock in %s only recently, so it may still be held in ringkv: ask a "+
 		"gateway there, or try again a minute after such locks have ended", c.name())
 }
 
-// checkOwners refuses keys that ringkv has taken over. A cluster that has never had them from Consul owns them only if
-// -datacenters names it.
-func (c datacenterCheck) checkOwners(t *table, spans []span) (turn int, err error) {
-	// All entries count, also those of release 0.4 that aren't enforced.
-	l := newLayout(t, outermost(slices.Collect(maps.Keys(t.Folders))))
-	at := l.locate(spans)
-	if l.holds(spans, writing) { // the copy may lack the switch
+// checkOwners refuses keys that ringkv owns in the other datacenter. Keys that were never Consul's there count as
+// ringkv's only if -datacenters names that datacenter, and gateways run there.
+func (c datacenterCheck) checkOwners(t *ownership.Table, spans []ownership.Span) (turn int, err error) {
+	// Take all folders of the table as -from-consul, so that entries which aren't enforced count too.
+	view := ownership.NewView(t, ownership.Flags{FromConsul: ownership.Outermost(slices.Collect(maps.Keys(t.Folders)))})
+	at := view.Locate(spans...)
+	if view.Holds(spans, true) { // the switch may have happened, and not have reached the mirror yet
 		return 0, c.errMoving()
-	} else if !at.ringkv && !at.lost {
-		return at.turn, nil
+	} else if !at.InRingkv && !at.Lost {
+		return at.Turn, nil
 	}
-	taken := at.lost || !at.adopted.IsZero() || slices.ContainsFunc(spans,
-		func(s span) bool { return t.wasPinned(s.name) && l.storeOf(s.name) == inRingkv })
-	if !taken && c.Datacenters[c.there.Datacenter] != nil {
-		if taken, err = c.HasGateways(c.r.Context(), c.there.Datacenter); err != nil {
+	taken := at.Lost || !at.Adopted.IsZero() || slices.ContainsFunc(spans,
+		func(s ownership.Span) bool { return t.WasPinned(s.Name) && view.StoreOf(s.Name) == ownership.Ringkv })
+	if !taken && c.m.opt.Datacenters[c.there.Datacenter] != nil {
+		if taken, err = c.m.opt.HasGateways(c.r.Context(), c.there.Datacenter); err != nil {
 			return 0, c.unanswered(err)
 		}
 	}
 	if !taken {
-		return at.turn, nil
+		return at.Turn, nil
 	}
 	return 0, httpapi.NotSupported.WithDetail("in " + c.name() + " these keys are ringkv's, so its Consul has old copies " +
 		"at most: ask a gateway there, or give both datacenters the same -consul-keys and name them in -datacenters")

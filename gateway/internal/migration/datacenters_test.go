@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"net/http"
@@ -9,6 +9,8 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/consulkv"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -46,7 +48,7 @@ func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
 		{"the same pin", true, func(far *world) {
 			far.consul.hasGateways = true
 			far.gateway("")
-			time.Sleep(2 * maxLockDelay)
+			time.Sleep(2 * follower.MaxLockDelay)
 		}, http.StatusOK},
 		{"a folder that is still in Consul", true, func(far *world) {
 			far.consul.hasGateways, far.pins = true, nil
@@ -86,7 +88,7 @@ func TestANewPinOfAnotherDatacenterGivesALockNoSecondHolder(t *testing.T) {
 		far.deafGateway().ok("PUT /v1/kv/locks/a?acquire="+first, "true")
 		far.consul.put(consul.KVPair{Key: "locks/b", Session: second})
 		far.gateway("")
-		time.Sleep(2 * maxLockDelay)
+		time.Sleep(2 * follower.MaxLockDelay)
 		near.want("PUT /v1/kv/locks/a?dc=dc2&acquire="+second, http.StatusInternalServerError, "held in ringkv")
 		near.ok("PUT /v1/kv/locks/b?dc=dc2&acquire="+second, "true")
 		near.ok("PUT /v1/kv/locks/a?dc=dc1&acquire="+second, "true")
@@ -135,7 +137,7 @@ func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
 		near.want("PUT /v1/kv/locks/a?dc=dc3 1", http.StatusInternalServerError, "No path to datacenter")
 		near.trap("own read", 0).result <- errDenied
 		near.ok("PUT /v1/kv/locks/a?dc=dc2 1")
-		near.trap("own read", 1).result <- notReady("no leader")
+		near.trap("own read", 1).result <- problem.NotReady("no leader")
 		near.start("PUT /v1/kv/locks/a?dc=dc2 2").wantUnknown()
 	})
 }
@@ -147,7 +149,7 @@ func TestADeadMoverBlocksAnotherDatacenterOnlyUntilANodeCancelsItsMove(t *testin
 		there := far.gateway("*")
 		there.startUntil(there.beforeStep(switchStep), adoptApp)
 		near.want("PUT /v1/kv/app/a?dc=dc2 1", http.StatusInternalServerError, "moving")
-		time.Sleep(2 * copyInterval)
+		time.Sleep(2 * follower.MirrorInterval)
 		near.ok("PUT /v1/kv/app/a?dc=dc2 1")
 	})
 }

@@ -12,18 +12,20 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
 // deleteInBoth serves DELETE ?recurse for a prefix that has keys in both stores.
-func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, l *layout, prefix string,
+func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, view *ownership.View, prefix string,
 	local httpapi.Handler) error {
 	query := r.URL.Query()
 	if query.Has("cas") {
-		return local(w, r) // which refuses the combination
+		return local(w, r) // the local handler refuses cas together with recurse
 	}
-	// A list checks the parameters that name another datacenter or namespace, before anything is deleted.
+	// Before anything is deleted, a list of one key has the local handler check parameters such as dc and ns.
 	query.Set("keys", "")
 	query.Set("per_page", "1")
 	query.Del("index")
@@ -33,26 +35,26 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, l *layo
 	if err != nil {
 		return err
 	}
-	list.close()
+	list.Close()
 	err = m.authorizeDelete(r, prefix)
 	if err == nil {
-		err = deleteInConsul(r.Context(), m.agentFor(r), l, prefix)
+		err = deleteInConsul(r.Context(), m.agentFor(r), view, prefix)
 	}
 	if err != nil {
 		return err
 	}
 	if err = local(w, r); err != nil && !httpapi.Begun(w) {
 		p := *httpapi.ProblemOf(err)
-		p.Unknown = true // Consul's part is gone
+		p.Unknown = true // Consul's keys are already deleted
 		return &p
 	}
 	return err
 }
 
-// authorizeDelete returns the error with which ringkv would refuse its part of a recursive delete. Consul's part can't
-// be taken back by then.
+// authorizeDelete returns the error with which ringkv would refuse its part of a recursive delete. It has to be called
+// before Consul's keys are deleted, which can't be undone.
 func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
-	client, err := m.Router.Client(r)
+	client, err := m.router.Client(r)
 	if err != nil || client.Free() {
 		return err
 	}
@@ -60,29 +62,29 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 	if err != nil {
 		return err
 	}
-	return kv.Scanner{From: m.Store, Prefix: prefix, Omit: record.Protected, Check: check}.DryRun(r.Context())
+	return kv.Scanner{From: m.opt.Store, Prefix: prefix, Omit: record.Protected, Check: check}.DryRun(r.Context())
 }
 
-// deleteInConsul deletes Consul's keys with a prefix. It spares the placement, and all that lies
-// outside -from-consul: clients of gateways see neither.
-func deleteInConsul(ctx context.Context, a agent, l *layout, prefix string) error {
+// deleteInConsul deletes the keys with a prefix in the folders that Consul owns. It spares the folder ringkv/, and keys
+// outside -from-consul, because clients of gateways see neither.
+func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View, prefix string) error {
 	var ops []*consul.KVTxnOp
-	for _, name := range l.inConsul(prefix) {
-		if !strings.HasPrefix(placementFolder, name) {
+	for _, name := range view.ConsulPrefixes(prefix) {
+		if !strings.HasPrefix(ownership.PlacementFolder, name) {
 			ops = append(ops, &consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: name})
 			continue
 		}
-		list, err := a.list(ctx, name, url.Values{"keys": {""}, "separator": {"/"}, "consistent": {""}})
+		list, err := a.List(ctx, name, url.Values{"keys": {""}, "separator": {"/"}, "consistent": {""}})
 		if err != nil {
 			return err
 		}
-		defer list.close()
-		if list.filtered() {
+		defer list.Close()
+		if list.IsFiltered() {
 			return httpapi.Forbidden.WithDetail("Permission denied: the token can't read all of these keys")
 		}
 		for {
 			op := &consul.KVTxnOp{Verb: consul.KVDelete}
-			if more, err := list.next(&op.Key); err != nil {
+			if more, err := list.Next(&op.Key); err != nil {
 				return err
 			} else if !more {
 				break
@@ -90,16 +92,16 @@ func deleteInConsul(ctx context.Context, a agent, l *layout, prefix string) erro
 			if strings.HasSuffix(op.Key, "/") {
 				op.Verb = consul.KVDeleteTree
 			}
-			if op.Key != placementFolder {
+			if op.Key != ownership.PlacementFolder {
 				ops = append(ops, op)
 			}
 		}
 	}
 	deleted := false
-	for batch := range slices.Chunk(ops, maxTxnOps) {
-		if _, err := a.txn(ctx, batch...); err != nil {
+	for batch := range slices.Chunk(ops, consulapi.MaxTxnOps) {
+		if _, err := a.Txn(ctx, batch...); err != nil {
 			p := *httpapi.ProblemOf(err)
-			if refused, ok := errors.AsType[*rollback](err); ok { // a deletion has no condition but rights
+			if refused, ok := errors.AsType[*consulapi.Rollback](err); ok { // only a missing permission can fail a deletion
 				p = *httpapi.Forbidden.WithDetail(refused.What)
 			}
 			p.Unknown = p.Unknown || deleted

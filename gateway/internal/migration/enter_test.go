@@ -1,11 +1,13 @@
-package migration
+package migration_test
 
 import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/record"
 )
 
@@ -113,18 +115,22 @@ func TestAWiderFlagBindsAllProgramsBeforeItsCheck(t *testing.T) {
 }
 
 func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
-	m := New(Options{})
-	m.seen.Store(&table{Pins: []string{"locks/"}})
-	m.last.Store(newLayout(m.seen.Load(), nil))
-	m.extendLease(time.Now().Add(time.Hour))
-	if n := testing.AllocsPerRun(100, func() {
-		if m.CheckWritten(t.Context(), "a", false) != nil ||
-			m.Guarded().write(t.Context(), "a", func() error { return nil }) != nil {
-			t.Error("the write is refused")
+	inWorld(t, func(w *world) {
+		w.gateway("")
+		w.pins = nil
+		g := w.lazyGateway("")
+		if view, err := g.Follower().Read(w.t.Context()); err != nil || !view.IsPinned("locks/a") {
+			t.Fatalf("the table lacks the other gateway's pin (%v)", err)
 		}
-	}); n > 0 {
-		t.Errorf("%v allocations", n)
-	}
+		synctest.Wait()
+		if n := testing.AllocsPerRun(100, func() {
+			if g.CheckWritten(w.t.Context(), "a", false) != nil || g.Guarded().WriteNothing(w.t.Context(), "a") != nil {
+				t.Error("the write is refused")
+			}
+		}); n > 0 {
+			t.Errorf("%v allocations", n)
+		}
+	})
 }
 
 func TestAGatewayThatHasWaitedToEnterItsFlagKnowsThePinsOfOthers(t *testing.T) {
@@ -134,7 +140,7 @@ func TestAGatewayThatHasWaitedToEnterItsFlagKnowsThePinsOfOthers(t *testing.T) {
 		b := w.lazyGateway("app/")
 		b.others = []string{"a"}
 		a.follow()
-		time.Sleep(leaseWait / 2)
+		time.Sleep(follower.LeaseWait / 2)
 		b.follow()
 		time.Sleep(10 * time.Second)
 		b.want("PUT /v1/kv/locks/a mine", http.StatusNotImplemented, "-consul-keys")
@@ -147,9 +153,9 @@ func TestAGatewayThatWaitsToEnterItsFlagServesOtherKeys(t *testing.T) {
 		w.consul.readOnly, w.pins = true, nil
 		g := w.lazyGateway("app/").follow()
 		for range 20 {
-			time.Sleep(leaseTime + 7*time.Millisecond) // a write at the very moment of a change may wait for the next try
+			time.Sleep(follower.LeaseTime + 7*time.Millisecond) // a write at the very moment of a change may wait for the next try
 			began := time.Now()
-			if g.ok("PUT /v1/kv/web/a 1"); time.Since(began) > maxFirstRead {
+			if g.ok("PUT /v1/kv/web/a 1"); time.Since(began) > follower.FirstReadWait {
 				w.t.Fatalf("a write took %v of fake time", time.Since(began))
 			}
 		}

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"net/http"
@@ -6,36 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
-
-func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
-	first := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	second, third := first.Add(time.Hour), first.Add(2*time.Hour)
-	var lost, recalled table
-	lost.endPins(consulproxy.Keys{"locks/", "again/"}, first)
-	lost.endPins(consulproxy.Keys{"*/.lock"}, second)
-	lost.endPins(consulproxy.Keys{"again/"}, third)
-	recalled.takePinsOf(&lost)
-	m := new(Migration)
-	m.seen.Store(&recalled)
-	for _, c := range []struct {
-		name     string
-		isPrefix bool
-		want     time.Time
-	}{
-		{"locks/a", false, first}, {"locks/.lock", false, second}, {"again/a", false, third},
-		{"app/a", false, time.Time{}}, {"again", false, time.Time{}},
-		{"app/", true, second}, {"again", true, third},
-	} {
-		if got := m.PinnedUntil(c.name, c.isPrefix); !got.Equal(c.want) {
-			t.Errorf("PinnedUntil(%q, %t) = %v, want %v", c.name, c.isPrefix, got, c.want)
-		}
-	}
-}
 
 func TestAReleaseDropsWhatAPinHasLeftInConsulOnlyIfItIsTold(t *testing.T) {
 	for _, key := range []string{"app/a", "app/a-new"} { // ringkv has an old copy, or nothing

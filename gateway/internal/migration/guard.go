@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/hashring/poll"
 )
 
-// This file keeps requests linearizable across a switch. A request may reach the old owner at any
-// time, however late. So its result counts only if the table still has the same turn afterwards.
+// This file keeps requests linearizable while their keys switch stores. A request may reach the old owner at any time,
+// however late. So its result counts only if the table still has the same turn for its keys afterwards.
 
 // A kind is what a request does with its keys.
 type kind int
@@ -23,45 +26,44 @@ const (
 	writing
 )
 
-// maxAttempts bounds how often a read is repeated. Each repeat takes a switch of its keys.
-const maxAttempts = 10
-
-// An attempt is one execution of a request, under one layout.
+// An attempt is one execution of a request, by one view of the table.
 type attempt struct {
-	location
-	layout *layout
-	ctx    context.Context // for a blocking query, it also ends when its keys switch
+	ownership.Location // of the request's keys, by view
+	view               *ownership.View
+	spans              []ownership.Span
+	m                  *Migration
 
-	m      *Migration
-	spans  []span
-	parent context.Context
-	cancel context.CancelFunc // ends ctx; nil unless the attempt is in Migration.blocked
+	requestCtx context.Context
+	ctx        context.Context    // for a blocking query, this also ends when the keys switch stores
+	cancel     context.CancelFunc // ends ctx; nil unless the request is a blocking query
 
-	snapshotErr error // the result of checkReleased, which counts only if the keys are still Consul's
+	// restoreErr is the error of the check for a restore of Consul. It counts only if the keys are still Consul's.
+	restoreErr error
 
-	checked bool
-	valid   bool    // the check found the same turn
-	latest  *layout // what the check read
-	err     error   // why the check failed
+	// stillValid sets these fields.
+	checked bool            // stillValid has been called
+	valid   bool            // the keys still had the same turn after the store's response
+	latest  *ownership.View // the view by which that was checked
+	err     error           // why the check couldn't be made
 }
 
-// guard calls run with the present location of the keys, and returns its result if that stands. If
-// the keys have switched meanwhile, a read is repeated, and a write has an unknown outcome. run must
-// not pass anything on to the client unless attempt.stands says so.
-func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*attempt) error) error {
-	// A read may start from any earlier layout, since it can be repeated. But a loss and a restore keep the turn.
-	l := m.last.Load()
-	if l == nil || k == writing || l.lost || l.fromCopy || l.holds(spans, k) {
+// guard calls run with the current location of the keys, and returns its result if the keys haven't switched stores
+// meanwhile. If they have, a read is repeated, and a write ends with an unknown outcome. run must not send anything to
+// the client unless attempt.stillValid is true.
+func (m *Migration) guard(ctx context.Context, spans []ownership.Span, k kind, run func(*attempt) error) error {
+	// A read may start from a view of any age, since it can be repeated. A write needs a current view.
+	view := m.follower.Current()
+	if k == writing || view.IsProvisional() || view.Holds(spans, false) {
 		var err error
-		if l, err = m.await(ctx, spans, k); err != nil {
+		if view, err = m.awaitOpen(ctx, spans, k); err != nil {
 			return err
 		}
 	}
-	for range maxAttempts {
-		a := &attempt{location: l.locate(spans), layout: l, ctx: ctx, m: m, spans: spans, parent: ctx}
+	for range follower.MaxAttempts {
+		a := &attempt{Location: view.Locate(spans...), view: view, spans: spans, m: m, requestCtx: ctx, ctx: ctx}
 		err := a.run(k, run)
 		switch {
-		case k == writing && !a.checked && isRefusal(err), a.stands():
+		case k == writing && !a.checked && isRefusal(err), a.stillValid():
 			return err
 		case k == writing && a.err != nil:
 			return unknownOutcome(httpapi.ProblemOf(a.err).Detail)
@@ -70,24 +72,24 @@ func (m *Migration) guard(ctx context.Context, spans []span, k kind, run func(*a
 		case a.err != nil:
 			return a.err
 		}
-		l = a.latest
+		view = a.latest
 	}
-	return errKeepsMoving
+	return follower.ErrKeepsMoving
 }
 
-var errKeepsMoving = notReady("these keys keep moving between Consul and ringkv: try again")
-
+// run calls the request's function. While a blocking query runs, a switch of its keys cancels a.ctx.
 func (a *attempt) run(k kind, run func(*attempt) error) error {
 	if k == blocking {
-		a.ctx, a.cancel = context.WithCancel(a.parent)
+		a.ctx, a.cancel = context.WithCancel(a.requestCtx)
 		defer a.cancel()
-		a.m.block(a)
-		defer a.m.unblock(a)
+		a.m.addBlocked(a)
+		defer a.m.removeBlocked(a)
 	}
 	return run(a)
 }
 
-// isRefusal reports whether err claims neither that a write happened, nor anything about its key.
+// isRefusal reports whether the result of a write needs no check of the owner, because it claims neither that the write
+// has happened, nor anything about the key's value.
 func isRefusal(err error) bool {
 	return err != nil && httpapi.ProblemOf(err).Outcome != httpapi.PreconditionFailed
 }
@@ -99,127 +101,153 @@ func unknownOutcome(cause string) error {
 
 var errMoved = unknownOutcome("the key moved between Consul and ringkv during this write")
 
-// checkWritten follows a write, which may have begun without a guard if it is outside this program's -from-consul. As a
-// rule it costs no round trip: see lease.go.
-func (m *Migration) checkWritten(ctx context.Context, s span) error {
-	if err := m.awaitLease(ctx); err != nil {
-		return unknownOutcome(httpapi.ProblemOf(err).Detail)
-	}
-	if !m.covers(s) || inAny(m.Folders, s.name) {
-		return nil
-	}
-	l, spans := m.last.Load(), []span{s}
-	if l != nil && l.locate(spans).moving { // the mover doesn't wait for leases that began after its claim
-		var err error
-		if l, err = m.read(ctx); err != nil {
-			return unknownOutcome(httpapi.ProblemOf(err).Detail)
-		}
-	}
-	if l == nil || l.locate(spans).refused || l.holds(spans, reading) {
-		return errMoved
-	}
-	return nil
-}
-
-// stands reports whether the keys still have the owner that the attempt used. Call it once the store
-// has responded. It waits while a mover makes its last copy, which may have missed the attempt.
-func (a *attempt) stands() bool {
+// stillValid reports whether the keys still have the owner that the attempt has used. Call it once the store has
+// responded. It waits while a mover makes its final pass, which may have missed the attempt's write.
+func (a *attempt) stillValid() bool {
 	if !a.checked {
 		a.checked = true
-		if a.cancel != nil { // a later switch must not cut off a response that stands
-			a.m.unblock(a)
+		if a.cancel != nil {
+			a.m.removeBlocked(a) // a later switch must not cut off a valid response
 		}
-		a.latest, a.err = a.m.await(a.parent, a.spans, reading)
-		if a.err == nil && a.latest.locate(a.spans).turn == a.turn {
-			a.valid, a.err = a.snapshotErr == nil, a.snapshotErr
+		a.latest, a.err = a.m.awaitOpen(a.requestCtx, a.spans, reading)
+		if a.err == nil && a.latest.Locate(a.spans...).Turn == a.Turn {
+			a.valid, a.err = a.restoreErr == nil, a.restoreErr
 		}
 	}
 	return a.valid
 }
 
-// await returns the current layout as soon as no move holds this kind of request.
-func (m *Migration) await(ctx context.Context, spans []span, k kind) (*layout, error) {
+// awaitOpen returns a current view, as soon as no move holds this kind of request for the keys.
+func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kind) (*ownership.View, error) {
 	for {
 		began := time.Now()
-		l, err := m.read(ctx)
+		view, err := m.follower.Read(ctx)
 		switch {
 		case err != nil:
 			return nil, err
-		case !l.holds(spans, k):
-			return l, nil
-		case l.overdue(began): // the read has tried to cancel the move
-			return nil, notReady("a move of this folder is overdue, and can't be cancelled because " +
+		case !view.Holds(spans, k == writing):
+			return view, nil
+		case view.IsOverdue(began): // Read cancels an overdue move, so that must have failed
+			return nil, problem.NotReady("a move of this folder is overdue, and can't be cancelled because " +
 				"the nodes don't take writes: see ringkv status")
 		}
-		poll.Await(ctx, min(retryInterval, l.move.Hold.Duration-time.Since(l.heldSince)), l.replaced)
+		poll.Await(ctx, min(follower.RetryInterval, view.Table.Move.Hold.Duration-time.Since(view.HeldSince)), view.Replaced)
 	}
 }
 
-// holds reports whether the move keeps this kind of request waiting.
-func (l *layout) holds(spans []span, k kind) bool {
-	return l.move != nil && (l.move.Step == closed || l.move.Step == draining && k == writing) &&
-		l.locate(spans).moving
+// checkWritten returns an error if a write that ringkv has stored must not be acknowledged, because its keys may have
+// become Consul's meanwhile. It is the only check of a write outside this process's -from-consul, which had no guard.
+// While the lease is valid and no move concerns the keys, it needs no round trip.
+func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
+	if err := m.follower.AwaitLease(ctx); err != nil {
+		return unknownOutcome(httpapi.ProblemOf(err).Detail)
+	}
+	view := m.follower.Current()
+	if !view.NeedsGuard(s) || view.Flags.FromConsul.Contain(s.Name) {
+		return nil
+	}
+	// A mover waits only for the leases from before its claim. So during a move, the table has to be read.
+	if view.Locate(s).Moving {
+		var err error
+		if view, err = m.follower.Read(ctx); err != nil {
+			return unknownOutcome(httpapi.ProblemOf(err).Detail)
+		}
+	}
+	if view.Entering || view.Locate(s).Refused || view.Holds([]ownership.Span{s}, false) {
+		return errMoved
+	}
+	return nil
 }
 
-// block has a switch of its keys end the attempt. The old owner would never report another change.
-func (m *Migration) block(a *attempt) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+// checkStillOwned returns an error if some keys of s have become Consul's since a request without a guard began.
+func (m *Migration) checkStillOwned(ctx context.Context, s ownership.Span) error {
+	if view, err := m.View(ctx); err != nil || !view.NeedsGuard(s) {
+		return err
+	}
+	return m.guard(ctx, []ownership.Span{s}, reading, func(a *attempt) error { return refusalFor(a.Location) })
+}
+
+var (
+	errLost = httpapi.NotSupported.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
+		"lost its nodes, or Consul has gone back to a snapshot. After a loss, run ringkv restore. ringkv folders says more")
+	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
+		"names them. To end the migration, run ringkv adopt there, or ringkv adopt -no-copy -all to leave them behind. " +
+		"ringkv folders shows what is left")
+)
+
+// refusalFor returns the error for a request that needs all keys of a location, or nil if this process can serve them.
+func refusalFor(at ownership.Location) error {
+	switch {
+	case at.Lost:
+		return errLost
+	case at.Refused:
+		return errWithoutFlag
+	}
+	return nil
+}
+
+// addBlocked registers a blocking query, so that a switch of its keys ends it. The old owner would never report another
+// change.
+func (m *Migration) addBlocked(a *attempt) {
+	m.blockedMu.Lock()
+	defer m.blockedMu.Unlock()
 	m.blocked[a] = struct{}{}
-	a.endIfSwitched(m.last.Load())
+	a.endIfSwitched(m.follower.Current())
 }
 
-func (m *Migration) unblock(a *attempt) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (m *Migration) removeBlocked(a *attempt) {
+	m.blockedMu.Lock()
+	defer m.blockedMu.Unlock()
 	delete(m.blocked, a)
 }
 
-// wake ends the blocking queries whose keys have another owner in l.
-func (m *Migration) wake(l *layout) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+// wakeSwitched ends the blocking queries whose keys have switched stores, according to a new view.
+func (m *Migration) wakeSwitched(view *ownership.View) {
+	m.blockedMu.Lock()
+	defer m.blockedMu.Unlock()
 	for a := range m.blocked {
-		a.endIfSwitched(l)
+		a.endIfSwitched(view)
 	}
 }
 
-func (a *attempt) endIfSwitched(l *layout) {
-	if l.locate(a.spans).turn != a.turn {
+func (a *attempt) endIfSwitched(view *ownership.View) {
+	if view.Locate(a.spans...).Turn != a.Turn {
 		a.cancel()
 	}
 }
 
-// guardHTTP is guard for a handler, whose response is held back until it is known to stand.
-func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []span, k kind,
+// guardHTTP is guard for an HTTP handler. The handler's response reaches the client only if its attempt is still valid.
+func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ownership.Span, k kind,
 	serve func(*attempt, *guardedWriter, *http.Request) error) error {
-	if _, err := m.Router.ValidClient(r); err != nil {
+	if _, err := m.router.ValidClient(r); err != nil {
 		return err
 	}
 	var last *guardedWriter
 	err := m.guard(r.Context(), spans, k, func(a *attempt) error {
-		in := r // a write needs the original, in which the router sees whether the body was read
+		// Only a blocking query gets a copy of the request. The router looks at the original to see if its body was read.
+		in := r
 		if k == blocking {
 			in = r.WithContext(a.ctx)
 		}
 		last = &guardedWriter{ResponseWriter: w, attempt: a, request: r, kind: k, header: http.Header{}}
 		return serve(a, last, in)
 	})
-	if last != nil && last.attempt.valid && !last.begun { // the router responds, with the handler's headers
+	// If the handler has written nothing, the router sends the response, and needs the handler's headers for it.
+	if last != nil && last.attempt.valid && !last.begun {
 		maps.Copy(w.Header(), last.header)
 	}
 	return err
 }
 
-// A guardedWriter passes a response on if its attempt stands, and discards it otherwise.
+// A guardedWriter passes a response on to the client if its attempt is still valid, and discards it otherwise.
 type guardedWriter struct {
 	http.ResponseWriter
 	attempt *attempt
 	request *http.Request
 	kind    kind
 	header  http.Header
-	begun   bool
-	status  int // the status that the client has got
+	begun   bool // the handler has begun its response
+	status  int  // the status that was sent to the client; 0 if the response is discarded
 }
 
 var errDiscarded = errors.New("the response is not needed any more")
@@ -227,11 +255,11 @@ var errDiscarded = errors.New("the response is not needed any more")
 func (g *guardedWriter) Header() http.Header { return g.header }
 
 func (g *guardedWriter) WriteHeader(status int) {
-	// If Consul is overloaded or has failed, the client has to learn that, and the check would fail too.
-	if a := g.attempt; !g.begun && a.released && status < http.StatusTooManyRequests {
-		a.snapshotErr = a.m.checkReleased(a.parent, g.request, g.kind)
+	// If Consul is overloaded or has failed, skip the check: it would fail too, and hide Consul's error from the client.
+	if a := g.attempt; !g.begun && a.Released && status < http.StatusTooManyRequests {
+		a.restoreErr = a.m.checkConsulNotRestored(a.requestCtx, g.request, g.kind)
 	}
-	if !g.begun && g.attempt.stands() {
+	if !g.begun && g.attempt.stillValid() {
 		maps.Copy(g.ResponseWriter.Header(), g.header)
 		g.header = g.ResponseWriter.Header()
 		g.ResponseWriter.WriteHeader(status)
@@ -244,14 +272,24 @@ func (g *guardedWriter) Write(b []byte) (int, error) {
 	if !g.begun {
 		g.WriteHeader(http.StatusOK)
 	}
-	if !g.attempt.stands() {
+	if !g.attempt.stillValid() {
 		return 0, errDiscarded
 	}
 	return g.ResponseWriter.Write(b)
 }
 
-// Written is for httpapi.Begun.
+// Written tells httpapi.Begun whether the response has begun.
 func (g *guardedWriter) Written() bool { return g.begun }
 
-// Unwrap is for http.ResponseController, by which handlers set read deadlines.
+// Unwrap lets http.ResponseController reach the connection, on which handlers set read deadlines.
 func (g *guardedWriter) Unwrap() http.ResponseWriter { return g.ResponseWriter }
+
+// checkConsulNotRestored follows Consul's response about a released folder, and makes the folder's owner unknown if
+// Consul was restored to a snapshot from before the release.
+func (m *Migration) checkConsulNotRestored(ctx context.Context, r *http.Request, k kind) error {
+	if m.isForOtherDatacenter(r) {
+		return nil // the response isn't from this datacenter's Consul
+	}
+	query := r.URL.Query()
+	return m.follower.CheckConsulNotRestored(ctx, k != writing && (query.Has("stale") || query.Has("max_stale")))
+}

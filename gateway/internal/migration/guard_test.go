@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"encoding/json"
@@ -12,6 +12,10 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -24,7 +28,7 @@ func TestDeadMoverHoldsRequestsOnlyForHold(t *testing.T) {
 			move := b.startUntil(dead, adoptApp+"&hold=3s")
 			began := time.Now()
 			a.start("PUT /v1/kv/app/a new").wantWaiting().want(http.StatusOK, "true")
-			if took := time.Since(began); took < 3*time.Second-drainTime || took > 3*time.Second {
+			if took := time.Since(began); took < 3*time.Second-mover.DrainTime || took > 3*time.Second {
 				t.Errorf("before step %d, the write waited %v with a hold of 3s", step, took)
 			}
 			if w.table().Move != nil {
@@ -48,7 +52,7 @@ func TestRequestFailsIfOverdueMoveCannotBeCancelled(t *testing.T) {
 	})
 }
 
-// A write that ends within drainTime succeeds, and one that comes later goes to the new store.
+// A write that ends within mover.DrainTime succeeds, and one that comes later goes to the new store.
 func TestDrainFailsNoWrite(t *testing.T) {
 	withApp(t, func(_ *world, a, b *gateway) {
 		toConsul, closing := a.trap("PUT /v1/kv/app/a", 0), b.beforeStep(drainStep+1)
@@ -69,7 +73,7 @@ func TestDrainFailsNoWrite(t *testing.T) {
 // The agent accepts few connections, and the mover needs one for its last copy.
 func TestHeldResponsesKeepNoConnections(t *testing.T) {
 	withApp(t, func(w *world, a, b *gateway) {
-		w.inConsul(strings.Repeat("x", 2*readAhead), "app/large")
+		w.inConsul(strings.Repeat("x", 2*migration.ReadAhead), "app/large")
 		response, switching := a.trap("answered GET /v1/kv/app/a", 0), b.beforeStep(switchStep)
 		early := a.startUntil(response, "GET /v1/kv/app/a")
 		b.startUntil(switching, adoptApp)
@@ -93,19 +97,19 @@ func TestRequestsShareOnlyLaterReadsOfTheTable(t *testing.T) {
 		b.ok(adoptApp)
 		b.ok("PUT /v1/kv/app/a new")
 		a.count("")
-		layouts := make(chan *layout, 100)
-		for range cap(layouts) {
+		views := make(chan *ownership.View, 100)
+		for range cap(views) {
 			go func() {
-				l, _ := a.read(w.t.Context())
-				layouts <- l
+				l, _ := a.Follower().Read(w.t.Context())
+				views <- l
 			}()
 		}
 		synctest.Wait()
 		slow.resume()
 		first.want(http.StatusOK, "old")
 		joined := 0
-		for range cap(layouts) {
-			if l := <-layouts; l.storeOf("app/a") != inRingkv {
+		for range cap(views) {
+			if l := <-views; l.StoreOf("app/a") != ownership.Ringkv {
 				joined++
 			}
 		}
@@ -113,7 +117,7 @@ func TestRequestsShareOnlyLaterReadsOfTheTable(t *testing.T) {
 			t.Errorf("%d requests have joined a read that began before them", joined)
 		}
 		if n := a.count("get " + record.FoldersKey); n != 1 {
-			t.Errorf("%d concurrent requests took %d reads of the table, want 1", cap(layouts), n)
+			t.Errorf("%d concurrent requests took %d reads of the table, want 1", cap(views), n)
 		}
 	})
 }
@@ -149,13 +153,14 @@ func TestOutcomeWhenTheTableIsUnavailable(t *testing.T) {
 
 func TestErrorsKeepTheirHeaders(t *testing.T) {
 	withApp(t, func(_ *world, a, _ *gateway) {
+		a.ok(adoptApp)
 		w := httptest.NewRecorder()
-		err := a.guardHTTP(w, httptest.NewRequest("GET", "/", nil), []span{{name: "app/a"}}, reading,
-			func(_ *attempt, w *guardedWriter, _ *http.Request) error {
-				w.Header().Set(indexHeader, "7")
+		err := a.ServeKV(w, httptest.NewRequest("GET", "/", nil), "app/a",
+			func(w http.ResponseWriter, _ *http.Request) error {
+				w.Header().Set(consulapi.IndexHeader, "7")
 				return httpapi.Forbidden.WithDetail("no")
 			})
-		if err == nil || w.Header().Get(indexHeader) != "7" {
+		if err == nil || w.Header().Get(consulapi.IndexHeader) != "7" {
 			t.Errorf("%v with the headers %v", err, w.Header())
 		}
 	})
@@ -176,8 +181,8 @@ func TestWaitingClientsHearOfChangesAcrossSwitches(t *testing.T) {
 				encoded, _ := json.Marshal(value)
 				index = wait.want(http.StatusOK, string(encoded)).index()
 			}
-			if len(a.blocked) != 0 {
-				t.Errorf("%d queries are still registered", len(a.blocked))
+			if blocked, _ := a.Waiting(); blocked != 0 {
+				t.Errorf("%d queries are still registered", blocked)
 			}
 		})
 	}

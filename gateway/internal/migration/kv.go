@@ -2,12 +2,10 @@ package migration
 
 import (
 	"context"
-	"encoding/json"
 	"io"
 	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"time"
 
@@ -16,88 +14,88 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 )
 
-// ServeKV implements consulkv.Migration.
+// ServeKV implements consulkv.Migration. It serves a request for /v1/kv/ from the store that owns its keys, or from both
+// if it is a list or a recursive delete. local is the handler for ringkv's keys. The keys of this gateway's own
+// -consul-keys go to ServePinned instead.
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
-	if err := m.admit(r.Context()); err != nil {
+	view, err := m.View(r.Context())
+	if err != nil {
 		return err
-	} else if err := m.CheckPins(r.Context(), key); err != nil {
+	} else if view, err = m.checkPin(r.Context(), view, key); err != nil {
 		return err
 	}
-	if r.URL.RawQuery != "" && len(m.pinsBelow(key)) > 0 && consulapi.IsTree(opOf(r, key)) {
-		m.notePins(w, r, key)
+	if r.URL.RawQuery != "" && len(view.PinsBelow(key)) > 0 && consulapi.IsTree(opOf(r, key)) {
+		m.nameLeftOutPins(w, r, view, key)
 	}
-	if m.idle() && !m.needsLease() {
+	needsLease := m.follower.NeedsLeaseToRead(view)
+	if view.IsIdle() && !needsLease {
 		return local(w, r)
 	}
-	query, s, k := r.URL.Query(), span{name: key}, writing
+	query, s, k := r.URL.Query(), ownership.Key(key), writing
 	switch r.Method {
 	case http.MethodGet:
-		if s.prefix, k = query.Has("recurse") || query.Has("keys"), reading; indexOf(query) != 0 {
+		s.IsPrefix, k = query.Has("recurse") || query.Has("keys"), reading
+		if indexOf(query) != 0 {
 			k = blocking
 		}
 	case http.MethodDelete:
-		s.prefix = query.Has("recurse")
+		s.IsPrefix = query.Has("recurse")
 	}
-	if covered := m.covers(s); !covered && k == blocking && m.needsLease() { // it outlasts the lease of its start
+	if needsGuard := view.NeedsGuard(s); !needsGuard && k == blocking && needsLease {
+		// A blocking query outlasts the lease by which it began, so its response needs another check.
 		return serveChecked(w, r, local, func() error { return m.checkStillOwned(r.Context(), s) })
-	} else if !covered {
+	} else if !needsGuard {
 		return local(w, r)
 	}
 	began := time.Now()
-	return m.guardHTTP(w, r, []span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
+	return m.guardHTTP(w, r, []ownership.Span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
 		switch {
-		case !a.consul:
+		case !a.InConsul:
 			return local(w, r)
-		case a.refused:
-			return a.refusal()
-		case a.ringkv && k == writing:
-			return m.deleteInBoth(w, r, a.layout, key, local)
-		case a.ringkv || s.prefix && k != writing && query.Has("next_token"): // Consul has no pages
+		case a.Refused:
+			return refusalFor(a.Location)
+		case a.InRingkv && k == writing:
+			return m.deleteInBoth(w, r, a.view, key, local)
+		case a.InRingkv || s.IsPrefix && k != writing && query.Has("next_token"): // Consul can't continue at a next_token
 			return (&mergedList{attempt: a, r: r, prefix: key, local: local, began: began}).serve(w)
 		case query.Has("ttl"):
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
 				"leave out ttl, or move its folder with ringkv adopt")
 		}
-		return m.inDatacenter(w, r, consul.TxnOps{{KV: opOf(r, key)}},
-			func(w http.ResponseWriter, r *http.Request) error { return m.forwardKV(w, r, s, a.turn > 0) })
+		return m.forwardToDatacenter(w, r, consul.TxnOps{{KV: opOf(r, key)}},
+			func(w http.ResponseWriter, r *http.Request) error { return m.forwardKV(w, r, s, a.Turn > 0) })
 	})
-}
-
-// ServePinned has forward pass a request for a key of -consul-keys on to Consul. An acquisition needs CheckAcquire first.
-func (m *Migration) ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error {
-	if !httpapi.FromLoopback(r) { // which forward refuses
-		return forward(w, r)
-	}
-	op := opOf(r, key)
-	if session, acquires := acquisition(op); acquires {
-		forward = m.acquireInConsul(key, session, forward)
-	}
-	return m.inDatacenter(w, r, consul.TxnOps{{KV: op}}, forward)
 }
 
 // CheckWritten returns an error if ringkv must not acknowledge a write under /v1/ that it has stored, because its keys
 // have become Consul's meanwhile. While the lease lasts, it neither waits nor allocates.
 func (m *Migration) CheckWritten(ctx context.Context, key string, prefix bool) error {
-	err := m.checkWritten(ctx, span{key, prefix})
-	if err == nil && m.pinnedByOthers(key) {
+	err := m.checkWritten(ctx, ownership.Span{Name: key, IsPrefix: prefix})
+	if err == nil && m.follower.Current().Pin(key) == ownership.PinnedElsewhere {
 		return errMoved
 	}
 	return err
 }
 
-// indexOf returns the index of a blocking query, or 0. consulkv has refused an invalid one.
+// indexOf returns the index of a blocking query, or 0. Package consulkv has already refused an invalid index.
 func indexOf(query url.Values) uint64 {
 	index, _ := strconv.ParseUint(query.Get("index"), 10, 64)
 	return index
 }
 
-// forwardKV has Consul serve a request. released says that ringkv has owned its keys before.
-func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s span, released bool) (err error) {
+// agentFor returns the Agent that asks Consul with the token of the client of r.
+func (m *Migration) agentFor(r *http.Request) consulapi.Agent {
+	return consulapi.AgentFor(m.opt.Consul, r)
+}
+
+// forwardKV has Consul serve a request for /v1/kv/. released says that ringkv has owned the request's keys before.
+func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownership.Span, released bool) (err error) {
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
-		values := m.Router.Values()
+		values := m.router.Values()
 		mem := values.Open()
 		defer mem.Close()
 		if body, err = values.ReadInto(mem, w, r, values.MaxValue); err != nil {
@@ -105,32 +103,34 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s span, re
 		}
 	}
 	query := r.URL.Query()
-	// Given an index of ringkv, Consul would wait for the full time, whatever changes.
+	// An index from before the release is ringkv's, and higher than any of Consul's. Consul would wait for the full time,
+	// whatever changes, so such a query is answered at once.
 	if index := indexOf(query); r.Method == http.MethodGet && index != 0 &&
 		(!released || index < consulkv.FirstIndex) {
-		if httpapi.Wait(r, func(ctx context.Context) { err = m.waitInConsul(ctx, r, s, index) }); err != nil {
+		httpapi.Wait(r, func(ctx context.Context) { err = m.waitInConsul(ctx, r, s, index) })
+		if err != nil {
 			return err
 		}
 	}
 	query.Del("index")
-	return m.forward(r.Context(), w, r, keyURL(s.name), query, body)
+	return m.forward(r.Context(), w, r, consulapi.KeyURL(s.Name), query, body)
 }
 
 // readAhead is how much of Consul's response is read before it is passed on. So a response of up to this
 // size has freed its connection by the time that a move holds it back.
 const readAhead = 64 << 10
 
-// forward sends Consul what was checked of a client's request, and streams the response.
+// forward sends Consul a path, query and body with the method and token of r, and streams the response to the client.
 func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, to url.URL,
 	query url.Values, body []byte) error {
-	resp, err := m.agentFor(r).send(ctx, r.Method, to, query, body)
+	resp, err := m.agentFor(r).Send(ctx, r.Method, to, query, body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	start, err := io.ReadAll(io.LimitReader(resp.Body, readAhead))
 	if err != nil {
-		p := *httpapi.ProblemOf(unreadable(err))
+		p := *httpapi.ProblemOf(consulapi.Unreadable(err))
 		p.Unknown = r.Method != http.MethodGet
 		return &p
 	}
@@ -141,95 +141,4 @@ func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.
 		_, err = io.Copy(w, resp.Body)
 	}
 	return err
-}
-
-// ServeTxn implements consulkv.Migration.
-func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
-	local httpapi.Handler) (err error) {
-	if err := m.admit(r.Context()); err != nil {
-		return err
-	}
-	serve := func(w http.ResponseWriter, r *http.Request) error { return m.routeTxn(w, r, body, ops, local) }
-	for _, op := range ops {
-		if op.KV == nil {
-			continue
-		}
-		key := op.KV.Key
-		session, acquires := acquisition(op.KV)
-		if acquires {
-			err = m.CheckAcquire(r, key, session)
-		} else {
-			err = m.CheckPins(r.Context(), key)
-		}
-		if err != nil {
-			return err
-		} else if acquires && m.ConsulKeys.Has(key) {
-			serve = m.acquireInConsul(key, session, serve)
-		} else if consulapi.IsTree(op.KV) && m.isUnpinned(op) {
-			m.notePins(w, r, key)
-		}
-	}
-	if httpapi.FromLoopback(r) && !slices.ContainsFunc(ops, m.isUnpinned) {
-		return m.inDatacenter(w, r, ops, serve)
-	}
-	return serve(w, r)
-}
-
-// isUnpinned reports whether an operation is about a key that this gateway's -consul-keys lacks.
-func (m *Migration) isUnpinned(op *consul.TxnOp) bool {
-	return op.KV != nil && !m.ConsulKeys.Has(op.KV.Key)
-}
-
-// routeTxn has the store that owns the keys serve a transaction.
-func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, body []byte, ops consul.TxnOps,
-	local httpapi.Handler) (err error) {
-	if m.idle() {
-		return local(w, r)
-	}
-	var spans []span
-	k, localOnly := reading, false
-	for _, op := range ops {
-		if op.KV == nil {
-			k = writing
-		} else if writes, known := consulapi.Writes[op.KV.Verb]; writes || !known {
-			k = writing
-		}
-		if op.KV == nil || m.IsPinned(op.KV.Key) {
-			localOnly = true
-			continue
-		}
-		spans = append(spans, span{op.KV.Key, consulapi.IsTree(op.KV)})
-	}
-	if !slices.ContainsFunc(spans, m.covers) {
-		return local(w, r)
-	}
-	return m.guardHTTP(w, r, spans, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
-		defer func() {
-			if w.status == http.StatusOK {
-				m.noteTies(r.Context(), a.latest, ops)
-			}
-		}()
-		switch {
-		case !a.consul:
-			return local(w, r)
-		case a.refused:
-			return a.refusal()
-		case a.ringkv:
-			return httpapi.NotSupported.WithDetail("some keys of this transaction are in Consul, and " +
-				"some in ringkv: send two, or move the folders into one store. See ringkv folders")
-		case httpapi.FromLoopback(r):
-		case localOnly:
-			return httpapi.Forbidden.WithDetail("only programs on the gateway's own machine may use " +
-				"Consul's catalog, or the keys of -consul-keys, through it: ask a Consul agent instead")
-		default: // Consul gets the operations that were checked, however it would parse the original
-			if body, err = json.Marshal(ops); err != nil {
-				return err
-			}
-		}
-		query := r.URL.Query()
-		query.Del("index") // transactions don't block
-		return m.inDatacenter(w, r, ops, func(w http.ResponseWriter, r *http.Request) error {
-			return m.forward(r.Context(), w, r, txnURL, query, body)
-		})
-	})
 }

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"fmt"
@@ -9,6 +9,8 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -17,7 +19,7 @@ func (w *world) deafGateway() *gateway {
 	pins := w.pins
 	w.pins = nil
 	g := w.lazyGateway("")
-	if _, err := g.read(w.t.Context()); err != nil {
+	if _, err := g.Follower().Read(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 	w.pins = pins
@@ -26,7 +28,7 @@ func (w *world) deafGateway() *gateway {
 
 // eachDelay runs a test with times from before the start of a lease until after its end.
 func eachDelay(t *testing.T, test func(w *world, delay time.Duration)) {
-	for delay := time.Millisecond; delay < 3*leaseTime; delay += leaseTime / 8 {
+	for delay := time.Millisecond; delay < 3*follower.LeaseTime; delay += follower.LeaseTime / 8 {
 		t.Run(delay.String(), func(t *testing.T) { inWorld(t, func(w *world) { test(w, delay) }) })
 	}
 }
@@ -41,7 +43,7 @@ func TestALateWatchHidesNoWriteAtTheFirstStartWithTheFlag(t *testing.T) {
 		eachDelay(t, func(w *world, delay time.Duration) {
 			node, g := w.deafGateway(), w.lazyGateway("app/").follow()
 			time.Sleep(delay)
-			if acknowledged := node.start(write).acknowledged(); acknowledged != (delay < leaseTime) {
+			if acknowledged := node.start(write).acknowledged(); acknowledged != (delay < follower.LeaseTime) {
 				w.t.Fatalf("%s is acknowledged: %t", write, acknowledged)
 			} else if acknowledged {
 				g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "would hide keys")
@@ -82,7 +84,7 @@ func TestWritesReadTheTableOnceForEachLease(t *testing.T) {
 		g := w.deafGateway()
 		g.count("")
 		for i := range 100 {
-			time.Sleep(leaseTime / 10)
+			time.Sleep(follower.LeaseTime / 10)
 			g.ok(fmt.Sprint("PUT /kv/a ", i))
 		}
 		if n := g.count("get " + record.FoldersKey); n != 10 {
@@ -97,7 +99,7 @@ func TestALeaseFromDuringAReleaseAcknowledgesNoWriteBehindIt(t *testing.T) {
 		g := w.gateway("app/")
 		g.ok(adoptApp)
 		node, release := w.deafGateway(), g.start(releaseApp)
-		time.Sleep(leaseTime - 50*time.Millisecond)
+		time.Sleep(follower.LeaseTime - 50*time.Millisecond)
 		slow := node.trap("put app/a", 0)
 		write := node.startUntil(slow, "PUT /v1/kv/app/a mine")
 		time.Sleep(60 * time.Millisecond)
@@ -109,7 +111,7 @@ func TestALeaseFromDuringAReleaseAcknowledgesNoWriteBehindIt(t *testing.T) {
 }
 
 func (g *gateway) loseTable() {
-	g.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+	g.store.Before(func(_ clustertest.Op, key string) error {
 		if key == record.FoldersKey {
 			return errNoQuorum
 		}
@@ -123,19 +125,19 @@ func TestWithoutTheTablesReplicasItsCopyRenewsTheLease(t *testing.T) {
 			w.gateway(flag)
 			g := w.deafGateway()
 			g.loseTable()
-			time.Sleep(leaseTime)
+			time.Sleep(follower.LeaseTime)
 			g.ok("PUT /v1/kv/a 1")
 
-			time.Sleep(leaseTime)
+			time.Sleep(follower.LeaseTime)
 			g.count("")
-			g.trap("own read "+copyKey, 0).result <- notReady("no leader")
+			g.trap("own read "+copyKey, 0).result <- problem.NotReady("no leader")
 			for range 10 {
 				g.want("PUT /kv/a 2", http.StatusGatewayTimeout, "outcome_unknown")
 			}
 			if n := g.count("own read"); n != 1 {
 				t.Errorf("Consul was asked %d times in one moment", n)
 			}
-			g.Router.Patience = httpapi.ConsulPatience
+			g.router.Patience = httpapi.ConsulPatience
 			g.ok("PUT /v1/kv/a 2") // it asks Consul again after a second
 		})
 	}
@@ -149,9 +151,9 @@ func TestBlocksWritesSaysWhatAWriteGets(t *testing.T) {
 				g.loseTable()
 			}
 			if !q.hasConsul {
-				g.trap("own read "+copyKey, 0).result <- notReady("no leader")
+				g.trap("own read "+copyKey, 0).result <- problem.NotReady("no leader")
 			}
-			time.Sleep(leaseTime)
+			time.Sleep(follower.LeaseTime)
 			blocks, acknowledged := g.BlocksWrites(w.t.Context()), g.start("PUT /kv/a 1").acknowledged()
 			if want := q.hasTable || q.hasConsul; acknowledged != want || blocks == want {
 				t.Errorf("%+v: BlocksWrites = %t, and a write is acknowledged: %t", q, blocks, acknowledged)
@@ -190,7 +192,7 @@ func TestAProgramThatHasMissedAChangeGoesByTheCopy(t *testing.T) {
 		node.loseTable()
 		w.gateway("app/").stop()
 		node.start("PUT /v1/kv/app/a mine").wantUnknown()
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		node.ok("PUT /v1/kv/web/a 1")
 		node.want("PUT /v1/kv/app/b 1", http.StatusInternalServerError, "can't tell")
 		node.want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented)
@@ -199,7 +201,7 @@ func TestAProgramThatHasMissedAChangeGoesByTheCopy(t *testing.T) {
 
 // The gateway may not write the copy, and the only node that does is slow.
 func TestNoKeysAreTakenBeforeTheCopyHasTheChange(t *testing.T) {
-	const late = 2 * leaseTime
+	const late = 2 * follower.LeaseTime
 	slowCopy := func(w *world) (resume func()) {
 		w.consul.mu.Lock()
 		w.consul.readOnly = true
@@ -222,7 +224,7 @@ func TestNoKeysAreTakenBeforeTheCopyHasTheChange(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := w.gateway("app/")
 		g.ok(adoptApp)
-		time.Sleep(leaseTime)
+		time.Sleep(follower.LeaseTime)
 		resume, node, release := slowCopy(w), cutOff(w), g.start(releaseApp)
 		time.Sleep(late)
 		node.ok("PUT /v1/kv/app/a mine")
@@ -254,7 +256,7 @@ func TestAFlagThatCannotBeEnteredAgainFailsNoOtherWrites(t *testing.T) {
 		g.ok("PUT /v1/kv/x 1")
 		w.nodes.Remove(record.FoldersKey)
 		w.inRingkv("restored", "app/a")
-		time.Sleep(leaseTime)
+		time.Sleep(follower.LeaseTime)
 		g.ok("PUT /v1/kv/x 2")
 	})
 }
@@ -264,7 +266,7 @@ func TestAmongOldNodesALeaseAlsoNeedsGatewaysThatAgree(t *testing.T) {
 		w.consul.readOnly, w.hasOldNodes, w.pins = true, true, nil
 		g := w.deafGateway()
 		g.loseTable()
-		time.Sleep(leaseTime)
+		time.Sleep(follower.LeaseTime)
 		g.ok("PUT /v1/kv/web/a 1")
 		g.others = []string{"g1"}
 		w.gateway("app/")
@@ -299,11 +301,11 @@ func TestAProgramThatReachesNeitherTheTableNorConsulServesOnlyStaleReads(t *test
 		w.inRingkv("perhaps an old copy", "app/a")
 		node := w.lazyGateway("")
 		node.loseTable()
-		node.trap("own read "+copyKey, 0).result <- notReady("no leader")
+		node.trap("own read "+copyKey, 0).result <- problem.NotReady("no leader")
 		node.want("GET /kv/app/a", http.StatusServiceUnavailable, "quorum_unavailable", "can't tell")
 		node.want("PUT /kv/app/a 1", http.StatusServiceUnavailable, `"outcome":"none"`)
 		node.ok("GET /kv/app/a?stale", "old copy")
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		node.ok("GET /kv/app/a") // Consul has no copy
 	})
 }

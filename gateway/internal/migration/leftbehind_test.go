@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"maps"
@@ -28,7 +28,7 @@ func TestOnlyFoldersOfOldCopiesAreNamedForDeletion(t *testing.T) {
 			if tt.before != "" {
 				g.ok("POST /folders?to=ringkv&folder=" + tt.before)
 			}
-			var res result
+			var res moveResult
 			g.ok("POST /folders?to=ringkv&folder=" + tt.folder).decode(&res)
 			if res.OldKeys == nil || !slices.Equal(res.OldKeys.Folders, tt.want) {
 				t.Errorf("%s: the old keys are %+v, want %q", tt.name, res.OldKeys, tt.want)

@@ -10,12 +10,13 @@ import (
 	"net/url"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 )
 
-// listLocally has ringkv's own handler serve r with another query, and returns the response as a
-// stream. So a merged list keeps that handler's authorization, its cache, and the order of locks.
+// listLocally has ringkv's own handler of /v1/kv/ serve r with another query, and returns the response as a stream. So a
+// list that is merged from both stores has that handler's authorization, cache and consistency.
 func listLocally(ctx context.Context, local httpapi.Handler, r *http.Request, query url.Values) (
-	*listing, error,
+	*consulapi.Listing, error,
 ) {
 	sub := r.Clone(ctx)
 	sub.URL.RawQuery = query.Encode()
@@ -28,7 +29,7 @@ func listLocally(ctx context.Context, local httpapi.Handler, r *http.Request, qu
 	if p.unread, more = p.next(); !more && p.err != nil && !errors.Is(p.err, httpapi.NotFound) {
 		return nil, p.err
 	}
-	return newListing(cmp.Or(p.status, http.StatusOK), p.header, p), nil
+	return consulapi.NewListing(cmp.Or(p.status, http.StatusOK), p.header, p), nil
 }
 
 // A pipe is an http.ResponseWriter whose body can be read. The handler runs as a coroutine of the reader.
@@ -48,25 +49,23 @@ type pipe struct {
 func (p *pipe) Header() http.Header    { return p.header }
 func (p *pipe) WriteHeader(status int) { p.status = status }
 
-// Written is for httpapi.Begun.
+// Written tells httpapi.Begun whether the response has begun.
 func (p *pipe) Written() bool { return p.written }
 
 func (p *pipe) Write(b []byte) (int, error) {
 	p.written = true
-	if p.closed = p.closed || !p.yield(b); p.closed {
+	p.closed = p.closed || !p.yield(b)
+	if p.closed {
 		return 0, errDiscarded
 	}
 	return len(b), nil
 }
 
-// A localError is the error with which the handler has ended a response half-way.
-type localError struct{ error }
-
 func (p *pipe) Read(b []byte) (int, error) {
 	for len(p.unread) == 0 {
 		var more bool
 		if p.unread, more = p.next(); !more && p.err != nil {
-			return 0, localError{p.err}
+			return 0, consulapi.HandlerError{Cause: p.err}
 		} else if !more {
 			return 0, io.EOF
 		}
@@ -76,7 +75,7 @@ func (p *pipe) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Close returns when the handler has returned.
+// Close makes the handler's next write fail, and waits until the handler has returned.
 func (p *pipe) Close() error {
 	p.stop()
 	return nil

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"fmt"
@@ -11,6 +11,9 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -21,7 +24,7 @@ const (
 
 func TestHeldLocksMoveThereAndBack(t *testing.T) {
 	withApp(t, func(w *world, a, b *gateway) {
-		large := []byte(strings.Repeat("x", maxTxnBytes))
+		large := []byte(strings.Repeat("x", mover.MaxTxnBytes))
 		for _, key := range []string{"app/kept", "app/passed", "app/released"} {
 			w.consul.put(consul.KVPair{Key: key, Session: first, LockIndex: 3})
 		}
@@ -77,7 +80,7 @@ func TestFreeingAnOldCopyIsNoWriteOfAForgottenClient(t *testing.T) {
 
 		a.ok(releaseApp)
 		time.Sleep(time.Second)
-		if _, _, err := a.Store.Change(t.Context(), "app/lock", func(held record.Record) *record.Record {
+		if _, _, err := a.store.Change(t.Context(), "app/lock", func(held record.Record) *record.Record {
 			held.Lock.Delete = false
 			return held.AfterSessionEnd(first, time.Now())
 		}); err != nil {
@@ -125,14 +128,14 @@ func TestNoMoveCutsWritesOffFromTheirLock(t *testing.T) {
 
 func TestTiesAreBounded(t *testing.T) {
 	name := strings.Repeat("x", httpapi.MaxKey-10)
-	var all ties
+	var all ownership.Ties
 	for c := 'a'; c <= 'z'; c++ {
-		if more := all.with(consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVLock, Key: name + string(c)}},
+		if more := migration.WidenTies(all, consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVLock, Key: name + string(c)}},
 			{KV: &consul.KVTxnOp{Verb: consul.KVSet, Key: "data/a"}}}); more != nil {
 			all = more
 		}
 	}
-	if len(all) != maxTieBytes/len(name) {
+	if len(all) != migration.MaxTieBytes/len(name) {
 		t.Errorf("%d ties were noted", len(all))
 	}
 }
@@ -204,15 +207,15 @@ func TestWhatATransactionTies(t *testing.T) {
 	for _, c := range []struct {
 		lock  string
 		other consul.KVTxnOp
-		want  ties
+		want  ownership.Ties
 	}{
-		{"job/lock", consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: "job/"}, ties{"job/lock": "job/"}},
-		{"job/lock", consul.KVTxnOp{Verb: consul.KVGetTree, Key: "job/s"}, ties{"job/lock": "job/"}},
+		{"job/lock", consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: "job/"}, ownership.Ties{"job/lock": "job/"}},
+		{"job/lock", consul.KVTxnOp{Verb: consul.KVGetTree, Key: "job/s"}, ownership.Ties{"job/lock": "job/"}},
 		{"score/lock", consul.KVTxnOp{Verb: consul.KVSet, Key: "score/a"}, nil},
-		{"a/b/core/lock", consul.KVTxnOp{Verb: consul.KVSet, Key: "a/b/core/a"}, ties{"a/b/core/lock": "a/b/"}},
+		{"a/b/core/lock", consul.KVTxnOp{Verb: consul.KVSet, Key: "a/b/core/a"}, ownership.Ties{"a/b/core/lock": "a/b/"}},
 	} {
 		ops := consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVCheckSession, Key: c.lock}}, {KV: &c.other}}
-		if got := ties(nil).with(ops); !maps.Equal(got, c.want) {
+		if got := migration.WidenTies(nil, ops); !maps.Equal(got, c.want) {
 			t.Errorf("%s with %s %s ties %v, want %v", c.lock, c.other.Verb, c.other.Key, got, c.want)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/poll"
@@ -36,11 +37,11 @@ type mergedList struct {
 	local  httpapi.Handler
 	began  time.Time // when the request arrived; it may have waited in Consul before a switch
 
-	query     url.Values // the client's
+	query     url.Values // the query of the client's request
 	separator string
 }
 
-// metaHeaders are those of Consul's response that a merged list passes on.
+// metaHeaders are the headers of Consul's response that a merged list passes on to the client.
 var metaHeaders = []string{"X-Consul-Knownleader", "X-Consul-Lastcontact", "X-Consul-Query-Backend"}
 
 func (l *mergedList) serve(w http.ResponseWriter) error {
@@ -51,8 +52,9 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 		return httpapi.BadRequest.WithDetail(
 			"next_token is what X-Consul-NextToken said with the page before")
 	}
-	if index := indexOf(l.query); 1 < index && index < consulkv.FirstIndex { // perhaps the highest ModifyIndex
-		wait, _ := consulapi.Wait(l.query) // consulkv has refused an invalid one
+	// A client that blocks on the highest ModifyIndex of its keys never sends the merged index. Pause, or it would spin.
+	if index := indexOf(l.query); 1 < index && index < consulkv.FirstIndex {
+		wait, _ := consulapi.Wait(l.query) // package consulkv has already refused an invalid wait
 		httpapi.Wait(l.r, func(ctx context.Context) {
 			poll.Pause(ctx, time.Until(l.began.Add(min(wait, consulapi.ForeignPause))))
 		})
@@ -64,39 +66,41 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 		}
 		index := l.index(ours, theirs)
 		if waited || index != indexOf(l.query) {
-			defer ours.close()
-			defer theirs.close()
+			defer ours.Close()
+			defer theirs.Close()
 			h := w.Header()
 			for _, name := range metaHeaders {
-				h[name] = theirs.header[name]
+				h[name] = theirs.Header[name]
 			}
-			if h.Set(indexHeader, strconv.FormatUint(index, 10)); ours.filtered() || theirs.filtered() {
-				h.Set(filteredHeader, "true")
+			h.Set(consulapi.IndexHeader, strconv.FormatUint(index, 10))
+			if ours.IsFiltered() || theirs.IsFiltered() {
+				h.Set(consulapi.FilteredHeader, "true")
 			}
-			if unordered := ours.header.Get(consulkv.UnorderedHeader); unordered != "" {
+			if unordered := ours.Header.Get(consulkv.UnorderedHeader); unordered != "" {
 				h.Set(consulkv.UnorderedHeader, unordered)
 			}
-			return l.send(w, string(after), &side{listing: ours, in: inRingkv},
-				&side{listing: theirs, in: inConsul})
+			return l.send(w, string(after), &side{Listing: ours, in: ownership.Ringkv},
+				&side{Listing: theirs, in: ownership.Consul})
 		}
-		ours.close()
-		theirs.close()
-		if err := l.wait(ours.index(), theirs.index()); err != nil {
+		ours.Close()
+		theirs.Close()
+		if err := l.wait(ours.Index(), theirs.Index()); err != nil {
 			return err
 		}
 	}
 }
 
-// subquery returns the query for the list of one store, which doesn't block.
+// subquery returns the query with which each store is listed. It doesn't block, and asks for all keys at once.
 func (l *mergedList) subquery() url.Values {
 	query := maps.Clone(l.query)
 	// Stale lists could come from servers with different indexes, and end each wait at once.
 	for name := range strings.FieldsSeq("index pretty per_page next_token stale max_stale cached") {
 		query.Del(name)
 	}
-	// A store may name a subfolder for old copies alone. Only its keys tell whether it shows.
+	// With a separator, a store would name a subfolder even if it has only old copies there. So where a subfolder has
+	// another owner, all keys are listed, and grouped here.
 	inSubfolder := func(folder string) bool { return l.name(folder) != folder }
-	if slices.ContainsFunc(l.layout.below(l.prefix), inSubfolder) {
+	if slices.ContainsFunc(l.view.FoldersBelow(l.prefix), inSubfolder) {
 		query.Del("separator")
 		query.Del("seperator")
 	}
@@ -109,21 +113,21 @@ func (l *mergedList) name(key string) string {
 	return name
 }
 
-// open begins both lists.
-func (l *mergedList) open() (ours, theirs *listing, err error) {
+// open requests the list from ringkv (ours) and from Consul (theirs).
+func (l *mergedList) open() (ours, theirs *consulapi.Listing, err error) {
 	query := l.subquery()
-	if theirs, err = l.m.agentFor(l.r).list(l.ctx, l.prefix, query); err != nil {
+	if theirs, err = l.m.agentFor(l.r).List(l.ctx, l.prefix, query); err != nil {
 		return nil, nil, err
 	}
 	if ours, err = listLocally(l.ctx, l.local, l.r, query); err != nil {
-		theirs.close()
+		theirs.Close()
 		return nil, nil, err
 	}
 	return ours, theirs, nil
 }
 
-func (l *mergedList) index(ours, theirs *listing) uint64 {
-	hash := xxhash.Sum64String(fmt.Sprint(ours.index(), theirs.index(), l.turn))
+func (l *mergedList) index(ours, theirs *consulapi.Listing) uint64 {
+	hash := xxhash.Sum64String(fmt.Sprint(ours.Index(), theirs.Index(), l.Turn))
 	return consulkv.ListIndex(indexOf(l.query), watch.Summary{Keys: 1, Hash: uint32(hash)})
 }
 
@@ -139,12 +143,13 @@ func (l *mergedList) wait(ours, theirs uint64) error {
 		cancel()
 	}
 	var inConsul sync.WaitGroup
-	inConsul.Go(func() { end(l.m.waitInConsul(ctx, l.r, span{l.prefix, true}, theirs)) })
+	inConsul.Go(func() { end(l.m.waitInConsul(ctx, l.r, ownership.Prefix(l.prefix), theirs)) })
 	query := l.subquery()
 	query.Set("index", strconv.FormatUint(ours, 10))
 	list, err := listLocally(ctx, l.local, l.r, query)
-	if end(err); err == nil {
-		list.close()
+	end(err)
+	if err == nil {
+		list.Close()
 	}
 	inConsul.Wait()
 	return result
@@ -152,8 +157,8 @@ func (l *mergedList) wait(ours, theirs uint64) error {
 
 // A side is the list of one store, positioned at an element that this store owns.
 type side struct {
-	*listing
-	in      store
+	*consulapi.Listing
+	in      ownership.Store
 	ended   bool
 	name    string
 	element json.RawMessage
@@ -163,8 +168,9 @@ type side struct {
 func (l *mergedList) advance(s *side, after string) error {
 	for !s.ended && s.name <= after {
 		var entry struct{ Key string }
-		more, err := s.next(&s.element)
-		if s.ended = !more; s.ended {
+		more, err := s.Next(&s.element)
+		s.ended = !more
+		if s.ended {
 			return err
 		}
 		if l.query.Has("keys") {
@@ -173,9 +179,9 @@ func (l *mergedList) advance(s *side, after string) error {
 			err = json.Unmarshal(s.element, &entry)
 		}
 		if err != nil {
-			return unreadable(err)
+			return consulapi.Unreadable(err)
 		}
-		if len(entry.Key) >= len(l.prefix) && l.m.owns(l.layout, s.in, entry.Key) {
+		if len(entry.Key) >= len(l.prefix) && l.view.Shows(s.in, entry.Key) {
 			s.name = l.name(entry.Key)
 		}
 	}

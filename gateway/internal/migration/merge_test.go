@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"encoding/base64"
@@ -16,7 +16,9 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -36,20 +38,20 @@ func TestListsOfRandomLayouts(t *testing.T) {
 				}
 				return s
 			}
-			stores := []store{inConsul, inRingkv}
-			folders := owners{"": {In: stores[random.IntN(2)]}}
+			stores := []ownership.Store{ownership.Consul, ownership.Ringkv}
+			folders := ownership.Entries{"": {In: stores[random.IntN(2)]}}
 			for range 6 {
-				folders[name(2)+"a/"] = owner{In: stores[random.IntN(2)], Turn: 1}
+				folders[name(2)+"a/"] = ownership.Entry{In: stores[random.IntN(2)], Turn: 1}
 			}
-			value, _ := json.Marshal(table{Format: tableFormat, Folders: folders})
+			value, _ := json.Marshal(ownership.Table{Format: ownership.TableFormat, Folders: folders})
 			w.inRingkv(string(value), record.FoldersKey)
-			visible := map[string]store{}
+			visible := map[string]ownership.Store{}
 			for range 50 {
 				key, in, longest := name(3)+"a", stores[random.IntN(2)], ""
 				if random.IntN(5) == 0 {
 					key += "/"
 				}
-				if in == inConsul {
+				if in == ownership.Consul {
 					w.inConsul(string(in), key)
 				} else {
 					w.inRingkv(string(in), key)
@@ -156,7 +158,7 @@ func TestMergedListWaitsOnBothStores(t *testing.T) {
 		a.want(list+index, http.StatusInternalServerError, "too many connections")
 
 		w.consul.filters = true
-		if a.ok(list+"0").Header().Get(filteredHeader) != "true" {
+		if a.ok(list+"0").Header().Get(consulapi.FilteredHeader) != "true" {
 			t.Error("the list doesn't say that Consul has hidden keys")
 		}
 	})

@@ -1,7 +1,6 @@
-package migration
+package migration_test
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -14,6 +13,9 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -25,11 +27,11 @@ func TestMoveThereAndBack(t *testing.T) {
 		}
 		w.consul.put(consul.KVPair{Key: "app/free", Flags: 7, LockIndex: 3})
 		w.inRingkv("left over", "app/stale")
-		var plan, done result
+		var plan, done moveResult
 		a.ok(adoptApp + "&replace&plan").decode(&plan)
 		a.want("GET /kv/app/a", http.StatusNotImplemented)
 		a.ok(adoptApp + "&replace").decode(&done)
-		for _, r := range []result{plan, done} {
+		for _, r := range []moveResult{plan, done} {
 			if r.Keys != many+2 || r.Copies != many+2 || r.Deletes != 1 {
 				t.Errorf("result %+v, want %d keys to copy, and 1 to delete", r, many+2)
 			}
@@ -38,7 +40,7 @@ func TestMoveThereAndBack(t *testing.T) {
 		a.wantValue("app/stale", "")
 		a.ok(adoptApp, `"already": true`)
 
-		large := strings.Repeat("x", maxConsulValue)
+		large := strings.Repeat("x", mover.MaxConsulValue)
 		a.ok("PUT /v1/kv/app/large?flags=9 " + large)
 		a.ok("DELETE /v1/kv/app/many/?recurse")
 		w.inConsul("forgotten", "app/a")
@@ -79,7 +81,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 				}
 			}
 			g.ok("POST /folders?folder=&to=consul")
-			if g.wantValue("app/db/a", "new"); len(w.table().Folders) != len(g.Folders) {
+			if g.wantValue("app/db/a", "new"); len(w.table().Folders) != len(g.Follower().Flags.FromConsul) {
 				t.Errorf("with %s, releasing all leaves the table %v", flag, w.table().Folders)
 			}
 			keys := w.consul.keys()
@@ -102,7 +104,7 @@ func TestAMoveOfAllFoldersHoldsNoKeyOutsideTheFlag(t *testing.T) {
 			program.ok("PUT /v1/kv/other/a 1")
 			program.ok("GET /kv/other/a")
 		}
-		if waited := time.Since(began); waited >= retryInterval {
+		if waited := time.Since(began); waited >= follower.RetryInterval {
 			t.Errorf("the requests have waited for %v of fake time", waited)
 		}
 		last.resume()
@@ -144,7 +146,7 @@ func TestRefusals(t *testing.T) {
 		want    string
 	}{
 		{adoptApp, func(w *world, g *gateway) {
-			g.Outdated = func(context.Context) (string, error) { return "upgrade n1", nil }
+			g.outdated = "upgrade n1"
 			w.consul.put(consul.KVPair{Key: key, Session: session})
 		}, 409, "upgrade n1"},
 		{adoptApp, func(w *world, _ *gateway) {
@@ -159,19 +161,19 @@ func TestRefusals(t *testing.T) {
 		{adoptApp, func(w *world, _ *gateway) { w.consul.index = consulkv.FirstIndex }, 409, "2^32"},
 		{adoptApp, func(_ *world, g *gateway) { g.others = []string{long} }, 409, "restart them"},
 		{adoptApp, func(_ *world, g *gateway) {
-			g.trap("GET /v1/kv/app/", 0).result <- notReady("the agent doesn't answer")
+			g.trap("GET /v1/kv/app/", 0).result <- httpapi.NotReady.WithDetail("the agent doesn't answer")
 		}, 503, "doesn't answer"},
 		{"POST /folders?folder=app/new/&to=ringkv", func(w *world, g *gateway) {
-			_, _ = g.update(w.t.Context(), func(t *table) bool { // never fails
-				for i := range maxFolders {
-					t.Folders[fmt.Sprintf("app/%d/", i)] = owner{In: "ringkv"}
+			_, _ = g.Follower().Edit(w.t.Context(), func(t *ownership.Table) bool { // never fails
+				for i := range mover.MaxFolders {
+					t.Folders[fmt.Sprintf("app/%d/", i)] = ownership.Entry{In: "ringkv"}
 				}
 				return true
 			})
 		}, 409, "-all"},
 		{releaseApp, inRingkv(record.Record{Key: key, Expires: 1 << 40}), 409, "has a ttl"},
-		{releaseApp, inRingkv(record.Record{Key: key, Value: make([]byte, maxConsulValue+1)}), 409, "512 KB"},
-		{releaseApp, inRingkv(record.Record{Key: key + "//a", Value: make([]byte, maxConsulValue)}), 409, "make it smaller"},
+		{releaseApp, inRingkv(record.Record{Key: key, Value: make([]byte, mover.MaxConsulValue+1)}), 409, "512 KB"},
+		{releaseApp, inRingkv(record.Record{Key: key + "//a", Value: make([]byte, mover.MaxConsulValue)}), 409, "make it smaller"},
 		{releaseApp, func(w *world, _ *gateway) {
 			w.nodes.Seed(record.Record{Key: key, Lock: &record.Lock{Session: session}})
 			w.consul.ended[session] = true
@@ -216,7 +218,7 @@ func TestRefusals(t *testing.T) {
 func TestConsulsOwnLimitDecidesWhatCanGoBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.consul.maxValue = maxValue
-		g, large := w.gateway("app/"), strings.Repeat("x", maxConsulValue+1)
+		g, large := w.gateway("app/"), strings.Repeat("x", mover.MaxConsulValue+1)
 		g.ok(adoptApp)
 		g.ok("PUT /v1/kv/app/a " + large)
 		g.ok(releaseApp)
@@ -240,11 +242,11 @@ func TestMoverOutlastsConsulsRateLimit(t *testing.T) {
 func TestAMoverOutlastsALimitOnRingkvsOwnRequests(t *testing.T) {
 	withApp(t, func(_ *world, g, _ *gateway) {
 		calls := 0
-		g.OtherGateways = func(context.Context) ([]string, error) {
+		g.otherGatewaysErr = func() error {
 			if calls++; calls%3 != 0 {
-				return nil, fmt.Errorf("ask Consul: %w", consul.StatusError{Code: http.StatusTooManyRequests})
+				return fmt.Errorf("ask Consul: %w", consul.StatusError{Code: http.StatusTooManyRequests})
 			}
-			return nil, nil
+			return nil
 		}
 		g.ok(adoptApp)
 	})

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"net/http"
@@ -6,6 +6,8 @@ import (
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/migration/mover"
 )
 
 func TestAnAdoptionWithoutACopyGivesALockNoSecondHolder(t *testing.T) {
@@ -32,7 +34,7 @@ func TestAnAdoptionWithoutACopyGivesALockNoSecondHolder(t *testing.T) {
 	withApp(t, func(_ *world, a, b *gateway) {
 		slow := a.trap("GET /v1/kv/app/", 0)
 		move := a.startUntil(slow, adopt)
-		time.Sleep(defaultHold)
+		time.Sleep(mover.DefaultHold)
 		b.ok("PUT /v1/kv/app/l?acquire="+first, "true")
 		b.ok("DELETE /v1/kv/app/l")
 		slow.resume()

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"net/http"
@@ -14,11 +14,11 @@ import (
 func TestOnlyConsulsAPIWaitsForATableWithoutAQuorum(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := w.lazyGateway("app/")
-		g.Router.Patience = httpapi.ConsulPatience
+		g.router.Patience = httpapi.ConsulPatience
 		g.ok(adoptApp)
 		failFor := func(d time.Duration, cause error) {
 			until := time.Now().Add(d)
-			g.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+			g.store.Before(func(_ clustertest.Op, key string) error {
 				if key == record.FoldersKey && time.Now().Before(until) {
 					return &coordinator.Error{Err: cause, NoEffect: true}
 				}

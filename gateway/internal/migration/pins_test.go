@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"encoding/json"
@@ -13,9 +13,12 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -39,7 +42,7 @@ func TestProgramsWithoutConsulKeysRefuseThem(t *testing.T) {
 				`PUT /v1/txn [{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"a/.lock"}}]`} {
 				g.want(line, http.StatusNotImplemented, "-consul-keys of another gateway")
 			}
-			if n := g.count("dissenters"); n > 1 {
+			if n := g.count("other flags"); n > 1 {
 				t.Errorf("Consul was asked %d times in one moment", n)
 			}
 			g.ok("PUT /v1/kv/a 1")
@@ -58,7 +61,7 @@ func TestAPinEndsWithTheLastGatewayThatHasIt(t *testing.T) {
 		g.others = []string{"g1"}
 		g.follow().want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented)
 		g.others = nil
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		g.ok("PUT /v1/kv/locks/a 1")
 
 		// Nodes don't drop pins, so a gateway that starts without them does it unasked.
@@ -89,7 +92,7 @@ func TestAMoveLeavesNoKeysBehindForAnotherGatewaysPin(t *testing.T) {
 		g := w.gateway("app/")
 		w.pins = []string{"app/x/"}
 		w.lazyGateway("app/").withPinsEntered() // and then it stops
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		g.ok(adoptApp)
 		g.wantValue("app/x/a", "old")
 
@@ -100,7 +103,7 @@ func TestAMoveLeavesNoKeysBehindForAnotherGatewaysPin(t *testing.T) {
 		w.lazyGateway("app/").withPinsEntered()
 		drain.resume()
 		move.want(http.StatusConflict, "app/x/", "-consul-keys")
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		g.wantValue("app/x/a", "newer")
 	})
 }
@@ -112,7 +115,7 @@ func acquisitions(key, session string) []string {
 }
 
 func (g *gateway) loseNodes() {
-	g.Store.(tracedStore).Before(func(clustertest.Op, string) error { return errNoQuorum })
+	g.store.Before(func(clustertest.Op, string) error { return errNoQuorum })
 }
 
 func TestANewPinGivesALockNoSecondHolder(t *testing.T) {
@@ -141,7 +144,7 @@ func TestANewPinGivesALockNoSecondHolder(t *testing.T) {
 
 			w.nodes.Remove("locks/a/.lock")
 			w.nodes.Remove("locks/b/.lock")
-			time.Sleep(time.Minute + lockInterval)
+			time.Sleep(time.Minute + follower.LockPollInterval)
 			restarted := w.lazyGateway("").follow()
 			restarted.local = true
 			restarted.loseNodes()
@@ -177,7 +180,7 @@ func TestADroppedPinGivesALockNoSecondHolder(t *testing.T) {
 		g.ok("PUT /v1/kv/locks/b?acquire="+second, "true")
 		g.ok("PUT /v1/kv/never/pinned?acquire="+second, "true")
 		w.consul.put(consul.KVPair{Key: "locks/a"})
-		g.trap("GET /v1/kv/locks/a", 0).result <- notReady("no leader")
+		g.trap("GET /v1/kv/locks/a", 0).result <- problem.NotReady("no leader")
 		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "no leader")
 		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
 	})
@@ -186,12 +189,12 @@ func TestADroppedPinGivesALockNoSecondHolder(t *testing.T) {
 func TestALockDelayOutlastsAChangeOfPins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.nodes.Seed(record.Record{Key: "locks/a", Deleted: true,
-			Lock: &record.Lock{Until: time.Now().Add(maxLockDelay).UnixMilli()}})
+			Lock: &record.Lock{Until: time.Now().Add(follower.MaxLockDelay).UnixMilli()}})
 		g := w.gateway("")
 		g.local = true
-		time.Sleep(maxLockDelay / 2)
+		time.Sleep(follower.MaxLockDelay / 2)
 		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv", "lock delay")
-		time.Sleep(maxLockDelay / 2)
+		time.Sleep(follower.MaxLockDelay / 2)
 		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
 	})
 	inWorld(t, func(w *world) {
@@ -236,7 +239,7 @@ func TestAPinThatComesWithAFolderGivesALockNoSecondHolder(t *testing.T) {
 		w.deafGateway().ok("PUT /v1/kv/locks/a?acquire="+first, "true")
 		g := w.gateway("*")
 		g.local = true
-		time.Sleep(2 * maxLockDelay)
+		time.Sleep(2 * follower.MaxLockDelay)
 		g.want("PUT /v1/kv/locks/a?acquire="+second, http.StatusInternalServerError, "in ringkv")
 		g.stop()
 		w.pins = nil
@@ -249,7 +252,7 @@ func TestAPinIsNotClearWhileASemaphoreHasHolders(t *testing.T) {
 		w.inRingkv(`{"Limit":1,"Holders":{"`+first+`":true}}`, "s/.lock")
 		w.pins = []string{"*/.lock", "locks/"}
 		w.gateway("")
-		if time.Sleep(2 * maxLockDelay); !slices.Equal(w.table().ClearPins, consulproxy.Keys{"locks/"}) {
+		if time.Sleep(2 * follower.MaxLockDelay); !slices.Equal(w.table().ClearPins, ownership.Patterns{"locks/"}) {
 			t.Errorf("the clear pins are %q", w.table().ClearPins)
 		}
 	})
@@ -263,9 +266,11 @@ func TestTheLastGatewayWithAPinGivesALockNoSecondHolder(t *testing.T) {
 			last := w.lazyGateway("app/")
 			last.local = true
 			last.withPinsEntered()
-			if err := last.clearPin(w.t.Context(), "locks/"); err != nil {
+			if _, err := last.Follower().AwaitOwnPins(w.t.Context()); err != nil {
 				w.t.Fatal(err)
 			}
+			time.Sleep(follower.MaxLockDelay)
+			last.editTable(func(t *ownership.Table) { t.ClearPins = t.Pins })
 			w.consul.latency.Store(int64(delay))
 			inConsul := last.start(line).wantWaiting()
 			w.pins = nil
@@ -367,10 +372,18 @@ func TestAReleaseEndsNoLockThatADroppedPinHasLeftInConsul(t *testing.T) {
 
 // withPinsEntered does what a gateway has done that ran for a while.
 func (g *gateway) withPinsEntered() {
-	l, err := g.read(g.t.Context())
-	if err == nil {
-		err = g.addPins(g.t.Context(), l.table)
+	if _, err := g.Follower().Read(g.t.Context()); err != nil {
+		g.t.Fatal(err)
 	}
+	g.editTable(func(t *ownership.Table) { t.Pins = g.Follower().Flags.ConsulKeys })
+}
+
+// editTable changes the table on the nodes. The gateway's view has the change only after its next read.
+func (g *gateway) editTable(edit func(*ownership.Table)) {
+	_, err := g.Follower().Edit(g.t.Context(), func(t *ownership.Table) bool {
+		edit(t)
+		return true
+	})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -391,7 +404,7 @@ func TestAWiderListHasNoOldCopyOfAPinnedKey(t *testing.T) {
 			`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"l"}}]`} {
 			got := pinning.ok(line, "log/x")
 			if strings.Contains(got.Body.String(), "lock") || !json.Valid(got.Body.Bytes()) ||
-				got.Header().Get(filteredHeader) != "" {
+				got.Header().Get(consulapi.FilteredHeader) != "" {
 				t.Errorf("%s has %s, %v", line, got.Body, got.Header())
 			}
 			if !strings.Contains(got.Header().Get(httpapi.InConsulHeader), "*/.lock") {
@@ -399,13 +412,13 @@ func TestAWiderListHasNoOldCopyOfAPinnedKey(t *testing.T) {
 			}
 			other.want(line, http.StatusNotImplemented, "-consul-keys of another gateway")
 		}
-		time.Sleep(dissentInterval)
+		time.Sleep(follower.ConsulInterval)
 		other.count("")
 		for _, g := range []*gateway{pinning, other} {
 			g.ok("GET /v1/kv/?keys&separator=/", `"log/"`)
 			g.ok("GET /v1/kv/web/?keys", "web/a")
 		}
-		if other.count("dissenters") > 0 {
+		if other.count("other flags") > 0 {
 			t.Error("a list without an old copy has asked Consul")
 		}
 		if got := pinning.ok("DELETE /v1/kv/l?recurse").Header().Get(httpapi.InConsulHeader); got != "locks/,*/.lock" {
@@ -418,14 +431,14 @@ func TestAWatchOfAWiderListSeesTheKeysOfAPinThatHasEnded(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "locks/a", "log/x")
 		g := w.gateway("")
-		index := g.ok("GET /v1/kv/l?keys").Header().Get(indexHeader)
+		index := g.ok("GET /v1/kv/l?keys").Header().Get(consulapi.IndexHeader)
 		watch, began := "GET /v1/kv/l?keys&wait=3s&index="+index, time.Now()
-		if got := g.ok(watch).Header().Get(indexHeader); got != index || time.Since(began) < 3*time.Second {
+		if got := g.ok(watch).Header().Get(consulapi.IndexHeader); got != index || time.Since(began) < 3*time.Second {
 			t.Errorf("the watch has ended after %v with the index %s, want %s", time.Since(began), got, index)
 		}
 		g.stop()
 		w.pins = nil
-		if w.gateway("").ok(watch, "locks/a").Header().Get(indexHeader) == index {
+		if w.gateway("").ok(watch, "locks/a").Header().Get(consulapi.IndexHeader) == index {
 			t.Error("the list has more keys, and the same index")
 		}
 	})
@@ -435,7 +448,7 @@ func TestAListOfAllKeysNamesThePinsToATokenThatMayReadAll(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "app/a")
 		g := w.lazyGateway("")
-		g.Router.Access = accesstest.Start(w.t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		g.router.Access = accesstest.Start(w.t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 			"all": {"": access.Read}, "app": {"app/": access.Read}}))
 		g.follow()
 		for token, want := range map[string]string{"all": "locks/", "app": ""} {

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"context"
@@ -13,6 +13,9 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -25,7 +28,7 @@ func (w *world) afterLoss() *world {
 
 // restoreOwners returns the request by which a restore would bring the present owners back.
 func (w *world) restoreOwners() string {
-	text, err := json.Marshal(table{Format: tableFormat, Folders: w.table().Folders})
+	text, err := json.Marshal(ownership.Table{Format: ownership.TableFormat, Folders: w.table().Folders})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -226,9 +229,10 @@ func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
 		time.Sleep(time.Second)
 		w = w.afterLoss()
 		node := w.lazyGateway("")
-		node.agreesWithCopy(w.t.Context())
-		node.trap("get "+record.FoldersKey, 0).result <- errNoQuorum
-		if _, err := node.read(w.t.Context()); err == nil || node.last.Load() == nil {
+		for skip := range 2 { // the renewal of the lease, and the read that follows it
+			node.trap("get "+record.FoldersKey, skip).result <- errNoQuorum
+		}
+		if err := node.Follower().AwaitLease(w.t.Context()); err == nil || !node.CurrentView().FromMirror {
 			w.t.Fatalf("the node doesn't go by the copy (%v)", err)
 		}
 		w.gateway("*")
@@ -240,21 +244,21 @@ func TestInAClusterThatNeverMigratesAProgramNeedsNoTable(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pins = nil
 		node := w.lazyGateway("")
-		node.Store.(tracedStore).Before(func(_ clustertest.Op, key string) error {
+		node.store.Before(func(_ clustertest.Op, key string) error {
 			if key != record.FoldersKey {
 				return nil
 			}
-			time.Sleep(renewTimeout) // its replicas are silent
+			time.Sleep(follower.RenewTimeout) // its replicas are silent
 			return errNoQuorum
 		})
 		node.follow()
-		for _, most := range []time.Duration{maxFirstRead, 0, 0} {
+		for _, most := range []time.Duration{follower.FirstReadWait, 0, 0} {
 			began := time.Now()
 			node.ok("PUT /v1/kv/app/a 1")
 			if node.ok("GET /kv/app/a"); time.Since(began) > most {
 				t.Errorf("a write and a read took %v of fake time, want %v at most", time.Since(began), most)
 			}
-			time.Sleep(leaseTime)
+			time.Sleep(follower.LeaseTime)
 		}
 		node.ok("PUT /v1/kv/lock?acquire="+first, "true")
 	})
@@ -293,7 +297,7 @@ type contestedCluster struct {
 
 func (c *contestedCluster) Admit(context.Context) error {
 	if c.Load() {
-		return notReady("two clusters")
+		return problem.NotReady("two clusters")
 	}
 	return nil
 }
@@ -301,7 +305,7 @@ func (c *contestedCluster) Admit(context.Context) error {
 func TestARequestThatHasWaitedForTheTableIsAdmittedAgain(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g, cluster := w.lazyGateway(""), new(contestedCluster)
-		g.Router.Cluster = cluster
+		g.router.Cluster = cluster
 		read := g.start("GET /kv/a").wantWaiting()
 		cluster.Store(true)
 		read.want(http.StatusServiceUnavailable, "two clusters")
@@ -476,7 +480,7 @@ func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
 			w.node().stop()
 			w = w.afterLoss()
 			w.node()
-			time.Sleep(copyInterval)
+			time.Sleep(follower.MirrorInterval)
 			wantUnknownOwner(w.gateway("*"), "web/")
 		})
 	}
@@ -515,7 +519,7 @@ func TestANewNodeThatMeetsAnErrorGivesALockNoSecondHolder(t *testing.T) {
 			if node.follow().start("PUT /v1/kv/web/l?acquire=" + first).acknowledged() {
 				t.Errorf("after errors of %q, the node grants a lock of Consul", event)
 			}
-			time.Sleep(copyTimeout)
+			time.Sleep(follower.MirrorTimeout)
 			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
 		})
 	}
@@ -541,8 +545,8 @@ func TestRecalledFoldersHideNoWrite(t *testing.T) {
 		w = w.afterLoss()
 		w.pins = nil
 		early := w.lazyGateway("")
-		early.trap("own read "+copyKey, 0).result <- notReady("no leader")
-		if _, err := early.read(w.t.Context()); err != nil {
+		early.trap("own read "+copyKey, 0).result <- problem.NotReady("no leader")
+		if _, err := early.Follower().Read(w.t.Context()); err != nil {
 			w.t.Fatal(err)
 		}
 		w.node()
@@ -561,7 +565,7 @@ func TestOnlyAValidTableIsRestored(t *testing.T) {
 		for _, body := range []string{"text", "{}", `{"format":1,"folders":{"app":{"in":"ringkv"}}}`} {
 			g.want("PUT /folders/restored "+body, http.StatusBadRequest)
 		}
-		g.want(strings.Replace(restore, "/folders/restored", "/kv/"+restoredKey, 1), http.StatusForbidden)
+		g.want(strings.Replace(restore, "/folders/restored", "/kv/"+follower.RestoredKey, 1), http.StatusForbidden)
 		wantUnknownOwner(g, "app/")
 	})
 }

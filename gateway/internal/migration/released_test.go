@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"encoding/json"
@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -18,26 +18,26 @@ func TestTableOfAReleasedVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored, err := decodeTable(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
+	stored, err := ownership.Decode(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
 	if err != nil {
 		t.Fatal(err)
 	}
 	at := func(minute, second, nanosecond int) time.Time {
 		return time.Date(2026, 12, 27, 11, minute, second, nanosecond, time.UTC)
 	}
-	want := owners{
-		"adopted/":  {In: inRingkv, Turn: 1, Since: at(51, 10, 506564977), ConsulIndex: 40},
-		"returned/": {In: inConsul, Turn: 3, Since: at(51, 11, 754391637)},
-		"stays/":    {In: inConsul, Since: at(50, 55, 357126564)},
+	want := ownership.Entries{
+		"adopted/":  {In: ownership.Ringkv, Turn: 1, Since: at(51, 10, 506564977), ConsulIndex: 40},
+		"returned/": {In: ownership.Consul, Turn: 3, Since: at(51, 11, 754391637)},
+		"stays/":    {In: ownership.Consul, Since: at(50, 55, 357126564)},
 	}
 	if !reflect.DeepEqual(stored.Folders, want) || stored.Move != nil {
 		t.Errorf("the table is %+v, want the folders %+v and no move", stored, want)
 	}
-	l := newLayout(stored, Folders{"adopted/", "returned/", "stays/"})
-	for key, want := range map[string]store{
-		"adopted/a": inRingkv, "returned/a": inConsul, "stays/a": inConsul, "app/a": inRingkv,
+	l := ownership.NewView(stored, ownership.Flags{FromConsul: ownership.Folders{"adopted/", "returned/", "stays/"}})
+	for key, want := range map[string]ownership.Store{
+		"adopted/a": ownership.Ringkv, "returned/a": ownership.Consul, "stays/a": ownership.Consul, "app/a": ownership.Ringkv,
 	} {
-		if got := l.storeOf(key); got != want {
+		if got := l.StoreOf(key); got != want {
 			t.Errorf("%s is in %s, want %s", key, got, want)
 		}
 	}
@@ -50,41 +50,42 @@ func TestTableWithPinsOfAReleasedVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored, err := decodeTable(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
+	stored, err := ownership.Decode(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
 	if err != nil {
 		t.Fatal(err)
 	}
 	at := func(second, nanosecond int) time.Time {
 		return time.Date(2026, 12, 30, 3, 20, second, nanosecond, time.UTC)
 	}
-	want := &table{Format: 1, version: stored.version,
-		Folders: owners{
-			"adopted/":  {In: inRingkv, Turn: 1, Since: at(25, 804205734), ConsulIndex: 49, Locks: 1048577},
-			"returned/": {In: inConsul, Turn: 3, Since: at(27, 953988302), Release: "PTBYJN5JTEZP4YB7AP6HGYXC6P", Marked: true},
-			"stays/":    {In: inConsul, Since: at(24, 531524400)},
+	want := &ownership.Table{Format: 1, Version: stored.Version,
+		Folders: ownership.Entries{
+			"adopted/":  {In: ownership.Ringkv, Turn: 1, Since: at(25, 804205734), ConsulIndex: 49, Locks: 1048577},
+			"returned/": {In: ownership.Consul, Turn: 3, Since: at(27, 953988302), Release: "PTBYJN5JTEZP4YB7AP6HGYXC6P", Marked: true},
+			"stays/":    {In: ownership.Consul, Since: at(24, 531524400)},
 		},
-		Enforced: Folders{"adopted/", "returned/", "stays/"},
-		Pins:     consulproxy.Keys{"pinned/"}, ClearPins: consulproxy.Keys{"pinned/"},
+		Enforced: ownership.Folders{"adopted/", "returned/", "stays/"},
+		Pins:     ownership.Patterns{"pinned/"}, ClearPins: ownership.Patterns{"pinned/"},
 		FormerPins: map[string]int{"former/": 3}, PinsUntil: map[string]time.Time{"former/": at(30, 406778644)},
 	}
 	if !reflect.DeepEqual(stored, want) {
 		t.Errorf("the table is %+v, want %+v", stored, want)
 	}
-	if got := newLayout(stored, nil).storeOf("returned/a"); got != inConsul {
-		t.Errorf("for a program without -from-consul, returned/a is in %s, want %s", got, inConsul)
+	view := ownership.NewView(stored, ownership.Flags{})
+	if got := view.StoreOf("returned/a"); got != ownership.Consul {
+		t.Errorf("for a program without -from-consul, returned/a is in %s, want %s", got, ownership.Consul)
 	}
-	if !stored.leftInConsul("former/lock", nil) || stored.leftInConsul("pinned/lock", nil) {
+	if !view.LeftInConsul("former/lock") || view.LeftInConsul("pinned/lock") {
 		t.Error("want former/, and only that, to count as a former pin whose locks may be left in Consul")
 	}
 
 	if value, err = os.ReadFile("testdata/262088aa-consul.json"); err != nil {
 		t.Fatal(err)
 	}
-	var copied tableCopy
+	var copied ownership.Mirror
 	if err := json.Unmarshal(value, &copied); err != nil {
 		t.Fatal(err)
 	}
-	want.version = record.Version{} // the JSON of a table has none
+	want.Version = record.Version{} // the JSON of a table has none
 	if !reflect.DeepEqual(copied.Table, want) || copied.Version.String() != "000d1627bce39694-7b2ce078776556ad" {
 		t.Errorf("the copy in Consul is %+v at %v, want %+v", copied.Table, copied.Version, want)
 	}

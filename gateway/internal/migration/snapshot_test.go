@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"maps"
@@ -9,6 +9,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -49,13 +52,13 @@ func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) 
 			g := adoptAndChange(w)
 			restore := w.consul.snapshot()
 			g.ok(releaseApp)
-			time.Sleep(2 * copyInterval)
+			time.Sleep(2 * follower.MirrorInterval)
 			g.wantValue("app/a", "new")
 
 			restore()
-			if time.Sleep(copyInterval); !hasNode {
+			if time.Sleep(follower.MirrorInterval); !hasNode {
 				g.want(adoptApp, http.StatusConflict, "snapshot")
-			} else if in := w.table().Folders["app/"].In; in != unknown {
+			} else if in := w.table().Folders["app/"].In; in != ownership.Unknown {
 				t.Errorf("without a request, the folder is in %s", in)
 			}
 			wantUnknownOwner(g, "app/")
@@ -71,7 +74,7 @@ func TestASnapshotFromAfterAnAdoptionByRelease04(t *testing.T) {
 		g := adoptAndChange(w)
 		g.ok(releaseApp)
 		w.inConsul(`{"id":"X"}`, moverKey)
-		g.trap("own read "+moverKey, 0).result <- notReady("no leader")
+		g.trap("own read "+moverKey, 0).result <- problem.NotReady("no leader")
 		g.want(adoptApp, http.StatusServiceUnavailable, "no leader")
 		g.ok("GET /folders", `"in": "unknown"`)
 		wantUnknownOwner(g, "app/")
@@ -161,7 +164,7 @@ func TestOnlyReleasedFoldersNeedTheMoverKey(t *testing.T) {
 			later = append(later, g.start("GET /v1/kv/app/a").wantWaiting())
 		}
 		g.ok("GET /v1/kv/app/a?stale")
-		slow.result <- notReady("no leader")
+		slow.result <- problem.NotReady("no leader")
 		failing.want(http.StatusInternalServerError, "no leader")
 		for _, read := range later {
 			read.want(http.StatusOK)
@@ -170,7 +173,7 @@ func TestOnlyReleasedFoldersNeedTheMoverKey(t *testing.T) {
 			t.Errorf("the mover key was read %d times, want once for all that have waited", n)
 		}
 
-		for skip := range maxAttempts + 1 {
+		for skip := range follower.MaxAttempts + 1 {
 			g.trap("own read "+moverKey, skip).result <- consul.StatusError{Code: http.StatusTooManyRequests}
 		}
 		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "overloaded", "request_limits")
@@ -214,7 +217,7 @@ func TestAFolderThatIsAdoptedAgainDoesNotNeedTheMoverKey(t *testing.T) {
 		g.ok(releaseApp)
 		late.wantValue("app/a", "new")
 		g.ok(adoptApp)
-		late.trap("own read "+moverKey, 0).result <- notReady("no leader")
+		late.trap("own read "+moverKey, 0).result <- problem.NotReady("no leader")
 		late.wantValue("app/a", "new")
 	})
 }

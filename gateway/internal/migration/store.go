@@ -9,17 +9,14 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
 
-// This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key
-// that is Consul's, and leave such keys out of lists: what ringkv has of them are old copies.
-
-// owns reports whether the copy of key in a store is the one that clients see.
-func (m *Migration) owns(l *layout, in store, key string) bool {
-	return l.storeOf(key) == in || in == inRingkv && m.IsPinned(key)
-}
+// This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key that Consul owns,
+// and leave such keys out of lists, because ringkv has only old copies of them.
 
 // Guarded is a kv.Store for the routes that only ringkv has.
 type Guarded struct{ m *Migration }
@@ -30,31 +27,32 @@ func (m *Migration) Guarded() Guarded { return Guarded{m} }
 var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
 	"/v1/kv/ and /v1/txn reach it, and no history is kept: use those, or move the folder with ringkv adopt")
 
-// write runs an operation that writes a key which ringkv owns.
+// write runs an operation that writes one key, provided that ringkv owns the key.
 func (g Guarded) write(ctx context.Context, key string, operation func() error) error {
-	return g.keys(ctx, []string{key}, writing, operation)
+	return g.run(ctx, []string{key}, writing, operation)
 }
 
-// keys runs an operation on keys that ringkv owns, all under one guard.
-func (g Guarded) keys(ctx context.Context, keys []string, k kind, operation func() error) error {
-	if err := g.m.admit(ctx); err != nil {
+// run runs an operation on keys, provided that ringkv owns them all.
+func (g Guarded) run(ctx context.Context, keys []string, k kind, operation func() error) error {
+	view, err := g.m.View(ctx)
+	if err != nil {
 		return err
 	}
-	return g.admitted(ctx, keys, k, operation)
+	return g.runBy(ctx, view, keys, k, operation)
 }
 
-// admitted is keys for a request that has passed admit.
-func (g Guarded) admitted(ctx context.Context, keys []string, k kind, operation func() error) error {
-	var spans []span
+// runBy is run for a request that already has its view.
+func (g Guarded) runBy(ctx context.Context, view *ownership.View, keys []string, k kind, operation func() error) error {
+	var spans []ownership.Span
 	for _, key := range keys {
-		if s := (span{name: key}); !g.m.idle() && g.m.covers(s) {
+		if s := ownership.Key(key); !view.IsIdle() && view.NeedsGuard(s) {
 			spans = append(spans, s)
 		}
 	}
 	checked := func() error {
 		err := operation()
 		for i := 0; i < len(keys) && err == nil && k == writing; i++ {
-			err = g.m.checkWritten(ctx, span{name: keys[i]})
+			err = g.m.checkWritten(ctx, ownership.Key(keys[i]))
 		}
 		return err
 	}
@@ -62,8 +60,8 @@ func (g Guarded) admitted(ctx context.Context, keys []string, k kind, operation 
 		return checked()
 	}
 	return g.m.guard(ctx, spans, k, func(a *attempt) error {
-		if a.consul {
-			return cmp.Or(a.refusal(), error(errInConsul))
+		if a.InConsul {
+			return cmp.Or(refusalFor(a.Location), error(errInConsul))
 		}
 		return checked()
 	})
@@ -73,15 +71,21 @@ func (g Guarded) admitted(ctx context.Context, keys []string, k kind, operation 
 func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (
 	rec record.Record, err error,
 ) {
-	if err := g.m.admitFor(ctx, opt); err != nil {
+	var view *ownership.View
+	if opt.Stale {
+		view, err = g.m.follower.StaleView(ctx)
+	} else {
+		view, err = g.m.View(ctx)
+	}
+	if err != nil {
 		return rec, err
 	}
-	err = g.admitted(ctx, []string{key}, reading, func() (err error) {
-		rec, err = g.m.Store.Get(ctx, key, opt)
+	err = g.runBy(ctx, view, []string{key}, reading, func() (err error) {
+		rec, err = g.m.opt.Store.Get(ctx, key, opt)
 		return err
 	})
 	if err != nil {
-		return record.Record{}, err // rec may be an old copy
+		return record.Record{}, err // don't return rec, which may be an old copy
 	}
 	return rec, nil
 }
@@ -89,7 +93,7 @@ func (g Guarded) Get(ctx context.Context, key string, opt coordinator.ReadOption
 // Put implements kv.Store.
 func (g Guarded) Put(ctx context.Context, rec record.Record) (v record.Version, err error) {
 	err = g.write(ctx, rec.Key, func() (err error) {
-		v, err = g.m.Store.Put(ctx, rec)
+		v, err = g.m.opt.Store.Put(ctx, rec)
 		return err
 	})
 	return v, err
@@ -100,7 +104,7 @@ func (g Guarded) Replace(ctx context.Context, rec record.Record, keep func(prese
 	v record.Version, err error,
 ) {
 	err = g.write(ctx, rec.Key, func() (err error) {
-		v, err = g.m.Store.Replace(ctx, rec, keep)
+		v, err = g.m.opt.Store.Replace(ctx, rec, keep)
 		return err
 	})
 	return v, err
@@ -111,7 +115,7 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 	v record.Version, err error,
 ) {
 	err = g.write(ctx, rec.Key, func() (err error) {
-		v, err = g.m.Store.PutIf(ctx, rec, holds)
+		v, err = g.m.opt.Store.PutIf(ctx, rec, holds)
 		return err
 	})
 	return v, err
@@ -120,7 +124,7 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 // Delete implements kv.Store.
 func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
 	err = g.write(ctx, key, func() (err error) {
-		v, deleted, err = g.m.Store.Delete(ctx, key)
+		v, deleted, err = g.m.opt.Store.Delete(ctx, key)
 		return err
 	})
 	return v, deleted, err
@@ -131,7 +135,7 @@ func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Con
 	v record.Version, deleted bool, err error,
 ) {
 	err = g.write(ctx, key, func() (err error) {
-		v, deleted, err = g.m.Store.DeleteIf(ctx, key, holds)
+		v, deleted, err = g.m.opt.Store.DeleteIf(ctx, key, holds)
 		return err
 	})
 	return v, deleted, err
@@ -139,31 +143,31 @@ func (g Guarded) DeleteIf(ctx context.Context, key string, holds coordinator.Con
 
 // Transact implements kv.Store.
 func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v record.Version, err error) {
-	err = g.keys(ctx, t.Keys, writing, func() (err error) {
-		v, err = g.m.Store.Transact(ctx, g.m.Fence(ctx, t))
+	err = g.run(ctx, t.Keys, writing, func() (err error) {
+		v, err = g.m.opt.Store.Transact(ctx, g.m.Fence(ctx, t))
 		return err
 	})
 	return v, err
 }
 
-// Fence implements consulkv.Migration. A late write of one key can simply have an unknown outcome, but the
-// last copy must have all of a transaction or none. So the transaction reads the table while its intents
-// stand. If the folder isn't closed by then, that copy meets them.
+// Fence implements consulkv.Migration. A late write of one key can simply end with an unknown outcome, but a mover's
+// final pass must copy all writes of a transaction, or none. So the transaction reads the table while its intents are in
+// place. If the folder isn't closed by then, the final pass will meet those intents, and resolve them.
 func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction {
-	spans, decide := make([]span, len(t.Keys)), t.Decide
+	spans, decide := make([]ownership.Span, len(t.Keys)), t.Decide
 	for i, key := range t.Keys {
-		spans[i].name = key
+		spans[i] = ownership.Key(key)
 	}
-	if !slices.ContainsFunc(spans, m.covers) {
+	if !slices.ContainsFunc(spans, m.follower.Current().NeedsGuard) {
 		return t
 	}
 	t.Decide = func(held map[string]record.Record) ([]record.Record, error) {
-		l, err := m.read(ctx)
+		view, err := m.follower.Read(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if at := l.locate(spans); at.consul || at.moving && l.move.Step == closed {
-			return nil, notReady("the keys moved to Consul during this transaction, which has changed " +
+		if view.Locate(spans...).InConsul || view.Holds(spans, false) {
+			return nil, problem.NotReady("the keys moved to Consul during this transaction, which has changed " +
 				"nothing: send it again")
 		}
 		return decide(held)
@@ -173,58 +177,52 @@ func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordi
 
 // CheckOwned returns the error with which Transact would refuse these keys now, if one is Consul's.
 func (g Guarded) CheckOwned(ctx context.Context, keys []string) error {
-	return g.keys(ctx, keys, reading, func() error { return nil })
+	return g.run(ctx, keys, reading, func() error { return nil })
 }
 
 // List implements kv.Store. A page may be empty without being the last.
 func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
 	page coordinator.Page, err error,
 ) {
-	s := span{prefix, true}
-	if err := g.m.admit(ctx); err != nil {
+	s := ownership.Prefix(prefix)
+	if view, err := g.m.View(ctx); err != nil {
 		return page, err
-	} else if !g.m.covers(s) {
-		return g.m.Store.List(ctx, prefix, after, limit, opt)
+	} else if !view.NeedsGuard(s) {
+		return g.m.opt.Store.List(ctx, prefix, after, limit, opt)
 	}
-	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
-		if a.lost {
+	err = g.m.guard(ctx, []ownership.Span{s}, reading, func(a *attempt) (err error) {
+		if a.Lost {
 			return errLost
 		}
-		page, err = g.m.Store.List(ctx, prefix, after, limit, opt)
+		page, err = g.m.opt.Store.List(ctx, prefix, after, limit, opt)
 		page.Keys = slices.DeleteFunc(page.Keys,
-			func(k coordinator.Listed) bool { return !g.m.owns(a.layout, inRingkv, k.Key) })
+			func(k coordinator.Listed) bool { return !a.view.Shows(ownership.Ringkv, k.Key) })
 		return err
 	})
 	return page, err
 }
 
-// InConsul implements httpapi.Router.InConsul. List and History leave these keys out.
+// InConsul implements httpapi.Owners. It names the keys that Guarded.List and History leave out, or show shadowed.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
-	if err := m.admit(ctx); err != nil {
-		return nil, nil, err
-	}
-	m.dropPins(ctx)
-	if pinned = m.pinsBelow(prefix); !m.covers(span{prefix, true}) {
-		return nil, pinned, nil
-	}
-	l, err := m.read(ctx)
+	view, err := m.ViewOfPins(ctx)
 	if err != nil {
 		return nil, nil, err
-	} else if l.locate([]span{{prefix, true}}).lost {
+	}
+	s := ownership.Prefix(prefix)
+	if !view.NeedsGuard(s) {
+		return nil, view.PinsBelow(prefix), nil
+	}
+	if view, err = m.follower.Read(ctx); err != nil {
+		return nil, nil, err
+	} else if view.Locate(s).Lost {
 		return nil, nil, errLost
 	}
-	return l.inConsul(prefix), pinned, nil
+	return view.ConsulPrefixes(prefix), view.PinsBelow(prefix), nil
 }
 
-// History returns source with all queries checked against the table. The history of an adopted folder
-// begins with its switch: ringkv's records say that it was empty before, and an undo would delete it.
+// History returns source with all queries checked against the table. The history of an adopted folder begins with its
+// adoption. By ringkv's records, the folder was empty before, so an undo to an earlier time would delete its keys.
 func (m *Migration) History(source history.Source) history.Source { return guardedHistory{m, source} }
-
-// wasAdopted reports whether some keys of s have come from Consul, whatever -from-consul says now.
-func (m *Migration) wasAdopted(s span) bool {
-	l := m.last.Load()
-	return l != nil && !l.locate([]span{s}).adopted.IsZero()
-}
 
 type guardedHistory struct {
 	m      *Migration
@@ -234,27 +232,27 @@ type guardedHistory struct {
 func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 	lines []past.Line, next *past.Place, err error,
 ) {
-	s := span{q.Key, false}
+	s := ownership.Key(q.Key)
 	if q.Key == "" {
-		s = span{q.Prefix, true}
+		s = ownership.Prefix(q.Prefix)
 	}
-	if err := g.m.admit(ctx); err != nil {
+	if view, err := g.m.View(ctx); err != nil {
 		return nil, nil, err
-	} else if !g.m.covers(s) && !g.m.wasAdopted(s) {
+	} else if !view.NeedsGuard(s) && view.Locate(s).Adopted.IsZero() {
 		return g.source.Changes(ctx, q)
 	}
-	err = g.m.guard(ctx, []span{s}, reading, func(a *attempt) (err error) {
-		if a.lost || !a.ringkv {
-			return cmp.Or(a.refusal(), error(errInConsul))
+	err = g.m.guard(ctx, []ownership.Span{s}, reading, func(a *attempt) (err error) {
+		if a.Lost || !a.InRingkv {
+			return cmp.Or(refusalFor(a.Location), error(errInConsul))
 		}
 		lines, next, err = g.source.Changes(ctx, q)
 		old, tooOld := errors.AsType[*past.TooOld](err)
-		endsEarlier := err == nil || tooOld && !old.Since.IsZero() && old.Since.Before(a.adopted)
-		if endsEarlier && !a.adopted.IsZero() && record.At(a.adopted).After(q.From) {
-			return &past.TooOld{Since: a.adopted}
+		endsEarlier := err == nil || tooOld && !old.Since.IsZero() && old.Since.Before(a.Adopted)
+		if endsEarlier && !a.Adopted.IsZero() && record.At(a.Adopted).After(q.From) {
+			return &past.TooOld{Since: a.Adopted}
 		}
 		lines = slices.DeleteFunc(lines,
-			func(l past.Line) bool { return !g.m.owns(a.layout, inRingkv, l.Key) })
+			func(l past.Line) bool { return !a.view.Shows(ownership.Ringkv, l.Key) })
 		return err
 	})
 	if err != nil {

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"fmt"
@@ -10,6 +10,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -112,7 +114,7 @@ func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
 
 func TestAnAdoptionThatHasCopiedNothingLeavesStraysProtected(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
-		a.trap("GET /v1/kv/"+moverKey, 0).result <- notReady("no leader")
+		a.trap("GET /v1/kv/"+moverKey, 0).result <- problem.NotReady("no leader")
 		a.want(adoptApp, http.StatusServiceUnavailable)
 		w.inRingkv("only copy", "app/s")
 		a.want(adoptApp, http.StatusConflict, "-replace")
@@ -136,7 +138,7 @@ func TestAFailedAdoptionOfAllKeysLeavesOnlyStraysAsObstacles(t *testing.T) {
 
 func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
-		for i := range batchKeys {
+		for i := range mover.BatchKeys {
 			w.inConsul("1", fmt.Sprint("app/k", i))
 		}
 		fence := a.trap("GET /v1/kv/"+moverKey, 0)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
 )
 
 var (
@@ -18,40 +19,35 @@ var (
 		"no stream of changes: use a blocking query under /v1/kv/")
 )
 
-// Owned implements stream.Options.Owned. A suffix in -consul-keys concerns every folder, so it refuses none.
-func (m *Migration) Owned(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error) {
-	if err := m.admit(ctx); err != nil {
+// Owned implements stream.Options.Owned: it refuses a stream of changes of a key or folder that Consul owns in part. A
+// pin that is a suffix matches keys in every folder, so it refuses only the streams of single keys.
+func (m *Migration) Owned(ctx context.Context, name string) (turn int, changed <-chan struct{}, err error) {
+	view, err := m.View(ctx)
+	if err != nil {
 		return 0, nil, err
 	}
-	l := m.last.Load()
-	// This is called for each batch and client, and most clusters keep nothing in Consul.
-	if l != nil && len(l.table.Folders)+len(l.table.Entering)+len(l.table.Pins)+len(m.Folders)+len(m.ConsulKeys) == 0 {
-		return 0, l.replaced, nil
+	// This is called for each batch of each stream, and most clusters keep nothing in Consul.
+	if t, flags := view.Table, view.Flags; len(t.Folders)+len(t.Entering)+len(t.Pins)+
+		len(flags.FromConsul)+len(flags.ConsulKeys) == 0 {
+		return 0, view.Replaced, nil
 	}
-	isKey := folder != "" && !strings.HasSuffix(folder, "/")
-	spans := []span{{folder, !isKey}}
-	if m.covers(spans[0]) {
-		if l, err = m.await(ctx, spans, reading); err != nil {
+	s := ownership.Span{Name: name, IsPrefix: name == "" || strings.HasSuffix(name, "/")}
+	if view.NeedsGuard(s) {
+		if view, err = m.awaitOpen(ctx, []ownership.Span{s}, reading); err != nil {
 			return 0, nil, err
 		}
 	}
 	isPrefix := func(pin string) bool { return !strings.HasPrefix(pin, "*") }
-	switch {
-	case isKey && m.IsPinned(folder):
+	switch at := view.Locate(s); {
+	case !s.IsPrefix && view.IsPinned(name):
 		return 0, nil, errNoStreamOfKey
-	case isKey:
-	case slices.ContainsFunc(m.ConsulKeys.Below(folder), isPrefix),
-		l != nil && slices.ContainsFunc(l.table.Pins.Below(folder), isPrefix):
+	case s.IsPrefix && slices.ContainsFunc(view.PinsBelow(name), isPrefix):
 		return 0, nil, errNoStreamOfPins
+	case at.InConsul && !s.IsPrefix:
+		return 0, nil, cmp.Or(refusalFor(at), error(errNoStreamOfKey))
+	case at.InConsul:
+		return 0, nil, cmp.Or(refusalFor(at), error(errNoStream))
+	default:
+		return at.Turn, view.Replaced, nil
 	}
-	if l == nil {
-		return 0, m.known, nil
-	}
-	at := l.locate(spans)
-	if at.consul && isKey {
-		return 0, nil, cmp.Or(at.refusal(), error(errNoStreamOfKey))
-	} else if at.consul {
-		return 0, nil, cmp.Or(at.refusal(), error(errNoStream))
-	}
-	return at.turn, l.replaced, nil
 }

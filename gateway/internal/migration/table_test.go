@@ -1,13 +1,13 @@
-package migration
+package migration_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 
-	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
 
@@ -26,15 +26,15 @@ func TestParseFolders(t *testing.T) {
 		"ringkv/x/":              "never moves",
 		".ringkv/":               "never moves",
 	} {
-		folders, err := ParseFolders(strings.Split(flag, ","))
+		folders, err := migration.ParseFolders(strings.Split(flag, ","))
 		if err == nil && folders.String() != want || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("ParseFolders(%q) = %q, %v, want %q", flag, folders, err, want)
+			t.Errorf("migration.ParseFolders(%q) = %q, %v, want %q", flag, folders, err, want)
 		}
 	}
 }
 
 func TestMetaFitsIntoARegistration(t *testing.T) {
-	var many Folders
+	var many ownership.Folders
 	for i := range 200 {
 		many = append(many, fmt.Sprintf("%03d/", i))
 	}
@@ -67,6 +67,7 @@ func TestForeignTableIsNeverReplaced(t *testing.T) {
 	for value, want := range map[string]string{
 		`hello`:        "delete it through a gateway of that version",
 		`{"format":1}`: "delete it through a gateway of that version",
+		`{"format":1,"folders":{"` + strings.Repeat("x", 1000) + `":{}}}`: "delete it through a gateway of that version",
 		`{"format":2}`: "upgrade this gateway",
 	} {
 		inWorld(t, func(w *world) {
@@ -77,34 +78,4 @@ func TestForeignTableIsNeverReplaced(t *testing.T) {
 			}
 		})
 	}
-}
-
-func FuzzDecodeTable(f *testing.F) {
-	f.Add(`{"format":1,"folders":{"":{"in":"consul","turn":0,"since":"2026-12-21T09:00:00Z"},`+
-		`"app/":{"in":"ringkv","turn":1,"consul_index":812}},`+
-		`"move":{"id":"x","folder":"web/","to":"ringkv","step":"closed","hold":"5s"}}`, "app/a")
-	f.Add(`{"format":1,"folders":{"/":{"in":"ringkv"},"ringkv/x/":{"in":"consul"}}}`, "ringkv/x/a")
-	f.Add(`{"format":1,"folders":{"a":{}},"move":{}}`, "")
-	f.Add(`null`, "/")
-	f.Fuzz(func(t *testing.T, value, key string) {
-		rec := record.Record{Version: record.Version{HLC: 1}, Value: []byte(value)}
-		decoded, err := decodeTable(rec)
-		if err != nil {
-			if p := httpapi.ProblemOf(err); p.Outcome != httpapi.NotReady || len(p.Detail) > 400 {
-				t.Fatalf("%q is refused as %v: %s", value, p.Outcome, p.Detail)
-			}
-			return
-		}
-		l := newLayout(decoded, Folders{""})
-		in, at := l.storeOf(key), l.locate([]span{{key, true}})
-		if !in.valid() || in == inConsul && (!at.consul || inAny(fixed, key)) ||
-			in == inRingkv && !at.ringkv {
-			t.Fatalf("with %q, the key %q is in %q, and its prefix at %+v", value, key, in, at)
-		}
-		if rec.Value, err = json.Marshal(decoded); err == nil { // it fails for some time zones
-			if _, err := decodeTable(rec); err != nil {
-				t.Fatalf("%q was written back as %q: %v", value, rec.Value, err)
-			}
-		}
-	})
 }

@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"encoding/json"
@@ -10,6 +10,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
@@ -17,9 +20,9 @@ import (
 func (w *world) wantCopy() {
 	w.t.Helper()
 	synctest.Wait()
-	var c tableCopy
-	if err := json.Unmarshal(w.consul.pairs[copyKey].Value, &c); err != nil || c.Version != w.table().version {
-		w.t.Errorf("the copy is %s (%v), want version %v", w.consul.pairs[copyKey].Value, err, w.table().version)
+	var c ownership.Mirror
+	if err := json.Unmarshal(w.consul.pairs[copyKey].Value, &c); err != nil || c.Version != w.table().Version {
+		w.t.Errorf("the copy is %s (%v), want version %v", w.consul.pairs[copyKey].Value, err, w.table().Version)
 	}
 }
 
@@ -68,7 +71,7 @@ func TestNodesPutLostPinsBackUnasked(t *testing.T) {
 func TestAnAcquisitionFailsWhileTheCopyHasNotBeenRead(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := w.deafGateway()
-		g.trap("own read "+copyKey, 0).result <- notReady("no leader")
+		g.trap("own read "+copyKey, 0).result <- problem.NotReady("no leader")
 		g.want("PUT /v1/kv/a?acquire="+first, http.StatusInternalServerError, "no leader")
 		g.count("")
 		for range 3 {
@@ -98,7 +101,7 @@ func TestNodesWriteTheCopyAgainIfConsulLosesIt(t *testing.T) {
 		w.node()
 		w.gateway("app/")
 		w.inConsul("damaged", copyKey)
-		time.Sleep(copyInterval)
+		time.Sleep(follower.MirrorInterval)
 		w.wantCopy()
 	})
 }
@@ -107,7 +110,7 @@ func TestAClusterThatNeverMigratesHasNoCopy(t *testing.T) {
 	inWorld(t, func(w *world) {
 		node := w.node()
 		node.count("")
-		if time.Sleep(2 * copyInterval); node.count("own ") > 0 || w.consul.keys() != placementKey {
+		if time.Sleep(2 * follower.MirrorInterval); node.count("own ") > 0 || w.consul.keys() != placementKey {
 			t.Errorf("an idle node has asked Consul, or Consul has the keys %s", w.consul.keys())
 		}
 	})
@@ -123,7 +126,7 @@ func TestANodeOfAnotherClusterNeitherWritesNorTakesTheCopy(t *testing.T) {
 			node := staging.lazyGateway("")
 			node.foreign.Store(true)
 			node.follow()
-			time.Sleep(copyTimeout)
+			time.Sleep(follower.MirrorTimeout)
 			if w.wantCopy(); len(staging.nodes.Keys()) > 0 {
 				t.Errorf("the other cluster has got %q", staging.nodes.Keys())
 			}
@@ -154,7 +157,7 @@ func TestAGatewayThatMayNotWriteTheCopy(t *testing.T) {
 func TestAGatewayThatStartsWithoutNodesKnowsThatItsPinsAreClear(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.gateway("")
-		time.Sleep(2 * maxLockDelay)
+		time.Sleep(2 * follower.MaxLockDelay)
 		g := w.lazyGateway("")
 		g.local = true
 		g.loseNodes()
@@ -214,7 +217,7 @@ func TestWithoutACopyARunningGatewayPutsLostPinsBack(t *testing.T) {
 		g.want(acquire, http.StatusInternalServerError, "another session holds")
 
 		losses["a move by release 0.4"](w)
-		time.Sleep(2 * retryInterval)
+		time.Sleep(2 * follower.RetryInterval)
 		g.stop()
 		w.gateway("").want(acquire, http.StatusInternalServerError, "another session holds")
 	})

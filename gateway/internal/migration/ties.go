@@ -9,33 +9,21 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 )
 
-// This file keeps a move from cutting writes off from their lock. A transaction can't span both stores, and a program
-// such as Vault checks its lock in each write. So gateways note such transactions in the table, and movers refuse to
-// part their keys.
+// This file records ties, so that no move separates a lock from the keys that it guards. A transaction can't span both
+// stores, and a program such as Vault checks its lock in each write. So gateways note in the table which folders
+// transactions use together with a lock, and movers refuse to move only a part of them.
 
-// ties has, by the key of a lock, the smallest folder with all keys that transactions have used beside it.
-type ties map[string]string
-
-// maxTieBytes bounds the names of all ties, since the table is read for every request. Further ones aren't noted.
+// maxTieBytes bounds the total length of the names in all ties, since requests read the table. Further ties aren't noted.
 const maxTieBytes = 8 << 10
 
-// vaultLock is the end of the name of Vault's lock. It guards all that begins like it, also what Vault has yet to write.
+// vaultLock ends the name of Vault's lock. That lock is tied to Vault's whole folder, including keys not yet written.
 const vaultLock = "/core/lock"
 
-func folderOf(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
-
-// commonFolder returns the longest folder that contains both names.
-func commonFolder(a, b string) string {
-	for a = folderOf(a); !strings.HasPrefix(b, a); {
-		a = folderOf(a[:len(a)-1])
-	}
-	return a
-}
-
-// with returns the ties after a transaction, or nil if that adds nothing to them.
-func (t ties) with(ops consul.TxnOps) (more ties) {
+// widenTies returns a copy of t with the ties of a transaction added, or nil if t has them all.
+func widenTies(t ownership.Ties, ops consul.TxnOps) (more ownership.Ties) {
 	for _, op := range ops {
 		if op.KV == nil || !slices.Contains(lockVerbs, op.KV.Verb) {
 			continue
@@ -46,16 +34,16 @@ func (t ties) with(ops consul.TxnOps) (more ties) {
 			folder, known = root+"/", true
 		}
 		for _, other := range ops {
-			if other.KV == nil || !consulapi.IsTree(other.KV) && folderOf(other.KV.Key) == folderOf(lock) {
-				continue // no move parts these
+			if other.KV == nil || !consulapi.IsTree(other.KV) && ownership.FolderOf(other.KV.Key) == ownership.FolderOf(lock) {
+				continue // no move can separate keys of the same folder
 			} else if !known {
 				folder, known = other.KV.Key, true
 			}
-			folder = commonFolder(folder, other.KV.Key)
+			folder = ownership.CommonFolder(folder, other.KV.Key)
 		}
 		if before, had := t[lock]; known && (!had || folder != before) {
 			if more == nil {
-				more = ties{}
+				more = ownership.Ties{}
 				maps.Copy(more, t)
 			}
 			more[lock] = folder
@@ -73,55 +61,18 @@ func (t ties) with(ops consul.TxnOps) (more ties) {
 
 var lockVerbs = []consul.KVOp{consul.KVCheckSession, consul.KVLock, consul.KVUnlock}
 
-// noteTies enters the ties of a transaction that has succeeded. If that fails, or another request is at it, the next
-// such transaction does it.
-func (m *Migration) noteTies(ctx context.Context, l *layout, ops consul.TxnOps) {
-	if l.table.Ties.with(ops) == nil || !m.noting.TryLock() {
+// noteTies enters the ties of a successful transaction into the table. If that fails, or if another request is writing
+// ties at the moment, the next such transaction enters them.
+func (m *Migration) noteTies(ctx context.Context, view *ownership.View, ops consul.TxnOps) {
+	if widenTies(view.Table.Ties, ops) == nil || !m.tiesMu.TryLock() {
 		return
 	}
-	defer m.noting.Unlock()
-	_, _ = m.update(ctx, func(t *table) bool {
-		more := t.Ties.with(ops)
+	defer m.tiesMu.Unlock()
+	_, _ = m.follower.Edit(ctx, func(t *ownership.Table) bool {
+		more := widenTies(t.Ties, ops)
 		if more != nil {
 			t.Ties = more
 		}
 		return more != nil
 	})
-}
-
-// checkTies refuses a move that leaves a lock in one store, and keys that are tied to it in the other.
-func (v *mover) checkTies() error {
-	ties := v.last.Load().table.Ties
-	for _, lock := range slices.Sorted(maps.Keys(ties)) {
-		folder := ties[lock]
-		names := append([]string{lock, folder}, v.layout.below(folder)...)
-		if strings.HasPrefix(v.Folder, folder) {
-			names = append(names, v.Folder)
-		}
-		stores, touched := map[store]bool{}, false
-		for _, name := range names {
-			switch {
-			case inAny(fixed, name):
-			case v.IsPinned(name):
-				stores[inConsul] = true
-			case v.moves(name):
-				stores[v.To], touched = true, true
-			default:
-				stores[v.layout.storeOf(name)] = true
-			}
-		}
-		if !touched || len(stores) == 1 {
-			continue
-		}
-		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
-		if all := commonFolder(lock, folder); !strings.HasPrefix(all, v.Folder) {
-			advice = "move all of " + quoted(Folders{all}.String(), shortName) + " at once. If that program is " +
-				"stopped until all has moved, add -split"
-		}
-		if err := v.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
-			"stores: %s", quoted(lock, shortName), quoted(Folders{folder}.String(), shortName), advice)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -11,18 +11,20 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
 )
 
 // This file waits for changes in Consul. An agent accepts 200 connections from the gateway's machine, and
 // each blocking query takes one. So clients that wait for the same thing with the same token share one:
 // one of them sends it, and another takes over when that one leaves.
 
-// sharedWaits are the blocking queries at Consul, by what they ask. The zero sharedWaits is empty.
+// sharedWaits has the blocking queries that wait in Consul, by their path, query and token. Its zero value is empty.
 type sharedWaits struct {
 	mu    sync.Mutex
 	byKey map[string]*sharedWait
 }
 
+// A sharedWait is one blocking query in Consul, and the clients that wait for its response.
 type sharedWait struct {
 	clients int           // guarded by sharedWaits.mu
 	turn    chan struct{} // held by the client that asks Consul
@@ -31,7 +33,7 @@ type sharedWait struct {
 
 // waitInConsul returns once the keys of s have another index in Consul, the client's wait is over, or ctx
 // is done. The client then has to read them.
-func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s span, index uint64) error {
+func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s ownership.Span, index uint64) error {
 	agent, asked := m.agentFor(r), r.URL.Query()
 	query := url.Values{"index": {strconv.FormatUint(index, 10)}}
 	for _, name := range []string{"dc", "datacenter", "ns", "partition", "stale", "consistent"} {
@@ -39,37 +41,40 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s span, i
 			query[name] = asked[name]
 		}
 	}
-	if s.prefix { // all lists of a prefix have the same index, and this is the shortest
+	if s.IsPrefix { // all kinds of list of a prefix have the same index, so ask for the shortest response
 		query.Set("keys", "")
 		query.Set("separator", "/")
 	}
-	key := fmt.Sprintf("%q %q %q", s.name, query, agent.header)
+	key := fmt.Sprintf("%q %q %s", s.Name, query, agent.Identity())
 	shared := m.waits.join(key)
 	defer m.waits.leave(key, shared)
-	wait, _ := consulapi.Wait(asked) // consulkv has refused an invalid time
+	wait, _ := consulapi.Wait(asked) // package consulkv has already refused an invalid wait
 	deadline := time.Now().Add(wait)
 	select {
 	case <-shared.changed:
 		return nil
 	case <-ctx.Done():
 		return nil
-	case <-time.After(wait + rand.N(wait/16+1)): // Consul adds as much jitter
+	case <-time.After(wait + rand.N(wait/16+1)): // with the same jitter as Consul adds to a wait
 		return nil
 	case shared.turn <- struct{}{}:
 	}
 	query.Set("wait", max(time.Until(deadline), time.Millisecond).String())
-	resp, err := agent.send(ctx, http.MethodGet, keyURL(s.name), query, nil)
+	resp, err := agent.Send(ctx, http.MethodGet, consulapi.KeyURL(s.Name), query, nil)
 	if err != nil {
-		if <-shared.turn; ctx.Err() != nil {
+		<-shared.turn
+		if ctx.Err() != nil {
 			return nil
 		}
 		return err
 	}
-	list := newListing(resp.StatusCode, resp.Header, resp.Body)
-	defer list.close()
-	if list.index() == index {
+	list := consulapi.NewListing(resp.StatusCode, resp.Header, resp.Body)
+	defer list.Close()
+	if list.Index() == index {
 		<-shared.turn
-	} else { // also after a refusal, which each client's own read repeats. Nobody needs the turn again
+	} else {
+		// The keys have changed, or Consul has refused the query, which each client's own read will show. The turn
+		// isn't given back, since no client has to ask again.
 		m.waits.end(key, shared)
 	}
 	return nil
@@ -98,7 +103,7 @@ func (ws *sharedWaits) leave(key string, w *sharedWait) {
 	}
 }
 
-// end wakes the clients of w. Later ones begin a new wait.
+// end wakes the clients of w. A client that arrives later begins a new sharedWait.
 func (ws *sharedWaits) end(key string, w *sharedWait) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

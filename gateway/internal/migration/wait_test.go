@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import "testing"
 
@@ -22,8 +22,8 @@ func TestClientsShareABlockingQueryAtConsul(t *testing.T) {
 		for _, c := range calls {
 			c.want(200, "2")
 		}
-		if len(g.waits.byKey) != 0 {
-			t.Errorf("%d waits are left", len(g.waits.byKey))
+		if _, waits := g.Waiting(); waits != 0 {
+			t.Errorf("%d waits are left", waits)
 		}
 	})
 }

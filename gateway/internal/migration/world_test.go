@@ -1,4 +1,4 @@
-package migration
+package migration_test
 
 import (
 	"cmp"
@@ -17,15 +17,15 @@ import (
 	consul "github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/backup"
 	"ringkv/gateway/consulkv"
-	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/past"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/routes"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
 )
@@ -81,8 +81,8 @@ func (w *world) inRingkv(value string, keys ...string) {
 	w.nodes.Seed(records...)
 }
 
-func (w *world) table() *table {
-	t, err := decodeTable(w.nodes.Held(record.FoldersKey))
+func (w *world) table() *ownership.Table {
+	t, err := ownership.Decode(w.nodes.Held(record.FoldersKey))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -91,13 +91,18 @@ func (w *world) table() *table {
 
 // A gateway has the routes that the program mounts.
 type gateway struct {
-	*Migration
-	t       *testing.T
-	calls   *sync.WaitGroup
-	others  []string           // gateways with another flag
-	foreign atomic.Bool        // its agent belongs to the Consul of another cluster
-	local   bool               // its clients are on its own machine
-	stop    context.CancelFunc // ends what follow has begun
+	*migration.Migration
+	store tracedStore
+	// otherGatewaysErr, unless it is nil, is called for the result of each query for other gateways.
+	otherGatewaysErr func() error
+	router           *httpapi.Router
+	outdated         string // the node or gateway that can't store locks, if any
+	t                *testing.T
+	calls            *sync.WaitGroup
+	others           []string           // gateways with another flag
+	foreign          atomic.Bool        // its agent belongs to the Consul of another cluster
+	local            bool               // its clients are on its own machine
+	stop             context.CancelFunc // ends what follow has begun
 
 	mu     sync.Mutex
 	events []string
@@ -107,7 +112,7 @@ type gateway struct {
 // gateway returns a gateway that follows the table.
 func (w *world) gateway(flag string) *gateway {
 	g := w.lazyGateway(flag).follow()
-	time.Sleep(2 * leaseWait) // for the first entries of its flags
+	time.Sleep(2 * follower.LeaseWait) // for the first entries of its flags
 	synctest.Wait()
 	return g
 }
@@ -130,7 +135,7 @@ func (g *gateway) follow() *gateway {
 
 // lazyGateway returns a gateway that reads the table only for requests.
 func (w *world) lazyGateway(flag string) *gateway {
-	folders, err := ParseFolders(strings.FieldsFunc(flag, func(r rune) bool { return r == ',' }))
+	folders, err := migration.ParseFolders(strings.FieldsFunc(flag, func(r rune) bool { return r == ',' }))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -141,26 +146,34 @@ func (w *world) lazyGateway(flag string) *gateway {
 	store.Before(func(op clustertest.Op, key string) error { return g.event(string(op) + " " + key) })
 	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
 	w.t.Cleanup(watcher.Close)
-	pinned := consulproxy.Keys(w.pins).Has
-	g.Migration = New(Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
-		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Router: router, Log: log,
-		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepCopy: func() bool { return !w.hasOldNodes },
+	g.router, g.store = router, store
+	g.Migration = migration.New(migration.Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
+		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Log: log,
+		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepMirror: func() bool { return !w.hasOldNodes },
 		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
-		HasGateways:    func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
-		Trusted:        func(context.Context) (string, error) { return "", nil },
-		OtherGateways:  func(context.Context) ([]string, error) { return g.others, nil },
-		Dissenters:     func(context.Context) ([]string, error) { return g.others, g.event("dissenters") },
-		UnseenSessions: func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
-		Outdated:       func(context.Context) (string, error) { return "", nil }})
-	router.Owners = g.Migration
-	httpapi.MountKV(router, g.Guarded(), httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20})
-	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher, InConsul: pinned,
-		Consul: w.consul, Migration: g.Migration, Sessions: w.consul})
-	backup.Mount(router, g.Guarded(), pinned)
-	apply.Mount(router, apply.Options{Store: g.Guarded(), InConsul: pinned, CheckOwned: g.Guarded().CheckOwned})
-	history.Mount(router, history.Options{Source: g.History(present{w.nodes}), Store: g.Guarded()})
-	Mount(router, g.Migration)
+		HasGateways:            func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
+		Trusted:                func(context.Context) (string, error) { return "", nil },
+		OtherGateways:          g.otherGateways,
+		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
+		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
+		Outdated:               func(context.Context) (string, error) { return g.outdated, nil }})
+	routes.Mount(router, routes.Options{Store: store, Watcher: watcher, View: nodes.View, Past: nodes.Past,
+		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,
+		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}})
 	return g
+}
+
+func (g *gateway) otherGateways(context.Context) ([]string, error) {
+	if g.otherGatewaysErr != nil {
+		return nil, g.otherGatewaysErr()
+	}
+	return g.others, nil
+}
+
+// A moveResult has the fields of the response to POST /folders that tests look at.
+type moveResult struct {
+	Keys, Copies, Deletes int
+	OldKeys               *struct{ Folders []string } `json:"old_keys"`
 }
 
 // A tracedStore is one gateway's coordinator. Besides an event before each call, such as "get KEY" or
@@ -197,19 +210,6 @@ func (s tracedStore) Change(ctx context.Context, key string, f func(record.Recor
 		err = s.event("changed " + key)
 	}
 	return before, after, err
-}
-
-// present is a history.Source with one line for each key that has a value now. That is enough to tell
-// which keys the migration hides.
-type present struct{ nodes *clustertest.Store }
-
-func (p present) Changes(_ context.Context, q past.Query) (lines []past.Line, _ *past.Place, _ error) {
-	for _, key := range p.nodes.Keys() {
-		if key == q.Key || q.Key == "" && strings.HasPrefix(key, q.Prefix) {
-			lines = append(lines, past.Line{Key: key, Version: p.nodes.Held(key).Known()})
-		}
-	}
-	return lines, nil, nil
 }
 
 // A trap pauses one call to a store, whatever becomes of its context.
@@ -298,7 +298,7 @@ func (g *gateway) start(line string) *call {
 	c := &call{g.t, line, make(chan struct{}), httptest.NewRecorder()}
 	g.calls.Go(func() {
 		defer close(c.done)
-		g.Router.ServeHTTP(c.ResponseRecorder, r)
+		g.router.ServeHTTP(c.ResponseRecorder, r)
 	})
 	return c
 }
@@ -350,7 +350,7 @@ func (c *call) wantUnknown() {
 	c.want(http.StatusInternalServerError, "outcome_unknown", "may have happened")
 }
 
-func (c *call) index() string { return c.Result().Header.Get(indexHeader) }
+func (c *call) index() string { return c.Result().Header.Get(consulapi.IndexHeader) }
 
 func (c *call) decode(into any) {
 	c.t.Helper()

@@ -59,7 +59,6 @@ type Options struct {
 	Migration   *migration.Migration
 	Datacenter  func() string        // see consulkv.Options
 	Datacenters consulkv.Datacenters // -datacenters
-	ConsulKeys  consulproxy.Keys     // -consul-keys
 
 	Limits  httpapi.Limits
 	MaxSkew time.Duration // -max-clock-skew, or zero for the default
@@ -76,18 +75,15 @@ type Options struct {
 // The first fallback that matches a request serves it, so add other fallbacks below /v1/ before calling Mount.
 func Mount(router *httpapi.Router, o Options) {
 	owned := o.ownedKeys()
-	if o.Migration != nil {
-		router.Owners = o.Migration
-	}
 	httpapi.MountKV(router, owned.store, o.Limits) // first, since it creates the memory budget of all routes
 	o.mountConsulAPI(router)
-	backup.MountWithUsage(router, owned.store, o.ConsulKeys.Has, o.Usage)
+	backup.MountWithUsage(router, owned.store, nil, o.Usage)
 	list.Mount(router, owned.store)
 	migration.Mount(router, o.Migration)
 	folders := apply.Mount(router, apply.Options{Store: owned.store, Reader: owned.store, Outdated: o.Outdated,
-		CheckOwned: owned.checkKeys, InConsul: o.ConsulKeys.Has})
+		CheckOwned: owned.checkKeys})
 	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
-		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, InConsul: o.ConsulKeys.Has})
+		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters})
 	stream.Mount(router, stream.Options{Watcher: o.Watcher, History: owned.history, Owned: owned.checkFolder,
 		Readers: o.Readers, Metrics: o.Metrics, Cluster: o.ClusterID})
 }
@@ -119,7 +115,7 @@ func (o *Options) mountConsulAPI(router *httpapi.Router) {
 	api := consulkv.Options{Store: o.Store, Watcher: o.Watcher, Datacenter: o.Datacenter, Datacenters: o.Datacenters,
 		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn}
 	if o.Consul != nil {
-		api.Consul, api.Sessions, api.InConsul = o.Consul, o.Sessions, o.ConsulKeys.Has
+		api.Consul, api.Sessions = o.Consul, o.Sessions
 	}
 	if o.Migration != nil { // a nil pointer would make a non-nil interface
 		api.Migration = o.Migration

@@ -1,0 +1,169 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+// This file keeps a lock from getting a second holder when -consul-keys changes. Such a change moves no keys, so an
+// acquisition first looks for a holder in the store that had the key before:
+//
+//	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
+
+// CheckAcquire returns an error if session couldn't acquire key in the store that had the key before -consul-keys
+// changed. With an empty session, it checks a compare-and-set by which a client may take a slot of a semaphore.
+func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
+	ctx := r.Context()
+	if m.follower.Current().Pin(key) == ownership.PinnedHere {
+		return m.checkAcquirePinned(r, key, session)
+	}
+	if _, err := m.View(ctx); err != nil {
+		return err
+	}
+	if err := m.follower.AwaitLease(ctx); err != nil {
+		return problem.WithoutEffect("", err)
+	}
+	view, err := m.follower.ReconciledView(ctx)
+	if err == nil && view.IsPinned(key) {
+		// If checkPin ends the pin rather than refusing the key, the key is under a former pin from then on.
+		if _, err = m.checkPin(ctx, view, key); err == nil {
+			view, err = m.follower.ReconciledView(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return m.checkFormerPins(r, view, key, session)
+}
+
+// acquisition reports whether an operation needs CheckAcquire, and with which session.
+func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
+	if op.Verb == consul.KVLock {
+		return op.Session, true
+	}
+	return "", op.Verb == consul.KVCAS && record.IsSemaphoreKey(op.Key)
+}
+
+// checkAcquirePinned is CheckAcquire for a key of this gateway's -consul-keys, which Consul is about to grant.
+func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) error {
+	if m.isForOtherDatacenter(r) {
+		return nil // forwardToDatacenter checks the request against that datacenter's table
+	}
+	if err := m.follower.AwaitLease(r.Context()); err != nil {
+		return problem.WithoutEffect("", err)
+	}
+	// Remote clients aren't checked: the proxy refuses them, and they must not learn which keys are held.
+	if m.follower.Current().Table.ClearPins.Has(key) || !httpapi.FromLoopback(r) || len(key) > httpapi.MaxKey {
+		return nil
+	}
+	view, err := m.follower.AwaitOwnPins(r.Context())
+	if err != nil || view.EntryOf(key).IsReleased() { // after a release, ringkv has only an old copy of the lock
+		return err
+	}
+	return m.checkFreeInRingkv(r, key, session)
+}
+
+// checkFormerPins is CheckAcquire for a key that no gateway pins at present.
+func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, session string) error {
+	if !view.LeftInConsul(key) && !view.LeftInRingkv(key) || len(key) > httpapi.MaxKey {
+		return nil
+	}
+	if err := m.router.May(r, access.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		return nil // the handler of the write refuses the client, with the same message as Consul
+	} else if err != nil {
+		return err
+	} else if view.LeftInRingkv(key) {
+		return m.checkFreeInRingkv(r, key, session)
+	}
+	// The pin may have ended just now. Until its lease has expired, a gateway with the pin can still grant the lock.
+	if err := m.follower.OutlastLeases(r.Context(), view.Table); err != nil {
+		return err
+	}
+	return m.checkFreeInConsul(r, key, session)
+}
+
+// isHeldByOther reports whether a key, given its value and holder in the store that had it before, keeps session from
+// acquiring it. With an empty session, the key is a semaphore's coordination key, and any live holder counts.
+func (m *Migration) isHeldByOther(ctx context.Context, value []byte, holder, session string) (bool, error) {
+	if session == "" {
+		return m.follower.IsSemaphoreHeld(ctx, value)
+	}
+	return holder != "" && !strings.EqualFold(holder, session), nil
+}
+
+// checkFreeInRingkv returns an error if another session holds key in ringkv, or if its lock delay is running there.
+func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) error {
+	rec, err := m.opt.Store.Get(r.Context(), key, consistent)
+	if err != nil {
+		return problem.WithoutEffect("can't tell whether this lock is still held in ringkv: ", err)
+	}
+	held, err := m.isHeldByOther(r.Context(), rec.Value, rec.Holder(), session)
+	if held || session != "" && rec.Delayed(m.router.Now()) {
+		return problem.NotReady("this lock was acquired in ringkv before -consul-keys named it: stop its holders, and try " +
+			"again when their sessions and lock delays have ended")
+	}
+	return err
+}
+
+// checkFreeInConsul returns an error if another session holds key in Consul, or if its lock delay is running there.
+func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) error {
+	old, err := m.readLeftInConsul(r, key)
+	var delayed []string
+	if err == nil && session != "" && old.Session == "" {
+		delayed, err = m.agentFor(r).DelayedKeys(r.Context(), []string{key})
+	}
+	// Only the check for a lock delay can be forbidden, since it needs write permission. The lock is granted without it.
+	if err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
+		return problem.WithoutEffect("can't tell whether this lock is still held in Consul, where -consul-keys kept it: ", err)
+	} else if len(delayed) > 0 {
+		return problem.NotReady("this lock has just lost its session in Consul, where -consul-keys kept it: try again when " +
+			"its lock delay has passed, as a rule after 15 seconds")
+	}
+	held, err := m.isHeldByOther(r.Context(), old.Value, old.Session, session)
+	if held {
+		return problem.NotReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holders, " +
+			"or delete the key in Consul")
+	}
+	return err
+}
+
+// readLeftInConsul reads a key from Consul with the client's token. A client that -trust admits may have no token, so
+// after a denial, this process's own token is tried.
+func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair, error) {
+	found, err := consulapi.GetAll[consul.KVPair](r.Context(), m.agentFor(r), consulapi.KeyURL(key))
+	if len(found) > 0 {
+		return found[0], err
+	} else if err == nil || httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
+		return consul.KVPair{}, err
+	}
+	var pair *consul.KVPair
+	// Consul redirects a name such as a/../b to its clean path, which may be another route. That must not get the own token.
+	if consulapi.KeyURL(key).RawPath == "" {
+		pair, err = m.opt.Own.Get(r.Context(), key, consul.QueryOptions{})
+	}
+	if err != nil {
+		return consul.KVPair{}, problem.NotReady("send a token that may write the key there, or let ringkv's own token "+
+			"read it (%.150v)", err)
+	}
+	return *cmp.Or(pair, new(consul.KVPair)), nil
+}
+
+// acquireInConsul wraps forward, which sends Consul an acquisition of a pinned key, so that CheckAcquire is repeated
+// before the client gets the response. The pin may have ended meanwhile, because a gateway that shuts down goes on
+// serving after it has deregistered.
+func (m *Migration) acquireInConsul(key, session string, forward httpapi.Handler) httpapi.Handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		return checkAfterWrite(w, r, forward, func() error { return m.CheckAcquire(r, key, session) })
+	}
+}

@@ -1,0 +1,188 @@
+package follower
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file enters the folders of -from-consul into the table. From then on, nodes and gateways without the flag obey
+// them too. A new entry must not hide a key that ringkv has, so the folder is checked before and after all writers have
+// learned of it:
+//
+//	no key in ringkv? ──► entering: everybody refuses the folder ──► LeaseWait ──► still no key? ──► Consul's
+//
+// No gateway serves a folder that is entering. So if this gateway dies, the next one with the flag repeats the check.
+
+// enterFolders enters the folders of -from-consul that t lacks, and returns the table's record afterwards. The folders
+// become Consul's, unless a lost table had them.
+func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec record.Record, err error) {
+	flag := f.Flags.FromConsul
+	planned := &ownership.Table{Folders: maps.Clone(t.Folders)}
+	var inherited ownership.Entries
+	if len(t.Folders) == 0 {
+		if inherited, err = f.inheritedEntries(ctx); err != nil {
+			return rec, err
+		}
+		maps.Copy(planned.Folders, inherited)
+	}
+	view := ownership.NewView(planned, f.Flags)
+	becomesConsuls := func(key string) bool {
+		_, _, hasEntry := t.Folders.Of(key)
+		return !hasEntry && view.StoreOf(key) == ownership.Consul
+	}
+	checkEmpty := func(folders []string) error {
+		for _, folder := range folders {
+			if key, err := f.FirstKey(ctx, view, folder, becomesConsuls); err != nil {
+				return err
+			} else if key != "" {
+				return &HiddenKeyError{folder, key}
+			}
+		}
+		return nil
+	}
+	announced, isAnnouncer := t, false
+	if folders := unannounced(t, flag); len(folders) > 0 {
+		if err := checkEmpty(folders); err != nil {
+			return rec, err
+		}
+		if announced, isAnnouncer, err = f.announce(ctx, flag); err != nil {
+			return rec, tableError(err)
+		}
+		f.publish(ownership.NewView(announced, f.Flags)) // lets writes to other keys renew the lease during the wait
+	}
+	var checkErr error
+	if len(announced.Missing(flag)) > 0 { // otherwise another gateway has entered the folders meanwhile
+		if mirrored, err := f.awaitMirror(ctx, announced); err != nil {
+			checkErr = f.mirrorError(err)
+		} else {
+			poll.Pause(ctx, LeaseWait)
+			announced, checkErr = mirrored, checkEmpty(t.Missing(flag))
+		}
+	}
+	if _, found := errors.AsType[*HiddenKeyError](checkErr); checkErr != nil && !found && !isAnnouncer {
+		return rec, checkErr // one gateway's failed list must not withdraw the folders for a whole fleet
+	}
+	return f.endEntering(ctx, checkErr, func(stored *ownership.Table) bool {
+		// If the table has changed since the check began, others may have acknowledged writes to the folders again.
+		unchanged := stored.Version == announced.Version && len(unannounced(stored, flag)) == 0 &&
+			maps.Equal(stored.Folders, t.Folders)
+		if unchanged {
+			addEntries(stored, flag, inherited, f.Router.Now())
+		}
+		return unchanged
+	})
+}
+
+// unannounced returns those of the folders that neither have an entry in t, nor are entering.
+func unannounced(t *ownership.Table, folders ownership.Folders) []string {
+	return slices.DeleteFunc(t.Missing(folders), func(folder string) bool { return slices.Contains(t.Entering, folder) })
+}
+
+// announce marks the folders that have no entry as entering. isAnnouncer is false if others had marked all of them.
+func (f *Follower) announce(ctx context.Context, folders ownership.Folders) (t *ownership.Table, isAnnouncer bool, err error) {
+	t, err = f.Edit(ctx, func(t *ownership.Table) bool {
+		more := unannounced(t, folders)
+		t.Entering, isAnnouncer = append(t.Entering, more...), len(more) > 0
+		return isAnnouncer
+	})
+	return t, isAnnouncer, err
+}
+
+// endEntering withdraws the entering folders if checkErr isn't nil, and otherwise has enter add their entries. It
+// returns an error unless the table has all folders of -from-consul afterwards.
+func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*ownership.Table) bool) (record.Record, error) {
+	flag, lacking := f.Flags.FromConsul, false
+	rec, err := f.editRecord(ctx, func(t *ownership.Table) bool {
+		lacking = len(t.Missing(flag)) > 0
+		if !lacking || checkErr == nil && !enter(t) {
+			return false
+		}
+		t.Entering = slices.DeleteFunc(t.Entering, func(folder string) bool { return slices.Contains(flag, folder) })
+		lacking = checkErr != nil
+		return true
+	})
+	if err != nil {
+		return rec, tableError(err)
+	}
+	if lacking {
+		return rec, cmp.Or(f.publishRecord(rec), checkErr, errEntering)
+	}
+	return rec, nil
+}
+
+var errEntering = problem.NotReady("this gateway is still entering its -from-consul into %s: try again", record.FoldersKey)
+
+// addEntries adds the inherited entries to t, and gives Consul the folders of flag that still have none.
+func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.Entries, now time.Time) {
+	for _, folder := range t.Missing(flag) {
+		// A folder that contains entries which aren't enforced yet is left to enforce, which checks those for strays.
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)),
+			func(inner string) bool { return strings.HasPrefix(inner, folder) && !t.Enforced.Contain(inner) }) {
+			t.Enforced = ownership.Outermost(append(t.Enforced, folder))
+		}
+	}
+	maps.Copy(t.Folders, inherited)
+	for _, folder := range t.Missing(flag) {
+		t.Folders[folder] = ownership.Entry{In: ownership.Consul, Since: now.UTC()}
+	}
+	t.Move = nil // cancel a running move, whose mover has planned without these folders
+}
+
+// A HiddenKeyError refuses -from-consul, because ringkv has a key in one of its new folders. Its text, which is for the
+// log and for operators, names the key. The error that it wraps, which clients get, doesn't: they may not read the key.
+type HiddenKeyError struct{ folder, key string }
+
+func (h *HiddenKeyError) Error() string {
+	return h.text(", such as " + problem.Quote(h.key, problem.LongName))
+}
+
+func (h *HiddenKeyError) Unwrap() error {
+	return httpapi.NotReady.WithDetail(h.text(" (ringkv folders names one)"))
+}
+
+func (h *HiddenKeyError) text(example string) string {
+	return fmt.Sprintf("-from-consul %s would hide keys that ringkv has%s: name only folders that are still in "+
+		"Consul, or first delete ringkv's copies", problem.Quote(ownership.Folders{h.folder}.String(), problem.ShortName), example)
+}
+
+// enforce makes all nodes and gateways obey the entries for this gateway's -from-consul that aren't enforced yet, because
+// a gateway without capability.EnforcedOwners has written them. A folder with strays stays as it is: gateways without
+// the flag have stored those keys, and must go on serving them.
+func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
+	var safe []string
+	for _, folder := range f.Flags.FromConsul {
+		if view.Table.Enforced.Contain(folder) {
+			continue
+		}
+		key, err := f.FirstStray(ctx, view, folder)
+		if err != nil {
+			return err
+		} else if key == "" {
+			safe = append(safe, folder)
+		} else {
+			f.Log.Warn("ringkv has keys in a folder that is Consul's, from programs without "+
+				"-from-consul or from a move that release 0.4 hasn't finished. Those programs still serve them, and "+
+				"ringkv adopt -replace drops them", "key", key)
+		}
+	}
+	if len(safe) == 0 {
+		return nil
+	}
+	_, err := f.Edit(ctx, func(t *ownership.Table) bool {
+		t.Enforced = ownership.Outermost(append(t.Enforced, safe...))
+		return true
+	})
+	return err
+}

@@ -1,0 +1,170 @@
+package follower
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file restores what the table has lost and its mirror in Consul still has: the pins, and the folders of a migration
+// that hadn't ended. Every node and gateway does that before it replaces the mirror, and before it grants a lock.
+
+// restoreFromMirror gives the table the folders and pins that it has lost since mirror was written, and returns it.
+func (f *Follower) restoreFromMirror(ctx context.Context, mirror ownership.Mirror) (*ownership.Table, error) {
+	t, err := f.readUnpublished(ctx)
+	if err == nil && mayHaveLostFolders(t, mirror.Table) {
+		if err := f.restoreFolders(ctx, mirror); err != nil {
+			return nil, err
+		}
+		t, err = f.readUnpublished(ctx)
+	}
+	if err != nil || !t.HasLostPinsOf(mirror.Table) {
+		return t, err
+	} else if err := f.Own.CheckCluster(ctx); err != nil {
+		return nil, err
+	}
+	return f.Edit(ctx, func(t *ownership.Table) bool {
+		lost := t.HasLostPinsOf(mirror.Table)
+		t.TakePinsOf(mirror.Table)
+		return lost
+	})
+}
+
+// readUnpublished reads the table from the nodes, and leaves the current view as it is.
+func (f *Follower) readUnpublished(ctx context.Context) (*ownership.Table, error) {
+	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return nil, err
+	}
+	return decodeTable(rec)
+}
+
+// ReconciledView returns the current view once its table has all pins and folders that the mirror remembers. A lock may
+// be granted only by such a view. Consul is asked once for each version of the table.
+func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) {
+	for try := 0; ; try++ {
+		view := f.Current()
+		t := view.Table
+		if !view.Known || t == f.mirror.reconciled.Load() || t.IsForeign() {
+			return view, nil
+		}
+		mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
+		// While no node keeps a mirror, only this process may remember the lost pins.
+		if last := f.mirror.reconciled.Load(); err == nil && last != nil {
+			mirror.Table.TakePinsOf(last)
+		}
+		switch {
+		case consulapi.IsDenied(err): // under a policy that allows only the placement's key, nobody writes a mirror
+			return view, nil
+		case err != nil:
+		case !t.HasLostPinsOf(mirror.Table) && (try > 0 || !mayHaveLostFolders(t, mirror.Table)):
+			f.mirror.reconciled.Store(t)
+			return view, nil
+		case try > 1:
+			err = errors.New("the table of folders keeps changing: try again")
+		default:
+			_, err = f.restoreFromMirror(ctx, mirror)
+		}
+		if err != nil {
+			return nil, problem.NotReady("can't tell whether Consul has had this key before: %.250v", err)
+		}
+		// Publish the restored table, or the later table that the mirror already had. Read does so even if it then
+		// fails because this gateway's -from-consul is refused.
+		_, _ = f.Read(ctx)
+	}
+}
+
+// mayHaveLostFolders reports whether t has no folders, although an earlier table enforced some.
+func mayHaveLostFolders(t, earlier *ownership.Table) bool {
+	return len(t.Folders) == 0 && len(earlier.Enforced) > 0
+}
+
+// restoreFolders gives a table without folders those of a migration that hadn't ended, so that nodes refuse Consul's
+// keys even before the first gateway runs. Like the folders of a new flag, they are entering first, and are withdrawn if
+// ringkv has keys in them. Meanwhile the mirror keeps the old table, so it renews no lease of the new one.
+func (f *Follower) restoreFolders(ctx context.Context, mirror ownership.Mirror) error {
+	entries, index, err := f.entriesOfLostTable(ctx, mirror)
+	earlier := &ownership.Table{Folders: entries, Enforced: mirror.Table.Enforced}
+	if err != nil || !ownership.NewView(earlier, ownership.Flags{}).RefusesFolders() {
+		return err
+	} else if err := f.Own.CheckCluster(ctx); err != nil {
+		return err
+	}
+	entries.MarkLost(f.Router.Now(), index)
+	announced := new(ownership.Table)
+	hidden, err := f.keyHiddenBy(ctx, earlier)
+	if err == nil && hidden == "" {
+		if announced, _, err = f.announce(ctx, earlier.Enforced); err != nil || len(announced.Folders) > 0 {
+			return err
+		}
+		poll.Pause(ctx, LeaseWait)
+		hidden, err = f.keyHiddenBy(ctx, earlier)
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return err
+	}
+	t, err := f.Edit(ctx, func(t *ownership.Table) bool {
+		if len(t.Folders) > 0 || hidden == "" && t.Version != announced.Version {
+			return false
+		}
+		before := len(t.Entering)
+		t.Entering = slices.DeleteFunc(t.Entering, func(folder string) bool { return slices.Contains(earlier.Enforced, folder) })
+		if hidden != "" {
+			return len(t.Entering) < before
+		}
+		t.Folders, t.Enforced, t.Ties = entries, earlier.Enforced, mirror.Table.Ties
+		t.Entering = t.Missing(t.Entering)
+		t.TakePinsOf(mirror.Table)
+		return true
+	})
+	if err == nil && hidden == "" && len(t.Folders) == 0 {
+		return errors.New("the table has changed meanwhile")
+	}
+	return err
+}
+
+// keyHiddenBy returns a key that ringkv has in an enforced folder which t gives to Consul, or "" if there is none.
+func (f *Follower) keyHiddenBy(ctx context.Context, t *ownership.Table) (key string, err error) {
+	view := ownership.NewView(t, ownership.Flags{})
+	for i := 0; i < len(t.Enforced) && key == "" && err == nil; i++ {
+		key, err = f.FirstKey(ctx, view, t.Enforced[i], func(key string) bool { return view.StoreOf(key) == ownership.Consul })
+	}
+	return key, err
+}
+
+// restoreIfLost is called with the record of a table without folders. If the mirror shows that this cluster has lost
+// its table, it restores the folders. It returns the table's record afterwards. A cluster that has lost nothing must not
+// depend on Consul, so if Consul doesn't answer, the check is left to keepMirror.
+func (f *Follower) restoreIfLost(ctx context.Context, rec record.Record) (record.Record, error) {
+	if view := f.Current(); hasStarted(view) && !view.FromMirror && len(view.Table.Folders) == 0 {
+		return rec, nil
+	}
+	asking, cancel := context.WithTimeout(ctx, ConsulInterval)
+	defer cancel()
+	mirror, err := f.ReadMirror(asking, consul.QueryOptions{})
+	earlier := cmp.Or(mirror.Table, f.mirror.unapplied.Load())
+	if earlier == nil || len(earlier.Enforced) == 0 {
+		return rec, nil
+	} else if err == nil {
+		f.mirror.unapplied.Store(mirror.Table) // makes requests wait, rather than go by an empty table
+		ctx, cancel = context.WithTimeout(ctx, MirrorTimeout)
+		defer cancel()
+		if err = f.restoreFolders(ctx, mirror); err == nil {
+			rec, err = f.Store.Get(ctx, record.FoldersKey, consistent)
+		}
+	}
+	if err != nil {
+		return rec, problem.NotReady("an earlier cluster has left folders in Consul, and they can't be entered into %s "+
+			"yet: %.200v", record.FoldersKey, err)
+	}
+	return rec, nil
+}

@@ -1,0 +1,162 @@
+package follower
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/singleflight"
+
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file bounds the age of the view by which a process acknowledges a write. The watch of the table can be late by
+// any time, and reading the table after each write would cost every cluster a round trip. So each read of the table
+// grants a lease, and whoever takes keys from ringkv waits until all earlier leases have expired:
+//
+//	a writer:                  read the table, or its mirror ─── acknowledge writes ───┤ LeaseTime
+//	who gives keys to Consul:  change the table ── the mirror has the change ─── LeaseWait ───┤ look for keys in ringkv
+
+const (
+	// LeaseTime is how long a read of the table lets a process acknowledge writes.
+	LeaseTime = time.Second
+	// LeaseWait outlasts a lease, even if the clocks of two machines differ in rate by up to a tenth.
+	LeaseWait = LeaseTime + LeaseTime/10
+	// RenewTimeout is how long a renewal waits for the table's replicas before it asks Consul for the mirror.
+	RenewTimeout = 200 * time.Millisecond
+)
+
+// A lease says how current the view is known to be.
+type lease struct {
+	began    atomic.Pointer[time.Time] // the view has all changes of the table from before this time; nil at first
+	renewals singleflight.Group
+	// mirrorFailedAt is when the mirror last failed to renew the lease. Only the renewal in flight uses it.
+	mirrorFailedAt time.Time
+}
+
+// validAt reports whether the lease began less than LeaseTime before t. The wall clock has to agree with the monotonic
+// clock, which stops while a machine is suspended.
+func (l *lease) validAt(t time.Time) bool {
+	began := l.began.Load()
+	return began != nil && (!began.Before(t) || t.Sub(*began) < LeaseTime && t.Round(0).Sub(began.Round(0)) < LeaseTime)
+}
+
+// extend records that the view has all changes of the table from before began.
+func (l *lease) extend(began time.Time) {
+	for old := l.began.Load(); old == nil || began.After(*old); old = l.began.Load() {
+		if l.began.CompareAndSwap(old, &began) {
+			return
+		}
+	}
+}
+
+// AwaitLease returns nil once the current view is at most LeaseTime older than the call. Then whoever takes keys from
+// ringkv either shows in that view, or will see all writes from before the call. While the lease is valid, AwaitLease
+// neither waits nor allocates.
+func (f *Follower) AwaitLease(ctx context.Context) error {
+	called := time.Now()
+	if f.lease.validAt(called) {
+		return nil
+	}
+	var err error
+	patience.Retry(ctx, func() (stalled bool) {
+		// Concurrent requests share one renewal, which has timeouts of its own.
+		_, _, _ = f.lease.renewals.Do("", func() (any, error) {
+			f.renewLease(patience.With(context.WithoutCancel(ctx), 0))
+			return nil, nil
+		})
+		if !f.lease.validAt(called) {
+			_, err = f.tableReads.do(ctx, f.refresh)
+		}
+		return !f.lease.validAt(called)
+	})
+	if f.lease.validAt(called) {
+		return nil
+	}
+	return err
+}
+
+// renewLease extends the lease if the table hasn't changed since the current view. If the table's replicas don't
+// answer, the mirror in Consul will do, because nobody takes keys from ringkv before the mirror has that change.
+func (f *Follower) renewLease(ctx context.Context) {
+	// If the cluster seems never to have had a table, Run is still trying to read it, and the request needn't wait.
+	if !f.neverHadTable() && f.renewByTable(ctx) {
+		return
+	}
+	if time.Since(f.lease.mirrorFailedAt) < ConsulInterval {
+		return
+	}
+	began := time.Now()
+	if f.matchesMirror(ctx) && (f.IsNode || f.NodesKeepMirror() || f.gatewaysHaveSameFlags(ctx)) {
+		f.lease.extend(began)
+	} else {
+		f.lease.mirrorFailedAt = time.Now()
+	}
+}
+
+// renewByTable extends the lease if the nodes have the table of the current view. It reports whether they have answered.
+func (f *Follower) renewByTable(ctx context.Context) (answered bool) {
+	ctx, cancel := context.WithTimeout(ctx, RenewTimeout)
+	defer cancel()
+	began := time.Now()
+	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		return false
+	}
+	if view := f.Current(); view.Known && view.RecordVersion == versionOf(rec) {
+		f.lease.extend(began)
+	}
+	return true
+}
+
+// matchesMirror reports whether the mirror in Consul has the table of the current view. If the mirror has another table,
+// it keeps that for refresh, which publishes it if the nodes don't answer.
+func (f *Follower) matchesMirror(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
+	defer cancel()
+	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
+	// A denial is an answer too: under a policy that allows only the placement's key, nobody writes a mirror.
+	if err == nil || consulapi.IsDenied(err) {
+		defer f.mirror.hasAnswered.Store(true)
+	}
+	if err != nil {
+		return false
+	}
+	current := f.Current().Table.Version
+	if mirror.Version != current && !mirror.Version.IsZero() {
+		f.mirror.unapplied.Store(mirror.Table)
+	}
+	return mirror.Version == current
+}
+
+// gatewaysHaveSameFlags reports whether all running gateways have this gateway's flags. While no node keeps a mirror, a
+// gateway with other flags may have taken keys from ringkv without one.
+func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
+	defer cancel()
+	others, err := f.GatewaysWithOtherFlags(ctx)
+	return err == nil && len(others) == 0
+}
+
+// OutlastLeases returns when every process that has a valid lease knows t, or a later table.
+func (f *Follower) OutlastLeases(ctx context.Context, t *ownership.Table) error {
+	var since time.Time
+	if last := f.mirror.confirmed.Load(); last != nil && last.version == t.Version {
+		since = last.since
+	} else if err := f.AwaitMirror(ctx, t); err != nil {
+		return err
+	} else {
+		since = time.Now()
+	}
+	poll.Pause(ctx, time.Until(since.Add(LeaseWait)))
+	if ctx.Err() != nil {
+		return problem.NotReady("the request ended while other programs were learning of a change of -consul-keys")
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package follower
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"path"
+	"sync/atomic"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file keeps a mirror of the table in Consul. The mirror renews leases while the table has no quorum, tells
+// gateways of other datacenters who owns a key, and remembers the table if all nodes are lost. It is written in this
+// order, so that no mirror is ever replaced by an older one, whatever the clocks say:
+//
+//	read the mirror ──► read the table ──► restore what the table has lost ──► write the mirror by compare-and-set
+
+const (
+	// MirrorTimeout is how long a request waits for the mirror to get a change. It outlasts a leader election in Consul.
+	MirrorTimeout = 10 * time.Second
+	// MirrorInterval is how often a node checks the mirror, since Consul may have lost it, or been restored to a snapshot.
+	MirrorInterval = 10 * time.Second
+)
+
+// mirrorState is what a Follower remembers of the mirror. No request is routed by it.
+type mirrorState struct {
+	// hasAnswered is set once Consul has answered a read of the mirror, even if only to say that there is none.
+	hasAnswered atomic.Bool
+	// unapplied is the mirror's table if that differed from the current view's. Reading the table from the nodes clears it.
+	unapplied atomic.Pointer[ownership.Table]
+	// confirmed is the last success of awaitMirror, so that OutlastLeases waits only once for each version of the table.
+	confirmed atomic.Pointer[confirmation]
+	// reconciled is the last table that lacked nothing of the mirror, so that ReconciledView asks Consul only once for it.
+	reconciled atomic.Pointer[ownership.Table]
+}
+
+// A confirmation says since when the mirror is known to have had a version of the table, or a later one.
+type confirmation struct {
+	version record.Version
+	since   time.Time
+}
+
+func (f *Follower) mirrorKey() string { return path.Join(path.Dir(f.MoverKey), "folders") }
+
+// ReadMirror reads the mirror from Consul, in the datacenter that opt names. If there is none, its table is empty.
+func (f *Follower) ReadMirror(ctx context.Context, opt consul.QueryOptions) (ownership.Mirror, error) {
+	pair, err := f.Own.Get(ctx, f.mirrorKey(), opt)
+	if err != nil {
+		return ownership.Mirror{}, fmt.Errorf("read %s in Consul: %w", f.mirrorKey(), err)
+	}
+	return ownership.DecodeMirror(pair), nil
+}
+
+// keepMirror brings the mirror up to date after each change of the table, until ctx is done.
+func (f *Follower) keepMirror(ctx context.Context) {
+	backoff := poll.Backoff{First: RetryInterval, Last: MirrorTimeout / 2, Random: rand.Float64}
+	for view := f.awaitStart(ctx); ctx.Err() == nil; view = f.awaitStart(ctx) {
+		if !f.IsNode {
+			// There may be thousands of gateways, so they give the nodes time to write the mirror first.
+			poll.Await(ctx, RetryInterval, view.Replaced)
+			if view != f.Current() || ctx.Err() != nil {
+				continue
+			}
+		}
+		_, err := f.ReconciledView(ctx)
+		if err == nil && f.IsNode {
+			err = f.detectConsulRestore(ctx, false)
+		}
+		if err == nil {
+			_, err = f.awaitMirror(ctx, view.Table)
+		}
+		switch {
+		case consulapi.IsDenied(err): // not logged, because the requests that need the mirror report the denial
+			poll.Await(ctx, time.Minute, view.Replaced)
+		case err != nil:
+			poll.Await(ctx, backoff.Next(), view.Replaced)
+		case f.IsNode && !view.Table.Version.IsZero():
+			backoff.Reset()
+			poll.Await(ctx, MirrorInterval, view.Replaced)
+			if view.IsOverdue(time.Now()) {
+				// Reading the table cancels an overdue move. Requests from other datacenters can't do that themselves.
+				_, _ = f.Read(ctx)
+			}
+		default:
+			backoff.Reset()
+			f.awaitNext(ctx, view)
+		}
+	}
+}
+
+// AwaitMirror returns nil when the mirror has t, or a later table. Its error is meant for clients.
+func (f *Follower) AwaitMirror(ctx context.Context, t *ownership.Table) error {
+	if _, err := f.awaitMirror(ctx, t); err != nil {
+		return f.mirrorError(err)
+	}
+	return nil
+}
+
+// awaitMirror waits until the mirror has t, or a later table, and returns the mirror's table.
+func (f *Follower) awaitMirror(ctx context.Context, t *ownership.Table) (*ownership.Table, error) {
+	ctx, cancel := context.WithTimeout(ctx, MirrorTimeout)
+	defer cancel()
+	backoff := poll.Backoff{First: firstRetryInterval / 4, Last: RetryInterval, Random: rand.Float64}
+	var writeDenied error
+	for try := 0; ; try++ {
+		// With ACLs, only the nodes' token may write the mirror, so a gateway first leaves that to them.
+		write := writeDenied == nil && (f.IsNode || try > 1)
+		mirrored, err := f.syncMirror(ctx, t, write)
+		if consulapi.IsDenied(err) && !f.NodesKeepMirror() {
+			mirrored = t // nodes that keep no mirror hold no leases either, so there is nothing to wait for
+		}
+		switch {
+		case mirrored != nil:
+			if last := f.mirror.confirmed.Load(); last == nil || last.version != t.Version {
+				f.mirror.confirmed.Store(&confirmation{t.Version, time.Now()})
+			}
+			return mirrored, nil
+		case consulapi.IsDenied(err) && !write: // the token may not even read the mirror
+			return nil, err
+		case consulapi.IsDenied(err):
+			writeDenied = err
+		}
+		poll.Pause(ctx, backoff.Next())
+		if ctx.Err() != nil {
+			return nil, cmp.Or(writeDenied, err, ctx.Err())
+		}
+	}
+}
+
+// mirrorError explains an error of awaitMirror to a client.
+func (f *Follower) mirrorError(err error) error {
+	return problem.NotReady("Consul has no current copy of the table of folders: check that it is up, and that the nodes' "+
+		"token may write %s/ (%.180v)", path.Dir(f.MoverKey), err)
+}
+
+// syncMirror is one try of awaitMirror. It replaces an outdated mirror only if write is true. It returns nil if the
+// mirror may still be older than t.
+func (f *Follower) syncMirror(ctx context.Context, t *ownership.Table, write bool) (*ownership.Table, error) {
+	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
+	if err != nil {
+		return nil, err
+	} else if mirror.Version == t.Version {
+		return t, nil
+	}
+	if t, err = f.restoreFromMirror(ctx, mirror); err != nil || mirror.Version == t.Version {
+		return t, err
+	} else if !write {
+		return nil, nil
+	}
+	next := ownership.Mirror{Version: t.Version, Table: t}
+	if len(t.Folders) == 0 {
+		next.Lost, next.LostIndex = mirror.LastEntries()
+	}
+	value, err := json.Marshal(next)
+	if err == nil {
+		err = f.Own.CheckCluster(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if stored, err := f.Own.CAS(ctx, &consul.KVPair{Key: f.mirrorKey(), Value: value, ModifyIndex: mirror.Index}); !stored {
+		return nil, err
+	}
+	return t, nil
+}

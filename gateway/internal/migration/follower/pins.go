@@ -1,0 +1,93 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+// This file records -consul-keys in the table, so that no lock can be taken in both stores. Each gateway enters the
+// entries of its flag as pins, and all other nodes and gateways refuse those keys under /v1/. A pin ends when no running
+// gateway has it in its flag.
+
+// addPins enters the entries of this gateway's -consul-keys that t lacks.
+func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
+	if len(f.Flags.ConsulKeys.Without(t.Pins)) == 0 || t.IsForeign() {
+		return nil
+	}
+	_, err := f.Edit(ctx, func(t *ownership.Table) bool {
+		missing := f.Flags.ConsulKeys.Without(t.Pins)
+		t.Pins = append(t.Pins, missing...)
+		return len(missing) > 0
+	})
+	if err != nil {
+		return fmt.Errorf("enter -consul-keys into the table of folders: %w", err)
+	}
+	return nil
+}
+
+// DropPins ends the pins that this gateway's flag lacks, provided that all running gateways have the same flags. It
+// returns the current view afterwards. After an error, the pins stay. A gateway that starts meanwhile sees the change,
+// and enters its pins again.
+func (f *Follower) DropPins(ctx context.Context) *ownership.View {
+	// A node never ends a pin, because all gateways may just be restarting.
+	if len(f.Current().PinsElsewhere()) > 0 && !f.IsNode {
+		f.dropPinsMu.Lock()
+		defer f.dropPinsMu.Unlock()
+		if time.Since(f.dropPinsAt) >= ConsulInterval {
+			f.dropPinsNow(ctx)
+			f.dropPinsAt = time.Now()
+		}
+	}
+	return f.Current()
+}
+
+// dropPinsNow is DropPins without its rate limit.
+func (f *Follower) dropPinsNow(ctx context.Context) {
+	if !f.gatewaysHaveSameFlags(ctx) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
+	defer cancel()
+	var ended ownership.Patterns
+	_, err := f.Edit(ctx, func(t *ownership.Table) bool {
+		ended = t.Pins.Without(f.Flags.ConsulKeys)
+		t.EndPins(ended, f.Router.Now())
+		t.Pins = f.Flags.ConsulKeys
+		return len(ended) > 0
+	})
+	if err == nil && len(ended) > 0 {
+		f.Log.Warn("entries have left -consul-keys, so clients now see what ringkv has under them, which may be old: "+
+			"import Consul's keys if they are needed", "entries", ended)
+	}
+	_, _ = f.Read(ctx) // publishes the table, even if the outcome of the edit was unknown
+}
+
+// AwaitOwnPins returns a current view once the table has all of this gateway's -consul-keys, and every process with a
+// lease knows that. From then on, ringkv grants no new lock under those pins.
+func (f *Follower) AwaitOwnPins(ctx context.Context) (*ownership.View, error) {
+	view, err := f.Read(ctx)
+	// Run enters the pins even while it refuses -from-consul.
+	if _, refused := errors.AsType[*HiddenKeyError](err); refused && !f.Current().PinnedSince.IsZero() {
+		view, err = f.Current(), nil
+	}
+	if err != nil || view.Table.IsForeign() {
+		return view, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, httpapi.ConsulPatience)
+	defer cancel()
+	for view.PinnedSince.IsZero() && waiting.Err() == nil {
+		view = f.awaitNext(waiting, view)
+	}
+	if view.PinnedSince.IsZero() {
+		return nil, problem.NotReady("this gateway hasn't entered its -consul-keys into %s yet, so ringkv could give this "+
+			"lock to another session: try again, or see ringkv status", record.FoldersKey)
+	}
+	return view, f.OutlastLeases(ctx, view.Table)
+}

@@ -1,0 +1,269 @@
+package follower
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file reads the table from the nodes, publishes it as a view, and writes changes of it.
+
+const (
+	// RetryInterval is how soon the table is read again after an error, or while a move holds requests. The latter
+	// matters only if the watch of the table is late.
+	RetryInterval = 500 * time.Millisecond
+	// ConsulInterval is how often a process may ask Consul for the mirror or for the flags of other gateways on behalf
+	// of requests. It is also the timeout of such a query.
+	ConsulInterval = time.Second
+)
+
+// Run watches the table until ctx is done, so that waiting requests learn of each step of a move. It also enters this
+// gateway's flags into the table, and keeps the mirror up to date. It always returns nil.
+func (f *Follower) Run(ctx context.Context) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { f.pollMirrorAtStart(ctx) })
+	background.Go(func() { f.keepMirror(ctx) })
+	for _, pin := range f.Flags.ConsulKeys {
+		background.Go(func() { f.keepPinClear(ctx, pin) })
+	}
+	hasFlag, logged := len(f.Flags.FromConsul) > 0, ""
+	for ctx.Err() == nil {
+		view, err := f.Read(ctx)
+		if err == nil && view.HeldSince.IsZero() {
+			err = cmp.Or(f.addPins(ctx, view.Table), f.enforce(ctx, view))
+		}
+		_, hides := errors.AsType[*HiddenKeyError](err)
+		f.flagHidesKeys.Store(hides)
+		if hides {
+			// The pins apply even while -from-consul is refused. After an error, the next round tries again.
+			_ = f.addPins(ctx, f.Current().Table)
+		}
+		if err == nil {
+			logged = ""
+			_, err = f.Watcher.Key(ctx, record.FoldersKey,
+				func(rec record.Record) bool { return versionOf(rec) != view.RecordVersion })
+		} else if httpapi.ProblemOf(err).Outcome == httpapi.NotReady && hasFlag && err.Error() != logged {
+			logged = err.Error()
+			f.Log.Warn("requests for the folders of -from-consul fail", "error", err)
+		}
+		if err != nil && !f.Current().Known && !hasFlag {
+			poll.Pause(ctx, firstRetryInterval)
+		} else if err != nil {
+			poll.Pause(ctx, RetryInterval)
+		}
+	}
+	return nil
+}
+
+// pollMirrorAtStart looks for the mirror in Consul until the follower has started. Then it drops the pins that only
+// this gateway had before its restart.
+func (f *Follower) pollMirrorAtStart(ctx context.Context) {
+	backoff := poll.Backoff{First: ConsulInterval, Last: time.Minute, Random: rand.Float64}
+	next := time.NewTimer(2 * firstRetryInterval)
+	defer next.Stop()
+	for view := f.Current(); !hasStarted(view); view = f.Current() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-view.Replaced:
+		case <-next.C:
+			f.matchesMirror(ctx)
+			next.Reset(backoff.Next())
+		}
+	}
+	f.DropPins(ctx)
+}
+
+// hasStarted reports whether the table has been read, and has all folders of -from-consul. Background work waits for
+// that, because a change of the table would make the entering of those folders begin again.
+func hasStarted(view *ownership.View) bool { return view.Known && !view.Entering }
+
+// awaitStart returns the current view once hasStarted is true for it, or ctx is done.
+func (f *Follower) awaitStart(ctx context.Context) *ownership.View {
+	view := f.Current()
+	for !hasStarted(view) && ctx.Err() == nil {
+		view = f.awaitNext(ctx, view)
+	}
+	return view
+}
+
+// awaitNext returns the current view once view has been replaced, or ctx is done.
+func (f *Follower) awaitNext(ctx context.Context, view *ownership.View) *ownership.View {
+	select {
+	case <-view.Replaced:
+	case <-ctx.Done():
+	}
+	return f.Current()
+}
+
+// refresh reads the table from the nodes, publishes it, and extends the lease. It cancels a move that has held requests
+// for too long. Call it only through f.tableReads, so that views are published in order.
+func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
+	began := time.Now()
+	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)
+	if err != nil {
+		f.publishMirror()
+		return nil, tableError(err)
+	}
+	if err := f.repairAndPublish(ctx, rec); err != nil {
+		// A failure to enter -from-consul must not stop writes to other keys. Nor does a lost table take keys from
+		// ringkv, unless it is being restored from the mirror.
+		if (!hasStarted(f.Current()) || !rec.Exists()) && f.mirror.unapplied.Load() == nil {
+			f.lease.extend(began)
+		}
+		return nil, err
+	}
+	f.mirror.unapplied.Store(nil)
+	f.lease.extend(began)
+	if view := f.Current(); view.IsOverdue(time.Now()) {
+		// If the move can't be cancelled, only the requests that it holds have to fail.
+		rec, err := f.editRecord(ctx, func(t *ownership.Table) bool { return t.CancelMove(view.Table.Move.ID) })
+		if err == nil {
+			if err := f.repairAndPublish(ctx, rec); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return f.Current(), nil
+}
+
+// repairAndPublish publishes the table in rec. If that table was lost, lacks folders of -from-consul, or has unknown
+// owners that a restored backup knows, it also changes the table, and publishes the result.
+func (f *Follower) repairAndPublish(ctx context.Context, rec record.Record) error {
+	if view := f.Current(); isViewOf(view, versionOf(rec)) && !view.Lost && !view.Entering {
+		return nil
+	}
+	if t, err := ownership.Decode(rec); err == nil && len(t.Folders) == 0 {
+		if rec, err = f.restoreIfLost(ctx, rec); err != nil {
+			return err
+		}
+	}
+	err := f.publishRecord(rec)
+	if err == nil && f.Current().Entering {
+		if rec, err = f.enterFolders(ctx, f.Current().Table); err == nil {
+			err = f.publishRecord(rec)
+		}
+	}
+	if err == nil && f.Current().Lost {
+		if rec, err = f.applyRestoredTable(ctx, rec); err == nil {
+			err = f.publishRecord(rec)
+		}
+	}
+	return err
+}
+
+// publishRecord publishes the table in rec, which comes from the nodes.
+func (f *Follower) publishRecord(rec record.Record) error {
+	t, err := decodeTable(rec)
+	if err != nil && len(f.Flags.FromConsul) > 0 {
+		return err
+	} else if err != nil {
+		t = new(ownership.Table) // a client may have stored the key before it was reserved: see Table.IsForeign
+	}
+	view := ownership.NewView(t, f.Flags)
+	view.RecordVersion = versionOf(rec)
+	f.publish(view)
+	f.mirror.unapplied.Store(nil)
+	return nil
+}
+
+// publishMirror publishes the table that matchesMirror has found in Consul, if that is later than the current one.
+func (f *Follower) publishMirror() {
+	t, current := f.mirror.unapplied.Load(), f.Current()
+	if t != nil && (!current.Known || t.Version.After(current.Table.Version)) {
+		view := ownership.NewView(t, f.Flags)
+		view.FromMirror = true
+		f.publish(view)
+	}
+}
+
+// publish makes view the current view, and wakes all who wait for a new one. Only refresh and its callees may call it.
+func (f *Follower) publish(view *ownership.View) {
+	old := f.Current()
+	if isViewOf(old, view.RecordVersion) {
+		return
+	}
+	if move := view.Table.Move; move != nil && move.Step != ownership.Copying {
+		view.HeldSince = time.Now()
+		if !old.HeldSince.IsZero() && old.Table.Move.Is(move.ID) {
+			view.HeldSince = old.HeldSince
+		}
+	}
+	if len(f.Flags.ConsulKeys.Without(view.Table.Pins)) == 0 {
+		view.PinnedSince = cmp.Or(old.PinnedSince, time.Now())
+	}
+	f.view.Store(view)
+	close(old.Replaced)
+	if old.Table.Folders.LastTurn() != view.Table.Folders.LastTurn() {
+		f.OnSwitch(view)
+	}
+}
+
+// isViewOf reports whether view was made from the nodes' record of the table with a version.
+func isViewOf(view *ownership.View, version record.Version) bool {
+	return view.Known && !view.FromMirror && view.RecordVersion == version
+}
+
+// versionOf returns the version of the table in rec, which is zero if rec has no value.
+func versionOf(rec record.Record) (v record.Version) {
+	if rec.Exists() {
+		v = rec.Known()
+	}
+	return v
+}
+
+// decodeTable is ownership.Decode with errors that tell a client what to do.
+func decodeTable(rec record.Record) (*ownership.Table, error) {
+	t, err := ownership.Decode(rec)
+	if errors.Is(err, ownership.ErrLaterFormat) {
+		return nil, problem.NotReady("a later version of ringkv wrote %s: upgrade this gateway", record.FoldersKey)
+	} else if err != nil {
+		return nil, problem.NotReady("the key %s doesn't hold a table of folders (%s). If a client of an "+
+			"earlier version stored it, delete it through a gateway of that version", record.FoldersKey,
+			problem.Quote(err.Error(), problem.LongName))
+	}
+	return t, nil
+}
+
+// tableError explains to a client that the nodes have failed to read or write the table.
+func tableError(err error) error {
+	return problem.WithoutEffect("can't tell whether this key is in Consul or in ringkv: ", err)
+}
+
+// Edit changes the table atomically if edit returns true, and returns the table afterwards. edit may be called more than
+// once. The change is published by the next read of the table.
+func (f *Follower) Edit(ctx context.Context, edit func(*ownership.Table) bool) (*ownership.Table, error) {
+	rec, err := f.editRecord(ctx, edit)
+	if err != nil {
+		return nil, err
+	}
+	return decodeTable(rec)
+}
+
+// editRecord is like Edit, but returns the table's record.
+func (f *Follower) editRecord(ctx context.Context, edit func(*ownership.Table) bool) (record.Record, error) {
+	var invalid error
+	_, after, err := f.Store.Change(ctx, record.FoldersKey, func(held record.Record) *record.Record {
+		var t *ownership.Table
+		if t, invalid = decodeTable(held); invalid != nil || !edit(t) {
+			return nil
+		}
+		var value []byte
+		if value, invalid = json.Marshal(t); invalid != nil {
+			return nil
+		}
+		return &record.Record{Key: record.FoldersKey, Type: "application/json", Value: value}
+	})
+	return after, cmp.Or(err, invalid)
+}

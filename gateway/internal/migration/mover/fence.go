@@ -1,0 +1,134 @@
+package mover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/record"
+)
+
+// This file fences off the writes of earlier movers. Such a write may arrive long after its mover has died, when another
+// mover has already switched the folder. The fence is the mover key in Consul: each write to Consul is conditional on
+// that key's index, and each write to ringkv is announced in its value.
+
+// fenceTries bounds how often a mover races for the mover key. Each earlier mover can win that race once or twice.
+const fenceTries = 5
+
+// takeFence makes sure that no write of an earlier mover takes effect from now on.
+func (m *mover) takeFence(ctx context.Context) (err error) {
+	for range fenceTries {
+		found, readErr := consulapi.GetAll[consul.KVPair](ctx, m.agent, consulapi.KeyURL(m.MoverKey))
+		if readErr != nil {
+			return m.moverKeyError(readErr)
+		}
+		// Confirm the move after reading the key, so that a mover which was replaced can't overwrite its successor's note.
+		if err := m.confirm(ctx); err != nil {
+			return err
+		}
+		var last ownership.MoverNote
+		if len(found) > 0 {
+			last = ownership.DecodeMoverNote(&found[0])
+		}
+		m.fence = last.Index
+		// This is the last chance to notice a restore of Consul, because the next note overwrites the evidence.
+		if last.ShowsConsulRestore(m.view.Table) {
+			_ = m.HandleConsulRestore(ctx, m.view.Table, last) // after an error, the next client's request tries again
+			return refuse("Consul has gone back to a snapshot from before a release: see ringkv folders")
+		}
+		if err := m.settle(ctx, last.InFlight); err != nil {
+			return err
+		}
+		if err = m.writeNote(ctx, nil); !errors.Is(err, errTakenOver) {
+			break
+		}
+	}
+	if err == nil && m.isAdoption() && m.fence >= consulkv.FirstIndex {
+		return errIndexTooHigh
+	}
+	return err
+}
+
+// settle stores keys in ringkv again, unchanged. That takes a new ballot for each key, so from then on the replicas
+// refuse an earlier mover's write that is still on its way.
+func (m *mover) settle(ctx context.Context, keys []string) error {
+	writes, ctx := errgroup.WithContext(ctx)
+	writes.SetLimit(concurrentWrites)
+	for _, key := range keys {
+		writes.Go(func() error {
+			_, _, err := m.Store.Change(ctx, key, func(held record.Record) *record.Record {
+				held.Origin, held.Deleted = held.Known(), !held.Exists()
+				return &held
+			})
+			return err
+		})
+	}
+	return writes.Wait()
+}
+
+// writeNote writes m.note into the mover key, unless another mover has written that key since m.fence. inFlight are the
+// keys that this mover is about to write to ringkv.
+func (m *mover) writeNote(ctx context.Context, inFlight []string) error {
+	m.note.ID, m.note.InFlight = m.ID, inFlight
+	value, err := json.Marshal(m.note)
+	if err != nil {
+		return err
+	}
+	m.fence, err = m.agent.Txn(ctx,
+		&consul.KVTxnOp{Verb: consul.KVCAS, Key: m.MoverKey, Index: m.fence, Value: value})
+	m.hasNote = err == nil
+	return m.moverKeyError(fencedTxnError(err))
+}
+
+// noteEnd records in the mover key who owns each folder after the move. If that fails and the table is lost later, an
+// operator may have to say who owns the moved folder.
+func (m *mover) noteEnd(ctx context.Context, t *ownership.Table) {
+	if !m.hasNote {
+		return
+	}
+	m.note.Folders = t.Folders
+	if err := m.writeNote(ctx, m.note.InFlight); err != nil && !errors.Is(err, errTakenOver) {
+		m.Log.Warn("can't note the end of a move in Consul", "folder", m.Folder, "error", err)
+	}
+}
+
+// moverKeyError tells the operator which permission is missing, if Consul has denied access to the mover key.
+func (m *mover) moverKeyError(err error) error {
+	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		return httpapi.Forbidden.WithDetail("a move needs a token with key:write on " + m.MoverKey +
+			" in Consul: set CONSUL_HTTP_TOKEN to an operator's token")
+	}
+	return err
+}
+
+// fencedTxn runs a transaction in Consul, unless another mover has taken over.
+func (m *mover) fencedTxn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {
+	check := &consul.KVTxnOp{Verb: consul.KVCheckIndex, Key: m.MoverKey, Index: m.fence}
+	index, err = m.agent.Txn(ctx, append([]*consul.KVTxnOp{check}, ops...)...)
+	return index, fencedTxnError(err)
+}
+
+// fencedTxnError explains the rollback of a transaction whose first operation checks the index of the mover key.
+func fencedTxnError(err error) error {
+	refused, ok := errors.AsType[*consulapi.Rollback](err)
+	switch {
+	case !ok:
+		return err
+	case refused.IsDenied():
+		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
+	case refused.OpIndex == 0:
+		return errTakenOver
+	case len(refused.DelayedOps()) > 0 || strings.Contains(refused.What, "invalid session"):
+		return refuse("a session has just ended, so its lock can't move: start again, as a rule after 15 seconds. "+
+			"Consul says: %s", refused.What)
+	}
+	return refuse("Consul refuses a write: %s", refused.What)
+}

@@ -1,0 +1,191 @@
+package mover
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+// This file moves held locks. Both stores use Consul's sessions, so a key is copied with its holder, and each store
+// frees its own copy when the session ends. Only the final pass writes holders. If an earlier pass did, a session that
+// released the key and then ended would leave a lock delay in the new store.
+
+// lockState is what a mover remembers about the locks of its folder.
+type lockState struct {
+	// unsupported says why the cluster can't store locks. It is empty if the cluster can.
+	unsupported string
+	// sessions has, by session ID, the behavior and lock delay of each session that holds a key in Consul.
+	sessions map[string]record.Lock
+	// mayBeDelayed are Consul's keys that have been locks, and that the final pass hasn't found held.
+	mayBeDelayed map[string]bool
+	// keyOfSession has one held key for each of the first maxNames sessions.
+	keyOfSession map[string]string
+	// moved has the locks that were held during the final pass.
+	moved ownership.LockFilter
+	// terraformInfoKey is the key whose existence would show that the last held lock of this pass is Terraform's.
+	terraformInfoKey string
+}
+
+// prepareLocks initializes m.locks for an adoption.
+func (m *mover) prepareLocks(ctx context.Context) {
+	unsupported, err := consulapi.RetryOverloaded(ctx, consulRetries, m.Outdated)
+	if err != nil {
+		unsupported = err.Error()
+	}
+	m.locks = lockState{unsupported: unsupported, sessions: map[string]record.Lock{}, mayBeDelayed: map[string]bool{},
+		keyOfSession: map[string]string{}}
+}
+
+// lockFor returns the Lock that a key of Consul gets in ringkv, or nil if it gets none.
+func (m *mover) lockFor(ctx context.Context, p *consul.KVPair) (*record.Lock, error) {
+	locks := &m.locks
+	switch {
+	case p.Session != "" && locks.unsupported != "":
+		return nil, refuseKey("the lock %s is held, and the cluster can't store locks yet: %.200s", p.Key, locks.unsupported)
+	case p.Session == "" && (p.LockIndex == 0 || locks.unsupported != ""):
+		return nil, nil
+	case p.Session == "":
+		locks.mayBeDelayed[p.Key] = true
+		return &record.Lock{Index: p.LockIndex}, nil
+	}
+	if len(locks.keyOfSession) < maxNames && locks.keyOfSession[p.Session] == "" {
+		locks.keyOfSession[p.Session] = p.Key
+	}
+	// A session's behavior and lock delay never change, so each session is looked up once in all passes.
+	lock, known := locks.sessions[p.Session]
+	if !known {
+		var alive bool
+		var err error
+		if lock, alive, err = m.Sessions.Look(ctx, p.Session); err != nil {
+			return nil, problem.NotReady("can't look up the session that holds %s: %v",
+				problem.Quote(p.Key, problem.ShortName), err)
+		} else if !alive && m.finalPass {
+			return nil, delayedError(p.Key)
+		} else if alive {
+			locks.sessions[p.Session] = lock
+		}
+	}
+	if m.finalPass {
+		delete(locks.mayBeDelayed, p.Key)
+		locks.moved |= ownership.FilterInConsul(p)
+	} else {
+		// If the session ends and deletes the key, the final pass won't list it, but its lock delay will be running.
+		locks.mayBeDelayed[p.Key] = true
+	}
+	lock.Session, lock.Index = p.Session, p.LockIndex
+	return &lock, nil
+}
+
+func delayedError(key string) error {
+	return refuseKey("the lock %s has just lost its session, and its lock delay can't move: start again when that has "+
+		"passed, as a rule after 15 seconds", key)
+}
+
+// checkDelays refuses the move if one of the keys has a lock delay running in Consul, which ringkv couldn't honor.
+func (m *mover) checkDelays(ctx context.Context, keys []string) error {
+	keys, err := m.agent.DelayedKeys(ctx, keys)
+	for i := 0; i < len(keys) && err == nil; i++ {
+		err = m.obstacle(delayedError(keys[i]))
+	}
+	return err
+}
+
+// checkTerraform refuses the move while Terraform runs. Terraform saves its state by a compare-and-set with the index
+// that it read at its start, and doesn't retry. It is recognized by the key STATE/.lockinfo, which exists while it holds
+// STATE/.lock. Call checkTerraform for each key of the old store, in order.
+func (m *mover) checkTerraform(key, holder string) error {
+	if holder != "" && strings.HasSuffix(key, "/.lock") {
+		m.locks.terraformInfoKey = key + "info"
+	} else if key == m.locks.terraformInfoKey {
+		return refuseKey("Terraform holds the lock %s, and couldn't save its state after a move: start again when its "+
+			"run has ended", strings.TrimSuffix(key, "info"))
+	}
+	return nil
+}
+
+// checkOldHolder refuses a release that would overwrite old, Consul's copy of rec, while a direct client of Consul holds
+// that copy as a lock. old may be nil.
+func (m *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
+	if old == nil || !m.view.HasOtherHolder(old, rec.Holder()) {
+		return nil
+	}
+	holder := "the session " + old.Session
+	// If the token may not read sessions, the message names only the session's ID.
+	found, err := consulapi.GetAll[struct{ Name, Node string }](ctx, m.agent, url.URL{Path: "/v1/session/info/" + old.Session})
+	if err == nil && len(found) > 0 {
+		holder = fmt.Sprintf("%s (%s, on the node %s)", holder, problem.Quote(found[0].Name, problem.ShortName),
+			problem.Quote(found[0].Node, problem.ShortName))
+	}
+	return refuse("%s holds the old copy of %s in Consul: stop its program, or delete that copy",
+		holder, problem.Quote(rec.Key, 2*problem.ShortName))
+}
+
+// unseenHolders is the part of a plan that names the locks whose holders seem to use Consul directly, and so wouldn't
+// follow an adoption.
+type unseenHolders struct {
+	Unseen []string `json:"unseen_holders,omitempty"`  // one key of each such session
+	Silent []string `json:"silent_gateways,omitempty"` // the gateways that didn't say which sessions they saw, and why
+}
+
+func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {
+	if len(m.locks.keyOfSession) == 0 {
+		return found
+	}
+	sessions, silent := m.UnseenSessions(ctx, slices.Collect(maps.Keys(m.locks.keyOfSession)))
+	for _, session := range sessions {
+		found.Unseen, found.Silent = append(found.Unseen, m.locks.keyOfSession[session]), silent
+	}
+	slices.Sort(found.Unseen)
+	return found
+}
+
+// checkTies refuses a move that would leave a lock in one store, and keys that transactions use with it in the other.
+func (m *mover) checkTies() error {
+	current := m.Current()
+	for _, lock := range slices.Sorted(maps.Keys(current.Table.Ties)) {
+		folder := current.Table.Ties[lock]
+		names := append([]string{lock, folder}, m.view.FoldersBelow(folder)...)
+		if strings.HasPrefix(m.Folder, folder) {
+			names = append(names, m.Folder)
+		}
+		storesAfterMove, someMove := map[ownership.Store]bool{}, false
+		for _, name := range names {
+			switch {
+			case ownership.Reserved.Contain(name):
+			case current.IsPinned(name):
+				storesAfterMove[ownership.Consul] = true
+			case m.moves(name):
+				storesAfterMove[m.To], someMove = true, true
+			default:
+				storesAfterMove[m.view.StoreOf(name)] = true
+			}
+		}
+		if !someMove || len(storesAfterMove) == 1 {
+			continue
+		}
+		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
+		if all := ownership.CommonFolder(lock, folder); !strings.HasPrefix(all, m.Folder) {
+			advice = "move all of " + quoteFolder(all) + " at once. If that program is stopped until all has moved, add -split"
+		}
+		if err := m.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
+			"stores: %s", problem.Quote(lock, problem.ShortName), quoteFolder(folder), advice)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// quoteFolder quotes a folder for an error message, and shows the root folder as *.
+func quoteFolder(folder string) string {
+	return problem.Quote(ownership.Folders{folder}.String(), problem.ShortName)
+}

@@ -1,0 +1,427 @@
+// Package mover moves a folder from Consul's KV to ringkv (an adoption), or back (a release), while clients use it. It
+// also serves /folders, by which operators start moves and inspect owners. It routes no client's request: package
+// migration does that, by the table that this package changes.
+//
+//	claim the move ──► fence off earlier movers ──► copy ──► drain writes ──► close, and copy again ──► switch the owner
+//
+// A mover runs within the operator's request, and uses the operator's token for Consul. Any gateway may cancel its move,
+// and any other mover may take over. So each step is conditional, and a mover that wakes up late can do no harm. The
+// README of package migration has the rules. Start reading at mover.run.
+package mover
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// Options are the dependencies of movers.
+type Options struct {
+	// Follower has the ownership table. Movers also use its flags, its Store, its Router and its Log.
+	*follower.Follower
+	Consul consulapi.Sender
+	// ConsulAddress is the address of the agent, in the form of CONSUL_HTTP_ADDR. It goes into advice for the operator.
+	ConsulAddress string
+
+	// OtherGateways returns the running gateways whose -from-consul differs from this gateway's.
+	OtherGateways func(context.Context) ([]string, error)
+	// UnseenSessions returns those of the sessions that no client has used through a gateway, and the gateways that
+	// didn't answer.
+	UnseenSessions func(ctx context.Context, sessions []string) (unseen, silent []string)
+	// Trusted names the clients that need no token at some gateway or node, such as "loopback". It returns "" if all
+	// clients need one.
+	Trusted func(context.Context) (string, error)
+	// Outdated names a node or gateway that can't store locks, or returns "". While there is one, a held lock can't be
+	// adopted, and a key's LockIndex isn't copied.
+	Outdated func(context.Context) (string, error)
+}
+
+const (
+	// DrainTime is how long writes in flight get to finish before the folder closes. Slower writes end with an unknown
+	// outcome.
+	DrainTime = 500 * time.Millisecond
+	// If a pass had to write more than manyWrites keys, it took long enough for clients to change many more. So it is
+	// repeated, up to maxPasses times in all, to keep the final pass short, during which requests wait.
+	manyWrites = 1000
+	maxPasses  = 4
+	// cancelTimeout bounds the cleanup after a move, which goes on even if the operator's request has ended.
+	cancelTimeout = 5 * time.Second
+	// MaxFolders bounds the entries of the table, which requests read.
+	MaxFolders = 1000
+	// consulRetries lets a mover outlast a minute or more in which Consul's rate limit refuses its requests.
+	consulRetries = 60
+)
+
+// A mover moves one folder to the other store.
+type mover struct {
+	*Options
+	ownership.Move
+	agent consulapi.Agent
+
+	// These are the operator's choices.
+	noCopy        bool // change the owner without copying any key
+	split         bool // allow the move to separate a lock from the keys that are tied to it
+	replace       bool // allow the move to overwrite strays, and values that were left behind in Consul
+	includeLocked bool // allow an adoption without a copy to leave held locks behind
+
+	// obstacles collects the refusals of a plan, which goes on after one. It is nil in a real move.
+	obstacles *obstacles
+
+	// view has the owners as of the claim. No owner changes while the table has this mover's move.
+	view        *ownership.View
+	claimed     time.Time        // when both the table and its mirror had the move
+	latest      *ownership.Table // the table after this mover's last step
+	lacksMirror bool             // the move has failed because Consul's mirror of the table is outdated
+
+	fence   uint64              // the ModifyIndex of the mover key after this mover's last write of it
+	note    ownership.MoverNote // the value of that write
+	hasNote bool                // that write has succeeded
+
+	finalPass    bool      // requests are blocked, so this pass sees every write
+	hasCompared  bool      // an earlier pass has compared all keys
+	consulIndex  uint64    // the highest index of Consul's lists in the last pass
+	newest       time.Time // the time of the folder's newest version in ringkv
+	largestValue int       // the size of the largest value that Consul is known to accept
+	unprotected  string    // for result.Unprotected
+	// ringkvIsEmpty says that a release without a copy has found no key of the folder in ringkv.
+	ringkvIsEmpty bool
+	// unmarked are the versions that the final pass of a release has seen without the mark of a copy.
+	unmarked []record.Version
+
+	locks lockState
+}
+
+// errTakenOver is the error of a mover whose move was cancelled, or replaced by another.
+var errTakenOver = refuse("another ringkv adopt or release has taken over, and only one runs at a " +
+	"time: start again when it has ended")
+
+// consistent are the options of a linearizable read.
+var consistent coordinator.ReadOptions
+
+// run moves the folder. After an error, the folder has its old owner, unless the error says otherwise.
+func (m *mover) run(ctx context.Context) (result, error) {
+	if todo, err := m.prepare(ctx); !todo || err != nil {
+		return result{Already: true}, err
+	}
+	if err := m.checkStrays(ctx); err != nil {
+		return result{}, err
+	}
+	m.ID, m.Step = rand.Text(), ownership.Copying
+	old := m.oldKeys()
+	res, err := m.switchOrCancel(ctx)
+	if m.isAdoption() && !m.noCopy && res.Keys > 0 {
+		res.OldKeys = old
+	}
+	if err == nil && m.isRelease() && !m.noCopy {
+		if err := m.markOldCopies(ctx); err != nil {
+			m.Log.Warn("can't mark the old copies of a released folder, so its next adoption may name them as written "+
+				"in ringkv", "folder", m.Folder, "error", err)
+		}
+	}
+	return res, err
+}
+
+// plan returns what run would do, and changes nothing.
+func (m *mover) plan(ctx context.Context) (res result, err error) {
+	m.obstacles = new(obstacles)
+	if todo, err := m.prepare(ctx); !todo || err != nil {
+		return result{Already: true}, err
+	}
+	if m.noCopy {
+		res, err = m.planWithoutCopy(ctx)
+	} else if res, err = m.pass(ctx, nil); err == nil {
+		res.unseenHolders = m.findUnseenHolders(ctx)
+	}
+	res.Unprotected, res.obstacles = m.unprotected, *m.obstacles
+	res.IgnoresKeyListPolicy = m.isAdoption() && m.Router.Access.Status().IgnoresKeyListPolicy
+	return res, err
+}
+
+func (m *mover) isAdoption() bool { return m.To == ownership.Ringkv }
+func (m *mover) isRelease() bool  { return m.To == ownership.Consul }
+
+// location returns who owns the keys of the move's folder.
+func (m *mover) location() ownership.Location { return m.view.Locate(ownership.Prefix(m.Folder)) }
+
+// moves reports whether the move changes the owner of a key or a subfolder.
+func (m *mover) moves(name string) bool {
+	return strings.HasPrefix(name, m.Folder) && m.Flags.FromConsul.Contain(name) && !ownership.Reserved.Contain(name) &&
+		m.view.StoreOf(name) != m.To
+}
+
+// movingFolders returns the folders that get a new entry. A subfolder that the new store already owns keeps its entry,
+// and so keeps its history.
+func (m *mover) movingFolders() []string {
+	return slices.DeleteFunc(append([]string{m.Folder}, m.view.FoldersBelow(m.Folder)...),
+		func(folder string) bool { return !m.moves(folder) })
+}
+
+// isDone reports whether, by m.view, no key has to change its owner.
+func (m *mover) isDone() bool {
+	if m.noCopy {
+		t := *m.view.Table
+		return !m.declareOwner(&t)
+	}
+	return len(m.movingFolders()) == 0
+}
+
+// prepare reads the table, and reports whether anything is left to move.
+func (m *mover) prepare(ctx context.Context) (todo bool, err error) {
+	if m.view, err = consulapi.RetryOverloaded(ctx, consulRetries, m.ReadForMove); err == nil {
+		err = m.findRingkvEmpty(ctx)
+	}
+	if err != nil {
+		return false, err
+	}
+	if at := m.location(); at.Refused && !at.Lost && !m.noCopy && m.isAdoption() {
+		return false, refuse("a part of this folder is Consul's, and outside -from-consul '%.100s': add it to that flag "+
+			"on all gateways", m.Flags.FromConsul)
+	} else if m.isDone() {
+		return false, nil
+	}
+	if m.isAdoption() {
+		m.prepareLocks(ctx)
+		if err := m.checkACLs(ctx); err != nil {
+			return false, err
+		}
+	}
+	return true, m.checkCluster(ctx)
+}
+
+// checkCluster returns an error if the table or the other gateways stand against the move. It reads no keys.
+func (m *mover) checkCluster(ctx context.Context) error {
+	entries := m.view.Entries()
+	if _, hasEntry := entries[m.Folder]; !hasEntry && len(entries) >= MaxFolders {
+		return refuse("%d folders have moved one by one, which is the limit: move the rest with -all",
+			MaxFolders)
+	}
+	if m.noCopy {
+		return nil
+	}
+	if m.location().Lost {
+		return refuse("the owner of some of these keys is unknown, since the cluster has lost its nodes, or Consul has " +
+			"gone back to a snapshot. After a loss, run ringkv restore first. ringkv folders says more")
+	}
+	others, err := consulapi.RetryOverloaded(ctx, consulRetries, m.OtherGateways)
+	if err != nil {
+		return problem.NotReady("%v", err)
+	}
+	if len(others) > 0 {
+		err = m.obstacle(refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
+			"clients would miss the move: restart them with it. ringkv folders names all", len(others),
+			problem.Quote(others[0], 2*problem.ShortName), m.Flags.FromConsul))
+	}
+	if err != nil || m.split {
+		return err
+	}
+	return m.checkTies()
+}
+
+// switchOrCancel takes the steps of the move, and cancels the move if one fails.
+func (m *mover) switchOrCancel(ctx context.Context) (result, error) {
+	res, triedSwitch, err := m.steps(ctx)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+	if err == nil {
+		m.Log.Info("moved a folder", "folder", m.Folder, "to", m.To, "keys", res.Keys, "held", res.Held)
+		// All writes have ended. Keep the note small, since each request for a released folder reads it.
+		m.note.InFlight = nil
+		m.noteEnd(ctx, m.latest)
+		return res, nil
+	}
+	// If the outcome of the switch is unknown, cancelling decides it: afterwards the switch can't happen any more.
+	t, cancelErr := m.Edit(ctx, func(t *ownership.Table) bool { return t.CancelMove(m.ID) })
+	if cancelErr == nil {
+		m.noteEnd(ctx, t)
+	}
+	p := httpapi.ProblemOf(err)
+	if triedSwitch && cancelErr != nil {
+		return res, &httpapi.Problem{Outcome: httpapi.OutcomeUnknown, Unknown: true,
+			Detail: "the switch may have happened: see ringkv folders. " + p.Detail}
+	} else if triedSwitch {
+		m.view = ownership.NewView(t, m.Flags)
+		if m.isDone() {
+			return res, nil
+		}
+	}
+	if p.Outcome.Status >= http.StatusInternalServerError {
+		return res, problem.WithoutEffect("the folder stays where it was, so start again: ", err)
+	}
+	return res, err
+}
+
+// steps claims the move, copies the keys, and switches the owner. triedSwitch says whether it got as far as that write.
+func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err error) {
+	if err := m.claim(ctx); err != nil {
+		return res, false, err
+	}
+	for passes := 1; !m.noCopy; passes++ {
+		copied, err := m.pass(ctx, m.write)
+		res.add(copied)
+		if err != nil {
+			return res, false, err
+		}
+		if copied.Copies+copied.Deletes <= manyWrites || passes == maxPasses {
+			break
+		}
+	}
+	m.outlastLeases(ctx)
+	if err := m.checkCluster(ctx); err != nil { // again, since a gateway may have started during the copy
+		return res, false, err
+	}
+	began := time.Now()
+	last, err := m.closeAndCopy(ctx)
+	res.add(last)
+	if err == nil && m.isRelease() {
+		m.note.Copied = true
+		err = m.writeNote(ctx, nil)
+	}
+	if err == nil {
+		triedSwitch, err = true, m.switchOwner(ctx)
+	}
+	held := time.Since(began)
+	res.Held = held.Seconds()
+	if held >= m.Hold.Duration && !m.lacksMirror && (errors.Is(err, errTakenOver) || err != nil && !triedSwitch) {
+		err = refuse("checking the keys for the last time took longer than -hold %v, so requests go on "+
+			"as before: start again with a longer -hold, or move one subfolder at a time", m.Hold)
+	}
+	return res, triedSwitch, err
+}
+
+// claim writes the move into the table, in place of any other, and fences off the writes of earlier movers.
+func (m *mover) claim(ctx context.Context) error {
+	t, err := m.Edit(ctx, func(t *ownership.Table) bool {
+		t.Move = &m.Move
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	m.view, m.note.Folders = ownership.NewView(t, m.Flags), t.EntriesDuring(m.Move)
+	if err := m.takeFence(ctx); err != nil {
+		return err
+	}
+	if err := m.AwaitMirror(ctx, t); err != nil {
+		return err
+	}
+	m.claimed = time.Now()
+	return nil
+}
+
+// outlastLeases delays a release until every lease from before the claim will have expired when the folder closes. So
+// everybody who writes in ringkv by then knows of the move. Requests are served meanwhile.
+func (m *mover) outlastLeases(ctx context.Context) {
+	if m.isRelease() {
+		poll.Pause(ctx, time.Until(m.claimed.Add(follower.LeaseWait-DrainTime)))
+	}
+}
+
+// closeAndCopy blocks the requests for the folder, and copies what they have changed since the last pass.
+func (m *mover) closeAndCopy(ctx context.Context) (result, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.Hold.Duration)
+	defer cancel()
+	if m.noCopy {
+		return m.closeWithoutCopy(ctx)
+	} else if err := m.closeFolder(ctx); err != nil {
+		return result{}, err
+	}
+	if m.isRelease() {
+		// Move the fence, so that the move fails if Consul is restored to a snapshot from during the earlier passes.
+		if err := m.writeNote(ctx, nil); err != nil {
+			return result{}, err
+		}
+	}
+	m.finalPass = true
+	return m.pass(ctx, m.write)
+}
+
+// closeFolder blocks new writes to the folder, gives running writes time to end, and then blocks all responses.
+func (m *mover) closeFolder(ctx context.Context) error {
+	if err := m.advance(ctx, func(t *ownership.Table) { t.Move.Step = ownership.Draining }); err != nil {
+		return err
+	}
+	drained := time.Now().Add(DrainTime)
+	// Gateways of other datacenters learn of the step only from the mirror.
+	if err := m.AwaitMirror(ctx, m.latest); err != nil {
+		m.lacksMirror = true
+		return err
+	}
+	poll.Pause(ctx, time.Until(drained))
+	return m.advance(ctx, func(t *ownership.Table) { t.Move.Step = ownership.Closed })
+}
+
+// switchOwner gives the folder to the new store, and ends the move.
+func (m *mover) switchOwner(ctx context.Context) error {
+	if m.noCopy {
+		return m.advance(ctx, func(t *ownership.Table) {
+			m.declareOwner(t)
+			t.Move = nil
+		})
+	}
+	next := ownership.Entry{In: m.To, Turn: m.view.Table.Folders.LastTurn() + 1, Since: m.Router.Now().UTC(),
+		Locks: m.locks.moved}
+	if m.isAdoption() {
+		next.ConsulIndex = m.consulIndex
+	} else {
+		next.Release = m.ID
+	}
+	// Date the switch after all versions in ringkv, even if a clock is wrong. Otherwise the folder's history would begin
+	// before its copies, or an old copy would look like a stray.
+	if m.newest.After(next.Since) {
+		next.Since = m.newest
+	}
+	folders := m.movingFolders()
+	return m.advance(ctx, func(t *ownership.Table) {
+		t.Move = nil
+		for _, folder := range folders {
+			t.Folders[folder] = next
+		}
+		// Drop each entry that equals the entry of the enclosing folder.
+		all := maps.Clone(t.Folders)
+		for _, folder := range folders {
+			_, outer, found := all.Of(strings.TrimSuffix(folder, "/"))
+			if found && folder != "" && outer == next {
+				delete(t.Folders, folder)
+			}
+		}
+	})
+}
+
+// advance changes the table, provided that it still has this mover's move.
+func (m *mover) advance(ctx context.Context, change func(*ownership.Table)) (err error) {
+	own := false
+	m.latest, err = m.Edit(ctx, func(t *ownership.Table) bool {
+		own = t.Move.Is(m.ID)
+		if own {
+			change(t)
+		}
+		return own
+	})
+	if err == nil && !own {
+		return errTakenOver
+	}
+	return err
+}
+
+// confirm returns an error unless the table still has this mover's move.
+func (m *mover) confirm(ctx context.Context) error {
+	view, err := m.Read(ctx)
+	if err == nil && !view.Table.Move.Is(m.ID) {
+		return errTakenOver
+	}
+	return err
+}

@@ -1,0 +1,60 @@
+package mover
+
+import (
+	"context"
+	"strings"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+// This file refuses the moves that would lose keys or locks because of -consul-keys. Pinned keys never move, and a pin
+// can begin or end during a move. So these checks use the current view, and not the view of the claim.
+
+// checkPinsElsewhere refuses a move that has skipped keys because of a pin that only other gateways have. That pin ends
+// when those gateways stop, and then nobody would look for its keys in the old store.
+func (m *mover) checkPinsElsewhere() error {
+	pins := m.Current().PinsElsewhere().Below(m.Folder)
+	if len(pins) == 0 {
+		return nil
+	}
+	return m.obstacle(refuse("only some gateways have %s in -consul-keys, so the move would leave those keys behind: "+
+		"give all gateways the same flag. ringkv status names those that differ", problem.Quote(pins[0], problem.LongName)))
+}
+
+// checkLocksLeftInRingkv refuses a release that would skip a lock which is held in ringkv under a new pin. After the
+// release, that lock would look like an old copy, and Consul could give the key to a second holder.
+func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
+	if !m.isRelease() {
+		return nil
+	}
+	current := m.Current()
+	for _, pin := range current.PinsBelow(m.Folder).Without(current.Table.ClearPins) {
+		locked, _, err := m.LocksUnder(ctx, m.view, pin, m.Folder)
+		for i := 0; i < len(locked) && err == nil; i++ {
+			if m.noCopy || m.moves(locked[i]) {
+				err = m.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
+					"its holder, and start again when its session and its lock delay have ended", locked[i]))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLockLeftInConsul refuses a release that would take a lock from a session which acquired it in Consul under a
+// former pin. Either store may lack the key.
+func (m *mover) checkLockLeftInConsul(inConsul *consul.KVPair, inRingkv *record.Record) error {
+	if inConsul == nil || inConsul.Session == "" || ownership.IsMoversLock(inConsul) ||
+		inRingkv != nil && strings.EqualFold(inConsul.Session, inRingkv.Holder()) ||
+		!m.Current().LeftInConsul(inConsul.Key) {
+		return nil
+	}
+	return refuseKey("the lock %s is still held in Consul, where -consul-keys kept it: stop its holder, or delete the "+
+		"key in Consul", inConsul.Key)
+}

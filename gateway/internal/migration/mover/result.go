@@ -1,0 +1,90 @@
+package mover
+
+import (
+	"fmt"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+)
+
+// maxNames bounds each list of keys or obstacles in a response. The counts beside the lists are complete.
+const maxNames = 100
+
+// A result is the response to POST /folders.
+type result struct {
+	// Already says that the requested store owned the folder before. All other fields are zero then.
+	Already bool `json:"already"`
+	Keys    int  `json:"keys"`    // the number of keys that the folder has in the old store
+	Copies  int  `json:"copies"`  // the number of keys that are missing or different in the new store
+	Deletes int  `json:"deletes"` // the number of keys that only the new store has
+	// LeftInConsul counts the keys that an adoption without a copy hides from clients. Only a plan sets it.
+	LeftInConsul int `json:"left_in_consul,omitempty"`
+	revivedLocks
+	unseenHolders
+	// OldKeys is set after an adoption that has copied keys.
+	OldKeys *oldKeys `json:"old_keys,omitempty"`
+	lostWrites
+	strays
+	Held float64 `json:"held_seconds"` // how long the move may have held requests
+	// Unprotected names the clients that need a token for the folder in Consul, and by -trust won't need one in ringkv.
+	Unprotected string `json:"unprotected,omitempty"`
+	// IgnoresKeyListPolicy warns that Consul's acl.enable_key_list_policy won't apply to the folder in ringkv.
+	IgnoresKeyListPolicy bool `json:"ignores_key_list_policy,omitempty"`
+	obstacles
+}
+
+// add adds the writes of a later pass to r.
+func (r *result) add(later result) {
+	r.Copies, r.Deletes = r.Copies+later.Copies, r.Deletes+later.Deletes
+	r.strays.add(later.Replaced, later.ReplacedCount)
+	if later.Keys > 0 {
+		r.Keys = later.Keys
+	}
+}
+
+// lostWrites are the keys of adopted folders that somebody has written directly in Consul since the adoption.
+type lostWrites struct {
+	Names []string `json:"written_in_consul"` // the first maxNames
+	Count int      `json:"written_in_consul_count"`
+}
+
+// addIfLost adds a key of Consul if it is a lost write.
+func (w *lostWrites) addIfLost(view *ownership.View, p *consul.KVPair) {
+	if view.IsLostWrite(p) {
+		w.Count++
+		if w.Count <= maxNames {
+			w.Names = append(w.Names, p.Key)
+		}
+	}
+}
+
+// obstacles are the reasons for which a move would be refused.
+type obstacles struct {
+	Obstacles     []string `json:"obstacles,omitempty"` // the first maxNames
+	ObstacleCount int      `json:"obstacle_count,omitempty"`
+}
+
+// obstacle returns err in a real move. In a plan, it records a refusal and returns nil, so that the plan finds them all.
+func (m *mover) obstacle(err error) error {
+	if err == nil || m.obstacles == nil || httpapi.ProblemOf(err).Outcome != httpapi.Conflict {
+		return err
+	}
+	m.obstacles.ObstacleCount++
+	if m.obstacles.ObstacleCount <= maxNames {
+		m.obstacles.Obstacles = append(m.obstacles.Obstacles, err.Error())
+	}
+	return nil
+}
+
+// refuse returns the error by which a move is refused until the operator has removed the cause.
+func refuse(format string, args ...any) error {
+	return httpapi.Conflict.WithDetail(fmt.Sprintf(format, args...))
+}
+
+// refuseKey is like refuse for a format whose first verb names a key. It quotes the key, and cuts a long one.
+func refuseKey(format, key string, args ...any) error {
+	return refuse(format, append([]any{problem.Quote(key, problem.LongName)}, args...)...)
+}

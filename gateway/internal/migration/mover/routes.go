@@ -1,0 +1,236 @@
+package mover
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+const foldersPath = "/folders"
+
+// These are the default and the limits of the parameter hold, which is how long a move may hold requests.
+const (
+	DefaultHold = 5 * time.Second
+	minHold     = time.Second
+	maxHold     = 5 * time.Minute
+)
+
+// Mount adds the routes for operators. o is nil on a gateway without Consul, where the routes only explain that.
+//
+//	GET  /folders                                  which store owns what, and what needs attention
+//	POST /folders?folder=app/&to=ringkv&hold=5s    moves a folder; with &plan, says what that would do
+func Mount(r *httpapi.Router, o *Options) {
+	if o != nil {
+		MountRestore(r, o.Follower)
+	}
+	for method, serve := range map[string]httpapi.Handler{http.MethodGet: o.showFolders, http.MethodPost: o.moveFolder} {
+		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
+			if o == nil {
+				return errNoConsul
+			} else if view, err := o.View(r.Context()); err != nil {
+				return err
+			} else if view.IsIdle() {
+				return errNoFlag
+			}
+			err := serve(w, r)
+			if hidden, ok := errors.AsType[*follower.HiddenKeyError](err); ok {
+				return problem.NotReady("%v", hidden) // unlike other clients, an operator may see the key's name
+			}
+			return err
+		})
+	}
+}
+
+var (
+	errNoConsul = refuse("this cluster runs without Consul (-nodes), so all keys are ringkv's. " +
+		"To copy a Consul's keys, run consul kv export | ringkv import")
+	errNoFlag = refuse("this gateway runs without -from-consul, so no folder can move: start all gateways " +
+		"with it, such as -from-consul '*'")
+)
+
+// MountRestore adds the route by which ringkv restore sends the ownership table of a backup. Nodes have it too.
+//
+//	PUT /folders/restored
+func MountRestore(r *httpapi.Router, f *follower.Follower) {
+	r.Handle(http.MethodPut, foldersPath+"/restored", func(w http.ResponseWriter, r *http.Request) error {
+		if err := f.Router.May(r, access.Write, record.FoldersKey); err != nil {
+			return err
+		} else if _, err := f.View(r.Context()); err != nil {
+			return err
+		}
+		values := f.Router.Values()
+		mem := values.Open()
+		defer mem.Close()
+		body, err := values.ReadInto(mem, w, r, values.MaxValue)
+		if err != nil {
+			return err
+		}
+		var t ownership.Table
+		if err := cmp.Or(json.Unmarshal(body, &t), t.Check()); err != nil {
+			return httpapi.BadRequest.WithDetail("want a table of folders, as ringkv restore sends it: " +
+				problem.Quote(err.Error(), problem.LongName))
+		}
+		if err := f.RestoreTable(r.Context(), body); err != nil {
+			return err
+		}
+		return httpapi.JSON(w, http.StatusOK, map[string]bool{"success": true})
+	})
+}
+
+// moveFolder serves POST /folders.
+func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
+	query := r.URL.Query()
+	requested, err := parseMove(query)
+	if err != nil {
+		return httpapi.BadRequest.WithDetail(err.Error())
+	}
+	view, flag := o.DropPins(r.Context()), o.Flags.FromConsul
+	switch noCopy := query.Has("no-copy"); {
+	case view.IsPinned(requested.Folder):
+		return refuseKey("-consul-keys keeps %s in Consul, so it never moves", requested.Folder)
+	case !noCopy && len(flag) == 0:
+		return errNoFlag
+	case !noCopy && !slices.ContainsFunc(flag, ownership.Prefix(requested.Folder).Overlaps):
+		return refuse("%s is outside -from-consul '%.100s', so it can't move: add it "+
+			"to that flag on all gateways, if it is in Consul", problem.Quote(requested.Folder, 2*problem.ShortName), flag)
+	}
+	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), noCopy: query.Has("no-copy"),
+		split: query.Has("split"), replace: query.Has("replace"), includeLocked: query.Has("include-locked")}
+	m.agent.Retries = consulRetries
+	run := m.run
+	if query.Has("plan") {
+		run = m.plan
+	}
+	var res result
+	// A move may take minutes, so it counts as a blocking query: it has no deadline, and ends when the gateway stops.
+	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
+		return httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
+	}
+	if err != nil {
+		return err
+	} else if res.ObstacleCount > 0 && !query.Has("obstacles") {
+		return httpapi.Conflict.WithDetail(res.Obstacles[0]) // an error response has room for only one obstacle
+	}
+	denied := func(key string) bool { return o.Router.May(r, access.Read, key) != nil }
+	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
+	return httpapi.JSON(w, http.StatusOK, res)
+}
+
+func parseMove(query url.Values) (m ownership.Move, err error) {
+	m = ownership.Move{Folder: query.Get("folder"), To: ownership.Store(query.Get("to"))}
+	if !query.Has("folder") || !m.To.IsKnown() {
+		return m, fmt.Errorf("want %s?folder=app/&to=ringkv, or to=consul. An empty folder means all keys",
+			foldersPath)
+	}
+	m.Hold.Duration, err = time.ParseDuration(cmp.Or(query.Get("hold"), DefaultHold.String()))
+	if err != nil || m.Hold.Duration < minHold || m.Hold.Duration > maxHold {
+		return m, fmt.Errorf("hold is a time from %v to %v, such as 5s", minHold, maxHold)
+	}
+	if m.Folder != "" {
+		err = CheckFolder(m.Folder)
+	}
+	return m, err
+}
+
+// CheckFolder returns an error unless name is a folder that can move.
+func CheckFolder(name string) error {
+	switch {
+	case !strings.HasSuffix(name, "/") || strings.Contains(name, "*"):
+		return fmt.Errorf("%.100q is no folder: want a name that ends in a slash, such as app/", name)
+	case len(name) > httpapi.MaxKey || !utf8.ValidString(name) || httpapi.CleanPath("/"+name) != "/"+name:
+		return fmt.Errorf("%.100q is no folder that Consul's API can list: name one that contains it", name)
+	case ownership.Reserved.Contain(name):
+		return fmt.Errorf("%.100q has ringkv's own state, and never moves", name)
+	}
+	return nil
+}
+
+// A report is the response to GET /folders.
+type report struct {
+	Folders ownership.Entries `json:"folders"`
+	Move    *ownership.Move   `json:"move"`
+	lostWrites
+	// OtherGateways are the running gateways whose -from-consul differs from this gateway's.
+	OtherGateways []string `json:"other_gateways"`
+	// Stray is one key that a client has written in ringkv while Consul owns its folder.
+	Stray string `json:"written_in_ringkv,omitempty"`
+	// ConsulError says why the lost writes and OtherGateways may be incomplete.
+	ConsulError string `json:"consul_error,omitempty"`
+}
+
+// showFolders serves GET /folders.
+func (o *Options) showFolders(w http.ResponseWriter, r *http.Request) error {
+	view, err := o.ReadForMove(r.Context())
+	if err != nil {
+		view, err = o.Read(r.Context()) // Consul may be down, which the report names in ConsulError
+	}
+	if err != nil {
+		return err
+	}
+	rep := report{Folders: view.Entries(), Move: view.Table.Move}
+	maps.DeleteFunc(rep.Folders, func(folder string, _ ownership.Entry) bool {
+		return !o.Flags.FromConsul.Contain(folder) && !view.Table.Binding().Contain(folder) || ownership.Reserved.Contain(folder)
+	})
+	for _, folder := range o.Flags.FromConsul {
+		if rep.Stray == "" && rep.Move == nil {
+			if rep.Stray, err = o.FirstStray(r.Context(), view, folder); err != nil {
+				return err
+			}
+		}
+	}
+	if rep.OtherGateways, err = o.OtherGateways(r.Context()); err == nil {
+		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
+			func(folder string) bool { return rep.Folders[folder].In != ownership.Ringkv })
+		for _, folder := range ownership.Outermost(adopted) {
+			err = cmp.Or(err, o.findLostWrites(r, view, folder, &rep.lostWrites))
+		}
+	}
+	if err != nil {
+		rep.ConsulError = err.Error()
+	}
+	if rep.Stray != "" && o.Router.May(r, access.Read, rep.Stray) != nil {
+		rep.Stray = ""
+	}
+	return httpapi.JSON(w, http.StatusOK, rep)
+}
+
+// findLostWrites adds the keys of an adopted folder that have been written directly in Consul since the adoption.
+func (o *Options) findLostWrites(r *http.Request, view *ownership.View, folder string, lost *lostWrites) error {
+	list, err := consulapi.AgentFor(o.Consul, r).List(r.Context(), folder, url.Values{"recurse": {""}})
+	if err != nil {
+		return err
+	}
+	defer list.Close()
+	for {
+		var p consul.KVPair
+		if more, err := list.Next(&p); err != nil {
+			return err
+		} else if !more && list.IsFiltered() {
+			return fmt.Errorf("the token can't read all keys of %.150q in Consul", cmp.Or(folder, "*"))
+		} else if !more {
+			return nil
+		}
+		if !view.IsPinned(p.Key) {
+			lost.addIfLost(view, &p)
+		}
+	}
+}

@@ -1,0 +1,231 @@
+package mover
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/keyname"
+	"ringkv/gateway/record"
+)
+
+// This file writes keys to the new store, behind the fence of the mover key.
+
+const (
+	concurrentWrites = 128 // writes to ringkv that are in flight together, so that they share fsyncs
+	concurrentTxns   = 4   // transactions in Consul that are in flight together
+	// MaxTxnBytes keeps the body of a transaction below 512 KB, the default of Consul's txn_max_req_len.
+	MaxTxnBytes = 500 << 10
+	// MaxConsulValue is the default of Consul's kv_max_value_size.
+	MaxConsulValue = 512 << 10
+)
+
+// write stores a batch of changes in the new store.
+func (m *mover) write(ctx context.Context, batch []record.Record) error {
+	if m.isRelease() {
+		return m.writeToConsul(ctx, batch)
+	}
+	return m.writeToRingkv(ctx, batch)
+}
+
+// writeToRingkv names the keys in the mover key, and then writes each by a ballot. Between the ballot's promise and its
+// write, it confirms that the move is still this mover's. So a successor finds every key that may still be written in
+// the mover key, and can settle it by a later ballot.
+func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error {
+	keys := make([]string, len(batch))
+	for i, rec := range batch {
+		keys[i] = rec.Key
+	}
+	if err := m.writeNote(ctx, keys); err != nil {
+		return err
+	}
+	versions := make([]record.Version, len(batch))
+	writes, running := errgroup.WithContext(ctx)
+	writes.SetLimit(concurrentWrites)
+	for i, rec := range batch {
+		writes.Go(func() error {
+			var refused error
+			_, after, err := m.Store.Change(record.AsCopy(running), rec.Key, func(held record.Record) *record.Record {
+				if refused = cmp.Or(refused, m.checkReplaced(held, rec), m.confirm(running)); refused != nil {
+					return nil
+				}
+				next := rec
+				if next.Lock == nil && held.Lock != nil {
+					next.Lock = new(record.Lock) // a write without a Lock would keep the lock of the old copy
+				}
+				return &next
+			})
+			versions[i] = after.Version
+			return cmp.Or(err, refused)
+		})
+	}
+	err := writes.Wait()
+	for _, version := range versions {
+		m.noteVersion(version)
+	}
+	return err
+}
+
+// writeToConsul splits a batch into transactions that are within Consul's limits, and runs them behind the fence.
+func (m *mover) writeToConsul(ctx context.Context, batch []record.Record) error {
+	txns, ctx := errgroup.WithContext(ctx)
+	txns.SetLimit(concurrentTxns)
+	var next []record.Record
+	ops, size := 0, 0
+	flush := func() {
+		if some := next; len(some) > 0 {
+			txns.Go(func() error { return m.writeTxn(ctx, some) })
+		}
+		next, ops, size = nil, 0, 0
+	}
+	for _, rec := range batch {
+		more, encoded := len(opsFor(rec)), encodedSize(rec)
+		if encoded > MaxTxnBytes {
+			txns.Go(func() error { return m.writeLarge(ctx, rec) })
+			continue
+		}
+		if ops+more >= consulapi.MaxTxnOps || size+encoded > MaxTxnBytes {
+			flush()
+		}
+		next, ops, size = append(next, rec), ops+more, size+encoded
+	}
+	flush()
+	return txns.Wait()
+}
+
+// writeTxn writes records to Consul in one transaction, or in several if Consul's txn_max_req_len is below its default.
+func (m *mover) writeTxn(ctx context.Context, some []record.Record) error {
+	var ops []*consul.KVTxnOp
+	for _, rec := range some {
+		ops = append(ops, opsFor(rec)...)
+	}
+	_, err := m.fencedTxn(ctx, ops...)
+	switch half := len(some) / 2; {
+	case err == nil || httpapi.ProblemOf(err).Status != http.StatusRequestEntityTooLarge:
+	case half > 0:
+		if err = m.writeTxn(ctx, some[:half]); err == nil {
+			err = m.writeTxn(ctx, some[half:])
+		}
+	default:
+		err = refuseKey("the value of %s is too large for Consul: make it smaller, or raise limits.txn_max_req_len and "+
+			"limits.kv_max_value_size", some[0].Key)
+	}
+	return err
+}
+
+// encodedSize returns an upper bound of the bytes that rec takes in a transaction. In JSON, one byte of a key can take six.
+func encodedSize(rec record.Record) int {
+	return len(opsFor(rec))*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
+}
+
+// opsFor returns the operations that write rec to Consul. If rec has a Lock, the key's holder has to change. A plain
+// write would keep Consul's old holder, so the key is deleted first.
+func opsFor(rec record.Record) []*consul.KVTxnOp {
+	remove := &consul.KVTxnOp{Verb: consul.KVDelete, Key: rec.Key}
+	write := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
+	switch {
+	case rec.Deleted:
+		return []*consul.KVTxnOp{remove}
+	case rec.Lock == nil:
+		return []*consul.KVTxnOp{write}
+	case rec.Holder() != "":
+		// Acquiring the key twice is the mark by which ownership.IsMoversLock recognizes this write.
+		write.Verb, write.Session = consul.KVLock, rec.Holder()
+		return []*consul.KVTxnOp{remove,
+			{Verb: consul.KVLock, Key: rec.Key, Session: write.Session},
+			{Verb: consul.KVUnlock, Key: rec.Key, Session: write.Session}, write}
+	}
+	return []*consul.KVTxnOp{remove, write}
+}
+
+// writeLarge writes a value that is too large for a transaction. A PUT can't check the fence, so it replaces, by
+// compare-and-set, a placeholder that a fenced transaction has written. A later mover overwrites the placeholder, which
+// makes a late PUT fail. The PUT keeps the placeholder's holder.
+func (m *mover) writeLarge(ctx context.Context, rec record.Record) error {
+	index, err := m.fencedTxn(ctx, opsFor(record.Record{Key: rec.Key, Lock: rec.Lock,
+		Value: []byte("ringkv release is copying this value: " + m.ID)})...)
+	if err != nil {
+		return err
+	}
+	query := url.Values{"cas": {strconv.FormatUint(index, 10)}, "flags": {strconv.FormatUint(rec.Flags, 10)}}
+	resp, err := m.agent.Send(ctx, http.MethodPut, consulapi.KeyURL(rec.Key), query, rec.Value)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return refuseKey("the value of %s can't be written: %v", rec.Key, consulapi.ErrorOf(resp))
+	}
+	var stored bool
+	if err := json.NewDecoder(io.LimitReader(resp.Body, 16)).Decode(&stored); err != nil || stored {
+		return consulapi.Unreadable(err)
+	}
+	return refuseKey("somebody else writes %s in Consul: stop that program, and start again", rec.Key)
+}
+
+// checkWritable refuses a record that needs writeLarge, if Consul may reject its key in the path of a PUT. That includes
+// the names which Consul rejects only if its optional validation of keys is on.
+func checkWritable(rec record.Record) error {
+	if encodedSize(rec) > MaxTxnBytes && keyname.CheckConsul(rec.Key) != nil {
+		return refuseKey("Consul takes the name %s only in a transaction, and its value is too large for one: "+
+			"rename it, or make it smaller", rec.Key)
+	}
+	return nil
+}
+
+// fitsConsul reports whether Consul accepts a value of a size. Consul shows its limit only to its own operators, so this
+// sends a value of that size with a compare-and-set that can't succeed.
+func (m *mover) fitsConsul(ctx context.Context, size int) (bool, error) {
+	if size <= max(MaxConsulValue, m.largestValue) {
+		return true, nil
+	}
+	never := url.Values{"cas": {strconv.FormatUint(math.MaxUint64, 10)}}
+	resp, err := m.agent.Send(ctx, http.MethodPut, consulapi.KeyURL(m.MoverKey), never, make([]byte, size))
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		m.largestValue = size
+		return true, nil
+	case http.StatusRequestEntityTooLarge:
+		return false, nil
+	}
+	return false, m.moverKeyError(consulapi.ErrorOf(resp))
+}
+
+// checkACLs refuses an adoption without a token if Consul has ACLs, because Consul doesn't tell an anonymous client that
+// a list lacks keys. With ACLs and a token, it sets m.unprotected.
+func (m *mover) checkACLs(ctx context.Context) error {
+	resp, err := m.agent.Send(ctx, http.MethodGet, url.URL{Path: "/v1/acl/token/self"}, nil, nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	switch {
+	case resp.StatusCode == http.StatusUnauthorized: // Consul's answer while ACLs are off
+		return nil
+	case resp.StatusCode >= http.StatusInternalServerError:
+		return consulapi.ErrorOf(resp)
+	case !m.agent.IsAnonymous():
+		if m.unprotected, err = consulapi.RetryOverloaded(ctx, consulRetries, m.Trusted); err != nil {
+			return problem.NotReady("%v", err)
+		}
+		return nil
+	}
+	return httpapi.Forbidden.WithDetail("Consul has ACLs, and wouldn't say which keys it hides from a " +
+		"client without a token: set CONSUL_HTTP_TOKEN to an operator's token")
+}

@@ -1,0 +1,137 @@
+package ownership
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/record"
+)
+
+// This file has the formats of the two keys that ringkv keeps in Consul about ownership: the mirror of the table, and
+// the mover key. From them, a cluster learns who owned each folder before it lost its nodes, and notices that Consul was
+// restored to a snapshot.
+
+// A Mirror is the copy of the table that nodes keep in Consul, as the value of ringkv/SERVICE/folders.
+type Mirror struct {
+	Version record.Version `json:"version"` // of the table's record; zero if the cluster has no table
+	Table   *Table         `json:"table"`
+	// Lost has the entries of the previous table while Table has none, as after the loss of all nodes.
+	Lost Entries `json:"lost,omitempty"`
+	// LostIndex is the ModifyIndex that the mirror had when it last held the entries of Lost as current.
+	LostIndex uint64 `json:"lost_index,omitempty"`
+
+	Index uint64 `json:"-"` // the ModifyIndex of the mirror's key; 0 if Consul lacks the key
+}
+
+// DecodeMirror returns the mirror in pair. If pair is nil or invalid, the mirror has an empty table.
+func DecodeMirror(pair *consul.KVPair) (m Mirror) {
+	if pair == nil {
+		pair = new(consul.KVPair)
+	}
+	if json.Unmarshal(pair.Value, &m) != nil || m.Table == nil || m.Table.Check() != nil || m.Lost.Check() != nil {
+		m = Mirror{Table: EmptyTable()}
+	}
+	m.Index, m.Table.Version = pair.ModifyIndex, m.Version
+	return m
+}
+
+// LastEntries returns the latest entries that the mirror has held, and Consul's index at that time.
+func (m Mirror) LastEntries() (Entries, uint64) {
+	switch t := m.Table; {
+	case len(t.Folders) == 0:
+		return m.Lost, m.LostIndex
+	case t.Move != nil:
+		return t.EntriesDuring(*t.Move), m.Index
+	}
+	return m.Table.Folders, m.Index
+}
+
+// EntriesDuring returns the entries of t as Consul has to remember them during a move. The mover may die before or after
+// the switch, so the owner of the moving folder is Unknown.
+func (t *Table) EntriesDuring(m Move) Entries {
+	during := *t
+	during.Reassign([]string{m.Folder}, func(folder string, present Entry) Entry {
+		if strings.HasPrefix(folder, m.Folder) && present.In != m.To {
+			return Entry{In: Unknown, Was: Unknown, Turn: t.Folders.LastTurn() + 1}
+		}
+		return present
+	})
+	return during.Folders
+}
+
+// MarkLost makes ringkv's folders Unknown, after the loss of all nodes. index is Consul's index at the time when the
+// entries were last known to be current.
+func (e Entries) MarkLost(now time.Time, index uint64) {
+	for folder, entry := range e {
+		if entry.In == Ringkv {
+			entry.In, entry.Was = Unknown, Ringkv
+		}
+		if entry.In == Unknown {
+			entry.Since, entry.ConsulIndex = now.UTC(), max(entry.ConsulIndex, index)
+		}
+		e[folder] = entry
+	}
+}
+
+// A MoverNote is the value of the mover key, ringkv/SERVICE/mover, by which each mover fences off earlier movers. It is
+// not part of the table, because it changes with each batch of keys, and all gateways read the table.
+type MoverNote struct {
+	ID string `json:"id"` // of the move
+	// InFlight are the keys whose writes to ringkv may still be on their way.
+	InFlight []string `json:"doubt,omitempty"`
+	// Folders are the entries of the table, for the case that the table is lost.
+	// A mover without capability.EnforcedOwners leaves them out.
+	Folders Entries `json:"folders,omitempty"`
+	// Copied says that a release has written its last key to Consul.
+	Copied bool `json:"copied,omitempty"`
+
+	Index uint64 `json:"-"` // the ModifyIndex of the mover key; 0 if Consul lacks the key
+}
+
+// DecodeMoverNote returns the note in pair. If that has no valid entries, Folders is nil.
+func DecodeMoverNote(pair *consul.KVPair) MoverNote {
+	note := MoverNote{Index: pair.ModifyIndex}
+	if json.Unmarshal(pair.Value, &note) != nil || note.Folders.Check() != nil {
+		note.Folders = nil
+	}
+	return note
+}
+
+// precedesRelease reports whether the note was written before a folder's release had copied all keys, although the
+// table's entry says that the release has ended. Then Consul was restored to a snapshot, and has only old copies.
+func (n MoverNote) precedesRelease(folder string, present Entry) bool {
+	_, noted, _ := n.Folders.Of(folder)
+	switch {
+	case present.In != Consul:
+		return false
+	case noted.In == Ringkv:
+		return noted.Turn < present.Turn
+	case present.Release == "": // the release copied nothing, or a mover has dropped the field since
+		return false
+	case n.ID == present.Release:
+		return !n.Copied
+	}
+	return n.Folders == nil || noted.In == Unknown && noted.Turn <= present.Turn
+}
+
+// MarkUnknown makes each released folder Unknown if note shows that Consul was restored to a snapshot from before the
+// release. It reports whether there was such a folder.
+func (t *Table) MarkUnknown(note MoverNote, now time.Time) bool {
+	next := Entry{In: Unknown, Was: Unknown, Turn: t.Folders.LastTurn() + 1, Since: now.UTC()}
+	return note.Index > 0 && t.Reassign(slices.Collect(maps.Keys(note.Folders)), func(folder string, present Entry) Entry {
+		if !note.precedesRelease(folder, present) {
+			return present
+		}
+		_, noted, _ := note.Folders.Of(folder)
+		next.NoCopy = noted.NoCopy
+		return next
+	})
+}
+
+// ShowsConsulRestore reports whether MarkUnknown would change t. The table must have been read before the note.
+func (n MoverNote) ShowsConsulRestore(t *Table) bool { return new(*t).MarkUnknown(n, time.Time{}) }

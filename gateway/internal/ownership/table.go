@@ -1,0 +1,242 @@
+package ownership
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/record"
+)
+
+// A Table says which store owns each folder, and which keys are pinned to Consul. The cluster stores it as the value of
+// record.FoldersKey:
+//
+//	{"format":1,"folders":{"":{"in":"consul","turn":0,"since":"…"},
+//	 "app/":{"in":"ringkv","turn":1,"since":"…","consul_index":812}},
+//	 "move":{"id":"…","folder":"web/","to":"ringkv","step":"copy","hold":"5s"}}
+//
+// The format is frozen: it gets no new fields.
+type Table struct {
+	Format  int     `json:"format"`
+	Folders Entries `json:"folders"`
+	Move    *Move   `json:"move,omitempty"`
+
+	// A gateway without capability.EnforcedOwners ignores the following fields, and drops them when it writes the table.
+
+	// Enforced are the folders whose entries bind all nodes and gateways, and not only gateways with -from-consul.
+	Enforced Folders `json:"enforced,omitempty"`
+	// Entering are new folders of -from-consul. Nobody serves them until a gateway has checked that ringkv has no keys
+	// in them.
+	Entering Folders `json:"entering,omitempty"`
+	// Pins are the entries of -consul-keys of all gateways.
+	Pins Patterns `json:"consul_keys,omitempty"`
+	// ClearPins are the pins under which ringkv holds no lock any more, so that Consul can grant locks without a check.
+	ClearPins Patterns `json:"clear_consul_keys,omitempty"`
+	// FormerPins are the pins that have ended, each with the table's last turn at that time.
+	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
+	// PinsUntil has the time at which each former pin last ended.
+	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`
+	// Ties are the locks that transactions use together with keys of other folders. A move must not separate them.
+	Ties Ties `json:"ties,omitempty"`
+
+	// Version is the version of the record that held this table. It is zero if the cluster has no table.
+	Version record.Version `json:"-"`
+}
+
+// TableFormat is the only Format that this program reads and writes.
+const TableFormat = 1
+
+// EmptyTable returns the table of a cluster that has never had -from-consul or -consul-keys.
+func EmptyTable() *Table { return &Table{Format: TableFormat, Folders: Entries{}} }
+
+// IsForeign reports whether t is only a stand-in, because the table's key holds a value that a client stored before
+// the key was reserved. Such a value is never overwritten.
+func (t *Table) IsForeign() bool { return t.Format == 0 }
+
+// Binding returns the folders in which all nodes and gateways obey the table, whatever their flags.
+func (t *Table) Binding() Folders { return slices.Concat(t.Enforced, t.Entering) }
+
+// Missing returns those of the folders for which the table has no entry.
+func (t *Table) Missing(folders Folders) Folders {
+	return slices.DeleteFunc(slices.Clone(folders), func(folder string) bool {
+		_, _, found := t.Folders.Of(folder)
+		return found
+	})
+}
+
+// A Store is the owner of a folder.
+type Store string
+
+const (
+	Consul Store = "consul"
+	Ringkv Store = "ringkv"
+	// Unknown is the owner after all nodes were lost, or after Consul was restored to a snapshot from before a release.
+	// Consul may have only old copies of the folder's keys, so requests fail until an operator acts.
+	Unknown Store = "unknown"
+)
+
+// IsKnown reports whether s is Consul or Ringkv.
+func (s Store) IsKnown() bool { return s == Consul || s == Ringkv }
+
+// An Entry is the table's record of one folder.
+type Entry struct {
+	In Store `json:"in"`
+	// Turn numbers the switch that gave the folder to its owner. One counter serves all folders, and 0 means that the
+	// folder has never moved.
+	Turn  int       `json:"turn"`
+	Since time.Time `json:"since"`
+	// ConsulIndex is Consul's index at the adoption. Clients of gateways never see what is written in Consul after it.
+	ConsulIndex uint64 `json:"consul_index,omitempty"`
+	// NoCopy says that the folder was adopted without copying its keys, so Consul has values that ringkv lacks.
+	NoCopy bool `json:"no_copy,omitempty"`
+	// Release is the ID of the move that copied the folder into Consul.
+	// A gateway without capability.EnforcedOwners drops this field, and Marked, when it writes the table.
+	Release string `json:"release,omitempty"`
+	// Marked says that all keys which a release has left in ringkv are marked as old copies: see View.IsStray.
+	Marked bool `json:"marked,omitempty"`
+	// Locks has the locks that were held at the switch.
+	Locks LockFilter `json:"locks,omitempty"`
+	// Was is the last owner that Consul had on record for an Unknown folder: Ringkv, Unknown if the folder was moving,
+	// or empty.
+	Was Store `json:"was,omitempty"`
+}
+
+// IsReleased reports whether Consul owns the folder, and ringkv has owned it before.
+func (e Entry) IsReleased() bool { return e.In == Consul && e.Turn > 0 }
+
+// IsAdopted reports whether ringkv owns the folder, and Consul has owned it before.
+func (e Entry) IsAdopted() bool { return e.In == Ringkv && e.Turn > 0 }
+
+// HasLostNodes reports whether the owner is unknown because all nodes were lost, rather than because Consul was restored.
+func (e Entry) HasLostNodes() bool { return e.In == Unknown && e.ConsulIndex > 0 }
+
+// Entries has entries by the name of their folder.
+type Entries map[string]Entry
+
+// Of returns the longest folder that contains key, with its entry.
+func (e Entries) Of(key string) (folder string, entry Entry, found bool) {
+	for {
+		folder = FolderOf(key)
+		if entry, found = e[folder]; found || folder == "" {
+			return folder, entry, found
+		}
+		key = folder[:len(folder)-1]
+	}
+}
+
+// LastTurn returns the highest turn of all entries.
+func (e Entries) LastTurn() (last int) {
+	for _, entry := range e {
+		last = max(last, entry.Turn)
+	}
+	return last
+}
+
+// Check returns an error unless all names are folders, and all owners are valid.
+func (e Entries) Check() error {
+	for folder, entry := range e {
+		if folder != "" && !strings.HasSuffix(folder, "/") || !entry.In.IsKnown() && entry.In != Unknown {
+			return fmt.Errorf("the entry of %q is invalid", folder)
+		}
+	}
+	return nil
+}
+
+// A Move is the adoption or release that is under way, or that was abandoned by a mover that died.
+type Move struct {
+	ID     string   `json:"id"` // random; the mover recognizes its own move by it
+	Folder string   `json:"folder"`
+	To     Store    `json:"to"`
+	Step   Step     `json:"step"`
+	Hold   Duration `json:"hold"` // how long the move may hold requests, in the steps Draining and Closed together
+}
+
+// Is reports whether m is the move with an ID. m may be nil.
+func (m *Move) Is(id string) bool { return m != nil && m.ID == id }
+
+// A Step is the phase of a move.
+type Step string
+
+const (
+	Copying  Step = "copy"   // requests for the folder are served as usual
+	Draining Step = "drain"  // new writes to the folder wait
+	Closed   Step = "closed" // all responses about the folder wait
+)
+
+// A Duration is encoded in JSON as text, such as "5s".
+type Duration struct{ time.Duration }
+
+// MarshalText implements encoding.TextMarshaler.
+func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Duration) UnmarshalText(text []byte) (err error) {
+	d.Duration, err = time.ParseDuration(string(text))
+	return err
+}
+
+// Ties maps the key of a lock to the smallest folder that contains all keys which transactions have used with the lock.
+type Ties map[string]string
+
+// ErrLaterFormat is the error of Decode for a table that a later release has written.
+var ErrLaterFormat = errors.New("the table has a later format")
+
+// Decode returns the table in rec. If rec has no value, the table is empty.
+func Decode(rec record.Record) (*Table, error) {
+	if !rec.Exists() {
+		return EmptyTable(), nil
+	}
+	t := &Table{Version: rec.Known()}
+	err := json.Unmarshal(rec.Value, t)
+	if t.Format > TableFormat {
+		return nil, ErrLaterFormat
+	}
+	if err = cmp.Or(err, t.Check()); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// Check returns an error unless t is a valid table of TableFormat.
+func (t *Table) Check() error {
+	if t.Format != TableFormat || t.Folders == nil {
+		return errors.New("format or folders is missing")
+	}
+	if err := t.Folders.Check(); err != nil {
+		return err
+	}
+	if m := t.Move; m != nil && (!m.To.IsKnown() || !slices.Contains([]Step{Copying, Draining, Closed}, m.Step)) {
+		return errors.New("the move is invalid")
+	}
+	return nil
+}
+
+// CancelMove ends the move with an ID without changing an owner. It reports whether that move was still under way.
+func (t *Table) CancelMove(id string) bool {
+	if !t.Move.Is(id) {
+		return false
+	}
+	t.Move = nil
+	return true
+}
+
+// Reassign gives each folder of the table, and each folder of more that lies inside one, the entry that choose returns.
+// If any entry changes, it cancels the move and returns true. It leaves the old map of entries as it is.
+func (t *Table) Reassign(more []string, choose func(folder string, present Entry) Entry) bool {
+	next, changed := Entries{}, false
+	for _, folder := range slices.AppendSeq(more, maps.Keys(t.Folders)) {
+		if _, present, found := t.Folders.Of(folder); found {
+			next[folder] = choose(folder, present)
+			changed = changed || next[folder] != present
+		}
+	}
+	if changed {
+		t.Folders, t.Move = next, nil
+	}
+	return changed
+}

@@ -1,0 +1,271 @@
+// Package ownership answers whether Consul or ringkv's nodes own a key. It does no I/O, and knows nothing of HTTP.
+//
+// The answer has two inputs: the cluster's ownership Table (table.go), and the Flags of this node or gateway
+// (flags.go). A View (this file) combines them, and the first rule that applies decides:
+//
+//	the key matches a pin, an entry of any gateway's -consul-keys   Consul                        View.Pin
+//	it lies in .ringkv/ or ringkv/                                  ringkv                        View.Locate
+//	it lies in a folder of -from-consul, or in one that             the store that the longest    View.Locate
+//	the table enforces or is entering                               such folder's entry names
+//	any other key                                                   ringkv                        View.Locate
+//
+// Package migration/follower keeps the current View, and says how old it may be. Package migration routes requests by
+// it, and package migration/mover changes owners.
+package ownership
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// A View is one version of the table, combined with the flags of this node or gateway. It never changes once the
+// follower has published it.
+type View struct {
+	Table *Table
+	Flags Flags
+
+	// Known is false until the table has been read for the first time. Until then, Table is empty.
+	Known bool
+	// Entering is true while the table lacks folders of -from-consul. Requests for all folders of that flag fail.
+	Entering bool
+	// Lost is true if the owner of some folder is Unknown.
+	Lost bool
+	// FromMirror is true if Table comes from its mirror in Consul, because the table's replicas didn't answer. The
+	// mirror may be from before a loss of all nodes.
+	FromMirror bool
+
+	// RecordVersion is the version of the record that held Table. Unlike Table.Version, it is also set if the record
+	// is no valid table.
+	RecordVersion record.Version
+	// HeldSince is when this process first saw the current move hold requests. It is zero if no move holds any.
+	HeldSince time.Time
+	// PinnedSince is when this process first saw all of its -consul-keys in the table. It is zero while one is missing.
+	PinnedSince time.Time
+	// Replaced is closed when the follower publishes the next view.
+	Replaced chan struct{}
+
+	entries Entries  // the entries that apply under Flags. The folder "" is among them, so every key has an entry
+	folders []string // the keys of entries, sorted
+	refused []string // the folders that this process can't serve, sorted: see Location.Refused
+}
+
+// NewView combines a table with flags. The caller must not change the table afterwards.
+func NewView(t *Table, flags Flags) *View {
+	v := &View{Table: t, Flags: flags, Known: true, Entering: len(t.Missing(flags.FromConsul)) > 0,
+		RecordVersion: t.Version, Replaced: make(chan struct{}), entries: Entries{"": {In: Ringkv}}}
+	obeyed := slices.Concat(flags.FromConsul, t.Binding())
+	for _, folder := range obeyed {
+		_, entry, found := t.Folders.Of(folder)
+		if !found {
+			entry.In = Consul
+		}
+		v.entries[folder] = entry
+	}
+	for folder, entry := range t.Folders {
+		if obeyed.Contain(folder) && !Reserved.Contain(folder) {
+			v.entries[folder] = entry
+		}
+	}
+	for _, folder := range Reserved {
+		v.entries[folder] = Entry{In: Ringkv}
+	}
+	v.folders = slices.Sorted(maps.Keys(v.entries))
+	for _, folder := range v.folders {
+		if in := v.entries[folder].In; in == Unknown || in == Consul && !flags.FromConsul.Contain(folder) {
+			v.refused = append(v.refused, folder)
+			v.Lost = v.Lost || in == Unknown
+		}
+	}
+	return v
+}
+
+// A Pin says whether -consul-keys keeps a key in Consul. What ringkv has under a pinned name is a shadowed key, which
+// only the routes that Consul lacks, such as /kv/, serve.
+type Pin int
+
+const (
+	NotPinned       Pin = iota
+	PinnedHere          // by this gateway's own flag, so it forwards requests under /v1/ to Consul
+	PinnedElsewhere     // only by the flag of another gateway, so this process refuses requests under /v1/
+)
+
+// Pin returns whether, and by whose flag, a key is pinned to Consul. A pinned key never moves with its folder.
+func (v *View) Pin(key string) Pin {
+	switch {
+	case v.Flags.ConsulKeys.Has(key):
+		return PinnedHere
+	case v.Table.Pins.Has(key):
+		return PinnedElsewhere
+	}
+	return NotPinned
+}
+
+// IsPinned reports whether any gateway has key in its -consul-keys.
+func (v *View) IsPinned(key string) bool { return v.Pin(key) != NotPinned }
+
+// PinsElsewhere returns the pins that only other gateways have in their flags.
+func (v *View) PinsElsewhere() Patterns { return v.Table.Pins.Without(v.Flags.ConsulKeys) }
+
+// PinsBelow returns the pins of all gateways that match some keys with a prefix.
+func (v *View) PinsBelow(prefix string) Patterns {
+	return slices.Concat(v.Flags.ConsulKeys, v.PinsElsewhere()).Below(prefix)
+}
+
+// PinnedUntil returns the latest time at which a pin of some key of s has ended, or the zero time if none has. The table
+// doesn't record when a pin began, so the key may have been Consul's at any earlier time.
+func (v *View) PinnedUntil(s Span) (until time.Time) {
+	for pin, ended := range v.Table.PinsUntil {
+		pattern := Patterns{pin}
+		if ended.After(until) && (pattern.Has(s.Name) || s.IsPrefix && len(pattern.Below(s.Name)) > 0) {
+			until = ended
+		}
+	}
+	return until
+}
+
+// A Span is the subject of a request: one key, or all keys with a prefix.
+type Span struct {
+	Name     string
+	IsPrefix bool
+}
+
+// Key returns the span of one key.
+func Key(key string) Span { return Span{Name: key} }
+
+// Prefix returns the span of all keys with a prefix.
+func Prefix(prefix string) Span { return Span{Name: prefix, IsPrefix: true} }
+
+// Overlaps reports whether some key of s lies in a folder.
+func (s Span) Overlaps(folder string) bool {
+	return strings.HasPrefix(s.Name, folder) || s.IsPrefix && strings.HasPrefix(folder, s.Name)
+}
+
+// A Location says which stores own the keys of a request, by their folders. It ignores pins.
+type Location struct {
+	InConsul bool      // Consul owns some of the keys, or their owner is unknown
+	InRingkv bool      // ringkv owns some of the keys
+	Turn     int       // grows whenever one of the keys switches to the other store
+	Adopted  time.Time // when ringkv last adopted some of its keys from Consul; zero if it never has
+	Released bool      // ringkv has released some of the keys to Consul
+	Moving   bool      // the table's move may change the owner of some of the keys
+	Lost     bool      // the owner of some of the keys is unknown
+	Refused  bool      // Lost, or Consul owns some of the keys and this process lacks -from-consul for them
+}
+
+// Locate returns where the keys of all spans are.
+func (v *View) Locate(spans ...Span) (at Location) {
+	add := func(folder string, entry Entry) {
+		at.Turn, at.Released = max(at.Turn, entry.Turn), at.Released || entry.IsReleased()
+		if entry.In != Ringkv {
+			_, refused := slices.BinarySearch(v.refused, folder)
+			at.InConsul, at.Lost, at.Refused = true, at.Lost || entry.In == Unknown, at.Refused || refused
+			return
+		}
+		at.InRingkv = true
+		if entry.Since.After(at.Adopted) {
+			at.Adopted = entry.Since
+		}
+	}
+	move := v.Table.Move
+	for _, s := range spans {
+		folder, entry, _ := v.entries.Of(s.Name)
+		add(folder, entry)
+		if s.IsPrefix {
+			for _, folder := range v.FoldersBelow(s.Name) {
+				add(folder, v.entries[folder])
+			}
+		}
+		at.Moving = at.Moving || move != nil && s.Overlaps(move.Folder)
+	}
+	at.Moving = at.Moving && (move.To == Ringkv && at.InConsul || move.To == Consul && at.InRingkv)
+	return at
+}
+
+// EntryOf returns the entry of the folder that key belongs to.
+func (v *View) EntryOf(key string) Entry {
+	_, entry, _ := v.entries.Of(key)
+	return entry
+}
+
+// StoreOf returns the store that owns the folder of key. It ignores pins.
+func (v *View) StoreOf(key string) Store { return v.EntryOf(key).In }
+
+// Shows reports whether a list shows the value that a store has for key, rather than leaving it out as an old copy. A
+// shadowed key counts as ringkv's here, because /kv/ serves it wherever its folder is.
+func (v *View) Shows(in Store, key string) bool {
+	return v.StoreOf(key) == in || in == Ringkv && v.IsPinned(key)
+}
+
+// NeedsGuard reports whether a request for s has to be checked against a current table, because some of its keys are
+// Consul's or may become so. All other requests go straight to the nodes.
+func (v *View) NeedsGuard(s Span) bool {
+	others := Folders(v.refused)
+	if move := v.Table.Move; move != nil && s.Overlaps(move.Folder) {
+		others = v.Table.Binding() // these contain all refused folders outside -from-consul
+	}
+	return (slices.ContainsFunc(v.Flags.FromConsul, s.Overlaps) || slices.ContainsFunc(others, s.Overlaps)) &&
+		!Reserved.Contain(s.Name) && !v.IsPinned(s.Name)
+}
+
+// IsIdle reports whether no request needs a guard: this process has no -from-consul, it refuses no folder, and no move
+// is under way.
+func (v *View) IsIdle() bool {
+	return len(v.Flags.FromConsul) == 0 && len(v.refused) == 0 && v.Table.Move == nil
+}
+
+// IsProvisional reports whether the table must be read again before even a read starts. Otherwise a read may start from
+// a view of any age, because it is repeated if the turn of its keys has changed. But the turn doesn't change when a
+// table is lost, or restored.
+func (v *View) IsProvisional() bool { return !v.Known || v.Entering || v.Lost || v.FromMirror }
+
+// RefusesFolders reports whether the table has folders that this process can't serve.
+func (v *View) RefusesFolders() bool { return len(v.refused) > 0 }
+
+// Holds reports whether the move makes a request for spans wait. Writes wait one step earlier than responses to reads.
+func (v *View) Holds(spans []Span, isWrite bool) bool {
+	move := v.Table.Move
+	return move != nil && (move.Step == Closed || move.Step == Draining && isWrite) && v.Locate(spans...).Moving
+}
+
+// IsOverdue reports whether the move has held requests for longer than its Hold, so that anybody may cancel it.
+func (v *View) IsOverdue(now time.Time) bool {
+	return !v.HeldSince.IsZero() && now.Sub(v.HeldSince) >= v.Table.Move.Hold.Duration
+}
+
+// Entries returns a copy of the entries that apply to this process, including those of the reserved folders and of "".
+func (v *View) Entries() Entries { return maps.Clone(v.entries) }
+
+// HasAdopted reports whether ringkv owns some folder that it has adopted from Consul.
+func (v *View) HasAdopted() bool {
+	return slices.ContainsFunc(v.folders, func(folder string) bool { return v.entries[folder].IsAdopted() })
+}
+
+// FoldersBelow returns the folders with an entry whose names begin with prefix, sorted. The caller must not change them.
+func (v *View) FoldersBelow(prefix string) []string {
+	first, _ := slices.BinarySearch(v.folders, prefix)
+	end, _ := slices.BinarySearch(v.folders, wire.Behind(prefix))
+	return v.folders[first:end]
+}
+
+// ConsulPrefixes returns the shortest prefixes that cover Consul's keys with a prefix. A subfolder of one may be ringkv's.
+func (v *View) ConsulPrefixes(prefix string) []string {
+	return Outermost(slices.DeleteFunc(append([]string{prefix}, v.FoldersBelow(prefix)...),
+		func(name string) bool { return v.StoreOf(name) != Consul }))
+}
+
+// SkipEntry returns the name after which a list continues to skip the following keys that have the same entry as key.
+func (v *View) SkipEntry(key string) (after string) {
+	folder, _, _ := v.entries.Of(key)
+	for _, inner := range v.FoldersBelow(folder) {
+		if inner > key {
+			// Continue just before the subfolder: '.' is the byte before the slash.
+			return wire.Behind(strings.TrimSuffix(inner, "/") + ".")
+		}
+	}
+	return wire.Behind(folder)
+}
