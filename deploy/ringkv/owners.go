@@ -82,7 +82,8 @@ func (t ownerTable) isPinned(key string) bool {
 	})
 }
 
-// isEnforced reports whether all programs obey the table for key. Under release 0.4, only gateways with -from-consul do.
+// isEnforced reports whether all programs obey the table for key. Without capability.EnforcedOwners, only gateways with
+// -from-consul do.
 func (t ownerTable) isEnforced(key string) bool {
 	return slices.ContainsFunc(t.Enforced, func(folder string) bool { return strings.HasPrefix(key, folder) })
 }

@@ -117,7 +117,8 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	u.writeKey = u.restoreKey
 	defer u.steps.Close()
 	err := u.prepare(ctx, keyByKey)
-	if err == nil && u.todo > 0 { // the plan spares locks, since the log of release 0.4 names their holders too
+	// The plan spares locks, since the log names their holders even without capability.LockListing.
+	if err == nil && u.todo > 0 {
 		err = checkOldGateway(ctx, u.gateway, writeRisks{restoresOldCopies: !u.includeShadowed})
 	}
 	if err == nil {

@@ -230,7 +230,7 @@ type Intent struct {
 }
 
 // ChangeWithIntent is like Change, but its ballots are intents, which reads of the key can't bypass. All nodes must
-// support wire.LocksVersion. If f fails, nothing is changed and the error of f is returned.
+// have capability.Locks. If f fails, nothing is changed and the error of f is returned.
 func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent Intent,
 	f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error) {
 	var failed error
