@@ -18,7 +18,8 @@ import (
 )
 
 // This file chooses what a backup reads. A version is not the time of its write: clocks differ, and a
-// wrong clock under release 0.4 may have dated a key years ahead. So the versions themselves decide.
+// wrong clock of a program without capability.ClockChecks may have dated a key years ahead. So the versions themselves
+// decide.
 //
 //	now 14:05:00    a at 14:04:10    b at 14:05:02    c tomorrow
 //

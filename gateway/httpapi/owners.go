@@ -39,7 +39,8 @@ func (r *Router) AwaitOwners(ctx context.Context) error {
 func (r *Router) Shadows(key string) bool { return r.Owners != nil && r.Owners.IsPinned(key) }
 
 // WasShadowed reports whether a key may have been shadowed at a time, and has left -consul-keys since, if only for a
-// while. Nobody knows when release 0.4 got an entry of that flag, so that is any time before the entry's end.
+// while. Nobody knows when a gateway without capability.EnforcedOwners got an entry of that flag, so that is any time
+// before the entry's end.
 //
 // Deprecated: Use the methods of Router.Owners. ringkv's own routes ask one view of the ownership table instead.
 func (r *Router) WasShadowed(key string, at time.Time) bool {

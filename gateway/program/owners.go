@@ -19,7 +19,7 @@ import (
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/sessions"
 	"ringkv/gateway/watch"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
@@ -57,7 +57,7 @@ func (p *Program) MigrationOptions(requests *coordinator.Coordinator, changes *w
 }
 
 // trustMeta is the member of a registration that has the program's -trust, as it applies if Consul has ACLs.
-// Release 0.4 lacks it.
+// Programs without capability.EnforcedOwners lack it.
 const trustMeta = "trust"
 
 // trusted returns the entries of -trust that apply with ACLs, of this program and of all that may be running.
@@ -80,11 +80,11 @@ func (p *Program) trusted(ctx context.Context) (string, error) {
 	return strings.Join(entries, ","), nil
 }
 
-// hasRecentNode reports whether some node is later than release 0.4, or may be.
+// hasRecentNode reports whether some node has capability.TableMirror, or may have it.
 func (p *Program) hasRecentNode() bool {
 	view := p.Source.View()
 	return view == nil || slices.ContainsFunc(slices.Concat(view.Nodes(), view.Down()),
-		func(n placement.RingNode) bool { return n.Wire >= wire.ClusterVersion })
+		func(n placement.RingNode) bool { return n.Wire >= capability.TableMirror })
 }
 
 // Obey follows the table of folders for the routes of router.
@@ -120,7 +120,8 @@ func (o ownConsul) CAS(ctx context.Context, pair *api.KVPair) (bool, error) {
 
 func (o ownConsul) CheckCluster(ctx context.Context) error { return o.sessions.CheckCluster(ctx) }
 
-// OwnersMeta is the member of a gateway's registration that has its OwnersHash. Release 0.4 lacks it.
+// OwnersMeta is the member of a gateway's registration that has its OwnersHash. Programs without
+// capability.EnforcedOwners lack it.
 const OwnersMeta = "owners"
 
 // OwnersHash is equal for programs whose flags leave the same keys to Consul.

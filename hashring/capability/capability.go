@@ -36,7 +36,7 @@ const (
 	// fence compares digests, and change feeds leave out the decisions of transactions. Detected by the wire version.
 	TombstoneSums = 5
 
-	// TableMirror is a node's keeping a copy of the table of folders in Consul. Detected by the wire version.
+	// TableMirror means that a node mirrors the table of folders into Consul. Detected by the wire version.
 	TableMirror = 5
 
 	// EnforcedOwners has every program obey the table of folders, with or without -from-consul. The table records the
