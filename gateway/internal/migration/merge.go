@@ -181,7 +181,7 @@ func (l *mergedList) advance(s *side, after string) error {
 		if err != nil {
 			return consulapi.Unreadable(err)
 		}
-		if len(entry.Key) >= len(l.prefix) && l.view.Shows(s.in, entry.Key) {
+		if len(entry.Key) >= len(l.prefix) && l.view.StoreOf(entry.Key) == s.in {
 			s.name = l.name(entry.Key)
 		}
 	}

@@ -23,12 +23,12 @@ var errPinned = httpapi.NotSupported.WithDetail("these keys are in Consul, by th
 // depends only on the flag, so that answer is right even before the table is known.
 func (m *Migration) CurrentView() *ownership.View { return m.follower.Current() }
 
-// ViewOfPins is View for package pins. It first ends the pins that no running gateway has any more.
+// ViewOfPins is View for package pins. It first tries to end the pins that no running gateway has any more.
 func (m *Migration) ViewOfPins(ctx context.Context) (*ownership.View, error) {
 	if _, err := m.View(ctx); err != nil {
 		return nil, err
 	}
-	return m.follower.DropPins(ctx), nil
+	return m.follower.TryDropPins(ctx), nil
 }
 
 // ServePinned has forward send Consul a request for a key of this gateway's -consul-keys. For an acquisition, the caller

@@ -458,3 +458,36 @@ func TestAListOfAllKeysNamesThePinsToATokenThatMayReadAll(t *testing.T) {
 		}
 	})
 }
+
+func TestAListThatEndsAPinShowsNoShadowedKeyOfConsulsFolder(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		g := w.gateway("app/")
+		w.pins = []string{"app/locks/"}
+		w.gateway("app/").stop()
+		w.inRingkv("shadowed", "app/locks/x")
+		w.inConsul("1", "app/a")
+		if list := g.ok("GET /v1/kv/?keys", "app/a").Body.String(); strings.Contains(list, "app/locks/x") {
+			t.Errorf("the list is %s", list)
+		}
+	})
+}
+
+func TestAGatewayThatStartsByTheMirrorDropsItsOldPinsLater(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.gateway("app/").stop()
+		w.pins = nil
+		g, until := w.lazyGateway("app/"), time.Now().Add(10*time.Second)
+		g.store.Before(func(clustertest.Op, string) error {
+			if time.Now().Before(until) {
+				return errNoQuorum
+			}
+			return nil
+		})
+		g.follow()
+		time.Sleep(time.Minute)
+		if pins := w.table().Pins; len(pins) > 0 {
+			t.Errorf("the table still has the pins %q", pins)
+		}
+	})
+}

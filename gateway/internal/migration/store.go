@@ -196,7 +196,7 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 		}
 		page, err = g.m.opt.Store.List(ctx, prefix, after, limit, opt)
 		page.Keys = slices.DeleteFunc(page.Keys,
-			func(k coordinator.Listed) bool { return !a.view.Shows(ownership.Ringkv, k.Key) })
+			func(k coordinator.Listed) bool { return !a.view.IsServedByRingkv(k.Key) })
 		return err
 	})
 	return page, err
@@ -204,11 +204,10 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 
 // InConsul implements httpapi.Owners. It names the keys that Guarded.List and History leave out, or show shadowed.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
-	view, err := m.ViewOfPins(ctx)
-	if err != nil {
+	if _, err := m.View(ctx); err != nil {
 		return nil, nil, err
 	}
-	s := ownership.Prefix(prefix)
+	view, s := m.follower.DropPins(ctx), ownership.Prefix(prefix)
 	if !view.NeedsGuard(s) {
 		return nil, view.PinsBelow(prefix), nil
 	}
@@ -252,7 +251,7 @@ func (g guardedHistory) Changes(ctx context.Context, q past.Query) (
 			return &past.TooOld{Since: a.Adopted}
 		}
 		lines = slices.DeleteFunc(lines,
-			func(l past.Line) bool { return !a.view.Shows(ownership.Ringkv, l.Key) })
+			func(l past.Line) bool { return !a.view.IsServedByRingkv(l.Key) })
 		return err
 	})
 	if err != nil {

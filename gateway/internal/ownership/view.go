@@ -29,9 +29,10 @@ type View struct {
 	Table *Table
 	Flags Flags
 
-	// Known is false until the table has been read for the first time. Until then, Table is empty.
+	// Known is false until the table, or its mirror, has been read for the first time. Until then, Table is empty.
 	Known bool
-	// Entering is true while the table lacks folders of -from-consul. Requests for all folders of that flag fail.
+	// Entering is true while the table lacks folders of -from-consul, as it does before it is Known. Requests
+	// for the folders of that flag wait until the gateway has entered them, or fail if it can't.
 	Entering bool
 	// Lost is true if the owner of some folder is Unknown.
 	Lost bool
@@ -195,11 +196,9 @@ func (v *View) EntryOf(key string) Entry {
 // StoreOf returns the store that owns the folder of key. It ignores pins.
 func (v *View) StoreOf(key string) Store { return v.EntryOf(key).In }
 
-// Shows reports whether a list shows the value that a store has for key, rather than leaving it out as an old copy. A
-// shadowed key counts as ringkv's here, because /kv/ serves it wherever its folder is.
-func (v *View) Shows(in Store, key string) bool {
-	return v.StoreOf(key) == in || in == Ringkv && v.IsPinned(key)
-}
+// IsServedByRingkv reports whether the routes that Consul lacks, such as /kv/, show what ringkv has for key, rather than
+// hiding it as an old copy. They show a shadowed key wherever its folder is.
+func (v *View) IsServedByRingkv(key string) bool { return v.StoreOf(key) == Ringkv || v.IsPinned(key) }
 
 // NeedsGuard reports whether a request for s has to be checked against a current table, because some of its keys are
 // Consul's or may become so. All other requests go straight to the nodes.

@@ -152,6 +152,10 @@ func (f *Follower) restoreIfLost(ctx context.Context, rec record.Record) (record
 	defer cancel()
 	mirror, err := f.ReadMirror(asking, consul.QueryOptions{})
 	earlier := cmp.Or(mirror.Table, f.mirror.unapplied.Load())
+	if earlier == nil && len(f.Flags.FromConsul) > 0 {
+		// Without Consul, the flag can't be entered again. Keep the view, so that others' folders stay refused meanwhile.
+		earlier = f.Current().Table
+	}
 	if earlier == nil || len(earlier.Enforced) == 0 {
 		return rec, nil
 	} else if err == nil {

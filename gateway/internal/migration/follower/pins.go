@@ -36,20 +36,33 @@ func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
 // returns the current view afterwards. After an error, the pins stay. A gateway that starts meanwhile sees the change,
 // and enters its pins again.
 func (f *Follower) DropPins(ctx context.Context) *ownership.View {
-	// A node never ends a pin, because all gateways may just be restarting.
-	if len(f.Current().PinsElsewhere()) > 0 && !f.IsNode {
+	if f.hasPinsToDrop() {
 		f.dropPinsMu.Lock()
 		defer f.dropPinsMu.Unlock()
-		if time.Since(f.dropPinsAt) >= ConsulInterval {
-			f.dropPinsNow(ctx)
-			f.dropPinsAt = time.Now()
-		}
+		f.dropPinsLocked(ctx)
 	}
 	return f.Current()
 }
 
-// dropPinsNow is DropPins without its rate limit.
-func (f *Follower) dropPinsNow(ctx context.Context) {
+// TryDropPins is like DropPins, but doesn't wait for another call that is asking Consul at the moment.
+func (f *Follower) TryDropPins(ctx context.Context) *ownership.View {
+	if f.hasPinsToDrop() && f.dropPinsMu.TryLock() {
+		defer f.dropPinsMu.Unlock()
+		f.dropPinsLocked(ctx)
+	}
+	return f.Current()
+}
+
+// hasPinsToDrop reports whether the table has pins that this gateway lacks. A node never ends a pin, because all
+// gateways may just be restarting.
+func (f *Follower) hasPinsToDrop() bool { return !f.IsNode && len(f.Current().PinsElsewhere()) > 0 }
+
+// dropPinsLocked does the work of DropPins, at most once in each ConsulInterval. The caller holds dropPinsMu.
+func (f *Follower) dropPinsLocked(ctx context.Context) {
+	if time.Since(f.dropPinsAt) < ConsulInterval {
+		return
+	}
+	defer func() { f.dropPinsAt = time.Now() }()
 	if !f.gatewaysHaveSameFlags(ctx) {
 		return
 	}

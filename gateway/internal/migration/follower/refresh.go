@@ -66,13 +66,13 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// pollMirrorAtStart looks for the mirror in Consul until the follower has started. Then it drops the pins that only
-// this gateway had before its restart.
+// pollMirrorAtStart looks for the mirror in Consul until the table has come from the nodes, and has all folders of
+// -from-consul. Then it drops the pins that only this gateway had before its restart.
 func (f *Follower) pollMirrorAtStart(ctx context.Context) {
 	backoff := poll.Backoff{First: ConsulInterval, Last: time.Minute, Random: rand.Float64}
 	next := time.NewTimer(2 * firstRetryInterval)
 	defer next.Stop()
-	for view := f.Current(); !hasStarted(view); view = f.Current() {
+	for view := f.Current(); !hasStarted(view) || view.FromMirror; view = f.Current() {
 		select {
 		case <-ctx.Done():
 			return
@@ -85,7 +85,7 @@ func (f *Follower) pollMirrorAtStart(ctx context.Context) {
 	f.DropPins(ctx)
 }
 
-// hasStarted reports whether the table has been read, and has all folders of -from-consul. Background work waits for
+// hasStarted reports whether the table is known, and has all folders of -from-consul. Background work waits for
 // that, because a change of the table would make the entering of those folders begin again.
 func hasStarted(view *ownership.View) bool { return view.Known && !view.Entering }
 
