@@ -2,8 +2,12 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -13,6 +17,8 @@ import (
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/program"
 	"ringkv/gateway/watch"
+	"ringkv/hashring/poll"
+	"ringkv/hashring/registry"
 )
 
 // fromConsulMeta is the field of a gateway's registration in Consul that has its -from-consul.
@@ -66,7 +72,32 @@ func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
 	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, addressOf(g.Consul.Config()), g.Outdated()
+	opt.MoversOutlastLeases = g.watchForOldMovers()
 	return migration.New(opt)
+}
+
+// watchForOldMovers returns the function for migration.Options.MoversOutlastLeases. In the background, it asks Consul
+// until no running gateway lacks capability.EnforcedOwners, and never again afterwards.
+func (g *gateway) watchForOldMovers() func() bool {
+	var allRecent atomic.Bool
+	if len(g.cfg.fromConsul) == 0 {
+		return allRecent.Load
+	}
+	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", program.OwnersMeta)}
+	isRunning := func(e *api.ServiceEntry) bool { return !registry.HasEnded(e) }
+	g.Go(func(ctx context.Context) error {
+		backoff := poll.Backoff{First: time.Second, Last: 10 * time.Minute, Random: rand.Float64}
+		for ; ctx.Err() == nil; poll.Pause(ctx, backoff.Next()) {
+			// An error isn't logged: requests work without the answer, and the status names a Consul that fails.
+			old, meta, err := g.Consul.Health().Service(program.GatewayService(g.Service), "", false, query.WithContext(ctx))
+			if err == nil && !meta.ResultsFilteredByACLs && !slices.ContainsFunc(old, isRunning) {
+				allRecent.Store(true)
+				break
+			}
+		}
+		return nil
+	})
+	return allRecent.Load
 }
 
 // addressOf returns the address of a Consul client as consul's flag -http-addr takes it.

@@ -121,7 +121,7 @@ func (a *attempt) stillValid() bool {
 func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kind) (*ownership.View, error) {
 	for {
 		began := time.Now()
-		view, err := m.follower.Read(ctx)
+		view, err := m.follower.ReadFor(ctx, spans...)
 		switch {
 		case err != nil:
 			return nil, err

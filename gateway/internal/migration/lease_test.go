@@ -3,8 +3,10 @@ package migration_test
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/httpapi"
@@ -64,6 +66,59 @@ func TestALateWatchLosesNoWriteInARelease(t *testing.T) {
 			g.wantValue("app/a", "mine")
 		}
 	})
+}
+
+func TestAdoptedFoldersReadTheTableOnceASecond(t *testing.T) {
+	for _, hasOldGateway := range []bool{false, true} {
+		inWorld(t, func(w *world) {
+			w.hasOldGateway = hasOldGateway
+			g := w.gateway("app/")
+			g.ok(adoptApp)
+			time.Sleep(time.Minute)
+			g.count("")
+			for range 10 {
+				g.ok("PUT /v1/kv/app/a 1")
+				g.ok("GET /v1/kv/app/a")
+				g.ok(`PUT /v1/txn [{"KV":{"Verb":"set","Key":"app/a"}},{"KV":{"Verb":"set","Key":"app/b"}}]`)
+				g.ok("GET /export?prefix=app/")
+			}
+			// An older gateway's release wouldn't wait for the lease.
+			if reads := g.count("get " + record.FoldersKey); hasOldGateway && reads < 40 || !hasOldGateway && reads > 1 {
+				t.Errorf("40 requests took %d reads of the table; some gateway is old: %t", reads, hasOldGateway)
+			}
+		})
+	}
+}
+
+func TestALeaseForAnAdoptedFolderOutlivesNoRelease(t *testing.T) {
+	for _, line := range []string{"GET /v1/kv/app/a?raw", "PUT /v1/kv/app/b mine"} {
+		eachDelay(t, func(w *world, delay time.Duration) {
+			g, deaf := w.gateway("app/"), w.lazyGateway("app/")
+			g.ok(adoptApp)
+			g.ok("PUT /v1/kv/app/a old")
+			deaf.wantValue("app/a", "old") // begins the lease
+			release, moved := g.start(releaseApp), make(chan struct{})
+			w.calls.Go(func() {
+				defer close(moved)
+				<-release.done
+				<-g.start("PUT /v1/kv/app/a new").done
+			})
+			for left := delay; left > 0; left -= follower.LeaseTime / 8 { // renews the lease during the release
+				deaf.ok("GET /v1/kv/app/a")
+				time.Sleep(min(left, follower.LeaseTime/8))
+			}
+			synctest.Wait()
+			isNew := w.table().Folders["app/"].IsReleased()
+			c := deaf.start(line)
+			acknowledged := c.acknowledged()
+			<-moved
+			if strings.HasPrefix(line, "PUT") && acknowledged {
+				g.wantValue("app/b", "mine")
+			} else if isNew {
+				c.want(http.StatusOK, "new")
+			}
+		})
+	}
 }
 
 func TestALateWatchGivesALockNoSecondHolder(t *testing.T) {

@@ -59,6 +59,7 @@ type Options struct {
 	Sessions               consulkv.Sessions
 	GatewaysWithOtherFlags func(context.Context) ([]string, error)
 	NodesKeepMirror        func() bool
+	MoversOutlastLeases    func() bool
 
 	// These fields are documented in mover.Options.
 	ConsulAddress  string
@@ -92,7 +93,7 @@ func New(o Options) *Migration {
 		Flags:  ownership.Flags{FromConsul: o.Folders, ConsulKeys: ownership.Patterns(o.ConsulKeys)},
 		IsNode: o.IsNode, MoverKey: o.MoverKey, Store: o.Store, Watcher: o.Watcher, Own: o.Own, Sessions: o.Sessions,
 		Log: o.Log, GatewaysWithOtherFlags: o.GatewaysWithOtherFlags, NodesKeepMirror: o.NodesKeepMirror,
-		OnSwitch: m.wakeSwitched})
+		MoversOutlastLeases: o.MoversOutlastLeases, OnSwitch: m.wakeSwitched})
 	return m
 }
 

@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/record"
 )
 
@@ -17,6 +18,7 @@ func TestOnlyConsulsAPIWaitsForATableWithoutAQuorum(t *testing.T) {
 		g.router.Patience = httpapi.ConsulPatience
 		g.ok(adoptApp)
 		failFor := func(d time.Duration, cause error) {
+			time.Sleep(follower.LeaseWait)
 			until := time.Now().Add(d)
 			g.store.Before(func(_ clustertest.Op, key string) error {
 				if key == record.FoldersKey && time.Now().Before(until) {

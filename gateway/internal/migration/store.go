@@ -151,7 +151,7 @@ func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v rec
 }
 
 // Fence implements consulkv.Migration. A late write of one key can simply end with an unknown outcome, but a mover's
-// final pass must copy all writes of a transaction, or none. So the transaction reads the table while its intents are in
+// final pass must copy all writes of a transaction, or none. So the transaction checks the table while its intents are in
 // place. If the folder isn't closed by then, the final pass will meet those intents, and resolve them.
 func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction {
 	spans, decide := make([]ownership.Span, len(t.Keys)), t.Decide
@@ -162,7 +162,7 @@ func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordi
 		return t
 	}
 	t.Decide = func(held map[string]record.Record) ([]record.Record, error) {
-		view, err := m.follower.Read(ctx)
+		view, err := m.follower.ReadFor(ctx, spans...)
 		if err != nil {
 			return nil, err
 		}
@@ -211,7 +211,7 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned
 	if !view.NeedsGuard(s) {
 		return nil, view.PinsBelow(prefix), nil
 	}
-	if view, err = m.follower.Read(ctx); err != nil {
+	if view, err = m.follower.ReadFor(ctx, s); err != nil {
 		return nil, nil, err
 	} else if view.Locate(s).Lost {
 		return nil, nil, errLost

@@ -48,9 +48,10 @@ type world struct {
 	pins   []string       // the -consul-keys of the gateways that start from now on
 	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
 
-	startsNodes bool                 // the programs that start from now on are nodes
-	hasOldNodes bool                 // all nodes are of release 0.4
-	datacenters consulkv.Datacenters // the -datacenters of the gateways that start from now on
+	startsNodes   bool                 // the programs that start from now on are nodes
+	hasOldGateway bool                 // some gateway lacks capability.EnforcedOwners
+	hasOldNodes   bool                 // all nodes are of release 0.4
+	datacenters   consulkv.Datacenters // the -datacenters of the gateways that start from now on
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -150,7 +151,8 @@ func (w *world) lazyGateway(flag string) *gateway {
 	g.Migration = migration.New(migration.Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Log: log,
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes, NodesKeepMirror: func() bool { return !w.hasOldNodes },
-		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
+		MoversOutlastLeases: func() bool { return !w.hasOldGateway },
+		Datacenter:          func() string { return "dc1" }, Datacenters: w.datacenters,
 		HasGateways:            func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
 		Trusted:                func(context.Context) (string, error) { return "", nil },
 		OtherGateways:          g.otherGateways,

@@ -21,5 +21,6 @@
 //	go test ./integration/model/moves -run Histories -seed 7 -v     one history, step by step
 //
 // mover_test.go has what a mover does, gateway_test.go how a gateway serves a request, stores_test.go the
-// table and both stores, locks_test.go sessions, and world_test.go the scheduler and the faults.
+// table and both stores, locks_test.go sessions, leases_test.go the leases that spare reads of the table,
+// and world_test.go the scheduler and the faults.
 package moves

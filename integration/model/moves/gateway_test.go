@@ -36,7 +36,7 @@ func (a *actor) client() {
 // long cancels the move.
 func (a *actor) awaitTable(isNewWrite bool) table {
 	for {
-		t := a.readTable()
+		t := a.readOrLeaseTable()
 		if t.step != closed && (t.step != draining || !isNewWrite) {
 			return t
 		}

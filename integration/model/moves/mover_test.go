@@ -15,7 +15,9 @@ func (a *actor) move() {
 	a.isMover = true
 	m := &mover{actor: a, to: a.readTable().owner.other()}
 	w.logf("actor %d is a mover to %s", m.id, m.to)
-	if m.claim() && m.takeFence() && m.copy() && m.enter(draining) && m.enter(closed) &&
+	hasClaim := m.claim()
+	claimed := w.now
+	if hasClaim && m.takeFence() && m.copy() && m.outlastLeases(claimed) && m.enter(draining) && m.enter(closed) &&
 		(w.without == copyAgain || m.copy()) && m.switchOwner() {
 		if w.without == keepMoverKey {
 			m.send(func() bool {

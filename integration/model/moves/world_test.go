@@ -58,6 +58,7 @@ type world struct {
 
 	table    table
 	turns    []table // as each turn began: what a gateway may have cached
+	granted  []lease // in the order of their reads
 	consul   [maxKeys]entry
 	moverKey moverKey
 	ringkv   [maxKeys]register
@@ -78,6 +79,7 @@ type options struct {
 	without     rule
 	equalClocks bool
 	locks       bool                             // clients acquire keys instead of a compare-and-set: see locks_test.go
+	leases      bool                             // gateways serve an adopted folder by a lease: see leases_test.go
 	log         func(format string, args ...any) // nil for none
 }
 

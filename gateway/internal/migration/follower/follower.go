@@ -7,6 +7,7 @@
 //	View         the latest view, once a request may be served by it: what a handler calls first
 //	AwaitLease   waits until the view is at most LeaseTime old: what a write needs before it is acknowledged
 //	Read         a view from a read of the table that began after the call
+//	ReadFor      a view that is as good as Read's for some keys; for adopted keys, a lease spares the read
 //
 // The table comes from ringkv's nodes. While they don't answer, its mirror in Consul stands in (mirror.go). The other
 // files keep the table true: they enter this gateway's flags (enter.go, pins.go), and repair the table after the loss of
@@ -79,6 +80,9 @@ type Options struct {
 	GatewaysWithOtherFlags func(context.Context) ([]string, error)
 	// NodesKeepMirror reports whether some node has capability.TableMirror, and so mirrors the table in Consul.
 	NodesKeepMirror func() bool
+	// MoversOutlastLeases reports whether all gateways have capability.EnforcedOwners, so that every release waits for
+	// the leases. It must not block. A node doesn't need it.
+	MoversOutlastLeases func() bool
 	// OnSwitch is called with a new view in which some folder has another turn. It must not block.
 	OnSwitch func(*ownership.View)
 }
@@ -95,8 +99,10 @@ type Follower struct {
 	// flagHidesKeys is true while -from-consul is refused, because ringkv has keys in one of its new folders.
 	flagHidesKeys atomic.Bool
 
-	lease  lease
-	mirror mirrorState
+	lease lease
+	// readLease is the lease for ReadFor. Only a successful refresh extends it, and the mirror never does.
+	readLease lease
+	mirror    mirrorState
 
 	// restoreChecks and staleRestoreChecks let concurrent requests share the reads of CheckConsulNotRestored.
 	restoreChecks, staleRestoreChecks *sharedRead[struct{}]

@@ -82,6 +82,21 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 	return err
 }
 
+// ReadFor returns a view that has the current owner of some keys, and says whether a move holds them. Within LeaseTime
+// of a read of the table in which ringkv owned the keys and no move concerned them, that is the current view, because a
+// release outlasts the leases before it holds any request. Otherwise ReadFor is Read. So requests for adopted folders
+// read the table only once a second, and the table's replicas don't limit their rate.
+func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*ownership.View, error) {
+	// The view is loaded after the check of the lease, so it is at least as recent as the lease.
+	if !f.IsNode && f.readLease.validAt(time.Now()) && f.MoversOutlastLeases() {
+		view := f.Current()
+		if at := view.Locate(spans...); !view.IsProvisional() && !at.InConsul && !at.Moving {
+			return view, nil
+		}
+	}
+	return f.Read(ctx)
+}
+
 // renewLease extends the lease if the table hasn't changed since the current view. If the table's replicas don't
 // answer, the mirror in Consul will do, because nobody takes keys from ringkv before the mirror has that change.
 func (f *Follower) renewLease(ctx context.Context) {

@@ -126,6 +126,7 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 	}
 	f.mirror.unapplied.Store(nil)
 	f.lease.extend(began)
+	f.readLease.extend(began)
 	if view := f.Current(); view.IsOverdue(time.Now()) {
 		// If the move can't be cancelled, only the requests that it holds have to fail.
 		rec, err := f.editRecord(ctx, func(t *ownership.Table) bool { return t.CancelMove(view.Table.Move.ID) })

@@ -322,11 +322,11 @@ func (m *mover) claim(ctx context.Context) error {
 	return nil
 }
 
-// outlastLeases delays a release until every lease from before the claim will have expired when the folder closes. So
-// everybody who writes in ringkv by then knows of the move. Requests are served meanwhile.
+// outlastLeases delays a release until every lease from before the claim has expired. So everybody who serves the
+// folder from ringkv by then knows of the move. Requests are served meanwhile.
 func (m *mover) outlastLeases(ctx context.Context) {
 	if m.isRelease() {
-		poll.Pause(ctx, time.Until(m.claimed.Add(follower.LeaseWait-DrainTime)))
+		poll.Pause(ctx, time.Until(m.claimed.Add(follower.LeaseWait)))
 	}
 }
 
