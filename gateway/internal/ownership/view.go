@@ -5,9 +5,15 @@
 //
 //	the key matches a pin, an entry of any gateway's -consul-keys   Consul                        View.Pin
 //	it lies in .ringkv/ or ringkv/                                  ringkv                        View.Locate
-//	it lies in a folder of -from-consul, or in one that             the store that the longest    View.Locate
-//	the table enforces or is entering                               such folder's entry names
+//	it lies in a folder of -from-consul, or in one of the           the store in the entry of     View.Locate
+//	table's Enforced or Entering folders                            its longest folder; Consul
+//	                                                                if there is no entry yet
 //	any other key                                                   ringkv                        View.Locate
+//
+// A gateway forwards a request under /v1/ for Consul's key only if its own flags name the key. Otherwise the request is
+// refused, as it is if the entry's store is Unknown. The routes that Consul lacks, such as /kv/, never forward: they
+// refuse the keys of Consul's folders, and under a pin they serve ringkv's shadowed key. While Table.Move concerns a
+// key, requests may have to wait (View.Holds).
 //
 // Package migration/follower keeps the current View, and says how old it may be. Package migration routes requests by
 // it, and package migration/mover changes owners.
