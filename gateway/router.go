@@ -78,7 +78,7 @@ func (g *gateway) keyRouteOptions(b backends) routes.Options {
 		MaxSkew: g.cfg.MaxSkew, Outdated: g.Outdated(), ObserveTxn: g.observeTxn, ClusterID: g.ClusterID,
 		Readers: &g.watchers, Metrics: g.Metrics,
 	}
-	if b.consulProxy != nil { // nil pointers would make non-nil interfaces
+	if b.consulProxy != nil { // a nil pointer in one of these interfaces would not compare equal to nil
 		opt.Consul, opt.Sessions = b.consulProxy, g.Sessions
 	}
 	return opt

@@ -12,17 +12,18 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file has the formats of the two keys that ringkv keeps in Consul about ownership: the mirror of the table, and
-// the mover key. From them, a cluster learns who owned each folder before it lost its nodes, and notices that Consul was
-// restored to a snapshot.
+// This file has the formats of the two keys that ringkv keeps in Consul about ownership: the mirror of the ownership
+// table, and the mover key, in which movers record their progress. From them, a cluster learns who owned each folder
+// before it lost its nodes, and notices that Consul was restored to a snapshot.
 
-// A Mirror is the copy of the table that nodes keep in Consul, as the value of ringkv/SERVICE/folders.
+// A Mirror is the copy of the ownership table that nodes keep in Consul, as the value of ringkv/SERVICE/folders.
 type Mirror struct {
-	Version record.Version `json:"version"` // of the table's record; zero if the cluster has no table
+	Version record.Version `json:"version"` // the version of the ownership table; zero if the cluster has none
 	Table   *Table         `json:"table"`
-	// Lost has the entries of the previous table while Table has none, as after the loss of all nodes.
+	// Lost keeps the folders of the previous ownership table while Table has no folders, as after the loss of all
+	// nodes.
 	Lost Entries `json:"lost,omitempty"`
-	// LostIndex is the ModifyIndex that the mirror had when it last held the entries of Lost as current.
+	// LostIndex is the ModifyIndex of the last mirror whose Table still had the folders that are in Lost.
 	LostIndex uint64 `json:"lost_index,omitempty"`
 
 	Index uint64 `json:"-"` // the ModifyIndex of the mirror's key; 0 if Consul lacks the key
@@ -40,7 +41,8 @@ func DecodeMirror(pair *consul.KVPair) (m Mirror) {
 	return m
 }
 
-// LastEntries returns the latest entries that the mirror has held, and Consul's index at that time.
+// LastEntries returns the folders' owners from the last mirrored ownership table that had any folders, and the Consul
+// index at which that table was mirrored. The owner of a folder that was moving is Unknown.
 func (m Mirror) LastEntries() (Entries, uint64) {
 	switch t := m.Table; {
 	case len(t.Folders) == 0:
@@ -51,8 +53,8 @@ func (m Mirror) LastEntries() (Entries, uint64) {
 	return m.Table.Folders, m.Index
 }
 
-// EntriesDuring returns the entries of t as Consul has to remember them during a move. The mover may die before or after
-// the switch, so the owner of the moving folder is Unknown.
+// EntriesDuring returns the folders' owners as they are recorded in Consul during the move m, in case the ownership
+// table is lost. The moving folder's owner is Unknown there, since the mover may die before or after the switch.
 func (t *Table) EntriesDuring(m Move) Entries {
 	during := *t
 	during.Reassign([]string{m.Folder}, func(folder string, present Entry) Entry {
@@ -64,8 +66,8 @@ func (t *Table) EntriesDuring(m Move) Entries {
 	return during.Folders
 }
 
-// MarkLost makes ringkv's folders Unknown, after the loss of all nodes. index is Consul's index at the time when the
-// entries were last known to be current.
+// MarkLost changes the owner of ringkv's folders to Unknown, after the loss of all nodes. index is the Consul index at
+// which the entries were last known to be current.
 func (e Entries) MarkLost(now time.Time, index uint64) {
 	for folder, entry := range e {
 		if entry.In == Ringkv {
@@ -78,22 +80,23 @@ func (e Entries) MarkLost(now time.Time, index uint64) {
 	}
 }
 
-// A MoverNote is the value of the mover key, ringkv/SERVICE/mover, by which each mover fences off earlier movers. It is
-// not part of the table, because it changes with each batch of keys, and all gateways read the table.
+// A MoverNote is a mover's record of its progress. It is the value of the key ringkv/SERVICE/mover in Consul, called
+// the mover key, whose index also fences off earlier movers. It is not part of the ownership table, because it changes
+// with each batch of keys, and all gateways read the table.
 type MoverNote struct {
-	ID string `json:"id"` // of the move
+	ID string `json:"id"` // the ID of the move that wrote this note
 	// InFlight are the keys whose writes to ringkv may still be on their way.
 	InFlight []string `json:"doubt,omitempty"`
-	// Folders are the entries of the table, for the case that the table is lost.
-	// A mover without capability.EnforcedOwners leaves them out.
+	// Folders is a copy of the folders' owners, from which a lost ownership table is rebuilt. A mover without
+	// capability.EnforcedOwners leaves it out.
 	Folders Entries `json:"folders,omitempty"`
 	// Copied says that a release has written its last key to Consul.
 	Copied bool `json:"copied,omitempty"`
 
-	Index uint64 `json:"-"` // the ModifyIndex of the mover key; 0 if Consul lacks the key
+	Index uint64 `json:"-"` // the ModifyIndex of the note's key in Consul; 0 if Consul lacks the key
 }
 
-// DecodeMoverNote returns the note in pair. If that has no valid entries, Folders is nil.
+// DecodeMoverNote decodes the value of pair. If the value is invalid, or lists no owners, the note's Folders is nil.
 func DecodeMoverNote(pair *consul.KVPair) MoverNote {
 	note := MoverNote{Index: pair.ModifyIndex}
 	if json.Unmarshal(pair.Value, &note) != nil || note.Folders.Check() != nil {
@@ -102,8 +105,9 @@ func DecodeMoverNote(pair *consul.KVPair) MoverNote {
 	return note
 }
 
-// precedesRelease reports whether the note was written before a folder's release had copied all keys, although the
-// table's entry says that the release has ended. Then Consul was restored to a snapshot, and has only old copies.
+// precedesRelease reports whether the mover's note in Consul was written before a folder's release had copied all keys,
+// although present, the folder's entry in the ownership table, says that the release has ended. That means that Consul
+// was restored to a snapshot, and has only old copies of the folder's keys.
 func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 	_, noted, _ := n.Folders.Of(folder)
 	switch {
@@ -111,7 +115,7 @@ func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 		return false
 	case noted.In == Ringkv:
 		return noted.Turn < present.Turn
-	case present.Release == "": // the release copied nothing, or a mover has dropped the field since
+	case present.Release == "": // the release had -no-copy, or a gateway that doesn't know this field dropped it
 		return false
 	case n.ID == present.Release:
 		return !n.Copied
@@ -133,5 +137,6 @@ func (t *Table) MarkUnknown(note MoverNote, now time.Time) bool {
 	})
 }
 
-// ShowsConsulRestore reports whether MarkUnknown would change t. The table must have been read before the note.
+// ShowsConsulRestore reports whether the note shows that Consul was restored to a snapshot from before one of the
+// releases in t. The ownership table t must have been read before the note.
 func (n MoverNote) ShowsConsulRestore(t *Table) bool { return new(*t).MarkUnknown(n, time.Time{}) }

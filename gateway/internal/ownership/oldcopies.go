@@ -14,9 +14,9 @@ import (
 // that some client has put there since. A later move may overwrite an old copy, but must ask before it overwrites those.
 
 // IsStray reports whether a client has written rec in ringkv while Consul owned its key. A program that has neither
-// -from-consul nor capability.EnforcedOwners acknowledges such writes, and so does /kv/ under a pin. The writer's clock
-// may be wrong, so the record's time proves nothing. Instead, movers mark the versions of all copies with
-// record.AsCopy.
+// -from-consul nor capability.EnforcedOwners acknowledges such writes, and so does /kv/ for a pinned key. The writer's
+// clock may be wrong, so the record's time alone can't tell a stray from an old copy. Therefore movers write old copies
+// under versions that identify a mover as the writer (record.AsCopy).
 func (v *View) IsStray(rec record.Record) bool {
 	entry := v.EntryOf(rec.Key)
 	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
@@ -25,20 +25,21 @@ func (v *View) IsStray(rec record.Record) bool {
 	}
 	for pin, turn := range v.Table.FormerPins {
 		if turn >= entry.Turn && (Patterns{pin}).Has(rec.Key) {
-			return true // the key may have been pinned during the release, which then didn't copy it
+			return true // a release skips pinned keys, so Consul may never have got this value
 		}
 	}
 	return (sinceSwitch || entry.Marked) && !entry.isKnownCopy(rec)
 }
 
-// MayBeStray is like IsStray, but is also true for an unmarked record after a release whose mover ended before it had
-// marked the old copies.
+// MayBeStray is like IsStray, but is also true where a stray can't be told from an old copy. That is the case if the
+// mover of a release ended before it had rewritten the old copies under versions that identify them.
 func (v *View) MayBeStray(rec record.Record) bool {
 	entry := v.EntryOf(rec.Key)
 	return v.IsStray(rec) || entry.Release != "" && !entry.isKnownCopy(rec)
 }
 
-// isKnownCopy reports whether rec has a mover's mark, or may have lost the mark when the session of its lock ended.
+// isKnownCopy reports whether rec counts as an old copy: either its version identifies a mover as its writer, or it is
+// a lock that was held during the release, and that ringkv has rewritten since because its session ended.
 func (e Entry) isKnownCopy(rec record.Record) bool {
 	return rec.Known().IsCopy() || rec.Lock != nil && rec.Holder() == "" && e.Locks.has(FilterInRingkv(rec))
 }
@@ -46,23 +47,24 @@ func (e Entry) isKnownCopy(rec record.Record) bool {
 // IsLostWrite reports whether a client has written p directly in Consul after ringkv adopted its folder.
 func (v *View) IsLostWrite(p *consul.KVPair) bool {
 	entry := v.EntryOf(p.Key)
-	// The end of a session also raises the ModifyIndex, but keeps the LockIndex. A plain write resets the LockIndex, and
-	// an acquisition raises it. The filter is full after some dozens of locks, so it must not decide about plain writes.
+	// The end of a session raises a lock's ModifyIndex without any client's write. onlyUnlocked recognizes that case:
+	// the key is free, and still has the LockIndex with which it was held at the adoption. A client's write resets the
+	// LockIndex to 0 or raises it. 0 is checked separately, since the Bloom filter matches everything once it is full.
 	onlyUnlocked := p.Session == "" && p.LockIndex > 0 && entry.Locks.has(FilterInConsul(p))
 	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && !onlyUnlocked
 }
 
-// HasOtherHolder reports whether a direct client of Consul holds old, which is Consul's old copy of a lock that the
-// session holder has in ringkv. A session that has held the copy since before the adoption counts only if the adoption
-// copied no keys.
+// HasOtherHolder reports whether a direct client of Consul holds old, which is Consul's old copy of a lock. holder is
+// the session that holds the lock in ringkv, and doesn't count. Nor does a session that has held the copy since before
+// the adoption, unless that adoption had -no-copy.
 func (v *View) HasOtherHolder(old *consul.KVPair, holder string) bool {
 	entry := v.EntryOf(old.Key)
 	return old.Session != "" && !strings.EqualFold(old.Session, holder) &&
 		(old.ModifyIndex > entry.ConsulIndex || entry.NoCopy) && !IsMoversLock(old)
 }
 
-// IsMoversLock reports whether a release has written the holder of p. A release acquires the key twice in the
-// transaction that creates it, which no client has a reason to do. That mark outlasts a mover that dies.
+// IsMoversLock reports whether the mover of a release has written the lock p in Consul. A mover acquires the key twice
+// in the transaction that creates it, which no client has a reason to do. This evidence remains if the mover dies.
 func IsMoversLock(p *consul.KVPair) bool { return p.LockIndex == 2 && p.CreateIndex == p.ModifyIndex }
 
 // A LockFilter is a Bloom filter of the locks that were held when a folder switched stores. The old store frees its copy
@@ -71,16 +73,16 @@ type LockFilter uint64
 
 func (f LockFilter) has(lock LockFilter) bool { return f&lock == lock }
 
-// FilterInConsul returns the filter of one lock that an adoption leaves in Consul, by its key and LockIndex.
+// FilterInConsul returns a Bloom filter that contains only the lock p in Consul, identified by its key and LockIndex.
 func FilterInConsul(p *consul.KVPair) LockFilter {
 	return filterOf(p.Key + " " + strconv.FormatUint(p.LockIndex, 10))
 }
 
-// FilterInRingkv returns the filter of one lock that a release leaves in ringkv, by its key and value.
+// FilterInRingkv returns a Bloom filter that contains only the lock rec in ringkv, identified by its key and value.
 func FilterInRingkv(rec record.Record) LockFilter { return filterOf(rec.Key + " " + string(rec.Value)) }
 
 func filterOf(text string) LockFilter {
-	const bits = 48 // JSON's numbers are exact up to 2^53
+	const bits = 48 // the filter is stored as a JSON number, and those are exact only up to 2^53
 	hash := xxhash.Sum64String(text)
 	return 1<<(hash%bits) | 1<<(hash/bits%bits)
 }

@@ -26,7 +26,8 @@ type Table struct {
 	Folders Entries `json:"folders"`
 	Move    *Move   `json:"move,omitempty"`
 
-	// A gateway without capability.EnforcedOwners ignores the following fields, and drops them when it writes the table.
+	// A gateway without capability.EnforcedOwners ignores the following fields, and drops them when it writes the
+	// ownership table.
 
 	// Enforced are the folders whose entries bind all nodes and gateways, and not only gateways with -from-consul.
 	Enforced Folders `json:"enforced,omitempty"`
@@ -37,7 +38,7 @@ type Table struct {
 	Pins Patterns `json:"consul_keys,omitempty"`
 	// ClearPins are the pins under which ringkv holds no lock any more, so that Consul can grant locks without a check.
 	ClearPins Patterns `json:"clear_consul_keys,omitempty"`
-	// FormerPins are the pins that have ended, each with the table's last turn at that time.
+	// FormerPins maps each pin that has left -consul-keys to the highest turn of any folder at that time.
 	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
 	// PinsUntil has the time at which each former pin last ended.
 	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`
@@ -51,17 +52,17 @@ type Table struct {
 // TableFormat is the only Format that this program reads and writes.
 const TableFormat = 1
 
-// EmptyTable returns the table of a cluster that has never had -from-consul or -consul-keys.
+// EmptyTable returns the ownership table of a cluster that has never had -from-consul or -consul-keys.
 func EmptyTable() *Table { return &Table{Format: TableFormat, Folders: Entries{}} }
 
-// IsForeign reports whether t is only a stand-in, because the table's key holds a value that a client stored before
-// the key was reserved. Such a value is never overwritten.
+// IsForeign reports whether t is an empty placeholder, because the ownership table's key holds a client's value from
+// before that key was reserved. Such a value is never overwritten.
 func (t *Table) IsForeign() bool { return t.Format == 0 }
 
-// Binding returns the folders in which all nodes and gateways obey the table, whatever their flags.
+// Binding returns the folders in which all nodes and gateways obey the ownership table, whatever their flags.
 func (t *Table) Binding() Folders { return slices.Concat(t.Enforced, t.Entering) }
 
-// Missing returns those of the folders for which the table has no entry.
+// Missing returns those of the folders for which the ownership table has no entry.
 func (t *Table) Missing(folders Folders) Folders {
 	return slices.DeleteFunc(slices.Clone(folders), func(folder string) bool {
 		_, _, found := t.Folders.Of(folder)
@@ -83,7 +84,7 @@ const (
 // IsKnown reports whether s is Consul or Ringkv.
 func (s Store) IsKnown() bool { return s == Consul || s == Ringkv }
 
-// An Entry is the table's record of one folder.
+// An Entry is what the ownership table says about one folder: its owner, and how and when it got that owner.
 type Entry struct {
 	In Store `json:"in"`
 	// Turn numbers the switch that gave the folder to its owner. One counter serves all folders, and 0 means that the
@@ -94,15 +95,17 @@ type Entry struct {
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
 	// NoCopy says that the folder was adopted without copying its keys, so Consul has values that ringkv lacks.
 	NoCopy bool `json:"no_copy,omitempty"`
-	// Release is the ID of the move that copied the folder into Consul.
-	// A gateway without capability.EnforcedOwners drops this field, and Marked, when it writes the table.
+	// Release is the ID of the move that copied the folder into Consul. A gateway without capability.EnforcedOwners
+	// drops this field, and Marked, when it writes the ownership table.
 	Release string `json:"release,omitempty"`
-	// Marked says that all keys which a release has left in ringkv are marked as old copies: see View.IsStray.
+	// Marked says that the mover has rewritten all old copies that the release left in ringkv, under versions that
+	// identify a mover as the writer. So a record with another version is a stray: see View.IsStray.
 	Marked bool `json:"marked,omitempty"`
-	// Locks has the locks that were held at the switch.
+	// Locks is a Bloom filter of the locks that were held when the folder last switched stores.
 	Locks LockFilter `json:"locks,omitempty"`
-	// Was is the last owner that Consul had on record for an Unknown folder: Ringkv, Unknown if the folder was moving,
-	// or empty.
+	// Was says what is known of a folder whose owner is Unknown. It is Ringkv if ringkv owned the folder when all nodes
+	// were lost. It is Unknown if the folder was moving then, or if Consul was restored to a snapshot. Otherwise it is
+	// empty.
 	Was Store `json:"was,omitempty"`
 }
 
@@ -115,7 +118,7 @@ func (e Entry) IsAdopted() bool { return e.In == Ringkv && e.Turn > 0 }
 // HasLostNodes reports whether the owner is unknown because all nodes were lost, rather than because Consul was restored.
 func (e Entry) HasLostNodes() bool { return e.In == Unknown && e.ConsulIndex > 0 }
 
-// Entries has entries by the name of their folder.
+// Entries maps the name of a folder to its entry in the ownership table.
 type Entries map[string]Entry
 
 // Of returns the longest folder that contains key, with its entry.
@@ -153,10 +156,10 @@ type Move struct {
 	Folder string   `json:"folder"`
 	To     Store    `json:"to"`
 	Step   Step     `json:"step"`
-	Hold   Duration `json:"hold"` // how long the move may hold requests, in the steps Draining and Closed together
+	Hold   Duration `json:"hold"` // how long the move may block requests, in the steps Draining and Closed together
 }
 
-// Is reports whether m is the move with an ID. m may be nil.
+// Is reports whether m is the move with the given ID. m may be nil.
 func (m *Move) Is(id string) bool { return m != nil && m.ID == id }
 
 // A Step is the phase of a move.
@@ -183,10 +186,10 @@ func (d *Duration) UnmarshalText(text []byte) (err error) {
 // Ties maps the key of a lock to the smallest folder that contains all keys which transactions have used with the lock.
 type Ties map[string]string
 
-// ErrLaterFormat is the error of Decode for a table that a later release has written.
+// ErrLaterFormat is the error of Decode for an ownership table that a later version of ringkv has written.
 var ErrLaterFormat = errors.New("the table has a later format")
 
-// Decode returns the table in rec. If rec has no value, the table is empty.
+// Decode returns the ownership table in rec. If rec has no value, the table is empty.
 func Decode(rec record.Record) (*Table, error) {
 	if !rec.Exists() {
 		return EmptyTable(), nil
@@ -216,7 +219,8 @@ func (t *Table) Check() error {
 	return nil
 }
 
-// CancelMove ends the move with an ID without changing an owner. It reports whether that move was still under way.
+// CancelMove ends the move with the given ID without changing an owner. It reports whether that move was still under
+// way.
 func (t *Table) CancelMove(id string) bool {
 	if !t.Move.Is(id) {
 		return false
@@ -225,8 +229,9 @@ func (t *Table) CancelMove(id string) bool {
 	return true
 }
 
-// Reassign gives each folder of the table, and each folder of more that lies inside one, the entry that choose returns.
-// If any entry changes, it cancels the move and returns true. It leaves the old map of entries as it is.
+// Reassign replaces the entry of each folder in the ownership table with the result of choose. It also calls choose for
+// each folder in more that lies inside a folder of the table, and adds the result. If any entry changes, Reassign
+// cancels the running move and returns true. It builds a new map, so copies of t aren't affected.
 func (t *Table) Reassign(more []string, choose func(folder string, present Entry) Entry) bool {
 	next, changed := Entries{}, false
 	for _, folder := range slices.AppendSeq(more, maps.Keys(t.Folders)) {

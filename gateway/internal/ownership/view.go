@@ -29,39 +29,43 @@ import (
 	"ringkv/gateway/wire"
 )
 
-// A View is one version of the table, combined with the flags of this node or gateway. It never changes once the
-// follower has published it.
+// A View is one version of the ownership table, combined with the flags of this node or gateway. It never changes once
+// the follower has published it.
 type View struct {
 	Table *Table
 	Flags Flags
 
-	// Known is false until the table, or its mirror, has been read for the first time. Until then, Table is empty.
+	// Known is false until the ownership table, or its mirror, has been read for the first time. Until then, Table is
+	// empty.
 	Known bool
-	// Entering is true while the table lacks folders of -from-consul, as it does before it is Known. Requests
-	// for the folders of that flag wait until the gateway has entered them, or fail if it can't.
+	// Entering is true while the ownership table lacks some folders of this gateway's -from-consul, or hasn't been read
+	// yet. Requests for the flag's folders wait until the gateway has added them to the table, or fail if it can't.
 	Entering bool
 	// Lost is true if the owner of some folder is Unknown.
 	Lost bool
-	// FromMirror is true if Table comes from its mirror in Consul, because the table's replicas didn't answer. The
-	// mirror may be from before a loss of all nodes.
+	// FromMirror is true if Table comes from its mirror in Consul, because the ownership table's replicas didn't
+	// answer. The mirror may be from before a loss of all nodes.
 	FromMirror bool
 
 	// RecordVersion is the version of the record that held Table. Unlike Table.Version, it is also set if the record
 	// is no valid table.
 	RecordVersion record.Version
-	// HeldSince is when this process first saw the current move hold requests. It is zero if no move holds any.
+	// HeldSince is when this process first saw that the current move blocks requests. It is zero if no move blocks any.
 	HeldSince time.Time
-	// PinnedSince is when this process first saw all of its -consul-keys in the table. It is zero while one is missing.
+	// PinnedSince is when this process first saw all of its -consul-keys in the ownership table. It is zero while one
+	// is missing.
 	PinnedSince time.Time
 	// Replaced is closed when the follower publishes the next view.
 	Replaced chan struct{}
 
-	entries Entries  // the entries that apply under Flags. The folder "" is among them, so every key has an entry
-	folders []string // the keys of entries, sorted
-	refused []string // the folders that this process can't serve, sorted: see Location.Refused
+	// entries has the owner of each folder as this process sees it under its Flags. It includes the root folder "", so
+	// every key has an owner.
+	entries Entries
+	folders []string // the folder names in entries, sorted
+	refused []string // sorted folders whose owner is unknown, or is Consul although -from-consul lacks them
 }
 
-// NewView combines a table with flags. The caller must not change the table afterwards.
+// NewView combines a table with flags. The caller must not change the ownership table afterwards.
 func NewView(t *Table, flags Flags) *View {
 	v := &View{Table: t, Flags: flags, Known: true, Entering: len(t.Missing(flags.FromConsul)) > 0,
 		RecordVersion: t.Version, Replaced: make(chan struct{}), entries: Entries{"": {In: Ringkv}}}
@@ -97,8 +101,8 @@ type Pin int
 
 const (
 	NotPinned       Pin = iota
-	PinnedHere          // by this gateway's own flag, so it forwards requests under /v1/ to Consul
-	PinnedElsewhere     // only by the flag of another gateway, so this process refuses requests under /v1/
+	PinnedHere          // pinned by this gateway's own flag, so it forwards requests under /v1/ to Consul
+	PinnedElsewhere     // pinned only by another gateway, so this process refuses requests under /v1/
 )
 
 // Pin returns whether, and by whose flag, a key is pinned to Consul. A pinned key never moves with its folder.
@@ -123,8 +127,8 @@ func (v *View) PinsBelow(prefix string) Patterns {
 	return slices.Concat(v.Flags.ConsulKeys, v.PinsElsewhere()).Below(prefix)
 }
 
-// PinnedUntil returns the latest time at which a pin of some key of s has ended, or the zero time if none has. The table
-// doesn't record when a pin began, so the key may have been Consul's at any earlier time.
+// PinnedUntil returns the latest time at which a pin that matched some key of s has ended, or the zero time if none
+// has. The ownership table doesn't record when a pin began, so the key may have been Consul's at any earlier time.
 func (v *View) PinnedUntil(s Span) (until time.Time) {
 	for pin, ended := range v.Table.PinsUntil {
 		pattern := Patterns{pin}
@@ -159,9 +163,9 @@ type Location struct {
 	Turn     int       // grows whenever one of the keys switches to the other store
 	Adopted  time.Time // when ringkv last adopted some of its keys from Consul; zero if it never has
 	Released bool      // ringkv has released some of the keys to Consul
-	Moving   bool      // the table's move may change the owner of some of the keys
+	Moving   bool      // the running move may change the owner of some of the keys
 	Lost     bool      // the owner of some of the keys is unknown
-	Refused  bool      // Lost, or Consul owns some of the keys and this process lacks -from-consul for them
+	Refused  bool      // the owner of some keys is unknown, or is Consul although -from-consul lacks them
 }
 
 // Locate returns where the keys of all spans are.
@@ -206,38 +210,40 @@ func (v *View) StoreOf(key string) Store { return v.EntryOf(key).In }
 // hiding it as an old copy. They show a shadowed key wherever its folder is.
 func (v *View) IsServedByRingkv(key string) bool { return v.StoreOf(key) == Ringkv || v.IsPinned(key) }
 
-// NeedsGuard reports whether a request for s has to be checked against a current table, because some of its keys are
-// Consul's or may become so. All other requests go straight to the nodes.
+// NeedsGuard reports whether a request for s has to be checked against a current ownership table, because some of its
+// keys are Consul's or may become so. All other requests go straight to the nodes.
 func (v *View) NeedsGuard(s Span) bool {
 	others := Folders(v.refused)
 	if move := v.Table.Move; move != nil && s.Overlaps(move.Folder) {
-		others = v.Table.Binding() // these contain all refused folders outside -from-consul
+		others = v.Table.Binding() // during a move, check all folders that bind processes without -from-consul
 	}
 	return (slices.ContainsFunc(v.Flags.FromConsul, s.Overlaps) || slices.ContainsFunc(others, s.Overlaps)) &&
 		!Reserved.Contain(s.Name) && !v.IsPinned(s.Name)
 }
 
-// IsIdle reports whether no request needs a guard: this process has no -from-consul, it refuses no folder, and no move
-// is under way.
+// IsIdle reports whether all requests may go straight to the nodes, without a check of the owner: this process has no
+// -from-consul, it refuses no folder, and no move is under way.
 func (v *View) IsIdle() bool {
 	return len(v.Flags.FromConsul) == 0 && len(v.refused) == 0 && v.Table.Move == nil
 }
 
-// IsProvisional reports whether the table must be read again before even a read starts. Otherwise a read may start from
-// a view of any age, because it is repeated if the turn of its keys has changed. But the turn doesn't change when a
-// table is lost, or restored.
+// IsProvisional reports whether the view is too uncertain to serve even a read, so that the ownership table must be
+// read first. Normally a read may start from a view of any age, because it is repeated if the turn of its keys has
+// changed. But that check misses the loss or the restore of a table, which doesn't change the turn.
 func (v *View) IsProvisional() bool { return !v.Known || v.Entering || v.Lost || v.FromMirror }
 
-// RefusesFolders reports whether the table has folders that this process can't serve.
+// RefusesFolders reports whether the ownership table has folders that this process can't serve.
 func (v *View) RefusesFolders() bool { return len(v.refused) > 0 }
 
-// Holds reports whether the move makes a request for spans wait. Writes wait one step earlier than responses to reads.
+// Holds reports whether the running move makes a request for spans wait. Writes wait from the step Draining on, and
+// reads only in the step Closed.
 func (v *View) Holds(spans []Span, isWrite bool) bool {
 	move := v.Table.Move
 	return move != nil && (move.Step == Closed || move.Step == Draining && isWrite) && v.Locate(spans...).Moving
 }
 
-// IsOverdue reports whether the move has held requests for longer than its Hold, so that anybody may cancel it.
+// IsOverdue reports whether the running move has blocked requests for longer than Move.Hold allows, so that any process
+// may cancel it.
 func (v *View) IsOverdue(now time.Time) bool {
 	return !v.HeldSince.IsZero() && now.Sub(v.HeldSince) >= v.Table.Move.Hold.Duration
 }
@@ -257,18 +263,20 @@ func (v *View) FoldersBelow(prefix string) []string {
 	return v.folders[first:end]
 }
 
-// ConsulPrefixes returns the shortest prefixes that cover Consul's keys with a prefix. A subfolder of one may be ringkv's.
+// ConsulPrefixes returns the prefixes that have to be listed in Consul to get all of Consul's keys that begin with
+// prefix. They may also cover subfolders that ringkv owns.
 func (v *View) ConsulPrefixes(prefix string) []string {
 	return Outermost(slices.DeleteFunc(append([]string{prefix}, v.FoldersBelow(prefix)...),
 		func(name string) bool { return v.StoreOf(name) != Consul }))
 }
 
-// SkipEntry returns the name after which a list continues to skip the following keys that have the same entry as key.
+// SkipEntry returns where a list should continue in order to skip the rest of key's folder in the ownership table. That
+// is just before the next subfolder that has its own entry in the table, or else at the end of the folder.
 func (v *View) SkipEntry(key string) (after string) {
 	folder, _, _ := v.entries.Of(key)
 	for _, inner := range v.FoldersBelow(folder) {
 		if inner > key {
-			// Continue just before the subfolder: '.' is the byte before the slash.
+			// Continue just before the keys of the subfolder inner. '.' is the byte before '/'.
 			return wire.Behind(strings.TrimSuffix(inner, "/") + ".")
 		}
 	}

@@ -57,15 +57,15 @@ type Options struct {
 	Consul      http.Handler
 	Sessions    consulkv.Sessions
 	Migration   *migration.Migration
-	Datacenter  func() string        // see consulkv.Options
+	Datacenter  func() string        // returns the name of Consul's datacenter, or "" while that isn't known
 	Datacenters consulkv.Datacenters // -datacenters
 
 	Limits  httpapi.Limits
 	MaxSkew time.Duration // -max-clock-skew, or zero for the default
 
 	// The remaining options may be nil.
-	Outdated   func(context.Context) (string, error) // see consulkv.Options
-	ObserveTxn func(*http.Request, consul.TxnOps)    // see consulkv.Options
+	Outdated   func(context.Context) (string, error) // names a node or gateway that can't store locks, or returns ""
+	ObserveTxn func(*http.Request, consul.TxnOps)    // is called with the operations of each transaction
 	ClusterID  func() string
 	Readers    *readers.Readers // records the clients of blocking queries and streams
 	Metrics    prometheus.Registerer
@@ -75,7 +75,7 @@ type Options struct {
 // The first fallback that matches a request serves it, so add other fallbacks below /v1/ before calling Mount.
 func Mount(router *httpapi.Router, o Options) {
 	owned := o.ownedKeys()
-	httpapi.MountKV(router, owned.store, o.Limits) // first, since it creates the memory budget of all routes
+	httpapi.MountKV(router, owned.store, o.Limits) // must come first: it creates the memory budget that all routes use
 	o.mountConsulAPI(router)
 	backup.MountWithUsage(router, owned.store, nil, o.Usage)
 	list.Mount(router, owned.store)
@@ -93,7 +93,8 @@ func Mount(router *httpapi.Router, o Options) {
 type ownedKeys struct {
 	store   kv.Store
 	history history.Source
-	// checkKeys is apply.Options.CheckOwned, and checkFolder is stream.Options.Owned. Both are nil without a migration.
+	// checkKeys and checkFolder return an error if Consul owns some of the keys. Both are nil in a cluster without
+	// Consul.
 	checkKeys   func(ctx context.Context, keys []string) error
 	checkFolder func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
 }
@@ -117,7 +118,7 @@ func (o *Options) mountConsulAPI(router *httpapi.Router) {
 	if o.Consul != nil {
 		api.Consul, api.Sessions = o.Consul, o.Sessions
 	}
-	if o.Migration != nil { // a nil pointer would make a non-nil interface
+	if o.Migration != nil { // a nil pointer in the interface api.Migration would not compare equal to nil
 		api.Migration = o.Migration
 	}
 	consulkv.Mount(router, api)

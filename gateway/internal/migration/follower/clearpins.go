@@ -17,8 +17,8 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file marks a pin as clear once ringkv holds no lock under it any more. Until then, each acquisition in Consul
-// has to look for a holder in ringkv first. Afterwards, locks under the pin work without the nodes.
+// This file marks a pin as clear once ringkv holds no lock under it any more. Until then, a gateway has to look for a
+// holder in ringkv before Consul grants a lock under the pin. Afterwards, those locks work without the nodes.
 
 const (
 	// LockPollInterval is how often a gateway checks whether a lock that ringkv holds under a new pin has ended.
@@ -27,20 +27,22 @@ const (
 	MaxLockDelay = time.Minute
 )
 
-// keepPinClear marks one of this gateway's pins as clear, and does so again if the mark is lost, until ctx is done.
+// keepPinClear waits until ringkv holds no lock under one of this gateway's pins, and records that in the ownership
+// table. It repeats this whenever the table loses that information, until ctx is done.
 func (f *Follower) keepPinClear(ctx context.Context, pin string) {
 	backoff := poll.Backoff{First: RetryInterval, Last: time.Minute, Random: rand.Float64}
 	for view := f.awaitStart(ctx); ctx.Err() == nil; view = f.awaitStart(ctx) {
 		if slices.Contains(view.Table.ClearPins, pin) || view.PinnedSince.IsZero() || f.clearPin(ctx, pin) == nil {
 			f.awaitNext(ctx, view)
 		} else {
-			// The error isn't logged: acquisitions go on looking in ringkv, and report what fails there.
+			// The error isn't logged. While the pin isn't clear, each lock acquisition under it reads ringkv, and
+			// reports a failure of that read to its client.
 			poll.Pause(ctx, backoff.Next())
 		}
 	}
 }
 
-// clearPin waits until ringkv holds no lock under a pin, and then marks the pin as clear in the table.
+// clearPin waits until ringkv holds no lock under a pin, and then adds the pin to the ownership table's ClearPins.
 func (f *Follower) clearPin(ctx context.Context, pin string) error {
 	view, err := f.AwaitOwnPins(ctx)
 	if err != nil {
@@ -61,13 +63,15 @@ func (f *Follower) clearPin(ctx context.Context, pin string) error {
 			locked = locked[1:]
 		}
 	}
-	// The list lacked the keys that were deleted with their sessions, and whose lock delays may still be running.
+	// Wait out the longest lock delay. A key that was deleted when its session ended is missing from the list of locks,
+	// but its lock delay may still be running.
 	poll.Pause(ctx, time.Until(listed.Add(MaxLockDelay)))
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
 	_, err = f.Edit(ctx, func(t *ownership.Table) bool {
-		// If the pin has ended in the meantime, even briefly, ringkv may have granted new locks.
+		// If the pin has left the ownership table during the wait, even briefly, ringkv may have granted new locks
+		// under it.
 		uninterrupted := slices.Contains(t.Pins, pin) && f.Current().PinnedSince.Equal(view.PinnedSince)
 		isNew := !slices.Contains(t.ClearPins, pin)
 		t.ClearPins = append(t.ClearPins, pin)
@@ -77,15 +81,15 @@ func (f *Follower) clearPin(ctx context.Context, pin string) error {
 }
 
 // LocksUnder returns the keys that match a pin, lie in a folder, and may be held in ringkv as locks or semaphores. The
-// folder must overlap the pin. example is the first matching key that ringkv has, held or not. For a pin that is a
-// suffix, all names in the folder are listed.
+// folder must overlap the pin. example is the first matching key that ringkv has, held or not. For a suffix pin such as
+// */.lock, LocksUnder has to list the whole folder.
 func (f *Follower) LocksUnder(ctx context.Context, view *ownership.View, pin, folder string) (
 	locked []string, example string, _ error,
 ) {
 	mem := f.Router.Values().Open()
 	defer mem.Close()
 	prefix, _, _ := strings.Cut(pin, "*")
-	prefix = max(prefix, folder) // one begins with the other, so this is the longer of the two
+	prefix = max(prefix, folder) // one of the two is a prefix of the other, so max picks the longer one
 	scan, values := kv.Scanner{From: f.Store, Prefix: prefix}, kv.NewFetcher(f.Store, consistent, mem)
 	scan.Omit = func(key string) bool { return !ownership.Patterns{pin}.Has(key) || view.EntryOf(key).IsReleased() }
 	for page, err := range scan.Pages(ctx) {
@@ -105,7 +109,7 @@ func (f *Follower) LocksUnder(ctx context.Context, view *ownership.View, pin, fo
 	return locked, example, nil
 }
 
-// mayBeHeld reports whether rec is a lock that is held or delayed, or a semaphore that may have a holder.
+// mayBeHeld reports whether rec is a lock that is held or in its lock delay, or a semaphore that may have a holder.
 func (f *Follower) mayBeHeld(ctx context.Context, rec *record.Record) bool {
 	if locked := rec.Locked(f.Router.Now()); locked || !record.IsSemaphoreKey(rec.Key) {
 		return locked

@@ -14,20 +14,22 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file notices that Consul was restored to a snapshot from before a release. The table then gives Consul a folder of
-// which Consul has only old copies again. The snapshot has also taken the mover key back, so that key reveals it:
+// This file detects that Consul was restored to a snapshot from before a release. The ownership table then says that
+// Consul owns a folder of which Consul has only old copies. The mover key, in which movers record their progress in
+// Consul, has gone back to the snapshot too, and so reveals the restore:
 //
 //	Consul responds ──► is the mover key from before the release? ──► make the folder's owner unknown ──► refuse
 
 // MaxAttempts bounds how often a read or a check is repeated because owners have changed in the meantime.
 const MaxAttempts = 10
 
-// ErrKeepsMoving is the error after MaxAttempts.
+// ErrKeepsMoving is the error of a request whose keys have changed their owner during each of MaxAttempts tries.
 var ErrKeepsMoving = problem.NotReady("these keys keep moving between Consul and ringkv: try again")
 
-// CheckConsulNotRestored returns nil if Consul's values of the released folders were current at some time after the
-// call, or if the folders for which they weren't have an unknown owner in the table. Concurrent calls share one read.
-// With allowStale, any Consul server may answer, so that a stale read doesn't need Consul's leader.
+// CheckConsulNotRestored checks whether Consul was restored to a snapshot from before a release, and if so makes the
+// owner of the affected folders unknown in the ownership table. It returns nil once that is done, or if there was no
+// such restore. Concurrent calls share one read of Consul, which begins after each of them. With allowStale, any Consul
+// server may answer, so that a stale read doesn't need Consul's leader.
 func (f *Follower) CheckConsulNotRestored(ctx context.Context, allowStale bool) error {
 	shared := f.restoreChecks
 	if allowStale {
@@ -39,7 +41,7 @@ func (f *Follower) CheckConsulNotRestored(ctx context.Context, allowStale bool) 
 	return err
 }
 
-// detectConsulRestore is CheckConsulNotRestored without the sharing.
+// detectConsulRestore does the work of CheckConsulNotRestored, by a read of Consul that no other request shares.
 func (f *Follower) detectConsulRestore(ctx context.Context, allowStale bool) error {
 	for try := range MaxAttempts {
 		t := f.Current().Table
@@ -51,7 +53,8 @@ func (f *Follower) detectConsulRestore(ctx context.Context, allowStale bool) err
 		case consulapi.IsDenied(err), err == nil && !note.ShowsConsulRestore(t):
 			return nil
 		case consulapi.IsOverloaded(err) && try < MaxAttempts-1:
-			// Try again, because an error would make the outcome of the client's write unknown.
+			// Retry while Consul is overloaded. This check may follow a client's write, whose outcome an error would
+			// make unknown.
 			poll.Pause(ctx, RetryInterval)
 			err = ctx.Err()
 		case consulapi.IsOverloaded(err):
@@ -69,8 +72,9 @@ func (f *Follower) detectConsulRestore(ctx context.Context, allowStale bool) err
 	return ErrKeepsMoving
 }
 
-// HandleConsulRestore makes the owner of each folder unknown whose release the snapshot has undone, and publishes the
-// table. t is the table against which note was checked. If the table has changed since, it is only published.
+// HandleConsulRestore is called when note shows that Consul was restored to a snapshot. It makes the owner of each
+// folder unknown that was released after the snapshot, and refreshes the view. t is the ownership table against which
+// note was checked. If the table has changed since, only the view is refreshed.
 func (f *Follower) HandleConsulRestore(ctx context.Context, t *ownership.Table, note ownership.MoverNote) error {
 	if err := f.Own.CheckCluster(ctx); err != nil {
 		return err
@@ -84,7 +88,8 @@ func (f *Follower) HandleConsulRestore(ctx context.Context, t *ownership.Table, 
 	return err
 }
 
-// ReadForMove is like Read, but also checks for a restore of Consul, rather than waiting for a node to notice one.
+// ReadForMove reads the ownership table as Read does, and also checks whether Consul was restored to a snapshot from
+// before a release. So a mover doesn't depend on the nodes' periodic check for that.
 func (f *Follower) ReadForMove(ctx context.Context) (*ownership.View, error) {
 	view, err := f.Read(ctx)
 	if err == nil {

@@ -17,16 +17,16 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file enters the folders of -from-consul into the table. From then on, nodes and gateways without the flag obey
-// them too. A new entry must not hide a key that ringkv has, so the folder is checked before and after all writers have
-// learned of it:
+// This file adds the folders of -from-consul to the ownership table, as Consul's. From then on, nodes and gateways
+// without the flag refuse their keys. That must not hide a key that ringkv has, so a new folder is first listed in
+// Table.Entering, and is checked for keys before and after all writers have learned of that:
 //
 //	no key in ringkv? ──► entering: everybody refuses the folder ──► LeaseWait ──► still no key? ──► Consul's
 //
-// No gateway serves a folder that is entering. So if this gateway dies, the next one with the flag repeats the check.
+// No gateway serves a folder in Table.Entering. So if this gateway dies, the next one with the flag repeats the check.
 
-// enterFolders enters the folders of -from-consul that t lacks, and returns the table's record afterwards. The folders
-// become Consul's, unless a lost table had them.
+// enterFolders adds the folders of -from-consul that t lacks to the ownership table, and returns the table's record
+// afterwards. The folders become Consul's, unless an earlier table, which was lost with all nodes, had other owners.
 func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec record.Record, err error) {
 	flag := f.Flags.FromConsul
 	planned := &ownership.Table{Folders: maps.Clone(t.Folders)}
@@ -60,10 +60,12 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 		if announced, isAnnouncer, err = f.announce(ctx, flag); err != nil {
 			return rec, tableError(err)
 		}
-		f.publish(ownership.NewView(announced, f.Flags)) // lets writes to other keys renew the lease during the wait
+		// Publish the changed table at once. Only a current view renews the lease, which writes to other folders need
+		// while this function waits.
+		f.publish(ownership.NewView(announced, f.Flags))
 	}
 	var checkErr error
-	if len(announced.Missing(flag)) > 0 { // otherwise another gateway has entered the folders meanwhile
+	if len(announced.Missing(flag)) > 0 { // otherwise another gateway has added the folders meanwhile
 		if mirrored, err := f.awaitMirror(ctx, announced); err != nil {
 			checkErr = f.mirrorError(err)
 		} else {
@@ -72,10 +74,13 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 		}
 	}
 	if _, found := errors.AsType[*HiddenKeyError](checkErr); checkErr != nil && !found && !isAnnouncer {
-		return rec, checkErr // one gateway's failed list must not withdraw the folders for a whole fleet
+		// Leave the folders in Table.Entering. Another gateway has put them there, and its check for keys may succeed
+		// although this gateway's check has failed.
+		return rec, checkErr
 	}
 	return f.endEntering(ctx, checkErr, func(stored *ownership.Table) bool {
-		// If the table has changed since the check began, others may have acknowledged writes to the folders again.
+		// Add the folders only if the ownership table hasn't changed since the check for keys began. After a change,
+		// other processes may have acknowledged writes to them.
 		unchanged := stored.Version == announced.Version && len(unannounced(stored, flag)) == 0 &&
 			maps.Equal(stored.Folders, t.Folders)
 		if unchanged {
@@ -85,12 +90,13 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 	})
 }
 
-// unannounced returns those of the folders that neither have an entry in t, nor are entering.
+// unannounced returns those of the folders that are in neither t.Folders nor t.Entering.
 func unannounced(t *ownership.Table, folders ownership.Folders) []string {
 	return slices.DeleteFunc(t.Missing(folders), func(folder string) bool { return slices.Contains(t.Entering, folder) })
 }
 
-// announce marks the folders that have no entry as entering. isAnnouncer is false if others had marked all of them.
+// announce adds the folders that the ownership table lacks to Table.Entering, so that all processes refuse their keys.
+// isAnnouncer is false if other processes had already added all of them.
 func (f *Follower) announce(ctx context.Context, folders ownership.Folders) (t *ownership.Table, isAnnouncer bool, err error) {
 	t, err = f.Edit(ctx, func(t *ownership.Table) bool {
 		more := unannounced(t, folders)
@@ -100,8 +106,9 @@ func (f *Follower) announce(ctx context.Context, folders ownership.Folders) (t *
 	return t, isAnnouncer, err
 }
 
-// endEntering withdraws the entering folders if checkErr isn't nil, and otherwise has enter add their entries. It
-// returns an error unless the table has all folders of -from-consul afterwards.
+// endEntering removes the folders of -from-consul from Table.Entering. If checkErr, the result of the check for keys in
+// ringkv, is nil, it first calls enter to give them an owner, and changes nothing if enter returns false. It returns an
+// error unless the ownership table has an owner for all folders of -from-consul afterwards.
 func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*ownership.Table) bool) (record.Record, error) {
 	flag, lacking := f.Flags.FromConsul, false
 	rec, err := f.editRecord(ctx, func(t *ownership.Table) bool {
@@ -124,10 +131,12 @@ func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*
 
 var errEntering = problem.NotReady("this gateway is still entering its -from-consul into %s: try again", record.FoldersKey)
 
-// addEntries adds the inherited entries to t, and gives Consul the folders of flag that still have none.
+// addEntries copies inherited, the owners from a lost ownership table, into t. It makes Consul the owner of each folder
+// of flag that still has no owner.
 func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.Entries, now time.Time) {
 	for _, folder := range t.Missing(flag) {
-		// A folder that contains entries which aren't enforced yet is left to enforce, which checks those for strays.
+		// Make the new folder binding for all processes, unless it has a subfolder that isn't binding yet. Such a
+		// subfolder may hold strays, so Follower.enforce checks the folder later.
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)),
 			func(inner string) bool { return strings.HasPrefix(inner, folder) && !t.Enforced.Contain(inner) }) {
 			t.Enforced = ownership.Outermost(append(t.Enforced, folder))
@@ -137,11 +146,12 @@ func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.
 	for _, folder := range t.Missing(flag) {
 		t.Folders[folder] = ownership.Entry{In: ownership.Consul, Since: now.UTC()}
 	}
-	t.Move = nil // cancel a running move, whose mover has planned without these folders
+	t.Move = nil // cancel any running move, because its mover doesn't know of the new folders
 }
 
-// A HiddenKeyError refuses -from-consul, because ringkv has a key in one of its new folders. Its text, which is for the
-// log and for operators, names the key. The error that it wraps, which clients get, doesn't: they may not read the key.
+// A HiddenKeyError says that -from-consul is refused, because ringkv has a key in one of the flag's new folders. Its
+// text names the key, for the log and for operators. Clients get the wrapped error, which omits the key, because they
+// may lack permission to read it.
 type HiddenKeyError struct{ folder, key string }
 
 func (h *HiddenKeyError) Error() string {
@@ -157,9 +167,9 @@ func (h *HiddenKeyError) text(example string) string {
 		"Consul, or first delete ringkv's copies", problem.Quote(ownership.Folders{h.folder}.String(), problem.ShortName), example)
 }
 
-// enforce makes all nodes and gateways obey the entries for this gateway's -from-consul that aren't enforced yet, because
-// a gateway without capability.EnforcedOwners has written them. A folder with strays stays as it is: gateways without
-// the flag have stored those keys, and must go on serving them.
+// enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without the flag obey their
+// owners too. A folder is missing there if a gateway without capability.EnforcedOwners has written the ownership table.
+// A folder with strays is left out: gateways without the flag have stored those keys, and must go on serving them.
 func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
 	var safe []string
 	for _, folder := range f.Flags.FromConsul {

@@ -10,7 +10,7 @@
 //	ReadFor      a view that is as good as Read's for some keys; for adopted keys, a lease spares the read
 //
 // The table comes from ringkv's nodes. While they don't answer, its mirror in Consul stands in (mirror.go). The other
-// files keep the table true: they enter this gateway's flags (enter.go, pins.go), and repair the table after the loss of
+// files change the table: they record this gateway's flags in it (enter.go, pins.go), and repair it after the loss of
 // all nodes (recovery.go) or a restore of Consul (consulrestore.go).
 package follower
 
@@ -64,7 +64,7 @@ type Sessions interface {
 type Options struct {
 	Flags  ownership.Flags
 	IsNode bool
-	// MoverKey is the name of the mover key in Consul. The table's mirror lies in the same folder.
+	// MoverKey is the key in Consul in which movers record their progress. The mirror lies in the same folder.
 	MoverKey string
 
 	Store    Store
@@ -75,43 +75,47 @@ type Options struct {
 	Log      *slog.Logger
 
 	// GatewaysWithOtherFlags returns the running gateways whose -from-consul or -consul-keys differs from Flags. It
-	// leaves out gateways without capability.EnforcedOwners, which don't register them.
-	// A node doesn't need it.
+	// leaves out gateways without capability.EnforcedOwners, which don't register these flags in Consul. Nodes may
+	// leave it nil.
 	GatewaysWithOtherFlags func(context.Context) ([]string, error)
-	// NodesKeepMirror reports whether some node has capability.TableMirror, and so mirrors the table in Consul.
+	// NodesKeepMirror reports whether some node has capability.TableMirror, and so mirrors the ownership table in
+	// Consul.
 	NodesKeepMirror func() bool
-	// MoversOutlastLeases reports whether all gateways have capability.EnforcedOwners, so that every release waits for
-	// the leases. It must not block. A node doesn't need it.
+	// MoversOutlastLeases reports whether all gateways have capability.EnforcedOwners, which makes the mover of each
+	// release wait until earlier leases have expired. It must not block. Nodes may leave it nil.
 	MoversOutlastLeases func() bool
-	// OnSwitch is called with a new view in which some folder has another turn. It must not block.
+	// OnSwitch is called with the new view after some folder has switched stores. It must not block.
 	OnSwitch func(*ownership.View)
 }
 
-// A Follower has the current view. Keep Run going while requests are served. It is safe for concurrent use.
+// A Follower keeps this process's view of the ownership table current. Keep Run going while requests are served. It is
+// safe for concurrent use.
 type Follower struct {
 	Options
 
-	view       atomic.Pointer[ownership.View] // never nil; replaced only during one of tableReads
+	view       atomic.Pointer[ownership.View] // never nil; replaced only by a read that runs through tableReads
 	tableReads *sharedRead[*ownership.View]
 
-	// firstRequest is when the first request arrived that had to wait for the first read of the table.
+	// firstRequest is when the first request arrived that had to wait for the first read of the ownership table.
 	firstRequest atomic.Pointer[time.Time]
 	// flagHidesKeys is true while -from-consul is refused, because ringkv has keys in one of its new folders.
 	flagHidesKeys atomic.Bool
 
 	lease lease
-	// readLease is the lease for ReadFor. Only a successful refresh extends it, and the mirror never does.
+	// readLease lets ReadFor skip reading the ownership table. Unlike the lease for writes, it is extended only by
+	// refresh, when that has read the table from the nodes, and never by the mirror.
 	readLease lease
 	mirror    mirrorState
 
-	// restoreChecks and staleRestoreChecks let concurrent requests share the reads of CheckConsulNotRestored.
+	// restoreChecks and staleRestoreChecks let concurrent requests share the consistent and the stale reads that check
+	// whether Consul was restored to a snapshot.
 	restoreChecks, staleRestoreChecks *sharedRead[struct{}]
 
 	dropPinsMu sync.Mutex // held while DropPins asks Consul for the flags of other gateways
 	dropPinsAt time.Time  // when DropPins last asked Consul; guarded by dropPinsMu
 }
 
-// New returns a Follower whose view isn't Known yet.
+// New returns a Follower that hasn't read the ownership table yet. Run reads it.
 func New(o Options) *Follower {
 	f := &Follower{Options: o, tableReads: newSharedRead[*ownership.View](),
 		restoreChecks: newSharedRead[struct{}](), staleRestoreChecks: newSharedRead[struct{}]()}
@@ -121,11 +125,12 @@ func New(o Options) *Follower {
 	return f
 }
 
-// Current returns the latest view without waiting. A request must have called View before.
+// Current returns the latest view without waiting. Before the first read of the ownership table, that view is empty, so
+// a request must call View first, which waits for that read.
 func (f *Follower) Current() *ownership.View { return f.view.Load() }
 
-// View returns the view by which a request is served. Just after a start, it waits for the first read of the table. It
-// also waits for a lease if this process needs one for reads.
+// View returns the view by which a request is served. Just after the process has started, it waits for the first read
+// of the ownership table. If NeedsLeaseToRead is true, it also waits for a valid lease.
 func (f *Follower) View(ctx context.Context) (*ownership.View, error) {
 	view, err := f.StaleView(ctx)
 	if err != nil || !f.NeedsLeaseToRead(view) {
@@ -134,12 +139,14 @@ func (f *Follower) View(ctx context.Context) (*ownership.View, error) {
 	if err := f.AwaitLease(ctx); err != nil && f.NeedsLeaseToRead(f.Current()) {
 		return nil, err
 	}
-	return f.StaleView(ctx) // the renewal of the lease may have found a mirror
+	// Get the view again: the renewal of the lease may have found a newer ownership table, or its mirror.
+	return f.StaleView(ctx)
 }
 
-// NeedsLeaseToRead reports whether a read without a lease could show an old copy of a key that Consul owns. Gateways
-// need none once they know the table, because a release makes sure that all of them have -from-consul, and so check
-// each read. Nodes only watch the table, and the watch may be late.
+// NeedsLeaseToRead reports whether this process needs a valid lease to serve reads, because an outdated view could make
+// it show an old copy of a key that Consul owns. A gateway that knows the ownership table needs none: a folder is
+// released only if all gateways have it in -from-consul, and those check the owner on each read. Nodes only watch the
+// table, and the watch may be late.
 func (f *Follower) NeedsLeaseToRead(view *ownership.View) bool {
 	if !view.Known {
 		return !f.mirror.hasAnswered.Load()
@@ -147,29 +154,33 @@ func (f *Follower) NeedsLeaseToRead(view *ownership.View) bool {
 	return f.IsNode && len(view.Table.Folders) > 0
 }
 
-// Requests wait only briefly for the first read of the table, and then go by its mirror in Consul, or by the lack of a
-// mirror. So the three replicas of the table don't decide the availability of a whole cluster.
+// After a start, requests wait only briefly for the first read of the ownership table. Then they use its mirror in
+// Consul, or assume an empty table if there is no mirror. So an outage of the table's replicas doesn't make all keys
+// unavailable.
 const (
-	FirstReadWait      = time.Second            // how long the first requests wait
-	firstRetryInterval = 100 * time.Millisecond // how soon Run repeats a failed first read
+	FirstReadWait      = time.Second            // how long the first requests wait for the ownership table
+	firstRetryInterval = 100 * time.Millisecond // how soon Run repeats a failed first read of the ownership table
 )
 
 var errNoTable = problem.NotReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
 	"yet: try again, or see ringkv status", record.FoldersKey)
 
-// StaleView is View without the lease, for a stale read, which must need neither other nodes nor Consul.
+// StaleView is like View, but doesn't wait for a lease. It is for stale reads, which must work without other nodes and
+// without Consul.
 func (f *Follower) StaleView(ctx context.Context) (*ownership.View, error) {
 	if view := f.Current(); view.Known {
 		return view, nil
 	}
 	f.awaitFirstRead(ctx)
-	// During the wait, this process may have learned that it must not serve this cluster.
+	// Check the cluster ID again. While the request waited for the ownership table, this process may have learned that
+	// it must not serve this cluster.
 	if f.Router.Cluster != nil {
 		if err := f.Router.Cluster.Admit(ctx); err != nil {
 			return nil, err
 		}
 	}
-	// A mirror proves that there is, or was, a table. Wait as long as restoring a lost table from the mirror takes.
+	// If Consul has a mirror, the cluster has or had an ownership table, so an empty view would be wrong. Wait for the
+	// table, for as long as it takes to restore a lost table from the mirror.
 	for began := time.Now(); f.mirror.unapplied.Load() != nil && !f.Current().Known; poll.Pause(ctx, firstRetryInterval) {
 		if time.Since(began) >= 2*LeaseWait || ctx.Err() != nil {
 			return nil, errNoTable
@@ -178,13 +189,13 @@ func (f *Follower) StaleView(ctx context.Context) (*ownership.View, error) {
 	return f.Current(), nil
 }
 
-// awaitFirstRead waits until the table is known, for at most FirstReadWait from the first request on.
+// awaitFirstRead waits until the ownership table is known, for at most FirstReadWait from the first request on.
 func (f *Follower) awaitFirstRead(ctx context.Context) {
 	f.firstRequest.CompareAndSwap(nil, new(time.Now()))
 	left := FirstReadWait - time.Since(*f.firstRequest.Load())
 	if len(f.Flags.FromConsul) > 0 {
-		// With -from-consul, Run retries slowly, because each try may list the flag's folders. So the request reads the
-		// table itself. If that fails, only requests for those folders fail.
+		// Read the ownership table here, rather than wait for Run. With -from-consul, Run retries slowly, because each
+		// try may list the flag's folders. If this read fails, only requests for those folders fail.
 		if left > 0 {
 			ctx, cancel := context.WithTimeout(ctx, left)
 			defer cancel()
@@ -193,23 +204,24 @@ func (f *Follower) awaitFirstRead(ctx context.Context) {
 		return
 	}
 	if !f.neverHadTable() {
-		left = max(left, 2*firstRetryInterval) // the table's replicas may just have come back
+		left = max(left, 2*firstRetryInterval) // always wait briefly: the ownership table's replicas may be back
 	}
 	if view := f.Current(); !view.Known && left > 0 {
 		poll.Await(ctx, left, view.Replaced)
 	}
 }
 
-// neverHadTable reports whether the table is unread, but can be taken for empty: Consul has no mirror, although the
-// nodes would have written one.
+// neverHadTable reports whether the ownership table hasn't been read yet, but can be assumed to be empty: Consul has no
+// mirror, although the nodes would have written one if there were a table.
 func (f *Follower) neverHadTable() bool {
 	return f.mirror.hasAnswered.Load() && f.mirror.unapplied.Load() == nil && !f.Current().Known && f.NodesKeepMirror()
 }
 
-// Read returns the view from a read of the table that began after the call. Concurrent calls share one read. If ctx has
-// patience, Read outlasts a stall of the nodes.
+// Read returns the view from a read of the ownership table that began after the call. Concurrent calls share one read.
+// While the table has no quorum, Read retries for the time that patience.With has set in ctx.
 func (f *Follower) Read(ctx context.Context) (view *ownership.View, err error) {
-	// After a stall, a read that times out just as the nodes wake is no sign of overload, and is repeated too.
+	// stalled is true while the ownership table has no quorum. An overload error that directly follows is retried too,
+	// because a read may time out just as the nodes resume.
 	stalled := false
 	patience.Retry(ctx, func() bool {
 		if view, err = f.tableReads.do(ctx, f.refresh); err == nil {

@@ -15,10 +15,11 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file restores what the table has lost and its mirror in Consul still has: the pins, and the folders of a migration
-// that hadn't ended. Every node and gateway does that before it replaces the mirror, and before it grants a lock.
+// This file restores, from the mirror in Consul, what the ownership table has lost: the pins, and the folders of an
+// unfinished migration. Every node and gateway does that before it replaces the mirror, and before it grants a lock.
 
-// restoreFromMirror gives the table the folders and pins that it has lost since mirror was written, and returns it.
+// restoreFromMirror gives the ownership table the folders and pins that it has lost since mirror was written, and
+// returns it.
 func (f *Follower) restoreFromMirror(ctx context.Context, mirror ownership.Mirror) (*ownership.Table, error) {
 	t, err := f.readUnpublished(ctx)
 	if err == nil && mayHaveLostFolders(t, mirror.Table) {
@@ -39,7 +40,7 @@ func (f *Follower) restoreFromMirror(ctx context.Context, mirror ownership.Mirro
 	})
 }
 
-// readUnpublished reads the table from the nodes, and leaves the current view as it is.
+// readUnpublished reads the ownership table from the nodes, and leaves the current view as it is.
 func (f *Follower) readUnpublished(ctx context.Context) (*ownership.Table, error) {
 	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)
 	if err != nil {
@@ -48,8 +49,9 @@ func (f *Follower) readUnpublished(ctx context.Context) (*ownership.Table, error
 	return decodeTable(rec)
 }
 
-// ReconciledView returns the current view once its table has all pins and folders that the mirror remembers. A lock may
-// be granted only by such a view. Consul is asked once for each version of the table.
+// ReconciledView returns the current view, after it has restored any pins and folders that the ownership table has lost
+// and its mirror still has. Only such a view may be used to grant a lock, since Consul may hold the lock under a lost
+// pin. The mirror is read once for each version of the table.
 func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) {
 	for try := 0; ; try++ {
 		view := f.Current()
@@ -58,12 +60,13 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 			return view, nil
 		}
 		mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-		// While no node keeps a mirror, only this process may remember the lost pins.
+		// Also count the pins of the last ownership table that this process has checked. If the nodes write no mirror,
+		// that table may be the only record of lost pins.
 		if last := f.mirror.reconciled.Load(); err == nil && last != nil {
 			mirror.Table.TakePinsOf(last)
 		}
 		switch {
-		case consulapi.IsDenied(err): // under a policy that allows only the placement's key, nobody writes a mirror
+		case consulapi.IsDenied(err): // an ACL policy that denies reading the mirror also keeps it from being written
 			return view, nil
 		case err != nil:
 		case !t.HasLostPinsOf(mirror.Table) && (try > 0 || !mayHaveLostFolders(t, mirror.Table)):
@@ -77,20 +80,22 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 		if err != nil {
 			return nil, problem.NotReady("can't tell whether Consul has had this key before: %.250v", err)
 		}
-		// Publish the restored table, or the later table that the mirror already had. Read does so even if it then
-		// fails because this gateway's -from-consul is refused.
+		// Refresh the view, since the ownership table has been restored or has changed. The error is ignored, because
+		// Read updates the view even if it then refuses this gateway's -from-consul.
 		_, _ = f.Read(ctx)
 	}
 }
 
-// mayHaveLostFolders reports whether t has no folders, although an earlier table enforced some.
+// mayHaveLostFolders reports whether the ownership table t has no folders, although an earlier table had folders that
+// were binding for all processes.
 func mayHaveLostFolders(t, earlier *ownership.Table) bool {
 	return len(t.Folders) == 0 && len(earlier.Enforced) > 0
 }
 
-// restoreFolders gives a table without folders those of a migration that hadn't ended, so that nodes refuse Consul's
-// keys even before the first gateway runs. Like the folders of a new flag, they are entering first, and are withdrawn if
-// ringkv has keys in them. Meanwhile the mirror keeps the old table, so it renews no lease of the new one.
+// restoreFolders copies the folders of an unfinished migration from the mirror into an ownership table that has lost
+// them, so that nodes refuse Consul's keys even before the first gateway runs. As with a new -from-consul, the folders
+// first go into Table.Entering, and are dropped again if ringkv has keys in them. Until then the mirror keeps the old
+// table, and so can't renew a lease.
 func (f *Follower) restoreFolders(ctx context.Context, mirror ownership.Mirror) error {
 	entries, index, err := f.entriesOfLostTable(ctx, mirror)
 	earlier := &ownership.Table{Folders: entries, Enforced: mirror.Table.Enforced}
@@ -132,7 +137,8 @@ func (f *Follower) restoreFolders(ctx context.Context, mirror ownership.Mirror) 
 	return err
 }
 
-// keyHiddenBy returns a key that ringkv has in an enforced folder which t gives to Consul, or "" if there is none.
+// keyHiddenBy returns a key of ringkv that clients would stop seeing under the ownership table t, because t gives the
+// key's folder to Consul. It returns "" if there is none.
 func (f *Follower) keyHiddenBy(ctx context.Context, t *ownership.Table) (key string, err error) {
 	view := ownership.NewView(t, ownership.Flags{})
 	for i := 0; i < len(t.Enforced) && key == "" && err == nil; i++ {
@@ -141,9 +147,9 @@ func (f *Follower) keyHiddenBy(ctx context.Context, t *ownership.Table) (key str
 	return key, err
 }
 
-// restoreIfLost is called with the record of a table without folders. If the mirror shows that this cluster has lost
-// its table, it restores the folders. It returns the table's record afterwards. A cluster that has lost nothing must not
-// depend on Consul, so if Consul doesn't answer, the check is left to keepMirror.
+// restoreIfLost is called with the record of an ownership table without folders. If the mirror shows that the cluster
+// had folders before, it restores them. It returns the table's record afterwards. A cluster that has lost nothing must
+// not depend on Consul, so if Consul doesn't answer, the check is left to the background loop keepMirror.
 func (f *Follower) restoreIfLost(ctx context.Context, rec record.Record) (record.Record, error) {
 	if view := f.Current(); hasStarted(view) && !view.FromMirror && len(view.Table.Folders) == 0 {
 		return rec, nil
@@ -153,13 +159,14 @@ func (f *Follower) restoreIfLost(ctx context.Context, rec record.Record) (record
 	mirror, err := f.ReadMirror(asking, consul.QueryOptions{})
 	earlier := cmp.Or(mirror.Table, f.mirror.unapplied.Load())
 	if earlier == nil && len(f.Flags.FromConsul) > 0 {
-		// Without Consul, the flag can't be entered again. Keep the view, so that others' folders stay refused meanwhile.
+		// Consul doesn't answer, so use the current view as evidence of a lost table. If that view has folders, it is
+		// kept, so that this gateway goes on refusing the folders of other gateways' -from-consul.
 		earlier = f.Current().Table
 	}
 	if earlier == nil || len(earlier.Enforced) == 0 {
 		return rec, nil
 	} else if err == nil {
-		f.mirror.unapplied.Store(mirror.Table) // makes requests wait, rather than go by an empty table
+		f.mirror.unapplied.Store(mirror.Table) // makes requests wait for the restore, and not use an empty table
 		ctx, cancel = context.WithTimeout(ctx, MirrorTimeout)
 		defer cancel()
 		if err = f.restoreFolders(ctx, mirror); err == nil {

@@ -16,38 +16,39 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file bounds the age of the view by which a process acknowledges a write. The watch of the table can be late by
-// any time, and reading the table after each write would cost every cluster a round trip. So each read of the table
-// grants a lease, and whoever takes keys from ringkv waits until all earlier leases have expired:
+// This file bounds the age of the view by which a process acknowledges a write. The watch of the ownership table can be
+// late by any time, and reading the table after each write would cost every cluster a round trip. So each read of the
+// table grants a lease, and a process that gives keys to Consul waits until all earlier leases have expired:
 //
 //	a writer:                  read the table, or its mirror ─── acknowledge writes ───┤ LeaseTime
 //	who gives keys to Consul:  change the table ── the mirror has the change ─── LeaseWait ───┤ look for keys in ringkv
 
 const (
-	// LeaseTime is how long a read of the table lets a process acknowledge writes.
+	// LeaseTime is how long a read of the ownership table lets a process acknowledge writes.
 	LeaseTime = time.Second
 	// LeaseWait outlasts a lease, even if the clocks of two machines differ in rate by up to a tenth.
 	LeaseWait = LeaseTime + LeaseTime/10
-	// RenewTimeout is how long a renewal waits for the table's replicas before it asks Consul for the mirror.
+	// RenewTimeout is how long a renewal waits for the ownership table's replicas before it asks Consul for the mirror.
 	RenewTimeout = 200 * time.Millisecond
 )
 
-// A lease says how current the view is known to be.
+// A lease records when the view was last known to match the ownership table. It is valid for LeaseTime from then.
 type lease struct {
-	began    atomic.Pointer[time.Time] // the view has all changes of the table from before this time; nil at first
+	began    atomic.Pointer[time.Time] // the view has all changes of the ownership table up to this time; nil at first
 	renewals singleflight.Group
-	// mirrorFailedAt is when the mirror last failed to renew the lease. Only the renewal in flight uses it.
+	// mirrorFailedAt is when the lease last couldn't be renewed from the mirror. It needs no mutex, because only one
+	// renewal runs at a time.
 	mirrorFailedAt time.Time
 }
 
-// validAt reports whether the lease began less than LeaseTime before t. The wall clock has to agree with the monotonic
-// clock, which stops while a machine is suspended.
+// validAt reports whether the lease began less than LeaseTime before t. It checks the wall clock as well as the
+// monotonic clock, because the monotonic clock stops while a machine is suspended.
 func (l *lease) validAt(t time.Time) bool {
 	began := l.began.Load()
 	return began != nil && (!began.Before(t) || t.Sub(*began) < LeaseTime && t.Round(0).Sub(began.Round(0)) < LeaseTime)
 }
 
-// extend records that the view has all changes of the table from before began.
+// extend records that the view has all changes of the ownership table from before began.
 func (l *lease) extend(began time.Time) {
 	for old := l.began.Load(); old == nil || began.After(*old); old = l.began.Load() {
 		if l.began.CompareAndSwap(old, &began) {
@@ -56,9 +57,9 @@ func (l *lease) extend(began time.Time) {
 	}
 }
 
-// AwaitLease returns nil once the current view is at most LeaseTime older than the call. Then whoever takes keys from
-// ringkv either shows in that view, or will see all writes from before the call. While the lease is valid, AwaitLease
-// neither waits nor allocates.
+// AwaitLease returns nil once the current view is at most LeaseTime older than the call. Then any change that gives
+// keys to Consul is either in that view, or is made by a process that will see all writes from before the call. While
+// the lease is valid, AwaitLease neither waits nor allocates.
 func (f *Follower) AwaitLease(ctx context.Context) error {
 	called := time.Now()
 	if f.lease.validAt(called) {
@@ -66,7 +67,8 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 	}
 	var err error
 	patience.Retry(ctx, func() (stalled bool) {
-		// Concurrent requests share one renewal, which has timeouts of its own.
+		// Concurrent requests share one renewal of the lease. It ignores this request's context, and has its own
+		// timeouts.
 		_, _, _ = f.lease.renewals.Do("", func() (any, error) {
 			f.renewLease(patience.With(context.WithoutCancel(ctx), 0))
 			return nil, nil
@@ -82,10 +84,11 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 	return err
 }
 
-// ReadFor returns a view that has the current owner of some keys, and says whether a move holds them. Within LeaseTime
-// of a read of the table in which ringkv owned the keys and no move concerned them, that is the current view, because a
-// release outlasts the leases before it holds any request. Otherwise ReadFor is Read. So requests for adopted folders
-// read the table only once a second, and the table's replicas don't limit their rate.
+// ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests for
+// them. It reads the ownership table as Read does, unless a read within the last LeaseTime showed that ringkv owns the
+// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it blocks any
+// request. So requests for adopted folders read the table only once a second, and the table's replicas don't limit
+// their rate.
 func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*ownership.View, error) {
 	// The view is loaded after the check of the lease, so it is at least as recent as the lease.
 	if !f.IsNode && f.readLease.validAt(time.Now()) && f.MoversOutlastLeases() {
@@ -97,10 +100,12 @@ func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*owner
 	return f.Read(ctx)
 }
 
-// renewLease extends the lease if the table hasn't changed since the current view. If the table's replicas don't
-// answer, the mirror in Consul will do, because nobody takes keys from ringkv before the mirror has that change.
+// renewLease extends the lease if the ownership table still matches the current view. If the table's replicas don't
+// answer, it compares the view with the mirror in Consul instead. That is safe, because no process gives keys to Consul
+// before the mirror shows that change.
 func (f *Follower) renewLease(ctx context.Context) {
-	// If the cluster seems never to have had a table, Run is still trying to read it, and the request needn't wait.
+	// If the cluster seems never to have had an ownership table, ask only Consul. Run is still trying to read the table
+	// from the nodes, so the request needn't wait for them too.
 	if !f.neverHadTable() && f.renewByTable(ctx) {
 		return
 	}
@@ -115,7 +120,8 @@ func (f *Follower) renewLease(ctx context.Context) {
 	}
 }
 
-// renewByTable extends the lease if the nodes have the table of the current view. It reports whether they have answered.
+// renewByTable reads the ownership table from the nodes, and extends the lease if it matches the current view. It
+// reports whether the nodes have answered.
 func (f *Follower) renewByTable(ctx context.Context) (answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, RenewTimeout)
 	defer cancel()
@@ -130,13 +136,14 @@ func (f *Follower) renewByTable(ctx context.Context) (answered bool) {
 	return true
 }
 
-// matchesMirror reports whether the mirror in Consul has the table of the current view. If the mirror has another table,
-// it keeps that for refresh, which publishes it if the nodes don't answer.
+// matchesMirror reports whether the mirror in Consul has the same ownership table as the current view. If it has
+// another table, matchesMirror saves that in f.mirror.unapplied, to be used while the nodes don't answer.
 func (f *Follower) matchesMirror(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
 	defer cancel()
 	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-	// A denial is an answer too: under a policy that allows only the placement's key, nobody writes a mirror.
+	// A denied read counts as "no mirror": an ACL policy that denies reading the mirror also keeps it from being
+	// written.
 	if err == nil || consulapi.IsDenied(err) {
 		defer f.mirror.hasAnswered.Store(true)
 	}
@@ -150,8 +157,8 @@ func (f *Follower) matchesMirror(ctx context.Context) bool {
 	return mirror.Version == current
 }
 
-// gatewaysHaveSameFlags reports whether all running gateways have this gateway's flags. While no node keeps a mirror, a
-// gateway with other flags may have taken keys from ringkv without one.
+// gatewaysHaveSameFlags reports whether all running gateways have this gateway's -from-consul and -consul-keys. If the
+// nodes write no mirror, a gateway with other flags may have given keys to Consul without any trace in the mirror.
 func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
 	defer cancel()
@@ -159,7 +166,7 @@ func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
 	return err == nil && len(others) == 0
 }
 
-// OutlastLeases returns when every process that has a valid lease knows t, or a later table.
+// OutlastLeases returns when every process that has a valid lease knows t, or a later ownership table.
 func (f *Follower) OutlastLeases(ctx context.Context, t *ownership.Table) error {
 	var since time.Time
 	if last := f.mirror.confirmed.Load(); last != nil && last.version == t.Version {

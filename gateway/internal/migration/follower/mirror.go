@@ -19,9 +19,9 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file keeps a mirror of the table in Consul. The mirror renews leases while the table has no quorum, tells
-// gateways of other datacenters who owns a key, and remembers the table if all nodes are lost. It is written in this
-// order, so that no mirror is ever replaced by an older one, whatever the clocks say:
+// This file keeps a mirror of the ownership table in Consul. The mirror renews leases while the table has no quorum,
+// tells gateways of other datacenters who owns a key, and remembers the table if all nodes are lost. It is written in
+// this order, so that no mirror is ever replaced by an older one, whatever the clocks say:
 //
 //	read the mirror ──► read the table ──► restore what the table has lost ──► write the mirror by compare-and-set
 
@@ -32,19 +32,22 @@ const (
 	MirrorInterval = 10 * time.Second
 )
 
-// mirrorState is what a Follower remembers of the mirror. No request is routed by it.
+// mirrorState is what a Follower remembers of its reads of the mirror in Consul.
 type mirrorState struct {
 	// hasAnswered is set once Consul has answered a read of the mirror, even if only to say that there is none.
 	hasAnswered atomic.Bool
-	// unapplied is the mirror's table if that differed from the current view's. Reading the table from the nodes clears it.
+	// unapplied is an ownership table that was found in the mirror, and that differed from the current view. It is
+	// reset to nil when the table is read from the nodes.
 	unapplied atomic.Pointer[ownership.Table]
-	// confirmed is the last success of awaitMirror, so that OutlastLeases waits only once for each version of the table.
+	// confirmed is the last version of the ownership table that the mirror was found to have, and since when. It lets
+	// OutlastLeases wait only once for each version.
 	confirmed atomic.Pointer[confirmation]
-	// reconciled is the last table that lacked nothing of the mirror, so that ReconciledView asks Consul only once for it.
+	// reconciled is the last ownership table that was found to have all pins and folders of the mirror. It lets
+	// ReconciledView read the mirror only once for each version of the table.
 	reconciled atomic.Pointer[ownership.Table]
 }
 
-// A confirmation says since when the mirror is known to have had a version of the table, or a later one.
+// A confirmation says since when the mirror is known to have had a version of the ownership table, or a later one.
 type confirmation struct {
 	version record.Version
 	since   time.Time
@@ -61,12 +64,12 @@ func (f *Follower) ReadMirror(ctx context.Context, opt consul.QueryOptions) (own
 	return ownership.DecodeMirror(pair), nil
 }
 
-// keepMirror brings the mirror up to date after each change of the table, until ctx is done.
+// keepMirror brings the mirror up to date after each change of the ownership table, until ctx is done.
 func (f *Follower) keepMirror(ctx context.Context) {
 	backoff := poll.Backoff{First: RetryInterval, Last: MirrorTimeout / 2, Random: rand.Float64}
 	for view := f.awaitStart(ctx); ctx.Err() == nil; view = f.awaitStart(ctx) {
 		if !f.IsNode {
-			// There may be thousands of gateways, so they give the nodes time to write the mirror first.
+			// Wait, so that a node writes the mirror first. Otherwise thousands of gateways might race to write it.
 			poll.Await(ctx, RetryInterval, view.Replaced)
 			if view != f.Current() || ctx.Err() != nil {
 				continue
@@ -88,7 +91,8 @@ func (f *Follower) keepMirror(ctx context.Context) {
 			backoff.Reset()
 			poll.Await(ctx, MirrorInterval, view.Replaced)
 			if view.IsOverdue(time.Now()) {
-				// Reading the table cancels an overdue move. Requests from other datacenters can't do that themselves.
+				// Read cancels a move that has blocked requests for too long. Gateways of other datacenters see only
+				// the mirror, so they can't cancel the move themselves.
 				_, _ = f.Read(ctx)
 			}
 		default:
@@ -98,7 +102,7 @@ func (f *Follower) keepMirror(ctx context.Context) {
 	}
 }
 
-// AwaitMirror returns nil when the mirror has t, or a later table. Its error is meant for clients.
+// AwaitMirror returns nil when the mirror has t, or a later ownership table. Its error is meant for clients.
 func (f *Follower) AwaitMirror(ctx context.Context, t *ownership.Table) error {
 	if _, err := f.awaitMirror(ctx, t); err != nil {
 		return f.mirrorError(err)
@@ -106,18 +110,21 @@ func (f *Follower) AwaitMirror(ctx context.Context, t *ownership.Table) error {
 	return nil
 }
 
-// awaitMirror waits until the mirror has t, or a later table, and returns the mirror's table.
+// awaitMirror waits until the mirror has t, or a later ownership table, and returns the mirror's table.
 func (f *Follower) awaitMirror(ctx context.Context, t *ownership.Table) (*ownership.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, MirrorTimeout)
 	defer cancel()
 	backoff := poll.Backoff{First: firstRetryInterval / 4, Last: RetryInterval, Random: rand.Float64}
 	var writeDenied error
 	for try := 0; ; try++ {
-		// With ACLs, only the nodes' token may write the mirror, so a gateway first leaves that to them.
+		// A gateway writes the mirror only from its third try on. It leaves the write to the nodes at first, since
+		// Consul's ACLs may allow only their token to write the mirror.
 		write := writeDenied == nil && (f.IsNode || try > 1)
 		mirrored, err := f.syncMirror(ctx, t, write)
 		if consulapi.IsDenied(err) && !f.NodesKeepMirror() {
-			mirrored = t // nodes that keep no mirror hold no leases either, so there is nothing to wait for
+			// Go on without the mirror. Nodes that lack capability.TableMirror don't use leases, so no lease depends on
+			// it.
+			mirrored = t
 		}
 		switch {
 		case mirrored != nil:
@@ -143,8 +150,8 @@ func (f *Follower) mirrorError(err error) error {
 		"token may write %s/ (%.180v)", path.Dir(f.MoverKey), err)
 }
 
-// syncMirror is one try of awaitMirror. It replaces an outdated mirror only if write is true. It returns nil if the
-// mirror may still be older than t.
+// syncMirror reads the mirror once, and updates it if it is outdated and write is true. It returns the mirror's
+// ownership table, or nil if that may still be older than t.
 func (f *Follower) syncMirror(ctx context.Context, t *ownership.Table, write bool) (*ownership.Table, error) {
 	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file records -consul-keys in the table, so that no lock can be taken in both stores. Each gateway enters the
-// entries of its flag as pins, and all other nodes and gateways refuse those keys under /v1/. A pin ends when no running
-// gateway has it in its flag.
+// This file records -consul-keys in the ownership table, so that no lock can be taken in both stores. Each gateway adds
+// the entries of its flag as pins, and all other nodes and gateways refuse those keys under /v1/. A pin ends when no
+// running gateway has it in its flag.
 
-// addPins enters the entries of this gateway's -consul-keys that t lacks.
+// addPins adds the entries of this gateway's -consul-keys to the ownership table as pins, unless t has them all.
 func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
 	if len(f.Flags.ConsulKeys.Without(t.Pins)) == 0 || t.IsForeign() {
 		return nil
@@ -32,9 +32,9 @@ func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
 	return nil
 }
 
-// DropPins ends the pins that this gateway's flag lacks, provided that all running gateways have the same flags. It
-// returns the current view afterwards. After an error, the pins stay. A gateway that starts meanwhile sees the change,
-// and enters its pins again.
+// DropPins removes the pins that this gateway's -consul-keys lacks from the ownership table, provided that all running
+// gateways have the same flags. It returns the current view afterwards. After an error, the pins stay. A gateway that
+// starts meanwhile sees the change, and adds its pins again.
 func (f *Follower) DropPins(ctx context.Context) *ownership.View {
 	if f.hasPinsToDrop() {
 		f.dropPinsMu.Lock()
@@ -53,11 +53,12 @@ func (f *Follower) TryDropPins(ctx context.Context) *ownership.View {
 	return f.Current()
 }
 
-// hasPinsToDrop reports whether the table has pins that this gateway lacks. A node never ends a pin, because all
-// gateways may just be restarting.
+// hasPinsToDrop reports whether the ownership table has pins that this gateway lacks. A node never ends a pin, because
+// all gateways may just be restarting.
 func (f *Follower) hasPinsToDrop() bool { return !f.IsNode && len(f.Current().PinsElsewhere()) > 0 }
 
-// dropPinsLocked does the work of DropPins, at most once in each ConsulInterval. The caller holds dropPinsMu.
+// dropPinsLocked does the work of DropPins, unless the last try was less than ConsulInterval ago. The caller holds
+// dropPinsMu.
 func (f *Follower) dropPinsLocked(ctx context.Context) {
 	if time.Since(f.dropPinsAt) < ConsulInterval {
 		return
@@ -79,14 +80,15 @@ func (f *Follower) dropPinsLocked(ctx context.Context) {
 		f.Log.Warn("entries have left -consul-keys, so clients now see what ringkv has under them, which may be old: "+
 			"import Consul's keys if they are needed", "entries", ended)
 	}
-	_, _ = f.Read(ctx) // publishes the table, even if the outcome of the edit was unknown
+	_, _ = f.Read(ctx) // refresh the view even after an error, since the pins may have been removed anyway
 }
 
-// AwaitOwnPins returns a current view once the table has all of this gateway's -consul-keys, and every process with a
-// lease knows that. From then on, ringkv grants no new lock under those pins.
+// AwaitOwnPins returns a current view once the ownership table has all of this gateway's -consul-keys, and every
+// process with a lease knows that. From then on, ringkv grants no new lock under those pins.
 func (f *Follower) AwaitOwnPins(ctx context.Context) (*ownership.View, error) {
 	view, err := f.Read(ctx)
-	// Run enters the pins even while it refuses -from-consul.
+	// Ignore the error that refuses -from-consul if this gateway's pins are in the ownership table. Run adds the pins
+	// even while it refuses that flag.
 	if _, refused := errors.AsType[*HiddenKeyError](err); refused && !f.Current().PinnedSince.IsZero() {
 		view, err = f.Current(), nil
 	}

@@ -13,19 +13,21 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file is about the loss of all nodes, and with them of the table. Consul still has old copies of the adopted
-// folders, which must not be served as their values. Consul also has the table's entries, in the mirror and in the mover
-// key. A new table begins with those:
+// This file rebuilds the ownership table after the loss of all nodes. Consul still has old copies of the adopted
+// folders, which must not be served as their values. Consul also has the folders' last owners, in the mirror and in the
+// key in which movers record their progress. A new table begins with those owners:
 //
 //	the folder was Consul's ──────────────────────────────────────────────────► Consul's
 //	it was adopted, or moving ──► unknown: requests fail ──► ringkv restore ──► ringkv's
 //	                                                     └─► ringkv adopt or release, with -no-copy
 
-// RestoredKey holds the table of the last backup that was restored. It lies in a folder that was reserved before the key
-// was introduced, because clients may have stored any other name.
+// RestoredKey is the key that holds the ownership table of the last backup that was restored. It lies under
+// record.WritersPrefix, which earlier versions of ringkv already reserved, so that it can't collide with a client's
+// key.
 const RestoredKey = record.WritersPrefix + "restored-folders"
 
-// readMoverNote reads the mover key from Consul. If there is none, the note's Index is 0.
+// readMoverNote reads the key in Consul in which movers record their progress. If the key doesn't exist, the result's
+// Index is 0.
 func (f *Follower) readMoverNote(ctx context.Context, opt consul.QueryOptions) (ownership.MoverNote, error) {
 	pair, err := f.Own.Get(ctx, f.MoverKey, opt)
 	if pair == nil {
@@ -34,8 +36,9 @@ func (f *Follower) readMoverNote(ctx context.Context, opt consul.QueryOptions) (
 	return ownership.DecodeMoverNote(pair), nil
 }
 
-// entriesOfLostTable returns the entries from the mirror or from the mover key, whichever Consul has written later, and
-// the index of that write. The entries are nil if Consul has neither.
+// entriesOfLostTable returns the folders' owners as Consul remembers them from a lost ownership table, and the Consul
+// index at which they were written. It takes them from the mirror or from the mover key in Consul, whichever was
+// written later. The entries are nil if Consul has neither key.
 func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirror) (ownership.Entries, uint64, error) {
 	note, err := f.readMoverNote(ctx, consul.QueryOptions{})
 	switch mirrored, mirroredAt := mirror.LastEntries(); {
@@ -43,14 +46,14 @@ func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirr
 		return nil, 0, err
 	case mirroredAt > note.Index && len(mirrored) > 0:
 		return maps.Clone(mirrored), mirroredAt, nil
-	case note.Index > 0 && note.Folders == nil: // a mover has run, but hasn't noted which folder it moved
+	case note.Index > 0 && note.Folders == nil: // a mover has run without recording its folder, so all are in doubt
 		return ownership.Entries{"": {In: ownership.Unknown}}, note.Index, nil
 	}
 	return note.Folders, note.Index, nil
 }
 
-// inheritedEntries returns the entries with which a gateway with -from-consul begins a new table. There are none,
-// unless an earlier table was lost.
+// inheritedEntries returns the folders' owners with which a gateway with -from-consul begins a new ownership table.
+// They come from an earlier table that was lost with all nodes, or from a restored backup. Otherwise there are none.
 func (f *Follower) inheritedEntries(ctx context.Context) (entries ownership.Entries, _ error) {
 	var index uint64
 	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
@@ -60,14 +63,15 @@ func (f *Follower) inheritedEntries(ctx context.Context) (entries ownership.Entr
 	if err != nil {
 		return nil, problem.NotReady("can't tell whether folders were adopted before: ringkv's own token must read %s/ "+
 			"in Consul: %.200v", path.Dir(f.MoverKey), err)
-	} else if entries == nil { // this Consul has seen no move, but a restored backup may come from a cluster that has
+	} else if entries == nil {
+		// Consul has no record of any move. But a restored backup may come from a cluster that has moved folders.
 		return f.restoredEntries(ctx)
 	}
 	entries.MarkLost(f.Router.Now(), index)
 	return entries, nil
 }
 
-// restoredEntries returns the entries of the last backup that was restored. There are none if no backup was.
+// restoredEntries returns the folders' owners according to the last backup that was restored, or nil if none was.
 func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, error) {
 	rec, err := f.Store.Get(ctx, RestoredKey, consistent)
 	if err != nil {
@@ -75,13 +79,14 @@ func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, erro
 	}
 	t, err := ownership.Decode(rec)
 	if err != nil {
-		return nil, nil // a client has stored the key, through a gateway that doesn't protect it
+		return nil, nil // the value is no table: a client wrote it through a gateway that doesn't reserve the key
 	}
 	return t.Folders, nil
 }
 
-// RestoreTable stores the table of a backup that is being restored, given as JSON, and gives ringkv back the folders of
-// unknown owner that the backup has.
+// RestoreTable is called during ringkv restore with the backup's ownership table, as JSON, and saves it under
+// RestoredKey. If a folder's owner is unknown, and the backup says that ringkv owned it, ringkv becomes its owner
+// again.
 func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
 	if _, err := f.Store.Put(ctx, record.Record{Key: RestoredKey, Type: "application/json", Value: table}); err != nil {
 		return err
@@ -93,9 +98,10 @@ func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
 	return err
 }
 
-// applyRestoredTable gives ringkv each folder that it owned in the restored backup, if the folder's owner is unknown
-// and it hasn't moved since the backup. It does the same for Consul's folders if the table in rec shows no move at all:
-// then Consul has lost the mover key too. It returns the table's record afterwards.
+// applyRestoredTable makes ringkv the owner of each folder that it owned in the restored backup, if the folder's owner
+// is unknown and it hasn't moved since the backup. If the ownership table in rec shows no move at all, Consul has lost
+// its record of the moves too, and folders that the table gives to Consul are treated the same way. It returns the
+// table's record afterwards.
 func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (record.Record, error) {
 	restored, err := f.restoredEntries(ctx)
 	if err != nil || len(restored) == 0 {
@@ -114,7 +120,8 @@ func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (r
 				ConsulIndex: max(backedUp.ConsulIndex, present.ConsulIndex), Locks: backedUp.Locks, NoCopy: backedUp.NoCopy}
 		})
 	}
-	// Try a local copy first. This runs for each request while an owner is unknown, and an edit takes a ballot.
+	// Apply the change to a copy in memory first, and write only if it changes something. This code runs for each
+	// request while an owner is unknown, and a write of the ownership table takes a ballot.
 	if t, err := decodeTable(rec); err != nil || !apply(t) {
 		return rec, err
 	}

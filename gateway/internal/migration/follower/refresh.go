@@ -16,19 +16,20 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file reads the table from the nodes, publishes it as a view, and writes changes of it.
+// This file reads the ownership table from the nodes, publishes it as a view, and writes changes of it.
 
 const (
-	// RetryInterval is how soon the table is read again after an error, or while a move holds requests. The latter
-	// matters only if the watch of the table is late.
+	// RetryInterval is how soon the ownership table is read again after an error. Requests that a move blocks also poll
+	// the table at this interval, in case the watch of the table is late.
 	RetryInterval = 500 * time.Millisecond
 	// ConsulInterval is how often a process may ask Consul for the mirror or for the flags of other gateways on behalf
 	// of requests. It is also the timeout of such a query.
 	ConsulInterval = time.Second
 )
 
-// Run watches the table until ctx is done, so that waiting requests learn of each step of a move. It also enters this
-// gateway's flags into the table, and keeps the mirror up to date. It always returns nil.
+// Run watches the ownership table until ctx is done, so that waiting requests learn of each step of a move. It also
+// records this gateway's -from-consul and -consul-keys in the table, and keeps the mirror up to date. It always returns
+// nil.
 func (f *Follower) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -46,7 +47,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		_, hides := errors.AsType[*HiddenKeyError](err)
 		f.flagHidesKeys.Store(hides)
 		if hides {
-			// The pins apply even while -from-consul is refused. After an error, the next round tries again.
+			// Record -consul-keys even though -from-consul is refused. After an error, the next iteration tries again.
 			_ = f.addPins(ctx, f.Current().Table)
 		}
 		if err == nil {
@@ -66,8 +67,9 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// pollMirrorAtStart looks for the mirror in Consul until the table has come from the nodes, and has all folders of
-// -from-consul. Then it drops the pins that only this gateway had before its restart.
+// pollMirrorAtStart polls the mirror in Consul, as a fallback, until the ownership table has been read from the nodes
+// and has all folders of -from-consul. Then it calls DropPins, since this gateway may have been restarted with fewer
+// entries in -consul-keys.
 func (f *Follower) pollMirrorAtStart(ctx context.Context) {
 	backoff := poll.Backoff{First: ConsulInterval, Last: time.Minute, Random: rand.Float64}
 	next := time.NewTimer(2 * firstRetryInterval)
@@ -85,11 +87,12 @@ func (f *Follower) pollMirrorAtStart(ctx context.Context) {
 	f.DropPins(ctx)
 }
 
-// hasStarted reports whether the table is known, and has all folders of -from-consul. Background work waits for
-// that, because a change of the table would make the entering of those folders begin again.
+// hasStarted reports whether the ownership table has been read, and has all folders of -from-consul. Background loops
+// wait for that before they change the table, because any change makes enterFolders start over.
 func hasStarted(view *ownership.View) bool { return view.Known && !view.Entering }
 
-// awaitStart returns the current view once hasStarted is true for it, or ctx is done.
+// awaitStart waits until the ownership table has been read and has all folders of -from-consul, or until ctx is done.
+// It returns the current view.
 func (f *Follower) awaitStart(ctx context.Context) *ownership.View {
 	view := f.Current()
 	for !hasStarted(view) && ctx.Err() == nil {
@@ -107,8 +110,9 @@ func (f *Follower) awaitNext(ctx context.Context, view *ownership.View) *ownersh
 	return f.Current()
 }
 
-// refresh reads the table from the nodes, publishes it, and extends the lease. It cancels a move that has held requests
-// for too long. Call it only through f.tableReads, so that views are published in order.
+// refresh reads the ownership table from the nodes, publishes it as the current view, and extends the lease. It cancels
+// a move that has blocked requests for too long. Call it only through f.tableReads, so that views are published in
+// order.
 func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 	began := time.Now()
 	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)
@@ -117,8 +121,9 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 		return nil, tableError(err)
 	}
 	if err := f.repairAndPublish(ctx, rec); err != nil {
-		// A failure to enter -from-consul must not stop writes to other keys. Nor does a lost table take keys from
-		// ringkv, unless it is being restored from the mirror.
+		// Extend the lease despite the error, so that writes to other folders go on, if this gateway is still adding
+		// its -from-consul to the ownership table, or if the table is missing. But don't extend it while the mirror has
+		// a table that the view lacks, which may give keys to Consul.
 		if (!hasStarted(f.Current()) || !rec.Exists()) && f.mirror.unapplied.Load() == nil {
 			f.lease.extend(began)
 		}
@@ -128,7 +133,8 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 	f.lease.extend(began)
 	f.readLease.extend(began)
 	if view := f.Current(); view.IsOverdue(time.Now()) {
-		// If the move can't be cancelled, only the requests that it holds have to fail.
+		// Cancel the move, which has blocked requests for too long. An error is ignored, so that only the blocked
+		// requests fail.
 		rec, err := f.editRecord(ctx, func(t *ownership.Table) bool { return t.CancelMove(view.Table.Move.ID) })
 		if err == nil {
 			if err := f.repairAndPublish(ctx, rec); err != nil {
@@ -139,8 +145,9 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 	return f.Current(), nil
 }
 
-// repairAndPublish publishes the table in rec. If that table was lost, lacks folders of -from-consul, or has unknown
-// owners that a restored backup knows, it also changes the table, and publishes the result.
+// repairAndPublish publishes the ownership table in rec as the current view. Where necessary, it also repairs the
+// stored table, and publishes the result: it restores a lost table from the mirror, adds missing folders of
+// -from-consul, and replaces unknown owners with those of a restored backup.
 func (f *Follower) repairAndPublish(ctx context.Context, rec record.Record) error {
 	if view := f.Current(); isViewOf(view, versionOf(rec)) && !view.Lost && !view.Entering {
 		return nil
@@ -164,13 +171,13 @@ func (f *Follower) repairAndPublish(ctx context.Context, rec record.Record) erro
 	return err
 }
 
-// publishRecord publishes the table in rec, which comes from the nodes.
+// publishRecord publishes the ownership table in rec, which comes from the nodes.
 func (f *Follower) publishRecord(rec record.Record) error {
 	t, err := decodeTable(rec)
 	if err != nil && len(f.Flags.FromConsul) > 0 {
 		return err
 	} else if err != nil {
-		t = new(ownership.Table) // a client may have stored the key before it was reserved: see Table.IsForeign
+		t = new(ownership.Table) // treat the value as a client's, from before the key was reserved: see Table.IsForeign
 	}
 	view := ownership.NewView(t, f.Flags)
 	view.RecordVersion = versionOf(rec)
@@ -179,7 +186,7 @@ func (f *Follower) publishRecord(rec record.Record) error {
 	return nil
 }
 
-// publishMirror publishes the table that matchesMirror has found in Consul, if that is later than the current one.
+// publishMirror makes the ownership table that was last found in the mirror the current view, if it is newer.
 func (f *Follower) publishMirror() {
 	t, current := f.mirror.unapplied.Load(), f.Current()
 	if t != nil && (!current.Known || t.Version.After(current.Table.Version)) {
@@ -211,12 +218,12 @@ func (f *Follower) publish(view *ownership.View) {
 	}
 }
 
-// isViewOf reports whether view was made from the nodes' record of the table with a version.
+// isViewOf reports whether view was made from the given version of the ownership table, as read from the nodes.
 func isViewOf(view *ownership.View, version record.Version) bool {
 	return view.Known && !view.FromMirror && view.RecordVersion == version
 }
 
-// versionOf returns the version of the table in rec, which is zero if rec has no value.
+// versionOf returns the version of the ownership table in rec, which is zero if rec has no value.
 func versionOf(rec record.Record) (v record.Version) {
 	if rec.Exists() {
 		v = rec.Known()
@@ -237,13 +244,13 @@ func decodeTable(rec record.Record) (*ownership.Table, error) {
 	return t, nil
 }
 
-// tableError explains to a client that the nodes have failed to read or write the table.
+// tableError explains to a client that the nodes have failed to read or write the ownership table.
 func tableError(err error) error {
 	return problem.WithoutEffect("can't tell whether this key is in Consul or in ringkv: ", err)
 }
 
-// Edit changes the table atomically if edit returns true, and returns the table afterwards. edit may be called more than
-// once. The change is published by the next read of the table.
+// Edit changes the ownership table atomically if edit returns true, and returns the table afterwards. edit may be
+// called more than once. The change is published by the next read of the table.
 func (f *Follower) Edit(ctx context.Context, edit func(*ownership.Table) bool) (*ownership.Table, error) {
 	rec, err := f.editRecord(ctx, edit)
 	if err != nil {
@@ -252,7 +259,7 @@ func (f *Follower) Edit(ctx context.Context, edit func(*ownership.Table) bool) (
 	return decodeTable(rec)
 }
 
-// editRecord is like Edit, but returns the table's record.
+// editRecord is like Edit, but returns the ownership table's record.
 func (f *Follower) editRecord(ctx context.Context, edit func(*ownership.Table) bool) (record.Record, error) {
 	var invalid error
 	_, after, err := f.Store.Change(ctx, record.FoldersKey, func(held record.Record) *record.Record {

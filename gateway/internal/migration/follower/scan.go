@@ -13,8 +13,8 @@ import (
 // This file lists the keys that ringkv's nodes have in a folder, whoever owns them, for the checks that precede a change
 // of owner.
 
-// Scan yields, in pages, ringkv's keys in a folder that are wanted and not pinned. wanted must give the same answer for
-// all keys that have the same entry in view, so that unwanted subfolders can be skipped unread.
+// Scan yields, in pages, ringkv's keys in a folder for which wanted is true, except pinned keys. wanted must give the
+// same answer for all keys that belong to one folder of the ownership table, so that Scan can skip unwanted folders.
 func (f *Follower) Scan(ctx context.Context, view *ownership.View, folder string, wanted func(key string) bool,
 	opt coordinator.ReadOptions) iter.Seq2[[]coordinator.Listed, error] {
 	return func(yield func([]coordinator.Listed, error) bool) {
@@ -31,7 +31,8 @@ func (f *Follower) Scan(ctx context.Context, view *ownership.View, folder string
 	}
 }
 
-// FirstKey returns the first key that Scan yields, or "" if there is none.
+// FirstKey returns ringkv's first key in a folder for which wanted is true and that isn't pinned, or "" if there is
+// none.
 func (f *Follower) FirstKey(ctx context.Context, view *ownership.View, folder string, wanted func(key string) bool) (
 	string, error,
 ) {
@@ -44,14 +45,14 @@ func (f *Follower) FirstStray(ctx context.Context, view *ownership.View, folder 
 	return f.firstMatch(ctx, view, folder, func(key string) bool { return view.StoreOf(key) == ownership.Consul },
 		func(k coordinator.Listed) bool {
 			if !view.IsStray(record.Record{Key: k.Key, Version: k.Version}) {
-				return false // the version alone shows an old copy, so its value needn't be read
+				return false // the version alone proves that the key is no stray, so its record needn't be read
 			}
 			rec, err := f.Store.Get(ctx, k.Key, consistent)
 			return err != nil || view.IsStray(rec)
 		})
 }
 
-// firstMatch returns the first key that Scan yields and that matches, or "" if there is none.
+// firstMatch is like FirstKey, but also skips the keys for which matches is false.
 func (f *Follower) firstMatch(ctx context.Context, view *ownership.View, folder string, wanted func(key string) bool,
 	matches func(coordinator.Listed) bool) (string, error) {
 	for keys, err := range f.Scan(ctx, view, folder, wanted, consistent) {

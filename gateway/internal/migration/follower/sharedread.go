@@ -14,14 +14,14 @@ type sharedRead[T any] struct {
 	begun   atomic.Uint64 // the number of reads that have begun
 	running chan struct{} // a mutex that is held during a read; guards result and err
 
-	result T // of the latest read
+	result T // the result of the latest read
 	err    error
 }
 
 func newSharedRead[T any]() *sharedRead[T] { return &sharedRead[T]{running: make(chan struct{}, 1)} }
 
 // do returns the result of a call of read that began after the call of do. read needs a timeout of its own. Its context
-// has no patience for stalls, because some of the requests that share it may have none.
+// is never canceled, and doesn't let it wait out a stall of the nodes, since other requests share the read.
 func (s *sharedRead[T]) do(ctx context.Context, read func(context.Context) (T, error)) (result T, _ error) {
 	before := s.begun.Load()
 	select {

@@ -23,7 +23,8 @@ import (
 
 // This file compares a folder in both stores. It holds only one batch of keys and values in memory at a time.
 
-// A batch of writes ends at the first of these limits. The names of its keys have to fit into the mover key.
+// A batch of writes ends at the first of these limits. The names of its keys have to fit into one value in Consul,
+// where the mover records which writes are in flight.
 const (
 	BatchKeys       = 1000
 	batchKeyBytes   = 48 << 10
@@ -31,7 +32,7 @@ const (
 )
 
 // pass compares the folder in both stores once, and calls write with batches of the changes that make the new store
-// equal to the old one. With a nil write, it only counts them. It returns an error if some key can't move.
+// equal to the old one. If write is nil, it only counts the changes. It returns an error if some key can't move.
 func (m *mover) pass(ctx context.Context, write func(context.Context, []record.Record) error) (
 	res result, err error,
 ) {
@@ -153,12 +154,12 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 	}
 	rec := &record.Record{Key: source.Key, Flags: source.Flags, Value: source.Value}
 	if oldHolder != "" || source.Holder() != "" {
-		rec.Lock = &record.Lock{Session: source.Holder()} // has opsFor replace the holder in Consul
+		rec.Lock = &record.Lock{Session: source.Holder()} // tells opsFor to replace the key's holder in Consul
 	}
 	return rec, checkWritable(*rec)
 }
 
-// noteVersion keeps m.newest up to date with a version that ringkv has in the folder.
+// noteVersion raises m.newest, the time of the folder's newest record in ringkv, to the time of version.
 func (m *mover) noteVersion(version record.Version) {
 	if t := version.Moment(); t.After(m.newest) {
 		m.newest = t
@@ -201,8 +202,8 @@ func (m *mover) checkForConsul(ctx context.Context, rec *record.Record, old *con
 	return err
 }
 
-// eachKey merges the lists of both stores, and calls do for each moving key of a folder, in order. The argument for a
-// store that lacks the key is nil.
+// eachKey lists a folder in both stores, and calls do for each key that the move concerns, in order. If one store lacks
+// the key, its argument is nil.
 func (m *mover) eachKey(ctx context.Context, folder string,
 	do func(inConsul *consul.KVPair, inRingkv *record.Record) error) error {
 	list, err := m.agent.List(ctx, folder, url.Values{"recurse": {""}, "consistent": {""}})
@@ -232,7 +233,8 @@ func (m *mover) eachKey(ctx context.Context, folder string,
 			}
 		}
 	}
-	// onlyInConsul calls do for Consul's keys before a key of ringkv, or for all remaining ones if before is empty.
+	// onlyInConsul calls do for Consul's remaining keys that sort before the given key, which are those that ringkv
+	// lacks. If before is empty, it does so for all remaining keys.
 	onlyInConsul := func(before string) (err error) {
 		for err == nil && inConsul != nil && (before == "" || inConsul.Key < before) {
 			if err = do(inConsul, nil); err == nil {

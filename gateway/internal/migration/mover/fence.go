@@ -16,11 +16,12 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file fences off the writes of earlier movers. Such a write may arrive long after its mover has died, when another
-// mover has already switched the folder. The fence is the mover key in Consul: each write to Consul is conditional on
-// that key's index, and each write to ringkv is announced in its value.
+// This file fences off the writes of earlier movers. Such a write may arrive long after its mover has died, when
+// another mover has already switched the folder. The fence is one key in Consul, called the mover key: each write to
+// Consul is conditional on that key's index, and each write to ringkv is first recorded in its value.
 
-// fenceTries bounds how often a mover races for the mover key. Each earlier mover can win that race once or twice.
+// fenceTries bounds how often a new mover tries its compare-and-set of the key in Consul that fences off earlier
+// movers. An earlier mover that is still running can make that fail once or twice.
 const fenceTries = 5
 
 // takeFence makes sure that no write of an earlier mover takes effect from now on.
@@ -30,7 +31,8 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 		if readErr != nil {
 			return m.moverKeyError(readErr)
 		}
-		// Confirm the move after reading the key, so that a mover which was replaced can't overwrite its successor's note.
+		// Check that the ownership table still has this move, after the read of the mover key in Consul. In this
+		// order, a mover that was replaced can't overwrite what its successor has written to that key.
 		if err := m.confirm(ctx); err != nil {
 			return err
 		}
@@ -39,9 +41,11 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 			last = ownership.DecodeMoverNote(&found[0])
 		}
 		m.fence = last.Index
-		// This is the last chance to notice a restore of Consul, because the next note overwrites the evidence.
+		// Check now whether Consul was restored to a snapshot. The evidence is the value of the mover key in Consul,
+		// which this mover is about to overwrite.
 		if last.ShowsConsulRestore(m.view.Table) {
-			_ = m.HandleConsulRestore(ctx, m.view.Table, last) // after an error, the next client's request tries again
+			// The error is ignored, because the next request for a released folder detects Consul's restore again.
+			_ = m.HandleConsulRestore(ctx, m.view.Table, last)
 			return refuse("Consul has gone back to a snapshot from before a release: see ringkv folders")
 		}
 		if err := m.settle(ctx, last.InFlight); err != nil {
@@ -58,7 +62,7 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 }
 
 // settle stores keys in ringkv again, unchanged. That takes a new ballot for each key, so from then on the replicas
-// refuse an earlier mover's write that is still on its way.
+// refuse any write of an earlier mover that is still in flight.
 func (m *mover) settle(ctx context.Context, keys []string) error {
 	writes, ctx := errgroup.WithContext(ctx)
 	writes.SetLimit(concurrentWrites)
@@ -74,8 +78,8 @@ func (m *mover) settle(ctx context.Context, keys []string) error {
 	return writes.Wait()
 }
 
-// writeNote writes m.note into the mover key, unless another mover has written that key since m.fence. inFlight are the
-// keys that this mover is about to write to ringkv.
+// writeNote writes m.note, this mover's progress, to the mover key in Consul. It fails if another mover has written
+// that key since this mover last did. inFlight are the keys that this mover is about to write to ringkv.
 func (m *mover) writeNote(ctx context.Context, inFlight []string) error {
 	m.note.ID, m.note.InFlight = m.ID, inFlight
 	value, err := json.Marshal(m.note)
@@ -88,8 +92,8 @@ func (m *mover) writeNote(ctx context.Context, inFlight []string) error {
 	return m.moverKeyError(fencedTxnError(err))
 }
 
-// noteEnd records in the mover key who owns each folder after the move. If that fails and the table is lost later, an
-// operator may have to say who owns the moved folder.
+// noteEnd records in Consul who owns each folder after the move. If that fails and the ownership table is lost later,
+// an operator may have to declare who owns the moved folder.
 func (m *mover) noteEnd(ctx context.Context, t *ownership.Table) {
 	if !m.hasNote {
 		return
@@ -100,7 +104,8 @@ func (m *mover) noteEnd(ctx context.Context, t *ownership.Table) {
 	}
 }
 
-// moverKeyError tells the operator which permission is missing, if Consul has denied access to the mover key.
+// moverKeyError tells the operator which permission is missing, if err says that Consul has denied access to
+// m.MoverKey.
 func (m *mover) moverKeyError(err error) error {
 	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
 		return httpapi.Forbidden.WithDetail("a move needs a token with key:write on " + m.MoverKey +
@@ -116,7 +121,8 @@ func (m *mover) fencedTxn(ctx context.Context, ops ...*consul.KVTxnOp) (index ui
 	return index, fencedTxnError(err)
 }
 
-// fencedTxnError explains the rollback of a transaction whose first operation checks the index of the mover key.
+// fencedTxnError explains why Consul has rolled back a mover's transaction. The transaction's first operation must be
+// the check that no other mover has taken over.
 func fencedTxnError(err error) error {
 	refused, ok := errors.AsType[*consulapi.Rollback](err)
 	switch {

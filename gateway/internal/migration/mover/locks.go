@@ -17,8 +17,8 @@ import (
 )
 
 // This file moves held locks. Both stores use Consul's sessions, so a key is copied with its holder, and each store
-// frees its own copy when the session ends. Only the final pass writes holders. If an earlier pass did, a session that
-// released the key and then ended would leave a lock delay in the new store.
+// frees its own copy when the session ends. Only the final pass copies holders. If an earlier pass did, and the session
+// then unlocked the key and ended, the new store would start a lock delay for a lock that was free.
 
 // lockState is what a mover remembers about the locks of its folder.
 type lockState struct {
@@ -26,13 +26,15 @@ type lockState struct {
 	unsupported string
 	// sessions has, by session ID, the behavior and lock delay of each session that holds a key in Consul.
 	sessions map[string]record.Lock
-	// mayBeDelayed are Consul's keys that have been locks, and that the final pass hasn't found held.
+	// mayBeDelayed is the set of Consul's keys that may be in a lock delay: they have been locked at some time, and the
+	// final pass hasn't found them held.
 	mayBeDelayed map[string]bool
-	// keyOfSession has one held key for each of the first maxNames sessions.
+	// keyOfSession maps a session's ID to one key that the session holds in Consul, for at most maxNames sessions.
 	keyOfSession map[string]string
-	// moved has the locks that were held during the final pass.
+	// moved is a Bloom filter of the locks that were held during the final pass, and so have moved with their holders.
 	moved ownership.LockFilter
-	// terraformInfoKey is the key whose existence would show that the last held lock of this pass is Terraform's.
+	// terraformInfoKey is STATE/.lockinfo after a pass has met a held lock STATE/.lock. If that key exists too,
+	// Terraform holds the lock. One name is enough, because a pass visits the keys in order.
 	terraformInfoKey string
 }
 
@@ -61,7 +63,7 @@ func (m *mover) lockFor(ctx context.Context, p *consul.KVPair) (*record.Lock, er
 	if len(locks.keyOfSession) < maxNames && locks.keyOfSession[p.Session] == "" {
 		locks.keyOfSession[p.Session] = p.Key
 	}
-	// A session's behavior and lock delay never change, so each session is looked up once in all passes.
+	// Cache the session's settings for all passes, since its behavior and lock delay never change.
 	lock, known := locks.sessions[p.Session]
 	if !known {
 		var alive bool
@@ -79,7 +81,8 @@ func (m *mover) lockFor(ctx context.Context, p *consul.KVPair) (*record.Lock, er
 		delete(locks.mayBeDelayed, p.Key)
 		locks.moved |= ownership.FilterInConsul(p)
 	} else {
-		// If the session ends and deletes the key, the final pass won't list it, but its lock delay will be running.
+		// Remember the held key. If its session ends and deletes it, the final pass won't list the key, although its
+		// lock delay will be running.
 		locks.mayBeDelayed[p.Key] = true
 	}
 	lock.Session, lock.Index = p.Session, p.LockIndex
@@ -130,11 +133,11 @@ func (m *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *con
 		holder, problem.Quote(rec.Key, 2*problem.ShortName))
 }
 
-// unseenHolders is the part of a plan that names the locks whose holders seem to use Consul directly, and so wouldn't
-// follow an adoption.
+// unseenHolders is the part of a dry run's result that names the locks whose sessions no gateway has seen. Their
+// holders probably use Consul directly, and would go on using Consul's copy of the lock after an adoption.
 type unseenHolders struct {
-	Unseen []string `json:"unseen_holders,omitempty"`  // one key of each such session
-	Silent []string `json:"silent_gateways,omitempty"` // the gateways that didn't say which sessions they saw, and why
+	Unseen []string `json:"unseen_holders,omitempty"`  // one locked key for each session that no gateway has seen
+	Silent []string `json:"silent_gateways,omitempty"` // gateways that did not list their sessions, and why
 }
 
 func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {

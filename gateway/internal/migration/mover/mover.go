@@ -1,6 +1,6 @@
 // Package mover moves a folder from Consul's KV to ringkv (an adoption), or back (a release), while clients use it. It
 // also serves /folders, by which operators start moves and inspect owners. It routes no client's request: package
-// migration does that, by the table that this package changes.
+// migration does that, by the ownership table that this package changes.
 //
 //	claim the move ──► fence off earlier movers ──► copy ──► drain writes ──► close, and copy again ──► switch the owner
 //
@@ -51,16 +51,16 @@ type Options struct {
 }
 
 const (
-	// DrainTime is how long writes in flight get to finish before the folder closes. Slower writes end with an unknown
-	// outcome.
+	// DrainTime is how long writes in flight get to finish before the final pass begins. Slower writes end with an
+	// unknown outcome.
 	DrainTime = 500 * time.Millisecond
-	// If a pass had to write more than manyWrites keys, it took long enough for clients to change many more. So it is
-	// repeated, up to maxPasses times in all, to keep the final pass short, during which requests wait.
+	// A pass that wrote more than manyWrites keys is followed by another, up to maxPasses in all, because clients may
+	// have changed many keys while it ran. That keeps the final pass short, during which requests wait.
 	manyWrites = 1000
 	maxPasses  = 4
 	// cancelTimeout bounds the cleanup after a move, which goes on even if the operator's request has ended.
 	cancelTimeout = 5 * time.Second
-	// MaxFolders bounds the entries of the table, which requests read.
+	// MaxFolders bounds the number of folders in the ownership table, which has to stay small because requests read it.
 	MaxFolders = 1000
 	// consulRetries lets a mover outlast a minute or more in which Consul's rate limit refuses its requests.
 	consulRetries = 60
@@ -72,34 +72,37 @@ type mover struct {
 	ownership.Move
 	agent consulapi.Agent
 
-	// These are the operator's choices.
+	// These fields are the operator's flags for the move.
 	noCopy        bool // change the owner without copying any key
-	split         bool // allow the move to separate a lock from the keys that are tied to it
-	replace       bool // allow the move to overwrite strays, and values that were left behind in Consul
-	includeLocked bool // allow an adoption without a copy to leave held locks behind
+	split         bool // allow the move to separate a lock from the keys that transactions use with it
+	replace       bool // allow the move to overwrite values that only the new store has ever had
+	includeLocked bool // allow an adoption with -no-copy although locks are held in Consul
 
-	// obstacles collects the refusals of a plan, which goes on after one. It is nil in a real move.
+	// obstacles collects all reasons to refuse the move during a dry run. It is nil in a real move, which stops at the
+	// first reason.
 	obstacles *obstacles
 
-	// view has the owners as of the claim. No owner changes while the table has this mover's move.
+	// view has the folders' owners as of the start of the move. They can't change while the ownership table has this
+	// move.
 	view        *ownership.View
-	claimed     time.Time        // when both the table and its mirror had the move
-	latest      *ownership.Table // the table after this mover's last step
-	lacksMirror bool             // the move has failed because Consul's mirror of the table is outdated
+	claimed     time.Time        // when both the ownership table and its mirror first showed this move
+	latest      *ownership.Table // the ownership table after this mover's last change of it
+	lacksMirror bool             // the move has failed because the mirror in Consul couldn't be updated
 
-	fence   uint64              // the ModifyIndex of the mover key after this mover's last write of it
-	note    ownership.MoverNote // the value of that write
-	hasNote bool                // that write has succeeded
+	fence   uint64              // the ModifyIndex of the key MoverKey in Consul after this mover last wrote it
+	note    ownership.MoverNote // this mover's progress, which it writes to the key MoverKey in Consul
+	hasNote bool                // this mover's last write of the key MoverKey in Consul has succeeded
 
-	finalPass    bool      // requests are blocked, so this pass sees every write
+	finalPass    bool      // the current pass is the final one: requests are blocked, so it sees every write
 	hasCompared  bool      // an earlier pass has compared all keys
-	consulIndex  uint64    // the highest index of Consul's lists in the last pass
+	consulIndex  uint64    // the highest X-Consul-Index that the last pass got when it listed Consul's keys
 	newest       time.Time // the time of the folder's newest version in ringkv
 	largestValue int       // the size of the largest value that Consul is known to accept
-	unprotected  string    // for result.Unprotected
-	// ringkvIsEmpty says that a release without a copy has found no key of the folder in ringkv.
+	unprotected  string    // the clients that an adoption would let use the folder without a token
+	// ringkvIsEmpty says that a release with -no-copy has found no key of the folder in ringkv.
 	ringkvIsEmpty bool
-	// unmarked are the versions that the final pass of a release has seen without the mark of a copy.
+	// unmarked are the versions of ringkv's records that the final pass of a release has seen, and that a client wrote
+	// rather than a mover. markOldCopies rewrites these records, so that a later adoption doesn't take them for strays.
 	unmarked []record.Version
 
 	locks lockState
@@ -163,14 +166,14 @@ func (m *mover) moves(name string) bool {
 		m.view.StoreOf(name) != m.To
 }
 
-// movingFolders returns the folders that get a new entry. A subfolder that the new store already owns keeps its entry,
-// and so keeps its history.
+// movingFolders returns the move's folder and its subfolders in the ownership table, except those that the new store
+// already owns. Those keep their time of adoption, and with it their history.
 func (m *mover) movingFolders() []string {
 	return slices.DeleteFunc(append([]string{m.Folder}, m.view.FoldersBelow(m.Folder)...),
 		func(folder string) bool { return !m.moves(folder) })
 }
 
-// isDone reports whether, by m.view, no key has to change its owner.
+// isDone reports whether the move has nothing to do, because no folder in m.view would change its owner.
 func (m *mover) isDone() bool {
 	if m.noCopy {
 		t := *m.view.Table
@@ -179,7 +182,7 @@ func (m *mover) isDone() bool {
 	return len(m.movingFolders()) == 0
 }
 
-// prepare reads the table, and reports whether anything is left to move.
+// prepare reads the ownership table, and reports whether anything is left to move.
 func (m *mover) prepare(ctx context.Context) (todo bool, err error) {
 	if m.view, err = consulapi.RetryOverloaded(ctx, consulRetries, m.ReadForMove); err == nil {
 		err = m.findRingkvEmpty(ctx)
@@ -202,7 +205,8 @@ func (m *mover) prepare(ctx context.Context) (todo bool, err error) {
 	return true, m.checkCluster(ctx)
 }
 
-// checkCluster returns an error if the table or the other gateways stand against the move. It reads no keys.
+// checkCluster returns an error if the ownership table, or the flags of other gateways, forbid the move. It lists no
+// keys.
 func (m *mover) checkCluster(ctx context.Context) error {
 	entries := m.view.Entries()
 	if _, hasEntry := entries[m.Folder]; !hasEntry && len(entries) >= MaxFolders {
@@ -238,12 +242,14 @@ func (m *mover) switchOrCancel(ctx context.Context) (result, error) {
 	defer cancel()
 	if err == nil {
 		m.Log.Info("moved a folder", "folder", m.Folder, "to", m.To, "keys", res.Keys, "held", res.Held)
-		// All writes have ended. Keep the note small, since each request for a released folder reads it.
+		// All writes have ended, so drop their keys from the mover's record in Consul. Each request for a released
+		// folder reads that record, so it should be small.
 		m.note.InFlight = nil
 		m.noteEnd(ctx, m.latest)
 		return res, nil
 	}
-	// If the outcome of the switch is unknown, cancelling decides it: afterwards the switch can't happen any more.
+	// Cancel the move. If the write that switches the owner had an unknown outcome, this also settles it: that write
+	// has either taken effect by now, or never will.
 	t, cancelErr := m.Edit(ctx, func(t *ownership.Table) bool { return t.CancelMove(m.ID) })
 	if cancelErr == nil {
 		m.noteEnd(ctx, t)
@@ -264,7 +270,8 @@ func (m *mover) switchOrCancel(ctx context.Context) (result, error) {
 	return res, err
 }
 
-// steps claims the move, copies the keys, and switches the owner. triedSwitch says whether it got as far as that write.
+// steps records the move in the ownership table, copies the keys, and switches the owner. triedSwitch says whether it
+// has attempted the write that switches the owner.
 func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err error) {
 	if err := m.claim(ctx); err != nil {
 		return res, false, err
@@ -280,7 +287,7 @@ func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err er
 		}
 	}
 	m.outlastLeases(ctx)
-	if err := m.checkCluster(ctx); err != nil { // again, since a gateway may have started during the copy
+	if err := m.checkCluster(ctx); err != nil { // check again: a gateway with other flags may have started meanwhile
 		return res, false, err
 	}
 	began := time.Now()
@@ -302,7 +309,8 @@ func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err er
 	return res, triedSwitch, err
 }
 
-// claim writes the move into the table, in place of any other, and fences off the writes of earlier movers.
+// claim records the move in the ownership table, in place of any other move, and makes sure that no write of an earlier
+// mover takes effect later.
 func (m *mover) claim(ctx context.Context) error {
 	t, err := m.Edit(ctx, func(t *ownership.Table) bool {
 		t.Move = &m.Move
@@ -322,8 +330,8 @@ func (m *mover) claim(ctx context.Context) error {
 	return nil
 }
 
-// outlastLeases delays a release until every lease from before the claim has expired. So everybody who serves the
-// folder from ringkv by then knows of the move. Requests are served meanwhile.
+// outlastLeases delays a release until all leases have expired that began before the move was in the ownership table.
+// Afterwards, every process that serves the folder from ringkv knows of the move. Requests are served meanwhile.
 func (m *mover) outlastLeases(ctx context.Context) {
 	if m.isRelease() {
 		poll.Pause(ctx, time.Until(m.claimed.Add(follower.LeaseWait)))
@@ -340,7 +348,8 @@ func (m *mover) closeAndCopy(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 	if m.isRelease() {
-		// Move the fence, so that the move fails if Consul is restored to a snapshot from during the earlier passes.
+		// Write the mover key in Consul again. All later writes are conditional on its new index, so the move fails
+		// if Consul is restored to a snapshot that was taken during the earlier passes.
 		if err := m.writeNote(ctx, nil); err != nil {
 			return result{}, err
 		}
@@ -355,7 +364,7 @@ func (m *mover) closeFolder(ctx context.Context) error {
 		return err
 	}
 	drained := time.Now().Add(DrainTime)
-	// Gateways of other datacenters learn of the step only from the mirror.
+	// Wait until the mirror shows that writes are blocked, because gateways of other datacenters read only the mirror.
 	if err := m.AwaitMirror(ctx, m.latest); err != nil {
 		m.lacksMirror = true
 		return err
@@ -379,8 +388,9 @@ func (m *mover) switchOwner(ctx context.Context) error {
 	} else {
 		next.Release = m.ID
 	}
-	// Date the switch after all versions in ringkv, even if a clock is wrong. Otherwise the folder's history would begin
-	// before its copies, or an old copy would look like a stray.
+	// Date the switch no earlier than the folder's newest record in ringkv, even if a clock is wrong. Otherwise an
+	// adopted folder's history would begin before its keys were copied, and after a release an old copy would look like
+	// a stray.
 	if m.newest.After(next.Since) {
 		next.Since = m.newest
 	}
@@ -390,7 +400,8 @@ func (m *mover) switchOwner(ctx context.Context) error {
 		for _, folder := range folders {
 			t.Folders[folder] = next
 		}
-		// Drop each entry that equals the entry of the enclosing folder.
+		// Keep the ownership table small: drop the entry of each moved folder that equals the entry of its enclosing
+		// folder.
 		all := maps.Clone(t.Folders)
 		for _, folder := range folders {
 			_, outer, found := all.Of(strings.TrimSuffix(folder, "/"))
@@ -401,7 +412,7 @@ func (m *mover) switchOwner(ctx context.Context) error {
 	})
 }
 
-// advance changes the table, provided that it still has this mover's move.
+// advance applies change to the ownership table. It returns errTakenOver if the move was cancelled or replaced.
 func (m *mover) advance(ctx context.Context, change func(*ownership.Table)) (err error) {
 	own := false
 	m.latest, err = m.Edit(ctx, func(t *ownership.Table) bool {
@@ -417,7 +428,7 @@ func (m *mover) advance(ctx context.Context, change func(*ownership.Table)) (err
 	return err
 }
 
-// confirm returns an error unless the table still has this mover's move.
+// confirm reads the ownership table, and returns errTakenOver if the move was cancelled or replaced.
 func (m *mover) confirm(ctx context.Context) error {
 	view, err := m.Read(ctx)
 	if err == nil && !view.Table.Move.Is(m.ID) {

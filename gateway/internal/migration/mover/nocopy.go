@@ -17,11 +17,11 @@ import (
 
 // This file has the moves with -no-copy, by which an operator declares who owns a folder.
 
-// planWithoutCopy returns the plan of a move without a copy.
+// planWithoutCopy returns what a move with -no-copy would do, and changes nothing.
 func (m *mover) planWithoutCopy(ctx context.Context) (result, error) {
 	res, err := m.surveyConsul(ctx)
 	if err != nil && m.isRelease() && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
-		return res, nil // only the plan lists Consul's keys, so a token that may not do so is no obstacle
+		return res, nil // the real release doesn't list Consul's keys, so it works without that permission
 	} else if err != nil || m.isRelease() {
 		return res, err
 	}
@@ -43,8 +43,9 @@ func (m *mover) planWithoutCopy(ctx context.Context) (result, error) {
 	return res, nil
 }
 
-// surveyConsul lists the folder in Consul. For an adoption, it counts the keys that clients will no longer see, and
-// refuses held locks, which could get a second holder in ringkv. For a release, it counts the locks that come back.
+// surveyConsul lists the folder in Consul for a move with -no-copy. For an adoption, it counts the keys that clients
+// will stop seeing, and refuses held locks, which could get a second holder in ringkv. For a release, it collects the
+// old copies that still have a holder, since clients will see them as held locks.
 func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 	list, err := m.agent.List(ctx, m.Folder, url.Values{"recurse": {""}, "consistent": {""}})
 	if err != nil {
@@ -59,7 +60,8 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 		} else if !more {
 			break
 		}
-		// A lock in a folder of unknown owner is only an old copy, and so is no obstacle.
+		// A held lock prevents an adoption only if Consul owns its folder. If the owner is unknown, the lock is an old
+		// copy.
 		switch in := m.view.StoreOf(p.Key); {
 		case m.Current().IsPinned(p.Key) || !m.declares(p.Key, in):
 		case m.isRelease():
@@ -80,14 +82,15 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 	return res, nil
 }
 
-// revivedLocks are old copies in the new store that still have a holder, and that a move without a copy makes visible.
-// The session may have released the lock in the other store since, and then wouldn't release this copy.
+// revivedLocks are old copies in the new store that still have a holder, and that a move with -no-copy makes visible.
+// Such a lock may stay held until its session ends, because the session may already have unlocked it in the other
+// store.
 type revivedLocks struct {
-	Revived      []string `json:"revived_locks,omitempty"` // of the first maxNames, those that the client may read
+	Revived      []string `json:"revived_locks,omitempty"` // up to maxNames keys that the client may read
 	RevivedCount int      `json:"revived_locks_count,omitempty"`
 }
 
-// addIfHeld adds a key unless holder is empty.
+// addIfHeld counts key as a lock that the move makes visible again, unless holder is empty.
 func (r *revivedLocks) addIfHeld(key, holder string) {
 	if holder == "" {
 		return
@@ -98,8 +101,9 @@ func (r *revivedLocks) addIfHeld(key, holder string) {
 	}
 }
 
-// closeWithoutCopy replaces the final pass in a move without a copy. It repeats the checks of the plan while requests
-// are blocked, because clients may have written or locked keys since. If there is nothing to check, it blocks nothing.
+// closeWithoutCopy takes the place of the final pass in a move with -no-copy. It blocks requests, and then checks that
+// an adopted folder has no held locks in Consul, or that a released folder is still empty in ringkv. If neither check
+// applies, it blocks nothing.
 func (m *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	if !m.ringkvIsEmpty && (m.isRelease() || m.includeLocked) {
 		return result{}, nil
@@ -115,19 +119,20 @@ func (m *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	return result{}, nil
 }
 
-// declares reports whether a move without a copy takes a key or a subfolder from its present owner. It takes a folder
-// from ringkv only if ringkv has no keys in it, since those may be the only copies.
+// declares reports whether a move with -no-copy takes a key or a subfolder from its present owner. It takes a folder
+// from ringkv only if ringkv has no keys in it, since Consul may have no copies of those keys.
 func (m *mover) declares(name string, present ownership.Store) bool {
 	return strings.HasPrefix(name, m.Folder) && present != m.To &&
 		(present != ownership.Ringkv || m.ringkvIsEmpty && m.Flags.FromConsul.Contain(name))
 }
 
-// declareOwner makes the switch of a move without a copy in t, and reports whether that has changed t.
+// declareOwner gives the folder to its new owner in t, for a move with -no-copy. It reports whether t has changed.
 func (m *mover) declareOwner(t *ownership.Table) (changed bool) {
 	next := ownership.Entry{In: m.To, Turn: t.Folders.LastTurn() + 1, Since: m.Router.Now().UTC(), Marked: m.ringkvIsEmpty}
 	if m.isAdoption() {
 		next.ConsulIndex = max(m.fence, m.consulIndex)
-		// Withdraw folders that are still entering, as a gateway leaves them if it is killed during its first start.
+		// Remove the folder from Table.Entering, which makes all processes refuse it. A gateway leaves it there if it
+		// is killed during its first start with -from-consul.
 		left := slices.DeleteFunc(slices.Clone(t.Entering), ownership.Prefix(m.Folder).Overlaps)
 		t.Entering, changed = left, len(left) < len(t.Entering)
 	}
@@ -140,8 +145,9 @@ func (m *mover) declareOwner(t *ownership.Table) (changed bool) {
 	}) || changed
 }
 
-// findRingkvEmpty sets m.ringkvIsEmpty for a release without a copy, which may then undo an adoption without a copy. It
-// stays false if some owner is unknown, because the operator then means only the unknown folders.
+// findRingkvEmpty sets m.ringkvIsEmpty if this is a release with -no-copy, and ringkv has no key in the folder. Such a
+// release undoes an adoption with -no-copy. If the owner of some subfolder is unknown, the field stays false, so that
+// the release changes only the unknown owners.
 func (m *mover) findRingkvEmpty(ctx context.Context) error {
 	if !m.noCopy || !m.isRelease() || m.location().Lost {
 		return nil
@@ -149,7 +155,7 @@ func (m *mover) findRingkvEmpty(ctx context.Context) error {
 	key, err := m.FirstKey(ctx, m.view, m.Folder, func(key string) bool { return m.view.StoreOf(key) == ownership.Ringkv })
 	m.ringkvIsEmpty = key == "" && err == nil
 	if m.ringkvIsEmpty {
-		return m.checkLocksLeftInRingkv(ctx) // FirstKey has skipped pinned keys, which may be held
+		return m.checkLocksLeftInRingkv(ctx) // FirstKey skips pinned keys, and ringkv may hold locks among them
 	}
 	return err
 }

@@ -18,17 +18,17 @@ import (
 
 // strays are the keys that a client has written in ringkv while Consul owned them, and that an adoption overwrites.
 type strays struct {
-	Replaced      []string `json:"replaced_in_ringkv,omitempty"` // of the first maxNames, those that the client may read
+	Replaced      []string `json:"replaced_in_ringkv,omitempty"` // up to maxNames keys that the client may read
 	ReplacedCount int      `json:"replaced_in_ringkv_count,omitempty"`
 }
 
-// add counts n more strays, of which keys names the first ones.
+// add adds n to the count of strays, and appends keys to their names, up to maxNames names in all.
 func (s *strays) add(keys []string, n int) {
 	s.Replaced = append(s.Replaced, keys[:min(len(keys), maxNames-len(s.Replaced))]...)
 	s.ReplacedCount += n
 }
 
-// losesValue reports whether writing next destroys the value of held.
+// losesValue reports whether replacing the record held with next deletes a value, or changes it or its flags.
 func losesValue(held, next record.Record) bool {
 	return held.Exists() && (next.Deleted || next.Flags != held.Flags || !bytes.Equal(next.Value, held.Value))
 }
@@ -54,20 +54,24 @@ func (m *mover) checkStrays(ctx context.Context) error {
 	return err
 }
 
-// checkLeftBehind refuses a release that would overwrite or delete a value that ringkv never had: one that an adoption
-// without a copy, or the end of a pin, has left in Consul.
+// checkLeftBehind refuses a release that would overwrite or delete a value in Consul that ringkv never had. An adoption
+// with -no-copy leaves such values in Consul, and so does removing an entry from -consul-keys.
 func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 	entry := m.view.EntryOf(inConsul.Key)
 	written := inConsul.ModifyIndex
 	if inConsul.Session == "" && inConsul.LockIndex > 0 {
-		written = inConsul.CreateIndex // the end of a session has raised the ModifyIndex without changing the value
+		// The key is a free lock, so the end of its session may have raised its ModifyIndex without a write of its
+		// value.
+		written = inConsul.CreateIndex
 	}
 	cause := "adopt -no-copy"
 	switch {
 	case m.replace:
 		return nil
 	case entry.NoCopy && written <= entry.ConsulIndex:
-	case !m.hasCompared && m.Current().LeftInConsul(inConsul.Key): // a later pass would find this mover's own writes
+	case !m.hasCompared && m.Current().LeftInConsul(inConsul.Key):
+		// Only the first pass checks keys under a former pin. A later pass would take this mover's own writes for
+		// values that ringkv never had.
 		cause = "an earlier entry of -consul-keys"
 	default:
 		return nil
@@ -76,9 +80,9 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 		"it, or add -replace to drop it", inConsul.Key)
 }
 
-// markOldCopies marks the keys that a release has left in ringkv as copies, by storing each value again, and then sets
-// Marked in the table. It runs after the switch, so that no client sees the new versions. It needs no fence, because it
-// changes no value.
+// markOldCopies stores the values that a release has left in ringkv again, under versions that identify a mover as
+// their writer, so that a later adoption can tell them from strays. Then it sets Entry.Marked in the ownership table.
+// It runs after the switch, so no client sees the new versions. It changes no value, so it can't harm a later move.
 func (m *mover) markOldCopies(ctx context.Context) error {
 	slices.SortFunc(m.unmarked, record.Version.Compare)
 	writes, running := errgroup.WithContext(ctx)
@@ -108,7 +112,8 @@ func (m *mover) markOldCopies(ctx context.Context) error {
 	return err
 }
 
-// markOldCopy marks a key as a copy, provided that it still has a version, and that Consul still owns it.
+// markOldCopy stores a key's value again, under a version that identifies a mover as its writer. It does nothing if the
+// key's version differs from the given one, or if Consul doesn't own the key.
 func (m *mover) markOldCopy(ctx context.Context, key string, version record.Version) error {
 	var readErr error
 	_, _, err := m.Store.Change(record.AsCopy(ctx), key, func(held record.Record) *record.Record {
@@ -123,13 +128,14 @@ func (m *mover) markOldCopy(ctx context.Context, key string, version record.Vers
 
 // oldKeys tells the operator how to delete the old copies that an adoption has left in Consul.
 type oldKeys struct {
-	ConsulAddress string `json:"consul_address"` // as seen from this gateway
+	ConsulAddress string `json:"consul_address"` // the Consul agent's address, as this gateway knows it
 	// Folders may be deleted recursively in Consul. It is empty if that could delete more than old copies.
 	Folders []string `json:"folders,omitempty"`
 }
 
-// oldKeys must be called before the switch. It names no folders if one is the root, which holds the placement, if pins
-// have live keys in one, or if a subfolder was adopted earlier, which may have left keys that were never copied.
+// oldKeys returns the folders that the operator may delete in Consul after an adoption. Call it before the switch. It
+// returns no folders if deleting one could destroy more than old copies: if it is the root, which holds the placement,
+// if it may have pinned keys, or if a subfolder was adopted earlier, perhaps with -no-copy.
 func (m *mover) oldKeys() *oldKeys {
 	folders := ownership.Outermost(m.movingFolders())
 	if slices.ContainsFunc(folders, func(folder string) bool {

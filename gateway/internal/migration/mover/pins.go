@@ -12,10 +12,10 @@ import (
 )
 
 // This file refuses the moves that would lose keys or locks because of -consul-keys. Pinned keys never move, and a pin
-// can begin or end during a move. So these checks use the current view, and not the view of the claim.
+// can begin or end during a move. So these checks use the current view, and not the view from the start of the move.
 
-// checkPinsElsewhere refuses a move that has skipped keys because of a pin that only other gateways have. That pin ends
-// when those gateways stop, and then nobody would look for its keys in the old store.
+// checkPinsElsewhere refuses a move if only other gateways pin some keys of the folder. The move skips pinned keys. But
+// that pin ends when those gateways stop, and clients would then look for the keys in the new store, which lacks them.
 func (m *mover) checkPinsElsewhere() error {
 	pins := m.Current().PinsElsewhere().Below(m.Folder)
 	if len(pins) == 0 {
@@ -25,8 +25,8 @@ func (m *mover) checkPinsElsewhere() error {
 		"give all gateways the same flag. ringkv status names those that differ", problem.Quote(pins[0], problem.LongName)))
 }
 
-// checkLocksLeftInRingkv refuses a release that would skip a lock which is held in ringkv under a new pin. After the
-// release, that lock would look like an old copy, and Consul could give the key to a second holder.
+// checkLocksLeftInRingkv refuses a release while ringkv holds a lock that was acquired before its key was pinned. The
+// release skips pinned keys, so ringkv's lock would then count as an old copy, and Consul could grant a second holder.
 func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	if !m.isRelease() {
 		return nil

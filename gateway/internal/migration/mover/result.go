@@ -20,16 +20,17 @@ type result struct {
 	Keys    int  `json:"keys"`    // the number of keys that the folder has in the old store
 	Copies  int  `json:"copies"`  // the number of keys that are missing or different in the new store
 	Deletes int  `json:"deletes"` // the number of keys that only the new store has
-	// LeftInConsul counts the keys that an adoption without a copy hides from clients. Only a plan sets it.
+	// LeftInConsul counts Consul's keys that clients stop seeing after an adoption with -no-copy. A dry run reports it.
 	LeftInConsul int `json:"left_in_consul,omitempty"`
 	revivedLocks
 	unseenHolders
-	// OldKeys is set after an adoption that has copied keys.
+	// OldKeys says how to delete the old copies in Consul. It is set after an adoption that has copied keys.
 	OldKeys *oldKeys `json:"old_keys,omitempty"`
 	lostWrites
 	strays
-	Held float64 `json:"held_seconds"` // how long the move may have held requests
-	// Unprotected names the clients that need a token for the folder in Consul, and by -trust won't need one in ringkv.
+	Held float64 `json:"held_seconds"` // an upper bound of how long the move has blocked requests
+	// Unprotected names the clients that need a token for the folder in Consul, but won't need one after the adoption,
+	// because -trust admits them without a token.
 	Unprotected string `json:"unprotected,omitempty"`
 	// IgnoresKeyListPolicy warns that Consul's acl.enable_key_list_policy won't apply to the folder in ringkv.
 	IgnoresKeyListPolicy bool `json:"ignores_key_list_policy,omitempty"`
@@ -47,11 +48,11 @@ func (r *result) add(later result) {
 
 // lostWrites are the keys of adopted folders that somebody has written directly in Consul since the adoption.
 type lostWrites struct {
-	Names []string `json:"written_in_consul"` // the first maxNames
+	Names []string `json:"written_in_consul"` // at most maxNames of the keys that were written directly in Consul
 	Count int      `json:"written_in_consul_count"`
 }
 
-// addIfLost adds a key of Consul if it is a lost write.
+// addIfLost adds p to w if a client has written it directly in Consul after ringkv adopted its folder.
 func (w *lostWrites) addIfLost(view *ownership.View, p *consul.KVPair) {
 	if view.IsLostWrite(p) {
 		w.Count++
@@ -63,11 +64,12 @@ func (w *lostWrites) addIfLost(view *ownership.View, p *consul.KVPair) {
 
 // obstacles are the reasons for which a move would be refused.
 type obstacles struct {
-	Obstacles     []string `json:"obstacles,omitempty"` // the first maxNames
+	Obstacles     []string `json:"obstacles,omitempty"` // at most maxNames of the reasons to refuse the move
 	ObstacleCount int      `json:"obstacle_count,omitempty"`
 }
 
-// obstacle returns err in a real move. In a plan, it records a refusal and returns nil, so that the plan finds them all.
+// obstacle returns err in a real move. In a dry run, it records an error that refuses the move and returns nil, so that
+// the dry run goes on and finds all reasons for a refusal.
 func (m *mover) obstacle(err error) error {
 	if err == nil || m.obstacles == nil || httpapi.ProblemOf(err).Outcome != httpapi.Conflict {
 		return err

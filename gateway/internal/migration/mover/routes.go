@@ -27,7 +27,7 @@ import (
 
 const foldersPath = "/folders"
 
-// These are the default and the limits of the parameter hold, which is how long a move may hold requests.
+// These are the default and the limits of the parameter hold, which is how long a move may block requests.
 const (
 	DefaultHold = 5 * time.Second
 	minHold     = time.Second
@@ -53,7 +53,8 @@ func Mount(r *httpapi.Router, o *Options) {
 			}
 			err := serve(w, r)
 			if hidden, ok := errors.AsType[*follower.HiddenKeyError](err); ok {
-				return problem.NotReady("%v", hidden) // unlike other clients, an operator may see the key's name
+				// Use the text that names ringkv's key in the folder of -from-consul. Only operators may see that name.
+				return problem.NotReady("%v", hidden)
 			}
 			return err
 		})
@@ -128,7 +129,7 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	} else if res.ObstacleCount > 0 && !query.Has("obstacles") {
-		return httpapi.Conflict.WithDetail(res.Obstacles[0]) // an error response has room for only one obstacle
+		return httpapi.Conflict.WithDetail(res.Obstacles[0]) // without ?obstacles, report only the first one
 	}
 	denied := func(key string) bool { return o.Router.May(r, access.Read, key) != nil }
 	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
@@ -173,7 +174,8 @@ type report struct {
 	OtherGateways []string `json:"other_gateways"`
 	// Stray is one key that a client has written in ringkv while Consul owns its folder.
 	Stray string `json:"written_in_ringkv,omitempty"`
-	// ConsulError says why the lost writes and OtherGateways may be incomplete.
+	// ConsulError is the error of a failed query to Consul. If it is set, the report may lack some of OtherGateways,
+	// and some of the keys that were written directly in Consul after their adoption.
 	ConsulError string `json:"consul_error,omitempty"`
 }
 
@@ -181,7 +183,9 @@ type report struct {
 func (o *Options) showFolders(w http.ResponseWriter, r *http.Request) error {
 	view, err := o.ReadForMove(r.Context())
 	if err != nil {
-		view, err = o.Read(r.Context()) // Consul may be down, which the report names in ConsulError
+		// ReadForMove also needs Consul, which may be down. Read only the ownership table, so that there still is a
+		// report.
+		view, err = o.Read(r.Context())
 	}
 	if err != nil {
 		return err

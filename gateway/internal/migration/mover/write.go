@@ -21,7 +21,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file writes keys to the new store, behind the fence of the mover key.
+// This file writes keys to the new store, in a way that lets a later mover make the writes in flight fail (fence.go).
 
 const (
 	concurrentWrites = 128 // writes to ringkv that are in flight together, so that they share fsyncs
@@ -40,9 +40,9 @@ func (m *mover) write(ctx context.Context, batch []record.Record) error {
 	return m.writeToRingkv(ctx, batch)
 }
 
-// writeToRingkv names the keys in the mover key, and then writes each by a ballot. Between the ballot's promise and its
-// write, it confirms that the move is still this mover's. So a successor finds every key that may still be written in
-// the mover key, and can settle it by a later ballot.
+// writeToRingkv first records the batch's keys in Consul, and then writes each key to ringkv by a ballot. Between a
+// ballot's prepare and its accept, it checks that no other mover has taken over. So a later mover finds in Consul all
+// keys with a write in flight, and can make those writes fail by ballots of its own.
 func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error {
 	keys := make([]string, len(batch))
 	for i, rec := range batch {
@@ -63,7 +63,7 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 				}
 				next := rec
 				if next.Lock == nil && held.Lock != nil {
-					next.Lock = new(record.Lock) // a write without a Lock would keep the lock of the old copy
+					next.Lock = new(record.Lock) // clear the lock: a write with a nil Lock would keep the old copy's lock
 				}
 				return &next
 			})
@@ -78,7 +78,8 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 	return err
 }
 
-// writeToConsul splits a batch into transactions that are within Consul's limits, and runs them behind the fence.
+// writeToConsul splits a batch into transactions that are within Consul's limits, and runs them. Each transaction fails
+// if another mover has taken over.
 func (m *mover) writeToConsul(ctx context.Context, batch []record.Record) error {
 	txns, ctx := errgroup.WithContext(ctx)
 	txns.SetLimit(concurrentTxns)
@@ -130,8 +131,8 @@ func encodedSize(rec record.Record) int {
 	return len(opsFor(rec))*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
 }
 
-// opsFor returns the operations that write rec to Consul. If rec has a Lock, the key's holder has to change. A plain
-// write would keep Consul's old holder, so the key is deleted first.
+// opsFor returns the operations of a Consul transaction that write rec. A Lock in rec means that the key's holder in
+// Consul has to change. Setting the value would keep the old holder, so the key is then deleted first.
 func opsFor(rec record.Record) []*consul.KVTxnOp {
 	remove := &consul.KVTxnOp{Verb: consul.KVDelete, Key: rec.Key}
 	write := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
@@ -141,7 +142,8 @@ func opsFor(rec record.Record) []*consul.KVTxnOp {
 	case rec.Lock == nil:
 		return []*consul.KVTxnOp{write}
 	case rec.Holder() != "":
-		// Acquiring the key twice is the mark by which ownership.IsMoversLock recognizes this write.
+		// Lock, unlock and lock the new key. That gives it a LockIndex of 2 at its creation, by which
+		// ownership.IsMoversLock tells a mover's write from a client's.
 		write.Verb, write.Session = consul.KVLock, rec.Holder()
 		return []*consul.KVTxnOp{remove,
 			{Verb: consul.KVLock, Key: rec.Key, Session: write.Session},
@@ -150,9 +152,9 @@ func opsFor(rec record.Record) []*consul.KVTxnOp {
 	return []*consul.KVTxnOp{remove, write}
 }
 
-// writeLarge writes a value that is too large for a transaction. A PUT can't check the fence, so it replaces, by
-// compare-and-set, a placeholder that a fenced transaction has written. A later mover overwrites the placeholder, which
-// makes a late PUT fail. The PUT keeps the placeholder's holder.
+// writeLarge writes a value to Consul that is too large for a transaction. Only a transaction can check that no other
+// mover has taken over. So a transaction writes a placeholder, and a PUT replaces that by compare-and-set. A later
+// mover overwrites the placeholder, which makes a delayed PUT fail. The PUT keeps the placeholder's lock holder.
 func (m *mover) writeLarge(ctx context.Context, rec record.Record) error {
 	index, err := m.fencedTxn(ctx, opsFor(record.Record{Key: rec.Key, Lock: rec.Lock,
 		Value: []byte("ringkv release is copying this value: " + m.ID)})...)
@@ -175,8 +177,8 @@ func (m *mover) writeLarge(ctx context.Context, rec record.Record) error {
 	return refuseKey("somebody else writes %s in Consul: stop that program, and start again", rec.Key)
 }
 
-// checkWritable refuses a record that needs writeLarge, if Consul may reject its key in the path of a PUT. That includes
-// the names which Consul rejects only if its optional validation of keys is on.
+// checkWritable refuses a record that is too large for a Consul transaction, and so needs a PUT, if Consul may reject
+// its key in a URL path. That includes the names which Consul rejects only if its optional validation of keys is on.
 func checkWritable(rec record.Record) error {
 	if encodedSize(rec) > MaxTxnBytes && keyname.CheckConsul(rec.Key) != nil {
 		return refuseKey("Consul takes the name %s only in a transaction, and its value is too large for one: "+
@@ -207,8 +209,9 @@ func (m *mover) fitsConsul(ctx context.Context, size int) (bool, error) {
 	return false, m.moverKeyError(consulapi.ErrorOf(resp))
 }
 
-// checkACLs refuses an adoption without a token if Consul has ACLs, because Consul doesn't tell an anonymous client that
-// a list lacks keys. With ACLs and a token, it sets m.unprotected.
+// checkACLs refuses an adoption without a token if Consul has ACLs, because Consul doesn't tell an anonymous client
+// that it has left keys out of a list. With ACLs and a token, it records in m.unprotected which clients ringkv admits
+// without a token.
 func (m *mover) checkACLs(ctx context.Context) error {
 	resp, err := m.agent.Send(ctx, http.MethodGet, url.URL{Path: "/v1/acl/token/self"}, nil, nil)
 	if err != nil {
