@@ -25,6 +25,7 @@ func (b *bench) generate(ctx context.Context, s system, url string, w workload) 
 	cmd := exec.CommandContext(ctx, "wrk", "-t", strconv.Itoa(min(2, w.clients)), "-c", clients,
 		"-d", fmt.Sprintf("%.0fs", max(1, b.each.Seconds())), "--timeout", "10s",
 		"-s", "deploy/bench/kv.lua", url, "--", w.what, keys, bytes)
+	cmd.Env = append(cmd.Environ(), "CONNECTIONS="+clients)
 	if s.grpc {
 		connections := "1"
 		if s.apart {

@@ -75,6 +75,9 @@ func run(url string) error {
 	if err != nil {
 		return err
 	}
+	if len(times) == 0 {
+		return fmt.Errorf("no request was answered within %v", *last)
+	}
 	slices.Sort(times)
 	p50, p99 := times[len(times)/2], times[len(times)*99/100]
 	fmt.Printf(`{"requests":%d,"micros":%d,"p50":%d,"p99":%d}`+"\n",
@@ -82,7 +85,8 @@ func run(url string) error {
 	return nil
 }
 
-// requests returns how long each request took, and all of them together.
+// requests returns how long each request took, and all of them together. As with wrk and the benchmark's own
+// client, a request that is under way at the end doesn't count.
 func requests(
 	ctx context.Context, connected []*clientv3.Client, subjects []string,
 ) ([]time.Duration, time.Duration, error) {
@@ -101,13 +105,15 @@ func requests(
 				default:
 					err = request(ctx, c, i, len(times[i]))
 				}
-				times[i] = append(times[i], time.Since(sent))
+				if now := time.Now(); now.Sub(start) <= *last {
+					times[i] = append(times[i], now.Sub(sent))
+				}
 			}
 			return err
 		})
 	}
 	err := all.Wait()
-	return slices.Concat(times...), time.Since(start), err
+	return slices.Concat(times...), *last, err
 }
 
 // request sends one request for a key at random. Each write has another value.
