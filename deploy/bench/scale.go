@@ -43,6 +43,7 @@ var scenarios = []scenario{
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
 	{"tombstones", (*scale).tombstones, 15 * time.Minute},
+	{"hot-key", (*scale).hotKey, 2 * time.Minute},
 	{"counter", (*scale).counter, 4 * time.Minute},
 	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
 	{"fenced", (*scale).fenced, 3 * time.Minute},

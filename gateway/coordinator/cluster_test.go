@@ -33,8 +33,9 @@ type cluster struct {
 	view   atomic.Pointer[placement.View] // the newest, for all who have none of their own
 	moves  moves
 
-	mu  sync.Mutex // guards rng
-	rng *rand.Rand
+	mu          sync.Mutex // guards rng and fixedRandom
+	rng         *rand.Rand
+	fixedRandom float64 // if it isn't 0, coordinators get it in place of random numbers
 
 	messages sync.WaitGroup
 }
@@ -210,6 +211,9 @@ func (c *cluster) newCoordinator(view func() *placement.View, peers coordinator.
 func (c *cluster) random() float64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.fixedRandom != 0 {
+		return c.fixedRandom
+	}
 	return c.rng.Float64()
 }
 

@@ -65,7 +65,7 @@ type Options struct {
 	// requests while nodes are slow, and adds the same time to the latency while a node hangs.
 	HedgeAfter time.Duration
 	Self       string         // id of the local node, which is asked first; empty in a gateway
-	Random     func() float64 // source of jitter in [0,1); default: math/rand/v2
+	Random     func() float64 // in [0,1), for jitter and the choice of replicas; default: math/rand/v2
 	Metrics    *Metrics       // default: metrics that aren't registered anywhere
 	Limits     *limits.Set    // registry in which the coordinator declares its limits; may be nil
 	// Only, if set, reports whether the nodes maintain a slot. Lists leave out all other slots. It is for

@@ -12,7 +12,6 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -324,11 +323,10 @@ func TestNodesThatFetchAreAskedLast(t *testing.T) {
 
 func wantAskedLast(t *testing.T, inVain bool) {
 	t.Helper()
-	inCluster(t, func(t *testing.T, c *cluster) {
+	fromEachReplica(t, func(t *testing.T, c *cluster, first string, _ []string) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		mustPut(t, co, "k", "v")
 		c.messages.Wait()
-		first := c.view.Load().Replicas(hashring.SlotOf("k"))[0].ID
 		c.set(first, func(n *testNode) { n.replica = fetching{n.replica, inVain}; clear(n.got) })
 		for second := 1; second <= 2; second++ {
 			for range 10 {
@@ -493,12 +491,10 @@ func TestRefusalIsTriedAgainWhileAnotherOwnerHangs(t *testing.T) {
 
 // A read that finds the newest record on too few replicas brings it to others before it returns it.
 func TestReadRepairsBeforeItAnswers(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	fromEachReplica(t, func(t *testing.T, c *cluster, first string, _ []string) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		mustPut(t, co, "k", "old")
 		c.messages.Wait()
-		slot := c.view.Load().Slot("k")
-		first := c.view.Load().Replicas(slot)[0].ID
 		for id, n := range c.nodes {
 			if id != first {
 				n.refuseWrites(wire.Full)
@@ -528,37 +524,35 @@ func TestReadRepairsBeforeItAnswers(t *testing.T) {
 
 // The other replicas promise a ballot before the read repair reaches them, and so refuse it.
 func TestARefusedReadRepairDoesNotCount(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	fromEachReplica(t, func(t *testing.T, c *cluster, holder string, others []string) {
 		v := mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "old")
 		c.messages.Wait()
-		replicas := c.view.Load().Replicas(c.view.Load().Slot("k"))
-		c.store(t, wire.OpWrite, record.Version{HLC: v.HLC + 1<<20, Writer: v.Writer}, "new", replicas[0].ID)
+		c.store(t, wire.OpWrite, record.Version{HLC: v.HLC + 1<<20, Writer: v.Writer}, "new", holder)
 		interrupted := false
 		co := c.interruptedAt(wire.OpWriteBack, func(*wire.Request) {
 			interrupted = true
-			c.preempt(replicas[1].ID, time.Second)
-			c.preempt(replicas[2].ID, time.Second)
+			c.preempt(others[0], time.Second)
+			c.preempt(others[1], time.Second)
 		})
 		first, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
 		if err != nil || !interrupted {
 			t.Fatalf("the read ends with %v; it has tried to repair: %v", err, interrupted)
 		}
-		c.set(replicas[0].ID, func(n *testNode) { n.down = true })
+		c.set(holder, func(n *testNode) { n.down = true })
 		wantValue(t, co, "k", string(first.Value))
 	})
 }
 
 // The newest value may stay behind when it was asked of a replica that has an older one.
 func TestNewestValueIsFetchedWhenOnlyItsVersionCame(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	fromEachReplica(t, func(t *testing.T, c *cluster, first string, _ []string) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		mustPut(t, co, "k", "old")
 		c.messages.Wait()
-		replicas := c.view.Load().Replicas(c.view.Load().Slot("k"))
-		c.set(replicas[0].ID, func(n *testNode) { n.down = true })
+		c.set(first, func(n *testNode) { n.down = true })
 		mustPut(t, co, "k", "new")
 		c.messages.Wait()
-		c.set(replicas[0].ID, func(n *testNode) { n.down = false })
+		c.set(first, func(n *testNode) { n.down = false })
 		wantValue(t, co, "k", "new")
 	})
 }
@@ -648,6 +642,7 @@ func TestRunawayClockWritesNothingAndDragsNobody(t *testing.T) {
 		_, err = fast.Put(t.Context(), valued("k", "far"))
 		wantError(t, err, coordinator.ErrQuorumUnavailable, false)
 		co := c.coordinator(2, 0, coordinator.Options{})
+		c.beginReadsAt("a")
 		wantValue(t, co, "k", "far") // it had come to one replica, and so may come to all
 		mustPut(t, co, "k", "near")  // or the key could not be written for an hour
 		wantValue(t, co, "k", "near")

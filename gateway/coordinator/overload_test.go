@@ -317,6 +317,7 @@ func TestFailuresNameTheirCause(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				co := c.connected(0, 0)
+				c.beginReadsAt("a") // an error names only replicas that were asked
 				for i, id := range c.ids {
 					c.set(id, row.nodes[i])
 				}
@@ -392,9 +393,9 @@ func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
 
 // One silent replica of three is never the cause: there was no time left to ask the third.
 func TestOneSilentReplicaExplainsNoFailure(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		co, view := c.connected(0, 10*time.Millisecond), c.view.Load()
-		c.set(view.Replicas(view.Slot("k"))[0].ID, func(n *testNode) { n.deaf = true })
+	fromEachReplica(t, func(t *testing.T, c *cluster, first string, _ []string) {
+		co := c.connected(0, 10*time.Millisecond)
+		c.set(first, func(n *testNode) { n.deaf = true })
 		_, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
 		wantError(t, err, coordinator.ErrOverloaded, true, "didn't answer in time")
 	})

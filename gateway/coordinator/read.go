@@ -40,12 +40,17 @@ type ReadOptions struct {
 //
 // The record is the newest that was acknowledged when Get was called, or that of a write in flight. A write quorum
 // holds it, so no later Get returns anything older. Errors are *Error.
+//
+// Only the first replica that is asked sends the value. Get begins at a random replica, so that all replicas share
+// the load of a hot key. Any quorum will do, since it intersects every write quorum and every ballot's majority.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
-	return c.get(ctx, key, getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent})
+	return c.get(ctx, key,
+		getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent, spread: true})
 }
 
 type getOptions struct {
 	stale, bypassLatch bool
+	spread             bool // begin at a random replica, and not at the first in ring order
 	nodeFilter         func(node string) bool
 	floor              record.Version // the record has to be stored under this version or a later one
 }
@@ -57,6 +62,9 @@ func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (reco
 	}
 	defer o.releasePermit()
 	o.nodeFilter, o.bypassLatch = opt.nodeFilter, opt.bypassLatch
+	if opt.spread {
+		o.firstReplica = int(c.opt.Random() * float64(len(o.replicas)))
+	}
 	if opt.stale {
 		f, err := o.queryQuorum(anyValue)
 		return f.record, err

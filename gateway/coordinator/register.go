@@ -23,6 +23,8 @@ type register struct {
 	replicas   []placement.Replica   // members of set, in ring order
 	quorumSize int                   // how many replicas a read asks, and how many must hold its result
 	down       []string              // replicas that fail their health checks and a request; not retried
+	// firstReplica is the index in replicas at which candidates begins, modulo their number. Only Get sets it.
+	firstReplica int
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
 	// ceiling is the highest version that a Replace may write. Its reads send the ceiling to the replicas, which
@@ -114,8 +116,8 @@ func (o *register) backOffForRetry() result {
 func (o *register) candidates() (passing, reserve []placement.Replica) {
 	good := make([]placement.Replica, 0, len(o.replicas))
 	var catchingUp, silent []placement.Replica
-	for _, replica := range o.replicas {
-		switch {
+	for i := range o.replicas {
+		switch replica := o.replicas[(o.firstReplica+i)%len(o.replicas)]; {
 		case replica.Addr == "":
 			o.errs.add(nodeDown, replica.ID, "is not registered in Consul")
 		case slices.Contains(o.down, replica.ID): // the reason is already in o.errs
