@@ -21,8 +21,9 @@ import (
 //
 //	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
 
-// CheckAcquire returns an error if session couldn't acquire key in the store that had the key before -consul-keys
-// changed. With an empty session, it checks a compare-and-set by which a client may take a slot of a semaphore.
+// CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before -consul-keys
+// changed, so that session must not acquire it. An empty session stands for a compare-and-set of a semaphore's
+// coordination key, by which a client may join the semaphore's holders.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	ctx := r.Context()
 	if m.follower.Current().Pin(key) == ownership.PinnedHere {
@@ -36,7 +37,8 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	}
 	view, err := m.follower.ReconciledView(ctx)
 	if err == nil && view.IsPinned(key) {
-		// If checkPin ends the pin rather than refusing the key, the key is under a former pin from then on.
+		// checkPin refuses the key, unless no running gateway has its pin any more. In that case it removes the pin
+		// from the ownership table, so the view has to be loaded again.
 		if _, err = m.checkPin(ctx, view, key); err == nil {
 			view, err = m.follower.ReconciledView(ctx)
 		}
@@ -47,7 +49,7 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	return m.checkFormerPins(r, view, key, session)
 }
 
-// acquisition reports whether an operation needs CheckAcquire, and with which session.
+// acquisition reports whether op may acquire a lock or a place in a semaphore. For a lock, it also returns the session.
 func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
 	if op.Verb == consul.KVLock {
 		return op.Session, true
@@ -55,15 +57,17 @@ func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
 	return "", op.Verb == consul.KVCAS && record.IsSemaphoreKey(op.Key)
 }
 
-// checkAcquirePinned is CheckAcquire for a key of this gateway's -consul-keys, which Consul is about to grant.
+// checkAcquirePinned does the work of CheckAcquire for a key of this gateway's -consul-keys: before Consul grants the
+// lock, it looks for a holder in ringkv.
 func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) error {
 	if m.isForOtherDatacenter(r) {
-		return nil // forwardToDatacenter checks the request against that datacenter's table
+		return nil // forwardToDatacenter checks the request against that datacenter's ownership table
 	}
 	if err := m.follower.AwaitLease(r.Context()); err != nil {
 		return problem.WithoutEffect("", err)
 	}
-	// Remote clients aren't checked: the proxy refuses them, and they must not learn which keys are held.
+	// Skip the check for a holder in ringkv if the pin is clear, or if the key is too long for ringkv. Also skip it for
+	// clients on other machines: the proxy to Consul refuses them, and they must not learn which keys are held.
 	if m.follower.Current().Table.ClearPins.Has(key) || !httpapi.FromLoopback(r) || len(key) > httpapi.MaxKey {
 		return nil
 	}
@@ -74,27 +78,29 @@ func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) err
 	return m.checkFreeInRingkv(r, key, session)
 }
 
-// checkFormerPins is CheckAcquire for a key that no gateway pins at present.
+// checkFormerPins does the work of CheckAcquire for a key that no gateway pins at present. If the key matches a former
+// pin, it looks for a holder in the store that doesn't own the key.
 func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, session string) error {
 	if !view.LeftInConsul(key) && !view.LeftInRingkv(key) || len(key) > httpapi.MaxKey {
 		return nil
 	}
 	if err := m.router.May(r, access.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
-		return nil // the handler of the write refuses the client, with the same message as Consul
+		return nil // let the write's own handler refuse the client, in the same words as Consul
 	} else if err != nil {
 		return err
 	} else if view.LeftInRingkv(key) {
 		return m.checkFreeInRingkv(r, key, session)
 	}
-	// The pin may have ended just now. Until its lease has expired, a gateway with the pin can still grant the lock.
+	// Wait for the leases before looking for a holder in Consul. The pin may have ended just now, and a gateway that
+	// doesn't know that yet can have Consul grant the lock until its lease expires.
 	if err := m.follower.OutlastLeases(r.Context(), view.Table); err != nil {
 		return err
 	}
 	return m.checkFreeInConsul(r, key, session)
 }
 
-// isHeldByOther reports whether a key, given its value and holder in the store that had it before, keeps session from
-// acquiring it. With an empty session, the key is a semaphore's coordination key, and any live holder counts.
+// isHeldByOther reports whether a key with the given value and holder is held by a session other than session. If
+// session is empty, the key is a semaphore's coordination key, and any live session in its value counts.
 func (m *Migration) isHeldByOther(ctx context.Context, value []byte, holder, session string) (bool, error) {
 	if session == "" {
 		return m.follower.IsSemaphoreHeld(ctx, value)
@@ -123,7 +129,8 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 	if err == nil && session != "" && old.Session == "" {
 		delayed, err = m.agentFor(r).DelayedKeys(r.Context(), []string{key})
 	}
-	// Only the check for a lock delay can be forbidden, since it needs write permission. The lock is granted without it.
+	// Ignore a denial, and go on without knowing of a lock delay. A denial can only come from DelayedKeys, which needs
+	// write permission in Consul.
 	if err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
 		return problem.WithoutEffect("can't tell whether this lock is still held in Consul, where -consul-keys kept it: ", err)
 	} else if len(delayed) > 0 {
@@ -138,8 +145,8 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 	return err
 }
 
-// readLeftInConsul reads a key from Consul with the client's token. A client that -trust admits may have no token, so
-// after a denial, this process's own token is tried.
+// readLeftInConsul reads a key from Consul with the client's token. If Consul denies that, it tries this process's own
+// token, because a client that -trust admits may have no token.
 func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair, error) {
 	found, err := consulapi.GetAll[consul.KVPair](r.Context(), m.agentFor(r), consulapi.KeyURL(key))
 	if len(found) > 0 {
@@ -148,7 +155,8 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 		return consul.KVPair{}, err
 	}
 	var pair *consul.KVPair
-	// Consul redirects a name such as a/../b to its clean path, which may be another route. That must not get the own token.
+	// Use this process's own token only if the key needs no special encoding in a URL. Consul redirects a name such as
+	// a/../b to its clean path, which may be another API route, and the token must not be sent there.
 	if consulapi.KeyURL(key).RawPath == "" {
 		pair, err = m.opt.Own.Get(r.Context(), key, consul.QueryOptions{})
 	}
@@ -159,9 +167,9 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	return *cmp.Or(pair, new(consul.KVPair)), nil
 }
 
-// acquireInConsul wraps forward, which sends Consul an acquisition of a pinned key, so that CheckAcquire is repeated
-// before the client gets the response. The pin may have ended meanwhile, because a gateway that shuts down goes on
-// serving after it has deregistered.
+// acquireInConsul wraps the handler forward, which sends a lock acquisition for a pinned key to Consul. The wrapper
+// repeats CheckAcquire before the client gets the response, because the pin may have ended meanwhile: a gateway that
+// shuts down goes on serving after it has deregistered, and other gateways then drop its pins.
 func (m *Migration) acquireInConsul(key, session string, forward httpapi.Handler) httpapi.Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		return checkAfterWrite(w, r, forward, func() error { return m.CheckAcquire(r, key, session) })

@@ -8,8 +8,8 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// checkAfterWrite has forward send a write to Consul, and calls check before the client gets the response. If check
-// fails, the client is told that the outcome of the write is unknown.
+// checkAfterWrite calls forward, which sends a write to Consul, and then calls check before the client gets the
+// response. If check fails, the client is told that the outcome of the write is unknown.
 func checkAfterWrite(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
 	return serveChecked(w, r, forward, func() error {
 		if err := check(); err != nil {
@@ -27,7 +27,8 @@ func serveChecked(w http.ResponseWriter, r *http.Request, serve httpapi.Handler,
 	return cmp.Or(checked.err, err)
 }
 
-// A checkedWriter is the http.ResponseWriter of serveChecked.
+// A checkedWriter is an http.ResponseWriter that calls check before it passes on a response with status 200 or 404, and
+// discards the response if check fails.
 type checkedWriter struct {
 	to     http.ResponseWriter
 	header http.Header
@@ -55,7 +56,7 @@ func (c *checkedWriter) WriteHeader(status int) {
 func (c *checkedWriter) Write(b []byte) (int, error) {
 	c.WriteHeader(http.StatusOK)
 	if c.err != nil {
-		return len(b), nil // report no error, which would make the reverse proxy abort the connection
+		return len(b), nil // discard b without an error, because an error makes the reverse proxy abort the connection
 	}
 	return c.to.Write(b)
 }
@@ -63,7 +64,8 @@ func (c *checkedWriter) Write(b []byte) (int, error) {
 // Written tells httpapi.Begun whether the response has begun.
 func (c *checkedWriter) Written() bool { return c.begun }
 
-// Flush does nothing. Without it, http.ResponseController would flush the client's writer, and so send a status.
+// Flush does nothing. Without this method, http.ResponseController would flush the underlying writer, and so send the
+// client a status before check has run.
 func (c *checkedWriter) Flush() {}
 
 // Unwrap lets http.ResponseController reach the connection, on which handlers set read deadlines.

@@ -17,8 +17,9 @@ import (
 	"ringkv/gateway/internal/problem"
 )
 
-// This file checks the requests that Consul passes on to another datacenter. This gateway's flags and table say nothing
-// about who owns a key there. But if ringkv runs there too, that datacenter's Consul has a mirror of its table.
+// This file checks the requests that Consul passes on to another datacenter. This gateway's flags and ownership table
+// say nothing about who owns a key there. But if ringkv runs there too, that datacenter's Consul has a mirror of that
+// cluster's ownership table.
 
 // datacenterOf returns the datacenter that a request names, or "" if it names none, or this one.
 func (m *Migration) datacenterOf(r *http.Request) string {
@@ -54,8 +55,8 @@ func opOf(r *http.Request, key string) *consul.KVTxnOp {
 	return op
 }
 
-// forwardToDatacenter has forward send a request to Consul. If the request names another datacenter, Consul has to own
-// its keys there. That is checked before the request, and again after a write.
+// forwardToDatacenter calls forward, which sends a request to Consul. If the request names another datacenter, it first
+// checks that Consul owns the keys in that datacenter, and checks again after a write.
 func (m *Migration) forwardToDatacenter(w http.ResponseWriter, r *http.Request, ops consul.TxnOps, forward httpapi.Handler) error {
 	datacenter := m.datacenterOf(r)
 	if datacenter == "" {
@@ -87,7 +88,7 @@ func (m *Migration) forwardToDatacenter(w http.ResponseWriter, r *http.Request, 
 type datacenterCheck struct {
 	m     *Migration
 	r     *http.Request
-	there consul.QueryOptions // has Consul send a query to that datacenter
+	there consul.QueryOptions // the options that direct a Consul query to the other datacenter
 }
 
 func (c datacenterCheck) name() string { return problem.Quote(c.there.Datacenter, problem.ShortName) }
@@ -98,15 +99,17 @@ func (c datacenterCheck) errMoving() error {
 
 func (c datacenterCheck) unanswered(err error) error {
 	if refused, ok := errors.AsType[consul.StatusError](err); ok && refused.Body == "No path to datacenter" {
-		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body} // Consul's own answer
+		// Pass on Consul's own error for an unknown datacenter.
+		return &httpapi.Problem{Outcome: httpapi.BadRequest, Status: refused.Code, Detail: refused.Body}
 	}
 	return problem.NotReady("can't tell whether %s keeps these keys in Consul: %.200v", c.name(), err)
 }
 
-// check returns the turn of the keys in the other datacenter, or an error unless Consul owns them there.
+// check returns an error unless Consul owns the keys of ops in the other datacenter. It also returns the keys' turn
+// there, by which the caller detects a move during a write.
 func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 	mirror, err := c.m.follower.ReadMirror(c.r.Context(), c.there)
-	if consulapi.IsDenied(err) { // this gateway's own token is valid only in its datacenter
+	if consulapi.IsDenied(err) { // this gateway's own token may be valid only in its own datacenter
 		c.m.tokenWarning.Do(func() {
 			c.m.opt.Log.Warn("requests with ?dc= go to Consul unchecked, and may get old copies if ringkv runs there, too: give "+
 				"this gateway a global token", "datacenter", c.name(), "error", err)
@@ -126,14 +129,16 @@ func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 	if len(spans) == 0 {
 		return 0, nil
 	}
-	if len(mirror.Table.Folders) == 0 { // that cluster may have lost its nodes, and its table, after an adoption
+	if len(mirror.Table.Folders) == 0 {
+		// The other cluster may have lost all nodes, and with them its ownership table. Use the folders of the lost
+		// table.
 		mirror.Table.Folders = mirror.Lost
 	}
 	return c.checkOwners(mirror.Table, spans)
 }
 
-// checkPin refuses to give a pinned lock a new holder while the other datacenter's ringkv may still hold it. Only that
-// datacenter's gateways can look for such a holder.
+// checkPin refuses to give a pinned lock a new holder in the other datacenter until the pin is clear there. Before
+// that, ringkv may still hold the lock, and only that datacenter's gateways can check.
 func (c datacenterCheck) checkPin(t *ownership.Table, op *consul.KVTxnOp) error {
 	session, acquires := acquisition(op)
 	if !acquires || t.ClearPins.Has(op.Key) {
@@ -152,13 +157,14 @@ func (c datacenterCheck) checkPin(t *ownership.Table, op *consul.KVTxnOp) error 
 		"gateway there, or try again a minute after such locks have ended", c.name())
 }
 
-// checkOwners refuses keys that ringkv owns in the other datacenter. Keys that were never Consul's there count as
-// ringkv's only if -datacenters names that datacenter, and gateways run there.
+// checkOwners refuses keys that ringkv owns in the other datacenter, whose ownership table is t. Keys that were never
+// in Consul's folders there are refused only if -datacenters names that datacenter, and gateways run there.
 func (c datacenterCheck) checkOwners(t *ownership.Table, spans []ownership.Span) (turn int, err error) {
-	// Take all folders of the table as -from-consul, so that entries which aren't enforced count too.
+	// Build the view of a gateway that has all folders of t in -from-consul, so that every folder's owner counts, even
+	// outside Table.Enforced.
 	view := ownership.NewView(t, ownership.Flags{FromConsul: ownership.Outermost(slices.Collect(maps.Keys(t.Folders)))})
 	at := view.Locate(spans...)
-	if view.Holds(spans, true) { // the switch may have happened, and not have reached the mirror yet
+	if view.Holds(spans, true) { // the move may already have switched the owner, which the mirror shows late
 		return 0, c.errMoving()
 	} else if !at.InRingkv && !at.Lost {
 		return at.Turn, nil

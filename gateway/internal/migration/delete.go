@@ -23,9 +23,10 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, view *o
 	local httpapi.Handler) error {
 	query := r.URL.Query()
 	if query.Has("cas") {
-		return local(w, r) // the local handler refuses cas together with recurse
+		return local(w, r) // ringkv's own handler refuses cas together with recurse
 	}
-	// Before anything is deleted, a list of one key has the local handler check parameters such as dc and ns.
+	// Validate parameters such as dc and ns before anything is deleted. To do that, have ringkv's own handler list one
+	// key with the same parameters.
 	query.Set("keys", "")
 	query.Set("per_page", "1")
 	query.Del("index")
@@ -45,7 +46,7 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, view *o
 	}
 	if err = local(w, r); err != nil && !httpapi.Begun(w) {
 		p := *httpapi.ProblemOf(err)
-		p.Unknown = true // Consul's keys are already deleted
+		p.Unknown = true // the delete is partly done, since Consul's keys are already deleted
 		return &p
 	}
 	return err

@@ -15,7 +15,7 @@ import (
 )
 
 // This file keeps requests linearizable while their keys switch stores. A request may reach the old owner at any time,
-// however late. So its result counts only if the table still has the same turn for its keys afterwards.
+// however late. So its result counts only if the ownership table still has the same turn for its keys afterwards.
 
 // A kind is what a request does with its keys.
 type kind int
@@ -26,9 +26,9 @@ const (
 	writing
 )
 
-// An attempt is one execution of a request, by one view of the table.
+// An attempt is one execution of a request, by one view of the ownership table.
 type attempt struct {
-	ownership.Location // of the request's keys, by view
+	ownership.Location // which stores own the request's keys, according to view
 	view               *ownership.View
 	spans              []ownership.Span
 	m                  *Migration
@@ -37,17 +37,18 @@ type attempt struct {
 	ctx        context.Context    // for a blocking query, this also ends when the keys switch stores
 	cancel     context.CancelFunc // ends ctx; nil unless the request is a blocking query
 
-	// restoreErr is the error of the check for a restore of Consul. It counts only if the keys are still Consul's.
+	// restoreErr is the error of the check whether Consul was restored to a snapshot. It fails the request, unless the
+	// keys have switched stores meanwhile.
 	restoreErr error
 
-	// stillValid sets these fields.
+	// These fields hold the result of stillValid, which checks the keys' owner again after the store has responded.
 	checked bool            // stillValid has been called
-	valid   bool            // the keys still had the same turn after the store's response
-	latest  *ownership.View // the view by which that was checked
-	err     error           // why the check couldn't be made
+	valid   bool            // the keys had not switched stores when that was checked
+	latest  *ownership.View // the view against which stillValid has checked the owner
+	err     error           // the error that kept stillValid from checking the owner
 }
 
-// guard calls run with the current location of the keys, and returns its result if the keys haven't switched stores
+// guard calls run with the current owner of the keys, and returns its result if the keys haven't switched stores
 // meanwhile. If they have, a read is repeated, and a write ends with an unknown outcome. run must not send anything to
 // the client unless attempt.stillValid is true.
 func (m *Migration) guard(ctx context.Context, spans []ownership.Span, k kind, run func(*attempt) error) error {
@@ -77,7 +78,8 @@ func (m *Migration) guard(ctx context.Context, spans []ownership.Span, k kind, r
 	return follower.ErrKeepsMoving
 }
 
-// run calls the request's function. While a blocking query runs, a switch of its keys cancels a.ctx.
+// run calls the function run, which serves the request. For a blocking query, it cancels a.ctx if the keys switch
+// stores meanwhile.
 func (a *attempt) run(k kind, run func(*attempt) error) error {
 	if k == blocking {
 		a.ctx, a.cancel = context.WithCancel(a.requestCtx)
@@ -88,8 +90,8 @@ func (a *attempt) run(k kind, run func(*attempt) error) error {
 	return run(a)
 }
 
-// isRefusal reports whether the result of a write needs no check of the owner, because it claims neither that the write
-// has happened, nor anything about the key's value.
+// isRefusal reports whether err, the result of a write, may go to the client without checking the keys' owner again.
+// That holds for every error except a failed condition, which says something about the key's value.
 func isRefusal(err error) bool {
 	return err != nil && httpapi.ProblemOf(err).Outcome != httpapi.PreconditionFailed
 }
@@ -101,13 +103,13 @@ func unknownOutcome(cause string) error {
 
 var errMoved = unknownOutcome("the key moved between Consul and ringkv during this write")
 
-// stillValid reports whether the keys still have the owner that the attempt has used. Call it once the store has
-// responded. It waits while a mover makes its final pass, which may have missed the attempt's write.
+// stillValid reports whether the keys still have the owner that served the request. Call it once that store has
+// responded. During a final pass it waits for the move to end, because the pass may have missed the request's write.
 func (a *attempt) stillValid() bool {
 	if !a.checked {
 		a.checked = true
 		if a.cancel != nil {
-			a.m.removeBlocked(a) // a later switch must not cut off a valid response
+			a.m.removeBlocked(a) // keep a later switch of stores from canceling the query during its response
 		}
 		a.latest, a.err = a.m.awaitOpen(a.requestCtx, a.spans, reading)
 		if a.err == nil && a.latest.Locate(a.spans...).Turn == a.Turn {
@@ -117,7 +119,7 @@ func (a *attempt) stillValid() bool {
 	return a.valid
 }
 
-// awaitOpen returns a current view, as soon as no move holds this kind of request for the keys.
+// awaitOpen waits until no move blocks requests of kind k for the keys in spans, and returns a current view.
 func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kind) (*ownership.View, error) {
 	for {
 		began := time.Now()
@@ -127,7 +129,7 @@ func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kin
 			return nil, err
 		case !view.Holds(spans, k == writing):
 			return view, nil
-		case view.IsOverdue(began): // Read cancels an overdue move, so that must have failed
+		case view.IsOverdue(began): // the read of the ownership table has failed to cancel the overdue move
 			return nil, problem.NotReady("a move of this folder is overdue, and can't be cancelled because " +
 				"the nodes don't take writes: see ringkv status")
 		}
@@ -136,8 +138,8 @@ func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kin
 }
 
 // checkWritten returns an error if a write that ringkv has stored must not be acknowledged, because its keys may have
-// become Consul's meanwhile. It is the only check of a write outside this process's -from-consul, which had no guard.
-// While the lease is valid and no move concerns the keys, it needs no round trip.
+// become Consul's meanwhile. For keys outside this process's -from-consul, this is the only check of the owner. While
+// the lease is valid and no move concerns the keys, it needs no round trip.
 func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	if err := m.follower.AwaitLease(ctx); err != nil {
 		return unknownOutcome(httpapi.ProblemOf(err).Detail)
@@ -146,7 +148,8 @@ func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	if !view.NeedsGuard(s) || view.Flags.FromConsul.Contain(s.Name) {
 		return nil
 	}
-	// A mover waits only for the leases from before its claim. So during a move, the table has to be read.
+	// During a move, the lease isn't enough, so read the ownership table. The mover waits only for the leases that
+	// began before the move did, and may have blocked the folder since.
 	if view.Locate(s).Moving {
 		var err error
 		if view, err = m.follower.Read(ctx); err != nil {
@@ -159,7 +162,8 @@ func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	return nil
 }
 
-// checkStillOwned returns an error if some keys of s have become Consul's since a request without a guard began.
+// checkStillOwned returns an error if some keys of s have become Consul's. It is for requests that went straight to the
+// nodes, because ringkv owned all their keys when they began.
 func (m *Migration) checkStillOwned(ctx context.Context, s ownership.Span) error {
 	if view, err := m.View(ctx); err != nil || !view.NeedsGuard(s) {
 		return err
@@ -175,7 +179,8 @@ var (
 		"ringkv folders shows what is left")
 )
 
-// refusalFor returns the error for a request that needs all keys of a location, or nil if this process can serve them.
+// refusalFor returns the error for keys that this process can't serve, because their owner is unknown, or is Consul
+// although -from-consul lacks them. It returns nil if at has no such keys.
 func refusalFor(at ownership.Location) error {
 	switch {
 	case at.Lost:
@@ -186,8 +191,8 @@ func refusalFor(at ownership.Location) error {
 	return nil
 }
 
-// addBlocked registers a blocking query, so that a switch of its keys ends it. The old owner would never report another
-// change.
+// addBlocked registers a blocking query, so that it is canceled when its keys switch stores. Otherwise it would go on
+// waiting at the old store, where the keys never change again.
 func (m *Migration) addBlocked(a *attempt) {
 	m.blockedMu.Lock()
 	defer m.blockedMu.Unlock()
@@ -216,7 +221,8 @@ func (a *attempt) endIfSwitched(view *ownership.View) {
 	}
 }
 
-// guardHTTP is guard for an HTTP handler. The handler's response reaches the client only if its attempt is still valid.
+// guardHTTP runs an HTTP handler under Migration.guard. The handler's response reaches the client only if the keys
+// haven't switched stores meanwhile.
 func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ownership.Span, k kind,
 	serve func(*attempt, *guardedWriter, *http.Request) error) error {
 	if _, err := m.router.ValidClient(r); err != nil {
@@ -224,7 +230,8 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ow
 	}
 	var last *guardedWriter
 	err := m.guard(r.Context(), spans, k, func(a *attempt) error {
-		// Only a blocking query gets a copy of the request. The router looks at the original to see if its body was read.
+		// Copy the request only for a blocking query, which needs another context. Other handlers must get the
+		// original, because the router checks on it whether the body was read.
 		in := r
 		if k == blocking {
 			in = r.WithContext(a.ctx)
@@ -232,14 +239,15 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ow
 		last = &guardedWriter{ResponseWriter: w, attempt: a, request: r, kind: k, header: http.Header{}}
 		return serve(a, last, in)
 	})
-	// If the handler has written nothing, the router sends the response, and needs the handler's headers for it.
+	// If the handler has set headers but written no response, pass the headers on. The router then writes the response.
 	if last != nil && last.attempt.valid && !last.begun {
 		maps.Copy(w.Header(), last.header)
 	}
 	return err
 }
 
-// A guardedWriter passes a response on to the client if its attempt is still valid, and discards it otherwise.
+// A guardedWriter passes a response on to the client if the request's keys haven't switched stores, and discards it
+// otherwise.
 type guardedWriter struct {
 	http.ResponseWriter
 	attempt *attempt
@@ -255,7 +263,9 @@ var errDiscarded = errors.New("the response is not needed any more")
 func (g *guardedWriter) Header() http.Header { return g.header }
 
 func (g *guardedWriter) WriteHeader(status int) {
-	// If Consul is overloaded or has failed, skip the check: it would fail too, and hide Consul's error from the client.
+	// Before a response about a released folder, check that Consul wasn't restored to a snapshot. Skip that if the
+	// status says that Consul is overloaded or has failed: the check would fail too, and hide Consul's error from the
+	// client.
 	if a := g.attempt; !g.begun && a.Released && status < http.StatusTooManyRequests {
 		a.restoreErr = a.m.checkConsulNotRestored(a.requestCtx, g.request, g.kind)
 	}
@@ -284,8 +294,8 @@ func (g *guardedWriter) Written() bool { return g.begun }
 // Unwrap lets http.ResponseController reach the connection, on which handlers set read deadlines.
 func (g *guardedWriter) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
-// checkConsulNotRestored follows Consul's response about a released folder, and makes the folder's owner unknown if
-// Consul was restored to a snapshot from before the release.
+// checkConsulNotRestored is called after Consul has responded about a released folder. If Consul was restored to a
+// snapshot from before the release, it makes the folder's owner unknown.
 func (m *Migration) checkConsulNotRestored(ctx context.Context, r *http.Request, k kind) error {
 	if m.isForOtherDatacenter(r) {
 		return nil // the response isn't from this datacenter's Consul

@@ -45,7 +45,7 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		s.IsPrefix = query.Has("recurse")
 	}
 	if needsGuard := view.NeedsGuard(s); !needsGuard && k == blocking && needsLease {
-		// A blocking query outlasts the lease by which it began, so its response needs another check.
+		// A blocking query may wait longer than the lease lasts, so check the keys' owner again before it responds.
 		return serveChecked(w, r, local, func() error { return m.checkStillOwned(r.Context(), s) })
 	} else if !needsGuard {
 		return local(w, r)
@@ -59,7 +59,9 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 			return refusalFor(a.Location)
 		case a.InRingkv && k == writing:
 			return m.deleteInBoth(w, r, a.view, key, local)
-		case a.InRingkv || s.IsPrefix && k != writing && query.Has("next_token"): // Consul can't continue at a next_token
+		case a.InRingkv || s.IsPrefix && k != writing && query.Has("next_token"):
+			// Merge the lists of both stores. A request with next_token comes here too, because Consul doesn't know
+			// that parameter.
 			return (&mergedList{attempt: a, r: r, prefix: key, local: local, began: began}).serve(w)
 		case query.Has("ttl"):
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
@@ -91,7 +93,7 @@ func (m *Migration) agentFor(r *http.Request) consulapi.Agent {
 	return consulapi.AgentFor(m.opt.Consul, r)
 }
 
-// forwardKV has Consul serve a request for /v1/kv/. released says that ringkv has owned the request's keys before.
+// forwardKV forwards a request for /v1/kv/ to Consul. released says that ringkv has owned the request's keys before.
 func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownership.Span, released bool) (err error) {
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
@@ -103,8 +105,9 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 		}
 	}
 	query := r.URL.Query()
-	// An index from before the release is ringkv's, and higher than any of Consul's. Consul would wait for the full time,
-	// whatever changes, so such a query is answered at once.
+	// Wait for a change in Consul if this is a blocking query. But answer at once if the client's index is one of
+	// ringkv's, from before the release. It is higher than any index of Consul, so Consul would wait for the full time,
+	// whatever changes.
 	if index := indexOf(query); r.Method == http.MethodGet && index != 0 &&
 		(!released || index < consulkv.FirstIndex) {
 		httpapi.Wait(r, func(ctx context.Context) { err = m.waitInConsul(ctx, r, s, index) })
@@ -116,11 +119,12 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 	return m.forward(r.Context(), w, r, consulapi.KeyURL(s.Name), query, body)
 }
 
-// readAhead is how much of Consul's response is read before it is passed on. So a response of up to this
-// size has freed its connection by the time that a move holds it back.
+// readAhead is how many bytes of Consul's response are buffered before the response is passed on. So a response of up
+// to this size doesn't occupy a connection to Consul while a move makes it wait.
 const readAhead = 64 << 10
 
-// forward sends Consul a path, query and body with the method and token of r, and streams the response to the client.
+// forward sends a request to Consul, with the method and token of r and the given path, query and body. It streams the
+// response to the client.
 func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, to url.URL,
 	query url.Values, body []byte) error {
 	resp, err := m.agentFor(r).Send(ctx, r.Method, to, query, body)

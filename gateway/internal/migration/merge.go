@@ -25,8 +25,8 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// A mergedList serves ?keys or ?recurse for a prefix that has keys in both stores. That is common:
-// consul-template lists app for the folder app/, and apple may be in the other store.
+// A mergedList serves ?keys or ?recurse for a prefix that has keys in both stores. That is common: consul-template
+// lists the prefix app for the folder app/, and the key apple may be in the other store.
 //
 // It streams both lists, and takes each key from the store that owns it. Its index is a hash of both
 // lists' indexes, so a blocking query waits on both.
@@ -35,7 +35,7 @@ type mergedList struct {
 	r      *http.Request
 	prefix string
 	local  httpapi.Handler
-	began  time.Time // when the request arrived; it may have waited in Consul before a switch
+	began  time.Time // when the request arrived, so that a retry after a move doesn't restart its wait
 
 	query     url.Values // the query of the client's request
 	separator string
@@ -52,7 +52,8 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 		return httpapi.BadRequest.WithDetail(
 			"next_token is what X-Consul-NextToken said with the page before")
 	}
-	// A client that blocks on the highest ModifyIndex of its keys never sends the merged index. Pause, or it would spin.
+	// Pause if the client waits on one of Consul's indexes, such as the highest ModifyIndex of its keys. That never
+	// equals the merged list's index, so the client would get an answer at once, and ask again in a busy loop.
 	if index := indexOf(l.query); 1 < index && index < consulkv.FirstIndex {
 		wait, _ := consulapi.Wait(l.query) // package consulkv has already refused an invalid wait
 		httpapi.Wait(l.r, func(ctx context.Context) {
@@ -93,12 +94,13 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 // subquery returns the query with which each store is listed. It doesn't block, and asks for all keys at once.
 func (l *mergedList) subquery() url.Values {
 	query := maps.Clone(l.query)
-	// Stale lists could come from servers with different indexes, and end each wait at once.
+	// Drop the parameters for blocking, paging and formatting. Also drop those that allow stale reads: Consul's servers
+	// may have different indexes, so a blocking query would see a change each time, and never wait.
 	for name := range strings.FieldsSeq("index pretty per_page next_token stale max_stale cached") {
 		query.Del(name)
 	}
-	// With a separator, a store would name a subfolder even if it has only old copies there. So where a subfolder has
-	// another owner, all keys are listed, and grouped here.
+	// If a subfolder of the list contains a folder of the ownership table, list all keys without the separator, and
+	// group them here. With the separator, a store would name the subfolder even if it has only old copies in it.
 	inSubfolder := func(folder string) bool { return l.name(folder) != folder }
 	if slices.ContainsFunc(l.view.FoldersBelow(l.prefix), inSubfolder) {
 		query.Del("separator")
@@ -107,7 +109,8 @@ func (l *mergedList) subquery() url.Values {
 	return query
 }
 
-// name returns what the response shows for a key: the key, or its subfolder.
+// name returns what the response shows for a key: its subfolder if the separator occurs after the prefix, and otherwise
+// the key itself.
 func (l *mergedList) name(key string) string {
 	name, _ := wire.Subfolder(key, l.prefix, l.separator)
 	return name
@@ -131,8 +134,9 @@ func (l *mergedList) index(ours, theirs *consulapi.Listing) uint64 {
 	return consulkv.ListIndex(indexOf(l.query), watch.Summary{Keys: 1, Hash: uint32(hash)})
 }
 
-// wait returns when one of the lists has another index, or the client's time is up. If a store refuses
-// to wait, that is an error: a client that got its list again at once would ask again at once.
+// wait blocks until ringkv's list has an index other than ours, Consul's list has one other than theirs, or the
+// client's wait is over. It returns an error if a store refuses to wait, because a client that got the same list at
+// once would ask again in a busy loop.
 func (l *mergedList) wait(ours, theirs uint64) error {
 	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
@@ -155,7 +159,7 @@ func (l *mergedList) wait(ours, theirs uint64) error {
 	return result
 }
 
-// A side is the list of one store, positioned at an element that this store owns.
+// A side iterates over one store's part of a merged list, and skips the keys that this store doesn't own.
 type side struct {
 	*consulapi.Listing
 	in      ownership.Store
@@ -188,7 +192,8 @@ func (l *mergedList) advance(s *side, after string) error {
 	return nil
 }
 
-// send responds with the elements of both sides whose names come after the given one, in order.
+// send merges ringkv's list (ours) and Consul's list (theirs) in order, and responds with the elements whose names come
+// after the given one.
 func (l *mergedList) send(w http.ResponseWriter, after string, ours, theirs *side) error {
 	out := consulapi.NewList(w, l.prefix, l.query)
 	for {

@@ -34,19 +34,19 @@ import (
 	"ringkv/gateway/internal/patience"
 )
 
-// Options are the settings and dependencies of a Migration. A node only obeys the table, and needs just IsNode,
-// MoverKey, Store, Watcher, Consul, Own, Sessions, Log and NodesKeepMirror.
+// Options are the settings and dependencies of a Migration. A node only obeys the ownership table, and needs just
+// IsNode, MoverKey, Store, Watcher, Consul, Own, Sessions, Log and NodesKeepMirror.
 type Options struct {
 	IsNode     bool
-	Folders    ownership.Folders // -from-consul
-	ConsulKeys consulproxy.Keys  // -consul-keys
+	Folders    ownership.Folders // the folders of -from-consul
+	ConsulKeys consulproxy.Keys  // the entries of -consul-keys
 	// MoverKey is the key in Consul by which a mover fences off earlier movers. It lies below ringkv/.
 	MoverKey string
 	// Datacenter returns the name of Consul's local datacenter, or "" while that isn't known.
 	Datacenter func() string
 	// Datacenters has the gateways of other datacenters, from -datacenters.
 	Datacenters consulkv.Datacenters
-	// HasGateways reports whether a datacenter has running gateways that enter their flags into an ownership table.
+	// HasGateways reports whether a datacenter has running gateways that record their flags in an ownership table.
 	HasGateways func(ctx context.Context, datacenter string) (bool, error)
 
 	Consul consulapi.Sender // sends requests to Consul with the clients' tokens
@@ -77,11 +77,11 @@ type Migration struct {
 	router   *httpapi.Router
 
 	blockedMu sync.Mutex
-	blocked   map[*attempt]struct{} // the blocking queries that are waiting; a switch of their keys ends them
+	blocked   map[*attempt]struct{} // the waiting blocking queries, which are canceled if their keys switch stores
 
 	waits sharedWaits // the blocking queries that are waiting in Consul
 
-	tiesMu sync.Mutex // held while noteTies writes the table
+	tiesMu sync.Mutex // held while noteTies writes ties to the ownership table
 
 	tokenWarning sync.Once // logs once that another datacenter denies this gateway's own token
 }
@@ -97,8 +97,8 @@ func New(o Options) *Migration {
 	return m
 }
 
-// Mount makes m the Owners of a router, and adds /folders. A node gets only the route for restores. m is nil on a gateway
-// without Consul, where /folders only explains that.
+// Mount sets r.Owners to m, and adds the routes under /folders. A node gets only PUT /folders/restored. m is nil on a
+// gateway without Consul, where /folders only answers that no folder can move.
 func Mount(r *httpapi.Router, m *Migration) {
 	if m == nil {
 		mover.Mount(r, nil)
@@ -136,14 +136,16 @@ func ParseFolders(entries []string) (ownership.Folders, error) {
 // Problem returns why requests for some folders fail until an operator acts, or "" if none do.
 func (m *Migration) Problem() string { return m.follower.Problem() }
 
-// BlocksWrites reports whether this process acknowledges no write of any key, because neither the table's replicas nor
-// its mirror in Consul renew the lease. It tries a renewal, which can take seconds if the table has no quorum.
+// BlocksWrites reports whether this process can't acknowledge any write, because it can renew its lease neither from
+// the ownership table's replicas nor from the mirror. It tries a renewal, which can take seconds if the table has no
+// quorum.
 func (m *Migration) BlocksWrites(ctx context.Context) bool {
 	return m.follower.AwaitLease(patience.With(ctx, 0)) != nil
 }
 
-// AdoptedLocks returns the locks in adopted folders, each with the session that holds it in ringkv. They are the locks
-// that held returns, and those that guard transactions, which may be free. held is called only if a folder is adopted.
+// AdoptedLocks maps each lock in an adopted folder to the session that holds it in ringkv. It takes the held locks from
+// the callback held, and adds the locks of all ties, with "" for those that are free. held is called only if some
+// folder is adopted.
 func (m *Migration) AdoptedLocks(held func() map[string]string) map[string]string {
 	view := m.follower.Current()
 	if !view.HasAdopted() {
@@ -158,8 +160,8 @@ func (m *Migration) AdoptedLocks(held func() map[string]string) map[string]strin
 	return holders
 }
 
-// HasOtherHolder reports whether a direct client of Consul holds old, which is Consul's copy of one of the AdoptedLocks.
-// holder is the session that holds the lock in ringkv.
+// HasOtherHolder reports whether a direct client of Consul holds old, which is Consul's old copy of a lock in an
+// adopted folder. holder is the session that holds the lock in ringkv.
 func (m *Migration) HasOtherHolder(old *consul.KVPair, holder string) bool {
 	view := m.follower.Current()
 	return view.StoreOf(old.Key) == ownership.Ringkv && view.HasOtherHolder(old, holder)

@@ -19,11 +19,12 @@ import (
 var errPinned = httpapi.NotSupported.WithDetail("these keys are in Consul, by the -consul-keys of another gateway: " +
 	"ask that one, or give all gateways the same flag. ringkv status names those that differ")
 
-// CurrentView returns the latest view without waiting, for package consulkv. Whether a key is ownership.PinnedHere
-// depends only on the flag, so that answer is right even before the table is known.
+// CurrentView returns the latest view without waiting, for package consulkv. Before the ownership table has been read,
+// the view can only tell whether this gateway's own -consul-keys pins a key.
 func (m *Migration) CurrentView() *ownership.View { return m.follower.Current() }
 
-// ViewOfPins is View for package pins. It first tries to end the pins that no running gateway has any more.
+// ViewOfPins returns the view from which package pins reports the pins. It first tries to remove the pins that no
+// running gateway has in -consul-keys any more.
 func (m *Migration) ViewOfPins(ctx context.Context) (*ownership.View, error) {
 	if _, err := m.View(ctx); err != nil {
 		return nil, err
@@ -31,11 +32,11 @@ func (m *Migration) ViewOfPins(ctx context.Context) (*ownership.View, error) {
 	return m.follower.TryDropPins(ctx), nil
 }
 
-// ServePinned has forward send Consul a request for a key of this gateway's -consul-keys. For an acquisition, the caller
-// must have called CheckAcquire before.
+// ServePinned serves a request for a key of this gateway's -consul-keys by calling forward, which sends it to Consul.
+// For a lock acquisition, the caller must have called CheckAcquire before.
 func (m *Migration) ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error {
 	if !httpapi.FromLoopback(r) {
-		return forward(w, r) // forward refuses remote clients, so nothing has to be checked
+		return forward(w, r) // forward refuses clients on other machines, so nothing has to be checked
 	}
 	op := opOf(r, key)
 	if session, acquires := acquisition(op); acquires {
@@ -44,8 +45,8 @@ func (m *Migration) ServePinned(w http.ResponseWriter, r *http.Request, key stri
 	return m.forwardToDatacenter(w, r, consul.TxnOps{{KV: op}}, forward)
 }
 
-// CheckPins returns an error if only other gateways pin key, so that their clients see Consul's value, and not ringkv's.
-// The request must have waited for a view before.
+// CheckPins returns an error if only other gateways pin key, because their clients see Consul's value, and this process
+// would serve ringkv's. The request must have called View before.
 func (m *Migration) CheckPins(ctx context.Context, key string) error {
 	_, err := m.checkPin(ctx, m.follower.Current(), key)
 	return err
@@ -63,10 +64,11 @@ func (m *Migration) checkPin(ctx context.Context, view *ownership.View, key stri
 	return view, nil
 }
 
-// nameLeftOutPins sets the header that tells the client of a list, or of a recursive delete, which pinned keys with the
-// prefix it leaves out.
+// nameLeftOutPins sets the response header that names the pins under prefix whose keys a list or a recursive delete
+// skips.
 func (m *Migration) nameLeftOutPins(w http.ResponseWriter, r *http.Request, view *ownership.View, prefix string) {
-	// Where Consul owns the folder, Consul serves the list, and includes the pinned keys.
+	// Don't name a pin whose keys all lie in Consul's folders. Consul serves those folders, including their pinned
+	// keys.
 	pins := slices.DeleteFunc(view.PinsBelow(prefix), func(pin string) bool {
 		start, _, _ := strings.Cut(pin, "*")
 		return !view.Entering && !view.Locate(ownership.Prefix(max(start, prefix))).InRingkv

@@ -18,10 +18,10 @@ import (
 // This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key that Consul owns,
 // and leave such keys out of lists, because ringkv has only old copies of them.
 
-// Guarded is a kv.Store for the routes that only ringkv has.
+// Guarded is a kv.Store that refuses the keys which Consul owns. It is for the routes that Consul lacks, such as /kv/.
 type Guarded struct{ m *Migration }
 
-// Guarded returns the Store with all calls checked against the table.
+// Guarded returns a kv.Store that checks each call against the ownership table, and refuses Consul's keys.
 func (m *Migration) Guarded() Guarded { return Guarded{m} }
 
 var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
@@ -41,7 +41,7 @@ func (g Guarded) run(ctx context.Context, keys []string, k kind, operation func(
 	return g.runBy(ctx, view, keys, k, operation)
 }
 
-// runBy is run for a request that already has its view.
+// runBy runs an operation on keys, provided that ringkv owns them all. view is the view with which the request began.
 func (g Guarded) runBy(ctx context.Context, view *ownership.View, keys []string, k kind, operation func() error) error {
 	var spans []ownership.Span
 	for _, key := range keys {
@@ -150,9 +150,10 @@ func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v rec
 	return v, err
 }
 
-// Fence implements consulkv.Migration. A late write of one key can simply end with an unknown outcome, but a mover's
-// final pass must copy all writes of a transaction, or none. So the transaction checks the table while its intents are in
-// place. If the folder isn't closed by then, the final pass will meet those intents, and resolve them.
+// Fence implements consulkv.Migration. It returns t with an added check that ringkv still owns the keys, and that no
+// final pass has begun. A final pass must copy all writes of a transaction, or none. The check runs while the
+// transaction's intents are in place, so a final pass that begins later meets those intents, and waits for the
+// transaction or aborts it.
 func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction {
 	spans, decide := make([]ownership.Span, len(t.Keys)), t.Decide
 	for i, key := range t.Keys {
@@ -202,7 +203,8 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	return page, err
 }
 
-// InConsul implements httpapi.Owners. It names the keys that Guarded.List and History leave out, or show shadowed.
+// InConsul implements httpapi.Owners. It returns the prefixes and the pins under prefix whose keys Consul owns.
+// ringkv's own lists and history leave out the keys of the former, and show shadowed keys for the latter.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
 	if _, err := m.View(ctx); err != nil {
 		return nil, nil, err
@@ -219,8 +221,8 @@ func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned
 	return view.ConsulPrefixes(prefix), view.PinsBelow(prefix), nil
 }
 
-// History returns source with all queries checked against the table. The history of an adopted folder begins with its
-// adoption. By ringkv's records, the folder was empty before, so an undo to an earlier time would delete its keys.
+// History wraps source, so that each query is checked against the ownership table. It refuses times before a folder's
+// adoption: ringkv's records show the folder as empty then, so an undo to such a time would delete its keys.
 func (m *Migration) History(source history.Source) history.Source { return guardedHistory{m, source} }
 
 type guardedHistory struct {

@@ -19,14 +19,15 @@ var (
 		"no stream of changes: use a blocking query under /v1/kv/")
 )
 
-// Owned implements stream.Options.Owned: it refuses a stream of changes of a key or folder that Consul owns in part. A
-// pin that is a suffix matches keys in every folder, so it refuses only the streams of single keys.
+// Owned implements stream.Options.Owned: it refuses a stream of changes if Consul owns the key, or a part of the
+// folder. A suffix pin such as */.lock matches keys in every folder, so it doesn't count against a folder's stream.
 func (m *Migration) Owned(ctx context.Context, name string) (turn int, changed <-chan struct{}, err error) {
 	view, err := m.View(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
-	// This is called for each batch of each stream, and most clusters keep nothing in Consul.
+	// Return early if the cluster keeps nothing in Consul. That is the common case, and Owned runs for each batch of
+	// each stream.
 	if t, flags := view.Table, view.Flags; len(t.Folders)+len(t.Entering)+len(t.Pins)+
 		len(flags.FromConsul)+len(flags.ConsulKeys) == 0 {
 		return 0, view.Replaced, nil

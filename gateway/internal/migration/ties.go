@@ -13,16 +13,19 @@ import (
 )
 
 // This file records ties, so that no move separates a lock from the keys that it guards. A transaction can't span both
-// stores, and a program such as Vault checks its lock in each write. So gateways note in the table which folders
-// transactions use together with a lock, and movers refuse to move only a part of them.
+// stores, and a program such as Vault checks its lock in each write. So gateways note in the ownership table which
+// folder transactions use together with a lock, and movers refuse to move only the lock or only a part of that folder.
 
-// maxTieBytes bounds the total length of the names in all ties, since requests read the table. Further ties aren't noted.
+// maxTieBytes bounds the total length of the lock and folder names in all ties, to keep the ownership table small. Ties
+// beyond this limit aren't recorded.
 const maxTieBytes = 8 << 10
 
-// vaultLock ends the name of Vault's lock. That lock is tied to Vault's whole folder, including keys not yet written.
+// vaultLock is the suffix of the key that Vault uses as its lock. That lock is tied to Vault's whole folder, including
+// keys that Vault hasn't written yet.
 const vaultLock = "/core/lock"
 
-// widenTies returns a copy of t with the ties of a transaction added, or nil if t has them all.
+// widenTies returns a copy of t in which each lock of the transaction ops is tied to a folder that also contains the
+// transaction's other keys. It returns nil if that changes nothing, or if the result would exceed maxTieBytes.
 func widenTies(t ownership.Ties, ops consul.TxnOps) (more ownership.Ties) {
 	for _, op := range ops {
 		if op.KV == nil || !slices.Contains(lockVerbs, op.KV.Verb) {
@@ -35,7 +38,7 @@ func widenTies(t ownership.Ties, ops consul.TxnOps) (more ownership.Ties) {
 		}
 		for _, other := range ops {
 			if other.KV == nil || !consulapi.IsTree(other.KV) && ownership.FolderOf(other.KV.Key) == ownership.FolderOf(lock) {
-				continue // no move can separate keys of the same folder
+				continue // no tie is needed, since a move never separates keys of the same folder
 			} else if !known {
 				folder, known = other.KV.Key, true
 			}
@@ -61,8 +64,9 @@ func widenTies(t ownership.Ties, ops consul.TxnOps) (more ownership.Ties) {
 
 var lockVerbs = []consul.KVOp{consul.KVCheckSession, consul.KVLock, consul.KVUnlock}
 
-// noteTies enters the ties of a successful transaction into the table. If that fails, or if another request is writing
-// ties at the moment, the next such transaction enters them.
+// noteTies records in the ownership table which folders a successful transaction has used together with a lock. It
+// gives up on an error, or if another request is recording ties at the moment. That is acceptable, because programs
+// repeat such transactions, and each one tries again.
 func (m *Migration) noteTies(ctx context.Context, view *ownership.View, ops consul.TxnOps) {
 	if widenTies(view.Table.Ties, ops) == nil || !m.tiesMu.TryLock() {
 		return

@@ -30,7 +30,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 		session, acquires := acquisition(op.KV)
 		if acquires {
 			err = m.CheckAcquire(r, key, session)
-			view = m.follower.Current() // CheckAcquire may have ended a pin, or restored the table
+			view = m.follower.Current() // CheckAcquire may have changed the pins or folders of the ownership table
 		} else {
 			view, err = m.checkPin(r.Context(), view, key)
 		}
@@ -98,7 +98,8 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, view *owner
 			return httpapi.Forbidden.WithDetail("only programs on the gateway's own machine may use " +
 				"Consul's catalog, or the keys of -consul-keys, through it: ask a Consul agent instead")
 		default:
-			// Encode the checked operations again, in case Consul would parse the client's body differently.
+			// Send Consul the operations that were checked here, and not the client's body, which Consul might parse
+			// differently.
 			if body, err = json.Marshal(ops); err != nil {
 				return err
 			}

@@ -14,9 +14,9 @@ import (
 	"ringkv/gateway/internal/ownership"
 )
 
-// This file waits for changes in Consul. An agent accepts 200 connections from the gateway's machine, and
-// each blocking query takes one. So clients that wait for the same thing with the same token share one:
-// one of them sends it, and another takes over when that one leaves.
+// This file waits for changes in Consul. An agent accepts 200 connections from the gateway's machine, and each blocking
+// query takes one. So clients that wait for the same keys with the same token share one query: one of them sends it,
+// and another takes over when that client leaves.
 
 // sharedWaits has the blocking queries that wait in Consul, by their path, query and token. Its zero value is empty.
 type sharedWaits struct {
@@ -26,9 +26,9 @@ type sharedWaits struct {
 
 // A sharedWait is one blocking query in Consul, and the clients that wait for its response.
 type sharedWait struct {
-	clients int           // guarded by sharedWaits.mu
-	turn    chan struct{} // held by the client that asks Consul
-	changed chan struct{} // closed once Consul has responded with something new
+	clients int           // the number of waiting clients; guarded by sharedWaits.mu
+	turn    chan struct{} // a mutex, held by the one client that sends the query to Consul
+	changed chan struct{} // closed once Consul has responded with another index, or with an error
 }
 
 // waitInConsul returns once the keys of s have another index in Consul, the client's wait is over, or ctx
@@ -41,7 +41,7 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s ownersh
 			query[name] = asked[name]
 		}
 	}
-	if s.IsPrefix { // all kinds of list of a prefix have the same index, so ask for the shortest response
+	if s.IsPrefix { // all lists of a prefix have the same index, so ask for the shortest one
 		query.Set("keys", "")
 		query.Set("separator", "/")
 	}
@@ -73,8 +73,8 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s ownersh
 	if list.Index() == index {
 		<-shared.turn
 	} else {
-		// The keys have changed, or Consul has refused the query, which each client's own read will show. The turn
-		// isn't given back, since no client has to ask again.
+		// Wake all clients: the keys have changed, or Consul has refused the query. Each client's own read will show
+		// which. shared.turn stays locked, since no other client has to send the query again.
 		m.waits.end(key, shared)
 	}
 	return nil
