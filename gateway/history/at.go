@@ -157,10 +157,36 @@ const readAhead = 8 << 20
 // of waiting lists.
 const waitingBytes = 16 << 10
 
+// A list under /at/TIME/v1/kv/ refuses instead of leaving out keys that clients may have seen at that time. Consul's
+// clients don't read the header that would tell them, and would take the keys for deleted.
+var (
+	errListHasConsulFolder = httpapi.NotSupported.WithDetail("some keys with this prefix are in Consul (-from-consul), " +
+		"which has no history: list a folder that ringkv folders shows in ringkv, with its final slash, " +
+		"or use /at/TIME/export, which leaves those keys out")
+	errListHasShadowedKey = httpapi.NotSupported.WithDetail("at that time, ringkv had a key with this prefix that " +
+		"-consul-keys leaves or has left to Consul, so it is unknown whether clients saw it: list a narrower " +
+		"prefix, or use /at/TIME/export, which has ringkv's values of such keys")
+)
+
+// refuseConsulFolders returns an error if -from-consul leaves some keys with a prefix to Consul.
+func (s *pointInTimeStore) refuseConsulFolders(ctx context.Context, prefix string) error {
+	if s.router.Owners == nil {
+		return nil
+	}
+	folders, _, err := s.router.Owners.InConsul(ctx, prefix)
+	if err == nil && len(folders) > 0 {
+		return errListHasConsulFolder
+	}
+	return err
+}
+
 // List implements consulkv.Store. It can't use Pages, since one admission may span several queries.
 func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit int,
 	opt coordinator.ReadOptions) (page coordinator.Page, err error) {
 	at, err := s.timeFor(ctx, prefix)
+	if err == nil {
+		err = s.refuseConsulFolders(ctx, prefix)
+	}
 	if err != nil {
 		return page, err
 	}
@@ -183,9 +209,15 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 		if err != nil {
 			return page, clientError(err)
 		}
+		if err := s.refuseConsulFolders(ctx, prefix); err != nil { // a folder may have been released meanwhile
+			return page, err
+		}
 		for i, l := range lines {
-			if l.Deleted || pinned.IsPinned(l.Key) || pinned.WasPinned(l.Key, at.Time()) {
+			if l.Deleted {
 				continue
+			}
+			if pinned.IsPinned(l.Key) || pinned.WasPinned(l.Key, at.Time()) {
+				return coordinator.Page{}, errListHasShadowedKey
 			}
 			size += sizeOf(lines[i : i+1])
 			page.Keys = append(page.Keys, listedOf(l, q.Values))

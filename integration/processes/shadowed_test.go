@@ -78,7 +78,7 @@ func TestShadowedKeys(t *testing.T) {
 	m.run(t, "rm locks//odd", 1, "no key")
 	m.run(t, "get locks//odd", 1, "no key")
 	now := time.Now().Format(time.RFC3339Nano)
-	if r := m.client.Do(t.Context(), "GET", gateway, "/at/"+now+"/v1/kv/?keys", nil); !strings.Contains(r.Text, `["app/a"]`) {
+	if r := m.client.Do(t.Context(), "GET", gateway, "/at/"+now+"/v1/kv/?keys", nil); !strings.Contains(r.Text, "narrower prefix") {
 		t.Errorf("the list of a time under the flag is %v", r)
 	}
 
@@ -160,7 +160,8 @@ func (m migration) readFromUnderTheFlag(t *testing.T, at string) {
 		at + "/kv/locks/b?raw":    {200, true, "imported"},
 		at + "/v1/kv/locks/b?raw": {501, true, "no history"},
 		at + "/v1/kv/locks/?keys": {501, true, "no history"},
-		at + "/v1/kv/?keys":       {200, true, `["app/a"]`},
+		at + "/v1/kv/?keys":       {501, true, "narrower prefix"},
+		at + "/v1/kv/app/?keys":   {200, false, `["app/a"]`},
 		at + "/v1/kv/app/a?raw":   {200, false, "saved"},
 		time.Now().Format(time.RFC3339Nano) + "/v1/kv/locks/a?raw": {200, false, "live"},
 	} {

@@ -13,13 +13,14 @@ func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
 		a.ok(adoptApp)
 		w.inRingkv("old copy", "web/a")
 		now := fmt.Sprint(time.Now().Unix() + 1)
-		for _, path := range []string{"/export", "/du", "/log/", "/at/" + now + "/export",
-			"/at/" + now + "/v1/kv/?keys", "/at/" + now + "/v1/kv/?recurse"} {
+		for _, path := range []string{"/export", "/du", "/log/", "/at/" + now + "/export"} {
 			got := a.ok("GET "+path, "app/")
 			if strings.Contains(got.Body.String(), "web/") || got.Header().Get("Ringkv-In-Consul") == "" {
 				t.Errorf("%s = %s, %v, want only app/, and a header that says so", path, got.Body, got.Header())
 			}
 		}
+		a.ok("GET /at/"+now+"/v1/kv/app/?keys", "app/a")
+		a.want("GET /at/"+now+"/v1/kv/?keys", http.StatusNotImplemented, "-from-consul", "/at/TIME/export")
 		for _, line := range []string{"GET /kv/web/a", "PUT /kv/web/a 1", "DELETE /kv/web/a",
 			"GET /log/web/a", "GET /log/web/", "GET /at/" + now + "/kv/web/a", "POST /undo/web/a?to=" + now,
 			`POST /apply/?dry-run {"keys":[{"key":"app/a","value":"1"},{"key":"web/a","value":"1"}]}`,
