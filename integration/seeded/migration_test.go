@@ -109,6 +109,15 @@ var migrationBugs = []testedBug{
 	{bug{"lease from during a move trusted", migration + "guard.go",
 		"if view.Locate(s).Moving {", "if false {"},
 		migrationTests + "TestALeaseFromDuringARelease"},
+	{bug{"past list leaves out a folder of Consul", "gateway/history/at.go",
+		"err == nil && len(folders) > 0", "err == nil && len(folders) < 0"},
+		migrationTests + "TestEveryRequestAfterThreeSteps"},
+	{bug{"history asks only this gateway's -consul-keys", "gateway/internal/pins/pins.go",
+		"s.Pin(key) != ownership.NotPinned", "s.Pin(key) == ownership.PinnedHere"},
+		migrationTests + "TestEveryRequestAfterThreeSteps"},
+	{bug{"lock under a former pin not looked for", migration + "acquire.go",
+		"return m.checkFormerPins(r, view, key, session)", "return nil"},
+		migrationTests + "TestNoThreeStepsGiveALockASecondHolder"},
 }
 
 func TestEachBugOfMigrationIsNoticed(t *testing.T) {

@@ -282,6 +282,13 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 				next.LockIndex = old.LockIndex + 1
 			}
 			c.pairs[op.Key], c.written[op.Key] = next, c.index
+		case consul.KVGetTree:
+			for _, key := range slices.Sorted(maps.Keys(c.pairs)) {
+				if strings.HasPrefix(key, op.Key) {
+					result.Results = append(result.Results, &consul.TxnResult{KV: new(c.pairs[key])})
+				}
+			}
+			continue
 		case consul.KVDelete, consul.KVDeleteTree:
 			for key := range c.pairs {
 				if key == op.Key || op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key) {

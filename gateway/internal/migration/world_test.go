@@ -291,7 +291,7 @@ func (g *gateway) start(line string) *call {
 	target, body, _ := strings.Cut(rest, " ")
 	r := httptest.NewRequestWithContext(g.t.Context(), method, "http://localhost"+target,
 		strings.NewReader(body))
-	if strings.HasPrefix(target, "/undo/") {
+	if strings.HasPrefix(target, "/undo/") && body == "" { // the undo of a folder has its conditions in the body
 		r.Header.Set("If-Match", "*")
 	}
 	if g.local {
