@@ -9,27 +9,52 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// FromConsul returns an Options.List that reads the gateways' and the nodes' service from Consul.
+// FromConsul returns an Options.List that reads the gateways' and the nodes' service from Consul. It is for one
+// goroutine at a time.
 func FromConsul(
 	client *api.Client, gateways, nodes string,
 ) func(context.Context) ([]Entry, bool, error) {
+	gatewayList := &cachedList{service: service{client: client, name: gateways, gateway: true}}
+	nodeService := service{client: client, name: nodes}
 	return func(ctx context.Context) (all []Entry, whole bool, err error) {
-		whole = true
-		for _, service := range []string{gateways, nodes} {
-			found, meta, err := client.Health().Service(service, "", false,
-				new(api.QueryOptions).WithContext(ctx))
-			if err != nil {
-				return all, false, fmt.Errorf("ask Consul for the service %s: %w", service, err)
-			}
-			whole = whole && !meta.ResultsFilteredByACLs
-			for _, e := range found {
-				all = append(all, Entry{ID: e.Service.ID, Key: e.Service.Meta["key"],
-					Gateway: service == gateways,
-					Passing: e.Checks.AggregatedStatus() == api.HealthPassing})
-			}
+		g, err := gatewayList.get(ctx)
+		if err != nil {
+			return nil, false, err
 		}
-		return all, whole, nil
+		n, err := nodeService.read(ctx, "", api.QueryOptions{})
+		return slices.Concat(g.entries, n.entries), err == nil && !g.filtered && !n.filtered, err
 	}
+}
+
+// A service is the nodes' or the gateways' service in Consul.
+type service struct {
+	client  *api.Client
+	name    string
+	gateway bool // it is that of the gateways
+}
+
+// A listing is one answer of Consul about a service.
+type listing struct {
+	entries  []Entry
+	modified map[string]uint64 // the Consul index of each key's registration
+	index    uint64            // the Consul index of the service's last change
+	filtered bool              // Consul says that ACLs hide entries; an agent's stream never says so
+}
+
+// read sends one query for the instances of the service that have tag, or for all if tag is empty.
+func (s service) read(ctx context.Context, tag string, query api.QueryOptions) (listing, error) {
+	found, meta, err := s.client.Health().Service(s.name, tag, false, query.WithContext(ctx))
+	if err != nil {
+		return listing{}, fmt.Errorf("ask Consul for the service %s: %w", s.name, err)
+	}
+	l := listing{modified: map[string]uint64{}, index: meta.LastIndex, filtered: meta.ResultsFilteredByACLs}
+	for _, e := range found {
+		key := e.Service.Meta["key"]
+		l.modified[key] = e.Service.ModifyIndex
+		l.entries = append(l.entries, Entry{ID: e.Service.ID, Key: key, Gateway: s.gateway,
+			Passing: e.Checks.AggregatedStatus() == api.HealthPassing})
+	}
+	return l, nil
 }
 
 // FindInConsul returns an Options.Find that queries Consul's catalog for a gateway with one key.
