@@ -20,6 +20,8 @@ type Question struct {
 	Index uint64        // wait until the index of the answer is above this one
 	Wait  time.Duration // maximum duration of the blocking query
 	Stale bool          // any server may answer, also without a leader; only with Index 0
+	// IndexOnly says that only the index of the answer is used, so a Query may leave out the rest. Only with Index 0.
+	IndexOnly bool
 }
 
 // A Query puts a Question. It returns the answer and its index when they are there, when q.Wait is
@@ -35,6 +37,10 @@ const (
 	backoffCap  = 5 * time.Second        // longest wait after later errors; the agent is near
 	askRate     = 10                     // queries a second at most, however fast things change
 	askBurst    = 2
+
+	// gatewayIndexChecks is follower.indexChecks for a gateway's list of nodes, which is thus read in full about every
+	// ten minutes while nothing changes. Only a full read shows that the token has lost a right.
+	gatewayIndexChecks = 9
 )
 
 // A follower asks Consul about one thing, again and again. It knows how well Consul answers.
@@ -47,6 +53,8 @@ type follower struct {
 	kind   string                 // additional kind under which all failures are counted; may be empty
 	// counts all of them; nil for nobody
 	unanswered prometheus.Counter
+	// indexChecks is how many full reads in a row are left out if the servers still have the index of the last one.
+	indexChecks int
 
 	heard   bool                      // Consul has answered before
 	trouble atomic.Pointer[error]     // error of the last query; nil if it succeeded
@@ -72,14 +80,23 @@ func follow[T any](
 ) error {
 	var index uint64     // index for the next blocking query; 0 for a full read
 	var resync time.Time // time of the next full read, which corrects any error of the indexes
+	var fullIndex uint64 // index of the last full read
+	var checks int       // index checks since that read
 	for ctx.Err() == nil {
-		wait := max(time.Second, min(waitTime, time.Until(resync)))
+		q := Question{Index: index, Wait: max(time.Second, min(waitTime, time.Until(resync)))}
 		if index == 0 || !time.Now().Before(resync) {
 			part := 0.8 + 0.4*f.retry.Random() // jitter, so that programs don't query in step
 			resync = time.Now().Add(time.Duration(part * float64(resyncEvery)))
-			index, wait = 0, 0
+			// What a blocking query has brought since the last full read came from the agent's stream, which ACLs
+			// filter silently. So it takes a full read to confirm that.
+			q = Question{IndexOnly: index != 0 && index == fullIndex && checks < f.indexChecks}
+			if q.IndexOnly {
+				checks++
+			} else {
+				index, checks = 0, 0
+			}
 		}
-		answer, got, err := runQuery(ctx, f, query, Question{Index: index, Wait: wait})
+		answer, got, err := runQuery(ctx, f, query, q)
 		if err == nil {
 			f.answered()
 		}
@@ -98,10 +115,15 @@ func follow[T any](
 			poll.Pause(ctx, f.retry.Next())
 		case got < index: // Consul's state was reset, or the agent has no servers: discard the answer
 			index = 0
-		case got == index && index != 0: // the wait ran out, so the body says nothing
+		case got > index && q.IndexOnly: // the agent's stream has missed a change
+			index = 0
+		case got == index && index != 0: // nothing has changed, so the body says nothing
 			same()
 		default:
 			news(answer)
+			if index == 0 {
+				fullIndex = got
+			}
 			index = max(got, 1) // a query with index 0 wouldn't block
 		}
 	}

@@ -21,6 +21,9 @@ const (
 	probeTimeout = time.Second // timeout of one probe
 	// how long a node that Consul doesn't list may give no answer until it is forgotten
 	forgetAfter = time.Minute
+	// maxEarlyProbes bounds the probes of a failing node between two routine ones, since the connection to an
+	// overloaded node breaks and recovers all the time.
+	maxEarlyProbes = 2
 )
 
 // Nodes knows which nodes there are, and how they are. Consul says whom it recommends. Where that
@@ -34,6 +37,9 @@ const (
 //	not there    any          answers              failing, too
 //	not there    any          gives no answer      both, and forgotten after a minute
 //
+// Nodes in doubt are probed each second. A gateway probes one that Consul lists as failing less often: see
+// needsProbeLocked.
+//
 // It publishes a snapshot after each change. Everything is safe for concurrent use.
 type Nodes struct {
 	poll.Latest[placement.Snapshot]
@@ -43,6 +49,8 @@ type Nodes struct {
 	log      *slog.Logger
 	routine  int  // every this many turns, one node is probed without being suspect
 	probeNew bool // each node is probed as soon as it is known, for the Roster
+
+	probeNow chan struct{} // holds a request for an immediate round of probes
 
 	cluster func() *placement.Document // the placement of this program's cluster; may be nil, or return nil
 	probed  func()                     // called after each round of probes; may be nil
@@ -68,15 +76,25 @@ type node struct {
 	learned bool // another node has told of it, and Consul hasn't
 	probed  bool // a probe at this address has ended
 
+	lastSigns   signs // as of the last round of probes
+	earlyProbes int   // probes that a change of the connection has caused since the last routine one
+
 	double         placement.Double // the node's second process, without Addr; zero if it has none
 	doubleUnlisted time.Time        // since when Consul doesn't list that; zero while it does
+}
+
+// signs are what a program knows of a node's health without a probe.
+type signs struct {
+	failing bool // Consul doesn't list the node as passing
+	broken  bool // the connection to it doesn't work
 }
 
 func newNodes(probe Probe, broken func(id string) bool, log *slog.Logger) *Nodes {
 	if broken == nil {
 		broken = func(string) bool { return false }
 	}
-	return &Nodes{probe: probe, broken: broken, log: log, routine: 1, known: map[string]*node{}}
+	return &Nodes{probe: probe, broken: broken, log: log, routine: 1, known: map[string]*node{},
+		probeNow: make(chan struct{}, 1)}
 }
 
 // listNodes returns the Nodes of a fixed list, each host:port and each once. A node's id is its
@@ -163,6 +181,9 @@ func (n *Nodes) takeLocked() {
 		case k.Addr != m.Addr:
 			m.Addr, moved = k.Addr, m.Addr
 		}
+		if n.routine > 1 && k.Silent && k.lastSigns.failing && !m.Failing {
+			poll.Wake(n.probeNow) // the last probe may be old, and only another one lets the node pass
+		}
 		m.Silent = k.Silent
 		k.Member, k.moved, k.learned = m, moved, false
 		k.noteDoubleLocked(doubles[m.ID])
@@ -180,11 +201,19 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 	var asked []placement.Member
 	n.mu.Lock()
 	n.turn++
+	routineTurn, someAnswer := n.turn%n.routine == 0, false
+	for _, k := range n.known {
+		someAnswer = someAnswer || !k.Silent
+	}
 	for i, id := range slices.Sorted(maps.Keys(n.known)) {
-		if k := n.known[id]; !k.Passing() || k.moved != "" || n.broken(id) || n.probeNew && !k.probed ||
-			n.turn%n.routine == 0 && i == n.turn/n.routine%len(n.known) {
+		k := n.known[id]
+		now := signs{failing: k.Failing, broken: n.broken(id)}
+		// A gateway isn't ready while no node answers, so it must notice the first one at once.
+		if n.needsProbeLocked(k, now, routineTurn || !someAnswer) ||
+			routineTurn && i == n.turn/n.routine%len(n.known) {
 			asked = append(asked, k.Member)
 		}
+		k.lastSigns = now
 	}
 	n.mu.Unlock()
 	if len(asked) == 0 {
@@ -205,6 +234,25 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 		}
 	}
 	n.publishLocked()
+}
+
+// needsProbeLocked reports whether to probe a node in this round. One that Consul lists as failing is asked last
+// anyway, and a probe a second from each of thousands of gateways could keep it failing. So unless probeFailing is set,
+// it is probed only when its signs change.
+func (n *Nodes) needsProbeLocked(k *node, now signs, probeFailing bool) bool {
+	switch {
+	case k.moved != "" || k.Unlisted:
+		return true
+	case !k.Failing:
+		return k.Silent || now.broken || n.probeNew && !k.probed
+	case probeFailing || !k.probed || !k.lastSigns.failing:
+		k.earlyProbes = 0
+		return true
+	case now.broken != k.lastSigns.broken && k.earlyProbes < maxEarlyProbes:
+		k.earlyProbes++
+		return true
+	}
+	return false
 }
 
 // allowForLag extends the timeout of a request to a node. Otherwise a saturated program would take all nodes for

@@ -39,8 +39,9 @@ type Options struct {
 	Broken func(id string) bool
 	// Lag returns how long this program's goroutines wait for a CPU at present; nil: not at all
 	Lag func() time.Duration
-	// RoutineEvery is how often a node that isn't in doubt is asked how it is; 0: each second. Each
-	// question is a new connection, so gateways, of which there may be thousands, ask less often.
+	// RoutineEvery is how often one node that isn't in doubt is probed, and each that Consul lists as failing; 0:
+	// each second. Each probe is a new connection, so gateways, of which there may be thousands, probe less often.
+	// A program that sets it also reads an unchanged list of nodes less often: see gatewayIndexChecks.
 	RoutineEvery time.Duration
 
 	errors *prometheus.CounterVec // counts failed Consul queries; may be nil
@@ -93,6 +94,9 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
 	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/probeEvery)), o.Lag
+	if o.RoutineEvery > 0 {
+		asked.indexChecks = gatewayIndexChecks
+	}
 	documents, err := newDocuments(o)
 	if err != nil {
 		return nil, err
@@ -127,7 +131,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 			return follow(ctx, documents.follower, document, taken, documents.confirmed)
 		},
 		func(ctx context.Context) error {
-			poll.Every(ctx, probeEvery, nil, nodes.probeSuspects)
+			poll.Every(ctx, probeEvery, nodes.probeNow, nodes.probeSuspects)
 			return nil
 		},
 	)
