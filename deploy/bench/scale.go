@@ -41,6 +41,7 @@ var scenarios = []scenario{
 	{"du", (*scale).du, 2 * time.Minute},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
 	{"connections", (*scale).connections, 2 * time.Minute},
+	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute},
 	{"fill", (*scale).fillNode, 5 * time.Minute},
 	{"tombstones", (*scale).tombstones, 15 * time.Minute},
 	{"hot-key", (*scale).hotKey, 2 * time.Minute},
