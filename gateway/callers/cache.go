@@ -11,9 +11,9 @@ import (
 
 // This file keeps the list of gateways current without having Consul's leader send all of it to each node at each poll.
 //
-//	each poll: the leader's index ── unchanged ──► the last list
-//	                 └── changed ──► the agent's stream ── has that index, and is confirmed ──► its list
-//	                                        └── otherwise ──► a full read from the leader
+//	the leader's index ── unchanged ──► the last list
+//	  └── changed ──► the agent's stream ── has that index ──► its list
+//	                    └── otherwise ──► a full read from the leader
 //
 // The agent answers a blocking query from its stream, for which the servers send only changes. But that stream doesn't
 // say if it lags, is stuck, or is filtered by ACLs, and revocation depends on all three. So the leader is asked at each
