@@ -72,9 +72,12 @@ func (t *topic) run(ctx context.Context) {
 		reading, t.cached = t.w.readingFolders, t.w.cache.Open(t.Spec)
 		defer t.cached.Close()
 	}
-	pause, tookBefore := readEvery, time.Duration(0)
+	pause, tookBefore, pace := readEvery, time.Duration(0), pacer{}
 	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
 		began, every := time.Now(), t.w.perClient(t, readEvery) // the read sends blocking queries away
+		if t.folder {
+			every = max(every, pace.next(began, t.w.perClient(t, busyInterval(t.w.opt.View()))))
+		}
 		t.arm()
 		t.changed = false
 		recheck, err := t.read(ctx, func(node string) bool { return t.armed[node] })
