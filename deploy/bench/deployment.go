@@ -192,13 +192,13 @@ func (d *deployment) growGateways(ctx context.Context, n int) ([]endpoint, error
 	return gateways, nil
 }
 
-// addNode starts a node, and doesn't wait for it.
-func (d *deployment) addNode() error {
+// addNode starts a node with these further flags, and doesn't wait for it.
+func (d *deployment) addNode(flags ...string) error {
 	c, addr, err := d.command("kvnode")
 	if err != nil {
 		return err
 	}
-	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
+	c.Args = slices.Concat(c.Args, flags, []string{"-data=" + d.dataDir(len(d.nodes))})
 	if d.roundTrip > 0 {
 		near, stop, err := startRelay(addr, d.roundTrip)
 		if err != nil {

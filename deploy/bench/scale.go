@@ -26,6 +26,8 @@ var scenarios = []scenario{
 	{"fleet", (*scale).fleet, 4 * time.Minute},
 	{"change", (*scale).change, 3 * time.Minute},
 	{"change-apart", (*scale).changeApart, 3 * time.Minute},
+	{"busy-folder", (*scale).busyFolder, 3 * time.Minute},
+	{"rolling-restart", (*scale).rollingRestart, 4 * time.Minute},
 	{"waiting", (*scale).waiting, 2 * time.Minute},
 	{"stream", (*scale).streamLarge, 3 * time.Minute},
 	{"stream-tokens", (*scale).streamTokens, 3 * time.Minute},
