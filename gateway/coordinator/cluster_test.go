@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,13 +78,20 @@ type testClock struct{ skew atomic.Int64 }
 
 func (c *testClock) now() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) }
 
+// newCluster starts nodes. One whose ID has a hyphen is in the zone that comes before the hyphen.
 func newCluster(t *testing.T, seed uint64, replicas int, ids ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, nodes: map[string]*testNode{}, rng: rand.New(rand.NewPCG(seed, 1))}
 	for _, id := range ids {
 		c.add(id)
 	}
-	doc, err := placement.First(c.placed(ids), replicas, "test")
+	nodes := c.placed(ids)
+	for i := range nodes {
+		if zone, _, found := strings.Cut(nodes[i].ID, "-"); found {
+			nodes[i].Zone = zone
+		}
+	}
+	doc, err := placement.First(nodes, replicas, "test")
 	if err != nil {
 		t.Fatal(err)
 	}

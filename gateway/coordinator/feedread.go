@@ -68,9 +68,7 @@ func (r *feedRead) collect() result {
 	asked, answersChecked := 0, -1
 	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
-			r.fan.send(nodes[asked].ID, nodes[asked].Addr, &wire.Request{Op: wire.OpList, Key: r.prefix,
-				Limit: wire.MaxList, Generation: r.s.View.Generation(), HeadOnly: !r.opt.Values,
-				List: wire.ListOptions{Follow: true, Since: r.since.Feeds[usable[asked]].At, Pause: r.opt.Pause}})
+			r.fan.send(nodes[asked].ID, nodes[asked].Addr, r.request(r.since.Feeds[usable[asked]].At))
 		}
 	}
 	sendTo(first)
@@ -89,6 +87,12 @@ func (r *feedRead) collect() result {
 		}
 		return keepWaiting
 	})
+}
+
+// request returns the request for a node's changes after a position in its feed.
+func (r *feedRead) request(since wire.Cursor) *wire.Request {
+	return &wire.Request{Op: wire.OpList, Key: r.prefix, Limit: wire.MaxList, Generation: r.s.View.Generation(),
+		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.opt.Pause}}
 }
 
 // candidates returns the nodes whose feeds can be asked, how many of them to ask at first, and their identities.
@@ -128,6 +132,11 @@ func (r *feedRead) add(_ string, p *wire.SlotReport) {
 		delete(r.next.Feeds, p.Node)
 		return
 	}
+	r.addChanges(position, p)
+}
+
+// addChanges adds a node's changes after a position to the round.
+func (r *feedRead) addChanges(position merge.Feed, p *wire.SlotReport) {
 	answer := *p
 	answer.Records = position.With(p.Records)
 	r.s.Add(&answer)

@@ -19,8 +19,8 @@ import (
 // why.
 
 // ErrCursorLost says that the nodes can't name all changes since a Cursor. Too many of them have
-// restarted or are new, there were too many changes, or they are of an older release. Scan is the
-// way on.
+// restarted or are new and can't be shown to hold the same as the others, there were too many changes, or they are
+// of an older release. Scan is the way on.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
 // A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
@@ -99,7 +99,10 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	}
 	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
 		next: &merge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
-	if err := r.read(); err != nil {
+	if err = r.read(); errors.Is(err, ErrCursorLost) {
+		err = r.rejoin()
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 	keys, disputed := r.s.Keys()

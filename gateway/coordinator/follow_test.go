@@ -103,6 +103,15 @@ func (c *cluster) restart(id string) {
 	c.start(id)
 }
 
+// without runs writes that a node misses, although it keeps running.
+func (c *cluster) without(id string, write func()) {
+	c.messages.Wait()
+	c.set(id, func(n *testNode) { n.down = true })
+	write()
+	c.messages.Wait()
+	c.set(id, func(n *testNode) { n.down = false })
+}
+
 func TestChangesNameOnlyWhatChanged(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		m := newMirror(t, c, 1200)
@@ -125,7 +134,7 @@ func TestChangesNameOnlyWhatChanged(t *testing.T) {
 	})
 }
 
-func TestChangesOutliveOneRestartButNotTwo(t *testing.T) {
+func TestChangesOutliveOneRestartButNotTwoAfterAMissedWrite(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		m := newMirror(t, c, 10)
 		for i := range 3 { // whichever nodes are asked first
@@ -133,6 +142,7 @@ func TestChangesOutliveOneRestartButNotTwo(t *testing.T) {
 			mustPut(t, m.co, "app/k", fmt.Sprint(i))
 			m.wantCurrent("one node has restarted")
 		}
+		c.without("c", func() { mustPut(t, m.co, "app/k", "only on a and b") })
 		c.restart("b")
 		m.wantCursorLost("two nodes have restarted")
 		m.scan()

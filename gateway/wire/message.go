@@ -116,7 +116,8 @@ type Request struct {
 	Brief bool
 }
 
-// ListOptions narrow the answer to an OpList. They need version 4 of the protocol, and the last two need version 5.
+// ListOptions narrow the answer to an OpList. They need version 4 of the protocol. SumBefore and UpTo need version 5,
+// and Compare needs version 6.
 // An older node never gets them and answers with an ordinary page, so the asker must be able to use that, too.
 type ListOptions struct {
 	// Separator lets the node skip the rest of a subfolder once it has sent a key with a value from
@@ -139,6 +140,10 @@ type ListOptions struct {
 	SumBefore record.Version
 	// UpTo, unless empty, lets the node end the page after this key, without SlotReport.More.
 	UpTo string
+	// Compare, unless empty, asks for changes as Since does, and for SlotReport.Sums of all records with the prefix:
+	// one sum for each of these nodes. Without Since, the node starts its feed, and names only the keys that are
+	// damaged or have an open ballot or transaction. A node with too many keys sends no sums.
+	Compare NodeSet
 }
 
 // MaxPause is the longest ListOptions.Pause.
@@ -248,6 +253,7 @@ type SlotReport struct {
 	// Lineage answers OpTrace.
 	Lineage *lineage.Report
 	// Sums stands for the tombstones that a list has left out: see Tally.Sums. It is empty if there are none.
+	// It also answers ListOptions.Compare.
 	Sums []uint64
 }
 

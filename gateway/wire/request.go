@@ -36,7 +36,7 @@ func (req *Request) check(maxValue int) error {
 		return fmt.Errorf("there is no operation %d", req.Op)
 	case len(req.Key) == 0 && !req.Op.ofSlot() && !req.Op.ofNode() || len(req.Key) > MaxKey ||
 		len(req.After) > MaxKey+1 || // see Behind for the + 1
-		len(req.List.Separator) > MaxKey || len(req.List.UpTo) > MaxKey:
+		len(req.List.Separator) > MaxKey || len(req.List.UpTo) > MaxKey || len(req.List.Compare) > MaxKey:
 		return errKeyLength
 	case len(req.Key) > 0 && req.Op.ofSlotOnly():
 		return errKeyOfSlot
@@ -88,7 +88,8 @@ func checkReplicaSet(set *placement.ReplicaSet) error {
 
 // size is what req takes on the wire, roughly.
 func (req *Request) size() int {
-	size := 128 + len(req.Key) + len(req.After) + len(req.List.Separator) + len(req.List.UpTo) + len(req.Record.Value)
+	size := 128 + len(req.Key) + len(req.After) + len(req.Record.Value) +
+		len(req.List.Separator) + len(req.List.UpTo) + len(req.List.Compare)
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
@@ -116,6 +117,11 @@ func (o *ListOptions) needsVersion5() bool { return !o.SumBefore.IsZero() || o.U
 // inVersion returns req without the optional fields that this version of the protocol lacks. Intents
 // and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
+	if version < capability.FolderSums && req.List.Compare != "" {
+		old := *req
+		old.List.Compare = ""
+		req = &old
+	}
 	if version >= capability.Locks && version < capability.TombstoneSums && req.List.needsVersion5() {
 		old := *req
 		old.List.SumBefore, old.List.UpTo = record.Version{}, ""
@@ -191,13 +197,16 @@ func (c *codec) request(req *Request) {
 }
 
 func (c *codec) listOptions(o *ListOptions) {
-	sums := o.needsVersion5()
-	c.flags(&o.ShortPage, &o.Follow, &o.DiskState, &sums)
+	sums, compare := o.needsVersion5(), o.Compare != ""
+	c.flags(&o.ShortPage, &o.Follow, &o.DiskState, &sums, &compare)
 	c.string(&o.Separator)
 	c.cursor(&o.Since)
 	if c.duration(&o.Pause); sums {
 		c.version(&o.SumBefore)
 		c.string(&o.UpTo)
+	}
+	if compare {
+		c.string((*string)(&o.Compare))
 	}
 }
 

@@ -32,3 +32,18 @@ func TestATallyHasOneSumForEachNode(t *testing.T) {
 		t.Errorf("Sums() = %x, want %x, and different fingerprints for different versions", got, want)
 	}
 }
+
+func TestOnlyVersion6IsAskedToCompare(t *testing.T) {
+	plain := Request{Op: OpList, Limit: 9, List: ListOptions{Follow: true}}
+	compared := plain
+	compared.List.Compare = NodeSet("").With(9).With(0)
+	if got := compared.List.Compare.Indexes(); !slices.Equal(got, []int{0, 9}) {
+		t.Errorf("Indexes() = %v, want 0 and 9", got)
+	}
+	for version, same := range map[int]bool{3: true, 4: true, 5: true, 6: false} {
+		got, want := requestFrame(nil, 1, compared.inVersion(version)), requestFrame(nil, 1, plain.inVersion(version))
+		if slices.Equal(got, want) != same {
+			t.Errorf("version %d: %q with Compare, and %q without", version, got, want)
+		}
+	}
+}

@@ -59,6 +59,10 @@ const (
 	// version.
 	DiskCondition = 6
 
+	// FolderSums let a gateway keep a cached folder through restarts of nodes, without listing it again: see
+	// wire.ListOptions.Compare. Detected by the wire version, and by an answer without sums.
+	FolderSums = 6
+
 	// Roster is a node's telling by /members which nodes it reaches, and the rank that decides between two processes
 	// with one ID. Detected by the answer of that route, and by the absence of a rank.
 	Roster = 6

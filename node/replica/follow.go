@@ -20,8 +20,71 @@ func (r *Replica) Watch(req *wire.Request, tell func()) (forget func()) {
 // stored since.
 func (r *Replica) changes(req *wire.Request) wire.Response {
 	before := r.standing()
-	p := &wire.SlotReport{Node: r.self}
 	keys, next := r.feeds.Since(req.Key, req.List.Since)
+	return r.changed(req, before, keys, next)
+}
+
+// compare answers an OpList that has wire.ListOptions.Compare. merge.Comparison relies on the order of its steps. A
+// new feed starts before the walk, so it names whatever the sums lack. An old feed is read after the walk, so the
+// answer names whatever the sums have that is new.
+func (r *Replica) compare(req *wire.Request) wire.Response {
+	before, isNew := r.standing(), req.List.Since == wire.Cursor{}
+	if !before.knows(req.Generation) {
+		return wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: r.self}}
+	}
+	var next wire.Cursor
+	if isNew {
+		next = r.feeds.Open(req.Key)
+	}
+	tally, walked := wire.Tally{}, 0
+	var keys []string
+	err := r.listWithoutDecisions(req.Key, "", func(k store.Listed) bool {
+		if !k.Damaged && !k.Version.IsZero() {
+			tally.Add(before.view.ReplicaSet(k.Slot), &record.Record{Key: k.Key, Version: k.Version})
+		}
+		if isNew && (k.Marked || k.Damaged) {
+			keys = append(keys, k.Key)
+		}
+		walked++
+		return walked <= maxCompared
+	})
+	if err != nil {
+		return unreadable(err)
+	}
+	if isNew {
+		keys = slices.DeleteFunc(keys, r.isAtRest)
+	} else {
+		keys, next = r.feeds.Since(req.Key, req.List.Since)
+	}
+	answer := r.changed(req, before, keys, next)
+	if answer.Report == nil || walked > maxCompared {
+		return answer
+	}
+	answer.Report.Same = answer.Report.Same && r.standing() == before
+	sums := tally.Sums(before.view.Document())
+	for _, i := range req.List.Compare.Indexes() {
+		if i < len(sums) {
+			answer.Report.Sums = append(answer.Report.Sums, sums[i])
+		}
+	}
+	return answer
+}
+
+// maxCompared bounds the records that compare walks, and so the time for which it keeps its turn.
+const maxCompared = 1 << 16
+
+// isAtRest reports whether the version of a key says all about it: the record is readable, and has neither an open
+// ballot nor a pending transaction.
+func (r *Replica) isAtRest(key string) bool {
+	rec, err := r.Stored(key, false)
+	rec = r.withoutPassedBallot(rec)
+	return err == nil && !rec.Ballot.After(rec.Version) && rec.Pending().IsZero()
+}
+
+// changed returns an answer with the present records of keys, and the cursor next. If they don't fit into one answer,
+// it has neither. before is the node's standing from before the keys were chosen.
+func (r *Replica) changed(req *wire.Request, before *standing, keys []string, next wire.Cursor) wire.Response {
+	p := &wire.SlotReport{Node: r.self}
 	keys = slices.DeleteFunc(keys, record.IsDecisionKey) // no list shows them
 	slices.Sort(keys)
 	keys = slices.Compact(keys)

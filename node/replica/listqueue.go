@@ -29,13 +29,18 @@ type listQueue struct {
 
 // startList answers an OpList. Unless that is quick, another goroutine does it, since the connection has other requests.
 func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
+	walk := r.list
+	if req.List.Compare != "" {
+		walk = r.compare
+	}
+	onlyChanges := req.List.Since != (wire.Cursor{}) && req.List.Compare == ""
 	// Only a connection sets Brief here. The node's own coordinator must stay free to hedge if the disk is slow.
-	if req.Brief && req.List.Since != (wire.Cursor{}) && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
+	if req.Brief && onlyChanges && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
 		respond(r.changes(req))
 		return
 	}
 	work := func(context.Context) { respond(r.changes(req)) }
-	if req.List.Since == (wire.Cursor{}) {
+	if !onlyChanges {
 		most := int64(maxNewLists)
 		if req.After != "" {
 			most *= 2
@@ -48,7 +53,7 @@ func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
 		}
 		work = func(context.Context) {
 			r.lists.turns <- struct{}{} // each holder ends by itself, and Run waits for all
-			answer := r.list(req)
+			answer := walk(req)
 			<-r.lists.turns
 			r.lists.pages.Add(-1)
 			respond(answer)

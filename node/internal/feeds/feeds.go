@@ -7,7 +7,7 @@
 //	                                     └ cursor: "app/a and app/b have changed"
 //
 // Feeds are in memory only, and all gateways share them. Whatever a node forgets costs a gateway
-// one full list and is never a wrong answer: it gets no cursor back.
+// one full list at most, and is never a wrong answer: it gets no cursor back.
 package feeds
 
 import (
