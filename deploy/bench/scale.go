@@ -41,6 +41,7 @@ var scenarios = []scenario{
 	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute},
 	{"diff", (*scale).diff, 3 * time.Minute},
 	{"du", (*scale).du, 2 * time.Minute},
+	{"backup", (*scale).backup, 3 * time.Minute},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute},
 	{"connections", (*scale).connections, 2 * time.Minute},
 	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute},
