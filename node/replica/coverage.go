@@ -43,6 +43,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 	a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool {
 		return !now.view.ReplicaSet(hashring.SlotOf(l.Key)).Has(r.self)
 	})
+	answered, needed := r.opt.Now(), q.From.Time().Add(-past.Margin(r.opt.MaxSkew))
 	for slot, s := range now.states {
 		set := now.view.ReplicaSet(slot)
 		if !set.Has(r.self) || !r.opt.Only(slot) || !q.Slots.Has(slot) ||
@@ -53,11 +54,11 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 			a.Others = append(a.Others, slot)
 			continue
 		}
-		since := cmp.Or(s.KnownSince(), r.opt.Now())
+		since := cmp.Or(s.KnownSince(), answered)
 		if was := before.states[slot].KnownSince(); was.After(since) {
 			since = was // Lines were read before the backfill took effect
 		}
-		if since.After(a.Since) && since.After(q.From.Time().Add(-past.Margin(r.opt.MaxSkew))) {
+		if since.After(a.Since) && since.After(needed) {
 			a.Late[slot] = since
 		}
 	}

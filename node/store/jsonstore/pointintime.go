@@ -1,6 +1,7 @@
 package jsonstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -180,32 +181,51 @@ func (s *Store) readValues(ctx context.Context, c *versionindex.Collector, sourc
 		for n = 1; n < len(all) && all[n].File == all[0].File; n++ {
 		}
 		src := sources[all[0].File]
-		err := s.withFile(src, func(f disk.File) error {
-			for _, e := range all[:n] {
-				if err := errors.Join(ctx.Err(), readValue(src, f, e)); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
+		if err := s.withFile(src, func(f disk.File) error { return readValuesOf(ctx, src, f, all[:n]) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readValue fills in the value of an entry from its line, or marks the entry as damaged.
-func readValue(src *source, f disk.File, e *versionindex.Entry) error {
-	raw := make([]byte, e.Length)
-	if err := disk.ReadFull(f, raw, int64(e.Off)); err != nil {
-		return fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, err)
+// readValuesOf fills in the values of entries of one file, which are sorted by offset. Like Read, it reads
+// neighboring lines together.
+func readValuesOf(ctx context.Context, src *source, f disk.File, entries []*versionindex.Entry) error {
+	buffer := buffers.Get().(*[]byte)
+	defer buffers.Put(buffer)
+	for len(entries) > 0 && ctx.Err() == nil {
+		start, end, n := int64(entries[0].Off), endOf(entries[0]), 1
+		for n < len(entries) && int64(entries[n].Off) <= end+readGap && endOf(entries[n]) <= start+readMost {
+			end = max(end, endOf(entries[n]))
+			n++
+		}
+		// If this read fails, the fault may lie between the lines, so each one gets a read of its own.
+		together := n > 1 && end-start <= readMost && disk.ReadFull(f, (*buffer)[:end-start], start) == nil
+		for _, e := range entries[:n] {
+			if together {
+				setValue(e, (*buffer)[int64(e.Off)-start:][:e.Length])
+				e.Value = bytes.Clone(e.Value)
+				continue
+			}
+			raw := make([]byte, e.Length)
+			if err := disk.ReadFull(f, raw, int64(e.Off)); err != nil {
+				return fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, err)
+			}
+			setValue(e, raw)
+		}
+		entries = entries[n:]
 	}
+	return ctx.Err()
+}
+
+func endOf(e *versionindex.Entry) int64 { return int64(e.Off) + int64(e.Length) }
+
+// setValue fills in the value of an entry from its line, or marks the entry as damaged. The value may be a part of raw.
+func setValue(e *versionindex.Entry, raw []byte) {
 	l := jsonl.Decode(raw[:len(raw)-1])
 	if !l.OK || l.Key != e.Key {
 		e.Damaged = true
-		return nil
+		return
 	}
 	e.Type, e.Flags, e.Value = []byte(l.Type), l.Flags, l.Value
-	return nil
 }

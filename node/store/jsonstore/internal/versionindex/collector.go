@@ -125,6 +125,9 @@ func (c *Collector) Add(e *Entry) {
 		}
 		return
 	}
+	if len(c.entries) == cap(c.entries) { // append alone grows by a quarter, and so copies a page five times
+		c.entries = slices.Grow(c.entries, len(c.entries))
+	}
 	c.entries = append(c.entries, *e)
 	c.entries[len(c.entries)-1].Key = strings.Clone(e.Key)
 	c.pendingBytes += c.bytes(e) + pageLimit/max(c.Most, 1)

@@ -1,0 +1,93 @@
+package jsonstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/node/store"
+	"ringkv/node/store/disk/faulty"
+)
+
+// A point-in-time read takes neighboring values from the disk together, and still judges each line by itself.
+func TestPastReadsNeighborsTogether(t *testing.T) {
+	const keys, large, damaged = 1000, 500, 700
+	valueOf := func(i int) []byte {
+		if i == large {
+			return bytes.Repeat([]byte("x"), readMost)
+		}
+		return fmt.Appendf(nil, "value %04d %0300d", i, 0)
+	}
+	var batch store.Batch
+	for i := range keys { // each line has two entries, one at its origin
+		batch.Records = append(batch.Records, record.Record{Key: fmt.Sprintf("k%04d", i), Value: valueOf(i),
+			Origin: record.Version{HLC: 1}, Version: record.Version{HLC: 2}})
+	}
+	d := faulty.New()
+	s := mustOpen(t, d, Options{Manual: true, History: time.Hour, HistoryBytes: 1 << 30})
+	if err := s.Apply(batch); err != nil {
+		t.Fatal(err)
+	}
+	read := func(q past.Query) ([]past.Line, error) {
+		q.To, q.Values, q.Most = past.Never, true, 2*keys
+		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+		return lines, err
+	}
+	check := func(when string, wantDamaged int) {
+		t.Helper()
+		lines, err := read(past.Query{From: record.Version{HLC: 2}})
+		if err != nil || len(lines) != keys {
+			t.Fatalf("%s: %d lines, %v", when, len(lines), err)
+		}
+		for i, l := range lines {
+			if l.Damaged != (i == wantDamaged) || !l.Damaged && !bytes.Equal(l.Value, valueOf(i)) {
+				t.Fatalf("%s: %s has %.20q, damaged: %v", when, l.Key, l.Value, l.Damaged)
+			}
+		}
+	}
+	check("at first", -1) // builds the index
+
+	reads := 0
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" {
+			reads++
+		}
+		return nil
+	})
+	check("while counting", -1)
+	if reads > 10 {
+		t.Errorf("%d values take %d reads", keys, reads)
+	}
+	lines, err := read(past.Query{Key: "k0003"})
+	if err != nil || len(lines) != 2 || !bytes.Equal(lines[0].Value, valueOf(3)) || !bytes.Equal(lines[1].Value, valueOf(3)) {
+		t.Errorf("both entries of one line: %+v, %v", lines, err)
+	}
+
+	name := s.active.name()
+	d.Flip(name, int64(bytes.Index(d.Bytes(name), valueOf(damaged))), 1)
+	check("with a flipped bit", damaged)
+
+	fault := errors.New("bad sector")
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" && op.Len > 1000 && op.Len <= readMost {
+			return fault
+		}
+		return nil
+	})
+	check("if only single lines can be read", damaged)
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" && strings.HasSuffix(op.Name, ".jsonl") {
+			return fault
+		}
+		return nil
+	})
+	if _, err := read(past.Query{}); !errors.Is(err, fault) {
+		t.Errorf("if nothing can be read: %v", err)
+	}
+	d.Before(nil)
+}
