@@ -125,27 +125,57 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 			next = a.Next
 		}
 	}
+	runs := make([][]*Line, 0, 2*len(u.Answers))
 	for node, a := range u.Answers {
-		for _, l := range a.Lines {
-			if (next == nil || u.Query.Place(l).Compare(*next) <= 0) &&
+		run := make([]*Line, 0, len(a.Lines))
+		for i := range a.Lines {
+			l := &a.Lines[i]
+			if (next == nil || u.Query.Place(*l).Compare(*next) <= 0) &&
 				u.covers(node, hashring.SlotOf(l.Key)) {
-				lines = append(lines, l)
+				run = append(run, l)
 			}
 		}
+		slices.SortFunc(run, u.Query.order) // takes one pass if the node has sorted them, as it should
+		runs = append(runs, run)
 	}
-	// Of the lines at one position the newest wins, and of its copies the best.
-	slices.SortFunc(lines, func(a, b Line) int {
-		return cmp.Or(u.Query.Place(a).Compare(u.Query.Place(b)), b.Version.Compare(a.Version),
-			flaw(a)-flaw(b))
-	})
-	return slices.CompactFunc(lines, func(a, b Line) bool {
-		return u.Query.Place(a) == u.Query.Place(b)
-	}), next
+	for len(runs) > 1 {
+		runs = append(runs[2:], u.Query.mergeRuns(runs[0], runs[1]))
+	}
+	if len(runs) == 0 {
+		return nil, next
+	}
+	winners := slices.CompactFunc(runs[0], func(a, b *Line) bool { return u.Query.Place(*a) == u.Query.Place(*b) })
+	lines = slices.Grow(lines, len(winners))
+	for _, l := range winners {
+		lines = append(lines, *l)
+	}
+	return lines, next
+}
+
+// order sorts lines by position. Of the lines at one position the newest comes first, and of its copies the best.
+func (q *Query) order(a, b *Line) int {
+	if c := q.Place(*a).Compare(q.Place(*b)); c != 0 {
+		return c
+	}
+	return cmp.Or(b.Version.Compare(a.Version), flaw(a)-flaw(b))
+}
+
+// mergeRuns merges two lists that are sorted by order.
+func (q *Query) mergeRuns(a, b []*Line) []*Line {
+	merged := make([]*Line, 0, len(a)+len(b))
+	for len(a) > 0 && len(b) > 0 {
+		if q.order(a[0], b[0]) <= 0 {
+			merged, a = append(merged, a[0]), a[1:]
+		} else {
+			merged, b = append(merged, b[0]), b[1:]
+		}
+	}
+	return append(append(merged, a...), b...)
 }
 
 // flaw ranks the copies of one version, the best lowest. A node repeats a line at its Origin. So if it
 // has missed a transaction's decision, it has a tombstone in that one's place.
-func flaw(l Line) int {
+func flaw(l *Line) int {
 	switch {
 	case l.Damaged:
 		return 2
