@@ -99,8 +99,12 @@ func (c *Client) Status(ctx context.Context, m placement.Member, v any) error {
 
 // Past asks node m what keys were. A node that is too old to know is an error, not an empty answer.
 func (c *Client) Past(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
-	a := new(past.Answer)
-	return a, c.decode(ctx, m, "/past/", q.Parameters(), maxPast, a)
+	q.Binary = true
+	body, err := c.getOK(ctx, m, "/past/", q.Parameters(), maxPast)
+	if err != nil {
+		return nil, err
+	}
+	return past.ParseAnswer(body)
 }
 
 // Usage asks node m how many keys and bytes a range of keys has.
@@ -129,18 +133,28 @@ var ErrOutdated = errors.New("upgrade it")
 
 func (c *Client) decode(ctx context.Context, m placement.Member, path string, query url.Values,
 	limit int64, v any) error {
+	body, err := c.getOK(ctx, m, path, query, limit)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, v)
+}
+
+// getOK is get for which every status but 200 is an error.
+func (c *Client) getOK(ctx context.Context, m placement.Member, path string, query url.Values,
+	limit int64) ([]byte, error) {
 	status, body, err := c.get(ctx, m, path, query, limit)
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case status == http.StatusNotFound:
-		return fmt.Errorf("node %s doesn't know %s: %w", m.ID, path, ErrOutdated)
+		return nil, fmt.Errorf("node %s doesn't know %s: %w", m.ID, path, ErrOutdated)
 	case status == http.StatusServiceUnavailable && problemOf(body) == "overloaded":
-		return fmt.Errorf("node %s refuses %s: %w", m.ID, path, coordinator.ErrOverloaded)
+		return nil, fmt.Errorf("node %s refuses %s: %w", m.ID, path, coordinator.ErrOverloaded)
 	case status != http.StatusOK:
-		return fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
+		return nil, fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
 	}
-	return json.Unmarshal(body, v)
+	return body, nil
 }
 
 // Remembered asks node m the placement that it has stored. It returns nil only if that very node says
@@ -188,6 +202,11 @@ func (c *Client) get(
 		return 0, nil, err
 	}
 	defer func() { err = errors.Join(err, resp.Body.Close()) }()
+	if resp.ContentLength >= 0 && resp.ContentLength <= limit { // saves the copies of a growing buffer
+		body = make([]byte, resp.ContentLength)
+		_, err = io.ReadFull(resp.Body, body)
+		return resp.StatusCode, body, err
+	}
 	body, err = io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err == nil && int64(len(body)) > limit {
 		err = fmt.Errorf("node %s answers more than %d bytes to %s", m.ID, limit, path)

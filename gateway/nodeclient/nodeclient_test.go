@@ -137,12 +137,20 @@ func TestPast(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sent := q
+	sent.Binary = true
+	binary, err := sent.EncodeAnswer(&past.Answer{Same: true, Lines: []past.Line{{Key: "a b", Value: value}}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for name, tt := range map[string]struct {
 		status int
 		body   string
 		want   string // empty for the large value
 	}{
 		"a large value": {200, string(large), ""},
+		"in binary":     {200, string(binary), ""},
+		"cut short":     {200, string(binary[:100]), "cut short"},
 		"an old node":   {404, `{"success":false,"error":"not_found"}`, "upgrade"},
 		"a busy one":    {503, `{"success":false,"error":"overloaded"}`, "/past/: overloaded"},
 		"not ready":     {503, `{"success":false,"error":"not_ready"}`, "503"},
@@ -150,7 +158,7 @@ func TestPast(t *testing.T) {
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			got, err := past.ParseQuery(r.URL.RawQuery)
-			if got != q || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
+			if got != sent || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
 				t.Errorf("%s: asked for %s", name, r.URL)
 			}
 			w.WriteHeader(tt.status)

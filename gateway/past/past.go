@@ -46,6 +46,10 @@ type Query struct {
 	// Filter lets a node leave out keys. Nodes of earlier releases ignore it, so the caller must
 	// accept additional keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
+
+	// Binary asks for the answer in the binary encoding. Nodes without capability.BinaryHistory send JSON
+	// nonetheless, and ParseAnswer reads both.
+	Binary bool
 }
 
 // A Filter selects the keys that a query is about. A selected key comes with all of its lines. Each

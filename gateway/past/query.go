@@ -11,7 +11,7 @@ import (
 
 // Parameters encodes q as the URL parameters of GET /past/.
 func (q Query) Parameters() url.Values {
-	return url.Values{
+	values := url.Values{
 		"key": {q.Key}, "prefix": {q.Prefix}, "slots": {q.Slots.text()},
 		"after": {q.After.Key}, "after_version": {q.After.Version.String()},
 		"from": {q.From.String()}, "to": {q.To.String()},
@@ -19,6 +19,10 @@ func (q Query) Parameters() url.Values {
 		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
 		"placement": {strconv.FormatUint(q.Placement, 10)}, "ceiling": {q.Ceiling.String()},
 	}
+	if q.Binary {
+		values.Set("binary", binaryVersion)
+	}
+	return values
 }
 
 // ParseQuery decodes what Parameters encodes. All versions, numbers and booleans are required,
@@ -29,7 +33,7 @@ func ParseQuery(text string) (q Query, err error) {
 		return q, err
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
-	q.Filter = Filter(given.Get("filter"))
+	q.Filter, q.Binary = Filter(given.Get("filter")), given.Get("binary") == binaryVersion
 	if !given.Has("ceiling") { // earlier releases send none
 		given.Set("ceiling", record.Version{}.String())
 	}

@@ -10,7 +10,7 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, 511: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed, Ceiling: record.Version{HLC: 4}}
+	Filter: Changed, Ceiling: record.Version{HLC: 4}, Binary: true}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
@@ -29,8 +29,14 @@ func TestParseQuery(t *testing.T) {
 	}
 	earlier := whole.Parameters()
 	earlier.Del("ceiling")
-	if _, err := ParseQuery(earlier.Encode()); err != nil {
-		t.Errorf("the query of an earlier release: %v", err)
+	earlier.Del("binary")
+	if q, err := ParseQuery(earlier.Encode()); err != nil || q.Binary {
+		t.Errorf("the query of an earlier release: %+v, %v", q, err)
+	}
+	later := whole.Parameters()
+	later.Set("binary", "2")
+	if q, err := ParseQuery(later.Encode()); err != nil || q.Binary {
+		t.Errorf("a query for an unknown encoding: %+v, %v, want one for JSON", q, err)
 	}
 	if _, err := ParseQuery(text + "&prefix=%zz"); err == nil {
 		t.Error("a prefix that can't be decoded stands for all keys")

@@ -63,6 +63,10 @@ const (
 	// wire.ListOptions.Compare. Detected by the wire version, and by an answer without sums.
 	FolderSums = 6
 
+	// BinaryHistory is a node's answering history queries in a binary encoding, where past.Query asks for that.
+	// Detected by the first bytes of the answer.
+	BinaryHistory = 6
+
 	// Roster is a node's telling by /members which nodes it reaches, and the rank that decides between two processes
 	// with one ID. Detected by the answer of that route, and by the absence of a rank.
 	Roster = 6

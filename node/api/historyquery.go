@@ -2,10 +2,10 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"ringkv/gateway/access"
@@ -71,11 +71,18 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	text, err := json.Marshal(answer)
+	body, err := q.EncodeAnswer(answer)
 	if err != nil {
 		return httpapi.Internal.WithDetail(err.Error())
 	}
-	return httpapi.RawJSON(w, http.StatusOK, text)
+	if !q.Binary {
+		return httpapi.RawJSON(w, http.StatusOK, body)
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.Header().Set("Cache-Control", "no-store")
+	_, _ = w.Write(body) // an error means that the client is gone
+	return nil
 }
 
 // read runs the query on this node. It ends early if the client goes away, or the server stops.

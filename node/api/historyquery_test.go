@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -86,6 +87,23 @@ func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 		w := askPast(t.Context(), h, past.Query{}, "most")
 		if w.Code != 200 || strings.Contains(w.Body.String(), "txn/") != known {
 			t.Errorf("a caller that is known: %v gets %d %s", known, w.Code, w.Body)
+		}
+	}
+}
+
+// Callers without capability.BinaryHistory don't ask for the binary encoding, and must get JSON.
+func TestPastIsBinaryOnlyOnRequest(t *testing.T) {
+	n := testNode()
+	n.Past = func(context.Context, past.Query) (*past.Answer, error) {
+		return &past.Answer{Lines: []past.Line{{Key: "k", Value: []byte("v")}}}, nil
+	}
+	h := New(n)
+	for _, binary := range []bool{false, true} {
+		w := askPast(t.Context(), h, past.Query{Binary: binary}, "")
+		a, err := past.ParseAnswer(w.Body.Bytes())
+		if err != nil || len(a.Lines) != 1 || string(a.Lines[0].Value) != "v" || json.Valid(w.Body.Bytes()) == binary ||
+			strings.Contains(w.Header().Get("Content-Type"), "json") == binary {
+			t.Errorf("binary %v: %d %v %q, %v", binary, w.Code, w.Header(), w.Body, err)
 		}
 	}
 }
