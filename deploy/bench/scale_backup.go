@@ -30,7 +30,7 @@ func (s *scale) backup(ctx context.Context) error {
 		return err
 	}
 	var backups, exports []figures
-	for range sized(s, 5, 1) {
+	for range sized(s, 3, 1) {
 		cpu, err := d.servers().CPUOf(ctx, 2, export)
 		if err != nil {
 			return err
