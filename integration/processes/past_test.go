@@ -227,6 +227,48 @@ func TestThePastOutlivesNodes(t *testing.T) {
 	}
 }
 
+// Programs of the last release exchange history as JSON, and today's in binary. Every mix of them gives the same
+// export of a time, and the same log.
+func TestThePastIsTheSameAcrossReleases(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, lastRelease)})
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	send := func(gateway, method, path string, body *string, headers ...string) string {
+		t.Helper()
+		r := c.client.Do(t.Context(), method, c.Address(t, gateway), path, body, headers...)
+		if r.Status != http.StatusOK {
+			t.Fatalf("%s %s at %s = %v", method, path, gateway, r)
+		}
+		return r.Text
+	}
+	send("g1", "PUT", "/kv/mix/typed?ttl=1h", new("\xff\x00"), "Content-Type: image/png")
+	send("g1", "PUT", "/v1/kv/mix/flagged?flags=7", new("ü"))
+	send("g1", "PUT", "/kv/mix/empty", new(""))
+	send("g1", "PUT", "/v1/txn", new(`[{"KV":{"Verb":"set","Key":"mix/a","Value":"YQ=="}},`+
+		`{"KV":{"Verb":"set","Key":"mix/b","Value":"Yg=="}}]`))
+	wantExport := send("g1", "GET", "/export?prefix=mix/", nil)
+	export := "/at/" + time.Now().UTC().Format(time.RFC3339Nano) + "/export?prefix=mix/"
+	send("g1", "GET", export, nil) // returns once that time has passed
+	send("g1", "DELETE", "/kv/mix/a", nil)
+	c.put(t, "mix/b", "later")
+	wantLog := send("g1", "GET", "/log/mix/", nil)
+	if strings.Count(wantExport, "\n") != 5 || strings.Count(wantLog, "\n") < 7 {
+		t.Fatalf("want five keys and seven changes:\n%s\n%s", wantExport, wantLog)
+	}
+	for _, name := range append([]string{"g2"}, c.Nodes()...) {
+		c.replace(t, name, program(""))
+		c.WaitWhole(t)
+		for _, gateway := range c.Gateways() {
+			for path, want := range map[string]string{export: wantExport, "/log/mix/": wantLog} {
+				if got := send(gateway, "GET", path, nil); got != want {
+					t.Errorf("after the upgrade of %s, %s answers %s with\n%swant\n%s", name, gateway, path, got, want)
+				}
+			}
+		}
+	}
+}
+
 // waitForPast waits until all nodes know the past since such a time.
 func (c *Cluster) waitForPast(t *testing.T, enough func(since time.Time) bool) {
 	t.Helper()
