@@ -9,7 +9,7 @@
 // bench.run.
 //
 // With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table,
-// which a whole run also writes into README.md. Start reading at scale.run.
+// which a whole run, or one with -write, also writes into README.md. Start reading at scale.run.
 package main
 
 import (
@@ -60,12 +60,12 @@ func main() {
 	flag.BoolVar(&b.try, "try", false,
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
 	flag.BoolVar(&b.headline, "headline", false,
-		"measure and write only the table and the chart of the project's README")
+		"measure and write only the table of the project's README, and the chart of its first rows")
 	flag.BoolVar(&b.vault, "vault", false, "measure and write only the table of Vault's workload")
 	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
-	s := &scale{out: os.Stdout}
+	s := &scale{out: os.Stdout, rows: map[string]string{}}
 	s.addFlags()
 	flag.Parse()
 	run := b.run

@@ -23,6 +23,8 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
+	{"growth", (*scale).growth, 6 * time.Minute},
+	{"adopted", (*scale).adopted, 2 * time.Minute},
 	{"fleet", (*scale).fleet, 4 * time.Minute},
 	{"change", (*scale).change, 3 * time.Minute},
 	{"change-apart", (*scale).changeApart, 3 * time.Minute},
@@ -55,9 +57,9 @@ var scenarios = []scenario{
 	{"single", (*scale).singleKeys, 5 * time.Minute},
 }
 
-// unpublished scenarios are for comparing two builds. `make bench` writes the figures of their
-// workloads, so the README's table leaves them out.
-var unpublished = []string{"lists", "single"}
+// unpublished scenarios have no rows in the README's table of results. lists and single are for comparing two
+// builds, and `make bench` writes the figures of their workloads. growth has a table of its own.
+var unpublished = []string{"lists", "single", "growth", onRequest}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
 const onRequest = "tombstones"
@@ -71,19 +73,24 @@ type scale struct {
 	programs, against string
 	during            string
 	large, huge       int
-	try               bool
+	try, write        bool
 
 	out      io.Writer
 	requests []requestKind // those that -kinds names
-	rows     string        // of the README's table, so far
 	scenario string        // name of the running scenario
 	dir      string        // for its data and logs
 	running  []*deployment // that it has started
+
+	// what publish writes
+	rows          map[string]string // of the README's table of results, by scenario
+	growthColumns []clusterLoads    // nil unless growth has finished
 }
 
 func (s *scale) addFlags() {
 	flag.StringVar(&s.only, "only", "", "with -scale: run only these `scenarios`, of "+
 		strings.Join(names(scenarios), ","))
+	flag.BoolVar(&s.write, "write", false,
+		"with -scale and -only: replace the results of these scenarios in "+readme+", and keep the others")
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
@@ -122,7 +129,7 @@ func choose[T fmt.Stringer](all []T, list string) (chosen []T, err error) {
 }
 
 // run prints the table row by row, and then publishes it. A scenario that fails gets a row that says
-// why, and the others still run.
+// why, and keeps its old rows in the README. The others still run, and are published.
 func (s *scale) run(ctx context.Context) error {
 	chosen, err := choose(scenarios, s.only)
 	if err != nil {
@@ -137,6 +144,9 @@ func (s *scale) run(ctx context.Context) error {
 	if min(s.large, s.huge) < 1000 {
 		return errors.New("-large and -huge must be 1000 or more")
 	}
+	if s.write && !s.isStandard() {
+		return errors.New("-write publishes only standard runs: leave out all options but -only")
+	}
 	s.print(scaleHeader)
 	var problems []error
 	for _, sc := range chosen {
@@ -146,6 +156,7 @@ func (s *scale) run(ctx context.Context) error {
 		began := time.Now()
 		if err := s.runOne(ctx, sc); err != nil {
 			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0])
+			delete(s.rows, sc.name)
 			problems = append(problems, fmt.Errorf("%s: %w", sc.name, err))
 		}
 		fmt.Fprintf(os.Stderr, "%s took %v\n", sc.name, time.Since(began).Round(time.Second))
@@ -157,22 +168,10 @@ func (s *scale) run(ctx context.Context) error {
 	if s.try {
 		s.print("With -try, the sizes are too small for these figures to mean anything.\n")
 	}
-	if len(problems) > 0 || ctx.Err() != nil {
-		return errors.Join(problems...)
+	if ctx.Err() == nil {
+		problems = append(problems, s.publish(readme))
 	}
-	return s.publish(readme)
-}
-
-const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" +
-	"| --- | --- | ---: | ---: | ---: |\n"
-
-// publish writes the table into a page, unless an option has changed what was measured.
-func (s *scale) publish(page string) error {
-	if s.try || s.only+s.kinds+s.during+s.against != "" ||
-		s.programs != defaultPrograms || s.large != defaultLarge || s.huge != defaultHuge {
-		return nil
-	}
-	return replacePart(page, "make scale", "results", "\n"+scaleHeader+s.rows+"\n"+machine()+"\n\n")
+	return errors.Join(problems...)
 }
 
 func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
@@ -266,7 +265,7 @@ func (s *scale) row(what, figure, reference, ratio string) {
 	line := fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.scenario, what, figure, reference, ratio)
 	s.print(line)
 	if !slices.Contains(unpublished, s.scenario) {
-		s.rows += line
+		s.rows[s.scenario] += line
 	}
 }
 

@@ -1,0 +1,69 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"strings"
+)
+
+const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" +
+	"| --- | --- | ---: | ---: | ---: |\n"
+
+// isStandard reports whether the options leave each scenario as the README describes it.
+func (s *scale) isStandard() bool {
+	return !s.try && s.kinds+s.during+s.against == "" &&
+		s.programs == defaultPrograms && s.large == defaultLarge && s.huge == defaultHuge
+}
+
+// publish writes the results of the scenarios that have finished into a page, if the run is a whole one or has -write.
+func (s *scale) publish(page string) error {
+	if !s.isStandard() || s.only != "" && !s.write {
+		return nil
+	}
+	if s.growthColumns != nil {
+		if err := writeGrowth(page, s.growthColumns); err != nil {
+			return err
+		}
+	}
+	if len(s.rows) == 0 {
+		return nil
+	}
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return err
+	}
+	_, old, _ := strings.Cut(string(text), scaleHeader)
+	old, _, _ = strings.Cut(old, "<!--")
+	return replacePart(page, "make scale", "results", "\n"+scaleHeader+mergeResults(old, s.rows, machine())+"\n")
+}
+
+// mergeResults returns the rows of the table of results, and the lines below it that say where they were measured.
+// old is the same from the page. Scenarios that aren't in fresh keep their old rows. If the fresh rows are from another
+// month or machine than those, a further line says so.
+func mergeResults(old string, fresh map[string]string, measuredOn string) string {
+	oldRows, footer, _ := strings.Cut(old, "\n\n")
+	var rows strings.Builder
+	var updated []string
+	kept := false
+	for _, sc := range scenarios {
+		if fresh[sc.name] != "" {
+			rows.WriteString(fresh[sc.name])
+			updated = append(updated, "`"+sc.name+"`")
+			continue
+		}
+		for row := range strings.Lines(oldRows + "\n") {
+			if strings.HasPrefix(row, "| `"+sc.name+"` |") {
+				rows.WriteString(row)
+				kept = true
+			}
+		}
+	}
+	footer = strings.TrimSpace(footer)
+	if !kept {
+		footer = measuredOn
+	} else if footer != measuredOn {
+		footer += "\nLater, " + strings.Join(updated, ", ") + ": " + measuredOn
+	}
+	return rows.String() + "\n" + footer + "\n"
+}
