@@ -4,14 +4,9 @@ package main
 
 import (
 	"io"
-	"net/http/httptest"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"ringkv/gateway/wire"
 )
 
 // The manual promises that more nodes add capacity for single keys and transactions, and none for lists.
@@ -47,18 +42,21 @@ func TestTheBusiestNodesLoadFallsWithTheNodes(t *testing.T) {
 
 func TestIdleTrafficIsNotCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &countedCluster{clients: make([]asker, 4), requests: make([]atomic.Int64, 2)}
+		requests := make(requestCounters, 2)
+		c := &countedCluster{clients: make([]asker, 4), requests: requests.read}
 		go func() {
 			for range 1000 {
-				c.requests[0].Add(1)
+				requests[0].Add(1)
 				time.Sleep(10 * time.Millisecond)
 			}
 		}()
 		time.Sleep(time.Millisecond)
-		c.measureIdle(t.Context())
+		if err := c.measureIdle(t.Context()); err != nil {
+			t.Error(err)
+		}
 		l, err := c.count(t.Context(), 8, func(asker, int) error {
-			c.requests[0].Add(1)
-			c.requests[1].Add(2)
+			requests[0].Add(1)
+			requests[1].Add(2)
 			time.Sleep(time.Second)
 			return nil
 		})
@@ -89,39 +87,5 @@ func TestWrongAnswersEndACount(t *testing.T) {
 		if err := test.send(newKeyspace("f", 5), ask, 0); err == nil {
 			t.Errorf("%s is taken for a correct answer", test.name)
 		}
-	}
-}
-
-type agreeingNode struct{}
-
-func (agreeingNode) Handle(_ *wire.Request, respond func(wire.Response)) {
-	respond(wire.Response{Status: wire.OK})
-}
-
-// The proxy has its own copy of the frames' layout, so it is tested between the real ends of a connection.
-func TestTheProxyCountsEachRequestOfABatch(t *testing.T) {
-	node := wire.NewServer(wire.ServerOptions{Node: "a", Replicas: 3, Cluster: "c"}, agreeingNode{})
-	defer node.Close()
-	far := httptest.NewServer(node)
-	defer far.Close()
-	var requests atomic.Int64
-	proxy := startCountingProxy(far.Listener.Addr().String(), &requests)
-	defer proxy.Close()
-	pool := wire.NewPool(wire.PoolOptions{Replicas: 3, Cluster: "c", DialTimeout: time.Minute})
-	defer pool.Close()
-
-	const sent = 200 // more bytes than the proxy copies at a time, so that frames are split
-	replies := make(chan wire.Reply, sent)
-	for i := range sent {
-		pool.Send("a", proxy.Listener.Addr().String(), &wire.Request{Op: wire.OpTime, Key: strings.Repeat("\x01", 5*i)},
-			time.Now().Add(time.Minute), replies)
-	}
-	for range sent {
-		if r := <-replies; r.Err != nil {
-			t.Fatal(r.Err)
-		}
-	}
-	if requests.Load() != sent {
-		t.Errorf("the proxy has counted %d requests, want %d", requests.Load(), sent)
 	}
 }

@@ -41,7 +41,7 @@ func countInProcess(ctx context.Context, nodes int, measure func(*countedCluster
 	defer running.Wait()
 	defer cancel()
 
-	c, peers := &countedCluster{requests: make([]atomic.Int64, nodes)}, localNodes{}
+	requests, peers := make(requestCounters, nodes), localNodes{}
 	for i, member := range view.Members() {
 		r, err := replica.New(jsonstore.InMemory(jsonstore.Options{Manual: true}),
 			replica.Options{ID: member.ID, View: currentView})
@@ -52,7 +52,7 @@ func countInProcess(ctx context.Context, nodes int, measure func(*countedCluster
 		if err := r.Found(ctx, view); err != nil {
 			return err
 		}
-		peers[member.ID] = localNode{r, &c.requests[i]}
+		peers[member.ID] = localNode{r, &requests[i]}
 	}
 
 	store, err := coordinator.New(currentView, peers, record.NewClock(time.Now, 1, record.DefaultMaxSkew),
@@ -65,6 +65,7 @@ func countInProcess(ctx context.Context, nodes int, measure func(*countedCluster
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(router, store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher})
+	c := &countedCluster{requests: requests.read}
 	for range countingClients {
 		c.clients = append(c.clients, askHandler(ctx, router))
 	}
@@ -98,6 +99,16 @@ func askHandler(ctx context.Context, handler http.Handler) asker {
 		_, err = response.Body.WriteTo(&a)
 		return a, err
 	}
+}
+
+// requestCounters has the number of requests that each node has got.
+type requestCounters []atomic.Int64
+
+func (all requestCounters) read() (requests []float64, err error) {
+	for node := range all {
+		requests = append(requests, float64(all[node].Load()))
+	}
+	return requests, nil
 }
 
 // localNodes are the nodes by their id. They implement coordinator.Peers and coordinator.Hearer, as a wire.Pool does,

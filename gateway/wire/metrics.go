@@ -18,7 +18,7 @@ func (c common) wrote(n int64) {
 
 type serverMetrics struct {
 	common
-	refused, overloaded prometheus.Counter
+	requests, refused, overloaded prometheus.Counter
 }
 
 type poolMetrics struct {
@@ -48,6 +48,7 @@ func (m maker) common() common {
 func newServerMetrics(r prometheus.Registerer) *serverMetrics {
 	m := newMaker(r, "server")
 	return &serverMetrics{m.common(),
+		m.counter("requests_total", "Requests that this node got from gateways and other nodes, not counting pings."),
 		m.counter("refused_total", "Handshakes of gateways and nodes that this node refused."),
 		m.counter("overloaded_total", "Requests rejected by backpressure: too much was in flight.")}
 }
