@@ -13,8 +13,9 @@ import (
 // accept. Three mechanisms prevent that:
 //
 //   - Ballots hold the key's latch, which is granted in the order of arrival.
-//   - An operation that changes nothing, such as a failed condition, shares the result of a ballot that began
-//     after the operation did. One ballot thus answers all waiting operations. Reads share it without the latch.
+//   - An operation that changes nothing, such as a failed condition, shares the result of a ballot whose accept
+//     was sent after the operation began. One ballot thus answers all waiting operations. Reads share it without
+//     the latch.
 //   - The write barrier keeps plain writes from being sent between a prepare and its accept.
 //
 // Latches only save work: safety rests on the replicas' rules. Conflicts between different coordinators are left to
@@ -33,13 +34,13 @@ type latch struct {
 // A ballotResult is the record that a key's latest ballot has committed. It is immutable.
 type ballotResult struct {
 	record   record.Record
-	began    time.Time     // when the ballot began, no later than its prepare
+	since    time.Time     // the key held the record at some moment after this time
 	replaced chan struct{} // closed once there is a later result
 }
 
-// publish tells the operations waiting on the latch that the key held rec at some moment since began.
-func (l *latch) publish(rec record.Record, began time.Time) {
-	close(l.last.Swap(&ballotResult{rec, began, make(chan struct{})}).replaced)
+// publish tells the operations waiting on the latch that the key held rec at some moment after since.
+func (l *latch) publish(rec record.Record, since time.Time) {
+	close(l.last.Swap(&ballotResult{rec, since, make(chan struct{})}).replaced)
 }
 
 // latches is the table of the latches in use, by key. It is safe for concurrent use.
@@ -106,13 +107,15 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		until = p.deadline
 	}
 	for {
-		// If the last ballot began after this operation did, the key held its record at some moment during this
-		// operation, so the result can be shared. A read with a node filter can't share it: a watcher must get its
-		// answer from the nodes that it watches.
+		// The last ballot's result can be shared if the key held its record at some moment during this operation. A
+		// read with a node filter can't share it: a watcher must get its answer from the nodes that it watches.
 		last := l.last.Load()
-		if last.began.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
+		if last.since.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
 			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {
 			p.highestSeen = record.Later(p.highestSeen, last.record.Version)
+			if !isRead {
+				p.c.hotKeys.add(p.key)
+			}
 			return last.record, last.record, nil
 		}
 		if p.latch != nil {
@@ -128,10 +131,29 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 	}
 	p.refreshReplicaSet(nil)
 	began := time.Now()
-	if before, after, err = p.change(f, floor); err == nil {
-		l.publish(after, began)
+	p.currentAfter = began
+	if before, after, err = p.change(f, floor); err != nil {
+		return before, after, err
 	}
-	return before, after, err
+	l.publish(after, p.currentAfter)
+	if after.Known() != before.Known() {
+		p.answerLosersFirst(l, min(time.Since(began), p.c.timing.hedgeAfter))
+	}
+	return before, after, nil
+}
+
+// answerLosersFirst makes an operation that has changed a contended key queue for the key's latch once more, for at
+// most maxWait. The operations in the queue, whose conditions probably fail, are thus answered before the winner.
+// Otherwise the winner's client would be the first to read the new value, and would win each further
+// compare-and-set while the other clients starve.
+func (p *proposal) answerLosersFirst(l *latch, maxWait time.Duration) {
+	if l.queued.Load() == 0 || !p.c.hotKeys.has(p.key) {
+		return
+	}
+	p.releaseLatch()
+	if p.lock(l.ballots, nil, time.Now().Add(maxWait)) == answered {
+		<-l.ballots
+	}
 }
 
 // acquireLatch waits for the key's latch until the given time, or longer if the operation is patient. If the

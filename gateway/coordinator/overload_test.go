@@ -185,29 +185,35 @@ func TestCrowdsOnOneKey(t *testing.T) {
 	}
 }
 
+// The first client takes a ballot. Those that arrive during its prepare share its result, and those that arrive
+// during its accept share one read. Each round takes 2 ms.
 func TestFailedConditionsShareARead(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		co := c.connected(0, 0)
-		present := mustPut(t, co, "k", "v")
-		var clients sync.WaitGroup
-		for i := range 200 {
-			clients.Go(func() {
-				time.Sleep(time.Duration(i) * time.Microsecond) // fake time
-				_, err := co.PutIf(t.Context(), valued("k", "w"), unchanged(record.Record{}))
-				if e, ok := errors.AsType[*coordinator.Error](err); !ok || e.Present != present {
-					t.Errorf("PutIf = %v, want a failed condition at %v", err, present)
-				}
-			})
-		}
-		clients.Wait()
-		if ballots, reads := c.count(wire.OpPrepare)/3, c.count(wire.OpRead)/2; ballots != 1 || reads != 1 {
-			t.Errorf("%d ballots and %d reads, want a ballot for the first client, and a read for all that "+
-				"came later", ballots, reads)
-		}
-	})
+	for later, wantReads := range map[time.Duration]int{0: 0, 3 * time.Millisecond: 1} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			co := c.connected(0, 0)
+			present := mustPut(t, co, "k", "v")
+			var clients sync.WaitGroup
+			for i := range 200 {
+				clients.Go(func() {
+					if i > 0 {
+						time.Sleep(later + time.Duration(i)*time.Microsecond) // fake time
+					}
+					_, err := co.PutIf(t.Context(), valued("k", "w"), unchanged(record.Record{}))
+					if e, ok := errors.AsType[*coordinator.Error](err); !ok || e.Present != present {
+						t.Errorf("PutIf = %v, want a failed condition at %v", err, present)
+					}
+				})
+			}
+			clients.Wait()
+			if ballots, reads := c.count(wire.OpPrepare)/3, c.count(wire.OpRead)/2; ballots != 1 || reads != wantReads {
+				t.Errorf("clients %v after the first: %d ballots and %d reads, want 1 and %d",
+					later, ballots, reads, wantReads)
+			}
+		})
+	}
 }
 
-// A ballot that began before a request did may have been overtaken by the time of that request.
+// A ballot whose accept was sent before a request began may have been overtaken by the time of that request.
 func TestEarlierBallotsAreNotShared(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co, other := c.connected(0, 0), c.connected(1, 0)

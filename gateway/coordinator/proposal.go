@@ -26,6 +26,10 @@ type proposal struct {
 	promisedIn *placement.ReplicaSet // the replica set in which a majority promised the ballot; nil if none did
 	parent     *lineage.Parent       // the record that the ballot's next accept replaces
 
+	// currentAfter is a time after which the key held the record that change returns. Operations that began earlier
+	// may share that record.
+	currentAfter time.Time
+
 	blockingCeiling  record.Version // the ceiling for which replicas refused the last prepare; zero if none
 	waitedForCeiling bool           // nextBallot has already waited once for the clock to reach a ceiling
 	leadingBallot    record.Version // the last ballot that was dated ahead to get above a ceiling
@@ -156,8 +160,14 @@ func (p *proposal) accept(rec *record.Record, version record.Version, rewriteOnl
 	if p.intent != nil || !rewriteOnly {
 		restore = p.allowToFinish()
 	}
+	sent := time.Now()
 	res := a.run()
 	restore()
+	if len(a.accepted) >= a.acceptsNeeded() {
+		// No replica of this quorum had a later version when the accept arrived, so no later write had taken effect
+		// when it was sent.
+		p.currentAfter = sent
+	}
 	switch {
 	case res == committed:
 		return nil

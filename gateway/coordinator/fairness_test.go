@@ -1,0 +1,53 @@
+package coordinator_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// Clients of one gateway raise a counter without a pause. The last winner must have no head start, and fairness
+// must cost no round trip: an increment takes a Get, a read of the contended key, a prepare and an accept.
+func TestClientsOfACounterTakeTurns(t *testing.T) {
+	const clients, increments, roundTrip = 8, 200, 2 * time.Millisecond
+	wins := make([]int, clients)
+	total := crowd(t, 1, clients, increments*4*roundTrip,
+		func(ctx context.Context, co *coordinator.Coordinator, client int) (int, error) {
+			won, err := increment(ctx, co, client)
+			wins[client] += won
+			return won, err
+		})
+	if total < increments*95/100 || slices.Min(wins) < increments/clients/5 {
+		t.Errorf("the clients have won %v times, want about %d in all, and a share for each", wins, increments)
+	}
+}
+
+// A loser that arrives after the winner's accept was sent needs a read, for which the winner waits.
+func TestTheWinnerIsAnsweredAfterALateLoser(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.connected(0, 0)
+		mustPut(t, co, "k", "old")
+		lose := func() {
+			_, err := co.PutIf(t.Context(), valued("k", "lost"), func(record.Record) bool { return false })
+			wantError(t, err, coordinator.ErrPreconditionFailed, true)
+		}
+		lose() // makes the key contended
+		var loser sync.WaitGroup
+		var lostAt time.Time
+		c.nodes["a"].before(wire.OpAccept, sync.OnceFunc(func() {
+			loser.Go(func() { lose(); lostAt = time.Now() })
+		}))
+		_, err := overwrite(t.Context(), co, 1)
+		wonAt := time.Now()
+		loser.Wait()
+		if err != nil || !wonAt.Equal(lostAt) { // fake time
+			t.Errorf("the winner gets %v, %v before the loser", err, lostAt.Sub(wonAt))
+		}
+	})
+}
