@@ -64,7 +64,8 @@ func (r *feedRead) planComparison() *comparison {
 	c.nodes = r.s.View.Locate(&placement.ReplicaSet{Nodes: c.identities})
 	asked, witness := map[string]bool{}, map[string]bool{}
 	for i, identity := range c.identities {
-		if n := c.nodes[i]; n.Addr == "" || r.opt.From != nil && !r.opt.From(n.ID) {
+		// A node that is known to be down is left out, because waiting for it would leave no time to compare again.
+		if n := c.nodes[i]; n.Addr == "" || !n.Passing || r.opt.From != nil && !r.opt.From(n.ID) {
 			continue
 		}
 		asked[identity] = true

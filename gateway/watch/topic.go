@@ -72,7 +72,8 @@ func (t *topic) run(ctx context.Context) {
 		reading, t.cached = t.w.readingFolders, t.w.cache.Open(t.Spec)
 		defer t.cached.Close()
 	}
-	pause, tookBefore, pace := readEvery, time.Duration(0), pacer{}
+	var pause, tookBefore time.Duration
+	backoff, pace := readEvery, pacer{}
 	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
 		began, every := time.Now(), t.w.perClient(t, readEvery) // the read sends blocking queries away
 		if t.folder {
@@ -84,13 +85,15 @@ func (t *topic) run(ctx context.Context) {
 		if took := time.Since(began); err == nil {
 			// What always takes long to read is read less often. One slow read delays nothing.
 			pause, tookBefore = max(every-took, min(took, tookBefore)), took
+			backoff = max(readEvery, min(pause, took))
 		} else {
 			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
 			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.
 			if !errors.Is(err, coordinator.ErrOverloaded) {
 				_, _ = t.read(ctx, nil) // clients get the error when their time is up
 			}
-			pause = min(2*max(pause, readEvery), longPause)
+			backoff = min(2*backoff, longPause)
+			pause = backoff
 		}
 		reading.Release(1)
 		t.take(ctx, pause, false)

@@ -27,6 +27,7 @@ type troubledStore struct {
 	fail     error
 	damaged  string        // a key
 	looked   func()        // if set, called when Get has the record
+	listed   func()        // if set, called when List has passed all keys
 	listing  chan struct{} // if set, each List takes one token first
 }
 
@@ -51,6 +52,9 @@ func (s *troubledStore) Apply(b store.Batch) error {
 func (s *troubledStore) List(prefix, after string, fn func(store.Listed) bool) error {
 	if s.listing != nil {
 		<-s.listing
+	}
+	if s.listed != nil {
+		defer s.listed()
 	}
 	return s.Store.List(prefix, after, fn)
 }

@@ -51,8 +51,14 @@ func (r *Replica) compare(req *wire.Request) wire.Response {
 	if err != nil {
 		return unreadable(err)
 	}
+	if isNew && (walked > maxCompared || len(keys) > maxComparedMarked) {
+		return wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: r.self}}
+	}
 	if isNew {
+		// A ballot that was open during the walk may have ended since, so the keys that were stored meanwhile are named too.
 		keys = slices.DeleteFunc(keys, r.isAtRest)
+		stored, after := r.feeds.Since(req.Key, next)
+		keys, next = append(keys, stored...), after
 	} else {
 		keys, next = r.feeds.Since(req.Key, req.List.Since)
 	}
@@ -70,8 +76,11 @@ func (r *Replica) compare(req *wire.Request) wire.Response {
 	return answer
 }
 
-// maxCompared bounds the records that compare walks, and so the time for which it keeps its turn.
-const maxCompared = 1 << 16
+// These bound the time for which compare keeps its turn among the lists.
+const (
+	maxCompared       = 1 << 16 // records that it walks in memory
+	maxComparedMarked = 1 << 12 // records of locks and transactions among them, which it reads from the disk
+)
 
 // isAtRest reports whether the version of a key says all about it: the record is readable, and has neither an open
 // ballot nor a pending transaction.

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )
@@ -67,5 +68,22 @@ func TestNewListsAreRefusedFirst(t *testing.T) {
 			}
 		}
 		f.want(first, wire.OK)
+	})
+}
+
+// The sum has the key's old version, and by the time of the answer, the key has no open ballot any more.
+func TestARestartedNodeNamesAKeyThatIsWrittenDuringItsWalk(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		st, v := newStore(), view(t, "disk-a")
+		f := startWith(t, st, true, replica.Options{View: func() *placement.View { return v }})
+		f.want(f.request(wire.OpWrite, "k", ver(1), "old"), wire.OK)
+		intent := &wire.Request{Op: wire.OpPrepare, Key: "k", Ballot: ver(2), Intent: true, ReplicaSet: f.replicas("k")}
+		f.want(intent, wire.OK)
+		st.listed = func() { f.want(f.request(wire.OpWrite, "k", ver(2), "new"), wire.OK) }
+		got := f.want(&wire.Request{Op: wire.OpList, Limit: 9, Generation: v.Generation(),
+			List: wire.ListOptions{Follow: true, Compare: wire.NodeSet("").With(0)}}, wire.OK).Report
+		if len(got.Sums) != 1 || len(got.Records) != 1 || got.Records[0].Version != ver(2) {
+			t.Errorf("the answer has the sums %v and the records %+v, want one sum, and the new record", got.Sums, got.Records)
+		}
 	})
 }

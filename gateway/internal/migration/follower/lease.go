@@ -86,8 +86,8 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 
 // ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests for
 // them. It reads the ownership table as Read does, unless a read within the last LeaseTime showed that ringkv owns the
-// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it blocks any
-// request. So requests for adopted folders read the table only once a second, and the table's replicas don't limit
+// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it closes the
+// folder. So requests for adopted folders read the table only once a second, and the table's replicas don't limit
 // their rate.
 func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*ownership.View, error) {
 	// The view is loaded after the check of the lease, so it is at least as recent as the lease.
