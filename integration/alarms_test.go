@@ -14,6 +14,7 @@ var (
  +line: (.+?)\n`)
 	outcomes = regexp.MustCompile(`outcome=~"(.+?)"`)
 	outcome  = regexp.MustCompile(`= &Outcome\{(\d+), "(\w+)"`)
+	symptom  = regexp.MustCompile(`(?m)^(?:## (.+)|- \*\*(.+?)\*\*|\|(.+?)\|)`)
 	quoted   = regexp.MustCompile(`"([^"…]+).*?"`)
 	joined   = regexp.MustCompile(`" \+\s+"`)
 )
@@ -27,21 +28,23 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-// troubles returns the first column of the tables on the troubleshooting page.
-func troubles(t *testing.T) []string {
+// symptoms returns what a troubleshooting page in deploy/docs has an answer for: its headings, the
+// bold beginnings of its list items, and the first column of its tables.
+func symptoms(t *testing.T, page string) []string {
 	t.Helper()
-	var rows []string
-	for line := range strings.Lines(read(t, "../deploy/docs/troubleshooting.md")) {
-		if cells := strings.Split(line, "|"); len(cells) > 3 {
-			rows = append(rows, cells[1])
-		}
+	var found []string
+	for _, match := range symptom.FindAllStringSubmatch(read(t, "../deploy/docs/"+page), -1) {
+		found = append(found, match[1]+match[2]+match[3])
 	}
-	return rows
+	if len(found) == 0 {
+		t.Fatalf("%s has no symptoms", page)
+	}
+	return found
 }
 
 // Whoever is woken by an alarm finds the line that says what to do.
 func TestAlarmsLeadToALine(t *testing.T) {
-	rows, text := troubles(t), read(t, "../deploy/alerts.yaml")
+	rows, text := symptoms(t, "troubleshooting.md"), read(t, "../deploy/alerts.yaml")
 	alarms := alarm.FindAllStringSubmatch(text, -1)
 	if all := strings.Count(text, "- alert: "); all == 0 || len(alarms) != all {
 		t.Fatalf("%d of %d alarms have a page and a line", len(alarms), all)
@@ -57,7 +60,20 @@ func TestAlarmsLeadToALine(t *testing.T) {
 		}
 		for _, line := range lines {
 			if !slices.ContainsFunc(rows, func(row string) bool { return strings.Contains(row, line) }) {
-				t.Errorf("%s: the table has no line %s", a[1], line)
+				t.Errorf("%s: troubleshooting.md has no symptom %s", a[1], line)
+			}
+		}
+	}
+}
+
+// The guide on monitoring says what each alarm means, and its details page when the alarm fires.
+func TestAlarmsAreInTheManual(t *testing.T) {
+	alarms := alarm.FindAllStringSubmatch(read(t, "../deploy/alerts.yaml"), -1)
+	for _, page := range []string{"monitoring.md", "details/monitoring.md"} {
+		text := read(t, "../deploy/docs/"+page)
+		for _, a := range alarms {
+			if !strings.Contains(text, "`"+a[1]+"`") {
+				t.Errorf("%s lacks %s", page, a[1])
 			}
 		}
 	}
@@ -66,7 +82,8 @@ func TestAlarmsLeadToALine(t *testing.T) {
 // Whoever sees an error finds the line that says what to do. What a client can change by itself is
 // in the API's table.
 func TestErrorsLeadToALine(t *testing.T) {
-	operators, clients := strings.Join(troubles(t), "\n"), read(t, "../deploy/docs/api.md")
+	operators := strings.Join(symptoms(t, "troubleshooting.md"), "\n")
+	clients := read(t, "../deploy/docs/api.md")
 	found := outcome.FindAllStringSubmatch(read(t, "../gateway/httpapi/errors.go"), -1)
 	if len(found) < 20 {
 		t.Fatalf("found the errors %v, want more", found)
@@ -83,11 +100,11 @@ func TestErrorsLeadToALine(t *testing.T) {
 	}
 }
 
-// The texts that the table quotes are those that the programs print.
+// The texts that the symptoms quote are those that the programs print.
 func TestQuotedErrorsExist(t *testing.T) {
 	_, source := files(t)
 	source = joined.ReplaceAllString(source, "")
-	for _, row := range troubles(t) {
+	for _, row := range append(symptoms(t, "troubleshooting.md"), symptoms(t, "details/troubleshooting.md")...) {
 		for _, text := range quoted.FindAllStringSubmatch(row, -1) {
 			if !strings.Contains(source, strings.TrimSpace(text[1])) {
 				t.Errorf("no program says %q", text[1])
