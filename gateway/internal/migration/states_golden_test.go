@@ -13,7 +13,7 @@ import (
 
 // This file records the responses that states_test.go gets: all of them in golden files, and a few in the manual.
 
-var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden and the table in locks.md")
+var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden and the table in consul-keys.md")
 
 const updateCommand = "go test ./gateway/internal/migration -run TestEveryRequest -update"
 
@@ -135,7 +135,7 @@ func wantGolden(t *testing.T, path, want string) {
 }
 
 const (
-	locksManual = "../../../deploy/docs/locks.md"
+	manualPage  = "../../../deploy/docs/details/consul-keys.md"
 	tableBegins = "<!-- TestEveryRequestAfterThreeSteps writes the table -->\n"
 	tableEnds   = "<!-- end of what the test writes -->\n"
 )
@@ -149,10 +149,10 @@ var manualRows = []string{
 
 // withTable returns the manual with the table that describes c.
 func withTable(t *testing.T, c cells) string {
-	before, rest, _ := strings.Cut(readText(t, locksManual), tableBegins)
+	before, rest, _ := strings.Cut(readText(t, manualPage), tableBegins)
 	_, after, found := strings.Cut(rest, tableEnds)
 	if !found {
-		t.Fatalf("%s lacks the lines %q and %q", locksManual, tableBegins, tableEnds)
+		t.Fatalf("%s lacks the lines %q and %q", manualPage, tableBegins, tableEnds)
 	}
 	pinned := keyState{folderInRingkv, "pin app/"}.String()
 	table := "\n| Request | Gateway with `-consul-keys app/` | Gateway without it |\n| --- | --- | --- |\n"
