@@ -28,6 +28,7 @@
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
 //	wayback_test.go   locks wait for the upgrade from 0.3, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
+//	tutorial_test.go  the manual's tutorial is pasted into Bash, and prints what the page shows
 //	script_test.go    a script gets the output and the exit statuses of the last release
 //	replicas_test.go  a backup and a new cluster lead from one replica to three
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key

@@ -1,0 +1,188 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"ringkv/deploy/process"
+	"ringkv/integration/load"
+	"ringkv/integration/tier"
+)
+
+// The tutorial works when its blocks are pasted into one Bash, prints what the page says, and leaves nothing
+// behind. To follow it with installed programs, name their directory:
+//
+//	RINGKV_PROGRAMS=/usr/bin go test -count=1 -tags integration,nomsgpack -run Tutorial ./integration/processes
+func TestTheTutorialIsRight(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	need(t, "bash", "bash")
+	need(t, "curl", "curl")
+	consul, err := process.FindConsul()
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, consulAddr := withFreePorts(t, string(read(t, "../../deploy/docs/tutorial.md")))
+	steps := regexp.MustCompile("```sh\n([^`]+)```\n(?:\n```text\n([^`]+)```\n)?").FindAllStringSubmatch(page, -1)
+	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
+		t.Fatalf("found %d blocks of commands, want all that the tutorial has", len(steps))
+	}
+	dir := t.TempDir()
+	bash := startBash(t, dir, "CONSUL_HTTP_ADDR="+consulAddr, "CHECKPOINT_DISABLE=1",
+		"PATH="+program("")+":"+filepath.Dir(consul)+":"+os.Getenv("PATH"))
+	compared := 0
+	for _, step := range steps {
+		commands, shown := step[1], step[2]
+		if shown != "" {
+			compared++
+		}
+		paste := func() error {
+			if got := bash.paste(t, commands); !tutorialPattern(shown).MatchString(withoutVaryingParts(got)) {
+				return fmt.Errorf("%sprints:\n%s\nThe tutorial shows:\n%s", commands, got, shown)
+			}
+			return nil
+		}
+		if commands == "ringkv status\n" { // the tutorial tells its reader to repeat this command
+			load.Eventually(t, patience, "the status is as in the tutorial", paste)
+		} else if err := paste(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if blocks := strings.Count(page, "```text"); compared != blocks {
+		t.Errorf("%d of %d blocks of output directly follow their commands, want all", compared, blocks)
+	}
+	if left := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
+		t.Errorf("the tutorial leaves these processes and files behind:\n%s", left)
+	}
+}
+
+// withFreePorts replaces all ports of the tutorial, including Consul's default ones. It also returns Consul's address.
+func withFreePorts(t *testing.T, page string) (replaced, consulAddr string) {
+	t.Helper()
+	shown := []string{":5001", ":5002", ":5003", ":5004", ":8001"}
+	ports, err := process.FreePorts(3 + len(shown))
+	if err != nil {
+		t.Fatal(err)
+	}
+	pairs := []string{"consul agent -dev", fmt.Sprintf("consul agent -dev -http-port=%d -server-port=%d "+
+		"-serf-lan-port=%d -serf-wan-port=-1 -dns-port=-1 -grpc-port=-1 -grpc-tls-port=-1", ports[0], ports[1], ports[2])}
+	for i, port := range shown {
+		pairs = append(pairs, port, fmt.Sprint(":", ports[3+i]))
+	}
+	return strings.NewReplacer(pairs...).Replace(page), process.Loopback(ports[0])
+}
+
+var varyingInTutorial = regexp.MustCompile(strings.Join([]string{
+	`\d+ +[\d.]+ \w*B +[\d.]+ \w*B +\S+`, // a node's keys, size, free disk and version
+	`[0-9a-f]{16}-[0-9a-f]{16}`,          // a key's version
+	`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+:`,
+	`\d{8}T\d{6}Z`,
+	`backup: .+ ago`,
+}, "|"))
+
+// withoutVaryingParts masks versions, times and sizes, and the widths of columns.
+func withoutVaryingParts(output string) string {
+	return regexp.MustCompile(` +`).ReplaceAllString(varyingInTutorial.ReplaceAllString(output, "*"), " ")
+}
+
+// tutorialPattern matches the whole output that a block shows. A line "…" stands for any number of lines.
+func tutorialPattern(shown string) *regexp.Regexp {
+	return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(withoutVaryingParts(shown)), "…\n", `(.*\n)*`) + "$")
+}
+
+// A bashSession is a Bash whose commands print to a terminal, since some print differently to a pipe.
+type bashSession struct {
+	input    io.Writer
+	terminal *os.File
+	output   *bufio.Reader // of terminal
+}
+
+// startBash starts Bash in dir. When the test ends, Bash is killed with all that it has started.
+func startBash(t *testing.T, dir string, env ...string) *bashSession {
+	t.Helper()
+	terminal, device := openTerminal(t)
+	defer device.Close()
+	cmd := exec.Command("bash", "--norc")
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), env...), device, device
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the group may have ended
+		_ = cmd.Wait()                                      // it reports the signal
+		logs, _ := filepath.Glob(filepath.Join(dir, "[ng]*.log"))
+		for _, log := range logs { // only a failed run leaves any
+			t.Logf("%s:\n%s", filepath.Base(log), read(t, log))
+		}
+	})
+	bash := &bashSession{input: input, terminal: terminal, output: bufio.NewReader(terminal)}
+	// If the test binary dies, the input closes, and Bash takes its process group with it.
+	bash.paste(t, "trap 'kill -KILL -- -$$' EXIT\n")
+	return bash
+}
+
+// paste runs commands to their end, and returns the lines that stay on the screen.
+func (b *bashSession) paste(t *testing.T, commands string) string {
+	t.Helper()
+	const end = "end of the pasted block"
+	if err := b.terminal.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fmt.Fprintf(b.input, "%secho %s\n", commands, end); err != nil {
+		t.Fatal(err)
+	}
+	var screen strings.Builder
+	for {
+		line, err := b.output.ReadString('\n')
+		if err != nil {
+			t.Fatalf("%sdoesn't end: %v. It has printed:\n%s%s", commands, err, &screen, line)
+		}
+		line = strings.TrimRight(line, "\r\n")
+		line = line[strings.LastIndex(line, "\r")+1:] // progress bars are overwritten
+		if rest, ended := strings.CutSuffix(line, end); ended {
+			return screen.String() + rest
+		}
+		screen.WriteString(line + "\n")
+	}
+}
+
+// openTerminal returns both ends of a new pseudo-terminal: what is written to device can be read from terminal.
+func openTerminal(t *testing.T) (terminal, device *os.File) {
+	t.Helper()
+	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+	if err != nil {
+		cannot(t, "it needs a pseudo-terminal: "+err.Error())
+	}
+	terminal = os.NewFile(uintptr(fd), "/dev/ptmx")
+	t.Cleanup(func() { terminal.Close() })
+	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
+		t.Fatal(err)
+	}
+	number, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
+	if err != nil {
+		t.Fatal(err)
+	}
+	device, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return terminal, device
+}
