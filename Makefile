@@ -185,9 +185,10 @@ apidiff:
 	done
 
 # ST1005 wants errors to begin with a small letter. Consul has a capital one.
-lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, known vulnerabilities
+lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, links, known vulnerabilities
 	@files=$$(gofmt -l .); test -z "$$files" || { echo "gofmt -w these:" $$files >&2; exit 1; }
 	$(TEST) -count=1 ./integration/seeded -quotations
+	$(TEST) -count=1 ./integration -run '^Test(DocumentsAreUpToDate|MentionsOfTheManual|ReleasedAnchors)'
 	go vet $(TAGS) ./...
 	cd deploy/lint && go build -o ../../bin/lint/ tool
 	bin/lint/staticcheck -checks inherit,-ST1005 $(TAGS) ./...

@@ -161,6 +161,24 @@ func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 	}
 }
 
+// Released programs, alerts and manifests link to these anchors, even if today's source doesn't.
+func TestReleasedAnchorsStay(t *testing.T) {
+	for _, target := range []string{
+		"deploy/README.md#when-something-is-wrong",
+		"deploy/docs/limits.md#sizing",
+		"deploy/docs/locks.md#sessions-of-remote-clients",
+		"deploy/docs/nomad.md#giving-a-machine-up",
+		"deploy/docs/nomad.md#removing-a-node",
+		"deploy/docs/nomad.md#upgrading",
+		"deploy/docs/troubleshooting.md#client-errors",
+		"deploy/docs/troubleshooting.md#crashes",
+	} {
+		if err := checkLink(t, filepath.Join(root, "README.md"), target); err != nil {
+			t.Errorf("a release links to %s: %v", target, err)
+		}
+	}
+}
+
 func TestAnchorsFollowGitHubsRules(t *testing.T) {
 	got := slices.Sorted(maps.Keys(anchorsOf("# Clients of Consul's KV\n## Limits\n### Limits ##\n" +
 		"## `-trust`, TLS & `<a_b>`\n## [Größe](x) <b>2</b>\n```\n# comment\n```\n    # indented\n" +
