@@ -18,7 +18,7 @@ const referencePage = root + "/deploy/docs/reference.md"
 // TestReferenceIsUpToDate generates the reference from the programs' -h and /metrics, and compares
 // it with the committed page. A scan of the source then finds what the programs didn't show.
 func TestReferenceIsUpToDate(t *testing.T) {
-	r := &reference{t: t, flags: map[string]bool{}}
+	r := &reference{t: t, flags: map[string]bool{}, common: map[flagRow]bool{}}
 	r.printf("%s", referenceIntro)
 	for _, name := range []string{"kvnode", "kvgateway", "ringkv"} {
 		r.program(name)
@@ -58,6 +58,8 @@ type reference struct {
 	strings.Builder
 	t     *testing.T
 	flags map[string]bool // the flags that have a row, both as "kvnode -addr" and as "-addr"
+	// common has the rows that later sections don't repeat: the flags of the servers, and ringkv's -gateway.
+	common map[flagRow]bool
 }
 
 func (r *reference) printf(format string, args ...any) { fmt.Fprintf(r, format, args...) }
@@ -104,6 +106,9 @@ var (
 func (r *reference) program(name string) {
 	r.printf("\n## %s\n", name)
 	usage := r.help(name, "")
+	if name == "ringkv" {
+		r.gatewayFlag()
+	}
 	listed := regexp.MustCompile(`(?m)^(?: +` + name + ` ([a-z]+)|` + name + ` ([a-z]+).*  )`)
 	done := map[string]bool{}
 	for _, m := range listed.FindAllStringSubmatch(usage, -1) {
@@ -130,25 +135,73 @@ func (r *reference) help(command, programUsage string) string {
 	} else {
 		r.printf("\n```text\n%s\n```\n", strings.ReplaceAll(usage, " \n", "\n"))
 	}
-	for i, f := range flagHelp.FindAllStringSubmatch(out, -1) {
-		help, value := asProse(f[3]), ""
-		if m := flagDefault.FindStringSubmatch(help); m != nil {
-			help, value = strings.TrimSuffix(help, m[0]), m[1]
+	var own []flagRow
+	var repeated []string
+	for _, f := range parseFlags(out) {
+		r.flags[name+" "+f.name], r.flags[f.name] = true, true
+		if r.common[f] {
+			repeated = append(repeated, f.name)
+		} else {
+			own = append(own, f)
 		}
-		columns := []string{"Flag", "Default", "Description"}
-		cells := []string{asCode(f[1] + f[2]), asCode(value), help}
-		if !isCommand { // only the servers' own flags have a variable each
-			variable := "RINGKV" + strings.ToUpper(strings.ReplaceAll(f[1], "-", "_"))
-			columns = slices.Insert(columns, 2, "Variable")
-			cells = slices.Insert(cells, 2, asCode(variable))
-		}
-		if i == 0 {
-			r.table(columns...)
-		}
-		r.row(cells...)
-		r.flags[name+" "+f[1]], r.flags[f[1]] = true, true
+	}
+	if isCommand {
+		r.commandFlags(own)
+		return usage
+	}
+	r.serverFlags(own)
+	if len(repeated) > 0 {
+		r.printf("\n%s also takes these flags, which are described under [kvnode](#kvnode):\n%s.\n",
+			name, asCode(repeated...))
 	}
 	return usage
+}
+
+// A flagRow is what -h says about one flag.
+type flagRow struct{ name, argument, byDefault, help string }
+
+func parseFlags(help string) (rows []flagRow) {
+	for _, m := range flagHelp.FindAllStringSubmatch(help, -1) {
+		f := flagRow{name: m[1], argument: m[2], help: asProse(m[3])}
+		if d := flagDefault.FindStringSubmatch(f.help); d != nil {
+			f.help, f.byDefault = strings.TrimSuffix(f.help, d[0]), d[1]
+		}
+		rows = append(rows, f)
+	}
+	return rows
+}
+
+// serverFlags adds a table of the flags of kvnode or kvgateway, which have an environment variable each.
+func (r *reference) serverFlags(rows []flagRow) {
+	for i, f := range rows {
+		if i == 0 {
+			r.table("Flag", "Default", "Variable", "Description")
+		}
+		variable := "RINGKV" + strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))
+		r.row(asCode(f.name+f.argument), asCode(f.byDefault), asCode(variable), f.help)
+		r.common[f] = true
+	}
+}
+
+func (r *reference) commandFlags(rows []flagRow) {
+	for i, f := range rows {
+		if i == 0 {
+			r.table("Flag", "Default", "Description")
+		}
+		r.row(asCode(f.name+f.argument), asCode(f.byDefault), f.help)
+	}
+}
+
+// gatewayFlag adds ringkv's -gateway once for all commands.
+func (r *reference) gatewayFlag() {
+	out, _ := runProgram(r.t, "ringkv get -h")
+	for _, f := range parseFlags(out) {
+		if f.name == "-gateway" {
+			r.printf("\nEvery command that talks to the cluster takes this flag:\n")
+			r.commandFlags([]flagRow{f})
+			r.common[f] = true
+		}
+	}
 }
 
 // variables describes the environment variables other than those of the servers' flags. They have no
