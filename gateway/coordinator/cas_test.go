@@ -134,7 +134,7 @@ func TestCompareAndSetBelowQuorum(t *testing.T) {
 		}
 		_, err := co.PutIf(t.Context(), record.Record{Key: "k"}, absent)
 		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "a refused the connection",
-			"1 of 2")
+			"1 of 3", "(2 needed)")
 		c.passing("c")
 		_, err = co.PutIf(t.Context(), record.Record{Key: "k"}, absent)
 		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "a refused the connection")

@@ -111,7 +111,8 @@ func TestAContendedTransactionBlamesNodesThatHang(t *testing.T) {
 			c.set(id, func(n *testNode) { n.deaf = true })
 		}
 		_, err := co.Transact(t.Context(), setBoth())
-		if !errors.Is(err, coordinator.ErrQuorumUnavailable) || !strings.Contains(err.Error(), "1 of 2 needed") {
+		if !errors.Is(err, coordinator.ErrQuorumUnavailable) ||
+			!strings.Contains(err.Error(), "no quorum: 1 of 3 replicas") {
 			t.Errorf("Transact = %v, want the quorum that was missed", err)
 		}
 	})

@@ -349,13 +349,13 @@ func TestWriteBelowQuorumIsNotAcknowledged(t *testing.T) {
 		c.set("a", func(n *testNode) { n.down = true })
 		c.nodes["b"].refuseWrites(wire.Full)
 		_, err := co.Put(t.Context(), valued("k", "v"))
-		wantError(t, err, coordinator.ErrQuorumUnavailable, false, "1 of 2",
+		wantError(t, err, coordinator.ErrQuorumUnavailable, false, "1 of 3", "(2 needed)",
 			"a refused the connection", "b answered full")
 
 		c.nodes["c"].refuseWrites(wire.Full)
 		start := time.Now()
 		_, err = co.Put(t.Context(), record.Record{Key: "other", Value: []byte("v")})
-		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "0 of 2")
+		wantError(t, err, coordinator.ErrQuorumUnavailable, true, "0 of 3", "(2 needed)")
 		if took := time.Since(start); took > 100*time.Millisecond {
 			t.Errorf("it took %v to say that two disks are full, want no wait for them", took)
 		}

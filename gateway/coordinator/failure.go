@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -54,11 +55,21 @@ func (es *replicaErrors) addReply(r wire.Reply) {
 	case errors.Is(r.Err, wire.ErrNodeFull):
 		why, message = nodeOutOfConnections, r.Err.Error()
 	case r.Err != nil:
-		why, message = nodeDown, r.Err.Error()
+		why, message = nodeDown, describeTransportError(r.Err)
 	case status == wire.Overloaded, status == wire.Rejected:
 		why = nodeBusy
 	}
 	es.add(why, r.Node, cmp.Or(message, "answered "+r.Response.Status.String()))
+}
+
+// describeTransportError returns the words that follow a node's name in an error. A failed dial is reported without
+// the errors that wrap it, which only repeat the name.
+func describeTransportError(err error) string {
+	var op *net.OpError
+	if errors.As(err, &op) && op.Op == "dial" {
+		return "is unreachable (" + op.Error() + ")"
+	}
+	return err.Error()
 }
 
 // clear removes the failure of a node that has answered after all.
@@ -102,10 +113,10 @@ func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 	return known && !o.isUnheard(node)
 }
 
-// failure returns the error for a missed quorum: only got of the need replicas did what the phrase did says, such
+// failure returns the error for a missed quorum: only got replicas, and not need, did what the phrase did says, such
 // as "answered". The error also lists each replica's failure.
 func (o *register) failure(got, need int, did string) *Error {
-	return o.newError(fmt.Sprintf("%d of %d needed replicas %s", got, need, did))
+	return o.newError(fmt.Sprintf("no quorum: %d of %d replicas %s (%d needed)", got, len(o.replicas), did, need))
 }
 
 // newError returns the operation's error, with detail followed by each replica's failure. NoEffect is set unless

@@ -233,7 +233,7 @@ func (o *register) candidatesForQuorum(need int) (replicas, reserve []placement.
 	replicas, reserve = o.candidates()
 	replicas, reserve = fillFromReserve(need, replicas, reserve)
 	if len(replicas) < need {
-		err = o.failure(len(replicas), need, "could be asked")
+		err = o.failure(len(replicas), need, "could be reached")
 	}
 	return replicas, reserve, err
 }
