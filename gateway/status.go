@@ -45,7 +45,7 @@ func (g *gateway) whyNotServing() string {
 	}
 	why := g.Source.Waits()
 	if why == "" && g.IsUnknown() {
-		return "waiting until Consul lists this gateway, since nodes refuse it before: its token needs " +
+		return "waiting until Consul lists this gateway, since nodes refuse it until then: its token needs " +
 			"service:write on " + program.GatewayService(g.Service)
 	}
 	return why

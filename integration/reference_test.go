@@ -220,31 +220,33 @@ var variables = []struct{ name, readBy, help string }{
 	{"CONSUL_HTTP_SSL", "all", "`true` connects by HTTPS. ringkv ignores it for its default gateway"},
 	{"CONSUL_HTTP_SSL_VERIFY", "all", "`false` skips the verification of the server's certificate"},
 	{"CONSUL_CACERT", "all", "PEM file with the CA certificate that verifies the server"},
-	{"CONSUL_CAPATH", "all", "directory of such CA certificates"},
+	{"CONSUL_CAPATH", "all", "directory of CA certificates that verify the server"},
 	{"CONSUL_TLS_SERVER_NAME", "all", "server name for SNI and for verifying the certificate"},
 	{"CONSUL_CLIENT_CERT", "all", "PEM file with a TLS client certificate. Nodes and gateways reload " +
 		"it when it changes"},
 	{"CONSUL_CLIENT_KEY", "all", "PEM file with the private key of `CONSUL_CLIENT_CERT`"},
-	{"CONSUL_NAMESPACE", "kvnode, kvgateway", "the one namespace of Consul Enterprise that the cluster serves, " +
-		"and in which tokens are checked; `default` if unset. Tested only against a stand-in"},
+	{"CONSUL_NAMESPACE", "kvnode, kvgateway", "the one namespace of Consul Enterprise that the cluster serves, and " +
+		"in which tokens are checked; `default` if unset. Tested only against a mock of Consul Enterprise"},
 	{"CONSUL_PARTITION", "kvnode, kvgateway", "the admin partition of `CONSUL_NAMESPACE`; `default` if unset"},
-	{"GOGC", "kvnode, kvgateway", "Go's garbage collection target. If unset, a gateway uses 400, and " +
-		"a node keeps a small heap ballast to collect less often, and lowers the target as far as 10 as its keys grow"},
-	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives one from " +
+	{"GOGC", "kvnode, kvgateway", "Go's garbage collection target. If unset, a gateway uses 400. A node keeps a " +
+		"small heap ballast to collect less often, and lowers the target, down to 10, as its number of keys grows"},
+	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives a limit from " +
 		"`-max-inflight` and its live memory"},
-	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with " +
-		"two CPUs uses one, and both under heavy load"},
-	{"NOTIFY_SOCKET", "kvnode, kvgateway", "systemd sets it for `Type=notify`, and the program reports its start there"},
+	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with two CPUs uses " +
+		"one thread, and two under heavy load"},
+	{"NOTIFY_SOCKET", "kvnode, kvgateway", "systemd sets it for `Type=notify`, and the node or gateway reports its " +
+		"start there"},
 	{"VISUAL", "ringkv", "editor for `edit`, which may have arguments"},
 	{"EDITOR", "ringkv", "default of `VISUAL`; `vi` if both are unset"},
-	{"TZ", "ringkv", "time zone of times that are given without one, and of those that are printed"},
+	{"TZ", "ringkv", "time zone for printed times, and for time arguments without a zone"},
 	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
 		"`export -data`; `/tmp` if unset"},
-	{"RINGKV_TEMPORARY_DIRS", "ringkv", "colon-separated directories that vanish with the unit or job, so that " +
-		"`backup` and `restore` refuse a place in them"},
+	{"RINGKV_TEMPORARY_DIRS", "ringkv", "colon-separated directories that are deleted when the systemd unit or the " +
+		"job ends. `backup` and `restore` refuse a PLACE in these directories"},
 	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},
-	{"AWS_ENDPOINT_URL_S3", "ringkv", "the same, and takes precedence"},
-	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, an endpoint is refused as a contradiction"},
+	{"AWS_ENDPOINT_URL_S3", "ringkv", "URL of the S3 service; takes precedence over `AWS_ENDPOINT_URL`"},
+	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, `backup` and `restore` refuse to run while an " +
+		"endpoint URL is set, since the settings conflict"},
 	{"AWS_USE_DUALSTACK_ENDPOINT", "ringkv", "if `true`, requests to Amazon S3 go to its dual-stack names, which have IPv6"},
 	{"RINGKV_S3_ADDRESSING_STYLE", "ringkv", "where requests to S3 name the bucket: `virtual` in the host name, `path` " +
 		"in the path. The default `auto` is `virtual` at Amazon, Google and Alibaba, and `path` elsewhere"},
@@ -252,8 +254,8 @@ var variables = []struct{ name, readBy, help string }{
 	{"AWS_DEFAULT_REGION", "ringkv", "default of `AWS_REGION`, if an endpoint is set"},
 	{"AWS_REGION", "ringkv", "region of the S3 bucket. If unset, the service is asked for it"},
 	{"AWS_ACCESS_KEY_ID", "ringkv", "access key for S3, unless `-s3-role` is given"},
-	{"AWS_SECRET_ACCESS_KEY", "ringkv", "secret of that access key"},
-	{"AWS_SESSION_TOKEN", "ringkv", "session token, if that access key is temporary"},
+	{"AWS_SECRET_ACCESS_KEY", "ringkv", "secret key for `AWS_ACCESS_KEY_ID`"},
+	{"AWS_SESSION_TOKEN", "ringkv", "session token, if `AWS_ACCESS_KEY_ID` is temporary"},
 }
 
 func (r *reference) environment() {
@@ -270,11 +272,10 @@ func (r *reference) environment() {
 }
 
 func (r *reference) metrics(all map[string]*exportedMetric) {
-	r.printf("\n## Metrics\n\n" +
-		"Nodes and gateways serve these at `/metrics`, beside the standard `go_*` and `process_*` metrics\n" +
-		"of Prometheus' Go client. A counter with labels may be absent until its first event. Metrics\n" +
-		"that are marked *Consul* are absent with `-nodes`. `ringkv_wire_client_*` describe connections\n" +
-		"to nodes, and `ringkv_wire_server_*` those that a node has accepted.\n")
+	r.printf("\n## Metrics\n\nNodes and gateways serve these metrics at `/metrics`, beside the standard `go_*` and " +
+		"`process_*` metrics\nof Prometheus' Go client. A counter with labels may be absent until its first event. " +
+		"Metrics\nthat are marked *Consul* are absent with `-nodes`. `ringkv_wire_client_*` describe " +
+		"connections\nto nodes, and `ringkv_wire_server_*` the connections that a node has accepted.\n")
 	for _, deprecated := range []bool{false, true} {
 		if deprecated {
 			r.printf("\n### Deprecated metrics\n\nThese remain for existing alerts and dashboards.\n")

@@ -86,8 +86,8 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	if aside != nil {
 		return errors.Join(err, aside)
 	}
-	log.Error("a part of the data is lost: this node starts as a new one, and the other replicas "+
-		"fill it. Delete the damaged files when they have", "error", err,
+	log.Error("a part of the data is lost: this node starts as a new one, and copies its data from the other "+
+		"replicas. Delete the damaged files when the node is in sync", "error", err,
 		"damaged", filepath.Join(cfg.data, prefix+"*"))
 	return s.open(cfg, log)
 }

@@ -18,26 +18,26 @@ var applyCommand = command{
   ringkv apply -delete -dry-run config app/
 
 The file config/db/host is the key app/db/host. The plan is printed first, and needs
-confirmation. All its keys change in one step, or none does if someone else has changed
-one of them since the plan. One step changes up to 1024 keys, whose new values have to fit
-the gateway's -max-value together. Larger plans need -key-by-key. Dot files and dot folders,
-such as .git, stay out. The exit status is 0 if the keys are equal to the files afterwards,
-and otherwise 1.
+confirmation. All keys of the plan change atomically. If someone else has changed one of
+those keys since the plan, nothing changes. An atomic change takes up to 1024 keys, whose
+new values together must fit the gateway's -max-value. Larger plans need -key-by-key. Dot
+files and dot folders, such as .git, are ignored. The exit status is 0 if the keys are equal
+to the files afterwards, and otherwise 1.
 
 apply refuses to delete the keys of files that Git has left out, as in a submodule that
-isn't checked out, and to store a stand-in, such as a pointer of Git LFS.
+isn't checked out, and it refuses to store a placeholder file, such as a Git LFS pointer.
 
-Keys that a session holds stay as they are, and the plan names them. Those without a
-file don't count for the exit status.`,
+apply skips locked keys, and the plan names them. A locked key that has no file doesn't
+affect the exit status.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		a := applyRun{guardedPlan: newGuardedPlan(flags, deletionEndsLock)}
 		ask := yesFlag(flags)
 		flags.BoolVar(&a.scope.Delete, "delete", false,
-			"also delete the keys that have no file, except those with the names of dot files")
+			"also delete the keys that have no file, except keys that are named like dot files")
 		a.keyByKeyFlag(flags)
-		flags.BoolVar(&a.scope.AsIs, "as-is", false, "take DIR as it is, even if Git has left out files or "+
-			"written stand-ins, or a file's name differs from a key's only in its Unicode form")
+		flags.BoolVar(&a.scope.AsIs, "as-is", false, "take DIR as it is, even if Git has left out files or written "+
+			"placeholders such as LFS pointers, or a file's name differs from a key's only in its Unicode form")
 		flags.BoolVar(&a.dryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {

@@ -32,24 +32,26 @@ var backupCommand = command{
   ringkv backup /var/backups/ringkv
   ringkv backup -keep-days 30 -encrypt-to age1... s3://backups/prod
 
-PLACE is a folder or s3://BUCKET/FOLDER, one for each cluster. It gets a new file with
-the keys as they were at one moment. The command reads that file back, compares it with
-what it has sent, and then records the backup for ringkv status and the alert. After an
-error, it deletes no older backup. It needs room for the file in TMPDIR.
+PLACE is a folder or s3://BUCKET/FOLDER. Give each cluster its own PLACE. backup writes a
+snapshot of the keys to a new file there, reads the file back to verify it, and then records
+the backup for ringkv status and the backup alert. After an error, no older backup is
+deleted. TMPDIR needs room for a copy of the file.
 
 S3 takes AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The
-token needs key:read on all keys, and key:write on .ringkv/backup. Keys that are stored
-in Consul, locks, keys that end with their session, and history are not included.`,
+token needs key:read on all keys, and key:write on .ringkv/backup. A backup doesn't include
+history, locks, keys that are deleted when their session ends, or keys that are stored in
+Consul.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var b backupRun
 		var publicKeys []string // parsed later, since the flag package would print a mistaken private key
-		flags.Func("encrypt-to", "encrypt the backup for these comma-separated public `keys` of age. "+
-			"Only their private keys can restore it", func(list string) error {
+		flags.Func("encrypt-to", "encrypt the backup for these comma-separated age public `keys`. A restore needs "+
+			"one of the matching private keys", func(list string) error {
 			publicKeys = append(publicKeys, list)
 			return nil
 		})
-		flags.Func("keep-days", "afterwards, delete backups older than this many `days`, and keep only "+
-			"the first of each day (UTC) among those older than a day. Without it, no backup is deleted",
+		flags.Func("keep-days", "after the backup, delete backups that are older than this many `days`. Of the "+
+			"other backups that are older than a day, keep only the first of each day (UTC). Without this flag, no "+
+			"backup is deleted",
 			func(text string) error {
 				days, err := strconv.ParseUint(text, 10, 16)
 				if b.keepDays = int(days); err != nil || days == 0 {
@@ -123,7 +125,7 @@ func (b *backupRun) run(ctx context.Context) error {
 			"restore PLACE takes the latest name", printable(last.Name))
 	}
 	if b.remarks.printShadowed(); b.remarks.ephemeral.n > 0 {
-		hint("left out what has to end with its session: %s", b.remarks.ephemeral)
+		hint("left out keys that are deleted when their session ends: %s", b.remarks.ephemeral)
 	}
 	if err := b.printResult(); err != nil {
 		return err

@@ -114,7 +114,8 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 		return err
 	}
 	if query.Has("snapshot") && resp.Header.Get("Ringkv-At") == "" {
-		hint("the gateway is too old to read one moment: a transaction that commits just now may show in part")
+		hint("the gateway is too old to read a snapshot: a transaction that commits during the read may show only " +
+			"in part")
 	}
 	if mode == asSnapshot {
 		warnOfClock(resp)
@@ -126,7 +127,7 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	var shadowed someKeys
 	defer func() {
 		if shadowed.n > 0 {
-			hint("this includes what ringkv has under names of -consul-keys, and not Consul's values: %s", shadowed)
+			hint("for keys that match -consul-keys, this shows ringkv's copies, and not Consul's values: %s", shadowed)
 		}
 	}()
 	previous := ""

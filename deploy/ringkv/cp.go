@@ -24,12 +24,14 @@ var cpCommand = command{
   ringkv cp -r app/staging/ app/prod/
 
 A copy has the type, flags and expiry time of its source. A DEST that ends in a slash is the
-folder to copy the key into. No other value is overwritten without -replace.
+folder to copy the key into. A key that has a different value is overwritten only with
+-replace.
 
-With -r, app/staging/a becomes app/prod/a, with or without the slashes, and other keys in DEST
-stay. The plan is printed first, and needs confirmation. Up to 1024 keys are copied atomically,
-or none is if someone else has changed a source or a destination since the plan. Larger folders
-need -key-by-key. Keys that a session holds are neither copied nor overwritten.
+With -r, app/staging/a becomes app/prod/a, with or without the slashes, and other keys in
+DEST stay. The plan is printed first, and needs confirmation. Up to 1024 keys are copied
+atomically. If someone else has changed a source or a destination since the plan, nothing is
+copied. Larger folders need -key-by-key. Keys that a session holds are neither copied nor
+overwritten.
 
 At the end, cp prints the ringkv undo command that takes the change back. The exit status is 0
 if DEST has all keys of the plan, and otherwise 1.`,
@@ -45,9 +47,10 @@ type copyRun struct {
 
 // prepareCopy is the prepare of cp, and of mv if moves is set.
 func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) error {
-	name, action, effect := "cp", verb{"Copy", "copied"}, "A copy has no holder, and a key that is overwritten keeps its own"
+	name, action, effect := "cp", verb{"Copy", "copied"}, "A copy isn't locked, and an overwritten key keeps its lock"
 	if moves {
-		name, action, effect = "mv", verb{"Move", "moved"}, "To move one ends its lock, so that a second session can acquire it"
+		name, action, effect = "mv", verb{"Move", "moved"}, "Moving a locked key ends its lock, so a second "+
+			"session can acquire the lock"
 	}
 	r, ask := copyRun{guardedPlan: newGuardedPlan(flags, effect), moves: moves}, yesFlag(flags)
 	r.verb, r.replan, r.resume = action, "run "+name+" again", "Run "+name+" again to go on"

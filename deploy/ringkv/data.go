@@ -24,9 +24,9 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 	}
 	defer func() { err = errors.Join(err, cluster.Close()) }()
 	if slots, nodes := cluster.Doubts(); slots > 0 && !incomplete {
-		return fmt.Errorf("about %d %% of the keys may be missing or old, for want of the whole data "+
-			"of %s. Name their directories in -data, too: node.json says whose one is. To go on "+
-			"without, add -incomplete",
+		return fmt.Errorf("about %d %% of the keys may be missing or old, because the data of %s is absent or "+
+			"incomplete. Add those directories to -data: each one's node.json names its node. To export anyway, "+
+			"add -incomplete",
 			max(1, 100*slots/hashring.Slots), strings.Join(nodes, ", "))
 	}
 	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), output.NewKeyCounter(c.out), 0

@@ -84,7 +84,7 @@ func TestExportOfDataNamesWhatIsNotAsItSeems(t *testing.T) {
 		t.Fatal(err)
 	}
 	said := hints(t)
-	for prefix, want := range map[string]string{"app/a": "", "ringkv/": "", "app/l": "end with its session: app/l",
+	for prefix, want := range map[string]string{"app/a": "", "ringkv/": "", "app/l": "would make them permanent: app/l",
 		"app/pin/": "Consul's: app/pin/a", "web/": "Consul's: web/a", "db/": "doesn't see the keys that are in Consul: db/",
 		"": "in Consul: all folders that are not adopted, app/pin/"} {
 		_, _, errs := ringkv("export", "-incomplete", "-data", path, prefix)

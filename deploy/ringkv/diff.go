@@ -20,16 +20,16 @@ import (
 var diffCommand = command{
 	name: "diff", args: "[KEY]",
 	about: "compares KEY, or all keys in a folder, with a point in time",
-	json: "print each changed key as a JSON object on one line. Its fields was and is are lines of ringkv export, " +
-		"or null",
+	json: "print each changed key as a JSON object on one line. The fields \"was\" and \"is\" are lines of ringkv " +
+		"export, or null",
 	more: `
   ringkv diff -since 1h app/
   ringkv diff -since 14:05
 
-A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one
-hour ago, or to the start of the retained history if that is later. Each line has the
-time of the last change, the key, and the old and the current value. Long values are
-shown from where they begin to differ. On a terminal, the changed lines of a text follow.`,
+A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one hour
+ago, or to the start of the retained history if that is later. Each line has the time of the
+last change, the key, and the old and the current value. Long values are shown from where
+they begin to differ. On a terminal, the changed lines of a text value are shown too.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {

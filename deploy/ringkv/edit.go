@@ -26,16 +26,17 @@ var editCommand = command{
   ringkv edit app/limits.json
   EDITOR='code --wait' ringkv edit app/limits.json
 
-The editor is VISUAL, then EDITOR, then vi, and may have arguments. It gets a file that only
-you can read. The key keeps its type, flags and expiry time. If its value had no final newline,
-the one that an editor adds is removed. An unchanged file writes nothing.
+The editor is VISUAL, then EDITOR, then vi, and may have arguments. The editor gets a file
+that only you can read. The key keeps its type, flags and expiry time. If the value had no
+final newline, a newline that the editor adds is removed. If the file is unchanged, nothing
+is written.
 
 If someone else has changed the key meanwhile, or if the value was a JSON object or array and no
 longer parses, nothing is stored, and edit offers to edit again. Without a terminal it exits
 with status 1, and names the file that has your edit. At the end, edit prints the ringkv undo
 command that takes the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		e := editRun{guardedPlan: newGuardedPlan(flags, "The key keeps its holder"), ask: confirmOnTerminal}
+		e := editRun{guardedPlan: newGuardedPlan(flags, "A locked key stays locked"), ask: confirmOnTerminal}
 		return onKey(func(ctx context.Context, c call) error {
 			e.call = c
 			return e.run(ctx)

@@ -44,14 +44,15 @@ func (r *exportRemarks) addLine(line []byte, holder keyfile.Holder) {
 
 func (r *exportRemarks) print() {
 	if r.ephemeral.n > 0 {
-		hint("an import would make permanent what has to end with its session: %s. ringkv backup leaves "+
-			"such keys out", r.ephemeral)
+		hint("these keys are deleted when their session ends, and an import would make them permanent: %s. ringkv "+
+			"backup leaves such keys out", r.ephemeral)
 	}
 	r.printShadowed()
 }
 
 func (r *exportRemarks) printShadowed() {
 	if r.shadowed.n > 0 {
-		hint("this includes what ringkv has under names that are, or may be, Consul's: %s. Those values may be old", r.shadowed)
+		hint("this includes ringkv's copies of keys that are, or may be, Consul's: %s. Those values may be "+
+			"old", r.shadowed)
 	}
 }

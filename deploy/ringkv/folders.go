@@ -35,19 +35,22 @@ var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Co
   ringkv release app/
   ringkv release -all
 
-It replaces the folder in Consul, including what was written there since ringkv adopt.
-A folder with a ttl, or a value that is too large for Consul doesn't move.`)
+release replaces the folder in Consul, including what was written there since ringkv adopt.
+A folder can't move if one of its keys has a TTL, or a value that is too large for Consul.`)
 
 var noCopyHelp = map[string]string{
-	"ringkv": "copy nothing, and declare that the keys which ringkv has now are the values, even if it has none or " +
-		"old ones. Consul's keys there are ignored from then on",
-	"consul": "copy nothing, and declare that Consul's keys are the values, even if they are old. This changes only " +
-		"folders whose owner is unknown after the loss of a cluster, or else a FOLDER in which ringkv has no keys",
+	"ringkv": "switch FOLDER to ringkv without copying. Clients then see the keys that ringkv already has, even if " +
+		"those are old or missing, and Consul's keys in FOLDER are ignored",
+	"consul": "switch to Consul without copying. Clients then see the keys that Consul already has, even if those " +
+		"are old. This changes only folders whose owner is unknown after the loss of a cluster, or else a FOLDER " +
+		"in which ringkv has no keys",
 }
 
 var replaceHelp = map[string]string{
-	"ringkv": "move FOLDER although that replaces or deletes keys which were written in ringkv while Consul had it",
-	"consul": "move FOLDER although that replaces or deletes keys which ringkv adopt -no-copy, or -consul-keys, has left in Consul",
+	"ringkv": "move FOLDER even if the move replaces or deletes keys that were written in ringkv while the folder " +
+		"was in Consul",
+	"consul": "move FOLDER even if the move replaces or deletes keys that ringkv adopt -no-copy or -consul-keys " +
+		"has left in Consul",
 }
 
 func moveCommand(name, to, about, more string) command {
@@ -60,15 +63,16 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
 			ask := yesFlag(flags)
 			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
-			split := flags.Bool("split", false, "move FOLDER although transactions use some of its keys with a lock "+
-				"outside, or the other way round. They fail until the rest has moved")
+			split := flags.Bool("split", false, "move FOLDER even if that separates a lock from the keys that "+
+				"transactions use with the lock. Those transactions fail until the lock and the keys are in one "+
+				"store again")
 			replace, includeLocked := flags.Bool("replace", false, replaceHelp[to]), new(bool)
 			if to == "ringkv" {
-				flags.BoolVar(includeLocked, "include-locked", false, "with -no-copy: move FOLDER although locks are held "+
-					"there in Consul. A second session can then acquire them in ringkv")
+				flags.BoolVar(includeLocked, "include-locked", false, "with -no-copy: move FOLDER even if sessions "+
+					"hold locks on its keys in Consul. A second session can then acquire those locks in ringkv")
 			}
-			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during "+
-				"the switch, from 1s to 5m. A large folder needs more")
+			hold := flags.Duration("hold", 5*time.Second, "how long requests for the folder may wait during the "+
+				"switch, from 1s to 5m. A large folder needs a longer time")
 			return func(ctx context.Context, c call) error {
 				switch {
 				case *all && len(c.args) > 0:
@@ -119,8 +123,8 @@ func (s strays) warn(tense string) {
 	if s.ReplacedCount == 0 {
 		return
 	}
-	hint("a program without -from-consul, or a request that failed, may have written %s in ringkv while Consul had the "+
-		"folder. What ringkv has there %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
+	hint("a node or gateway without -from-consul, or a request that failed, may have written %s in ringkv while "+
+		"Consul had the folder. What ringkv has there %s replaced or deleted:", count(s.ReplacedCount, "key"), tense)
 	hintKeys(s.Replaced, s.ReplacedCount)
 }
 
@@ -247,9 +251,9 @@ var foldersCommand = command{
 	about: "shows which folders are in Consul's KV, and which in ringkv",
 	json:  "print the report as one JSON object, for scripts",
 	more: `
-A key belongs to the longest folder that contains it; * stands for all others. The exit
+A key belongs to the longest folder that contains it; * stands for all other keys. The exit
 status is 1 if something needs attention: a key of an adopted folder that was written in
-Consul, where gateways no longer look, a gateway with another -from-consul, or a folder
+Consul, where gateways no longer look, a gateway with a different -from-consul, or a folder
 whose owner is unknown after the loss of a cluster. With ACLs, this needs an operator's
 token.`,
 }
@@ -286,9 +290,9 @@ func listFolders(ctx context.Context, c call) error {
 		rows += "gateway " + printable(id) + " has another -from-consul\n"
 	}
 	if report.Stray != "" {
-		hint("ringkv has keys in a folder that is Consul's, such as %s, and no gateway shows them. A program "+
-			"without -from-consul has stored them, or a move by release 0.4 that has failed. The plan of ringkv adopt "+
-			"names all", printable(report.Stray))
+		hint("ringkv has keys in a folder that is Consul's, such as %s, and no gateway shows them. A node or "+
+			"gateway without -from-consul has stored them, or a move by release 0.4 that has failed. The plan of "+
+			"ringkv adopt names all", printable(report.Stray))
 	}
 	if c.json {
 		err = c.printJSON(json.RawMessage(answer))

@@ -29,8 +29,8 @@ A pipe or a file gets exactly the bytes of the value. On a terminal, control
 characters and invalid UTF-8 are shown as escapes such as \x1b, and the output ends
 with a newline. The exit status is 1 if KEY doesn't exist.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		recursive := flags.Bool("r", false, "print all keys of the folder KEY and its subfolders, as KEY:VALUE. "+
-			"app means app/, and '' all keys. Values may have several lines, so scripts should add -json")
+		recursive := flags.Bool("r", false, "print all keys of the folder KEY and its subfolders, as KEY:VALUE. As "+
+			"KEY, app means app/, and '' means all keys. Values may have several lines, so scripts should add -json")
 		return func(ctx context.Context, c call) error {
 			switch {
 			case *recursive:

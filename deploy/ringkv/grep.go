@@ -26,10 +26,10 @@ var grepCommand = command{
   ringkv grep db1.internal app/
   ringkv grep -il 'password|secret'
 
-It searches all keys, or those that begin with PREFIX, and prints KEY:LINE. PATTERN is
-a regular expression in Go's syntax, which is close to that of grep -E. Write -- before
-one that begins with a dash. For a binary value that matches, standard error gets only
-the key. Keys that the ACL token can't read are left out, with a remark.
+It searches all keys, or those that begin with PREFIX, and prints KEY:LINE. PATTERN is a
+regular expression in Go's syntax, which is close to that of grep -E. Write -- before a
+pattern that begins with a dash. If a binary value matches, only its key is printed, on
+standard error. Keys that the ACL token can't read are left out, with a warning.
 
 The exit status is 0 if a line matches, 1 if none does, and 2 after any error: also if
 the search is incomplete, or if no key begins with PREFIX.`,
@@ -37,7 +37,7 @@ the search is incomplete, or if no key begins with PREFIX.`,
 		ignoreCase := flags.Bool("i", false, "ignore the case of letters")
 		onlyKeys := flags.Bool("l", false, "print only the keys whose values match")
 		fixed := flags.Bool("F", false, "take PATTERN as plain text, and not as a regular expression")
-		flags.Bool("r", false, "accepted out of habit: all subfolders are searched anyway")
+		flags.Bool("r", false, "has no effect, since subfolders are always searched")
 		return func(ctx context.Context, c call) error {
 			pattern, err := compilePattern(c.arg(), *fixed, *ignoreCase)
 			if err != nil {

@@ -79,8 +79,8 @@ func newGuardedPlan(flags *flag.FlagSet, effect string) *guardedPlan {
 }
 
 func (p *guardedPlan) keyByKeyFlag(flags *flag.FlagSet) {
-	flags.BoolVar(&p.keyByKey, "key-by-key", false, "change the keys one by one, however many they "+
-		"are. Clients see each state in between, and an error leaves a part of them changed")
+	flags.BoolVar(&p.keyByKey, "key-by-key", false, "change the keys one by one instead of atomically, with no "+
+		"limit on their number. Clients see the intermediate states, and an error leaves only some keys changed")
 }
 
 // carryOut prints the plan, asks unless it is for a single key, and commits it.
@@ -108,7 +108,7 @@ func (p *guardedPlan) announce() {
 		hint("%s: %v", keyByKey, p.tooLarge)
 	case p.dryRun:
 	case p.atomic:
-		hint("this will be one step")
+		hint("the keys will change atomically")
 	default:
 		hint(keyByKey)
 	}
@@ -243,7 +243,7 @@ func (d *draft) add(s *guardedStep) error {
 // checkFits returns an error if the steps are certain to be too much for one transaction.
 func (d *draft) checkFits(maxBytes int64) error {
 	if d.writes > changeset.MaxKeys {
-		return fmt.Errorf("the plan changes %d keys, and one step may change %d", d.writes, changeset.MaxKeys)
+		return fmt.Errorf("the plan changes %d keys, and an atomic change takes at most %d", d.writes, changeset.MaxKeys)
 	}
 	return checkout.CheckFits(d.count, d.oldBytes, d.newBytes, maxBytes)
 }

@@ -38,10 +38,11 @@ gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
 input is validated before the first key is stored. If a key occurs twice, the last
 value wins.
 
-"value" is text in lines, and base64 in Consul's array. "value_base64" is base64 in
-both. Lines whose values all look like padded base64 are refused without -text,
-since jq '.[] | {key, value}' makes such lines of Consul's array. If none of them
-decodes to text, as with random secrets, they are stored as they are, with a warning.
+The field "value" is text in the JSON lines of ringkv export, and base64 in the JSON array
+of consul kv export. The field "value_base64" is base64 in both formats. Without -text, JSON
+lines are refused if all their values look like padded base64, since jq '.[] | {key, value}'
+turns Consul's array into such lines. But if no value decodes to text, as with random
+secrets, the values are stored as they are, with a warning.
 
 Existing keys are skipped unless -replace is given, so an interrupted import can
 be repeated.`,
@@ -58,10 +59,11 @@ type replaceMode struct{ existing, locked, shadowed bool }
 
 func replaceFlags(flags *flag.FlagSet) *replaceMode {
 	var mode replaceMode
-	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except those of locks")
+	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except locked keys")
 	includeLockedFlag(flags, &mode.locked, holderStays)
-	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys that are in -consul-keys, or were when "+
-		"the file was made. Consul's clients see these values once no gateway has that entry")
+	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys that match -consul-keys, or matched "+
+		"it when the file was made. Consul's clients see these values once the keys no longer match any gateway's "+
+		"-consul-keys")
 	return &mode
 }
 
@@ -219,7 +221,7 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		i.different.warn(i.dryRun)
 	}
 	if i.locked.n > 0 {
-		hint("left alone what belongs to a lock: %s. See -include-locked", i.locked)
+		hint("left alone each key that belongs to a lock: %s. See -include-locked", i.locked)
 	}
 	if i.superseded > 0 {
 		hint("skipped %d of the values, since their keys come again later: the last one wins", i.superseded)

@@ -26,8 +26,8 @@ func includeLockedFlag(flags *flag.FlagSet, to *bool, effect string) {
 }
 
 const (
-	deletionEndsLock = "To delete one ends its lock, so that a second session can acquire it"
-	holderStays      = "With -replace, they get the new value and keep their holder"
+	deletionEndsLock = "Deleting a locked key ends its lock, so a second session can acquire the lock"
+	holderStays      = "With -replace, a locked key gets the new value and stays locked"
 )
 
 // someKeys counts keys, and names the first.

@@ -20,12 +20,12 @@ var logCommand = command{
   ringkv log app/db/host
   ringkv log -since 1h app/ | sort
 
-A folder ends in a slash. Without KEY, all keys are shown. Each line has the time,
-the kind of change, the size, the key, who made the change, and the beginning of
-the value. Who is the description of the client's token and its address, or - if
-that isn't known. Lines are grouped by key, oldest first: pipe them through sort
-for chronological order.
-The change is lock or unlock if a write gave the key a new holder, or freed it.`,
+A folder ends in a slash. Without KEY, all keys are shown. Each line has the time, the kind
+of change, the size, the key, who made the change, and the beginning of the value. The
+author is shown as the description of the client's token and the client's address, or as -
+if unknown. Lines are grouped by key, oldest first: pipe them through sort for chronological
+order. The kind of change is lock if a session acquired the key, and unlock if the key was
+freed.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
 		return func(ctx context.Context, c call) error {

@@ -29,8 +29,8 @@ a slash. So ls app/ shows what is in that folder, and ls app shows app/ and appl
 name with control characters is quoted. The exit status is 1 if the list is incomplete,
 or if no key begins with PREFIX.
 
-Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul
-are listed only if PREFIX itself is kept there, and never with -l.`,
+Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul are
+listed only if PREFIX itself matches -consul-keys, and never with -l.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "list all keys recursively, instead of one level")
 		long := flags.Bool("l", false, "also show each key's size in bytes, when it was written, when it expires, and "+

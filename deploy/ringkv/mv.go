@@ -12,15 +12,16 @@ var mvCommand = command{
   ringkv mv app/limit app/old/
   ringkv mv -r app/staging/ app/test/
 
-A key keeps its type, flags and expiry time. It is created at DEST and deleted at SOURCE in one
-transaction, so it is never in neither place. A DEST that ends in a slash is the folder to move
-the key into. No other value is overwritten without -replace.
+A key keeps its type, flags and expiry time. It is created at DEST and deleted at SOURCE in
+one transaction, so the value can't get lost in between. A DEST that ends in a slash is the
+folder to move the key into. A key that has a different value is overwritten only with
+-replace.
 
-With -r, app/staging/a becomes app/test/a, with or without the slashes, and other keys in DEST
-stay. The plan is printed first, and needs confirmation. Up to 512 keys are moved atomically,
-since each changes two, or none is if someone else has changed a source or a destination since
-the plan. Larger folders need -key-by-key. Keys that a session holds are neither moved nor
-overwritten.
+With -r, app/staging/a becomes app/test/a, with or without the slashes, and other keys in
+DEST stay. The plan is printed first, and needs confirmation. Up to 512 keys are moved
+atomically, since each move changes two keys. If someone else has changed a source or a
+destination since the plan, nothing is moved. Larger folders need -key-by-key. Keys that a
+session holds are neither moved nor overwritten.
 
 At the end, mv prints the ringkv undo command that takes the change back in both places. The
 exit status is 0 if all keys of the plan were moved, and otherwise 1.`,

@@ -236,7 +236,7 @@ func (p *plan[K]) printOutcome(ctx context.Context) error {
 }
 
 // planJSON is the help text of -json for the commands that have a plan.
-const planJSON = "print each key of the plan as a JSON object on one line, and then one with the counts"
+const planJSON = "print each key of the plan as a JSON object on one line, and then an object with the counts"
 
 // A planRow is a key in the output of -json.
 type planRow struct {
@@ -301,7 +301,7 @@ func yesFlag(flags *flag.FlagSet) askFunc {
 
 func confirmOnTerminal(ctx context.Context, question string) error {
 	if !output.IsTerminal(os.Stdin) {
-		return errors.New("there is no terminal to ask at. Add -yes if you are sure")
+		return errors.New("there is no terminal to ask for confirmation. Add -yes if you are sure")
 	}
 	fmt.Fprint(os.Stderr, question)
 	answer := make(chan string, 1)

@@ -32,14 +32,14 @@ var restoreCommand = command{
   ringkv restore -dry-run -replace s3://backups/prod
   ringkv restore -check -identity key.txt s3://backups/prod
 
-PLACE is that of ringkv backup, and PLACE/NAME selects one backup. The whole file is
-copied to TMPDIR and verified before the first key is stored. If it is damaged, nothing
-is stored, and no older backup is taken instead.
+PLACE is the folder or S3 address that ringkv backup was given, and PLACE/NAME selects one
+backup. The whole file is copied to TMPDIR and verified before the first key is stored. If
+it is damaged, nothing is stored, and no older backup is taken instead.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
-repeated. Those that have another value than the backup's are named on standard error.
-No key is deleted. Keys that are in Consul are skipped too, as are old copies of keys
-that were, and then the exit status is 1.`,
+repeated. Skipped keys whose value differs from the backup's are named on standard error. No
+key is deleted. restore also skips keys that are stored in Consul, and ringkv's old copies
+of keys that were stored in Consul. If it skips such a key, the exit status is 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",

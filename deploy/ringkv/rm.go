@@ -26,13 +26,13 @@ Without -r, rm deletes one key, and refuses a folder that has keys. ringkv undo 
 deleted key.
 
 With -r, app means the folder app/, and neither the key app nor apple. The plan is printed
-first, and needs confirmation. Up to 1024 keys are deleted atomically, or none is if someone
-else has changed one of them since the plan. Larger folders go key by key, and the plan says
-so. At the end, rm prints the ringkv undo command that brings the keys back. Keys that a
-session holds stay, and the plan names them.
+first, and needs confirmation. Up to 1024 keys are deleted atomically. If someone else has
+changed one of those keys since the plan, nothing is deleted. Larger folders are deleted key
+by key, and the plan says so. At the end, rm prints the ringkv undo command that brings the
+keys back. rm skips locked keys, and the plan names them.
 
-The exit status is 1 if there is no such key, if a key of the plan stays, or if the outcome is
-unknown: the message says which.`,
+The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, or if the
+outcome is unknown: the message says which.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		p, ask := newGuardedPlan(flags, deletionEndsLock), yesFlag(flags)
 		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")

@@ -21,10 +21,10 @@ answers. A cluster with fewer nodes than -replicas is under-replicated. A node t
 down stays listed until it is restarted or removed with kvnode remove, even after
 the other nodes have replaced its replicas.
 
-The exit status is also 1 if a lock of an adopted folder has another holder in Consul.
-With ACLs, that takes a token that may read the lock: the gateway's, or this command's.
-Other problems of a migration are named, but count only for the exit status of
-ringkv folders.`,
+The exit status is also 1 if a lock of an adopted folder has another holder in Consul. With
+ACLs, this check needs a token that may read the lock: either the gateway's token or this
+command's. Other problems of a migration are reported too, but affect only the exit status
+of ringkv folders.`,
 }
 
 // exitStatusOf maps the health of a cluster to the exit status.

@@ -29,13 +29,13 @@ var topCommand = command{
   ringkv top
   ringkv top | less
 
-On a terminal, top refreshes until Ctrl-C. In a pipe it prints once, and exits with 1 if
-a gateway is missing. Rates are means of the last 10 seconds, and are estimated for a
+On a terminal, top refreshes until Ctrl-C. In a pipe it prints once, and exits with 1 if a
+gateway doesn't answer. Rates are averages over the last 10 seconds, and are estimated for a
 gateway with more than 1,024 requests a second. A folder counts all keys below it.
 
-A client is an address, a user agent and the description of an ACL token. With a token,
-top shows only the keys and folders that it may read. The table of clients needs
-key:read on all keys.`,
+A client is an address, a user agent and the description of an ACL token. With a token, top
+shows only the keys and folders that the token may read. The table of clients needs key:read
+on all keys.`,
 }
 
 const topRefresh = 2 * time.Second

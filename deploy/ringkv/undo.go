@@ -30,19 +30,21 @@ var undoCommand = command{
   ringkv undo -all -to 14:05
   ringkv undo -change 000cdd2617b9a1c3-84d0d36bb0bf24ec app/old/ app/new/
 
-A folder ends in a slash. To revert a line of ringkv log, use the time of the line
-before it. The plan is printed first, and needs confirmation. Up to 1024 keys are
-restored in one step, or none is if someone else changes one of them in the meantime.
-Larger plans go key by key, and leave such keys alone. undo says beforehand which it
-will be. The exit status is 0 if all keys were restored, and 1 if not, or if no key is
-known at KEY. An undo is an ordinary write, so it can be undone too.
+A folder ends in a slash. To revert a line of ringkv log, use the time of the line before
+it. The plan is printed first, and needs confirmation. Up to 1024 keys are restored
+atomically. If someone else changes one of those keys in the meantime, nothing is restored.
+Larger plans are restored key by key, and skip the keys that someone else changes. undo says
+beforehand whether it will be atomic. The exit status is 0 if all keys were restored. It is
+1 otherwise, and if neither the cluster nor its history has a key at KEY. An undo is an
+ordinary write, so it can be undone too.
 
-rm -r, cp, mv, edit and apply end with an undo -change that takes back only their own
-writes. It leaves alone a key that has got another value since. After mv, it names both
-places.
+rm -r, cp, mv, edit and apply each print an undo -change command that takes back only their
+own writes. That command skips a key whose value has changed again since. After mv, the
+command names both the source and the destination.
 
-Keys that a session holds stay as they are, and those that had to end with their session
-stay away. The plan names them. With -to and a folder, they don't count for the exit status.`,
+undo skips locked keys, and doesn't recreate keys whose session had the behavior "delete".
+-include-locked overrides both rules. The plan names the skipped keys. With -to and a
+folder, they don't affect the exit status.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
@@ -52,12 +54,13 @@ stay away. The plan names them. With -to and a folder, they don't count for the 
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
 		var includeLocked bool
-		includeLockedFlag(flags, &includeLocked, deletionEndsLock+". Keys that had to end with their "+
-			"session come back without it")
-		includeShadowed := flags.Bool("include-shadowed", false, "also restore keys that have left -consul-keys since "+
-			"that time. They get what ringkv had under their names, and not Consul's values")
-		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key, not in one step. Clients "+
-			"see each state in between, but a key that keeps changing doesn't hold up the others")
+		includeLockedFlag(flags, &includeLocked, deletionEndsLock+". Keys whose session had the behavior "+
+			"\"delete\" are recreated without a lock")
+		includeShadowed := flags.Bool("include-shadowed", false, "also restore keys that -consul-keys kept in "+
+			"Consul at that point in time, and has since stopped keeping there. Such keys get ringkv's old copies, "+
+			"and not the values that they had in Consul")
+		keyByKey := flags.Bool("key-by-key", false, "restore a folder key by key instead of atomically. Clients "+
+			"see the intermediate states, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
 			switch {
 			case only.isSet() && !to.IsZero():
@@ -222,7 +225,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 			return false, why
 		// An older gateway takes the folder for a key, and misses the condition or the permission for that.
 		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg():
-			why = errors.New("the gateway is too old for one step")
+			why = errors.New("the gateway is too old for an atomic undo")
 		case f.Status != http.StatusRequestEntityTooLarge && f.Status != http.StatusNotImplemented:
 			return false, fmt.Errorf("%w. To restore keys until that one fails, add -key-by-key", why)
 		}
@@ -231,7 +234,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 		hint("this will go key by key, and clients may see each state in between: %v", why)
 		return false, nil
 	}
-	hint("this will be one step")
+	hint("the keys will change atomically")
 	return u.todo > 1, nil
 }
 

@@ -15,19 +15,20 @@ import (
 
 var watchCommand = command{
 	name: "watch", args: "[KEY]", about: "prints KEY, or all keys in a folder, and then their changes", run: runWatch,
-	json: "print the lines of /watch/, with whole values, for scripts",
+	json: "print the JSON lines of the gateway's /watch/ route, with whole values, for scripts",
 	more: `
   ringkv watch app/db/host
   ringkv watch app/
   ringkv watch -json app/ | jq .
 
-A folder ends in a slash. Without KEY, all keys are watched. Each line has the time
-of the read, put or delete, the key, and the beginning of the value. After a line with
-reset, all keys follow. A value that is soon replaced may be skipped.
+A folder ends in a slash. Without KEY, all keys are watched. Each line has the time at which
+the change was read, the word put or delete, the key, and the beginning of the value. After
+a line that says reset, all keys are printed again. A value that is soon replaced may be
+skipped.
 
-While the gateway is down, silent or without a quorum, watch keeps reconnecting, and
-then prints what has changed meanwhile. If its token expires, it reads
-CONSUL_HTTP_TOKEN_FILE again. Ctrl-C or a closed pipe ends it with status 0.`,
+While the gateway is down, silent or without a quorum, watch keeps reconnecting, and then
+prints what has changed meanwhile. If the ACL token expires, watch reads
+CONSUL_HTTP_TOKEN_FILE again. Ctrl-C or a closed pipe ends watch with status 0.`,
 }
 
 func runWatch(ctx context.Context, c call) error {

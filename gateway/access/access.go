@@ -168,10 +168,9 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	case !ac.Trust.On(), r.Trusted:
 		return Client{}, nil
 	case r.Plain:
-		return Client{}, denied("ask with https: others can read what comes here in plain, and with it "+
-			"the token", "")
+		return Client{}, denied("ask with https: over plain HTTP, others can read the request and its token", "")
 	case ac.Consul == nil:
-		return Client{}, denied("this program runs without Consul (-nodes)"+ac.onlyTrusted(r), "")
+		return Client{}, denied("this node or gateway runs without Consul (-nodes)"+ac.onlyTrusted(r), "")
 	case acls == nil:
 		return Client{}, errNotKnown
 	case !*acls:

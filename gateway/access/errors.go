@@ -29,14 +29,13 @@ func denied(detail, consul string) *Error {
 }
 
 var (
-	errNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul doesn't answer, and has to say what this " +
-		"token may do: try again"}
-	errACLsNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul hasn't answered since this program started, and " +
-		"-trust auto serves no client until it knows whether Consul has ACLs: check the agent, and try again"}
+	errNotKnown     = &Error{Err: ErrNotKnown, Detail: "can't check this token, since Consul doesn't answer: try again"}
+	errACLsNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul hasn't answered since this node or gateway started, " +
+		"and -trust auto serves no client until it knows whether Consul has ACLs: check the agent, and try again"}
 	// errSlow is errNotKnown for a request that has stopped waiting for a call which may yet succeed.
 	errSlow = &Error{Err: ErrNotKnown, Detail: errNotKnown.Detail}
-	errBusy = &Error{Err: ErrOverloaded, Detail: "Consul has to say what this token may do, and too " +
-		"many other requests wait for the same: try again in a moment"}
+	errBusy = &Error{Err: ErrOverloaded, Detail: "too many requests are waiting for Consul to check their tokens: " +
+		"try again in a moment"}
 	errUnknownToken = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+
 		"typo. Send another one", "ACL not found")
 )

@@ -86,7 +86,7 @@ func (ac *Control) judgeAgent(ctx context.Context) (agentVerdict, error) {
 	}
 	ac.verdict.Store(&v)
 	if before := ac.loggedObstacle.Swap(&v.obstacle); v.obstacle != "" && (before == nil || *before != v.obstacle) {
-		ac.Log.Warn("can't prove prefixes through this Consul agent, so ACL tokens are checked key by key",
+		ac.Log.Warn("can't ask this Consul agent about whole prefixes, so ACL tokens are checked key by key",
 			"reason", v.obstacle)
 	}
 	return v, nil
@@ -103,8 +103,8 @@ func (c Client) seesAllPolicies(ctx context.Context, v agentVerdict) (bool, erro
 	one, err := c.control.prover.hasOnePolicy(ctx, c.token)
 	if err == nil && !one {
 		c.control.loggedPolicies.Do(func() {
-			c.control.Log.Info("a client's ACL token is checked key by key: this Consul agent has a cache of ACLs, " +
-				"so it proves prefixes only for tokens with one policy and no role")
+			c.control.Log.Info("a client's ACL token is checked key by key: this Consul agent caches ACLs, so it " +
+				"can authorize a whole prefix only for tokens with one policy and no role")
 		})
 	}
 	return one, err

@@ -96,8 +96,8 @@ func (e *exporter) eachRecord(ctx context.Context, add func(record.Record) error
 
 // errHidden names no key: Consul, too, keeps the names from those who can't read them.
 var errHidden = httpapi.Forbidden.WithDetail(
-	"this token can't read all of these keys, and a part of them " +
-		"could pass for the whole: send one that can, or name a prefix below which this one can")
+	"this token can't read all of these keys, and a partial export could be mistaken for a complete one: send a " +
+		"token that can read them all, or name a prefix that this token can read")
 
 type exporter struct {
 	*server

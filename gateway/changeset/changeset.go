@@ -66,7 +66,7 @@ type Conflict struct {
 }
 
 // ErrTooMany is Decode's error for more than MaxKeys changes, or more than MaxKeys checks.
-var ErrTooMany = fmt.Errorf("one step changes %d keys at most, and checks as many", MaxKeys)
+var ErrTooMany = fmt.Errorf("an atomic change writes at most %d keys, and checks at most as many", MaxKeys)
 
 // Encode returns the body of a request.
 func Encode(changes []Change) []byte {

@@ -210,13 +210,13 @@ func (q *query) parsePage() (size int, before string, err error) {
 	case err != nil || given && n == 0:
 		return 0, "", badRequest("per_page is a number of keys, such as per_page=1000")
 	case q.index != 0:
-		return 0, "", badRequest("index goes with a whole list: leave out per_page and next_token")
+		return 0, "", badRequest("index can't be combined with paging: leave out per_page and next_token")
 	case !given:
 		n = kv.PageSize
 	}
 	token, err := base64.RawURLEncoding.DecodeString(q.Get("next_token"))
 	if err != nil || len(token) > httpapi.MaxKey {
-		return 0, "", badRequest("next_token is what X-Consul-NextToken said with the page before")
+		return 0, "", badRequest("next_token must be the X-Consul-NextToken header of the previous page")
 	}
 	return int(min(n, maxPerPage)), string(token), nil
 }

@@ -147,8 +147,8 @@ func (s *server) isHere(ops consul.TxnOps) (bool, error) {
 		}
 	}
 	if here > 0 && here < len(ops) {
-		return false, notSupported("a transaction is either about keys in ringkv, or about what " +
-			"is kept in Consul: send two")
+		return false, notSupported("a transaction can't mix keys in ringkv with data that is kept in Consul: send " +
+			"two transactions")
 	}
 	return here == len(ops), nil
 }

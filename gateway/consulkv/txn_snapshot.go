@@ -40,8 +40,8 @@ func (s *server) snapshot(ctx context.Context, mem *limits.Account, set kv.ReadS
 	held, err := kv.Snapshot(ctx, s.Store, set, opt, mem)
 	switch {
 	case errors.Is(err, kv.ErrUnstable):
-		return nil, status500(httpapi.Overloaded, "these keys change all the time, so nobody can "+
-			"say what they hold at one moment: try again, or read fewer")
+		return nil, status500(httpapi.Overloaded, "these keys change too often for a snapshot read: try again, or "+
+			"read fewer keys")
 	case errors.Is(err, kv.ErrTooLarge):
 		return nil, tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
 			"name smaller ones, or list them with ?recurse", s.values.MaxInflight)

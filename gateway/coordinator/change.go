@@ -171,7 +171,7 @@ func (p *proposal) readBeforePrepare(f changeFunc, floor record.Version) (held r
 			return held, false, nil
 		case giveUp:
 			p.contended = true
-			return held, true, p.newError("the key didn't come to rest at a quorum in time")
+			return held, true, p.newError("a quorum of replicas didn't agree on the key's value in time")
 		}
 	}
 	return held, false, nil

@@ -31,7 +31,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return &Metrics{
 		read:    quorum.WithLabelValues("read"),
 		write:   quorum.WithLabelValues("write"),
-		hedges:  counter("hedges", "Hedged reads, which asked further replicas as one was slow."),
+		hedges:  counter("hedges", "Hedged reads, which asked further replicas because a replica was slow."),
 		repairs: counter("read_repairs", "Read repairs: reads that updated stale replicas."),
 		ballots: counter("ballots", "Ballots started by conditional writes and contended reads."),
 		aborts: counter("transaction_aborts",

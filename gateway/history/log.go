@@ -170,8 +170,8 @@ func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error)
 
 // errHidden names no key: Consul, too, keeps the names from those who can't read them.
 var errHidden = httpapi.Forbidden.WithDetail(
-	"this token can't read all of these keys, and a part of them " +
-		"could pass for the whole: send one that can, or name a folder in which this one can")
+	"this token can't read all of these keys, and a partial log could be mistaken for a complete one: send a token " +
+		"that can read them all, or name a folder that this token can read")
 
 // keysOf returns the keys of sorted lines, each once.
 func keysOf(lines []past.Line) []string {

@@ -116,7 +116,7 @@ type Values struct {
 func (v *Values) Budget() *limits.Budget {
 	v.made.Do(func() {
 		v.budget = v.limit.Budget(v.MaxInflight,
-			"the requests under way hold all the memory they may: try again in a moment")
+			"in-flight requests have reached their memory limit: try again in a moment")
 	})
 	return v.budget
 }

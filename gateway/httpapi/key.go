@@ -57,7 +57,7 @@ func validKey(key string, rule func(string) error) (string, error) {
 	case nil:
 		return key, nil
 	case keyname.ErrEmpty:
-		return "", BadKey.WithDetail("the key is empty: name one behind /kv/. /list/ lists the keys")
+		return "", BadKey.WithDetail("the key is empty: name a key after /kv/. /list/ lists the keys")
 	case keyname.ErrTooLong:
 		return "", KeyTooLong.WithDetail(err.Error())
 	default:

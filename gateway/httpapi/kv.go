@@ -45,7 +45,7 @@ func MountKV(r *Router, c Coordinator, limits Limits) {
 		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
 	// Blocking queries keep their heads for minutes, and must not leave other requests without room.
 	r.values.heads = r.values.Budget().Share(limits.MaxInflight/2, "requests with more than 4 KiB of path and "+
-		"headers hold all the memory they may: try again in a moment, or send less")
+		"headers have reached their memory limit: try again in a moment, or send shorter headers")
 	r.metrics.watchInflight(r.values)
 	MountReads(r, c, func(*http.Request) time.Time { return r.Now() })
 	k, keys := &kv{c, r.values, r}, r.Keys(kvPrefix)

@@ -45,8 +45,8 @@ func awaitNewAddress(ctx context.Context, registered netip.Addr, list func() ([]
 			return a.IsGlobalUnicast() && a.Is4() == registered.Is4() && !slices.Contains(beside, a)
 		})
 		if i >= 0 && time.Since(seen) >= addressGrace {
-			return fmt.Errorf("this machine's address has changed from %s to %s: start this program again, so that it "+
-				"registers the new one", registered, addrs[i])
+			return fmt.Errorf("this machine's address has changed from %s to %s: restart this node or gateway, so "+
+				"that it registers the new one", registered, addrs[i])
 		}
 	}
 	return nil

@@ -63,7 +63,7 @@ func (p *Program) StandByIfDouble(ctx context.Context, err *error) {
 	p.Log.Error("this process has stopped serving", "reason", double.Error())
 	// Or the machine's boot would wait for this start. Without systemd, that does nothing.
 	if err := tellSystemd(startState{status: double.Error(), ready: true}); err != nil {
-		p.Log.Warn("can't tell systemd that this process stands by", "error", err)
+		p.Log.Warn("can't tell systemd that this process is on standby", "error", err)
 	}
 	original, notice := double.Original, p.registered
 	notice.Addr, notice.Weight, notice.Wire = original.Addr, original.Weight, original.Wire

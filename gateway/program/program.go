@@ -279,7 +279,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 				return
 			}
 			if err := p.Registrar.Drain(ctx, permanent); err != nil {
-				p.Log.Warn("can't deregister: Consul may list this program until its health check fails",
+				p.Log.Warn("can't deregister: Consul may list this node or gateway until its health check fails",
 					"error", err)
 			}
 		})

@@ -34,7 +34,7 @@ func (p *Program) notifySystemd(ctx context.Context) error {
 		return nil
 	}
 	if err := reportStart(ctx, p.waits, tellSystemd); err != nil { // no reason to stop serving
-		p.Log.Warn("can't tell systemd that this program has started: check NOTIFY_SOCKET", "error", err)
+		p.Log.Warn("can't tell systemd that this process has started: check NOTIFY_SOCKET", "error", err)
 	}
 	return nil
 }
@@ -43,7 +43,7 @@ func (p *Program) notifySystemd(ctx context.Context) error {
 func (p *Program) waits() string {
 	why := p.Source.Waits()
 	if why == "" && p.IsUnknown() {
-		return "waiting until Consul lists this program, since nodes refuse it before"
+		return "waiting until Consul lists this node or gateway, since nodes refuse it until then"
 	}
 	return why
 }

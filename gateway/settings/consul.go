@@ -68,7 +68,7 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	c.token, c.tokenFile = config.Token, config.TokenFile
 	config.HttpClient.Transport = c
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_consul_refusals",
-		Help: "Distinct ACL errors with which Consul currently denies this program's token."},
+		Help: "Distinct ACL errors with which Consul currently denies the token of this node or gateway."},
 		func() float64 { return float64(len(c.Refusals())) }))
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -121,8 +121,8 @@ func (c *Consul) verifyAgent(ctx context.Context) error {
 		Uptime float64 `json:"uptime_seconds"`
 	}
 	if err := c.getJSON(ctx, "/status", &ringkv); err == nil && ringkv.Uptime > 0 {
-		return &UsageError{"CONSUL_HTTP_ADDR leads to a gateway or a node of ringkv, as its " +
-			"clients need it. Give this program the address of a Consul agent"}
+		return &UsageError{"CONSUL_HTTP_ADDR leads to a gateway or a node of ringkv, as its clients need it. Give " +
+			"nodes and gateways the address of a Consul agent"}
 	}
 	c.Host = "" // the agent's address may have changed since an earlier attempt
 	// Each query takes a new connection, which a load balancer may route to another agent.

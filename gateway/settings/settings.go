@@ -225,14 +225,14 @@ type Flags struct {
 // Add defines the flags in fs. addr is the default listen address.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	fs.DurationVar(&f.MaxSkew, "max-clock-skew", record.DefaultMaxSkew,
-		"maximum clock skew, the same on all nodes and gateways. Nodes reject versions that are "+
-			"further ahead of their clock, and history keeps this margin, 5s at least. Higher "+
+		"maximum clock skew, the same on all nodes and gateways. A node rejects writes that are dated more than "+
+			"this ahead of its clock. Point-in-time reads allow for this much skew, and for at least 5s. Higher "+
 			"values tolerate worse clocks, but let a wrong clock do more harm")
 	f.MaxValue, f.added = 8<<20, true
 	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
 	fs.StringVar(&f.Advertise, "advertise", "",
-		"`host:port` that is registered in Consul, and at which others reach this program. "+
-			"If empty, it is derived from -addr and the host's addresses")
+		"`host:port` that is registered in Consul, and at which others reach this node or gateway. If empty, the "+
+			"address is derived from -addr and the host's addresses")
 	fs.IntVar(&f.Replicas, "replicas", 3,
 		"replication factor: the `number` of nodes that store each key. It must be the same on all "+
 			"nodes and gateways. Each replica costs disk space, and one more write for each PUT")
@@ -246,20 +246,21 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 			"take more memory. Never lower it below the size of a stored value, which would "+
 			"become unreadable")
 	fs.Var(&f.Trust, "trust",
-		"`clients` that are exempt from authentication: any, none, auto, loopback, or a list with "+
-			"networks such as loopback,10.0.0.0/8. auto is none if Consul has ACLs, and otherwise "+
-			"loopback and the rest of the list. Every setting but any requires a Consul ACL "+
-			"token of all other clients, and enables mutual TLS between nodes and gateways that "+
-			"use Consul. With any, everyone who can reach this program can read and write all "+
-			"keys (default any)") // package flag doesn't print a default that is the zero value
+		"`clients` that are exempt from authentication: any, none, auto, loopback, or a list with networks such as "+
+			"loopback,10.0.0.0/8. With \"any\", everyone who can reach this node or gateway can read and write all "+
+			"keys. With every other setting, clients that aren't exempt need a Consul ACL token, and nodes and "+
+			"gateways that use Consul talk over mutual TLS. \"auto\" exempts nobody if Consul has ACLs, and "+
+			"otherwise exempts loopback and the listed networks (default "+
+			"any)") // package flag doesn't print a default that is the zero value
 	fs.BoolVar(&f.TrustLoopback, "trust-loopback", true,
-		"treat requests from loopback addresses as local. Every reverse proxy on the same machine "+
-			"must add X-Forwarded-For, or else set this to false: otherwise the proxy's clients count "+
-			"as local. Setting it to true confirms that, and ends the reminder in ringkv status")
+		"treat requests from loopback addresses as local. Set this to false if a reverse proxy on the same machine "+
+			"doesn't add X-Forwarded-For, since that proxy's clients would count as local. An explicit true "+
+			"confirms that there is no such proxy, and ends the reminder in ringkv status")
 	fs.Var(&f.HostNames, "host-names",
-		"comma-separated DNS `names` by which clients address this program, such as kv.corp.internal. "+
-			"Browsers and Node.js are trusted only if they use one of these, an IP address or a name "+
-			"without dots. Name only domains that you control: their owner's web pages get that trust")
+		"comma-separated DNS `names` by which clients address this node or gateway, such as kv.corp.internal. "+
+			"Requests from browsers and Node.js are trusted only if they use one of these names, an IP address or "+
+			"a name without dots. List only domains that you control, since web pages on a listed domain are "+
+			"trusted too")
 	fs.StringVar(&f.CertFile, "tls-cert-file", "",
 		"PEM `file` with the TLS certificate that is served to HTTPS clients. It is reloaded when "+
 			"it changes")

@@ -70,8 +70,8 @@ func Mount(r *httpapi.Router, o Options) {
 	s := &server{Options: o, router: r, logs: newLogReader(o.History, r.Limits),
 		resuming: r.Values().Budget().Share(r.Values().MaxInflight/4, ""),
 		resets: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{Name: "ringkv_stream_resets_total",
-			Help: "Times that a stream of /watch/ sent its whole folder, by reason. The reason is new for a client " +
-				"without a cursor."}, []string{"reason"})}
+			Help: "Times that a /watch/ stream sent its whole folder, by reason. A client without a cursor has the " +
+				"reason \"new\"."}, []string{"reason"})}
 	for _, why := range []reason{isNew, laterFormat, noHistory, busy, tooManyChanges, noMatch, otherRights} {
 		s.resets.WithLabelValues(string(why))
 	}

@@ -182,7 +182,7 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 	if _, err := fmt.Sscanf(get(headerVersions), "%d-%d", &oldest, &newest); err != nil ||
 		max(oldest, oldestVersion) > min(newest, version) {
 		return t, newRefusal(http.StatusUpgradeRequired,
-			"this node speaks versions %s of the protocol, the asker %s: update the older one",
+			"this node speaks versions %s of the protocol, and the caller speaks %s: upgrade the older one",
 			versions, orNone(get(headerVersions)))
 	}
 	if o.isOutdated(newest) {
@@ -190,7 +190,7 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 	}
 	if cluster := get(headerCluster); cluster != o.Cluster {
 		return t, newRefusal(http.StatusConflict,
-			"this node belongs to the cluster %s, the asker to %s: compare -service",
+			"this node belongs to the cluster %s, and the caller to %s: compare -service",
 			o.Cluster, orNone(cluster))
 	}
 	if asker := get(headerID); asker != "" && o.ClusterID != nil {
@@ -199,7 +199,7 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 			return t, newRefusal(http.StatusServiceUnavailable, "this node knows no placement yet")
 		case id != "" && id != asker:
 			return t, newRefusal(http.StatusConflict,
-				"this node belongs to the cluster %s, the asker to %s: see ringkv status", id, orNone(asker))
+				"this node belongs to the cluster %s, and the caller to %s: see ringkv status", id, orNone(asker))
 		}
 	}
 	if node := get(headerNode); node != o.Node {
@@ -208,7 +208,7 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 	}
 	if replicas := get(headerReplicas); replicas != strconv.Itoa(o.Replicas) {
 		return t, newRefusal(http.StatusConflict,
-			"-replicas is %d here and %s at the asker: they must be equal everywhere",
+			"-replicas is %d here and %s at the caller: they must be equal everywhere",
 			o.Replicas, orNone(replicas))
 	}
 	maxValue, err := strconv.Atoi(get(headerMaxValue))

@@ -26,9 +26,9 @@ func TestHandshakeRefusals(t *testing.T) {
 	}{
 		"another node": {"n2", PoolOptions{}, "this is node n1, not n2"},
 		"other replicas": {"n1", PoolOptions{Replicas: 2},
-			"-replicas is 3 here and 2 at the asker"},
+			"-replicas is 3 here and 2 at the caller"},
 		"another cluster": {"n1", PoolOptions{Cluster: "blue"},
-			"this node belongs to the cluster ringkv-node, the asker to blue"},
+			"this node belongs to the cluster ringkv-node, and the caller to blue"},
 		"an id that injects": {"n2\r\nRingkv-Node: n1", PoolOptions{}, "this is node n1, not n2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestTheHandshakeComparesClusterIDs(t *testing.T) {
 		want        string // in the refusal; empty for none
 	}{
 		{"p:1", "p:1", true, ""},
-		{"p:1", "p:2", true, "this node belongs to the cluster p:1, the asker to p:2"},
+		{"p:1", "p:2", true, "this node belongs to the cluster p:1, and the caller to p:2"},
 		{"p:1", "", true, ""}, // either has yet to get its ID in an upgrade
 		{"", "p:1", true, ""},
 		{"", "p:1", false, "this node knows no placement yet"},
@@ -82,12 +82,12 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"version too new": {headerVersions, "7-8", 426,
-			"this node speaks versions 3-6 of the protocol, the asker 7-8"},
-		"version turned":  {headerVersions, "3-1", 426, "the asker 3-1"},
-		"no version":      {headerVersions, "", 426, "the asker none"},
+			"this node speaks versions 3-6 of the protocol, and the caller speaks 7-8"},
+		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
+		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},
-		"no replicas":     {headerReplicas, "", 409, "-replicas is 3 here and none at the asker"},
-		"no cluster":      {headerCluster, "", 409, "the asker to none"},
+		"no replicas":     {headerReplicas, "", 409, "-replicas is 3 here and none at the caller"},
+		"no cluster":      {headerCluster, "", 409, "the caller to none"},
 		"long cluster":    {headerCluster, strings.Repeat("c", 5000), 409, "ccc..."},
 		"cluster escaped": {headerCluster, strings.Repeat(`"<`, 2500), 409, `"<...`},
 		"no bound": {headerMaxValue, "", 400,
@@ -258,7 +258,7 @@ func TestRefusalIsLoggedOncePerChange(t *testing.T) {
 	})
 	ask(t, p, "n1", n.addr, readOf("key"), patience)
 	refusals.Wait()
-	if got := logged.count("-replicas is 2 here and 3 at the asker"); got != 1 {
+	if got := logged.count("-replicas is 2 here and 3 at the caller"); got != 1 {
 		t.Errorf("the refusal was logged %d times in 5 tries, want once", got)
 	}
 	n.stop()

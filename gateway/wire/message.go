@@ -352,7 +352,7 @@ var (
 	errNoReplicaSet    = errors.New("the request names no replica set")
 	errUnknownFlag     = fmt.Errorf("the message has a flag that version %d of the protocol lacks: "+
 		"update the older program", version)
-	errUnknownOp = errors.New("this node is older than the asker: update it")
+	errUnknownOp = errors.New("this node is older than the caller: upgrade the node")
 )
 
 // cutText cuts s to MaxDetail bytes, not within a character.

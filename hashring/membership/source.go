@@ -89,8 +89,8 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	o Options) (*Source, error) {
 	o.errors = promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "ringkv_consul_errors_total",
-		Help: "Failed Consul queries, by kind of error. The kinds placement and filtered count " +
-			"some of them a second time.",
+		Help: "Failed Consul queries, by kind of error. An error of the kind placement or filtered also counts " +
+			"under another kind.",
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
 	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/probeEvery)), o.Lag

@@ -17,10 +17,10 @@ func (r *Registrar) keep(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil && !away:
-			r.opt.Log.Warn("the Consul agent doesn't take this program's registration or heartbeat, so "+
-				"others may not find the program", "error", err)
+			r.opt.Log.Warn("can't register or send a heartbeat to the Consul agent, so others may not find this "+
+				"node or gateway", "error", err)
 		case err == nil && away:
-			r.opt.Log.Info("the Consul agent takes heartbeats again")
+			r.opt.Log.Info("the Consul agent accepts heartbeats again")
 		}
 		wait := beatEvery
 		if away = err != nil; away {

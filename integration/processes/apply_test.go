@@ -59,7 +59,7 @@ func TestApplyAndUndoAreOneStep(t *testing.T) {
 		run(1, "21 keys would change", "apply", "-delete", "-dry-run", next, "app/")
 		run(0, "21 of 21 keys changed", "apply", "-delete", "-yes", next, "app/")
 		run(0, "up to date", "apply", "-delete", "-dry-run", next, "app/")
-		run(0, "this will be one step", "undo", "-yes", "-to", then, "app/")
+		run(0, "the keys will change atomically", "undo", "-yes", "-to", then, "app/")
 		run(0, "up to date", "apply", "-delete", "-dry-run", first, "app/")
 	}
 }
@@ -119,8 +119,8 @@ func TestCommandsLeaveLocksAlone(t *testing.T) {
 	putKey(t, kv, "app/slots/.lock", "no holders")
 	ending := []string{acquire("app/leader", "host-a", "release"), acquire("app/member", "host-a", "delete")}
 	backups := t.TempDir()
-	run(0, "left out what has to end with its session: app/member", "backup", backups)
-	run(0, "make permanent what has to end with its session: app/member", "export")
+	run(0, "left out keys that are deleted when their session ends: app/member", "backup", backups)
+	run(0, "would make them permanent: app/member", "export")
 	then := time.Now().Format(time.RFC3339Nano)
 
 	for _, session := range ending {

@@ -349,7 +349,7 @@ func (s shell) keyByKey() {
 	s.run(0, "keys changed", undoIn(stopped))
 	s.expectKeys("many/", all)
 	s.expectKeys("half/", "")
-	s.run(0, "(?s)one step.*1024 of 1024 keys copied", "ringkv rm many/0 && ringkv cp -r -yes many copies")
+	s.run(0, "(?s)change atomically.*1024 of 1024 keys copied", "ringkv rm many/0 && ringkv cp -r -yes many copies")
 
 	for _, name := range []string{"a", "b", "c"} {
 		s.put("few/"+name, "old")

@@ -117,7 +117,7 @@ func TestUndoKnowsMoreThanValues(t *testing.T) {
 				poll.Pause(ctx, 10*time.Millisecond)
 			}
 		})
-		c.commandRunner(t)(0, "this will be one step", "undo", "-yes", "-to", then, "u/")
+		c.commandRunner(t)(0, "the keys will change atomically", "undo", "-yes", "-to", then, "u/")
 		stop()
 		writing.Wait()
 		left, _, err := kv.Keys("u/", "", nil)

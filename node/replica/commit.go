@@ -113,7 +113,7 @@ func (r *Replica) dateStates() {
 		}
 	}
 	if err := b.apply(); err != nil {
-		r.opt.Log.Warn("can't note since when this node is in sync", "error", err)
+		r.opt.Log.Warn("can't record the time since which this node is in sync", "error", err)
 	}
 }
 

@@ -94,16 +94,16 @@ func TestPlan(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	large := strings.Repeat("x", 60_000)
 	for want, files := range map[string]map[string]string{
-		"has no files":             {".git/HEAD": "x"},
-		"outside of the directory": {"a": "->../outside"},
-		"dot files stay out":       {"a": "->b", "b": "->.git/config", ".git/config": "token"},
-		"link to a directory":      {"a": "->."},
-		"broken symbolic link":     {"a": "->a"},
-		"a pipe":                   {"a": "|"},
-		`"a\x1b[2J" can't be`:      {"a\x1b[2J": ""},
-		"a key is valid UTF-8":     {"caf\xe9/a": ""},
-		`"a" has 120000 bytes`:     {"a": large + large},
-		"one step may write 10240": {"a": large, "b": large},
+		"has no files":                     {".git/HEAD": "x"},
+		"outside of the directory":         {"a": "->../outside"},
+		"dot files stay out":               {"a": "->b", "b": "->.git/config", ".git/config": "token"},
+		"link to a directory":              {"a": "->."},
+		"broken symbolic link":             {"a": "->a"},
+		"a pipe":                           {"a": "|"},
+		`"a\x1b[2J" can't be`:              {"a\x1b[2J": ""},
+		"a key is valid UTF-8":             {"caf\xe9/a": ""},
+		`"a" has 120000 bytes`:             {"a": large + large},
+		"an atomic change may write 10240": {"a": large, "b": large},
 	} {
 		t.Run(want, func(t *testing.T) {
 			if got := plan(t, directory(t, files), map[string]string{"k": ""}, true); !strings.Contains(got, want) {
@@ -125,7 +125,8 @@ func TestOnlyChangesCount(t *testing.T) {
 		files[fmt.Sprint(i)] = strings.Repeat("v", 100)
 	}
 	dir := directory(t, files)
-	if got := plan(t, dir, nil, false); !strings.Contains(got, "1100 keys differ, and one step may change 1024") {
+	got := plan(t, dir, nil, false)
+	if !strings.Contains(got, "1100 keys differ, and an atomic change takes at most 1024") {
 		t.Errorf("all are new: %.200s", got)
 	}
 	if got := planIn(t, dir, nil, Scope{KeyByKey: true}); strings.Count(got, "@0=") != 1100 {

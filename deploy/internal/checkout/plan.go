@@ -43,7 +43,7 @@ func (c *Checkout) CheckSizes(maxBytes int64) error {
 		}
 	}
 	if largest.size > maxBytes {
-		return fmt.Errorf("the file %q has %d bytes, and one step may write %d (the gateway's -max-value)",
+		return fmt.Errorf("the file %q has %d bytes, and an atomic change may write %d (the gateway's -max-value)",
 			largest.path, largest.size, maxBytes)
 	}
 	return nil
@@ -140,7 +140,8 @@ func CheckFits(keys int, oldBytes, newBytes, maxBytes int64) error {
 	if err := CheckReplaced(keys, oldBytes); err != nil || newBytes <= maxBytes {
 		return err
 	}
-	return fmt.Errorf("the new keys and values have %d bytes, and one step may write %d (the gateway's -max-value)",
+	return fmt.Errorf("the new keys and values have %d bytes, and an atomic change may write %d (the gateway's "+
+		"-max-value)",
 		newBytes, maxBytes)
 }
 
@@ -149,9 +150,9 @@ func CheckFits(keys int, oldBytes, newBytes, maxBytes int64) error {
 func CheckReplaced(keys int, bytes int64) error {
 	switch {
 	case keys > changeset.MaxKeys:
-		return fmt.Errorf("%d keys differ, and one step may change %d", keys, changeset.MaxKeys)
+		return fmt.Errorf("%d keys differ, and an atomic change takes at most %d", keys, changeset.MaxKeys)
 	case bytes > changeset.MaxReplacedBytes:
-		return fmt.Errorf("the present values have %d bytes, and one step may replace %d", bytes,
+		return fmt.Errorf("the present values have %d bytes, and an atomic change may replace %d", bytes,
 			changeset.MaxReplacedBytes)
 	}
 	return nil

@@ -226,7 +226,7 @@ func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *lim
 }
 
 func tooLarge(most int64, have string) error {
-	return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf("the new keys and values of one step may have %d "+
+	return httpapi.ValueTooLarge.WithDetail(fmt.Sprintf("the new keys and values of an atomic change may have %d "+
 		"bytes together (-max-value), and these have %s", most, have))
 }
 
@@ -247,8 +247,8 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, route Rout
 		case !strings.HasPrefix(c.Key, folder):
 			err = httpapi.BadKey.WithDetail("this key isn't in the folder of the path: name keys in full")
 		case !route.TakesShadowed && pinned.IsPinned(c.Key):
-			err = httpapi.NotSupported.WithDetail("this key is stored in Consul (-consul-keys), and can't " +
-				"change in one step with ringkv's keys: leave it out")
+			err = httpapi.NotSupported.WithDetail("this key is stored in Consul (-consul-keys), and can't change " +
+				"atomically with ringkv's keys: leave it out")
 		}
 		if err != nil {
 			return nil, nil, About(c.Key, err)
@@ -286,8 +286,8 @@ func (s *Server) checkUpgraded(ctx context.Context) error {
 	}
 	switch outdated, err := s.Outdated(ctx); {
 	case outdated != "":
-		return httpapi.NotSupported.WithDetail("several keys can change in one step once all nodes and " +
-			"gateways are upgraded: " + outdated)
+		return httpapi.NotSupported.WithDetail("several keys can change atomically once all nodes and gateways are " +
+			"upgraded: " + outdated)
 	case err != nil:
 		return httpapi.NotReady.WithDetail(err.Error())
 	}

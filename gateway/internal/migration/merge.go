@@ -50,7 +50,7 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 	after, err := base64.RawURLEncoding.DecodeString(l.query.Get("next_token"))
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(
-			"next_token is what X-Consul-NextToken said with the page before")
+			"next_token must be the X-Consul-NextToken header of the previous page")
 	}
 	// Pause if the client waits on one of Consul's indexes, such as the highest ModifyIndex of its keys. That never
 	// equals the merged list's index, so the client would get an answer at once, and ask again in a busy loop.

@@ -91,8 +91,8 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, view *owner
 		case a.Refused:
 			return refusalFor(a.Location)
 		case a.InRingkv:
-			return httpapi.NotSupported.WithDetail("some keys of this transaction are in Consul, and " +
-				"some in ringkv: send two, or move the folders into one store. See ringkv folders")
+			return httpapi.NotSupported.WithDetail("some keys of this transaction are in Consul, and some in " +
+				"ringkv: send two transactions, or move the folders into one store. See ringkv folders")
 		case httpapi.FromLoopback(r):
 		case needsLoopback:
 			return httpapi.Forbidden.WithDetail("only programs on the gateway's own machine may use " +

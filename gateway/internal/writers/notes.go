@@ -116,7 +116,7 @@ func (n *Notes) Run(ctx context.Context) error {
 	poll.Every(ctx, retryEvery, n.added, func(ctx context.Context) {
 		if err := n.storeAll(ctx); err != nil && ctx.Err() == nil {
 			n.warned.Do(func() {
-				n.Log.Warn("can't store who is writing, so history lacks names until a retry succeeds",
+				n.Log.Warn("can't record which clients are writing, so history lacks their names until a retry succeeds",
 					"error", err)
 			})
 		}
@@ -124,7 +124,7 @@ func (n *Notes) Run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 	if err := n.storeAll(ctx); err != nil {
-		n.Log.Warn("can't store who has written, so history lacks some names", "error", err)
+		n.Log.Warn("can't record which clients have written, so history lacks some of their names", "error", err)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func (s *Store) compactWhenDue(ctx context.Context) {
 		}
 		err := s.compact(ctx)
 		if err != nil && s.mayWork(ctx) == nil && !errors.Is(err, errNoRoomForCopy) { // that would repeat all the time
-			s.log.Warn("compaction stopped; the next segment that is full, or due for erasure, starts it again",
+			s.log.Warn("compaction stopped, and starts again when the next segment is full or due for erasure",
 				"error", err)
 		}
 	}

@@ -63,7 +63,7 @@ func (s *Store) loadHint(seg *segment) (*keydir.Hint, error) {
 	}
 	h := keydir.DecodeHint(b)
 	if h == nil {
-		s.log.Warn("a hint file can't be used and is made again", "file", name)
+		s.log.Warn("a hint file can't be used and is rebuilt", "file", name)
 	} else if h.SegmentID != seg.ident { // the segment was compacted since
 		return nil, nil
 	}

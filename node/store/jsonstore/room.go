@@ -92,7 +92,8 @@ func (s *Store) refill() {
 	st := s.Stats()
 	want := minReserve + 4*min(st.LiveBytes, s.options.SegmentBytes) + st.LiveBytes/tombstoneShare
 	if err := s.reserve.Refill(min(want, size/maxReserveShare), free+st.PastBytes); err != nil {
-		s.log.Warn("can't keep a reserve for a full disk", "file", reserve.Name, "error", err)
+		s.log.Warn("can't reserve the spare space that this node needs when its disk is "+
+			"full", "file", reserve.Name, "error", err)
 	}
 	switch full := s.Full(); {
 	case s.loggedFull.Swap(full) == full:

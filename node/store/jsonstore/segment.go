@@ -220,6 +220,6 @@ func (s *Store) refuse(err error) error {
 	if errors.Is(err, disk.ErrSync) {
 		return s.fail("begin a segment", err)
 	}
-	s.log.Warn("the disk made no new segment", "error", err)
+	s.log.Warn("can't create a segment file", "error", err)
 	return refused(err)
 }

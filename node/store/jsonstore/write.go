@@ -167,7 +167,7 @@ func (s *Store) rollBackLocked(cause error) error {
 		return s.fail("sync "+seg.name()+" after a failed write", errors.Join(err, cause))
 	}
 	if !s.loggedFull.Load() {
-		s.log.Warn("the disk took no write", "file", seg.name(), "error", cause)
+		s.log.Warn("can't write to a segment file", "file", seg.name(), "error", cause)
 	}
 	return refused(fmt.Errorf("append to %s: %w", seg.name(), cause))
 }

@@ -182,9 +182,9 @@ func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
 		} else if key == "" {
 			safe = append(safe, folder)
 		} else {
-			f.Log.Warn("ringkv has keys in a folder that is Consul's, from programs without "+
-				"-from-consul or from a move that release 0.4 hasn't finished. Those programs still serve them, and "+
-				"ringkv adopt -replace drops them", "key", key)
+			f.Log.Warn("ringkv has keys in a folder that is Consul's, from nodes or gateways without -from-consul, "+
+				"or from a move that release 0.4 hasn't finished. Those nodes and gateways still serve the keys, "+
+				"and ringkv adopt -replace drops the keys", "key", key)
 		}
 	}
 	if len(safe) == 0 {

@@ -77,8 +77,8 @@ func (f *Follower) dropPinsLocked(ctx context.Context) {
 		return len(ended) > 0
 	})
 	if err == nil && len(ended) > 0 {
-		f.Log.Warn("entries have left -consul-keys, so clients now see what ringkv has under them, which may be old: "+
-			"import Consul's keys if they are needed", "entries", ended)
+		f.Log.Warn("prefixes or suffixes were removed from -consul-keys, so clients now see ringkv's copies of "+
+			"those keys, which may be old: import Consul's keys if they are needed", "entries", ended)
 	}
 	_, _ = f.Read(ctx) // refresh the view even after an error, since the pins may have been removed anyway
 }

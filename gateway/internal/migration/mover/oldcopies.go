@@ -38,8 +38,9 @@ func (m *mover) checkReplaced(held, next record.Record) error {
 	if !m.isAdoption() || m.replace || !losesValue(held, next) || !m.view.IsStray(held) {
 		return nil
 	}
-	return refuseKey("%s was written in ringkv while Consul had its folder, by a program without -from-consul or a "+
-		"request that failed. It would be lost: copy it into Consul if you need it, or add -replace to drop it", next.Key)
+	return refuseKey("%s was written in ringkv while Consul had its folder, by a node or gateway without "+
+		"-from-consul or a request that failed. It would be lost: copy it into Consul if you need it, or add "+
+		"-replace to drop it", next.Key)
 }
 
 // checkStrays refuses an adoption before its first write if it would overwrite a stray.

@@ -162,7 +162,7 @@ func (a *Archive) Retain(segments []Segment) error {
 			return a.options.Fail("write "+f.Name, err)
 		}
 		if err != nil {
-			a.log.Warn("old values aren't kept", "file", seg.Name, "error", err)
+			a.log.Warn("can't retain old values for history", "file", seg.Name, "error", err)
 			return a.truncate(at)
 		}
 		if old := a.add(f); old != "" {
