@@ -27,11 +27,13 @@ const (
 // permits of other work that it is waiting for.
 type queues struct {
 	reads, writes *limits.Queue
-	transacting   *limits.Queue // transactions, which take a permit per key and keep it while they wait
+	transacting   *limits.Queue // transactions, which take a permit per key and keep them while they wait
 	lists         *limits.Queue
-	intentLists   *limits.Queue // lists under an intent, for which all other lists may be waiting
-	scans         *limits.Queue // lists that fill a cache; they also need a permit from the queue lists
-	disputed      *limits.Queue // the single-key reads of all lists and cached folders
+	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue lists,
+	// whose permits may all be held by lists that are waiting for that intent to end.
+	intentLists *limits.Queue
+	scans       *limits.Queue // lists that fill a folder's cache; they also need a permit from the queue lists
+	disputed    *limits.Queue // the reads by which lists settle single keys on which the nodes disagree
 }
 
 func newQueues(set *limits.Set, maxWait time.Duration) queues {
@@ -63,8 +65,8 @@ func overloadError(refusal error) error {
 	return &Error{Err: ErrOverloaded, NoEffect: true, Detail: refusal.Error()}
 }
 
-// admitList waits for a permit of q for a list. If begun is set, the list has already read some pages, and waits up
-// to listQueueTimeout.
+// admitList waits until the queue q admits a list. If begun is set, the list has already read some pages. It then waits
+// longer, up to listQueueTimeout, so that those pages aren't wasted.
 func (c *Coordinator) admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 	if !begun {
 		return overloadError(c.AcquireThroughStall(ctx, q, 1))
@@ -107,9 +109,9 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err 
 	return overloadError(err)
 }
 
-// renewUnderOverload gives an operation's write a full timeout, once, if operations have recently waited for
-// admission. Under such load, the read or prepare before the write has used up time in the nodes' queues. With only
-// the remaining time, the write would be carried out and still end with an unknown outcome.
+// renewUnderOverload restarts the operation's timeout before its write, once, if operations have recently waited for
+// admission. Under such load, the read or prepare before the write has used up time in the nodes' queues. With only the
+// remaining time, the write would be carried out and still end with an unknown outcome.
 func (o *register) renewUnderOverload() {
 	if at := o.c.queuedAt.Load(); at != nil && !o.deadlineRenewed && o.began.Sub(*at) < o.c.timing.timeout {
 		o.deadlineRenewed = true

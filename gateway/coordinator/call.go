@@ -15,7 +15,7 @@ type call struct {
 	c               *Coordinator
 	ctx             context.Context
 	began, deadline time.Time
-	patient         bool // the context asks to wait out a stall of the nodes, under a later deadline
+	patient         bool // the context asks the operation to wait out a stall of the nodes, so its deadline is later
 	contender
 
 	errs       replicaErrors
@@ -90,39 +90,43 @@ type timing struct {
 	latchWait time.Duration
 	// writeGrace is the least time that a write gets once it is sent, so that its outcome becomes known.
 	writeGrace time.Duration
-	// resolvePause is the pause between tries to resolve a write in doubt, which lets an overload pass.
+	// resolvePause is the pause between tries to learn whether a write has taken effect. It lets an overload pass.
 	resolvePause time.Duration
 	// maxBackoff is the longest backoff after a preempted ballot. It leaves time for several tries.
 	maxBackoff time.Duration
-	// nearDeadline is the remaining time below which a yielding writer stops preempting active ballots. Otherwise
-	// all waiting writers would preempt each other just before their deadlines.
+	// nearDeadline is the remaining time below which a writer that waits for other gateways' ballots stops preempting
+	// them. Otherwise all waiting writers would preempt each other just before their deadlines.
 	nearDeadline time.Duration
-	// minReadTime is the remaining time below which a yielding writer gives up instead of reading the key again. A
-	// read that timed out would wrongly blame the nodes.
+	// minReadTime is the remaining time below which a writer that waits for other gateways' ballots gives up, instead
+	// of reading the key again. If that read timed out, the error would wrongly blame the nodes.
 	minReadTime time.Duration
 	// maxHedgeGrace is the longest extra wait after a round's first reply before it hedges.
 	maxHedgeGrace time.Duration
-	// maxBallotLead is how far a ballot may be dated ahead of a ceiling. The client waits until that time has come.
+	// maxBallotLead is the most by which a ballot's time may exceed the ceiling that it has to pass. The client's
+	// response is delayed until the ballot's time has come.
 	maxBallotLead time.Duration
-	// maxCeiling is how far in the future the ceiling of a Replace may lie. Later locks wait until that time.
+	// maxCeiling is how far in the future the ceiling of a Replace may lie. Lock acquisitions in the same slot have to
+	// wait until that time.
 	maxCeiling time.Duration
 	// stallAfter is how long a node must be silent to count as stalled rather than busy.
 	stallAfter time.Duration
 
-	// listRefetch is the remaining time that a list needs to fetch missing values by another round, rather than key
-	// by key.
+	// listRefetch is the least remaining time with which a list asks all nodes again for values that it lacks. With
+	// less time, the values are left to reads of single keys.
 	listRefetch time.Duration
-	// slowListRound is the duration of a list round above which a failure is blamed on load: few tries fit in.
+	// slowListRound is how long one try of a list may take before its failure is reported as overload. Tries that are
+	// this slow leave time for only a few retries.
 	slowListRound time.Duration
-	// feedWait is how long to wait for a slow node's change feed. Going on without the feed may cost a scan.
+	// feedWait is how long to wait for a slow node's feed of changed keys. Without that feed, a cached folder may have
+	// to be listed again in full.
 	feedWait time.Duration
 	// stragglerWait is how long a list waits for a slow node whose answer saves many single-key reads.
 	stragglerWait time.Duration
-	// placementWait is how long a list waits for a placement that the nodes already know, which saves a read in
-	// each moved slot.
+	// placementWait is how long a list waits for this process to learn of a newer placement that the nodes already
+	// have. Without that placement, the list needs a read in each moved slot to find its replicas.
 	placementWait time.Duration
-	// tombstoneSumAge is the age at which a tombstone is likely to be on all replicas, so that their sums of
-	// tombstones agree.
+	// tombstoneSumAge is the age from which a tombstone is likely to be on all replicas. In a list, nodes send only a
+	// checksum of such tombstones.
 	tombstoneSumAge time.Duration
 }
 

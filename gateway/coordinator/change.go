@@ -97,8 +97,8 @@ func preconditionFailed(present record.Record) error {
 	return e
 }
 
-// change runs ballots until it has atomically replaced the key's record with the result of f, or fails. The
-// resulting record is stored under the version floor or a later one. Errors are *Error.
+// change runs ballots until it has atomically replaced the key's record with the result of f, or fails. The resulting
+// record's version is at least floor. Errors are *Error.
 func (p *proposal) change(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	p.highestSeen = record.Later(p.highestSeen, floor)
 	for {
@@ -121,20 +121,21 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	p.renewUnderOverload()
 	switch {
 	case next == nil && before.Version.IsZero() && p.tag != nil:
-		// Retry with a ballot that lacks the client's tag. The key has no record, so the accept stores a tombstone
-		// without an Origin, which history would attribute to the client as a delete.
+		// Retry with a ballot that doesn't identify the client. The key has no record, so the accept stores a
+		// tombstone, and the key's history would show that as a delete by the client.
 		p.tag = nil
 		return after, errPreempted
 	case next == nil:
 		p.c.hotKeys.add(p.key)
 		after = unchangedCopy(before)
 	case p.checksOthers() && !time.Now().Before(p.deadline):
-		// No time is left to learn the outcome of a write, so only end the intent by storing the old record again.
+		// Reading the other keys has used up the time, so a write would end with an unknown outcome. Store the old
+		// record again instead, which ends the intent.
 		p.c.hotKeys.add(p.key)
 		p.timedOut = true
 		_ = p.accept(new(unchangedCopy(before)), p.ballot, true)
 		return before, p.newError("reading the other keys of the transaction took too long")
-	case p.ballot.HLC <= before.Version.HLC: // the old and the new value would share a Consul index
+	case p.ballot.HLC <= before.Version.HLC: // retry, or the old and the new value would have the same Consul index
 		return after, errPreempted
 	default:
 		after = *next
@@ -152,9 +153,9 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	return after, nil
 }
 
-// readBeforePrepare reads a contended key repeatedly until the contention policy allows a prepare. It sets done if
-// no ballot should follow: either the time is up, or the read answers the request. A read answers the request if it
-// finds the version floor or a later one, and f changes nothing and depends on no other keys.
+// readBeforePrepare reads a contended key repeatedly until the contention policy allows a prepare. It sets done if no
+// ballot should follow: either the time is up, or the read answers the request. A read answers the request if the
+// record's version is at least floor, and f changes nothing and depends on no other keys.
 func (p *proposal) readBeforePrepare(f changeFunc, floor record.Version) (held record.Record, done bool, err error) {
 	for p.contended || p.c.hotKeys.has(p.key) {
 		if p.contended {
@@ -200,7 +201,8 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (v record.Version,
 		return record.Version{}, false, err
 	}
 	if !f.record.Pending().IsZero() {
-		// The record is pending on a transaction, whose outcome decides whether the key has a value.
+		// The key has a pending record. Do a full read, which learns the transaction's outcome, and so whether the key
+		// has a value.
 		if f.record, err = o.read(versionsOnly, record.Version{}); err != nil {
 			return record.Version{}, false, err
 		}
@@ -223,9 +225,9 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (v record.Version,
 type Intent struct {
 	// Checks says that the change depends on other keys, which it reads with ReadOptions.UnderIntent.
 	Checks bool
-	// Locking says that the change may acquire the key's lock. A Replace whose read doesn't show the lock is then
-	// certain to be ordered before the acquisition. Reads wait longer for a locking intent, so that the change has
-	// time to ask Consul for its session.
+	// Locking says that the change may acquire the key's lock. Replicas then keep its ballot above their ceilings, so
+	// that a Replace that has read the key as unlocked is ordered before the acquisition. Reads wait longer for such an
+	// intent, so that the change has time to look up its session in Consul.
 	Locking bool
 }
 
@@ -236,7 +238,7 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 	var failed error
 	before, after, err = c.change(ctx, key, &intent, func(held record.Record) (next *record.Record) {
 		if next, failed = f(held); failed != nil {
-			return nil // storing the record again ends the intent
+			return nil // change nothing: the ballot then stores the old record again, which ends the intent
 		}
 		return next
 	})

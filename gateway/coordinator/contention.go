@@ -30,8 +30,8 @@ const (
 	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large transaction needs
 	// this much time. If a transaction's gateway has died, its keys stall for this long.
 	txnAbortAfter = 500 * time.Millisecond
-	// txnStaleAfter is the age beyond which no request waits for a transaction. The age compares the local clock
-	// with the clock of the transaction's gateway, so the limit allows for clock skew.
+	// txnStaleAfter is the age of a transaction beyond which requests abort it without waiting. The age is the local
+	// time minus a time from the transaction's gateway, so the limit allows for clock skew.
 	txnStaleAfter = 2 * record.DefaultMaxSkew
 )
 
@@ -41,44 +41,47 @@ type role int
 const (
 	reader       role = iota
 	writer            // runs a ballot, for a write or to complete a read
-	fencedWriter      // a writer that reads other keys under its intent
+	fencedWriter      // a writer that reads other keys while it holds an intent on its own key
 	transaction       // a writer of several keys
-	inDoubt           // resolves the outcome of its own write
+	inDoubt           // a writer that is finding out whether its own write has taken effect
 )
 
 // roleRules holds the parameters of the contention policy for each role.
 var roleRules = [...]struct {
-	// intentWaits is how many times a read waits for the same intent before the intent's owner counts as dead. With
-	// 0 the read never waits, so the operation gets its ballot even if intents follow each other without a gap.
+	// intentWaits is how many times a read waits for the same intent before it takes the intent's gateway for dead, and
+	// preempts it. With 0 the read never waits, so the operation gets its ballot even if intents follow each other
+	// without a gap.
 	intentWaits int
 	// longBackoff makes an operation that holds the key's latch back off for a multiple of the time that its
 	// preempted ballot took, so that a rival's ballot fits into the gap.
 	longBackoff bool
 }{
-	reader:       {intentWaits: 3}, // waits about 14 ms; otherwise readers would abort every intent that they meet
+	reader:       {intentWaits: 3}, // waits about 14 ms for an intent, so that reads don't abort every one
 	writer:       {intentWaits: 1, longBackoff: true},
 	fencedWriter: {longBackoff: true},
 	transaction:  {longBackoff: true},
-	inDoubt:      {}, // waits little: it must learn its write's outcome before the deadline
+	inDoubt:      {}, // never waits for intents: it must learn its write's outcome before the deadline
 }
 
 // A conflictKind says in which situation an operation consults the contention policy.
 type conflictKind int
 
 const (
-	missedQuorum  conflictKind = iota // a round was preempted, or too few replicas answered
+	missedQuorum  conflictKind = iota // replicas had a later ballot or version, or too few of them answered
 	metIntent                         // a read is blocked by an intent or a pending record
-	undecided                         // a transaction has no decision yet
-	beforePrepare                     // a writer has read a contended key
+	undecided                         // the operation needs the outcome of a transaction that has no decision yet
+	beforePrepare                     // a writer has read a contended key, and asks whether to start its ballot
 )
 
 // A conflict is the input of the contention policy: what an operation has observed, and how much time it has left.
 type conflict struct {
-	kind       conflictKind
-	ballot     record.Version // highest ballot that replicas reported; for beforePrepare, zero unless it is open
-	version    record.Version // for beforePrepare, the version of the record that was read
+	kind conflictKind
+	// ballot is the highest ballot that replicas have reported. For the kind beforePrepare, it is zero unless that
+	// ballot is above the key's record, and so may still be running.
+	ballot     record.Version
+	version    record.Version // for the kind beforePrepare: the version of the record that the writer has read
 	txn        txnConflict
-	txnLive    bool          // for beforePrepare, whether another, unexpired transaction blocks this transaction
+	txnLive    bool          // for the kind beforePrepare: another transaction that may be running blocks this one
 	ballotTime time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
 	latched    bool          // the operation holds the key's latch
 	timeLeft   time.Duration // time until the operation's deadline
@@ -88,7 +91,7 @@ type conflict struct {
 // A txnConflict describes a transaction that blocks an operation. It is zero if no transaction does.
 type txnConflict struct {
 	pending     record.Version // the transaction's ID, if the key's record is pending on it
-	intent      bool           // the transaction has only placed an intent, for which the operation may wait
+	intent      bool           // the transaction has only an intent on the key, and the operation may wait for it
 	waited, age time.Duration  // time since this coordinator first saw the transaction, and since it began
 }
 
@@ -98,8 +101,8 @@ func (t txnConflict) expired() bool { return t.waited >= txnAbortAfter || t.age 
 type action int
 
 const (
-	retry        action = iota // wait, and then repeat the read or the round
-	takeBallot                 // prepare, which preempts the other ballot, or aborts its transaction
+	retry        action = iota // wait, and then repeat the read or the request to the replicas
+	takeBallot                 // start a ballot, which preempts the other ballot, or aborts its transaction
 	awaitOutcome               // wait for the outcome of the record's pending transaction, then read again
 	giveUp
 )
@@ -113,8 +116,8 @@ type contender struct {
 	intentWaits int            // how many times the read has waited for the ballot waitedFor
 	awaited     record.Version // the last transaction whose outcome the read has awaited
 
-	// If the writer yielded after its last read, these are the open ballot and the record version that the read
-	// found.
+	// While a writer waits for another gateway's ballot, yieldedTo is that ballot, and yieldedAt is the version that
+	// the key had at the writer's last read. The next read compares them to see whether anything has changed.
 	yieldedTo, yieldedAt record.Version
 }
 
@@ -135,7 +138,7 @@ func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
 }
 
 // backOff returns a wait that grows with each call. It gives up if no time would be left for the replies of another
-// try, because such a try would only turn a known outcome into an unknown outcome.
+// try, because a write whose replies come too late would end with an unknown outcome.
 func (c *contender) backOff(t *timing, seen conflict) (action, time.Duration) {
 	c.backoffs++
 	wait := time.Millisecond << min(c.backoffs, 5)
@@ -159,7 +162,8 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	c.intentWaits++
 	switch most := roleRules[c.role].intentWaits; {
 	case most == 0, seen.txn.waited >= txnAbortAfter:
-		// Stop waiting. A list may meet the same transaction on each of a thousand keys.
+		// Take a ballot without waiting. The time waited for a transaction counts over all keys, because a list may
+		// meet the same transaction on each of a thousand keys.
 	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
 		return c.backOff(t, seen)
 	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:
@@ -169,9 +173,9 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	return takeBallot, 0
 }
 
-// yield decides whether a writer that has read a contended key prepares, or waits for another coordinator's open
-// ballot (rules 3 and 4 at the top of this file). The wait is about as long as a ballot takes. It doesn't grow,
-// because the other ballot may have been abandoned long ago.
+// yield decides whether a writer that has read a contended key starts its ballot, or waits for another coordinator's
+// unfinished ballot (rules 3 and 4 at the top of this file). The wait is about as long as a ballot takes. It doesn't
+// grow, because the other ballot may have been abandoned long ago.
 func (c *contender) yield(t *timing, seen conflict) (action, time.Duration) {
 	abandoned := seen.ballot == c.yieldedTo && !seen.txnLive
 	overtaken := !c.yieldedTo.IsZero() && seen.version != c.yieldedAt && seen.timeLeft >= t.nearDeadline

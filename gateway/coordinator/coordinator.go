@@ -65,7 +65,7 @@ type Options struct {
 	// requests while nodes are slow, and adds the same time to the latency while a node hangs.
 	HedgeAfter time.Duration
 	Self       string         // id of the local node, which is asked first; empty in a gateway
-	Random     func() float64 // in [0,1), for jitter and the choice of replicas; default: math/rand/v2
+	Random     func() float64 // returns a number in [0,1) for jitter and to pick replicas; default: math/rand/v2
 	Metrics    *Metrics       // default: metrics that aren't registered anywhere
 	Limits     *limits.Set    // registry in which the coordinator declares its limits; may be nil
 	// Only, if set, reports whether the nodes maintain a slot. Lists leave out all other slots. It is for
@@ -83,7 +83,7 @@ type Coordinator struct {
 	timing timing
 
 	refusingNodes recentNodes // nodes that recently couldn't store a record, for example on a full disk
-	catchingUp    recentNodes // nodes that recently had to copy a requested key from its earlier replicas
+	catchingUp    recentNodes // nodes that were recently still copying a requested slot in a handoff
 	fullDisks     fullDisks
 
 	queues
@@ -94,7 +94,7 @@ type Coordinator struct {
 
 	transactions seenTransactions
 
-	latchWait *limits.Limit             // reports timeouts while waiting for a key's latch
+	latchWait *limits.Limit             // counts the operations that time out while they wait for a key's latch
 	queuedAt  atomic.Pointer[time.Time] // when an operation last waited for admission; nil if never
 }
 
@@ -147,7 +147,7 @@ func (c *Coordinator) quorum(n int) int {
 	if n != c.opt.Replicas {
 		return majority(n)
 	}
-	return cmp.Or(c.opt.WriteQuorum, majority(n)) // a read needs W answers to show that W replicas agree
+	return cmp.Or(c.opt.WriteQuorum, majority(n)) // a read must see a whole write quorum agree, so it asks that many
 }
 
 var (

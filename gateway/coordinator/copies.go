@@ -26,7 +26,8 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 		c.peers.Send(id, addr, req, deadline, to)
 	})
 	out := Copies(s.Copies(writer))
-	// Note the full disks, so that the next write is refused if the status reports that writes are refused.
+	// Remember which nodes report a full disk. Then, if the status says that writes are refused, this gateway does
+	// refuse the next write.
 	for identity, a := range s.Parts {
 		c.fullDisks.set(placement.NodeID(identity), a.DiskFull, asked)
 	}

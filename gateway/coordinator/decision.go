@@ -14,8 +14,8 @@ import (
 )
 
 // This file commits and aborts transactions, and resolves the transactions that other requests run into. A
-// transaction's decision is a hidden key, and a Paxos register like any other key, so a transaction has exactly one
-// verdict.
+// transaction's decision is a hidden key that is written by Paxos like any other key, so all gateways agree on whether
+// the transaction has committed.
 //
 //   - Only the transaction writes its decision without a prepare, under the lowest ballot. Others can only abort,
 //     by a higher ballot. An abort without a ballot could be followed by the commit.
@@ -147,8 +147,8 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	if id.IsZero() {
 		return rec, nil
 	}
-	// A committed decision is deleted only after all of its pending records are gone. So a record that is still
-	// pending after its decision was found deleted belongs to an aborted transaction.
+	// Use the old value if the transaction's decision was found deleted before this prepare. A committed transaction's
+	// decision is deleted only after all of its pending records are gone, so this transaction has aborted.
 	rec.Key = p.key
 	if id == p.forgottenTxn {
 		return rec.Resolved(nil), nil
@@ -161,9 +161,9 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	return rec.Resolved(changes), err
 }
 
-// transactionIn describes the transaction that blocks the read f, if any. A read that bypasses the latch doesn't
-// wait for a transaction's intent either, because that transaction may be waiting for the intent of the read's
-// caller.
+// transactionIn describes the transaction whose intent or pending record the read f has met, if any. A read with
+// bypassLatch is told not to wait for the intent: its caller holds an intent itself, for which that transaction may be
+// waiting.
 func (o *register) transactionIn(f *quorumRead) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
 		txn = o.observeTxn(record.Later(f.transaction, record.BallotOf(id)))
@@ -184,8 +184,8 @@ func (o *register) observeTxn(ballot record.Version) txnConflict {
 	return txnConflict{waited: time.Since(o.lastTxnSeen.at), age: time.Since(ballot.Time())}
 }
 
-// Settle makes sure that a quorum holds a record of key that isn't pending, with the version floor or a later one.
-// If floor is the ID of a transaction, no later read finds the key pending on that transaction.
+// Settle makes sure that a quorum holds a record of key that isn't pending, and whose version is at least floor. If
+// floor is the ID of a transaction, no later read finds the key pending on that transaction.
 func (c *Coordinator) Settle(ctx context.Context, key string, floor record.Version) error {
 	_, err := c.get(ctx, key, getOptions{floor: floor})
 	return err
@@ -227,7 +227,7 @@ func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 // list of a thousand keys waits for a transaction only once, and reads its decision only once.
 type seenTransactions struct {
 	first     [256]atomic.Pointer[firstSeen] // hash table by ballot; an entry may evict another
-	committed atomic.Pointer[committedTxn]   // the last committed transaction seen with more than two keys
+	committed atomic.Pointer[committedTxn]   // the changes of the last committed transaction of over two keys
 }
 
 // firstSeen records when the transaction with a given ballot first blocked a request of this coordinator.

@@ -24,7 +24,7 @@ const (
 	nodeUnable           cause = iota // the node is up and gave a reason, such as a full disk
 	nodeDown                          // the node is dead, frozen or partitioned, or fails its health check
 	nodeLate                          // the node didn't answer in time, and may or may not be down
-	nodeBusy                          // the node is overloaded, or has rejected the request for a newer write
+	nodeBusy                          // the node is overloaded, or has rejected the request because of a newer write
 	nodeOutOfConnections              // the node is up but accepts no more connections
 )
 
@@ -90,7 +90,8 @@ type Hearer interface {
 	Unheard(node string) time.Duration
 }
 
-// isUnheard reports whether a node is known to have sent nothing for much of the operation's time.
+// isUnheard reports whether a node has owed an answer and sent nothing for at least a quarter of the operation's
+// timeout.
 func (o *call) isUnheard(node string) bool {
 	hearer, ok := o.c.peers.(Hearer)
 	return ok && hearer.Unheard(node) >= min(o.c.timing.timeout, o.deadline.Sub(o.began))/4
@@ -113,8 +114,8 @@ func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 	return known && !o.isUnheard(node)
 }
 
-// failure returns the error for a missed quorum: only got replicas, and not need, did what the phrase did says, such
-// as "answered". The error also lists each replica's failure.
+// failure returns the error for a missed quorum, such as "no quorum: 1 of 3 replicas answered (2 needed)". There, got
+// is 1, need is 2, and did is "answered". The error also lists each replica's failure.
 func (o *register) failure(got, need int, did string) *Error {
 	return o.newError(fmt.Sprintf("no quorum: %d of %d replicas %s (%d needed)", got, len(o.replicas), did, need))
 }
@@ -133,9 +134,9 @@ func (o *call) newListError(detail string) *Error {
 	return o.explainFailure(detail, o.c.view().Replicas(0))
 }
 
-// explainFailure returns an error with detail followed by each replica's failure. The error is ErrOverloaded if a
-// node reported overload, or if load or contention explains the failure and too few nodes are down or unable to
-// explain it. Otherwise it is ErrQuorumUnavailable.
+// explainFailure returns an error with detail followed by each replica's failure. The error is ErrOverloaded if a node
+// reported overload, or if there are signs of load or contention while enough nodes for a quorum are up. Otherwise it
+// is ErrQuorumUnavailable.
 func (o *call) explainFailure(detail string, replicas []placement.Replica) *Error {
 	var reasons, slow []string
 	var count [nodeOutOfConnections + 1]int

@@ -12,18 +12,18 @@ const (
 	listSlow = 5 * listTick          // wait before a list hedges to nodes that fail their checks
 )
 
-// A fanOut sends a request for keys or changes to many nodes and collects their replies. Lists use it where
-// operations on one key use a round.
+// A fanOut sends a list's request to many nodes and collects their replies. It is the counterpart of the type round,
+// which does that for the replicas of one key.
 //
-// A node counts as late relative to the first reply. If the first reply was slow too, the gateway or the whole
-// cluster is busy, and asking more nodes would only add to the load.
+// A node counts as late once it has taken twice as long as the first reply. If the first reply was slow too, the
+// gateway or the whole cluster is busy, and asking more nodes would only add to the load.
 type fanOut struct {
 	o         *call
 	add       func(node string, report *wire.SlotReport) // called with each successful reply
 	replies   chan wire.Reply                            // buffered for one reply from every node
 	pending   int                                        // replies that are still to come
 	backlog   bool                                       // a request timed out, or found the queue to its node full
-	lateAfter time.Duration                              // time after the start of gather at which nodes are late
+	lateAfter time.Duration                              // how long gather waits before it counts missing replies as late
 }
 
 func (f *fanOut) send(id, addr string, req *wire.Request) {

@@ -10,14 +10,14 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// A feedRead asks the nodes' change feeds for the changes after a Cursor.
+// A feedRead asks each node's change feed, its log of recently written keys, for the changes after a Cursor.
 type feedRead struct {
 	*call
 	prefix      string
 	since, next *merge.Trail
 	opt         FollowOptions
 
-	// The next two fields are reset for each attempt.
+	// s and fan are reset each time that the nodes are asked again.
 	s   *merge.Round // collects the nodes' answers
 	fan fanOut
 }
@@ -43,8 +43,9 @@ func (r *feedRead) read() error {
 	}
 }
 
-// scanMayHelp reports whether a Scan could succeed where the change feeds haven't. A Scan can use nodes that have
-// no feed, and doesn't need replica sets that have been fenced off since the cursor was made.
+// scanMayHelp reports whether listing the folder in full could succeed where reading the nodes' change feeds has
+// failed. That is so if the cursor has no position in some node's feed, or if the placement has changed since the
+// cursor was made: a full list doesn't need the earlier replica sets.
 func (r *feedRead) scanMayHelp() bool {
 	doc := r.s.View.Document()
 	return r.since.Generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
@@ -64,7 +65,8 @@ func (r *feedRead) collect() result {
 		return tryAgain
 	}
 	r.fan.replies = make(chan wire.Reply, len(nodes))
-	// answersChecked is the number of answers at the last check that found too few.
+	// answersChecked is how many nodes had answered when their answers last fell short of a quorum of every replica
+	// set. That check is repeated only after another answer.
 	asked, answersChecked := 0, -1
 	sendTo := func(upTo int) {
 		for ; asked < upTo; asked++ {
@@ -95,9 +97,9 @@ func (r *feedRead) request(since wire.Cursor) *wire.Request {
 		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.opt.Pause}}
 }
 
-// candidates returns the nodes whose feeds can be asked, how many of them to ask at first, and their identities.
-// Nodes that are unlikely to answer are left for later. One spare node is left for later too, in rotation, unless
-// the caller has chosen the nodes, or wants all of them to pause at the same time.
+// candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their identities.
+// Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left for later, a
+// different one each time, unless ReadOptions.From or ReadOptions.Pause is set.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))
@@ -124,8 +126,8 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 	return nodes, first, identities
 }
 
-// add merges one node's changes into the round. If the node's feed isn't the feed that the cursor points into, add
-// drops the node from the next cursor instead.
+// add merges one node's changed keys into the answers. If the node can't continue its change feed at the cursor, as
+// after a restart, add drops the node from the next cursor instead.
 func (r *feedRead) add(_ string, p *wire.SlotReport) {
 	position := r.since.Feeds[p.Node]
 	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.At.Feed {
@@ -135,7 +137,7 @@ func (r *feedRead) add(_ string, p *wire.SlotReport) {
 	r.addChanges(position, p)
 }
 
-// addChanges adds a node's changes after a position to the round.
+// addChanges adds the changes that a node has reported after position in its change feed to the answers in r.s.
 func (r *feedRead) addChanges(position merge.Feed, p *wire.SlotReport) {
 	answer := *p
 	answer.Records = position.With(p.Records)
@@ -143,9 +145,9 @@ func (r *feedRead) addChanges(position merge.Feed, p *wire.SlotReport) {
 	r.next.Epoch = max(r.next.Epoch, p.Epoch)
 }
 
-// awaitPlacement makes sure that the answers also cover replica sets that the nodes learned of before this process
-// did. The placement with those sets usually arrives soon. It compares epochs and not generations, because a new
-// placement can reuse the generation of a placement that Consul has lost.
+// awaitPlacement handles nodes that report a later epoch than this process knows. It waits briefly for the placement
+// with that epoch, and returns ErrCursorLost unless the answers include a quorum of its replica sets too. It compares
+// epochs and not generations, because a new placement can reuse the generation of one that Consul has lost.
 func (r *feedRead) awaitPlacement() error {
 	if r.next.Epoch <= r.s.View.Epoch() {
 		return nil
@@ -157,7 +159,7 @@ func (r *feedRead) awaitPlacement() error {
 	}
 	r.s.View = r.c.view()
 	for _, p := range r.s.Parts {
-		p.Same = false // the node compared its placement with the previous view, not with this view
+		p.Same = false // Same said that the node has this process's placement, which has just changed
 	}
 	if !r.s.Covers(r.since.Generation, r.s.Answered) {
 		return ErrCursorLost

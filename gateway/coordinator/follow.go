@@ -18,18 +18,18 @@ import (
 // After either call, the copy is what a List at that time could have returned. The comment on merge.Trail explains
 // why.
 
-// ErrCursorLost says that the nodes can't name all changes since a Cursor. Too many of them have
-// restarted or are new and can't be shown to hold the same as the others, there were too many changes, or they are
-// of an older release. Scan is the way on.
+// ErrCursorLost says that the nodes can't report all changes since a Cursor, so the caller has to Scan the folder
+// again. Either there were too many changes, or too many nodes are too old to report changes, or have restarted or
+// joined and can't be shown to hold the same records as the others.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
 // A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
 // immutable.
 type Cursor struct{ trail merge.Trail }
 
-// Recheck reports whether the folder has to be polled because watches on the nodes in ReadOptions.From aren't
-// enough. That is the case if the folder may change although none of these nodes stores anything, or promises an
-// epoch above the generation that the gateway knew before the read.
+// Recheck reports whether the caller has to poll the folder, because watches on the nodes in ReadOptions.From may miss
+// a change. A watch fires only if its node stores a record, or promises an epoch above the generation that the gateway
+// knew before the read. Recheck is true if the folder may change without either.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
 // FollowOptions are the options of Scan and Changes.
@@ -38,21 +38,21 @@ type FollowOptions struct {
 	// Cached returns the cached copy's entry for a key, or the zero Entry if the copy has no value for it. It may
 	// be nil.
 	Cached func(key string) Entry
-	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all Ordered
-	// tombstones and all recent tombstones; older tombstones may be left out. It may be nil.
+	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all recent tombstones,
+	// and all tombstones of locks and semaphores. Other tombstones may be left out. It may be nil.
 	Deleted func(Entry)
 }
 
 const (
 	scanPage = 1000 // keys that Scan asks for at a time
-	// maxScans is the share of maxLists that Scan may take. After a loss of feeds, all cached folders
-	// are scanned at once, and the lists of clients must still get their turn.
+	// maxScans bounds how many of the maxLists concurrent lists may be Scans. After nodes have restarted, all cached
+	// folders are scanned at once, and that must not crowd out the lists of clients.
 	maxScans = 16
 )
 
-// Scan calls page with all keys that begin with prefix and have a value, in order. Each call has the keys after the
-// previous call's upTo and up to its own upTo, which is empty in the last call. The result of page says whether to
-// fetch values with the next keys. For the first keys, opt.Values decides.
+// Scan lists all keys that begin with prefix and have a value, and passes them to page in order, in several calls. Each
+// call covers the range from the previous call's upTo to its own upTo, which is empty in the last call. page returns
+// whether the keys of the next call should come with their values. For the first call, opt.Values decides.
 //
 // If opt.Separator is set, the returned Cursor can be used only for Recheck, and not for Changes.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,

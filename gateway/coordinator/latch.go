@@ -23,11 +23,11 @@ import (
 
 // A latch orders the operations on a key that has a ballot under way.
 type latch struct {
-	refs   int          // guarded by latches.mu
+	refs   int          // the number of operations that use the latch; guarded by latches.mu
 	queued atomic.Int32 // number of operations that are waiting for the latch
 	// ballots and barrier are FIFO locks. An operation acquires a lock by sending to its channel.
 	ballots chan struct{}                // the latch itself: held through all tries of one operation
-	barrier chan struct{}                // held from a prepare to the end of its accept, or while a write is sent
+	barrier chan struct{}                // keeps other writes of the key from being sent between a prepare and its accept
 	last    atomic.Pointer[ballotResult] // result of the key's latest ballot; never nil
 }
 
@@ -84,18 +84,19 @@ func (ls *latches) unref(key string, l *latch) {
 	}
 }
 
-// changeUnderLatch acquires the key's latch and runs proposal.change. It skips the ballot if it can share the
-// result of another operation's ballot, which must have the version floor or a later one. f is nil for a read.
+// changeUnderLatch acquires the key's latch and runs proposal.change. It skips the ballot if another operation's ballot
+// has meanwhile returned a record that f leaves unchanged, and whose version is at least floor. f is nil for a read.
 func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	isRead := f == nil
 	if isRead {
 		f = func(record.Record) *record.Record { return nil }
 	}
 	if p.latch != nil || p.bypassLatch {
-		// An operation that already holds the latch is resolving the outcome of its own accept.
+		// Don't wait for the latch: either the operation must bypass it, or it already holds it, and is finding out
+		// whether its own accept has taken effect.
 		return p.change(f, floor)
 	}
-	p.releaseBarrier() // the latch's current holder needs the write barrier to finish
+	p.releaseBarrier() // the latch's holder may need this barrier to send its ballot, and would wait for it
 	l := p.c.latches.ref(p.key)
 	defer p.c.latches.unref(p.key, l)
 	defer p.releaseLatch()
@@ -107,8 +108,9 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		until = p.deadline
 	}
 	for {
-		// The last ballot's result can be shared if the key held its record at some moment during this operation. A
-		// read with a node filter can't share it: a watcher must get its answer from the nodes that it watches.
+		// Reuse the record of the key's last ballot if the key held that record at some moment during this operation. A
+		// read that is limited to certain nodes can't reuse it: a watcher must get its answer from the nodes that it
+		// watches.
 		last := l.last.Load()
 		if last.since.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
 			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {
@@ -121,7 +123,9 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		if p.latch != nil {
 			break
 		}
-		var newResult <-chan struct{} // only readers wake after each ballot: there may be thousands of writers
+		// Only reads wake up after each ballot, to reuse its result. Writers just wait for the latch, since there may
+		// be thousands of them.
+		var newResult <-chan struct{}
 		if isRead && p.nodeFilter == nil {
 			newResult = last.replaced
 		}
@@ -156,8 +160,8 @@ func (p *proposal) answerLosersFirst(l *latch, maxWait time.Duration) {
 	}
 }
 
-// acquireLatch waits for the key's latch until the given time, or longer if the operation is patient. If the
-// channel newResult is closed first, it returns nil without the latch.
+// acquireLatch waits for the key's latch until the given time, or longer if the operation may wait out a stall of the
+// nodes. If the channel newResult is closed first, it returns nil without the latch.
 func (p *proposal) acquireLatch(newResult <-chan struct{}, until time.Time) error {
 	o, l := p.register, p.c.latches.ref(p.key)
 	queued := int(l.queued.Add(1) - 1)
@@ -166,7 +170,8 @@ func (p *proposal) acquireLatch(newResult <-chan struct{}, until time.Time) erro
 	if res == answered {
 		o.latch = l
 		if o.patient {
-			// Leave a patient operation at least the time that an ordinary operation has left after its wait.
+			// The operation may have waited out a long stall. Give it at least as much time for its ballot as an
+			// ordinary operation has after the longest wait for a latch.
 			o.extendDeadline(time.Now(), o.c.timing.latchWait)
 		}
 		return nil
@@ -175,10 +180,10 @@ func (p *proposal) acquireLatch(newResult <-chan struct{}, until time.Time) erro
 	if res == tryAgain {
 		return nil
 	}
-	// The wait has timed out. Find out for the error whether the key is overloaded, or the earlier operations are
-	// waiting for nodes that are down.
+	// The wait for the latch has timed out. Check the replicas, so that the error can say whether the key is
+	// overloaded, or the earlier operations are waiting for nodes that are down.
 	o.refreshReplicaSet(nil)
-	o.candidates() // called for the errors that it records
+	o.candidates() // called only because it records in o.errs which replicas are down
 	for _, replica := range o.replicas {
 		if o.isUnheard(replica.ID) {
 			o.errs.add(nodeDown, replica.ID, "doesn't answer")
@@ -226,9 +231,9 @@ func (o *register) releaseBarrier() {
 	}
 }
 
-// lock acquires fifo, one of a latch's two locks, and returns answered. It returns tryAgain if newResult is closed
-// first, and gaveUp if the time is up or the context ends. It releases the operation's admission permit before it
-// waits.
+// lock acquires fifo, which is the ballots or the barrier channel of a latch. It returns answered once it has the lock,
+// tryAgain if newResult is closed first, and gaveUp if the time is up or the context ends. It releases the operation's
+// admission permit before it waits.
 func (o *register) lock(fifo chan<- struct{}, newResult <-chan struct{}, until time.Time) result {
 	select {
 	case fifo <- struct{}{}:

@@ -43,7 +43,8 @@ func Keys(listed []Listed) []string {
 type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
-	// Ordered says that the page's range has a record or tombstone for which record.Record.Ordered is true.
+	// Ordered says that the page's range has a lock or a semaphore's coordination key, or a tombstone of one. A list
+	// that shows such a key must also show all writes that were acknowledged before it: see record.Record.Ordered.
 	Ordered bool
 	// Digest, if it was asked for, adds up the keys and versions in the page's range, tombstones included.
 	// If the sum over all pages of two lists is the same, no key was written in between.
@@ -54,8 +55,8 @@ const (
 	// maxLists bounds how many pages of lists are read concurrently. While many slots are moving, each page takes
 	// half a megabyte.
 	maxLists = 64
-	// listQueueTimeout is how long a list that has begun waits for its next turn. Refusing it would
-	// waste the pages that it has read.
+	// listQueueTimeout is how long a list waits for admission between two of its pages. It is long, because refusing
+	// the list would waste the pages that it has read.
 	listQueueTimeout = 30 * time.Second
 
 	listReads  = 32        // concurrent single-key reads of one list
@@ -78,7 +79,8 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 ) {
 	queue := c.lists
 	if opt.UnderIntent {
-		// Use a separate queue: all ordinary lists may be waiting for the caller's intent.
+		// The caller holds an intent, so use a separate queue. All permits of the ordinary queue may be held by lists
+		// that are waiting for that intent to end.
 		queue = c.intentLists
 	}
 	if err := c.admitList(ctx, queue, after != ""); err != nil {
@@ -105,7 +107,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 	}
 }
 
-// A listing reads the keys with a prefix, one round after the other.
+// A listing reads the keys with a prefix in rounds. Each round asks the nodes for the next range of keys.
 type listing struct {
 	prefix  string
 	after   string // the next list round starts after this key; empty after the last round
@@ -113,10 +115,11 @@ type listing struct {
 	follow  *merge.Follower // nil unless this is a Scan
 	deleted func(Entry)     // called for each tombstone; may be nil
 
-	// exhaustive makes the next round read all keys of subfolders, because skipping over subfolders has failed.
+	// exhaustive makes the next round of a list with a separator fetch all keys of each subfolder, rather than only the
+	// first. It is set if the first keys didn't show whether some subfolder has any key with a value.
 	exhaustive bool
-	allValues  bool   // every node sends all of its values, since one node's share may be missing
-	ordered    bool   // some round has had an ordered record or tombstone
+	allValues  bool   // every node sends all values, rather than its share, because some node's share may not arrive
+	ordered    bool   // the list has met a lock or a semaphore's coordination key: see Page.Ordered
 	digest     uint64 // running sum for Page.Digest
 	tombstones int    // number of deleted keys in the last round
 	sums       tombstoneSums
@@ -125,18 +128,19 @@ type listing struct {
 	*call
 	wanted      int             // approximate number of keys to fetch
 	asked       map[string]bool // nodes that were sent the request, by id
-	splitValues bool            // the first two nodes each send half of the values, unless allValues is set
+	splitValues bool            // two nodes each send half of the values, unless allValues is set
 	fan         fanOut
-	awaited     bool // the list has waited for a later placement, which it does once
+	awaited     bool // the list has already waited for a newer placement, and won't wait again
 }
 
-// next reads one list round, and advances l.after. It returns the round's keys that have a value, no more than most
-// of them. Each round gets a full timeout.
+// next asks the nodes for the keys after l.after, and advances l.after. It returns only keys that have a value, and no
+// more than most of them. Each call gets a full timeout.
 func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []Entry, err error) {
 	if l.call, err = c.beginList(ctx); err != nil {
 		return nil, err
 	}
-	l.wanted = max(most, min(2*l.tombstones, wire.MaxList)) // rounds grow while they find mostly tombstones
+	// Ask for more keys if the last round found mostly tombstones, so that a long run of deleted keys takes few rounds.
+	l.wanted = max(most, min(2*l.tombstones, wire.MaxList))
 	s, keys, err := l.runRound()
 	if err != nil {
 		return nil, err
@@ -191,8 +195,8 @@ func (c *Coordinator) newListRound() *merge.Round {
 	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
-// runRound collects the nodes' answers, and reads the keys on which they disagree. The result includes deleted
-// keys, except those whose tombstones the nodes have sent only as sums.
+// runRound collects the nodes' answers for the next range of keys, and reads the keys on which they disagree. The
+// result includes deleted keys, except old tombstones of which the nodes have sent only a checksum.
 func (l *listing) runRound() (*merge.Round, []Entry, error) {
 	defer l.sums.endRound()
 	for {
@@ -204,7 +208,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		if l.follow != nil {
 			s.Cached = l.follow.Cached
 		}
-		if !l.opt.Digest { // a digest needs each tombstone
+		if !l.opt.Digest { // Page.Digest needs each tombstone, so a checksum of them won't do
 			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge)))
 		}
 		began := time.Now()
@@ -214,8 +218,8 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		if res == answered {
 			keys, disputed = s.Keys()
 		}
-		// Many disputed keys mean that one node is far behind, as a new node is. Another node's answer costs less
-		// than reading each of those keys.
+		// If the nodes disagree on many keys, one of them is far behind, as a new node is. Get another node's answer,
+		// which costs less than reading each of those keys.
 		if len(disputed) > listReads && (l.askRemaining(s) || l.awaitsLiveNode(s)) {
 			if res = l.gather(s, true, l.c.timing.stragglerWait); res == answered {
 				keys, disputed = s.Keys()
@@ -227,17 +231,18 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		}
 		if res == answered && l.opt.Values && !l.allValues && !l.overloaded &&
 			time.Until(l.deadline) > l.c.timing.listRefetch && s.MissingValues(keys, len(l.asked)) > listReads {
-			l.allValues = true // another round costs less than reading each missing value
+			l.allValues = true // asking all nodes again costs less than reading each missing value
 			l.extendDeadline(time.Now(), l.c.timing.timeout)
 			continue
 		}
 		if res == answered {
 			return s, keys, l.c.readDisputed(l.ctx, keys, disputed, l.opt)
 		}
-		// The result tryAgain means that some slots are moving to other nodes, which will soon be able to answer.
-		// But an overloaded node isn't asked again, since that would only add to its load.
+		// Retry only after tryAgain, which means that some slots are moving to nodes that will soon be able to answer.
+		// Never retry if a node is overloaded, since that would only add to its load.
 		if res != tryAgain || l.overloaded || !l.backOffList() {
-			// If all nodes answered, but slowly, load has left too few tries for the slots to settle.
+			// Report overload if no node has failed, but the try was slow: load has then left too little time for
+			// retries.
 			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
 			return nil, nil, l.newListError("too few nodes say which keys they hold")
 		}
@@ -246,10 +251,10 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 
 // collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
-// If all nodes are healthy, spare nodes aren't asked at first, in rotation, since each slot has a quorum without
-// them. The exception is a list with values in a cluster with more nodes than replicas, where each node has
-// different values to send. Each value comes from one node, unless some node is unlikely to send its share and the
-// share is too large to read key by key.
+// If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, different ones each time. But a
+// list with values asks all nodes if there are more nodes than replicas, since each has different values to send.
+// Normally each value comes from only one node. If some node is unlikely to send its share of the values, and that
+// share is too large to read key by key, all nodes send all of their values.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.asked = map[string]bool{}
@@ -295,11 +300,12 @@ func (l *listing) awaitsLiveNode(s *merge.Round) bool {
 // gather receives answers until they include a quorum of every slot. If all is set, it also waits for the remaining
 // nodes until they are late. It waits at least stragglerWait for nodes that are alive.
 //
-// Many lists may wait here at once, so waiting must be cheap. The coverage of the slots is computed at most once
+// Many lists may wait here at once, so waiting must be cheap. gather computes which slots lack a quorum at most once
 // per answer, and only after all nodes have been asked.
 func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) result {
 	var open []int
-	// answersChecked is the number of answers from which open was computed.
+	// answersChecked is how many nodes had answered when open, the slots that lack a quorum, was last computed. widened
+	// says that all other replicas of those slots have been asked since.
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
@@ -330,8 +336,8 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			answersChecked = -1
 			return keepWaiting
 		}
-		// Also ask the other replicas of the uncovered slots. Earlier replicas may have left the placement, and
-		// nodes that fail their health checks may still answer.
+		// Also ask all other replicas of the slots that lack a quorum. That includes earlier replicas that have left
+		// the placement, and nodes that fail their health checks, since both may still answer.
 		for _, n := range s.Replicas(open) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
@@ -343,8 +349,8 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 	})
 }
 
-// awaitPlacement waits briefly for a placement later than that of view, and reports whether one has arrived. It
-// usually does, which saves the list the read that discoverReplicaSets makes in every moved slot.
+// awaitPlacement waits briefly for a placement later than that of view, and reports whether one has arrived. Without
+// that placement, the list needs a read in every moved slot to find the slot's replicas.
 func (l *listing) awaitPlacement(view *placement.View) bool {
 	if !l.awaited {
 		l.awaited = true
@@ -410,12 +416,12 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed []int, opt ReadOptions) error {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
-	// Bypass the latch if its holder may be waiting for the caller's intent, or for the pause that this list has
-	// requested.
+	// Don't wait for a key's latch if the caller holds an intent, or has asked the nodes to delay lock acquisitions.
+	// The latch's holder may be waiting for that intent or that delay to end.
 	bypassLatch := opt.UnderIntent || opt.Pause > 0
 	for _, i := range disputed {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
-			continue // the unread key counts as deleted
+			continue // leave the key unread; the list then omits it, as it does a deleted key
 		}
 		reads.Go(func() error {
 			if err := c.admitList(ctx, c.disputed, false); err != nil {
@@ -426,7 +432,7 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			keys[i] = merge.EntryOf(keys[i].Key, &rec)
 			if opt.Values && len(rec.Value) <= listValue {
-				// Use the type that nodes report in lists for a value without a type.
+				// Give a value without a content type the same placeholder that nodes report for it in lists.
 				rec.Type = cmp.Or(rec.Type, wire.NoType)
 				keys[i].Record = &rec
 			}

@@ -5,22 +5,22 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file decides when a list lets nodes send sums in place of old tombstones. Package merge checks them. A round
-// takes up to three attempts:
+// This file decides when a list lets nodes send checksums (sums) in place of old tombstones. Package merge compares the
+// sums. The nodes are asked for one range of keys up to three times:
 //
 //  1. With sums. Nodes that hold different slots end their pages at different keys, so the sums may differ.
 //  2. With sums of the same range: up to where all pages have reached, and without skipping subfolders.
 //  3. With all tombstones, so that any that a replica lacks are read. Later rounds of the list do the same.
 
-// tombstoneSums tracks which of three attempts a list round is in: with sums of tombstones, with sums over an equal
-// range, or with all tombstones.
+// tombstoneSums tracks how a list asks the nodes for old tombstones: first as checksums, then as checksums over exactly
+// the same range of keys, and finally one by one.
 type tombstoneSums struct {
-	off     bool         // this list needs all tombstones
-	unequal *merge.Round // the first attempt of this round, if its sums have differed
+	off     bool         // the nodes must send each tombstone, rather than checksums, for the rest of the list
+	unequal *merge.Round // the nodes' first answers for the current range, if their checksums differed
 }
 
-// prepare sets the summing options of the attempt s. Only tombstones older than the version before are summed,
-// since newer tombstones may not have reached all replicas yet.
+// prepare sets the options of s that make nodes send checksums in place of tombstones. That applies only to tombstones
+// older than before, since newer ones may not have reached all replicas yet.
 func (m *tombstoneSums) prepare(s *merge.Round, before record.Version) {
 	if m.off {
 		return
@@ -31,8 +31,8 @@ func (m *tombstoneSums) prepare(s *merge.Round, before record.Version) {
 	}
 }
 
-// accept reports whether the nodes' tombstone sums agree in the attempt s, which makes its keys valid. If they
-// don't, it selects the next kind of attempt.
+// accept reports whether the nodes' checksums of tombstones agree in s, so that its keys are valid. If they don't, it
+// makes the next try use checksums over equal ranges, or no checksums.
 func (m *tombstoneSums) accept(s *merge.Round) bool {
 	if s.SumsAgree() {
 		return true
@@ -41,8 +41,9 @@ func (m *tombstoneSums) accept(s *merge.Round) bool {
 	return false
 }
 
-// endRound resets the attempts at the end of a list round. Only one round of a list may go without skipping
-// subfolders, since each such round may advance past just one large subfolder.
+// endRound resets the state when a list has finished one range of keys. It turns checksums off for the rest of the list
+// if a retry had to read the subfolders that nodes had skipped, since repeating that could take a round for each large
+// subfolder.
 func (m *tombstoneSums) endRound() {
 	m.off = m.off || m.unequal != nil && len(m.unequal.Skipped) > 0
 	m.unequal = nil

@@ -13,7 +13,7 @@ type Metrics struct {
 	hedges, repairs prometheus.Counter
 	ballots, aborts prometheus.Counter
 
-	fast, twoPhase, retried prometheus.Counter // writes, by the path that they took
+	fast, twoPhase, retried prometheus.Counter // Puts without a read first, Puts with one, and retried writes
 }
 
 // NewMetrics returns metrics that are registered with reg, unless it is nil.

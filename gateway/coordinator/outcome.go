@@ -13,15 +13,16 @@ import (
 )
 
 const (
-	// resolveTries is how many times resolveOutcome tries under overload. Each try gets half a timeout.
+	// resolveTries is how many times a write tries, under overload, to learn whether it has taken effect. Each try gets
+	// half a timeout.
 	resolveTries = 4
-	// traceTries is how many times trace asks the replicas for a key's lineage. A lagging replica needs a few
-	// tries.
+	// traceTries is how many times trace asks the replicas which versions of a key they have held. A lagging replica
+	// needs a few tries.
 	traceTries = 6
 )
 
-// resolveOutcome finds out whether a record took effect that some replicas may hold and others have rejected. It
-// first has a quorum store a version at or above the record's, after which the outcome can't change. It returns
+// resolveOutcome finds out whether a write has taken effect, after some replicas have rejected it while others may hold
+// it. It first has a quorum store a version at or above the write's, after which the outcome can't change. It returns
 // committed, rejected or unknown.
 func (a *attempt) resolveOutcome() result {
 	o := a.o
@@ -40,14 +41,14 @@ func (a *attempt) resolveOutcome() result {
 	switch {
 	case err != nil:
 	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted:
-		// Deleted is compared because a GC watermark at the same version looks like a tombstone, and isn't this
-		// record.
+		// The key holds this write's record. Deleted has to match too, because replicas report a missing key as a
+		// tombstone at the GC watermark, which could equal the write's version.
 		outcome = lineage.Committed
 	case a.op == wire.OpWrite && held.Known() == a.rec.Version.Reindexed():
 		outcome, a.rec.Version = lineage.Committed, held.Known()
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
-		// Clients know the key by the version in Origin whether or not the record took effect, so compare the
-		// contents.
+		// The write keeps the version by which clients know the key (Origin), so that version doesn't show whether it
+		// has taken effect. Compare the contents instead.
 		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
 			bytes.Equal(held.Value, a.rec.Value) {
 			outcome = lineage.Committed
@@ -69,8 +70,8 @@ func (a *attempt) resolveOutcome() result {
 	return unknown
 }
 
-// trace asks the replicas for the key's lineage, to learn whether chosen, the record that a quorum holds, descends
-// from the attempt's record. lineage.Resolve derives the outcome from their reports.
+// trace finds out whether the attempt's write took effect before chosen, the newer record that a quorum holds, replaced
+// it. It asks the replicas which versions of the key they have held, and passes their reports to lineage.Resolve.
 func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	o := a.o
 	defer o.allowToFinish()()

@@ -18,7 +18,7 @@ var errPreempted = errors.New("the ballot was preempted")
 type proposal struct {
 	*register
 	intent *Intent       // makes the ballots intents, which reads can't bypass; nil for ordinary ballots
-	tag    record.Author // the client whose tag goes into the ballots; nil for none
+	tag    record.Author // the client whose hash is mixed into the ballots, for the key's history; nil for none
 	inTxn  bool          // the key is part of a transaction, which chooses the ballot and handles preemption
 
 	// The next three fields describe the operation's latest ballot.
@@ -26,13 +26,13 @@ type proposal struct {
 	promisedIn *placement.ReplicaSet // the replica set in which a majority promised the ballot; nil if none did
 	parent     *lineage.Parent       // the record that the ballot's next accept replaces
 
-	// currentAfter is a time after which the key held the record that change returns. Operations that began earlier
-	// may share that record.
+	// currentAfter is a time such that the key held the record that proposal.change returns at some later moment.
+	// Operations that began before currentAfter may reuse that record as their result.
 	currentAfter time.Time
 
 	blockingCeiling  record.Version // the ceiling for which replicas refused the last prepare; zero if none
 	waitedForCeiling bool           // nextBallot has already waited once for the clock to reach a ceiling
-	leadingBallot    record.Version // the last ballot that was dated ahead to get above a ceiling
+	leadingBallot    record.Version // the last ballot whose time was set in the future to exceed a ceiling
 	forgottenTxn     record.Version // the last transaction whose decision was found deleted
 }
 
@@ -49,9 +49,10 @@ func (p *proposal) checksOthers() bool { return p.intent != nil && p.intent.Chec
 // locks reports whether the change may acquire the key's lock.
 func (p *proposal) locks() bool { return p.intent != nil && p.intent.Locking }
 
-// mayDecideOn reports whether the change function may be tried on rec, which came from a read or another
-// operation's ballot, to see if it changes nothing. A lock acquisition isn't tried on an unlocked key: it would ask
-// Consul for its session, and then need a ballot anyway.
+// mayDecideOn reports whether it is worth calling the change function on rec, a record that was read without a ballot
+// of this operation, to see if nothing changes and the ballot can be skipped. That isn't so for a change that reads
+// other keys. Nor is it for acquiring a free lock, which would look up its session in Consul, and then need a ballot
+// anyway.
 func (p *proposal) mayDecideOn(rec record.Record) bool {
 	return !p.checksOthers() && (!p.locks() || rec.Locked(p.c.clock.Now()))
 }
@@ -82,8 +83,8 @@ func (p *proposal) prepare() (held record.Record, err error) {
 	return held, err
 }
 
-// collectPromises runs one round of a prepare. It returns the newest record among the replies, and the result
-// answered once need replicas have promised the ballot.
+// collectPromises sends one prepare to the replicas, and returns the newest record among the replies. The result is
+// answered once at least need replicas have promised the ballot.
 func (p *proposal) collectPromises(need int, replicas, reserve []placement.Replica) (f quorumRead, _ result) {
 	p.c.opt.Metrics.ballots.Inc()
 	p.acquireBarrier()
@@ -94,7 +95,8 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	if p.locks() && !p.inTxn {
 		p.ownIntent = p.ballot
 	}
-	// A lock acquisition asks Consul while it holds its intent, so reads wait for it as long as for a transaction.
+	// A lock acquisition sets Transaction too, so that reads wait longer for its intent. It needs that time to look up
+	// its session in Consul.
 	req := &wire.Request{Op: wire.OpPrepare, ReplicaSet: p.set, Key: p.key, Ballot: p.ballot, Base: base,
 		Intent: p.intent != nil, Locking: p.locks(), Transaction: p.inTxn || p.locks()}
 	p.preparedAt, f.accepted = time.Now(), make([]string, 0, need)
@@ -103,14 +105,14 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	for _, replica := range replicas {
 		r.send(replica, req)
 	}
-	refusals, outbid := 0, false // outbid: a replica has a later ballot or record, and not just a ceiling
+	refusals, outbid := 0, false // outbid: some replica refused because of a later ballot or record, not a ceiling
 	for f.answers < need || f.inCollision(len(p.replicas)) && r.pending > 0 {
 		r.skipSlowReplicas = r.skipSlowReplicas || f.answers >= need
 		reply, res := r.nextReply()
 		if res == rejected && f.answers >= need {
 			break
 		}
-		if res == rejected { // a higher ballot may get through without the slow replicas
+		if res == rejected { // a replica has refused: retry with a higher ballot, rather than wait for slow ones
 			return f, r.backOffForRetry()
 		}
 		if res != answered {
@@ -121,8 +123,8 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 			f.add(reply.Node, resp, true)
 			p.highestSeen = record.Later(p.highestSeen, record.Later(resp.Record.Version, resp.Version))
 		case wire.Rejected, wire.BelowCeiling:
-			// The next ballot is dated above a ceiling only if no replica has a later ballot or record. It passes
-			// the lowest ceiling, since a replica with a higher ceiling may not be needed for the majority.
+			// If replicas refuse only because of their ceilings, remember the lowest ceiling, which the next ballot
+			// will exceed. The lowest may be enough, since a majority may not need the replicas with higher ceilings.
 			outbid = outbid || resp.Status == wire.Rejected
 			if outbid {
 				p.blockingCeiling, r.slowReplicaWait = record.Version{}, 0
@@ -137,7 +139,7 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 			}
 		}
 	}
-	// The ballot's accept must name the same base version as its prepare.
+	// Raise highestSeen to the Base of the prepare. The accept sends highestSeen as its Base, and the two must match.
 	p.blockingCeiling, p.highestSeen = record.Version{}, record.Later(p.highestSeen, base)
 	if f.inCollision(len(p.replicas)) {
 		f.record.Origin = f.record.Version.Reindexed()
@@ -149,9 +151,9 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	return f, answered
 }
 
-// accept has a quorum store rec under version, which the promised ballot must cover. rewriteOnly says that rec only
-// repeats what clients see anyway, so the outcome of the accept needn't be resolved. Errors are *Error or
-// errPreempted.
+// accept has a quorum store rec under version, which is the promised ballot, or the commit version of the ballot's
+// transaction. rewriteOnly says that rec only repeats what clients see anyway, so it doesn't matter whether a rejected
+// accept took effect. Errors are *Error or errPreempted.
 func (p *proposal) accept(rec *record.Record, version record.Version, rewriteOnly bool) error {
 	rec.Key, rec.Version, rec.Derived = p.key, version, true
 	a := p.newAttempt(wire.OpAccept, *rec)
@@ -177,14 +179,14 @@ func (p *proposal) accept(rec *record.Record, version record.Version, rewriteOnl
 	return a.failure(res)
 }
 
-// unchangedCopy returns the record that stores held again under a new ballot. Its Origin is set, so that clients
-// keep knowing the value by its original version.
+// unchangedCopy returns a copy of held that a ballot can store without changing the key. Its Origin is set, so that
+// clients keep knowing the value by its original version.
 func unchangedCopy(held record.Record) record.Record {
 	held.Origin, held.Deleted = held.Known(), !held.Exists()
 	return held
 }
 
-// nextBallot returns the ballot for the next prepare, and the base version above which the ballot was generated.
+// nextBallot returns the ballot for the next prepare, and base, the version that the ballot was chosen to exceed.
 //
 // If a ceiling blocked the last prepare, the ballot exceeds that ceiling by more than the duration of a try,
 // because the ceiling of a busy slot keeps rising. A node that has just restarted has a ceiling in the future. The
@@ -203,8 +205,9 @@ func (p *proposal) nextBallot() (ballot, base record.Version) {
 	return p.leadingBallot, base
 }
 
-// commitWait waits until the local clock reaches a ballot that was dated ahead to get above a ceiling. The client
-// is thus answered only once the time of its version has come, provided that clocks agree.
+// commitWait delays the response to the client if the ballot's time was set in the future to exceed a ceiling. It waits
+// until the local clock has reached that time, so that no acknowledged version lies in the future, provided that clocks
+// agree.
 func (p *proposal) commitWait() {
 	wait := p.leadingBallot.Moment().Sub(p.c.clock.Now())
 	if !p.leadingBallot.IsZero() && wait > 0 && wait <= record.MaxCeilingLead+p.c.timing.maxBallotLead {

@@ -52,7 +52,7 @@ type getOptions struct {
 	stale, bypassLatch bool
 	spread             bool // begin at a random replica, and not at the first in ring order
 	nodeFilter         func(node string) bool
-	floor              record.Version // the record has to be stored under this version or a later one
+	floor              record.Version // the lowest version under which the returned record may be stored
 }
 
 func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (record.Record, error) {
@@ -77,7 +77,7 @@ func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (reco
 // first writes it back to the others. first is the mode of the first query: with versionsOnly, the result may lack
 // its value.
 //
-// If a replica has an intent, or the record is older than floor, read waits for the writer or runs a later ballot.
+// If a replica has an intent, or the record's version is below floor, read waits for the writer or runs a later ballot.
 // Read repair isn't enough then, since the replica with the intent may hold an older record.
 func (o *register) read(first readMode, floor record.Version) (record.Record, error) {
 	o.role = reader
@@ -91,7 +91,7 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 			return record.Record{}, err
 		case f.isChosen(o.quorumSize) && !belowFloor && (complete || first == versionsOnly):
 			return f.record, nil
-		case !complete: // the newest value wasn't sent: ask for all values
+		case !complete: // the replicas with the newest version sent no value: ask all replicas for theirs
 			continue
 		case o.nodeFilter == nil && !o.bypassLatch && o.c.latches.has(o.key):
 			// This coordinator has a ballot in flight on the key, whose result the read may be able to share.
@@ -123,7 +123,8 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 		// Fall back to a ballot, which completes even if concurrent or half-done writes keep a plain read from
 		// completing.
 		if !o.ceiling.IsZero() {
-			// Don't share an earlier ballot's result: it could lack a lock that isn't above the ceiling.
+			// This read belongs to a Replace, so don't reuse the result of an earlier ballot. That result could miss a
+			// lock that was acquired below the ceiling, which the Replace would then overwrite.
 			floor = o.highestSeen
 		}
 		_, rec, err := o.propose(writer, nil).changeUnderLatch(nil, floor)
@@ -136,7 +137,7 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 // answer.
 func (o *register) readIfChosen() (f quorumRead, err error) {
 	const tries = 3
-	// The operation has already waited once for the highest ballot that it knows.
+	// Count one wait for the highest known ballot as done, since the caller has already backed off for it.
 	o.waitedFor, o.intentWaits = o.highestSeen, 1
 	for try := 0; try < tries; {
 		o.acquireBarrier()
@@ -161,7 +162,7 @@ func (o *register) awaitWriter(f *quorumRead) bool {
 	}
 	o.releasePermit()
 	_, _, err := o.c.Outcome(o.ctx, f.record.Pending())
-	return err == nil && o.backOffForRetry() == tryAgain // its gateway needs a moment to store the new value
+	return err == nil && o.backOffForRetry() == tryAgain // let the transaction's gateway store the new value
 }
 
 // A readMode says what a query fetches from the replicas.
@@ -181,20 +182,21 @@ type quorumRead struct {
 	record    record.Record
 	hasValue  bool     // record includes its value
 	accepted  []string // replicas that have accepted exactly this version, in this epoch
-	collected bool     // all replicas know that the key is deleted
+	collected bool     // the key's tombstone is below the GC watermark, so all replicas know that it is deleted
 
-	// blockedByBallot says that some replica hasn't reported its record as accepted. Either the record lies below
-	// an intent, or the replica has only copied it, and has promised a ballot that may not have seen it.
+	// blockedByBallot says that some replica's record doesn't count towards a quorum, because of a ballot that the
+	// replica has promised. Either that ballot is an intent above the record, or the replica got the record as a copy,
+	// which that ballot's prepare may not have seen.
 	blockedByBallot bool
 	// transaction is the highest ballot that a replica knows to be the intent of a transaction.
 	transaction record.Version
 
-	collided bool // some replica holds, or has held, an earlier version with the index of record
-	unmarked int  // replicas that hold record, and have held no earlier version with its index
+	collided bool // some replica holds, or has held, an earlier version with the same Consul index as record
+	unmarked int  // replicas that hold record, and never held an earlier version with its Consul index
 }
 
-// inCollision reports whether a client may have read a different value under the same index as the record. Two
-// plain writes collide like this if their versions differ only in the writer.
+// inCollision reports whether a client may have read a different value under the same Consul index as the record. Two
+// plain writes get the same index if their versions have the same time, and differ only in the writer's ID.
 func (f *quorumRead) inCollision(replicas int) bool {
 	return f.collided && f.unmarked < majority(replicas)
 }
@@ -227,8 +229,9 @@ func (o *register) queryQuorum(q readMode) (quorumRead, error) {
 	}
 }
 
-// candidatesForQuorum returns the replicas to ask in a round that needs need answers, topped up from the reserve,
-// and the remaining reserve. It returns an *Error if too few replicas can be asked.
+// candidatesForQuorum returns the replicas to ask for a quorum of need answers. If too few replicas pass their health
+// checks, it adds some that fail them. reserve has the other failing replicas. It returns an *Error if too few replicas
+// can be asked.
 func (o *register) candidatesForQuorum(need int) (replicas, reserve []placement.Replica, err error) {
 	replicas, reserve = o.candidates()
 	replicas, reserve = fillFromReserve(need, replicas, reserve)
@@ -257,7 +260,8 @@ func (o *register) queryOnce(q readMode, need int, replicas, reserve []placement
 			return f, res
 		}
 		if resp := &reply.Response; resp.Status == wire.OK {
-			// In the mode oneValue, only the first replica and any substitute replica send the value.
+			// The last argument says whether the reply has the value. In the mode oneValue, only the first replica
+			// sends it, and any replica that was asked in place of a slow or failed one.
 			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly &&
 				!slices.ContainsFunc(replicas[1:need], func(r placement.Replica) bool { return r.ID == reply.Node }))
 			o.highestSeen = record.Later(o.highestSeen, record.Later(resp.Record.Version, resp.Version))
@@ -286,7 +290,7 @@ func (f *quorumRead) add(node string, resp *wire.Response, value bool) {
 	} else {
 		f.unmarked++
 	}
-	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // a node with -format 4 has stored it without
+	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // keep any replica's lock: nodes with -format 4 store none
 	if f.record.Version.IsZero() || value {
 		f.record, f.hasValue = resp.Record, value
 	}

@@ -16,14 +16,14 @@ import (
 type register struct {
 	call
 	key        string
-	author     record.Author          // the client whose tag goes into new versions; nil for none
+	author     record.Author          // the client whose hash is mixed into new versions; nil for none
 	nodeFilter func(node string) bool // selects the nodes that may be asked; nil for all
 
 	set        *placement.ReplicaSet // only replies of this set's epoch count towards a quorum
 	replicas   []placement.Replica   // members of set, in ring order
 	quorumSize int                   // how many replicas a read asks, and how many must hold its result
-	down       []string              // replicas that fail their health checks and a request; not retried
-	// firstReplica is the index in replicas at which candidates begins, modulo their number. Only Get sets it.
+	down       []string              // unhealthy replicas that have failed a request; they aren't asked again
+	// firstReplica is the index in replicas, modulo their number, of the replica to ask first. Only Get sets it.
 	firstReplica int
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
@@ -34,16 +34,16 @@ type register struct {
 	preparedAt  time.Time      // when the operation sent its latest prepare
 	ballotTime  time.Duration  // how long the last preempted ballot had run; 0 if none was
 	lastTxnSeen *firstSeen     // the last transaction that blocked this operation
-	ownIntent   record.Version // this operation's latest ballot to acquire a lock; its own reads don't wait for it
+	ownIntent   record.Version // the intent of this operation's lock acquisition; its own reads don't wait for it
 
 	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
 	fullDisksFirst  bool          // ask replicas with full disks first: a read repair failed for lack of space
 	deadlineRenewed bool          // renewUnderOverload has already extended the deadline
-	// Each of these points to the key's latch while the operation holds the latch or its write barrier,
-	// respectively.
+	// latch points to the key's latch while the operation holds it. writeBarrier does so while the operation holds the
+	// latch's barrier, which keeps other writes of the key from being sent during a ballot.
 	latch, writeBarrier *latch
-	// bypassLatch makes the operation skip the key's latch, whose holder may be waiting for this operation's
-	// caller.
+	// bypassLatch makes the operation skip the key's latch. It is set if the caller holds an intent or has paused lock
+	// acquisitions, because the latch's holder may be waiting for that to end.
 	bypassLatch bool
 }
 
@@ -62,9 +62,9 @@ func (c *Coordinator) begin(ctx context.Context, key string) (*register, error) 
 // would end with unknown outcomes.
 const minWriteRate = 1 << 20
 
-// refreshReplicaSet loads the key's replica set and the health of its replicas from the current view. If the
-// operation's own set, or the set that a replica has reported, has a later epoch than the view's, the latest set is
-// used. reported may be nil.
+// refreshReplicaSet loads the key's replica set and the health of its replicas from the current placement. If the
+// operation's own set, or the set that a replica has reported, has a later epoch than the placement's, the latest set
+// is used. reported may be nil.
 func (o *register) refreshReplicaSet(reported *placement.ReplicaSet) {
 	view := o.c.view()
 	if view == nil {
@@ -152,12 +152,12 @@ func fillFromReserve(need int, replicas, reserve []placement.Replica) (first, re
 }
 
 const (
-	// refusalTTL is how long Puts read the key's version before they write, after one of its replicas couldn't
-	// store a record.
+	// refusalTTL is how long a node counts as unhealthy after it couldn't store a record. Meanwhile, a Put to one of
+	// its keys reads the key's version before it writes.
 	refusalTTL = 5 * time.Second
-	// catchingUpTTL is how long a node is asked late after it had to copy a requested key from earlier replicas.
-	// The other replicas are likely to answer sooner. Afterwards, the next request shows whether the node is still
-	// copying.
+	// catchingUpTTL is how long reads prefer other replicas to a node that was still copying a requested slot in a
+	// handoff. The other replicas are likely to answer sooner. Afterwards, the next request shows whether the node is
+	// still copying.
 	catchingUpTTL = time.Second
 )
 

@@ -9,19 +9,22 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file takes nodes that have restarted back into a Cursor, so that a rolling restart costs no Scan. The comment on
-// merge.Comparison explains the terms, and why that is safe.
+// This file gives nodes that have restarted, and so have lost their change feeds, a position in a Cursor again. So a
+// rolling restart doesn't force a Scan of each cached folder. The comment on merge.Comparison explains why that is
+// safe.
 
-// maxComparisons is how often the nodes are compared before a Scan. Sums also differ while a write is on its way.
+// maxComparisons is how often the nodes' checksums of a folder are compared before the folder is listed in full. One
+// try isn't enough, because the checksums also differ while a write is in flight.
 const maxComparisons = 3
 
-// rejoin is read for a cursor that has too few feeds left. It returns ErrCursorLost unless enough of the nodes without
-// a feed hold the same records as those that have one.
+// rejoin reads a folder's changes if too few nodes can continue their change feeds at the cursor. It returns
+// ErrCursorLost unless enough of the other nodes hold the same records as those that can.
 func (r *feedRead) rejoin() error {
 	if r.planComparison() == nil {
 		return ErrCursorLost
 	}
-	// All cached folders need this at the same moment, and it takes the nodes a walk over each, as a Scan does.
+	// Wait in the queue for Scans. After a restart, all cached folders need a comparison at once, and for each, the
+	// nodes have to go through all of the folder's keys.
 	if err := r.c.admitList(r.ctx, r.c.scans, false); err != nil {
 		return err
 	}
@@ -42,20 +45,20 @@ func (r *feedRead) rejoin() error {
 	}
 }
 
-// A comparison is a merge.Comparison, and where its nodes are.
+// A comparison is a merge.Comparison of the nodes' checksums of a folder, together with the nodes' addresses.
 type comparison struct {
 	merge.Comparison
-	identities []string            // of all nodes of the placement, in its order
-	nodes      []placement.Replica // in the same order
+	identities []string            // the identities of all nodes, in the order of the placement
+	nodes      []placement.Replica // the address and health of each node in identities
 }
 
-// planComparison begins a round, and sorts the nodes that can be asked into witnesses and newcomers. It returns nil if
-// no answers could be enough.
+// planComparison resets r.s, and divides the nodes that can be asked into those that can continue their change feeds at
+// the cursor (Witnesses) and the others (Newcomers). It returns nil if comparing them can't succeed.
 func (r *feedRead) planComparison() *comparison {
 	r.s = r.c.newListRound()
 	r.s.Cached, r.s.Changes = r.opt.Cached, true
 	if r.since.Generation != r.s.View.Generation() || r.next.Epoch > r.s.View.Epoch() {
-		return nil // other replica sets than those of the view may have acknowledged writes
+		return nil // writes may have gone to replica sets that this placement doesn't have
 	}
 	c := &comparison{Comparison: merge.Comparison{Answers: map[int]*wire.SlotReport{}}}
 	for _, n := range r.s.View.Document().Nodes {
@@ -82,17 +85,17 @@ func (r *feedRead) planComparison() *comparison {
 	return c
 }
 
-// compare asks the nodes once. If it returns answered, the round has the changes of a quorum of every slot. It returns
-// tryAgain if another comparison may succeed.
+// compare asks the nodes once for their checksums of the folder, and for their changes. If it returns answered, r.s has
+// the changes of a quorum of every slot. It returns tryAgain if another comparison may succeed.
 func (r *feedRead) compare(c *comparison) result {
 	requests, incomparable := map[int]*wire.Request{}, false
 	r.fan = fanOut{o: r.call, replies: make(chan wire.Reply, len(c.nodes)), add: func(_ string, p *wire.SlotReport) {
 		i := slices.Index(c.identities, p.Node)
 		req := requests[i]
 		switch {
-		case req == nil: // another node has the address
+		case req == nil: // the reply is from a node that wasn't asked, and has taken over the address
 		case req.List.Since.Feed != 0 && p.Cursor.Feed != req.List.Since.Feed:
-			delete(r.next.Feeds, p.Node) // it is a newcomer in the next comparison
+			delete(r.next.Feeds, p.Node) // the node has lost its change feed since the cursor
 		case p.Cursor.Feed != 0 && merge.Comparable(p, req.List.Compare):
 			c.Answers[i] = p
 		default:
@@ -113,7 +116,7 @@ func (r *feedRead) compare(c *comparison) result {
 		switch {
 		case !stalled:
 			return keepWaiting
-		case r.next.Epoch > r.s.View.Epoch(): // writes may go to replica sets that the view lacks
+		case r.next.Epoch > r.s.View.Epoch(): // writes may go to replica sets that this process doesn't know
 			return gaveUp
 		case r.admitNewcomers(c):
 			return answered
@@ -126,8 +129,8 @@ func (r *feedRead) compare(c *comparison) result {
 	})
 }
 
-// admitNewcomers reports whether enough newcomers may rejoin. If so, it adds their answers and those of the witnesses
-// to the round, from which merge.Trail.Advance takes their positions.
+// admitNewcomers reports whether enough of the nodes that have lost their change feeds hold the same records as the
+// other nodes. If so, it adds the answers of both kinds to r.s, from which the next cursor is built.
 func (r *feedRead) admitNewcomers(c *comparison) bool {
 	rejoining := c.Rejoining(&r.s.Survey)
 	if len(rejoining) == 0 {
@@ -139,7 +142,7 @@ func (r *feedRead) admitNewcomers(c *comparison) bool {
 		}
 	}
 	for _, p := range rejoining {
-		p.Sums = nil // in a round, sums stand for tombstones
+		p.Sums = nil // drop the folder's checksums, which r.s would take for checksums of tombstones
 		r.addChanges(r.next.Feeds[p.Node], p)
 	}
 	return true

@@ -23,9 +23,9 @@ var errAboveCeiling = errors.New("the write needs a version above its ceiling")
 // An unlocked key needs no ballot. But a lock may be acquired between the read and the write. So the read sends a
 // ceiling: a version that the write won't exceed, and above which the replicas keep later locks.
 //
-// The first ceiling is the write's own version, generated before the read. If the read finds a newer version, other
-// clients are writing the key too, and the next ceiling lies in the future by twice the time taken so far. If every
-// ceiling lay in the future, every lock in a busy slot would be dated in the future too.
+// The first try uses the write's own version as its ceiling, and generates that version before the read. If the read
+// finds a newer version, other clients are writing the key too, and the next try uses a ceiling that lies in the future
+// by twice the time taken so far. The first try avoids such a ceiling, because it delays the slot's lock acquisitions.
 func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)

@@ -33,9 +33,9 @@ func (f *fullDisks) has(node string) bool {
 	return full
 }
 
-// set records whether a node's disk is full, according to the answer to a request sent at the time asked or later.
-// An answer can be old when it is read, so it clears the mark only if the disk was already known to be full at that
-// time.
+// set records whether a node's disk is full, according to the answer to a request that was sent no earlier than asked.
+// An answer that the disk has space is ignored if the disk was first reported full after asked, because that answer may
+// be outdated.
 func (f *fullDisks) set(node string, full bool, asked time.Time) {
 	if full {
 		if _, known := f.ids.LoadOrStore(node, time.Now()); !known {
@@ -49,8 +49,7 @@ func (f *fullDisks) set(node string, full bool, asked time.Time) {
 	}
 }
 
-// note updates the set of full disks from the reply to a read, a write or a ballot that was sent at the time asked
-// or later.
+// note updates the set of full disks from a replica's reply. The request was sent no earlier than asked.
 func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 	resp := &reply.Response
 	if full := resp.DiskFull || resp.Status == wire.Full; full || resp.Status == wire.OK {
@@ -123,7 +122,8 @@ func (o *register) checkDiskSpace() error {
 // change is refused or changes nothing, or the read has failed.
 func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, err error) {
 	if (record.Record{Key: p.key}).IsOwnState() {
-		// ringkv's own state is stored even on full disks. The replicas may still refuse an oversized value.
+		// The ownership table and the note of the last backup are stored even on full disks. The replicas may still
+		// refuse an oversized value.
 		return held, false, nil
 	}
 	noRoom := p.checkDiskSpace()

@@ -15,7 +15,7 @@ type result int
 const (
 	gaveUp      result = iota // there is no time for another try, or a retry would do harm
 	tryAgain                  // nothing is decided: try again, perhaps in a newer epoch
-	keepWaiting               // a fanOut needs more replies
+	keepWaiting               // more replies are needed; only the callback of fanOut.gather returns this
 	answered                  // a reply, or a quorum of replies, has arrived
 	committed                 // a write quorum has accepted the record
 	rejected                  // replicas have a newer version or ballot
@@ -36,11 +36,11 @@ type round struct {
 	diskFullReplies int                 // number of replies that refused the request for a full disk
 	pending         int                 // replies that are still to come
 	pendingMask     uint64              // bit i is set while a reply of o.replicas[i] is pending
-	// skipSlowReplicas ends the round with the result rejected when its timer fires, instead of hedging. It is set
-	// when the caller can go on without the slow replicas, usually because a newer record or ballot exists.
+	// skipSlowReplicas makes the round end with the result rejected as soon as replies are slow, instead of hedging. It
+	// is set when the caller can go on without the slow replicas, usually because a newer record or ballot exists.
 	skipSlowReplicas bool
-	// slowReplicaWait is how long after its start the round waits for slow replicas even if skipSlowReplicas is
-	// set.
+	// slowReplicaWait is the least time, from the round's start, for which it waits for slow replicas before
+	// skipSlowReplicas may end it.
 	slowReplicaWait time.Duration
 
 	preempted bool // a replica has refused the round's prepare
@@ -53,8 +53,8 @@ type round struct {
 
 	began           time.Time
 	gotReply        bool          // some replica has replied
-	timerFiredFirst bool          // the timer fired before any reply
-	hedgeDelay      time.Duration // the round doesn't hedge until this long after began; set by the first reply
+	timerFiredFirst bool          // the hedge timer fired before any replica had replied
+	hedgeDelay      time.Duration // the earliest hedge, as a time since the round began; set by the first reply
 }
 
 // errSlow is the error of the pseudo-reply that a round's timer sends when it fires.
@@ -167,7 +167,7 @@ func (r *round) noteFirstReply() {
 	took := time.Since(r.began)
 	more := min(took, r.o.c.timing.maxHedgeGrace)
 	r.gotReply, r.hedgeDelay = true, took+more
-	if r.timerFiredFirst && r.timer.Stop() { // if Stop fails, errSlow is already on its way
+	if r.timerFiredFirst && r.timer.Stop() { // if Stop fails, the timer has fired, and nextReply will reset it
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
 	}
 }
@@ -216,7 +216,8 @@ func (r *round) handleReply(reply *wire.Reply) result {
 			o.ballotTime = max(time.Since(o.preparedAt), time.Millisecond)
 		}
 		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() {
-			// The version is a ceiling and not a rival's ballot. The next prepare will meet it and deal with it.
+			// The replica has rejected the accept because of a reservation or a ceiling, and not because of a rival's
+			// ballot. Leave highestSeen as it is: the next prepare learns of that bound, and exceeds it.
 			r.setSlowReplicaWait(resp.Version)
 		} else {
 			o.highestSeen = record.Later(o.highestSeen, resp.Version)
@@ -278,7 +279,7 @@ func (r *round) hedge() {
 	}
 	replicas := r.unasked
 	r.unasked = nil
-	if r.hedgeInterval == maxHedgeInterval { // by now, the operation would fail without the reserve
+	if r.hedgeInterval == maxHedgeInterval { // after this long a wait, also ask the replicas that fail their checks
 		replicas = append(replicas, r.reserve...)
 		r.reserve = nil
 	}

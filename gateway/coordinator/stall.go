@@ -24,8 +24,8 @@ import (
 // wait in a shorter queue is blamed on slow ballots.
 const shortLatchQueue = 64
 
-// awaitReplicas reports whether an operation that has too few replicas left to ask should try again. Only a patient
-// operation does: it backs off, and then forgets which replicas have failed.
+// awaitReplicas reports whether an operation that has too few replicas left to ask should try again. It should only if
+// its context lets it wait out a stall of the nodes. It then backs off, and forgets which replicas have failed.
 func (o *register) awaitReplicas() bool {
 	if !o.patient {
 		return false
@@ -50,9 +50,10 @@ func (o *call) backOffInStall() bool {
 	return o.ctx.Err() == nil
 }
 
-// extraLatchWait returns how much longer than usual the operation may wait for its key's latch, when queued
-// operations are ahead of it. A patient lock acquisition gets the extra time in a queue of any length, since all
-// losing acquisitions share one ballot.
+// extraLatchWait returns how much longer than usual the operation may wait for its key's latch, with queued operations
+// ahead of it. Only an operation that may wait out a stall gets extra time, and only if the queue is short or the nodes
+// are stalled. A lock acquisition gets it in a queue of any length, since one ballot answers all acquisitions that
+// fail.
 func (p *proposal) extraLatchWait(queued int) time.Duration {
 	if p.patient && (queued < shortLatchQueue || p.intent != nil && p.intent.Locking || p.c.stalled()) {
 		return max(patience.Of(p.ctx)-p.c.timing.latchWait, 0)
@@ -60,16 +61,16 @@ func (p *proposal) extraLatchWait(queued int) time.Duration {
 	return 0
 }
 
-// AcquireThroughStall takes n permits of q, and keeps trying while the nodes are stalled if ctx is patient. It is
-// for the queues of lists and transactions, which keep their permits during a stall. Operations on single keys
-// release their permits instead.
+// AcquireThroughStall takes n permits of q. If ctx lets the request wait out a stall of the nodes (package patience),
+// it keeps trying while the stall lasts. It is for the queues of lists and transactions, which stay full during a
+// stall. Operations on single keys release their permits instead.
 func (c *Coordinator) AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) (err error) {
 	if q.TryAcquire(n) {
 		return nil
 	}
 	patience.Retry(ctx, func() bool {
-		// Check for a stall before the wait too: if the stall ends just before the wait does, the queue hasn't
-		// drained yet.
+		// Retry if the nodes were stalled before or after the wait for the permits. If a stall ends during that wait,
+		// the queue may still be full because of it.
 		before := c.stalled()
 		err = q.Acquire(ctx, n)
 		return err != nil && (before || c.stalled())

@@ -43,10 +43,11 @@ const (
 	MaxReplacedBytes = 32 << 20
 
 	maxKeysInFlight = 128                  // most keys of a transaction with a request in flight
-	maxReadFirst    = 16                   // most keys for which a contended transaction reads before it prepares
-	firstFetchKeys  = 16                   // keys whose old values are fetched before all others
+	maxReadFirst    = 16                   // a contended transaction of up to this many keys reads before its ballot
+	firstFetchKeys  = 16                   // keys that are fetched first, so that huge old values are refused early
 	timePerKey      = 2 * time.Millisecond // time that each key adds to a transaction's timeout
-	// decisionChoices is how many commit versions are tried to find a decision whose replicas are up.
+	// decisionChoices is how many transaction IDs are tried to find one whose decision key has a quorum of healthy
+	// replicas.
 	decisionChoices = 16
 )
 
@@ -58,10 +59,10 @@ type Transaction struct {
 	// Keys lists the keys that the transaction may write, sorted and without duplicates.
 	Keys []string
 	// Decide receives the current records of all Keys, and returns the new records of the keys to change. A record
-	// without a Lock keeps the key's lock, as in Change. Decide may read other keys with ReadOptions.UnderIntent,
-	// and may be called more than once. If it fails, nothing is changed and its error is returned. The keys may
-	// never have held the given records at the same moment, so for a failed condition Decide must return no records
-	// and no error, which makes Transact confirm the records.
+	// without a Lock keeps the key's lock, as in Change. Decide may read other keys with ReadOptions.UnderIntent, and
+	// may be called more than once. If it fails, nothing is changed and its error is returned. For a failed condition,
+	// it must return no records and no error: the given records may not be a consistent snapshot, and Transact confirms
+	// that they are only if there is no error.
 	Decide func(held map[string]record.Record) ([]record.Record, error)
 	// Locking says that the transaction may acquire locks on its keys, as Intent.Locking does for one key.
 	Locking bool
@@ -120,16 +121,16 @@ type transactionRun struct {
 	members       []*member
 	permits       int          // permits held in the admission queue of transactions
 	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
-	failedMember  *member      // the member whose error ended the last try
+	failedMember  *member      // the key whose error ended the last try
 }
 
 // A member is one key of a transaction.
 type member struct {
 	*proposal
-	open      record.Version // the open ballot that the last read has found
-	inLiveTxn bool           // the last read met another transaction that hasn't expired
+	open      record.Version // the unfinished ballot that the last read of the key has found; zero if none
+	inLiveTxn bool           // the last read of the key met another transaction that may still be running
 	old       record.Record  // the key's current record, under the version by which clients know it
-	err       error          // this member's error in the last call of forEachMember
+	err       error          // this key's error in the last call of forEachMember
 }
 
 // begin acquires the latch of each key, and then the transaction's admission permits. Latches are acquired in key
@@ -179,19 +180,19 @@ func (r *transactionRun) outOfTimeError() error {
 	return m.newError("the transaction was aborted by other requests until its time was up")
 }
 
-// An eachMode says how forEachMember schedules the members, and what it does after an error.
+// An eachMode says in which order forEachMember works on a transaction's keys, and what it does after an error.
 type eachMode int
 
 const (
-	untilError eachMode = iota // after an error, skip the members that haven't started
-	// firstBatchAhead is like untilError, but finishes the first firstFetchKeys members before it starts the
-	// others, so that huge old values are refused early.
+	untilError eachMode = iota // after an error, skip the keys whose work hasn't started
+	// firstBatchAhead is like untilError, but finishes the first firstFetchKeys keys before it starts the others. So a
+	// transaction whose old values are too large fails before it has fetched them all.
 	firstBatchAhead
 	everyMember
 )
 
-// forEachMember calls do for the members concurrently. It returns the first error other than errPreempted, or
-// errPreempted if that is the only error.
+// forEachMember calls do for each of the transaction's keys concurrently. It returns the first error other than
+// errPreempted, or errPreempted if that is the only error.
 func (r *transactionRun) forEachMember(how eachMode, do func(*member) error) (err error) {
 	var failed atomic.Bool
 	var group errgroup.Group
@@ -265,7 +266,8 @@ func (r *transactionRun) try() (record.Version, error) {
 		// The transaction has aborted. Store the old records without the pending mark, so that readers needn't look
 		// up the decision.
 		_ = r.forEachMember(everyMember, func(m *member) error {
-			// Without an Origin, history would show the tombstone of a missing key as a delete by the client.
+			// If the key has no record, this stores a tombstone. Set its Origin, or the key's history would show it as
+			// a delete by the client.
 			m.old.Origin = cmp.Or(m.old.Origin, ballot)
 			return m.store(m.old.WithPending(record.Version{}), id)
 		})
@@ -301,7 +303,8 @@ func (r *transactionRun) chooseVersion() (id record.Version, decision *register,
 			id.Writer = 1
 		}
 		for !r.c.opt.Only(hashring.SlotOf(record.DecisionKey(id))) {
-			// Jump pseudo-randomly: adding 1 could reach the ID of another transaction.
+			// Try another ID, until the decision key lies in a slot that the simulation has. Pick it pseudo-randomly,
+			// because the next higher ID could be that of another transaction.
 			id.Writer = id.Writer*6364136223846793005 + 1
 		}
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
@@ -325,13 +328,14 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 		return err
 	}
 	if err := r.chargeOldValue(held); err != nil {
-		// Leave the intent in place: ending it means storing the old value again, which exceeds the memory limits.
+		// Clear promisedIn, so that member.store skips this key, and its intent stays until another request preempts
+		// it. Ending the intent would mean storing the old value again, which doesn't fit into the memory limits.
 		m.promisedIn = nil
 		return err
 	}
 	m.old = unchangedCopy(held)
 	m.old.Key = m.key
-	if id.HLC <= m.old.Version.HLC { // the old and the new value would share a Consul index
+	if id.HLC <= m.old.Version.HLC { // retry, or the old and the new value would have the same Consul index
 		return errPreempted
 	}
 	return nil
@@ -394,9 +398,9 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 	return changes, value, nil
 }
 
-// store has a quorum accept rec under the transaction's ballot or its commit version. The ballot's promise covers
-// both, since no version lies between them. The accept's outcome needn't be resolved: before the decision, rec
-// stands for the key's old value, and after it, for the value in the decision.
+// store has a quorum accept rec under the transaction's ballot or its commit version. The ballot's promise covers both,
+// since no version lies between them. It doesn't matter whether a rejected accept took effect: before the decision, rec
+// has the key's old value, and after it, the value that readers would get from the decision anyway.
 func (m *member) store(rec record.Record, version record.Version) error {
 	if m.promisedIn == nil {
 		return nil
@@ -415,8 +419,8 @@ func (r *transactionRun) markContended() {
 	}
 }
 
-// handleConflict asks the contention policy on behalf of all of the transaction's keys. The first member keeps the
-// policy's state.
+// handleConflict asks the contention policy what to do, once for all of the transaction's keys. The policy's state is
+// kept with the first key.
 func (r *transactionRun) handleConflict(seen conflict) action {
 	lead := r.members[0]
 	for _, m := range r.members {
@@ -425,15 +429,15 @@ func (r *transactionRun) handleConflict(seen conflict) action {
 	}
 	if r.ctx.Err() == nil {
 		if act := lead.handleConflict(seen); r.ctx.Err() == nil {
-			// Check the client's context again: the members' context is never canceled.
+			// The client's context was checked again after the wait, because lead's own context is never canceled.
 			return act
 		}
 	}
 	return giveUp
 }
 
-// readBeforePrepare reads the keys of a small, contended transaction until the contention policy allows a prepare.
-// It treats the highest open ballot of all keys as if it were on a single key. done is set if no ballot should
+// readBeforePrepare reads the keys of a small, contended transaction until the contention policy allows a prepare. The
+// policy sees the keys as one, with the highest unfinished ballot of any of them. done is set if no ballot should
 // follow: the reads have answered the request, or the transaction has failed.
 func (r *transactionRun) readBeforePrepare() (done bool, err error) {
 	isHot := func(m *member) bool { return r.c.hotKeys.has(m.key) }
@@ -476,8 +480,8 @@ func (r *transactionRun) decideByReads() (done bool, err error) {
 		return err != nil, err
 	}
 	r.markContended()
-	// Read the keys again. Only if they are unchanged did they hold these records all the time while Decide read
-	// other keys.
+	// Read the keys again. If none has changed, they all held these records during the whole call of Decide, so its
+	// result stands without a ballot.
 	return r.forEachMember(untilError, func(m *member) error {
 		if decidedOn := m.old.Known(); m.readOld() != nil || m.old.Known() != decidedOn {
 			return errPreempted
@@ -486,8 +490,8 @@ func (r *transactionRun) decideByReads() (done bool, err error) {
 	}) == nil, nil
 }
 
-// readOld reads the member's key into m.old without a ballot, and notes any open ballot or transaction on the key.
-// It returns errPreempted if no quorum agrees on a record, and an *Error if too few replicas answer.
+// readOld reads one key of the transaction into m.old without a ballot, and notes any unfinished ballot or transaction
+// on the key. It returns errPreempted if no quorum agrees on a record, and an *Error if too few replicas answer.
 func (m *member) readOld() error {
 	began, openBefore := time.Now(), m.open
 	read, err := m.readIfChosen()

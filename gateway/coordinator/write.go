@@ -52,8 +52,9 @@ func (o *register) allReplicasHealthy() bool {
 type writeOptions struct {
 	// askedFirst is set if a quorum has reported its versions of the key since the operation began.
 	askedFirst bool
-	// Only Replace sets these versions. presetVersion was generated before its read, and is used if it is later
-	// than all that the replicas reported. maxVersion is that read's ceiling, which the write must not exceed.
+	// Only Replace sets these versions. presetVersion was generated before Replace read the key, and the write uses it
+	// if it is later than all versions that the replicas reported. maxVersion is the ceiling, which the write must not
+	// exceed.
 	presetVersion, maxVersion record.Version
 }
 
@@ -82,13 +83,14 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		if res == committed {
 			return a.rec.Version, nil
 		}
-		// A replica that rejects a write reports its own version. So a quorum of rejections replaces the read of
-		// versions that must precede the retry.
+		// Before a retry, the key's versions must be known from a quorum. A rejection includes the replica's version,
+		// so they have to be read only if less than a quorum has rejected the write.
 		switch {
 		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
 		case opt.askedFirst:
-			// After a read of versions, only a ballot can have caused the rejection. Let that ballot finish.
+			// The write was rejected although it had read the key's versions first, so a concurrent ballot is the
+			// cause. Back off to let that ballot finish.
 			if o.backOffForRetry() != tryAgain {
 				return record.Version{}, a.failure(res)
 			}
@@ -119,14 +121,14 @@ type attempt struct {
 	base        record.Version  // newest version known when rec.Version was chosen
 	parent      *lineage.Parent // for an accept, the record that the ballot's prepare found
 	askedFirst  bool            // a quorum reported its versions before rec.Version was chosen
-	resent      bool            // retryCollision has already sent the record a second time
+	resent      bool            // retryCollision has already sent the record a second time, which it does only once
 	rewriteOnly bool            // rec repeats what clients already see, so storing it again is harmless
 
-	set        *placement.ReplicaSet // the replica set whose replies the next four fields count
+	set        *placement.ReplicaSet // the replica set whose replies are counted in accepted and rejected
 	accepted   []string              // replicas that hold the record
 	rejected   []string              // replicas that rejected the record: they have a newer version or epoch
 	neverHeld  int                   // how many of the rejecting replicas never held the record
-	collisions int                   // how many rejecting replicas hold another value with the record's index
+	collisions int                   // how many rejecting replicas hold another value with the record's Consul index
 
 	stored         bool // some replica has stored the record, in this epoch or an earlier one
 	copyInDoubt    bool // a replica that hasn't confirmed the record may hold it, or may get it later
@@ -156,7 +158,8 @@ func (a *attempt) run() result {
 		switch res := a.send(); {
 		case res == tryAgain:
 		case res == rejected && record.IsDecisionKey(a.o.key):
-			// Skip resolveOutcome, whose ballot could store a transaction's decision key without a verdict.
+			// Don't call resolveOutcome for a transaction's decision. Its ballot could store a record in the decision
+			// key that says neither committed nor aborted.
 			return res
 		case res == rejected && !a.rewriteOnly && !a.noEffect() && !a.neverSeen():
 			if !a.retryCollision() {
@@ -287,7 +290,8 @@ func (a *attempt) countReply(reply wire.Reply) {
 	case resp.Status == wire.Failed, reply.Err != nil && !errors.Is(reply.Err, wire.ErrNotSent):
 		a.copyInDoubt = true
 	}
-	// An overloaded node isn't marked as refusing: Puts would then read before they write, which adds to the load.
+	// Remember that the node couldn't store the record, so that later Puts read before they write. Don't do so for an
+	// overloaded node, since those reads would add to its load.
 	if reply.Err == nil && resp.Status != wire.Overloaded {
 		a.o.c.refusingNodes.add(reply.Node, refusalTTL)
 	}
@@ -296,10 +300,10 @@ func (a *attempt) countReply(reply wire.Reply) {
 // noEffect reports whether no replica holds the record, or ever will.
 func (a *attempt) noEffect() bool { return !a.stored && !a.copyInDoubt }
 
-// retryCollision handles a plain write that has collided: a replica holds another value with the same index. It
-// reports whether to send the write a second time under the same version, and if so pauses and resets the counts of
-// rejections. Replicas can't promise never to hold a collided write, since they may still receive it as a copy. But
-// if a majority held nothing newer, the write is as safe as one that read the versions first, and is ordered just
+// retryCollision handles a plain write that was rejected because a replica holds another value with the same Consul
+// index. It reports whether to send the write a second time under the same version, and if so pauses and resets the
+// counts of rejections. The write can't be reported as rejected, because those replicas may still receive it as a copy.
+// But if a majority held nothing newer, the write is as safe as one that read the versions first, and is ordered just
 // before the next write. On a busy key this avoids a ballot, which would leave the other writes in flight in doubt.
 func (a *attempt) retryCollision() bool {
 	o := a.o
