@@ -12,7 +12,7 @@ import (
 	"ringkv/integration/tier"
 )
 
-// TestFromOneReplicaToThree takes the steps of "Changing the number of replicas" in deploy/docs/backup.md.
+// TestFromOneReplicaToThree takes the steps of "Changing the number of replicas" in deploy/docs/details/backup.md.
 func TestFromOneReplicaToThree(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
