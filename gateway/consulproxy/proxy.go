@@ -133,7 +133,7 @@ func rewrite(r *httputil.ProxyRequest, agent *url.URL) {
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if httpapi.CleanPath(r.URL.Path) == "/v1/snapshot" { // a snapshot would be mistaken for a backup
 		refuse(w, r, http.StatusNotImplemented, "a snapshot of Consul has none of ringkv's keys: "+
-			"save those with ringkv export, and restore them with ringkv import. For a "+
+			"save those with ringkv backup, and restore them with ringkv restore. For a "+
 			"snapshot of Consul itself, set CONSUL_HTTP_ADDR to its agent: here that is "+p.agent)
 		return
 	}

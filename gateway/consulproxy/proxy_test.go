@@ -137,7 +137,7 @@ func TestRefusals(t *testing.T) {
 	for _, line := range []string{
 		"GET /v1/snapshot?stale", "PUT /v1/snapshot", "GET /v1/%73napshot",
 	} {
-		want(line, send(h, line, ""), 501, "ringkv export")
+		want(line, send(h, line, ""), 501, "ringkv backup")
 		want(line, send(h, line, ""), 501, agent.URL)
 	}
 	want("without Consul", send(mounted(nil), "GET /ui/", ""), 501, "-nodes")
