@@ -27,12 +27,12 @@ const (
 // permits of other work that it is waiting for.
 type queues struct {
 	reads, writes *limits.Queue
-	transacting   *limits.Queue // transactions, which take a permit per key and keep them while they wait
+	transacting   *limits.Queue // admits transactions, which keep their permits (one per key) while they back off
 	lists         *limits.Queue
-	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue lists,
-	// whose permits may all be held by lists that are waiting for that intent to end.
+	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue of ordinary
+	// lists, because all of its permits may be held by lists that are waiting for that intent to end.
 	intentLists *limits.Queue
-	scans       *limits.Queue // lists that fill a folder's cache; they also need a permit from the queue lists
+	scans       *limits.Queue // admits the lists that fill a folder's cache; each also needs an ordinary list permit
 	disputed    *limits.Queue // the reads by which lists settle single keys on which the nodes disagree
 }
 
@@ -111,7 +111,7 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err 
 
 // renewUnderOverload restarts the operation's timeout before its write, once, if operations have recently waited for
 // admission. Under such load, the read or prepare before the write has used up time in the nodes' queues. With only the
-// remaining time, the write would be carried out and still end with an unknown outcome.
+// remaining time, the write could time out before the replicas' replies arrive, and its outcome would be unknown.
 func (o *register) renewUnderOverload() {
 	if at := o.c.queuedAt.Load(); at != nil && !o.deadlineRenewed && o.began.Sub(*at) < o.c.timing.timeout {
 		o.deadlineRenewed = true

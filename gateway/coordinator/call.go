@@ -55,7 +55,7 @@ func (o *call) extendDeadline(from time.Time, timeout time.Duration) {
 	}
 }
 
-// allowToFinish extends the deadline to at least half a timeout from now, until restore is called. Without the
+// allowToFinish extends the deadline to at least half of Options.Timeout from now, until restore is called. Without the
 // extension, a write that got the key's latch at the last moment would end with an unknown outcome.
 func (o *call) allowToFinish() (restore func()) {
 	deadline := o.deadline
@@ -86,7 +86,8 @@ func (o *call) backOffList() bool {
 type timing struct {
 	timeout, hedgeAfter time.Duration // Options.Timeout and Options.HedgeAfter
 
-	// latchWait is the longest wait for a key's latch. A ballot that began later could end with an unknown outcome.
+	// latchWait is the longest wait for a key's latch. After a longer wait, the operation's ballot could run into the
+	// deadline, and end with an unknown outcome.
 	latchWait time.Duration
 	// writeGrace is the least time that a write gets once it is sent, so that its outcome becomes known.
 	writeGrace time.Duration
@@ -102,8 +103,9 @@ type timing struct {
 	minReadTime time.Duration
 	// maxHedgeGrace is the longest extra wait after a round's first reply before it hedges.
 	maxHedgeGrace time.Duration
-	// maxBallotLead is the most by which a ballot's time may exceed the ceiling that it has to pass. The client's
-	// response is delayed until the ballot's time has come.
+	// maxBallotLead limits how far a ballot's time is set beyond the ceiling for which replicas refused the previous
+	// ballot. A larger lead adds latency, because the client's response waits until the clock reaches the ballot's
+	// time.
 	maxBallotLead time.Duration
 	// maxCeiling is how far in the future the ceiling of a Replace may lie. Lock acquisitions in the same slot have to
 	// wait until that time.
@@ -111,8 +113,8 @@ type timing struct {
 	// stallAfter is how long a node must be silent to count as stalled rather than busy.
 	stallAfter time.Duration
 
-	// listRefetch is the least remaining time with which a list asks all nodes again for values that it lacks. With
-	// less time, the values are left to reads of single keys.
+	// listRefetch is the time that a list must have left to ask all nodes again for values that the first answers
+	// lacked. With less time left, the list returns those keys without their values, which the caller reads one by one.
 	listRefetch time.Duration
 	// slowListRound is how long one try of a list may take before its failure is reported as overload. Tries that are
 	// this slow leave time for only a few retries.
@@ -120,7 +122,8 @@ type timing struct {
 	// feedWait is how long to wait for a slow node's feed of changed keys. Without that feed, a cached folder may have
 	// to be listed again in full.
 	feedWait time.Duration
-	// stragglerWait is how long a list waits for a slow node whose answer saves many single-key reads.
+	// stragglerWait is how long a list waits for a slow node if the other nodes disagree on many keys. The slow node's
+	// answer can settle those keys, which the list would otherwise read one by one.
 	stragglerWait time.Duration
 	// placementWait is how long a list waits for this process to learn of a newer placement that the nodes already
 	// have. Without that placement, the list needs a read in each moved slot to find its replicas.

@@ -17,8 +17,9 @@ import (
 // If the function changes nothing, the current record is accepted again before the client sees it. Otherwise a
 // single replica might be its only holder, and the next read could return an older record.
 
-// A Condition reports whether a write may happen, given the key's current record, which may not exist. It must
-// compare versions by Record.Known and have no side effects, because it may be called more than once.
+// A Condition reports whether a write may happen, given the key's current record, which may not exist. It must compare
+// Record.Known, the version that clients see, because Record.Version also changes when a ballot stores the same value
+// again. It must have no side effects, because it may be called more than once.
 type Condition func(present record.Record) bool
 
 // PutIf stores rec if the condition holds for the key's current record, and returns the new version. The check and
@@ -56,9 +57,11 @@ func (c *Coordinator) changeIf(ctx context.Context, rec record.Record, holds Con
 
 // Change atomically replaces the record of key with the result of f, and returns the records before and after. f
 // receives the current record, and returns nil to change nothing. It must have no side effects, because it may be
-// called more than once. Both returned records have the versions by which clients know them. If f sets Origin in
-// its record, clients keep knowing the value by that version. If f sets no Lock, the key keeps its lock, as far as
-// Record.LockAfterWrite allows.
+// called more than once.
+//
+// The new record is stored under a new version, which clients see as the value's version. If f wants clients to see an
+// earlier version instead, it sets Record.Origin to that version. Record.Known returns the version that clients see. If
+// f sets no Lock, a write keeps the key's lock holder and a deletion releases the lock (Record.LockAfterWrite).
 func (c *Coordinator) Change(ctx context.Context, key string,
 	f func(held record.Record) *record.Record) (before, after record.Record, err error) {
 	return c.change(ctx, key, nil, f)
@@ -121,21 +124,23 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	p.renewUnderOverload()
 	switch {
 	case next == nil && before.Version.IsZero() && p.tag != nil:
-		// Retry with a ballot that doesn't identify the client. The key has no record, so the accept stores a
-		// tombstone, and the key's history would show that as a delete by the client.
+		// The key has no record and f changes nothing, so the accept will store a tombstone. Retry with a ballot
+		// that lacks the client's hash, or the key's history would show that tombstone as a delete by the client.
 		p.tag = nil
 		return after, errPreempted
 	case next == nil:
 		p.c.hotKeys.add(p.key)
 		after = unchangedCopy(before)
 	case p.checksOthers() && !time.Now().Before(p.deadline):
-		// Reading the other keys has used up the time, so a write would end with an unknown outcome. Store the old
-		// record again instead, which ends the intent.
+		// The function f has read the other keys on which the change depends until the deadline passed, so a write
+		// would end with an unknown outcome. Store the old record again instead, which ends the intent.
 		p.c.hotKeys.add(p.key)
 		p.timedOut = true
 		_ = p.accept(new(unchangedCopy(before)), p.ballot, true)
 		return before, p.newError("reading the other keys of the transaction took too long")
-	case p.ballot.HLC <= before.Version.HLC: // retry, or the old and the new value would have the same Consul index
+	case p.ballot.HLC <= before.Version.HLC:
+		// A Consul index is derived from a version's time. Retry with a later ballot, or the old and the new value
+		// could have the same index.
 		return after, errPreempted
 	default:
 		after = *next

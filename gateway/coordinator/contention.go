@@ -52,11 +52,12 @@ var roleRules = [...]struct {
 	// preempts it. With 0 the read never waits, so the operation gets its ballot even if intents follow each other
 	// without a gap.
 	intentWaits int
-	// longBackoff makes an operation that holds the key's latch back off for a multiple of the time that its
-	// preempted ballot took, so that a rival's ballot fits into the gap.
+	// longBackoff makes an operation that holds the key's latch back off for a multiple of the time that its preempted
+	// ballot took. Another gateway then has time to finish a whole ballot before this operation retries.
 	longBackoff bool
 }{
-	reader:       {intentWaits: 3}, // waits about 14 ms for an intent, so that reads don't abort every one
+	// A read's three backoffs for one intent total about 14 ms, which gives the intent's writer time to finish.
+	reader:       {intentWaits: 3},
 	writer:       {intentWaits: 1, longBackoff: true},
 	fencedWriter: {longBackoff: true},
 	transaction:  {longBackoff: true},
@@ -162,8 +163,9 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	c.intentWaits++
 	switch most := roleRules[c.role].intentWaits; {
 	case most == 0, seen.txn.waited >= txnAbortAfter:
-		// Take a ballot without waiting. The time waited for a transaction counts over all keys, because a list may
-		// meet the same transaction on each of a thousand keys.
+		// Preempt the intent at once: either the operation's role never waits, or this coordinator has waited long
+		// enough for the transaction. That wait is counted across keys, because a list may meet the same transaction on
+		// each of a thousand keys.
 	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
 		return c.backOff(t, seen)
 	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:
@@ -217,8 +219,8 @@ func (ks *contendedKeys) has(key string) bool {
 
 func (ks *contendedKeys) add(key string) { ks.bucket(key).Store(&contendedKey{key, time.Now(), false}) }
 
-// noteSuccess records a successful write of key. The second success in a row removes the key, so that a writer that
-// keeps winning skips the read before its prepare.
+// noteSuccess records a successful write of key. After the second success in a row, the key stops counting as
+// contended, so that its writers skip the read that precedes a prepare on a contended key.
 func (ks *contendedKeys) noteSuccess(key string) {
 	if k := ks.bucket(key).Load(); k != nil && k.key == key && k.won {
 		ks.bucket(key).Store(nil)

@@ -147,7 +147,8 @@ func (c *Coordinator) quorum(n int) int {
 	if n != c.opt.Replicas {
 		return majority(n)
 	}
-	return cmp.Or(c.opt.WriteQuorum, majority(n)) // a read must see a whole write quorum agree, so it asks that many
+	// A read returns a record only once a write quorum holds it, so the read asks as many replicas as a write needs.
+	return cmp.Or(c.opt.WriteQuorum, majority(n))
 }
 
 var (

@@ -26,8 +26,8 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 		c.peers.Send(id, addr, req, deadline, to)
 	})
 	out := Copies(s.Copies(writer))
-	// Remember which nodes report a full disk. Then, if the status says that writes are refused, this gateway does
-	// refuse the next write.
+	// Remember which nodes report a full disk. If the cluster status that is built from these answers says that writes
+	// are refused for lack of space, this gateway then refuses the next write, in agreement with that status.
 	for identity, a := range s.Parts {
 		c.fullDisks.set(placement.NodeID(identity), a.DiskFull, asked)
 	}

@@ -147,8 +147,9 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	if id.IsZero() {
 		return rec, nil
 	}
-	// Use the old value if the transaction's decision was found deleted before this prepare. A committed transaction's
-	// decision is deleted only after all of its pending records are gone, so this transaction has aborted.
+	// If the transaction's decision was found deleted before this prepare, and the record is still pending, the
+	// transaction has aborted: a committed transaction's decision is deleted only after all of its pending records are
+	// gone. So use the key's old value.
 	rec.Key = p.key
 	if id == p.forgottenTxn {
 		return rec.Resolved(nil), nil
@@ -161,9 +162,9 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 	return rec.Resolved(changes), err
 }
 
-// transactionIn describes the transaction whose intent or pending record the read f has met, if any. A read with
-// bypassLatch is told not to wait for the intent: its caller holds an intent itself, for which that transaction may be
-// waiting.
+// transactionIn describes the transaction whose intent or pending record the read f has met, if any. If o.bypassLatch
+// is set, the result's field intent stays false, so that the read doesn't wait long for the transaction: the read's
+// caller may hold an intent for which that transaction is waiting.
 func (o *register) transactionIn(f *quorumRead) (txn txnConflict) {
 	if id := f.record.Pending(); !id.IsZero() {
 		txn = o.observeTxn(record.Later(f.transaction, record.BallotOf(id)))
@@ -226,8 +227,10 @@ func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 // seenTransactions caches what a coordinator knows of the transactions that have blocked its requests, so that a
 // list of a thousand keys waits for a transaction only once, and reads its decision only once.
 type seenTransactions struct {
-	first     [256]atomic.Pointer[firstSeen] // hash table by ballot; an entry may evict another
-	committed atomic.Pointer[committedTxn]   // the changes of the last committed transaction of over two keys
+	first [256]atomic.Pointer[firstSeen] // hash table by ballot; an entry may evict another
+	// committed caches the new records of the last committed transaction that Outcome has read, among those that change
+	// more than two keys.
+	committed atomic.Pointer[committedTxn]
 }
 
 // firstSeen records when the transaction with a given ballot first blocked a request of this coordinator.

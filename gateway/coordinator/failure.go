@@ -103,7 +103,7 @@ func (o *call) hangs(node string) bool {
 	return o.c.peers.Silent(node) && (!known || o.isUnheard(node))
 }
 
-// isAlive reports whether a node is known to pass its check and to answer other requests.
+// isAlive reports whether a node is known to pass its Consul health check and to answer other requests.
 func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 	for _, replica := range replicas {
 		if replica.ID == node && !replica.Passing {
@@ -128,8 +128,8 @@ func (o *register) newError(detail string) *Error {
 	return e
 }
 
-// newListError returns the error of a failed list. It judges the cause by the replicas of slot 0, as a sample of
-// all slots.
+// newListError returns the error of a failed list. Choosing between ErrOverloaded and ErrQuorumUnavailable takes a
+// replica set, and a list spans all slots, so the set of slot 0 serves as a sample.
 func (o *call) newListError(detail string) *Error {
 	return o.explainFailure(detail, o.c.view().Replicas(0))
 }

@@ -9,7 +9,7 @@ import (
 
 const (
 	listTick = 20 * time.Millisecond // shortest wait before a list proceeds without slow nodes
-	listSlow = 5 * listTick          // wait before a list hedges to nodes that fail their checks
+	listSlow = 5 * listTick          // wait before a list hedges to nodes that fail their health checks
 )
 
 // A fanOut sends a list's request to many nodes and collects their replies. It is the counterpart of the type round,

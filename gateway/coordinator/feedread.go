@@ -17,16 +17,17 @@ type feedRead struct {
 	since, next *merge.Trail
 	opt         FollowOptions
 
-	// s and fan are reset each time that the nodes are asked again.
+	// s and fan hold the state of one request to the nodes for their changed keys. Both are reset for each retry.
 	s   *merge.Round // collects the nodes' answers
 	fan fanOut
 }
 
-// read asks the nodes for their changes until the answers include a quorum of every replica set that may have
-// stored a change.
+// read asks the nodes for their changes until the answers include a quorum of every replica set that may have stored a
+// change.
 //
-// A Scan costs far more, and all gateways would begin their scans together. So read returns ErrCursorLost only if a
-// Scan can succeed where the feeds can't, and never because all nodes are slow.
+// ErrCursorLost makes the caller list the whole folder, which costs far more, and all gateways would do so together. So
+// read returns that error only if a full list can succeed where the change feeds can't, and never because all nodes are
+// slow.
 func (r *feedRead) read() error {
 	for {
 		r.s, r.fan = r.c.newListRound(), fanOut{o: r.call, add: r.add}
@@ -99,7 +100,8 @@ func (r *feedRead) request(since wire.Cursor) *wire.Request {
 
 // candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their identities.
 // Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left for later, a
-// different one each time, unless ReadOptions.From or ReadOptions.Pause is set.
+// different one each time. No healthy node is left for later if the caller has selected the nodes (ReadOptions.From),
+// or wants them to delay lock acquisitions (ReadOptions.Pause).
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))
@@ -159,7 +161,9 @@ func (r *feedRead) awaitPlacement() error {
 	}
 	r.s.View = r.c.view()
 	for _, p := range r.s.Parts {
-		p.Same = false // Same said that the node has this process's placement, which has just changed
+		// Same says that the node holds its slots as the placement in the request says. This process has since moved to
+		// a later placement, for which that may be false.
+		p.Same = false
 	}
 	if !r.s.Covers(r.since.Generation, r.s.Answered) {
 		return ErrCursorLost

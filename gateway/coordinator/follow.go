@@ -27,9 +27,10 @@ var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 // immutable.
 type Cursor struct{ trail merge.Trail }
 
-// Recheck reports whether the caller has to poll the folder, because watches on the nodes in ReadOptions.From may miss
-// a change. A watch fires only if its node stores a record, or promises an epoch above the generation that the gateway
-// knew before the read. Recheck is true if the folder may change without either.
+// Recheck reports whether the caller has to poll the folder, because its watches at the nodes (those that
+// ReadOptions.From selects) may miss a change. A node fires a watch only if it stores a record, or if it promises an
+// epoch later than the placement generation that the gateway knew before it read the folder. Recheck is true if the
+// folder may change although none of the watched nodes does either.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
 // FollowOptions are the options of Scan and Changes.

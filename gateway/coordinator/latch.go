@@ -92,15 +92,19 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		f = func(record.Record) *record.Record { return nil }
 	}
 	if p.latch != nil || p.bypassLatch {
-		// Don't wait for the latch: either the operation must bypass it, or it already holds it, and is finding out
-		// whether its own accept has taken effect.
+		// Don't wait for the key's latch. Either the latch's holder may be waiting for this operation's caller
+		// (bypassLatch), or the operation holds the latch itself, and is finding out whether its own accept has taken
+		// effect.
 		return p.change(f, floor)
 	}
-	p.releaseBarrier() // the latch's holder may need this barrier to send its ballot, and would wait for it
+	// Release the key's write barrier before waiting for the latch: the latch's holder needs the barrier to send its
+	// prepare.
+	p.releaseBarrier()
 	l := p.c.latches.ref(p.key)
 	defer p.c.latches.unref(p.key, l)
 	defer p.releaseLatch()
-	// Wait for the latch for at most half of the remaining time: a later ballot could end with an unknown outcome.
+	// Wait for the latch for at most half of the remaining time. A ballot that began later could run into the deadline,
+	// and end with an unknown outcome.
 	until := time.Now().Add(time.Until(p.deadline) / 2)
 	if p.patient {
 		until = time.Now().Add(p.c.timing.latchWait) // acquireLatch may extend this wait during a stall
@@ -109,8 +113,8 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 	}
 	for {
 		// Reuse the record of the key's last ballot if the key held that record at some moment during this operation. A
-		// read that is limited to certain nodes can't reuse it: a watcher must get its answer from the nodes that it
-		// watches.
+		// read that is limited to certain nodes can't reuse the record: such a read serves a watch, and must get its
+		// answer from the nodes that will report the key's next change.
 		last := l.last.Load()
 		if last.since.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
 			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {

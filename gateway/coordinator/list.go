@@ -44,7 +44,8 @@ type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
 	// Ordered says that the page's range has a lock or a semaphore's coordination key, or a tombstone of one. A list
-	// that shows such a key must also show all writes that were acknowledged before it: see record.Record.Ordered.
+	// that shows such a key must also show all writes that were acknowledged before that key was written, or a
+	// semaphore could evict a live holder: see record.Record.Ordered.
 	Ordered bool
 	// Digest, if it was asked for, adds up the keys and versions in the page's range, tombstones included.
 	// If the sum over all pages of two lists is the same, no key was written in between.
@@ -118,7 +119,9 @@ type listing struct {
 	// exhaustive makes the next round of a list with a separator fetch all keys of each subfolder, rather than only the
 	// first. It is set if the first keys didn't show whether some subfolder has any key with a value.
 	exhaustive bool
-	allValues  bool   // every node sends all values, rather than its share, because some node's share may not arrive
+	// allValues makes every node send the values of all its keys. Normally the nodes divide the values among
+	// themselves, but the values of a slow or missing node may not arrive.
+	allValues  bool
 	ordered    bool   // the list has met a lock or a semaphore's coordination key: see Page.Ordered
 	digest     uint64 // running sum for Page.Digest
 	tombstones int    // number of deleted keys in the last round
@@ -241,8 +244,8 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		// Retry only after tryAgain, which means that some slots are moving to nodes that will soon be able to answer.
 		// Never retry if a node is overloaded, since that would only add to its load.
 		if res != tryAgain || l.overloaded || !l.backOffList() {
-			// Report overload if no node has failed, but the try was slow: load has then left too little time for
-			// retries.
+			// If no node has failed but this try was slow, set timedOut, so that the error reports overload: slow tries
+			// leave too little time for retries.
 			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
 			return nil, nil, l.newListError("too few nodes say which keys they hold")
 		}
@@ -432,7 +435,8 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			keys[i] = merge.EntryOf(keys[i].Key, &rec)
 			if opt.Values && len(rec.Value) <= listValue {
-				// Give a value without a content type the same placeholder that nodes report for it in lists.
+				// In lists, nodes report a missing content type as the placeholder wire.NoType. Do the same for this
+				// record, which was read singly.
 				rec.Type = cmp.Or(rec.Type, wire.NoType)
 				keys[i].Record = &rec
 			}

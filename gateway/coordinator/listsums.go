@@ -41,9 +41,9 @@ func (m *tombstoneSums) accept(s *merge.Round) bool {
 	return false
 }
 
-// endRound resets the state when a list has finished one range of keys. It turns checksums off for the rest of the list
-// if a retry had to read the subfolders that nodes had skipped, since repeating that could take a round for each large
-// subfolder.
+// endRound resets the state when a list has finished one range of keys. In a list with a separator, nodes skip the rest
+// of each subfolder, but a retry after unequal checksums of tombstones skips nothing. After such a retry, endRound
+// turns checksums off for the rest of the list, since more retries could take a round for each large subfolder.
 func (m *tombstoneSums) endRound() {
 	m.off = m.off || m.unequal != nil && len(m.unequal.Skipped) > 0
 	m.unequal = nil

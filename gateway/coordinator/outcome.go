@@ -14,7 +14,7 @@ import (
 
 const (
 	// resolveTries is how many times a write tries, under overload, to learn whether it has taken effect. Each try gets
-	// half a timeout.
+	// half of Options.Timeout.
 	resolveTries = 4
 	// traceTries is how many times trace asks the replicas which versions of a key they have held. A lagging replica
 	// needs a few tries.
@@ -47,8 +47,8 @@ func (a *attempt) resolveOutcome() result {
 	case a.op == wire.OpWrite && held.Known() == a.rec.Version.Reindexed():
 		outcome, a.rec.Version = lineage.Committed, held.Known()
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
-		// The write keeps the version by which clients know the key (Origin), so that version doesn't show whether it
-		// has taken effect. Compare the contents instead.
+		// The write doesn't change the version that clients see (it sets Record.Origin to that version), so the key
+		// shows the same version whether or not the write has taken effect. Compare the contents instead.
 		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
 			bytes.Equal(held.Value, a.rec.Value) {
 			outcome = lineage.Committed

@@ -26,8 +26,9 @@ type proposal struct {
 	promisedIn *placement.ReplicaSet // the replica set in which a majority promised the ballot; nil if none did
 	parent     *lineage.Parent       // the record that the ballot's next accept replaces
 
-	// currentAfter is a time such that the key held the record that proposal.change returns at some later moment.
-	// Operations that began before currentAfter may reuse that record as their result.
+	// currentAfter dates the record that proposal.change returns: that record was the key's current record at some
+	// moment after currentAfter. So operations that began before currentAfter may return the same record without a
+	// ballot of their own.
 	currentAfter time.Time
 
 	blockingCeiling  record.Version // the ceiling for which replicas refused the last prepare; zero if none
@@ -50,9 +51,9 @@ func (p *proposal) checksOthers() bool { return p.intent != nil && p.intent.Chec
 func (p *proposal) locks() bool { return p.intent != nil && p.intent.Locking }
 
 // mayDecideOn reports whether it is worth calling the change function on rec, a record that was read without a ballot
-// of this operation, to see if nothing changes and the ballot can be skipped. That isn't so for a change that reads
-// other keys. Nor is it for acquiring a free lock, which would look up its session in Consul, and then need a ballot
-// anyway.
+// of this operation. If the function changes nothing, the ballot can be skipped. mayDecideOn is false for a change that
+// reads other keys, which always needs a ballot. It is also false for acquiring a free lock: the function would look up
+// the session in Consul, and a ballot would follow anyway.
 func (p *proposal) mayDecideOn(rec record.Record) bool {
 	return !p.checksOthers() && (!p.locks() || rec.Locked(p.c.clock.Now()))
 }
@@ -95,8 +96,8 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	if p.locks() && !p.inTxn {
 		p.ownIntent = p.ballot
 	}
-	// A lock acquisition sets Transaction too, so that reads wait longer for its intent. It needs that time to look up
-	// its session in Consul.
+	// The request's field Transaction makes reads wait longer for the intent. A lock acquisition sets that field too,
+	// because it needs the time to look up its session in Consul.
 	req := &wire.Request{Op: wire.OpPrepare, ReplicaSet: p.set, Key: p.key, Ballot: p.ballot, Base: base,
 		Intent: p.intent != nil, Locking: p.locks(), Transaction: p.inTxn || p.locks()}
 	p.preparedAt, f.accepted = time.Now(), make([]string, 0, need)
@@ -139,7 +140,9 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 			}
 		}
 	}
-	// Raise highestSeen to the Base of the prepare. The accept sends highestSeen as its Base, and the two must match.
+	// Raise highestSeen to base, the version that the ballot was chosen to exceed. The accept sends highestSeen as
+	// Request.Base, and replicas refuse a version that is too far ahead of both their clock and Request.Base. With a
+	// lower Base than the prepare's, they could refuse the accept of a ballot that they have promised.
 	p.blockingCeiling, p.highestSeen = record.Version{}, record.Later(p.highestSeen, base)
 	if f.inCollision(len(p.replicas)) {
 		f.record.Origin = f.record.Version.Reindexed()
@@ -166,8 +169,9 @@ func (p *proposal) accept(rec *record.Record, version record.Version, rewriteOnl
 	res := a.run()
 	restore()
 	if len(a.accepted) >= a.acceptsNeeded() {
-		// No replica of this quorum had a later version when the accept arrived, so no later write had taken effect
-		// when it was sent.
+		// A write quorum has accepted the record, so none of its replicas had a later version when the accept arrived.
+		// Hence no later write had taken effect when the accept was sent, and operations that began before then may
+		// reuse the record.
 		p.currentAfter = sent
 	}
 	switch {
@@ -179,8 +183,8 @@ func (p *proposal) accept(rec *record.Record, version record.Version, rewriteOnl
 	return a.failure(res)
 }
 
-// unchangedCopy returns a copy of held that a ballot can store without changing the key. Its Origin is set, so that
-// clients keep knowing the value by its original version.
+// unchangedCopy returns a copy of held that a ballot can store without changing the key. The ballot gives the copy a
+// new version, so Record.Origin is set to the version that clients have seen so far, and will keep seeing.
 func unchangedCopy(held record.Record) record.Record {
 	held.Origin, held.Deleted = held.Known(), !held.Exists()
 	return held

@@ -52,7 +52,9 @@ type getOptions struct {
 	stale, bypassLatch bool
 	spread             bool // begin at a random replica, and not at the first in ring order
 	nodeFilter         func(node string) bool
-	floor              record.Version // the lowest version under which the returned record may be stored
+	// floor is the lowest version that the result may have. If the key's record is older, the read waits for a newer
+	// record, or stores the record again under a later ballot.
+	floor record.Version
 }
 
 func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (record.Record, error) {
@@ -123,8 +125,9 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 		// Fall back to a ballot, which completes even if concurrent or half-done writes keep a plain read from
 		// completing.
 		if !o.ceiling.IsZero() {
-			// This read belongs to a Replace, so don't reuse the result of an earlier ballot. That result could miss a
-			// lock that was acquired below the ceiling, which the Replace would then overwrite.
+			// This read belongs to a Replace. Raise floor, so that changeUnderLatch doesn't reuse the result of an
+			// earlier ballot of this coordinator. That result could miss a lock that was acquired below the ceiling,
+			// which the Replace would then overwrite.
 			floor = o.highestSeen
 		}
 		_, rec, err := o.propose(writer, nil).changeUnderLatch(nil, floor)
@@ -137,7 +140,8 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 // answer.
 func (o *register) readIfChosen() (f quorumRead, err error) {
 	const tries = 3
-	// Count one wait for the highest known ballot as done, since the caller has already backed off for it.
+	// The caller has already backed off for the highest known ballot. Count that as the first of the limited number of
+	// times that a read waits for one intent before it preempts the intent.
 	o.waitedFor, o.intentWaits = o.highestSeen, 1
 	for try := 0; try < tries; {
 		o.acquireBarrier()
@@ -185,8 +189,9 @@ type quorumRead struct {
 	collected bool     // the key's tombstone is below the GC watermark, so all replicas know that it is deleted
 
 	// blockedByBallot says that some replica's record doesn't count towards a quorum, because of a ballot that the
-	// replica has promised. Either that ballot is an intent above the record, or the replica got the record as a copy,
-	// which that ballot's prepare may not have seen.
+	// replica has promised. Either that ballot is an intent above the record, or the record reached the replica as a
+	// copy from another replica, so that the ballot's prepare may have missed the record and the ballot may overwrite
+	// it.
 	blockedByBallot bool
 	// transaction is the highest ballot that a replica knows to be the intent of a transaction.
 	transaction record.Version
@@ -260,8 +265,8 @@ func (o *register) queryOnce(q readMode, need int, replicas, reserve []placement
 			return f, res
 		}
 		if resp := &reply.Response; resp.Status == wire.OK {
-			// The last argument says whether the reply has the value. In the mode oneValue, only the first replica
-			// sends it, and any replica that was asked in place of a slow or failed one.
+			// The last argument says whether the reply has the value. In the mode oneValue, the value comes only from
+			// the first replica, and from replicas that were asked in place of slow or failed replicas.
 			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly &&
 				!slices.ContainsFunc(replicas[1:need], func(r placement.Replica) bool { return r.ID == reply.Node }))
 			o.highestSeen = record.Later(o.highestSeen, record.Later(resp.Record.Version, resp.Version))
@@ -290,7 +295,9 @@ func (f *quorumRead) add(node string, resp *wire.Response, value bool) {
 	} else {
 		f.unmarked++
 	}
-	lock := cmp.Or(resp.Record.Lock, f.record.Lock) // keep any replica's lock: nodes with -format 4 store none
+	// Keep a lock that any replica reports for this version, because nodes that run with the flag -format 4 store
+	// records without their locks.
+	lock := cmp.Or(resp.Record.Lock, f.record.Lock)
 	if f.record.Version.IsZero() || value {
 		f.record, f.hasValue = resp.Record, value
 	}

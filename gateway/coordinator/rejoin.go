@@ -58,7 +58,9 @@ func (r *feedRead) planComparison() *comparison {
 	r.s = r.c.newListRound()
 	r.s.Cached, r.s.Changes = r.opt.Cached, true
 	if r.since.Generation != r.s.View.Generation() || r.next.Epoch > r.s.View.Epoch() {
-		return nil // writes may have gone to replica sets that this placement doesn't have
+		// The placement has changed since the cursor was made, or a node knows a later epoch. So writes may have gone
+		// to replica sets that this process's placement doesn't have.
+		return nil
 	}
 	c := &comparison{Comparison: merge.Comparison{Answers: map[int]*wire.SlotReport{}}}
 	for _, n := range r.s.View.Document().Nodes {
@@ -93,7 +95,9 @@ func (r *feedRead) compare(c *comparison) result {
 		i := slices.Index(c.identities, p.Node)
 		req := requests[i]
 		switch {
-		case req == nil: // the reply is from a node that wasn't asked, and has taken over the address
+		case req == nil:
+			// The reply names a node that wasn't asked: that node has taken over the address of the node that was
+			// asked. Ignore the reply.
 		case req.List.Since.Feed != 0 && p.Cursor.Feed != req.List.Since.Feed:
 			delete(r.next.Feeds, p.Node) // the node has lost its change feed since the cursor
 		case p.Cursor.Feed != 0 && merge.Comparable(p, req.List.Compare):
@@ -142,7 +146,9 @@ func (r *feedRead) admitNewcomers(c *comparison) bool {
 		}
 	}
 	for _, p := range rejoining {
-		p.Sums = nil // drop the folder's checksums, which r.s would take for checksums of tombstones
+		// Sums holds the node's checksums of the folder. Drop them, because the merge of the answers (r.s) would
+		// misread the field as checksums of tombstones.
+		p.Sums = nil
 		r.addChanges(r.next.Feeds[p.Node], p)
 	}
 	return true

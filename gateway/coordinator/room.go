@@ -60,8 +60,8 @@ func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 // FullDisks returns how many nodes have last told this coordinator that their disk is full.
 func (c *Coordinator) FullDisks() int { return int(c.fullDisks.count.Load()) }
 
-// maxShrunkValue is the largest value that may replace a longer value while disks are full. It uses the nodes'
-// reserved space until compaction frees the old value.
+// maxShrunkValue is the largest value that may replace a longer value while disks are full. Until compaction frees the
+// old value, the new value takes up some of the space that nodes reserve for use on a full disk.
 const maxShrunkValue = 16 << 10
 
 // addsValue reports whether replacing held with next needs additional disk space permanently. A change of only the
@@ -122,8 +122,8 @@ func (o *register) checkDiskSpace() error {
 // change is refused or changes nothing, or the read has failed.
 func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, err error) {
 	if (record.Record{Key: p.key}).IsOwnState() {
-		// The ownership table and the note of the last backup are stored even on full disks. The replicas may still
-		// refuse an oversized value.
+		// The ownership table and the key that records the last backup are stored even on full disks, because gateways
+		// and backups need them. The replicas may still refuse an oversized value.
 		return held, false, nil
 	}
 	noRoom := p.checkDiskSpace()

@@ -39,8 +39,8 @@ type round struct {
 	// skipSlowReplicas makes the round end with the result rejected as soon as replies are slow, instead of hedging. It
 	// is set when the caller can go on without the slow replicas, usually because a newer record or ballot exists.
 	skipSlowReplicas bool
-	// slowReplicaWait is the least time, from the round's start, for which it waits for slow replicas before
-	// skipSlowReplicas may end it.
+	// slowReplicaWait is how long after its start the round keeps waiting for slow replicas, even if skipSlowReplicas
+	// is set.
 	slowReplicaWait time.Duration
 
 	preempted bool // a replica has refused the round's prepare
@@ -217,7 +217,8 @@ func (r *round) handleReply(reply *wire.Reply) result {
 		}
 		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() {
 			// The replica has rejected the accept because of a reservation or a ceiling, and not because of a rival's
-			// ballot. Leave highestSeen as it is: the next prepare learns of that bound, and exceeds it.
+			// ballot. So don't raise highestSeen, the highest version seen, to the reported version: the next prepare
+			// learns of the reservation or ceiling, and a ballot above it follows.
 			r.setSlowReplicaWait(resp.Version)
 		} else {
 			o.highestSeen = record.Later(o.highestSeen, resp.Version)
@@ -271,15 +272,18 @@ func (r *round) noteFailure(reply *wire.Reply) {
 	}
 }
 
-// hedge sends the request to all replicas that could answer in place of the slow replicas. A replica that has
-// failed is asked again only if there is time for its reply. Otherwise one more copy of a write would be in doubt.
+// hedge sends the request to all replicas that could answer in place of the slow replicas. A replica that has failed is
+// asked again only if there is time for its reply. Without that reply, the coordinator couldn't tell whether the
+// replica has stored a write.
 func (r *round) hedge() {
 	if len(r.unasked) > 0 {
 		r.o.c.opt.Metrics.hedges.Inc()
 	}
 	replicas := r.unasked
 	r.unasked = nil
-	if r.hedgeInterval == maxHedgeInterval { // after this long a wait, also ask the replicas that fail their checks
+	// Once the interval between hedges has grown to its maximum, also ask the replicas that fail their Consul health
+	// checks.
+	if r.hedgeInterval == maxHedgeInterval {
 		replicas = append(replicas, r.reserve...)
 		r.reserve = nil
 	}

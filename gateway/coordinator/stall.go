@@ -52,8 +52,8 @@ func (o *call) backOffInStall() bool {
 
 // extraLatchWait returns how much longer than usual the operation may wait for its key's latch, with queued operations
 // ahead of it. Only an operation that may wait out a stall gets extra time, and only if the queue is short or the nodes
-// are stalled. A lock acquisition gets it in a queue of any length, since one ballot answers all acquisitions that
-// fail.
+// are stalled. If the operation acquires a lock, the queue may have any length: once one ballot finds the lock held,
+// all waiting acquisitions reuse that result, so the queue drains quickly.
 func (p *proposal) extraLatchWait(queued int) time.Duration {
 	if p.patient && (queued < shortLatchQueue || p.intent != nil && p.intent.Locking || p.c.stalled()) {
 		return max(patience.Of(p.ctx)-p.c.timing.latchWait, 0)

@@ -42,10 +42,14 @@ const (
 	// in memory.
 	MaxReplacedBytes = 32 << 20
 
-	maxKeysInFlight = 128                  // most keys of a transaction with a request in flight
-	maxReadFirst    = 16                   // a contended transaction of up to this many keys reads before its ballot
-	firstFetchKeys  = 16                   // keys that are fetched first, so that huge old values are refused early
-	timePerKey      = 2 * time.Millisecond // time that each key adds to a transaction's timeout
+	maxKeysInFlight = 128 // most keys of a transaction with a request in flight
+	// maxReadFirst is the most keys that a contended transaction may have and still read them before its prepare.
+	// Larger transactions prepare at once.
+	maxReadFirst = 16
+	// firstFetchKeys is how many keys' old values a transaction fetches before the others, so that it fails early if
+	// the old values exceed MaxReplacedBytes.
+	firstFetchKeys = 16
+	timePerKey     = 2 * time.Millisecond // time that each key adds to a transaction's timeout
 	// decisionChoices is how many transaction IDs are tried to find one whose decision key has a quorum of healthy
 	// replicas.
 	decisionChoices = 16
@@ -266,8 +270,8 @@ func (r *transactionRun) try() (record.Version, error) {
 		// The transaction has aborted. Store the old records without the pending mark, so that readers needn't look
 		// up the decision.
 		_ = r.forEachMember(everyMember, func(m *member) error {
-			// If the key has no record, this stores a tombstone. Set its Origin, or the key's history would show it as
-			// a delete by the client.
+			// If the key has no record, this stores a tombstone. Set the tombstone's Origin, which marks it as an old
+			// state that is stored again, or the key's history would show it as a delete by the client.
 			m.old.Origin = cmp.Or(m.old.Origin, ballot)
 			return m.store(m.old.WithPending(record.Version{}), id)
 		})
@@ -299,12 +303,14 @@ func (r *transactionRun) chooseVersion() (id record.Version, decision *register,
 		var base record.Version
 		id, base = lead.nextBallot()
 		if id.Writer == 0 {
-			// The transaction's ballot is its ID with Writer-1, so Writer must not be zero.
+			// The transaction's ballot is the version just before its ID: the same time, and a writer ID that is lower
+			// by one. So the ID's Writer must not be zero.
 			id.Writer = 1
 		}
 		for !r.c.opt.Only(hashring.SlotOf(record.DecisionKey(id))) {
-			// Try another ID, until the decision key lies in a slot that the simulation has. Pick it pseudo-randomly,
-			// because the next higher ID could be that of another transaction.
+			// Simulations run with only some of the slots (Options.Only). Try other transaction IDs until the decision
+			// key lies in one of those slots. Pick each ID pseudo-randomly, because the next higher ID could be that of
+			// another transaction.
 			id.Writer = id.Writer*6364136223846793005 + 1
 		}
 		if decision, err = r.c.begin(lead.ctx, record.DecisionKey(id)); err != nil {
@@ -335,7 +341,9 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	}
 	m.old = unchangedCopy(held)
 	m.old.Key = m.key
-	if id.HLC <= m.old.Version.HLC { // retry, or the old and the new value would have the same Consul index
+	// A Consul index is derived from a version's time. Retry with a later transaction ID, or the old and the new value
+	// could have the same index.
+	if id.HLC <= m.old.Version.HLC {
 		return errPreempted
 	}
 	return nil
@@ -429,7 +437,9 @@ func (r *transactionRun) handleConflict(seen conflict) action {
 	}
 	if r.ctx.Err() == nil {
 		if act := lead.handleConflict(seen); r.ctx.Err() == nil {
-			// The client's context was checked again after the wait, because lead's own context is never canceled.
+			// r.ctx, the client's context, is checked both before and after the wait in lead.handleConflict. That wait
+			// doesn't notice that the client has gone, because the operations on a transaction's keys ignore
+			// cancellation.
 			return act
 		}
 	}

@@ -83,8 +83,9 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		if res == committed {
 			return a.rec.Version, nil
 		}
-		// Before a retry, the key's versions must be known from a quorum. A rejection includes the replica's version,
-		// so they have to be read only if less than a quorum has rejected the write.
+		// A retry needs a version above the versions that a quorum of replicas holds. Each rejection reports its
+		// replica's version, so the versions have to be read only if fewer than a quorum of replicas have rejected the
+		// write.
 		switch {
 		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
@@ -158,8 +159,8 @@ func (a *attempt) run() result {
 		switch res := a.send(); {
 		case res == tryAgain:
 		case res == rejected && record.IsDecisionKey(a.o.key):
-			// Don't call resolveOutcome for a transaction's decision. Its ballot could store a record in the decision
-			// key that says neither committed nor aborted.
+			// Don't call resolveOutcome for a write of a transaction's decision. resolveOutcome runs a ballot, which
+			// could store a record in the decision key that says neither committed nor aborted.
 			return res
 		case res == rejected && !a.rewriteOnly && !a.noEffect() && !a.neverSeen():
 			if !a.retryCollision() {
@@ -302,9 +303,12 @@ func (a *attempt) noEffect() bool { return !a.stored && !a.copyInDoubt }
 
 // retryCollision handles a plain write that was rejected because a replica holds another value with the same Consul
 // index. It reports whether to send the write a second time under the same version, and if so pauses and resets the
-// counts of rejections. The write can't be reported as rejected, because those replicas may still receive it as a copy.
-// But if a majority held nothing newer, the write is as safe as one that read the versions first, and is ordered just
-// before the next write. On a busy key this avoids a ballot, which would leave the other writes in flight in doubt.
+// counts of rejections.
+//
+// The write can't be reported as rejected, because the rejecting replicas may still get it from a replica that accepted
+// it. But if a majority held nothing newer than the colliding value, the write is as safe as a write that read the
+// key's versions first, and is ordered just before the next write. Sending it again avoids a ballot to learn its
+// outcome. On a busy key, that ballot could leave other writes in flight with unknown outcomes.
 func (a *attempt) retryCollision() bool {
 	o := a.o
 	if a.op != wire.OpWrite || a.collisions == 0 {
