@@ -22,8 +22,8 @@ import (
 //	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
 
 // CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before -consul-keys
-// changed, so that session must not acquire it. An empty session stands for a compare-and-set of a semaphore's
-// coordination key, by which a client may join the semaphore's holders.
+// changed. The given session must not acquire the key then. If session is empty, the request is a compare-and-set of
+// the key that lists a semaphore's holders, by which a client may join those holders.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	ctx := r.Context()
 	if m.follower.Current().Pin(key) == ownership.PinnedHere {
@@ -61,7 +61,9 @@ func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
 // lock, it looks for a holder in ringkv.
 func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) error {
 	if m.isForOtherDatacenter(r) {
-		return nil // forwardToDatacenter checks the request against that datacenter's ownership table
+		// Skip the check for a lock holder here. The key belongs to another datacenter, so forwardToDatacenter checks
+		// the request against the ownership table of that datacenter.
+		return nil
 	}
 	if err := m.follower.AwaitLease(r.Context()); err != nil {
 		return problem.WithoutEffect("", err)
@@ -85,7 +87,9 @@ func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, 
 		return nil
 	}
 	if err := m.router.May(r, access.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
-		return nil // let the write's own handler refuse the client, in the same words as Consul
+		// The client may not write the key. Return no error, so that the request goes on to the handler of the write,
+		// which refuses it with Consul's own message for a missing permission.
+		return nil
 	} else if err != nil {
 		return err
 	} else if view.LeftInRingkv(key) {
@@ -129,8 +133,8 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 	if err == nil && session != "" && old.Session == "" {
 		delayed, err = m.agentFor(r).DelayedKeys(r.Context(), []string{key})
 	}
-	// Ignore a denial, and go on without knowing of a lock delay. A denial can only come from DelayedKeys, which needs
-	// write permission in Consul.
+	// If Consul has denied permission, go on as if the key had no lock delay. Such a denial can only come from
+	// DelayedKeys, which needs write permission in Consul to detect a lock delay.
 	if err != nil && httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
 		return problem.WithoutEffect("can't tell whether this lock is still held in Consul, where -consul-keys kept it: ", err)
 	} else if len(delayed) > 0 {

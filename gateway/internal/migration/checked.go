@@ -19,8 +19,8 @@ func checkAfterWrite(w http.ResponseWriter, r *http.Request, forward httpapi.Han
 	})
 }
 
-// serveChecked runs a handler, and calls check when the handler begins a response with status 200 or 404. If check
-// fails, the response is discarded, and serveChecked returns that error.
+// serveChecked runs a handler, and calls check when the handler begins a response with status 200 or 404, the two that
+// report on a key's state. If check fails, the response is discarded, and serveChecked returns the error of check.
 func serveChecked(w http.ResponseWriter, r *http.Request, serve httpapi.Handler, check func() error) error {
 	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
 	err := serve(checked, r)

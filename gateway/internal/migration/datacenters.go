@@ -130,8 +130,8 @@ func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 		return 0, nil
 	}
 	if len(mirror.Table.Folders) == 0 {
-		// The other cluster may have lost all nodes, and with them its ownership table. Use the folders of the lost
-		// table.
+		// The other datacenter's mirror has no folders, perhaps because its cluster has lost all nodes, and with them
+		// its ownership table. Use the folders that the mirror has kept from the table before that loss.
 		mirror.Table.Folders = mirror.Lost
 	}
 	return c.checkOwners(mirror.Table, spans)
@@ -157,11 +157,12 @@ func (c datacenterCheck) checkPin(t *ownership.Table, op *consul.KVTxnOp) error 
 		"gateway there, or try again a minute after such locks have ended", c.name())
 }
 
-// checkOwners refuses keys that ringkv owns in the other datacenter, whose ownership table is t. Keys that were never
-// in Consul's folders there are refused only if -datacenters names that datacenter, and gateways run there.
+// checkOwners refuses keys that ringkv owns in the other datacenter, whose ownership table is t. A key that was adopted
+// or was once pinned there, or whose owner is unknown, is always refused. Any other key of ringkv is refused only if
+// -datacenters names that datacenter and gateways run there, because otherwise ringkv may not be in use there.
 func (c datacenterCheck) checkOwners(t *ownership.Table, spans []ownership.Span) (turn int, err error) {
-	// Build the view of a gateway that has all folders of t in -from-consul, so that every folder's owner counts, even
-	// outside Table.Enforced.
+	// Build the view of a gateway that has all folders of the other datacenter's ownership table in -from-consul. A
+	// view without that flag would ignore the owners of the folders that aren't enforced.
 	view := ownership.NewView(t, ownership.Flags{FromConsul: ownership.Outermost(slices.Collect(maps.Keys(t.Folders)))})
 	at := view.Locate(spans...)
 	if view.Holds(spans, true) { // the move may already have switched the owner, which the mirror shows late

@@ -102,7 +102,9 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 	for batch := range slices.Chunk(ops, consulapi.MaxTxnOps) {
 		if _, err := a.Txn(ctx, batch...); err != nil {
 			p := *httpapi.ProblemOf(err)
-			if refused, ok := errors.AsType[*consulapi.Rollback](err); ok { // only a missing permission can fail a deletion
+			// Consul rolls back a transaction of deletions only if the token lacks a permission, so report the rollback
+			// as Forbidden.
+			if refused, ok := errors.AsType[*consulapi.Rollback](err); ok {
 				p = *httpapi.Forbidden.WithDetail(refused.What)
 			}
 			p.Unknown = p.Unknown || deleted

@@ -91,7 +91,8 @@ func (a *attempt) run(k kind, run func(*attempt) error) error {
 }
 
 // isRefusal reports whether err, the result of a write, may go to the client without checking the keys' owner again.
-// That holds for every error except a failed condition, which says something about the key's value.
+// That holds for every error except a failed condition, such as that of a compare-and-set. The condition may have been
+// evaluated on an old copy, if the key has switched stores meanwhile.
 func isRefusal(err error) bool {
 	return err != nil && httpapi.ProblemOf(err).Outcome != httpapi.PreconditionFailed
 }
@@ -148,8 +149,8 @@ func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	if !view.NeedsGuard(s) || view.Flags.FromConsul.Contain(s.Name) {
 		return nil
 	}
-	// During a move, the lease isn't enough, so read the ownership table. The mover waits only for the leases that
-	// began before the move did, and may have blocked the folder since.
+	// The keys are moving, so a valid lease isn't enough: read the ownership table. The mover waits only for the leases
+	// that began before the move did. So it may have begun its final pass during this lease, and missed the write.
 	if view.Locate(s).Moving {
 		var err error
 		if view, err = m.follower.Read(ctx); err != nil {
@@ -230,8 +231,9 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ow
 	}
 	var last *guardedWriter
 	err := m.guard(r.Context(), spans, k, func(a *attempt) error {
-		// Copy the request only for a blocking query, which needs another context. Other handlers must get the
-		// original, because the router checks on it whether the body was read.
+		// Copy the request only for a blocking query, which needs a context that ends when its keys switch stores.
+		// Other handlers must get the original request, because the router later inspects the original to see whether
+		// its body was read.
 		in := r
 		if k == blocking {
 			in = r.WithContext(a.ctx)
@@ -298,7 +300,9 @@ func (g *guardedWriter) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 // snapshot from before the release, it makes the folder's owner unknown.
 func (m *Migration) checkConsulNotRestored(ctx context.Context, r *http.Request, k kind) error {
 	if m.isForOtherDatacenter(r) {
-		return nil // the response isn't from this datacenter's Consul
+		// Another datacenter's Consul has answered the request, so a restore of this datacenter's Consul doesn't affect
+		// the response.
+		return nil
 	}
 	query := r.URL.Query()
 	return m.follower.CheckConsulNotRestored(ctx, k != writing && (query.Has("stale") || query.Has("max_stale")))

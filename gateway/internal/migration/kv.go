@@ -60,8 +60,8 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		case a.InRingkv && k == writing:
 			return m.deleteInBoth(w, r, a.view, key, local)
 		case a.InRingkv || s.IsPrefix && k != writing && query.Has("next_token"):
-			// Merge the lists of both stores. A request with next_token comes here too, because Consul doesn't know
-			// that parameter.
+			// Merge the lists of both stores. A list of Consul's keys alone takes this path too if it has next_token,
+			// ringkv's parameter for paging, which Consul doesn't implement.
 			return (&mergedList{attempt: a, r: r, prefix: key, local: local, began: began}).serve(w)
 		case query.Has("ttl"):
 			return httpapi.NotSupported.WithDetail("this key is in Consul, where keys don't expire: " +
@@ -105,9 +105,9 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 		}
 	}
 	query := r.URL.Query()
-	// Wait for a change in Consul if this is a blocking query. But answer at once if the client's index is one of
-	// ringkv's, from before the release. It is higher than any index of Consul, so Consul would wait for the full time,
-	// whatever changes.
+	// Wait for a change in Consul if this is a blocking query. But answer at once if the client got its index from
+	// ringkv, before the folder was released. Such an index is higher than any index of Consul, so Consul would wait
+	// until the query times out, even if the keys change.
 	if index := indexOf(query); r.Method == http.MethodGet && index != 0 &&
 		(!released || index < consulkv.FirstIndex) {
 		httpapi.Wait(r, func(ctx context.Context) { err = m.waitInConsul(ctx, r, s, index) })
@@ -119,8 +119,8 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 	return m.forward(r.Context(), w, r, consulapi.KeyURL(s.Name), query, body)
 }
 
-// readAhead is how many bytes of Consul's response are buffered before the response is passed on. So a response of up
-// to this size doesn't occupy a connection to Consul while a move makes it wait.
+// readAhead is how many bytes of Consul's response are buffered before the response is passed on to the client. The
+// final pass of a move can delay that. A response that fits into the buffer occupies no connection to Consul meanwhile.
 const readAhead = 64 << 10
 
 // forward sends a request to Consul, with the method and token of r and the given path, query and body. It streams the

@@ -52,8 +52,9 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 		return httpapi.BadRequest.WithDetail(
 			"next_token must be the X-Consul-NextToken header of the previous page")
 	}
-	// Pause if the client waits on one of Consul's indexes, such as the highest ModifyIndex of its keys. That never
-	// equals the merged list's index, so the client would get an answer at once, and ask again in a busy loop.
+	// Pause if the index of this blocking query comes from Consul, as the ModifyIndex of a key does. Such an index
+	// never equals the merged list's index, so without a pause the client would get an answer at once, and ask again in
+	// a busy loop.
 	if index := indexOf(l.query); 1 < index && index < consulkv.FirstIndex {
 		wait, _ := consulapi.Wait(l.query) // package consulkv has already refused an invalid wait
 		httpapi.Wait(l.r, func(ctx context.Context) {
@@ -99,8 +100,9 @@ func (l *mergedList) subquery() url.Values {
 	for name := range strings.FieldsSeq("index pretty per_page next_token stale max_stale cached") {
 		query.Del(name)
 	}
-	// If a subfolder of the list contains a folder of the ownership table, list all keys without the separator, and
-	// group them here. With the separator, a store would name the subfolder even if it has only old copies in it.
+	// With ?separator, a list shows each subfolder as one name. If such a subfolder contains a folder of the ownership
+	// table, ask the stores for all keys, without the separator, and group the keys here. Otherwise a store would list
+	// the subfolder's name even if it has only old copies in that subfolder.
 	inSubfolder := func(folder string) bool { return l.name(folder) != folder }
 	if slices.ContainsFunc(l.view.FoldersBelow(l.prefix), inSubfolder) {
 		query.Del("separator")
@@ -168,7 +170,7 @@ type side struct {
 	element json.RawMessage
 }
 
-// advance moves s to its first element whose name comes after the given one.
+// advance moves s, one store's part of a merged list, to its first element whose name sorts behind after.
 func (l *mergedList) advance(s *side, after string) error {
 	for !s.ended && s.name <= after {
 		var entry struct{ Key string }

@@ -143,9 +143,9 @@ func (m *Migration) BlocksWrites(ctx context.Context) bool {
 	return m.follower.AwaitLease(patience.With(ctx, 0)) != nil
 }
 
-// AdoptedLocks maps each lock in an adopted folder to the session that holds it in ringkv. It takes the held locks from
-// the callback held, and adds the locks of all ties, with "" for those that are free. held is called only if some
-// folder is adopted.
+// AdoptedLocks maps the key of each known lock in an adopted folder to the session that holds it in ringkv, or to "" if
+// the lock is free. The known locks are the held locks that the callback held returns, and the locks that the ties in
+// the ownership table name. The callback is called only if some folder is adopted.
 func (m *Migration) AdoptedLocks(held func() map[string]string) map[string]string {
 	view := m.follower.Current()
 	if !view.HasAdopted() {

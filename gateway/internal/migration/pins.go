@@ -36,7 +36,9 @@ func (m *Migration) ViewOfPins(ctx context.Context) (*ownership.View, error) {
 // For a lock acquisition, the caller must have called CheckAcquire before.
 func (m *Migration) ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error {
 	if !httpapi.FromLoopback(r) {
-		return forward(w, r) // forward refuses clients on other machines, so nothing has to be checked
+		// The client is on another machine. forward, the proxy to Consul, refuses such clients, so there is no need to
+		// check locks or owners first.
+		return forward(w, r)
 	}
 	op := opOf(r, key)
 	if session, acquires := acquisition(op); acquires {
@@ -67,8 +69,8 @@ func (m *Migration) checkPin(ctx context.Context, view *ownership.View, key stri
 // nameLeftOutPins sets the response header that names the pins under prefix whose keys a list or a recursive delete
 // skips.
 func (m *Migration) nameLeftOutPins(w http.ResponseWriter, r *http.Request, view *ownership.View, prefix string) {
-	// Don't name a pin whose keys all lie in Consul's folders. Consul serves those folders, including their pinned
-	// keys.
+	// Leave a pin out of the response header if all its keys lie in folders that Consul owns. The request doesn't skip
+	// those keys, because Consul serves such folders whole, including their pinned keys.
 	pins := slices.DeleteFunc(view.PinsBelow(prefix), func(pin string) bool {
 		start, _, _ := strings.Cut(pin, "*")
 		return !view.Entering && !view.Locate(ownership.Prefix(max(start, prefix))).InRingkv

@@ -203,8 +203,9 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	return page, err
 }
 
-// InConsul implements httpapi.Owners. It returns the prefixes and the pins under prefix whose keys Consul owns.
-// ringkv's own lists and history leave out the keys of the former, and show shadowed keys for the latter.
+// InConsul implements httpapi.Owners. It returns which keys under prefix Consul owns: moving has the prefixes that lie
+// in Consul's folders, and pinned has the pins. ringkv's own lists and history leave out the keys in Consul's folders,
+// and show ringkv's shadowed keys under the pins.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
 	if _, err := m.View(ctx); err != nil {
 		return nil, nil, err

@@ -19,8 +19,9 @@ var (
 		"no stream of changes: use a blocking query under /v1/kv/")
 )
 
-// Owned implements stream.Options.Owned: it refuses a stream of changes if Consul owns the key, or a part of the
-// folder. A suffix pin such as */.lock matches keys in every folder, so it doesn't count against a folder's stream.
+// Owned implements stream.Options.Owned. name is the key or folder whose changes a client wants to stream. Owned
+// returns an error if Consul owns that key, or some keys of that folder. For a folder, it ignores suffix pins such as
+// */.lock: they match keys in every folder, so no folder could be streamed.
 func (m *Migration) Owned(ctx context.Context, name string) (turn int, changed <-chan struct{}, err error) {
 	view, err := m.View(ctx)
 	if err != nil {

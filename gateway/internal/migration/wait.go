@@ -31,8 +31,9 @@ type sharedWait struct {
 	changed chan struct{} // closed once Consul has responded with another index, or with an error
 }
 
-// waitInConsul returns once the keys of s have another index in Consul, the client's wait is over, or ctx
-// is done. The client then has to read them.
+// waitInConsul does the waiting of a blocking query for Consul's keys. It returns once Consul's index of the keys in s
+// differs from index, the client's ?wait has passed, or ctx is done. It returns no values: the caller reads the keys
+// afterwards.
 func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s ownership.Span, index uint64) error {
 	agent, asked := m.agentFor(r), r.URL.Query()
 	query := url.Values{"index": {strconv.FormatUint(index, 10)}}
@@ -41,7 +42,9 @@ func (m *Migration) waitInConsul(ctx context.Context, r *http.Request, s ownersh
 			query[name] = asked[name]
 		}
 	}
-	if s.IsPrefix { // all lists of a prefix have the same index, so ask for the shortest one
+	// Only the index of Consul's response matters, and it is the same for all ways to list a prefix. So ask for the
+	// smallest response: names only, without the contents of subfolders.
+	if s.IsPrefix {
 		query.Set("keys", "")
 		query.Set("separator", "/")
 	}

@@ -39,7 +39,8 @@ func (f Folders) String() string {
 	return strings.Join(f, ",")
 }
 
-// Meta returns the folders as a gateway registers them with Consul, which limits a value to 512 bytes.
+// Meta returns the folders as text for the metadata of a gateway's registration in Consul. Consul limits such a value
+// to 512 bytes, so a longer list is replaced by its count and its hash.
 func (f Folders) Meta() string {
 	if s := f.String(); len(s) <= 512 {
 		return s

@@ -84,7 +84,7 @@ func (e Entries) MarkLost(now time.Time, index uint64) {
 // the mover key, whose index also fences off earlier movers. It is not part of the ownership table, because it changes
 // with each batch of keys, and all gateways read the table.
 type MoverNote struct {
-	ID string `json:"id"` // the ID of the move that wrote this note
+	ID string `json:"id"` // the ID of the move whose mover wrote this MoverNote
 	// InFlight are the keys whose writes to ringkv may still be on their way.
 	InFlight []string `json:"doubt,omitempty"`
 	// Folders is a copy of the folders' owners, from which a lost ownership table is rebuilt. A mover without
@@ -93,10 +93,11 @@ type MoverNote struct {
 	// Copied says that a release has written its last key to Consul.
 	Copied bool `json:"copied,omitempty"`
 
-	Index uint64 `json:"-"` // the ModifyIndex of the note's key in Consul; 0 if Consul lacks the key
+	Index uint64 `json:"-"` // the ModifyIndex of the mover key in Consul; 0 if Consul lacks that key
 }
 
-// DecodeMoverNote decodes the value of pair. If the value is invalid, or lists no owners, the note's Folders is nil.
+// DecodeMoverNote decodes pair, the mover key as read from Consul. If its value is invalid, or lists no owners of
+// folders, the result's Folders is nil.
 func DecodeMoverNote(pair *consul.KVPair) MoverNote {
 	note := MoverNote{Index: pair.ModifyIndex}
 	if json.Unmarshal(pair.Value, &note) != nil || note.Folders.Check() != nil {
@@ -115,7 +116,9 @@ func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 		return false
 	case noted.In == Ringkv:
 		return noted.Turn < present.Turn
-	case present.Release == "": // the release had -no-copy, or a gateway that doesn't know this field dropped it
+	case present.Release == "":
+		// The ownership table doesn't name the move that released the folder, so the mover note proves no restore.
+		// Either the release had -no-copy, or an older gateway has dropped Entry.Release.
 		return false
 	case n.ID == present.Release:
 		return !n.Copied
@@ -137,6 +140,7 @@ func (t *Table) MarkUnknown(note MoverNote, now time.Time) bool {
 	})
 }
 
-// ShowsConsulRestore reports whether the note shows that Consul was restored to a snapshot from before one of the
-// releases in t. The ownership table t must have been read before the note.
+// ShowsConsulRestore reports whether the mover note n shows that Consul was restored to a snapshot from before one of
+// the releases in the ownership table t. t must have been read before n, or else a release that ended between the two
+// reads would look like a restore.
 func (n MoverNote) ShowsConsulRestore(t *Table) bool { return new(*t).MarkUnknown(n, time.Time{}) }

@@ -48,15 +48,16 @@ func (e Entry) isKnownCopy(rec record.Record) bool {
 func (v *View) IsLostWrite(p *consul.KVPair) bool {
 	entry := v.EntryOf(p.Key)
 	// The end of a session raises a lock's ModifyIndex without any client's write. onlyUnlocked recognizes that case:
-	// the key is free, and still has the LockIndex with which it was held at the adoption. A client's write resets the
-	// LockIndex to 0 or raises it. 0 is checked separately, since the Bloom filter matches everything once it is full.
+	// the key is free, and entry.Locks, the Bloom filter of the locks that were held at the adoption, has the key with
+	// its present LockIndex. A client's write would have raised the LockIndex, or reset it to 0. A LockIndex of 0 is
+	// ruled out separately, since a full Bloom filter matches everything.
 	onlyUnlocked := p.Session == "" && p.LockIndex > 0 && entry.Locks.has(FilterInConsul(p))
 	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && !onlyUnlocked
 }
 
-// HasOtherHolder reports whether a direct client of Consul holds old, which is Consul's old copy of a lock. holder is
-// the session that holds the lock in ringkv, and doesn't count. Nor does a session that has held the copy since before
-// the adoption, unless that adoption had -no-copy.
+// HasOtherHolder reports whether a client that bypasses the gateways holds old, which is Consul's old copy of an
+// adopted lock. It is false if old is held by holder, the session that holds the lock in ringkv. It is also false if
+// the session has held old since before the adoption, unless that adoption had -no-copy, and so didn't copy the lock.
 func (v *View) HasOtherHolder(old *consul.KVPair, holder string) bool {
 	entry := v.EntryOf(old.Key)
 	return old.Session != "" && !strings.EqualFold(old.Session, holder) &&

@@ -38,7 +38,8 @@ type Table struct {
 	Pins Patterns `json:"consul_keys,omitempty"`
 	// ClearPins are the pins under which ringkv holds no lock any more, so that Consul can grant locks without a check.
 	ClearPins Patterns `json:"clear_consul_keys,omitempty"`
-	// FormerPins maps each pin that has left -consul-keys to the highest turn of any folder at that time.
+	// FormerPins maps each pin that has left -consul-keys to the highest turn of any folder at that time. A folder with
+	// a higher turn has moved since the pin ended.
 	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
 	// PinsUntil has the time at which each former pin last ended.
 	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`

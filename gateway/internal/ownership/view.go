@@ -206,8 +206,8 @@ func (v *View) EntryOf(key string) Entry {
 // StoreOf returns the store that owns the folder of key. It ignores pins.
 func (v *View) StoreOf(key string) Store { return v.EntryOf(key).In }
 
-// IsServedByRingkv reports whether the routes that Consul lacks, such as /kv/, show what ringkv has for key, rather than
-// hiding it as an old copy. They show a shadowed key wherever its folder is.
+// IsServedByRingkv reports whether the routes that Consul lacks, such as /kv/, show what ringkv has for key, rather
+// than hiding it as an old copy. For a pinned key, they show ringkv's shadowed key, whichever store owns its folder.
 func (v *View) IsServedByRingkv(key string) bool { return v.StoreOf(key) == Ringkv || v.IsPinned(key) }
 
 // NeedsGuard reports whether a request for s has to be checked against a current ownership table, because some of its
@@ -215,7 +215,9 @@ func (v *View) IsServedByRingkv(key string) bool { return v.StoreOf(key) == Ring
 func (v *View) NeedsGuard(s Span) bool {
 	others := Folders(v.refused)
 	if move := v.Table.Move; move != nil && s.Overlaps(move.Folder) {
-		others = v.Table.Binding() // during a move, check all folders that bind processes without -from-consul
+		// The keys may be moving to Consul. So guard the request in every folder that this process obeys without
+		// -from-consul, and not only in the folders that it refuses already.
+		others = v.Table.Binding()
 	}
 	return (slices.ContainsFunc(v.Flags.FromConsul, s.Overlaps) || slices.ContainsFunc(others, s.Overlaps)) &&
 		!Reserved.Contain(s.Name) && !v.IsPinned(s.Name)
@@ -276,7 +278,8 @@ func (v *View) SkipEntry(key string) (after string) {
 	folder, _, _ := v.entries.Of(key)
 	for _, inner := range v.FoldersBelow(folder) {
 		if inner > key {
-			// Continue just before the keys of the subfolder inner. '.' is the byte before '/'.
+			// Return a position that sorts just before the keys of the subfolder inner. For a/b/, that is behind all
+			// keys that begin with "a/b.", since '.' is the byte before '/'.
 			return wire.Behind(strings.TrimSuffix(inner, "/") + ".")
 		}
 	}

@@ -27,8 +27,8 @@ const (
 	MaxLockDelay = time.Minute
 )
 
-// keepPinClear waits until ringkv holds no lock under one of this gateway's pins, and records that in the ownership
-// table. It repeats this whenever the table loses that information, until ctx is done.
+// keepPinClear waits until ringkv holds no lock under one of this gateway's pins, and marks the pin as clear in the
+// ownership table. It does so again whenever that mark disappears from the table, until ctx is done.
 func (f *Follower) keepPinClear(ctx context.Context, pin string) {
 	backoff := poll.Backoff{First: RetryInterval, Last: time.Minute, Random: rand.Float64}
 	for view := f.awaitStart(ctx); ctx.Err() == nil; view = f.awaitStart(ctx) {
@@ -80,9 +80,9 @@ func (f *Follower) clearPin(ctx context.Context, pin string) error {
 	return err
 }
 
-// LocksUnder returns the keys that match a pin, lie in a folder, and may be held in ringkv as locks or semaphores. The
-// folder must overlap the pin. example is the first matching key that ringkv has, held or not. For a suffix pin such as
-// */.lock, LocksUnder has to list the whole folder.
+// LocksUnder returns the keys of a folder that match a pin, and that may be held in ringkv as locks or semaphores. The
+// folder must overlap the pin. The result example is the first key of the folder in ringkv that matches the pin,
+// whether it is held or not. For a suffix pin such as */.lock, LocksUnder has to list the whole folder.
 func (f *Follower) LocksUnder(ctx context.Context, view *ownership.View, pin, folder string) (
 	locked []string, example string, _ error,
 ) {

@@ -60,7 +60,9 @@ func (f *Follower) detectConsulRestore(ctx context.Context, allowStale bool) err
 		case consulapi.IsOverloaded(err):
 			return httpapi.Overloaded.WithDetail("Consul refuses the read of " + f.MoverKey + " that a released folder " +
 				"needs: raise its limits.request_limits, or limits.http_max_conns_per_client")
-		case err == nil && allowStale: // the server that has answered may only lag behind, so ask the leader
+		case err == nil && allowStale:
+			// The mover note looks as if Consul was restored to a snapshot. But it comes from a stale read, whose
+			// Consul server may only lag behind, so read the note again from Consul's leader.
 			allowStale = false
 		case err == nil:
 			err = f.HandleConsulRestore(ctx, t, note)
@@ -72,9 +74,9 @@ func (f *Follower) detectConsulRestore(ctx context.Context, allowStale bool) err
 	return ErrKeepsMoving
 }
 
-// HandleConsulRestore is called when note shows that Consul was restored to a snapshot. It makes the owner of each
-// folder unknown that was released after the snapshot, and refreshes the view. t is the ownership table against which
-// note was checked. If the table has changed since, only the view is refreshed.
+// HandleConsulRestore is called when the mover note shows that Consul was restored to a snapshot. For each folder that
+// was released after the snapshot, it sets the owner to unknown. Then it refreshes the view. t is the ownership table
+// against which the note was checked. If the table has changed since, only the view is refreshed.
 func (f *Follower) HandleConsulRestore(ctx context.Context, t *ownership.Table, note ownership.MoverNote) error {
 	if err := f.Own.CheckCluster(ctx); err != nil {
 		return err

@@ -74,13 +74,14 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 		}
 	}
 	if _, found := errors.AsType[*HiddenKeyError](checkErr); checkErr != nil && !found && !isAnnouncer {
-		// Leave the folders in Table.Entering. Another gateway has put them there, and its check for keys may succeed
-		// although this gateway's check has failed.
+		// This gateway couldn't check whether ringkv has keys in the new folders of -from-consul. Leave the folders in
+		// Table.Entering, because another gateway has put them there, and that gateway's check may still succeed.
 		return rec, checkErr
 	}
 	return f.endEntering(ctx, checkErr, func(stored *ownership.Table) bool {
-		// Add the folders only if the ownership table hasn't changed since the check for keys began. After a change,
-		// other processes may have acknowledged writes to them.
+		// Give the new folders to Consul only if the ownership table hasn't changed since this gateway began to check
+		// that ringkv has no keys in them. After a change, other processes may have acknowledged writes to those
+		// folders.
 		unchanged := stored.Version == announced.Version && len(unannounced(stored, flag)) == 0 &&
 			maps.Equal(stored.Folders, t.Folders)
 		if unchanged {
@@ -106,9 +107,10 @@ func (f *Follower) announce(ctx context.Context, folders ownership.Folders) (t *
 	return t, isAnnouncer, err
 }
 
-// endEntering removes the folders of -from-consul from Table.Entering. If checkErr, the result of the check for keys in
-// ringkv, is nil, it first calls enter to give them an owner, and changes nothing if enter returns false. It returns an
-// error unless the ownership table has an owner for all folders of -from-consul afterwards.
+// endEntering removes the folders of -from-consul from Table.Entering. checkErr is the result of the check that ringkv
+// has no keys in them. If checkErr is nil, endEntering first calls the callback enter to give the folders an owner, and
+// changes nothing if that returns false. It returns an error unless the ownership table has an owner for all folders of
+// -from-consul afterwards.
 func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*ownership.Table) bool) (record.Record, error) {
 	flag, lacking := f.Flags.FromConsul, false
 	rec, err := f.editRecord(ctx, func(t *ownership.Table) bool {
@@ -131,12 +133,13 @@ func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*
 
 var errEntering = problem.NotReady("this gateway is still entering its -from-consul into %s: try again", record.FoldersKey)
 
-// addEntries copies inherited, the owners from a lost ownership table, into t. It makes Consul the owner of each folder
-// of flag that still has no owner.
+// addEntries copies inherited, the owners from a lost ownership table, into t. flag has the folders of -from-consul:
+// Consul becomes the owner of each of them that still has no owner.
 func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.Entries, now time.Time) {
 	for _, folder := range t.Missing(flag) {
-		// Make the new folder binding for all processes, unless it has a subfolder that isn't binding yet. Such a
-		// subfolder may hold strays, so Follower.enforce checks the folder later.
+		// Enforce the new folder, so that nodes and gateways without -from-consul obey its owner too. Don't do so yet
+		// if it has a subfolder in the ownership table that isn't enforced: that subfolder may hold strays, which
+		// clients would stop seeing. Follower.enforce looks for strays later.
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)),
 			func(inner string) bool { return strings.HasPrefix(inner, folder) && !t.Enforced.Contain(inner) }) {
 			t.Enforced = ownership.Outermost(append(t.Enforced, folder))
@@ -167,9 +170,10 @@ func (h *HiddenKeyError) text(example string) string {
 		"Consul, or first delete ringkv's copies", problem.Quote(ownership.Folders{h.folder}.String(), problem.ShortName), example)
 }
 
-// enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without the flag obey their
-// owners too. A folder is missing there if a gateway without capability.EnforcedOwners has written the ownership table.
-// A folder with strays is left out: gateways without the flag have stored those keys, and must go on serving them.
+// enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without that flag obey the
+// folders' owners too. Table.Enforced may lack a folder because an older gateway, without capability.EnforcedOwners,
+// drops that field when it writes the ownership table. enforce skips a folder with strays: gateways without
+// -from-consul have stored those keys, and must go on serving them.
 func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
 	var safe []string
 	for _, folder := range f.Flags.FromConsul {

@@ -64,7 +64,8 @@ type Sessions interface {
 type Options struct {
 	Flags  ownership.Flags
 	IsNode bool
-	// MoverKey is the key in Consul in which movers record their progress. The mirror lies in the same folder.
+	// MoverKey is the key in Consul in which movers record their progress. The key of the ownership table's mirror lies
+	// in the same folder of Consul.
 	MoverKey string
 
 	Store    Store
@@ -102,8 +103,8 @@ type Follower struct {
 	flagHidesKeys atomic.Bool
 
 	lease lease
-	// readLease lets ReadFor skip reading the ownership table. Unlike the lease for writes, it is extended only by
-	// refresh, when that has read the table from the nodes, and never by the mirror.
+	// readLease is a second lease, during which ReadFor may skip reading the ownership table. Only a read of the table
+	// from the nodes extends it, whereas a read of the mirror also extends the lease for writes.
 	readLease lease
 	mirror    mirrorState
 
@@ -144,9 +145,9 @@ func (f *Follower) View(ctx context.Context) (*ownership.View, error) {
 }
 
 // NeedsLeaseToRead reports whether this process needs a valid lease to serve reads, because an outdated view could make
-// it show an old copy of a key that Consul owns. A gateway that knows the ownership table needs none: a folder is
-// released only if all gateways have it in -from-consul, and those check the owner on each read. Nodes only watch the
-// table, and the watch may be late.
+// it show an old copy of a key that Consul owns. A gateway that has read the ownership table needs no lease: a folder
+// is released only if all gateways have it in -from-consul, and such gateways check the owner on each read. A node
+// needs a lease if the table has folders, because it learns of changes by a watch, which may be late.
 func (f *Follower) NeedsLeaseToRead(view *ownership.View) bool {
 	if !view.Known {
 		return !f.mirror.hasAnswered.Load()
@@ -172,8 +173,8 @@ func (f *Follower) StaleView(ctx context.Context) (*ownership.View, error) {
 		return view, nil
 	}
 	f.awaitFirstRead(ctx)
-	// Check the cluster ID again. While the request waited for the ownership table, this process may have learned that
-	// it must not serve this cluster.
+	// Check again that this process may serve requests. While the request waited for the ownership table, the process
+	// may have found a conflict of cluster IDs, or a problem with its clock.
 	if f.Router.Cluster != nil {
 		if err := f.Router.Cluster.Admit(ctx); err != nil {
 			return nil, err
@@ -194,8 +195,9 @@ func (f *Follower) awaitFirstRead(ctx context.Context) {
 	f.firstRequest.CompareAndSwap(nil, new(time.Now()))
 	left := FirstReadWait - time.Since(*f.firstRequest.Load())
 	if len(f.Flags.FromConsul) > 0 {
-		// Read the ownership table here, rather than wait for Run. With -from-consul, Run retries slowly, because each
-		// try may list the flag's folders. If this read fails, only requests for those folders fail.
+		// Read the ownership table for this request, rather than wait for the background loop in Run. With
+		// -from-consul, that loop retries slowly, because each try may list the keys of the flag's folders. The error
+		// is ignored, so that a failed read fails only the requests for those folders.
 		if left > 0 {
 			ctx, cancel := context.WithTimeout(ctx, left)
 			defer cancel()

@@ -60,8 +60,8 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 			return view, nil
 		}
 		mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-		// Also count the pins of the last ownership table that this process has checked. If the nodes write no mirror,
-		// that table may be the only record of lost pins.
+		// Add the pins of the ownership table that this process last compared with the mirror. If the nodes write no
+		// mirror, that remembered table may be the only record of pins that the current table has lost.
 		if last := f.mirror.reconciled.Load(); err == nil && last != nil {
 			mirror.Table.TakePinsOf(last)
 		}
@@ -86,16 +86,16 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 	}
 }
 
-// mayHaveLostFolders reports whether the ownership table t has no folders, although an earlier table had folders that
-// were binding for all processes.
+// mayHaveLostFolders reports whether the ownership table t has no folders, although an earlier table had enforced
+// folders, whose owners all nodes and gateways had to obey.
 func mayHaveLostFolders(t, earlier *ownership.Table) bool {
 	return len(t.Folders) == 0 && len(earlier.Enforced) > 0
 }
 
 // restoreFolders copies the folders of an unfinished migration from the mirror into an ownership table that has lost
-// them, so that nodes refuse Consul's keys even before the first gateway runs. As with a new -from-consul, the folders
-// first go into Table.Entering, and are dropped again if ringkv has keys in them. Until then the mirror keeps the old
-// table, and so can't renew a lease.
+// them, so that nodes refuse Consul's keys even before the first gateway runs. The folders first go into
+// Table.Entering, where all processes refuse them, and are dropped again if ringkv has keys that they would hide. Until
+// restoreFolders ends, the mirror keeps the lost table. It differs from the current table, so it renews no lease.
 func (f *Follower) restoreFolders(ctx context.Context, mirror ownership.Mirror) error {
 	entries, index, err := f.entriesOfLostTable(ctx, mirror)
 	earlier := &ownership.Table{Folders: entries, Enforced: mirror.Table.Enforced}
@@ -159,14 +159,17 @@ func (f *Follower) restoreIfLost(ctx context.Context, rec record.Record) (record
 	mirror, err := f.ReadMirror(asking, consul.QueryOptions{})
 	earlier := cmp.Or(mirror.Table, f.mirror.unapplied.Load())
 	if earlier == nil && len(f.Flags.FromConsul) > 0 {
-		// Consul doesn't answer, so use the current view as evidence of a lost table. If that view has folders, it is
-		// kept, so that this gateway goes on refusing the folders of other gateways' -from-consul.
+		// The mirror can't be read, so look at this gateway's current view. If the view has enforced folders, which the
+		// stored ownership table lacks, then the table was lost. In that case an error is returned below and the view
+		// stays in use, so that this gateway doesn't serve keys from ringkv that belong to Consul.
 		earlier = f.Current().Table
 	}
 	if earlier == nil || len(earlier.Enforced) == 0 {
 		return rec, nil
 	} else if err == nil {
-		f.mirror.unapplied.Store(mirror.Table) // makes requests wait for the restore, and not use an empty table
+		// Record that the mirror has an ownership table. Requests that have no view yet then wait until the table is
+		// restored from the mirror, and don't assume that ringkv owns all keys.
+		f.mirror.unapplied.Store(mirror.Table)
 		ctx, cancel = context.WithTimeout(ctx, MirrorTimeout)
 		defer cancel()
 		if err = f.restoreFolders(ctx, mirror); err == nil {

@@ -57,9 +57,10 @@ func (l *lease) extend(began time.Time) {
 	}
 }
 
-// AwaitLease returns nil once the current view is at most LeaseTime older than the call. Then any change that gives
-// keys to Consul is either in that view, or is made by a process that will see all writes from before the call. While
-// the lease is valid, AwaitLease neither waits nor allocates.
+// AwaitLease returns nil once the current view has all changes of the ownership table up to LeaseTime before the call.
+// A write that was stored before the call may then be acknowledged by that view: a process that gives keys to Consul by
+// a later change first waits for leases to expire, and so finds the write in ringkv. While the lease is valid,
+// AwaitLease neither waits nor allocates.
 func (f *Follower) AwaitLease(ctx context.Context) error {
 	called := time.Now()
 	if f.lease.validAt(called) {
@@ -86,9 +87,9 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 
 // ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests for
 // them. It reads the ownership table as Read does, unless a read within the last LeaseTime showed that ringkv owns the
-// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it closes the
-// folder. So requests for adopted folders read the table only once a second, and the table's replicas don't limit
-// their rate.
+// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it blocks
+// requests for the folder. So a gateway reads the table only once a second for requests to adopted folders, and the
+// table's replicas don't limit the rate of those requests.
 func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*ownership.View, error) {
 	// The view is loaded after the check of the lease, so it is at least as recent as the lease.
 	if !f.IsNode && f.readLease.validAt(time.Now()) && f.MoversOutlastLeases() {
@@ -157,8 +158,9 @@ func (f *Follower) matchesMirror(ctx context.Context) bool {
 	return mirror.Version == current
 }
 
-// gatewaysHaveSameFlags reports whether all running gateways have this gateway's -from-consul and -consul-keys. If the
-// nodes write no mirror, a gateway with other flags may have given keys to Consul without any trace in the mirror.
+// gatewaysHaveSameFlags reports whether all running gateways have this gateway's -from-consul and -consul-keys. That
+// matters if the nodes write no mirror: a gateway with other flags may then have given keys to Consul in the ownership
+// table, and a read of the mirror wouldn't show it.
 func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
 	defer cancel()

@@ -91,8 +91,8 @@ func (f *Follower) keepMirror(ctx context.Context) {
 			backoff.Reset()
 			poll.Await(ctx, MirrorInterval, view.Replaced)
 			if view.IsOverdue(time.Now()) {
-				// Read cancels a move that has blocked requests for too long. Gateways of other datacenters see only
-				// the mirror, so they can't cancel the move themselves.
+				// The running move has blocked requests for too long. Call Read, which cancels such a move. A node has
+				// to do that for gateways of other datacenters, which see only the mirror and can't cancel it.
 				_, _ = f.Read(ctx)
 			}
 		default:
@@ -122,8 +122,8 @@ func (f *Follower) awaitMirror(ctx context.Context, t *ownership.Table) (*owners
 		write := writeDenied == nil && (f.IsNode || try > 1)
 		mirrored, err := f.syncMirror(ctx, t, write)
 		if consulapi.IsDenied(err) && !f.NodesKeepMirror() {
-			// Go on without the mirror. Nodes that lack capability.TableMirror don't use leases, so no lease depends on
-			// it.
+			// Consul denies access to the mirror, and no node is recent enough to write one. Go on as if the mirror had
+			// the table t: such nodes use no leases, so no lease depends on the mirror.
 			mirrored = t
 		}
 		switch {

@@ -87,8 +87,8 @@ func (f *Follower) dropPinsLocked(ctx context.Context) {
 // process with a lease knows that. From then on, ringkv grants no new lock under those pins.
 func (f *Follower) AwaitOwnPins(ctx context.Context) (*ownership.View, error) {
 	view, err := f.Read(ctx)
-	// Ignore the error that refuses -from-consul if this gateway's pins are in the ownership table. Run adds the pins
-	// even while it refuses that flag.
+	// A HiddenKeyError says that -from-consul is refused, because ringkv has keys in one of its folders. That doesn't
+	// affect -consul-keys, so ignore the error if this gateway's pins are in the ownership table.
 	if _, refused := errors.AsType[*HiddenKeyError](err); refused && !f.Current().PinnedSince.IsZero() {
 		view, err = f.Current(), nil
 	}

@@ -46,7 +46,9 @@ func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirr
 		return nil, 0, err
 	case mirroredAt > note.Index && len(mirrored) > 0:
 		return maps.Clone(mirrored), mirroredAt, nil
-	case note.Index > 0 && note.Folders == nil: // a mover has run without recording its folder, so all are in doubt
+	case note.Index > 0 && note.Folders == nil:
+		// A mover has run, but its note in Consul lists no owners. Any folder may have moved, so the owner of the root
+		// folder, and with it of all keys, is unknown.
 		return ownership.Entries{"": {In: ownership.Unknown}}, note.Index, nil
 	}
 	return note.Folders, note.Index, nil
@@ -79,7 +81,9 @@ func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, erro
 	}
 	t, err := ownership.Decode(rec)
 	if err != nil {
-		return nil, nil // the value is no table: a client wrote it through a gateway that doesn't reserve the key
+		// The value of RestoredKey is no ownership table, so report that no backup was restored. A client has written
+		// the value through an older gateway, which doesn't reserve that key.
+		return nil, nil
 	}
 	return t.Folders, nil
 }
@@ -99,9 +103,9 @@ func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
 }
 
 // applyRestoredTable makes ringkv the owner of each folder that it owned in the restored backup, if the folder's owner
-// is unknown and it hasn't moved since the backup. If the ownership table in rec shows no move at all, Consul has lost
-// its record of the moves too, and folders that the table gives to Consul are treated the same way. It returns the
-// table's record afterwards.
+// is unknown and it hasn't moved since the backup. If no folder has ever moved according to the ownership table in rec,
+// then Consul's record of the moves was lost together with the nodes. In that case ringkv also gets back its folders of
+// the backup that the table gives to Consul. applyRestoredTable returns the table's record afterwards.
 func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (record.Record, error) {
 	restored, err := f.restoredEntries(ctx)
 	if err != nil || len(restored) == 0 {

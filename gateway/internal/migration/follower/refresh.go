@@ -47,7 +47,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		_, hides := errors.AsType[*HiddenKeyError](err)
 		f.flagHidesKeys.Store(hides)
 		if hides {
-			// Record -consul-keys even though -from-consul is refused. After an error, the next iteration tries again.
+			// -from-consul is refused, because ringkv has keys in one of its folders. Add the pins of -consul-keys to
+			// the ownership table all the same. If that fails, the next iteration tries again.
 			_ = f.addPins(ctx, f.Current().Table)
 		}
 		if err == nil {
@@ -121,9 +122,10 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 		return nil, tableError(err)
 	}
 	if err := f.repairAndPublish(ctx, rec); err != nil {
-		// Extend the lease despite the error, so that writes to other folders go on, if this gateway is still adding
-		// its -from-consul to the ownership table, or if the table is missing. But don't extend it while the mirror has
-		// a table that the view lacks, which may give keys to Consul.
+		// The ownership table was read, but couldn't be repaired or published. If this gateway is still adding its
+		// -from-consul to the table, or if the table is missing, extend the lease anyway, so that writes outside the
+		// affected folders go on. The exception is a mirror whose table differs from the view, because that table may
+		// give keys to Consul.
 		if (!hasStarted(f.Current()) || !rec.Exists()) && f.mirror.unapplied.Load() == nil {
 			f.lease.extend(began)
 		}
@@ -177,7 +179,9 @@ func (f *Follower) publishRecord(rec record.Record) error {
 	if err != nil && len(f.Flags.FromConsul) > 0 {
 		return err
 	} else if err != nil {
-		t = new(ownership.Table) // treat the value as a client's, from before the key was reserved: see Table.IsForeign
+		// The value can't be decoded as an ownership table. Assume that a client wrote it before ringkv reserved the
+		// key, and use an empty placeholder: see Table.IsForeign.
+		t = new(ownership.Table)
 	}
 	view := ownership.NewView(t, f.Flags)
 	view.RecordVersion = versionOf(rec)

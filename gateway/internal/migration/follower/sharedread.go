@@ -20,8 +20,9 @@ type sharedRead[T any] struct {
 
 func newSharedRead[T any]() *sharedRead[T] { return &sharedRead[T]{running: make(chan struct{}, 1)} }
 
-// do returns the result of a call of read that began after the call of do. read needs a timeout of its own. Its context
-// is never canceled, and doesn't let it wait out a stall of the nodes, since other requests share the read.
+// do returns the result of a call of read that began after the call of do. Other requests share that call, so read gets
+// a context that is never canceled, and must set a timeout of its own. That context also turns off the retries by which
+// a request waits for unresponsive nodes (see patience.With).
 func (s *sharedRead[T]) do(ctx context.Context, read func(context.Context) (T, error)) (result T, _ error) {
 	before := s.begun.Load()
 	select {

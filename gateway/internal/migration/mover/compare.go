@@ -154,7 +154,8 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 	}
 	rec := &record.Record{Key: source.Key, Flags: source.Flags, Value: source.Value}
 	if oldHolder != "" || source.Holder() != "" {
-		rec.Lock = &record.Lock{Session: source.Holder()} // tells opsFor to replace the key's holder in Consul
+		// A non-nil Lock makes opsFor replace the key's lock holder in Consul with the holder in ringkv, or with none.
+		rec.Lock = &record.Lock{Session: source.Holder()}
 	}
 	return rec, checkWritable(*rec)
 }

@@ -31,8 +31,9 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 		if readErr != nil {
 			return m.moverKeyError(readErr)
 		}
-		// Check that the ownership table still has this move, after the read of the mover key in Consul. In this
-		// order, a mover that was replaced can't overwrite what its successor has written to that key.
+		// Check that the ownership table still has this move. The check must follow the read of the mover key, on whose
+		// index the compare-and-set below depends. If another mover takes over after the check and writes the mover
+		// key, that compare-and-set fails, so this mover never overwrites the note of its successor.
 		if err := m.confirm(ctx); err != nil {
 			return err
 		}
@@ -61,8 +62,8 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 	return err
 }
 
-// settle stores keys in ringkv again, unchanged. That takes a new ballot for each key, so from then on the replicas
-// refuse any write of an earlier mover that is still in flight.
+// settle makes an earlier mover's writes of the given keys fail, if they are still in flight. It stores each key in
+// ringkv again, unchanged, by a new ballot, after which the replicas refuse the earlier mover's lower ballot.
 func (m *mover) settle(ctx context.Context, keys []string) error {
 	writes, ctx := errgroup.WithContext(ctx)
 	writes.SetLimit(concurrentWrites)

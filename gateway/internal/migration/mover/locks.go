@@ -33,8 +33,9 @@ type lockState struct {
 	keyOfSession map[string]string
 	// moved is a Bloom filter of the locks that were held during the final pass, and so have moved with their holders.
 	moved ownership.LockFilter
-	// terraformInfoKey is STATE/.lockinfo after a pass has met a held lock STATE/.lock. If that key exists too,
-	// Terraform holds the lock. One name is enough, because a pass visits the keys in order.
+	// terraformInfoKey is the key whose existence would show that Terraform holds the lock that the pass has just met:
+	// for the held lock x/.lock, it is x/.lockinfo. Remembering one such key is enough, because a pass visits the keys
+	// in order.
 	terraformInfoKey string
 }
 

@@ -167,7 +167,8 @@ func (m *mover) moves(name string) bool {
 }
 
 // movingFolders returns the move's folder and its subfolders in the ownership table, except those that the new store
-// already owns. Those keep their time of adoption, and with it their history.
+// already owns. A subfolder that ringkv has adopted earlier thus keeps its time of adoption, from which on its history
+// can be read.
 func (m *mover) movingFolders() []string {
 	return slices.DeleteFunc(append([]string{m.Folder}, m.view.FoldersBelow(m.Folder)...),
 		func(folder string) bool { return !m.moves(folder) })
@@ -242,8 +243,8 @@ func (m *mover) switchOrCancel(ctx context.Context) (result, error) {
 	defer cancel()
 	if err == nil {
 		m.Log.Info("moved a folder", "folder", m.Folder, "to", m.To, "keys", res.Keys, "held", res.Held)
-		// All writes have ended, so drop their keys from the mover's record in Consul. Each request for a released
-		// folder reads that record, so it should be small.
+		// The move's writes have all ended, so clear the mover note's list of keys with writes in flight. Each request
+		// for a released folder reads that note from Consul, so it should be small.
 		m.note.InFlight = nil
 		m.noteEnd(ctx, m.latest)
 		return res, nil
@@ -348,8 +349,9 @@ func (m *mover) closeAndCopy(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 	if m.isRelease() {
-		// Write the mover key in Consul again. All later writes are conditional on its new index, so the move fails
-		// if Consul is restored to a snapshot that was taken during the earlier passes.
+		// Write the mover key in Consul again, which gives it a new index. The final pass's writes to Consul are
+		// conditional on that index. So the release fails if Consul is restored to a snapshot from the time of the
+		// earlier passes, which would lack some of the copied keys.
 		if err := m.writeNote(ctx, nil); err != nil {
 			return result{}, err
 		}

@@ -21,7 +21,9 @@ import (
 func (m *mover) planWithoutCopy(ctx context.Context) (result, error) {
 	res, err := m.surveyConsul(ctx)
 	if err != nil && m.isRelease() && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
-		return res, nil // the real release doesn't list Consul's keys, so it works without that permission
+		// Consul has denied the listing of the folder. That is no error of the dry run, because the real release with
+		// -no-copy doesn't list Consul's keys.
+		return res, nil
 	} else if err != nil || m.isRelease() {
 		return res, err
 	}
@@ -60,8 +62,8 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 		} else if !more {
 			break
 		}
-		// A held lock prevents an adoption only if Consul owns its folder. If the owner is unknown, the lock is an old
-		// copy.
+		// A lock that is held in Consul prevents an adoption only if Consul owns the lock's folder. If the folder's
+		// owner is unknown, Consul's lock counts as an old copy, which prevents nothing.
 		switch in := m.view.StoreOf(p.Key); {
 		case m.Current().IsPinned(p.Key) || !m.declares(p.Key, in):
 		case m.isRelease():
@@ -119,8 +121,9 @@ func (m *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	return result{}, nil
 }
 
-// declares reports whether a move with -no-copy takes a key or a subfolder from its present owner. It takes a folder
-// from ringkv only if ringkv has no keys in it, since Consul may have no copies of those keys.
+// declares reports whether this move with -no-copy changes the owner of name, a key or a subfolder whose owner is
+// present. Such a move takes a folder from ringkv only if ringkv has no keys in it, since Consul may have no copies of
+// those keys.
 func (m *mover) declares(name string, present ownership.Store) bool {
 	return strings.HasPrefix(name, m.Folder) && present != m.To &&
 		(present != ownership.Ringkv || m.ringkvIsEmpty && m.Flags.FromConsul.Contain(name))
@@ -145,9 +148,9 @@ func (m *mover) declareOwner(t *ownership.Table) (changed bool) {
 	}) || changed
 }
 
-// findRingkvEmpty sets m.ringkvIsEmpty if this is a release with -no-copy, and ringkv has no key in the folder. Such a
-// release undoes an adoption with -no-copy. If the owner of some subfolder is unknown, the field stays false, so that
-// the release changes only the unknown owners.
+// findRingkvEmpty sets m.ringkvIsEmpty if this is a release with -no-copy, and ringkv has no key in the folder. Only
+// then may such a release take a folder from ringkv, which undoes an adoption with -no-copy. If the owner of some
+// subfolder is unknown, m.ringkvIsEmpty stays false, so that the release gives only those subfolders to Consul.
 func (m *mover) findRingkvEmpty(ctx context.Context) error {
 	if !m.noCopy || !m.isRelease() || m.location().Lost {
 		return nil

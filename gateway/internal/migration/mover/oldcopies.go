@@ -28,7 +28,8 @@ func (s *strays) add(keys []string, n int) {
 	s.ReplacedCount += n
 }
 
-// losesValue reports whether replacing the record held with next deletes a value, or changes it or its flags.
+// losesValue reports whether overwriting the stored record, held, with next would delete its value, or change its value
+// or its flags.
 func losesValue(held, next record.Record) bool {
 	return held.Exists() && (next.Deleted || next.Flags != held.Flags || !bytes.Equal(next.Value, held.Value))
 }
@@ -61,8 +62,8 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 	entry := m.view.EntryOf(inConsul.Key)
 	written := inConsul.ModifyIndex
 	if inConsul.Session == "" && inConsul.LockIndex > 0 {
-		// The key is a free lock, so the end of its session may have raised its ModifyIndex without a write of its
-		// value.
+		// The key is a lock without a holder. The end of its last session may have raised its ModifyIndex without a
+		// write of its value, so take its CreateIndex as the index at which the value was written.
 		written = inConsul.CreateIndex
 	}
 	cause := "adopt -no-copy"
@@ -71,8 +72,8 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 		return nil
 	case entry.NoCopy && written <= entry.ConsulIndex:
 	case !m.hasCompared && m.Current().LeftInConsul(inConsul.Key):
-		// Only the first pass checks keys under a former pin. A later pass would take this mover's own writes for
-		// values that ringkv never had.
+		// Only the first pass treats Consul's keys under a former pin as values that ringkv never had. By a later pass,
+		// this mover has itself written such keys to Consul, and would refuse the release because of its own writes.
 		cause = "an earlier entry of -consul-keys"
 	default:
 		return nil

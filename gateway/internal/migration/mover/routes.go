@@ -53,7 +53,8 @@ func Mount(r *httpapi.Router, o *Options) {
 			}
 			err := serve(w, r)
 			if hidden, ok := errors.AsType[*follower.HiddenKeyError](err); ok {
-				// Use the text that names ringkv's key in the folder of -from-consul. Only operators may see that name.
+				// ringkv has a key in a new folder of -from-consul. Respond with the error's full text, which names
+				// that key. Ordinary clients get a text without the name, but only operators can call this route.
 				return problem.NotReady("%v", hidden)
 			}
 			return err
@@ -129,7 +130,9 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	} else if res.ObstacleCount > 0 && !query.Has("obstacles") {
-		return httpapi.Conflict.WithDetail(res.Obstacles[0]) // without ?obstacles, report only the first one
+		// The dry run has found reasons to refuse the move. The request lacks ?obstacles, which asks for all of them,
+		// so fail with the first.
+		return httpapi.Conflict.WithDetail(res.Obstacles[0])
 	}
 	denied := func(key string) bool { return o.Router.May(r, access.Read, key) != nil }
 	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)

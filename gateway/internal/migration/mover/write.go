@@ -142,8 +142,8 @@ func opsFor(rec record.Record) []*consul.KVTxnOp {
 	case rec.Lock == nil:
 		return []*consul.KVTxnOp{write}
 	case rec.Holder() != "":
-		// Lock, unlock and lock the new key. That gives it a LockIndex of 2 at its creation, by which
-		// ownership.IsMoversLock tells a mover's write from a client's.
+		// Delete the key, and then lock, unlock and lock it in the same transaction. The key is thus created with a
+		// LockIndex of 2, by which ownership.IsMoversLock tells a mover's write from a client's.
 		write.Verb, write.Session = consul.KVLock, rec.Holder()
 		return []*consul.KVTxnOp{remove,
 			{Verb: consul.KVLock, Key: rec.Key, Session: write.Session},
@@ -187,8 +187,9 @@ func checkWritable(rec record.Record) error {
 	return nil
 }
 
-// fitsConsul reports whether Consul accepts a value of a size. Consul shows its limit only to its own operators, so this
-// sends a value of that size with a compare-and-set that can't succeed.
+// fitsConsul reports whether Consul accepts a value of size bytes. Reading Consul's limit needs an operator's
+// permissions, so fitsConsul tests it: it sends a value of that size by a compare-and-set that can't succeed, and sees
+// whether Consul rejects the request as too large.
 func (m *mover) fitsConsul(ctx context.Context, size int) (bool, error) {
 	if size <= max(MaxConsulValue, m.largestValue) {
 		return true, nil
