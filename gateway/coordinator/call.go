@@ -84,7 +84,8 @@ func (o *call) backOffList() bool {
 // timing holds the durations that are derived from Options.Timeout. Waits that are a fraction of an operation's
 // remaining time are computed where they are used.
 type timing struct {
-	timeout, hedgeAfter time.Duration // Options.Timeout and Options.HedgeAfter
+	timeout    time.Duration // limits a whole operation, with all its rounds
+	hedgeAfter time.Duration // how long a round waits for a replica before it asks another
 
 	// latchWait is the longest wait for a key's latch. After a longer wait, the operation's ballot could run into the
 	// deadline, and end with an unknown outcome.

@@ -16,7 +16,7 @@ const (
 	gaveUp      result = iota // there is no time for another try, or a retry would do harm
 	tryAgain                  // nothing is decided: try again, perhaps in a newer epoch
 	keepWaiting               // more replies are needed; only the callback of fanOut.gather returns this
-	answered                  // a reply, or a quorum of replies, has arrived
+	answered                  // the step has what it was waiting for, such as the replies of a quorum
 	committed                 // a write quorum has accepted the record
 	rejected                  // replicas have a newer version or ballot
 	unknown                   // the record may have taken effect before a newer record replaced it
@@ -36,8 +36,9 @@ type round struct {
 	diskFullReplies int                 // number of replies that refused the request for a full disk
 	pending         int                 // replies that are still to come
 	pendingMask     uint64              // bit i is set while a reply of o.replicas[i] is pending
-	// skipSlowReplicas makes the round end with the result rejected as soon as replies are slow, instead of hedging. It
-	// is set when the caller can go on without the slow replicas, usually because a newer record or ballot exists.
+	// skipSlowReplicas makes the round give up, and return the constant rejected, rather than wait for slow replicas or
+	// hedge. It is set when the caller can start another round instead, usually because a replica has already reported
+	// a newer record or ballot.
 	skipSlowReplicas bool
 	// slowReplicaWait is how long after its start the round keeps waiting for slow replicas, even if skipSlowReplicas
 	// is set.

@@ -134,7 +134,7 @@ type member struct {
 	open      record.Version // the unfinished ballot that the last read of the key has found; zero if none
 	inLiveTxn bool           // the last read of the key met another transaction that may still be running
 	old       record.Record  // the key's current record, under the version by which clients know it
-	err       error          // this key's error in the last call of forEachMember
+	err       error          // why the transaction's last step, such as a prepare, failed for this key
 }
 
 // begin acquires the latch of each key, and then the transaction's admission permits. Latches are acquired in key

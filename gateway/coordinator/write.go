@@ -260,8 +260,8 @@ func (a *attempt) shouldSkipSlowReplicas() bool {
 	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.unansweredAreDown())
 }
 
-// unansweredAreDown reports whether a quorum has accepted or rejected the record, and all replicas that haven't
-// done either fail their health checks.
+// unansweredAreDown reports whether the acceptances and rejections of the record add up to a quorum, and all replicas
+// that have sent neither fail their health checks.
 func (a *attempt) unansweredAreDown() bool {
 	awaited := func(r placement.Replica) bool { return r.Passing && !a.hasAnswered(r) }
 	return len(a.accepted)+len(a.rejected) >= a.o.quorumSize && !slices.ContainsFunc(a.o.replicas, awaited)

@@ -157,7 +157,7 @@ type Move struct {
 	Folder string   `json:"folder"`
 	To     Store    `json:"to"`
 	Step   Step     `json:"step"`
-	Hold   Duration `json:"hold"` // how long the move may block requests, in the steps Draining and Closed together
+	Hold   Duration `json:"hold"` // how long the move may block requests, until the end of its final pass
 }
 
 // Is reports whether m is the move with the given ID. m may be nil.

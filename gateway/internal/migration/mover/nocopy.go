@@ -84,9 +84,9 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 	return res, nil
 }
 
-// revivedLocks are old copies in the new store that still have a holder, and that a move with -no-copy makes visible.
-// Such a lock may stay held until its session ends, because the session may already have unlocked it in the other
-// store.
+// revivedLocks are old copies in the move's destination that still have a holder, and that a move with -no-copy makes
+// visible. The holder may have unlocked the key in the other store since. It then never unlocks this copy, which stays
+// held until the session ends.
 type revivedLocks struct {
 	Revived      []string `json:"revived_locks,omitempty"` // up to maxNames keys that the client may read
 	RevivedCount int      `json:"revived_locks_count,omitempty"`
