@@ -24,7 +24,7 @@ type asker func(method, path, body string) (answer, error)
 type countedCluster struct {
 	clients  []asker
 	requests func() ([]float64, error) // returns how many each node has got so far
-	idle     []float64                 // by node: requests a second without clients; nil if there are none
+	idle     []float64                 // each node's requests a second without clients; nil if idle nodes get none
 }
 
 // A nodeLoad is the number of requests that one operation costs.

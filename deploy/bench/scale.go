@@ -82,7 +82,7 @@ type scale struct {
 	running  []*deployment // that it has started
 
 	// what publish writes
-	rows          map[string]string // of the README's table of results, by scenario
+	rows          map[string]string // each scenario's rows for the README's table of results
 	growthColumns []clusterLoads    // nil unless growth has finished
 }
 

@@ -68,7 +68,7 @@ func (s *scale) idleFleet(ctx context.Context) error {
 	subjects := []struct {
 		what, host, program, service, listed string
 
-		agent  string // its HTTP address
+		agent  string // the HTTP address of the Consul agent
 		before int64  // bytes before the window
 	}{
 		{what: "node with `-trust`", host: nodeAgentHost, program: "kvnode", service: "fleet", listed: "gateway"},

@@ -16,7 +16,7 @@ import (
 // its kind, and checks the answer. They rely on the order of growthOperations.
 type keyspace struct {
 	layout
-	indexes []uint64 // by key: the ModifyIndex that get has seen
+	indexes []uint64 // the ModifyIndex that the GET of each key has returned
 }
 
 func newKeyspace(root string, keys int) *keyspace {
@@ -82,8 +82,8 @@ func (k *keyspace) list(ask asker, i int) error {
 var growthOperations = []struct {
 	name     string
 	send     func(*keyspace, asker, int) error
-	keysEach int  // it is sent once for so many keys
-	asksAll  bool // its load doesn't fall with the nodes, which the chart shows by its color
+	keysEach int  // the number of keys for which the operation is sent once
+	asksAll  bool // the operation asks every node, so the chart draws its line in another color
 }{
 	{name: "PUT", send: (*keyspace).put, keysEach: 1},
 	{name: "GET", send: (*keyspace).get, keysEach: 1},

@@ -30,7 +30,7 @@ func FromConsul(
 type service struct {
 	client  *api.Client
 	name    string
-	gateway bool // it is that of the gateways
+	gateway bool // true for the gateways' service, false for the nodes'
 }
 
 // A listing is one answer of Consul about a service.

@@ -80,7 +80,7 @@ type conflict struct {
 	// ballot is the highest ballot that replicas have reported. For the kind beforePrepare, it is zero unless that
 	// ballot is above the key's record, and so may still be running.
 	ballot     record.Version
-	version    record.Version // for the kind beforePrepare: the version of the record that the writer has read
+	version    record.Version // the version that the writer read before its prepare; zero in other conflicts
 	txn        txnConflict
 	txnLive    bool          // for the kind beforePrepare: another transaction that may be running blocks this one
 	ballotTime time.Duration // how long the operation's last preempted ballot had run; 0 if it had none
