@@ -19,6 +19,7 @@ import (
 	"os/exec"
 	"slices"
 	"syscall"
+	"time"
 )
 
 // A Command describes a process to start.
@@ -77,6 +78,27 @@ func (p *Process) State() *os.ProcessState {
 func (p *Process) Signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("send %v to %s: %w", s, p.Name, err)
+	}
+	return nil
+}
+
+// Freeze sends SIGSTOP and waits until all threads of the process have stopped, for a minute at most. The signal alone
+// isn't enough: on a busy machine, a server may still answer a request that is sent after it. SIGCONT ends the freeze.
+// It is no error if the process has already exited.
+func (p *Process) Freeze(ctx context.Context) error {
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for !isFrozen(p.PID()) {
+		select {
+		case <-p.ended:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("wait until %s has stopped: %w", p.Name, ctx.Err())
+		case <-time.After(time.Millisecond):
+		}
 	}
 	return nil
 }

@@ -236,7 +236,9 @@ func (c *Cluster) Stop(t testing.TB, name string) {
 // Freeze stops a process where it is: its connections stay open, and nothing answers.
 func (c *Cluster) Freeze(t testing.TB, name string) {
 	t.Helper()
-	c.signal(t, name, syscall.SIGSTOP)
+	if err := c.process(t, name).Freeze(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // Thaw ends Freeze.

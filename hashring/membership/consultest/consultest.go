@@ -130,14 +130,17 @@ func (a *Agent) Kill() {
 }
 
 // Pause freezes Consul: its connections stay open, and nothing answers.
-func (a *Agent) Pause() { a.t.Helper(); a.signal(syscall.SIGSTOP) }
+func (a *Agent) Pause() {
+	a.t.Helper()
+	if err := a.running.Freeze(a.t.Context()); err != nil {
+		a.t.Error(err)
+	}
+}
 
 // Resume ends Pause.
-func (a *Agent) Resume() { a.t.Helper(); a.signal(syscall.SIGCONT) }
-
-func (a *Agent) signal(s syscall.Signal) {
+func (a *Agent) Resume() {
 	a.t.Helper()
-	if err := a.running.Signal(s); err != nil {
+	if err := a.running.Signal(syscall.SIGCONT); err != nil {
 		a.t.Error(err)
 	}
 }
