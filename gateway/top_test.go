@@ -134,6 +134,7 @@ func TestTopNamesWhatARequestIsAbout(t *testing.T) {
 		"GET /export?prefix=a/":     "[a/] 1/0",
 		"POST /apply/a/ {}":         "[a/] 0/1",
 		"POST /apply/a/?dry-run {}": "[a/] 1/0",
+		"POST /apply/a/?dry-run=0":  "[a/] 0/1",
 		"GET /kv/%ff":               "",
 		"GET /kv/":                  "",
 		"PUT /v1/txn [not JSON":     "",

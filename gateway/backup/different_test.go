@@ -43,3 +43,22 @@ func TestAnImportNamesFewDifferentKeys(t *testing.T) {
 		t.Errorf("the response is %s (%v), want 300 keys and the first 20 names", text, err)
 	}
 }
+
+func TestAnImportRefusesAParameterThatItWouldIgnore(t *testing.T) {
+	router := newRouter(t, newStore(t))
+	for _, step := range []struct{ request, want string }{
+		{"POST /import?replace&dry-run", "/import/dry-run"},
+		{"POST /import?dryRun=yes", "/import/dry-run"},
+		{"POST /import?prefix=b", `no parameter \"prefix\"`},
+		{"POST /import?dry-run;replace", "the query is not valid"},
+		{"POST /import?replace&cas=0", `no parameter \"cas\"`},
+		{"POST /import/dry-run?skip_consul", "check its spelling"},
+		{"POST /import/dry-run?trace=1", `"stored":1`},
+		{"POST /import?dry-run=false", `"stored":1`}, // so none of the requests above has stored the key
+		{"POST /import", `"kept":1`},
+	} {
+		if _, text := serve(router, step.request, `{"key":"a","value":"1"}`); !strings.Contains(text, step.want) {
+			t.Errorf("%s = %s, want %s", step.request, text, step.want)
+		}
+	}
+}

@@ -32,6 +32,10 @@ const (
 	disconnectCheckInterval = 256
 )
 
+var checkImportParameters = httpapi.RefuseForeignParameters(
+	"for a dry run, send the request to /import/dry-run without it",
+	"replace", "include-locked", "compare", "skip-consul", "include-shadowed", "was-shadowed", "made")
+
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
 //
@@ -41,9 +45,13 @@ const (
 // The first line with an error ends the import. All lines before that one are done, unless the error puts their
 // encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
+	client, err := s.router.Client(r)
+	if err != nil {
+		return err
+	}
 	query := r.URL.Query()
-	b := batch{server: s}
-	err := cmp.Or(b.origin.parse(query), httpapi.ParseFlag(query, "compare", &b.compare),
+	b := batch{server: s, client: client}
+	err = cmp.Or(checkImportParameters(w, r), b.origin.parse(query), httpapi.ParseFlag(query, "compare", &b.compare),
 		httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
 		httpapi.ParseFlag(query, "skip-consul", &b.skipConsul), httpapi.ParseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {
@@ -58,9 +66,6 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 		return tooLarge(limit)
 	}
 	if err != nil {
-		return err
-	}
-	if b.client, err = s.router.Client(r); err != nil {
 		return err
 	}
 	if b.pinned, err = pins.Of(r.Context(), s.router, s.inConsul); err != nil {

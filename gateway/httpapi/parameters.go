@@ -33,7 +33,7 @@ func CheckWriteParameters(r *http.Request, prefix string, takes ...string) (warn
 		return "", nil
 	}
 	keyInQuery := HasKeyInQuery(r, prefix)
-	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
+	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") { // url.ParseQuery would drop a malformed one
 		name, _, _ := strings.Cut(parameter, "=")
 		if decoded, err := url.QueryUnescape(name); err == nil {
 			name = decoded
@@ -75,6 +75,35 @@ func adviceOn(folded string) string {
 		return "it changes one key. /apply/ changes several, and ringkv rm -r deletes a folder"
 	}
 	return "leave it out. /openapi.json has the parameters of each route"
+}
+
+// RefuseForeignParameters returns a check for a route that changes more than one key, or the cluster. Like
+// CheckWriteParameters, it refuses a parameter that the route would ignore, but that has a meaning elsewhere. takes are
+// the route's parameters, besides token. howToDryRun is the advice for a request that asks for a dry run.
+func RefuseForeignParameters(howToDryRun string, takes ...string) Handler {
+	return func(_ http.ResponseWriter, r *http.Request) error {
+		query, err := url.ParseQuery(r.URL.RawQuery)
+		if err != nil { // the route would ignore the malformed parameter, which may ask for a dry run
+			return BadRequest.WithDetail("the query is not valid, so nothing was done: " + err.Error())
+		}
+		for name := range query {
+			folded := foldName(name)
+			isForeign := slices.Contains(foreignParameters, folded) || slices.Contains(consulOnly, folded)
+			if !isForeign || name == "token" || slices.Contains(takes, name) {
+				continue
+			}
+			advice := "check its spelling, or leave it out"
+			if folded == "dryrun" || folded == "plan" {
+				if wanted, valid := FlagValue(query.Get(name)); valid && !wanted {
+					continue
+				}
+				advice = howToDryRun
+			}
+			return BadRequest.WithDetail(fmt.Sprintf("this route has no parameter %+.40q, so nothing was done: %s",
+				name, advice))
+		}
+		return nil
+	}
 }
 
 // AddWarning gives a response a warning behind those that it has, of which many clients show only the first.

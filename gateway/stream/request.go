@@ -71,13 +71,13 @@ func (req *request) set(name, value string) (problem string) {
 		ok = req.heartbeat >= time.Second && req.heartbeat <= time.Minute
 		problem = "heartbeat is a time from 1s to 1m, such as heartbeat=10s"
 	case "once":
-		req.once, ok = parseSwitch(value)
+		req.once, ok = httpapi.FlagValue(value)
 		problem = "once takes no value, or true or false"
 	case "snapshot":
-		req.snapshots, ok = parseSwitch(value)
+		req.snapshots, ok = httpapi.FlagValue(value)
 		problem = "snapshot takes no value, or true or false"
 	case "single":
-		req.single, ok = parseSwitch(value)
+		req.single, ok = httpapi.FlagValue(value)
 		problem = "single takes no value, or true or false"
 	default:
 		problem = fmt.Sprintf("there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot and single",
@@ -87,11 +87,6 @@ func (req *request) set(name, value string) (problem string) {
 		return ""
 	}
 	return problem
-}
-
-func parseSwitch(value string) (on, ok bool) {
-	on, err := strconv.ParseBool(value)
-	return on || value == "", err == nil || value == ""
 }
 
 // A cursor describes a client's copy, and no position at any gateway. Its text has the three fields, the last two in

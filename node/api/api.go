@@ -115,13 +115,15 @@ func New(n Node) *httpapi.Router {
 		ofCluster.With(n.fromPeer(r, "a gateway's /locks")).Get("/locks", n.locks)
 	}
 	operators := r.Operators()
-	operators.Handle(http.MethodGet, "/destroy", n.destroy)
-	operators.Handle(http.MethodPost, "/destroy", n.destroy)
+	stopping := operators.With(httpapi.RefuseForeignParameters("/destroy has no dry run"))
+	stopping.Handle(http.MethodGet, "/destroy", n.destroy)
+	stopping.Handle(http.MethodPost, "/destroy", n.destroy)
 	here := operators.With(fromHere)
+	const howToDryRun = "for a dry run, send a GET"
 	here.Handle(http.MethodGet, "/leave", n.leave)
-	here.Handle(http.MethodPost, "/leave", n.leave)
+	here.With(httpapi.RefuseForeignParameters(howToDryRun, "wait")).Handle(http.MethodPost, "/leave", n.leave)
 	here.Handle(http.MethodGet, "/lost", n.lost)
-	here.Handle(http.MethodPost, "/lost", n.lost)
+	here.With(httpapi.RefuseForeignParameters(howToDryRun, "node")).Handle(http.MethodPost, "/lost", n.lost)
 	httpapi.MountProfiles(r)
 	r.Mount(http.MethodGet, "/wire", n.Wire)
 	return r

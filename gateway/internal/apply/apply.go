@@ -199,7 +199,8 @@ func parseURL(r *http.Request, route Route) (folder string, dryRun bool, err err
 				"there is no parameter %.40q. To check the request without writing, add ?dry-run", name))
 		}
 	}
-	return folder, query.Has("dry-run"), nil
+	err = httpapi.ParseFlag(query, "dry-run", &dryRun)
+	return folder, dryRun, err
 }
 
 func (s *Server) readChanges(w http.ResponseWriter, r *http.Request, memory *limits.Account) (

@@ -30,7 +30,7 @@ func TestMoveThereAndBack(t *testing.T) {
 		var plan, done moveResult
 		a.ok(adoptApp + "&replace&plan").decode(&plan)
 		a.want("GET /kv/app/a", http.StatusNotImplemented)
-		a.ok(adoptApp + "&replace").decode(&done)
+		a.ok(adoptApp + "&replace&plan=false").decode(&done)
 		for _, r := range []moveResult{plan, done} {
 			if r.Keys != many+2 || r.Copies != many+2 || r.Deletes != 1 {
 				t.Errorf("result %+v, want %d keys to copy, and 1 to delete", r, many+2)
@@ -192,6 +192,14 @@ func TestRefusals(t *testing.T) {
 		{"POST /folders?folder=app&to=ringkv", nil, 400, "ends in a slash"},
 		{"POST /folders?to=ringkv", nil, 400, "An empty folder means all keys"},
 		{adoptApp + "&hold=1ms", nil, 400, "such as 5s"},
+		{adoptApp + "&no_copy", nil, 400, "check its spelling"},
+		{"PUT /folders/restored?dry-run", nil, 400, "no dry run"},
+		{adoptApp + "&dry-run", nil, 400, "add &plan"},
+		{adoptApp + "&plan;obstacles", nil, 400, "the query is not valid"},
+		{adoptApp + "&no-copy=maybe", nil, 400, "no-copy is true or false"},
+		{adoptApp + "&replace=false&no-copy=no&obstacles=0&plan=yes", func(w *world, _ *gateway) {
+			w.inRingkv("stray", "app/stray")
+		}, 409, "add -replace"},
 	} {
 		inWorld(t, func(w *world) {
 			w.inConsul("old", "app/a")

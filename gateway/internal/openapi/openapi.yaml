@@ -359,13 +359,13 @@ paths:
         - {name: to, in: query, required: true, schema: {type: string, enum: [ringkv, consul]}}
         - {name: hold, in: query, schema: {type: string, default: 5s},
            description: How long requests for the folder may wait. From 1s to 5m.}
-        - {name: plan, in: query, allowEmptyValue: true, schema: *present, description: Only count.}
-        - {name: obstacles, in: query, allowEmptyValue: true, schema: *present,
+        - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count.}
+        - {name: obstacles, in: query, allowEmptyValue: true, schema: *boolean,
            description: Have a plan list why the folder can't move instead of failing with 409.}
-        - {name: no-copy, in: query, allowEmptyValue: true, schema: *present, description: &flag See ringkv adopt -h.}
-        - {name: split, in: query, allowEmptyValue: true, schema: *present, description: *flag}
-        - {name: replace, in: query, allowEmptyValue: true, schema: *present, description: *flag}
-        - {name: include-locked, in: query, allowEmptyValue: true, schema: *present, description: *flag}
+        - {name: no-copy, in: query, allowEmptyValue: true, schema: *boolean, description: &flag See ringkv adopt -h.}
+        - {name: split, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
+        - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
+        - {name: include-locked, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
       responses:
         '200':
           description: What the move has done, or would do.

@@ -77,8 +77,9 @@ func keyOrFolder(e httpapi.Exchange) subject {
 
 func isWrite(e httpapi.Exchange) bool {
 	if e.Request.Method == http.MethodPost {
-		_, dryRun := e.Parameter("dry-run")
-		return !dryRun
+		value, given := e.Parameter("dry-run")
+		dryRun, _ := httpapi.FlagValue(value) // the route refuses an invalid value
+		return !given || !dryRun
 	}
 	return e.Request.Method == http.MethodPut || e.Request.Method == http.MethodDelete
 }

@@ -73,8 +73,11 @@ var (
 //
 //	PUT /folders/restored
 func MountRestore(r *httpapi.Router, f *follower.Follower) {
+	checkParameters := httpapi.RefuseForeignParameters("it has no dry run")
 	r.Handle(http.MethodPut, foldersPath+"/restored", func(w http.ResponseWriter, r *http.Request) error {
 		if err := f.Router.May(r, access.Write, record.FoldersKey); err != nil {
+			return err
+		} else if err := checkParameters(w, r); err != nil {
 			return err
 		} else if _, err := f.View(r.Context()); err != nil {
 			return err
@@ -98,6 +101,9 @@ func MountRestore(r *httpapi.Router, f *follower.Follower) {
 	})
 }
 
+var checkMoveParameters = httpapi.RefuseForeignParameters("for a dry run, add &plan",
+	"folder", "to", "hold", "plan", "obstacles", "no-copy", "split", "replace", "include-locked")
+
 // moveFolder serves POST /folders.
 func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
@@ -105,31 +111,39 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
+	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r)}
+	var planOnly, listObstacles bool
+	if err := cmp.Or(checkMoveParameters(w, r),
+		httpapi.ParseFlag(query, "plan", &planOnly), httpapi.ParseFlag(query, "obstacles", &listObstacles),
+		httpapi.ParseFlag(query, "no-copy", &m.noCopy), httpapi.ParseFlag(query, "split", &m.split),
+		httpapi.ParseFlag(query, "replace", &m.replace), httpapi.ParseFlag(query, "include-locked", &m.includeLocked),
+	); err != nil {
+		return err
+	}
 	view, flag := o.DropPins(r.Context()), o.Flags.FromConsul
-	switch noCopy := query.Has("no-copy"); {
+	switch {
 	case view.IsPinned(requested.Folder):
 		return refuseKey("-consul-keys keeps %s in Consul, so it never moves", requested.Folder)
-	case !noCopy && len(flag) == 0:
+	case !m.noCopy && len(flag) == 0:
 		return errNoFlag
-	case !noCopy && !slices.ContainsFunc(flag, ownership.Prefix(requested.Folder).Overlaps):
+	case !m.noCopy && !slices.ContainsFunc(flag, ownership.Prefix(requested.Folder).Overlaps):
 		return refuse("%s is outside -from-consul '%.100s', so it can't move: add it "+
 			"to that flag on all gateways, if it is in Consul", problem.Quote(requested.Folder, 2*problem.ShortName), flag)
 	}
-	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), noCopy: query.Has("no-copy"),
-		split: query.Has("split"), replace: query.Has("replace"), includeLocked: query.Has("include-locked")}
 	m.agent.Retries = consulRetries
 	run := m.run
-	if query.Has("plan") {
+	if planOnly {
 		run = m.plan
 	}
 	var res result
-	// A move may take minutes, so it counts as a blocking query: it has no deadline, and ends when the gateway stops.
+	// A move may take minutes, so its connection counts against the limit for blocking queries, and not the one for
+	// ordinary connections. The move's context ends when the operator disconnects, or when the gateway stops.
 	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
 		return httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
 	}
 	if err != nil {
 		return err
-	} else if res.ObstacleCount > 0 && !query.Has("obstacles") {
+	} else if res.ObstacleCount > 0 && !listObstacles {
 		// The dry run has found reasons to refuse the move. The request lacks ?obstacles, which asks for all of them,
 		// so fail with the first.
 		return httpapi.Conflict.WithDetail(res.Obstacles[0])
