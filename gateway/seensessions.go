@@ -73,7 +73,11 @@ func (s *seenSessions) filter(ids []string) []string {
 func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 	router.Get("/sessions/seen", func(w http.ResponseWriter, r *http.Request) error {
 		if !g.isPeer(r) {
-			if err := router.May(r, access.Read, ""); err != nil {
+			client, err := router.Client(r)
+			if err == nil {
+				_, err = client.AuthorizePrefix(r.Context(), access.Read, "", nil)
+			}
+			if err != nil {
 				return err
 			}
 		}

@@ -178,6 +178,27 @@ func (c *Cluster) expectNamed(t *testing.T, reader string) {
 	}
 }
 
+// expectNoRouteDenied sends a GET to each route of a gateway's OpenAPI document, with a token that may write all keys.
+func (c *Cluster) expectNoRouteDenied(t *testing.T, gateway string) {
+	addr, token := c.Address(t, gateway), tokenHeader(c.Consul.Grant(`key_prefix "" { policy = "write" }`))
+	asked := 0
+	for path, item := range newDescribedGateway(t, addr).doc.Paths.Map() {
+		if item.Get == nil {
+			continue
+		}
+		path = pathParameter.ReplaceAllString(strings.Replace(path, "/at/{time}", fmt.Sprint("/at/", time.Now().Unix()), 1), "x")
+		if strings.HasPrefix(path, "/watch/") {
+			path += "?once&single"
+		}
+		if asked++; c.ask(t, addr, token, "GET "+path).Status == 403 {
+			t.Errorf("GET %s is denied", path)
+		}
+	}
+	if asked < 20 {
+		t.Errorf("the document has only %d routes for GET", asked)
+	}
+}
+
 // All ways to ask for a key need the right to it, wherever the token stands.
 func TestTokensInDetail(t *testing.T) {
 	tier.Long(t)
@@ -190,7 +211,9 @@ func TestTokensInDetail(t *testing.T) {
 	app, secret := tokenHeader(granted), granted.SecretID
 	late := c.beginToLose(t)
 	c.expect(t, c.Address(t, "g1"), question{"", "PUT /kv/app/secret", 200})
+	c.expect(t, c.Address(t, "g2"), question{app, "GET /sessions/seen?session=a", 403})
 	const madeUp = "2b6ac8b1-3a5c-4f0e-a3d8-5f2f70b4a9c1"
+	t.Run("a token for all keys may use every route", func(t *testing.T) { c.expectNoRouteDenied(t, "g2") })
 
 	for name, questions := range map[string][]question{
 		"where the token stands": {
