@@ -35,7 +35,8 @@ var backupCommand = command{
 PLACE is a folder or s3://BUCKET/FOLDER. Give each cluster its own PLACE. backup writes a
 snapshot of the keys to a new file there, reads the file back to verify it, and then records
 the backup for ringkv status and the backup alert. After an error, no older backup is
-deleted. TMPDIR needs room for a copy of the file.
+deleted. TMPDIR needs room for a copy of the file. If the nodes keep no history, the backup
+isn't a snapshot, and its output says so.
 
 S3 takes AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The
 token needs key:read on all keys, and key:write on .ringkv/backup. A backup doesn't include
@@ -50,8 +51,9 @@ Consul.`,
 			return nil
 		})
 		flags.Func("keep-days", "after the backup, delete backups that are older than this many `days`. Of the "+
-			"other backups that are older than a day, keep only the first of each day (UTC). Without this flag, no "+
-			"backup is deleted",
+			"other backups that are older than a day, keep only the first of each day (UTC). The last good backup "+
+			"of an earlier cluster stays, and so does the last one that is more than twice as large as the new "+
+			"backup. Without this flag, no backup is deleted",
 			func(text string) error {
 				days, err := strconv.ParseUint(text, 10, 16)
 				if b.keepDays = int(days); err != nil || days == 0 {

@@ -29,9 +29,9 @@ folder to copy the key into. A key that has a different value is overwritten onl
 
 With -r, app/staging/a becomes app/prod/a, with or without the slashes, and other keys in
 DEST stay. The plan is printed first, and needs confirmation. Up to 1024 keys are copied
-atomically. If someone else has changed a source or a destination since the plan, nothing is
-copied. Larger folders need -key-by-key. Keys that a session holds are neither copied nor
-overwritten.
+atomically, if together they fit the gateway's -max-value. If someone else has changed a
+source or a destination since the plan, nothing is copied. Larger folders need -key-by-key.
+Keys that a session holds are neither copied nor overwritten.
 
 At the end, cp prints the ringkv undo command that takes the change back. The exit status is 0
 if DEST has all keys of the plan, and otherwise 1.`,
@@ -93,7 +93,7 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	hint("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.verb.question), printable(r.from),
 		printable(r.to), r.gateway)
 	if r.undo.places = []string{r.to}; r.moves {
-		r.undo.places = []string{r.from, r.to} // an undo that goes key by key restores the sources first
+		r.undo.places = []string{r.from, r.to} // undo takes the first for the source
 	}
 	propose := r.proposeFolder
 	if r.single {

@@ -20,8 +20,9 @@ var duCommand = command{
   ringkv du app/
 
 The columns are keys, bytes of their values, and folder. Keys directly in PREFIX are
-counted on the last line. The nodes add up the sizes from their indexes. With an ACL
-token, or during a rebalance, all values are read, which takes as long as an export.`,
+counted on the last line. The nodes add up the sizes from their indexes. If you need an
+ACL token, or during a rebalance or a migration from Consul, the values are read instead,
+which can take as long as an export.`,
 }
 
 func du(ctx context.Context, c call) error {

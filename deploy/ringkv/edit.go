@@ -56,6 +56,7 @@ type editRun struct {
 
 func (e *editRun) run(ctx context.Context) (err error) {
 	e.single, e.undo.places, e.replan = true, []string{e.arg()}, "edit it again"
+	hint("editing %s, through the gateway %s", printable(e.arg()), e.gateway)
 	defer func() {
 		for _, dir := range e.dirs {
 			if dir != filepath.Dir(e.unsaved) {

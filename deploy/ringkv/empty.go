@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 
 	"ringkv/deploy/internal/client"
@@ -89,7 +91,20 @@ func (c call) explainEmptyList(found int, err error) error {
 	case c.gateway != nil && c.gateway.LeftOut() != "":
 		return allInConsul(c.gateway.LeftOut())
 	}
-	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), c.leadingSlashAdvice())
+	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), cmp.Or(c.leadingSlashAdvice(), c.listAdvice()))
+}
+
+// listAdvice returns a sentence to append to a message if the argument may have a typo. It names the command that
+// lists the argument's parent folder. It is empty if the command reads data directories, which ls can't list.
+func (c call) listAdvice() string {
+	if c.gateway == nil {
+		return ""
+	}
+	parent, _ := path.Split(strings.TrimSuffix(c.arg(), "/"))
+	if parent == "" {
+		return ". To see which names exist, run ringkv ls"
+	}
+	return ". To see which names exist, run ringkv ls " + shellOperand(parent)
 }
 
 var errAllInConsul = errors.New("this command doesn't see the keys that are in Consul")

@@ -28,8 +28,8 @@ var exportCommand = command{
 
 Each key is one line of JSON, which ringkv import restores. A non-zero exit status
 means that the export is incomplete, or that no key begins with PREFIX. The export
-is not a snapshot: each key is read at some moment while it runs. Keys that
--consul-keys keeps in Consul are not included.
+is not a snapshot: each key is read at some moment while it runs. Keys that are
+stored in Consul, because of -consul-keys or -from-consul, are not included.
 
 With -data, it reads the data directories of stopped nodes, including those of
 earlier versions, and needs no gateway.`,

@@ -254,8 +254,8 @@ var foldersCommand = command{
 A key belongs to the longest folder that contains it; * stands for all other keys. The exit
 status is 1 if something needs attention: a key of an adopted folder that was written in
 Consul, where gateways no longer look, a gateway with a different -from-consul, or a folder
-whose owner is unknown after the loss of a cluster. With ACLs, this needs an operator's
-token.`,
+whose owner is unknown after the loss of a cluster. It is also 1 if Consul can't be checked.
+With ACLs, this needs an operator's token.`,
 }
 
 func listFolders(ctx context.Context, c call) error {

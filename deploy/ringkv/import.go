@@ -40,9 +40,9 @@ value wins.
 
 The field "value" is text in the JSON lines of ringkv export, and base64 in the JSON array
 of consul kv export. The field "value_base64" is base64 in both formats. Without -text, JSON
-lines are refused if all their values look like padded base64, since jq '.[] | {key, value}'
-turns Consul's array into such lines. But if no value decodes to text, as with random
-secrets, the values are stored as they are, with a warning.
+lines without a version are refused if all their values look like base64 and one ends in =,
+since jq '.[] | {key, value}' turns Consul's array into such lines. But if no value decodes
+to text, as with random secrets, the values are stored as they are, with a warning.
 
 Existing keys are skipped unless -replace is given, so an interrupted import can
 be repeated.`,

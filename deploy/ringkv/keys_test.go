@@ -168,7 +168,9 @@ func TestGetPutLsRm(t *testing.T) {
 		s.expect(0, "app/.env\n", "", "ls", "app/.")
 		s.expect(0, "app/db/host\napp/db/port\n", "", "ls", "app/d", "-r")
 		s.expect(0, `"b/\u202ex"`+"\n", "", "ls", "b/")
-		s.expect(1, "", `no key that begins with "ap/"`, "ls", "ap/")
+		s.expect(1, "", `no key that begins with "ap/". To see which names exist, run ringkv ls`+"\n", "ls", "ap/")
+		s.expect(1, "", "run ringkv ls app/\n", "ls", "app/bd/")
+		s.expect(1, "", "run ringkv ls app/db/\n", "ls", "app/db/hots")
 		s.expect(2, "", "use -r", "ls", "-recurse")
 		s.expect(2, "", "use ringkv rm", "del", "apple")
 		s.expect(1, "", "ringkv ls app/db/", "get", "app/db")
@@ -184,6 +186,16 @@ func TestGetPutLsRm(t *testing.T) {
 		}
 		s.expect(0, "", "", "put", "empty/", "")
 		s.expect(0, "", "deleted empty/", "rm", "empty/")
+		// A suggested command can be pasted into a shell.
+		s.expect(0, "", "", "put", "my $HOME/a", "")
+		s.expect(1, "", "run ringkv ls 'my $HOME/'\n", "ls", "my $HOME/b")
+		s.expect(1, "", "ringkv ls 'my $HOME/' lists", "get", "my $HOME")
+		s.expect(0, "", "", "rm", "my $HOME/a")
+		s.expect(0, "", "", "put", "--", "-d/a", "")
+		s.expect(1, "", "run ringkv ls -- -d/\n", "ls", "--", "-d/b")
+		s.expect(1, "", "ringkv ls -- -d/ lists", "get", "--", "-d")
+		s.expect(0, "-d/a\n", "", "ls", "--", "-d/")
+		s.expect(0, "", "", "rm", "--", "-d/a")
 	})
 
 	run("between the client and the gateway", func(s session) {

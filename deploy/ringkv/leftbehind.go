@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"strings"
 
 	"ringkv/deploy/internal/output"
 )
@@ -52,10 +51,6 @@ func (o oldKeys) advise(folder string) {
 	}
 	hint("when no client uses Consul directly any more, run this %s, with a token that may write these keys:", where)
 	for _, name := range o.Folders {
-		if strings.HasPrefix(name, "-") {
-			hint("  %s-- %s", command, shellWord(name))
-		} else {
-			hint("  %s%s", command, shellWord(name))
-		}
+		hint("  %s%s", command, shellOperand(name))
 	}
 }

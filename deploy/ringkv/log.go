@@ -22,10 +22,10 @@ var logCommand = command{
 
 A folder ends in a slash. Without KEY, all keys are shown. Each line has the time, the kind
 of change, the size, the key, who made the change, and the beginning of the value. The
-author is shown as the description of the client's token and the client's address, or as -
-if unknown. Lines are grouped by key, oldest first: pipe them through sort for chronological
-order. The kind of change is lock if a session acquired the key, and unlock if the key was
-freed.`,
+author is shown as the description of the client's token, if any, and the client's address,
+or as - if unknown. Lines are grouped by key, oldest first: pipe them through sort for
+chronological order. The kind of change is lock if a session acquired the key, and unlock if
+the key was freed.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
 		return func(ctx context.Context, c call) error {

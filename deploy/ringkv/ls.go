@@ -30,7 +30,8 @@ name with control characters is quoted. The exit status is 1 if the list is inco
 or if no key begins with PREFIX.
 
 Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul are
-listed only if PREFIX itself matches -consul-keys, and never with -l.`,
+listed only if PREFIX itself matches -consul-keys. With -l, all keys that are stored in
+Consul are left out.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "list all keys recursively, instead of one level")
 		long := flags.Bool("l", false, "also show each key's size in bytes, when it was written, when it expires, and "+

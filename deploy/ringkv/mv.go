@@ -19,9 +19,10 @@ folder to move the key into. A key that has a different value is overwritten onl
 
 With -r, app/staging/a becomes app/test/a, with or without the slashes, and other keys in
 DEST stay. The plan is printed first, and needs confirmation. Up to 512 keys are moved
-atomically, since each move changes two keys. If someone else has changed a source or a
-destination since the plan, nothing is moved. Larger folders need -key-by-key. Keys that a
-session holds are neither moved nor overwritten.
+atomically, since each move changes two keys. Together they must fit the gateway's
+-max-value. If someone else has changed a source or a destination since the plan, nothing is
+moved. Larger folders need -key-by-key. Keys that a session holds are neither moved nor
+overwritten.
 
 At the end, mv prints the ringkv undo command that takes the change back in both places. The
 exit status is 0 if all keys of the plan were moved, and otherwise 1.`,

@@ -42,6 +42,7 @@ type plan[K any] struct {
 	mu                  sync.Mutex             // guards what follows, request and undo, while steps are under way
 	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before row
 	todo, done, skipped int                    // keys that are to be changed, were changed, and are left alone
+	deferred            int                    // steps that are Deferred
 	spared              int                    // keys that are left alone because of locks, whether they count as skipped or not
 	endedLocks          someKeys               // held keys that are to be deleted
 	newTTLs             someKeys               // keys whose rows don't show that their expiry changes
@@ -64,6 +65,9 @@ type step[K any] struct {
 	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
 	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
 	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
+	// Deferred is for the destination of a move that is being undone. If the plan goes key by key, the step is carried
+	// out only after all other steps have succeeded.
+	Deferred bool `json:",omitzero"`
 
 	Action, Reason, Values string // the columns of its row
 }
@@ -118,6 +122,9 @@ func (p *plan[K]) add(s *step[K]) error {
 	}
 	if p.replaced += s.Replaces; s.EndsLock {
 		p.endedLocks.add(1, s.Key)
+	}
+	if s.Deferred {
+		p.deferred++
 	}
 	if s.NewTTL {
 		p.newTTLs.add(1, cmp.Or(s.Target, &s.Change).Key)
@@ -189,25 +196,40 @@ func (e *conflictError) Error() string {
 func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
 	unknown := 0
-	_, err := p.steps.Print(ctx, p.out, "", keyByKeyConcurrency,
-		func(ctx context.Context, s *step[K]) (line string, err error) {
-			whyNot, err := p.writeKey(ctx, s)
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			if errors.Is(err, client.ErrUnknown) {
-				unknown++
-			}
-			if err != nil {
-				return "", fmt.Errorf("%s: %w", printable(s.Key), err)
-			}
-			_ = bar.Add(1) // fails only if the terminal is gone
-			if whyNot == "" {
-				p.done++
-				return "", nil
-			}
-			p.skipped++
-			return p.staysLine(s.Key, whyNot), nil
-		})
+	carryOut := func(deferred bool) error {
+		_, err := p.steps.Print(ctx, p.out, "", keyByKeyConcurrency,
+			func(ctx context.Context, s *step[K]) (line string, err error) {
+				if s.Deferred != deferred {
+					return "", nil
+				}
+				whyNot, err := p.writeKey(ctx, s)
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				if errors.Is(err, client.ErrUnknown) {
+					unknown++
+				}
+				if err != nil {
+					return "", fmt.Errorf("%s: %w", printable(s.Key), err)
+				}
+				_ = bar.Add(1) // fails only if the terminal is gone
+				if whyNot == "" {
+					p.done++
+					return "", nil
+				}
+				p.skipped++
+				return p.staysLine(s.Key, whyNot), nil
+			})
+		return err
+	}
+	err := carryOut(false)
+	switch {
+	case err != nil || p.deferred == 0:
+	case p.skipped > 0:
+		err = errors.New("not all keys could go back to the source of the move, so its destination stays as it is")
+		p.resume = "If keys are in the way, delete or move them, and undo again"
+	default:
+		err = carryOut(true)
+	}
 	if _ = bar.Finish(); err == nil {
 		return p.printOutcome(ctx)
 	}

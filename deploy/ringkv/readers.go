@@ -18,9 +18,10 @@ var readersCommand = command{
 	about: "lists the clients that watch KEY, or a prefix of it",
 	json:  "print each client as a JSON object on one line",
 	more: `
-Clients watch with blocking queries. Each line has the client's address, the key or
-prefix that it watches, for how long, and whether it has the newest value. Clients
-that got a response within the last minute and have sent no new query are listed too.`,
+Clients watch with blocking queries or /watch/ streams. Each line has the client's
+address, the key or prefix that it watches, for how long, and whether it has the newest
+value. Clients that got a response within the last minute and have sent no new query are
+listed too.`,
 }
 
 // A reader is a client that watches a key.

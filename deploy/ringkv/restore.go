@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,9 +36,9 @@ backup. The whole file is copied to TMPDIR and verified before the first key is 
 it is damaged, nothing is stored, and no older backup is taken instead.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
-repeated. Skipped keys whose value differs from the backup's are named on standard error. No
-key is deleted. restore also skips keys that are stored in Consul, and ringkv's old copies
-of keys that were stored in Consul. If it skips such a key, the exit status is 1.`,
+repeated. Up to 20 skipped keys whose value differs from the backup's are named on standard
+error. No key is deleted. restore also skips keys that are stored in Consul, and ringkv's old
+copies of keys that were stored in Consul. If it skips such a key, the exit status is 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
@@ -260,7 +259,10 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 			continue
 		}
 		table.leaveToConsul(folder)
-		name, arg := printable(cmp.Or(folder, "*")), printable(cmp.Or(folder, "-all"))
+		name, arg := "*", "-all"
+		if folder != "" {
+			name, arg = printable(folder), shellOperand(folder)
+		}
 		if here.of(folder).Turn > 0 {
 			hint("%s was ringkv's in the backup, and has been released to Consul. To restore it, run ringkv adopt %s, "+
 				"and restore again", name, arg)

@@ -16,10 +16,10 @@ var statusCommand = command{
 	json: "print the status as one JSON object, for scripts",
 	more: `
 The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated or a
-node takes no writes, 2 if some keys can't be read or written, and 3 if no gateway
-answers. A cluster with fewer nodes than -replicas is under-replicated. A node that is
-down stays listed until it is restarted or removed with kvnode remove, even after
-the other nodes have replaced its replicas.
+node takes no writes, 2 if some keys can't be read or written, and 3 if the gateway
+doesn't answer or answers with an error. A cluster with fewer nodes than -replicas is
+under-replicated. A node that is down stays listed until it is restarted or removed with
+kvnode remove, even after the other nodes have replaced its replicas.
 
 The exit status is also 1 if a lock of an adopted folder has another holder in Consul. With
 ACLs, this check needs a token that may read the lock: either the gateway's token or this

@@ -32,15 +32,16 @@ var undoCommand = command{
 
 A folder ends in a slash. To revert a line of ringkv log, use the time of the line before
 it. The plan is printed first, and needs confirmation. Up to 1024 keys are restored
-atomically. If someone else changes one of those keys in the meantime, nothing is restored.
-Larger plans are restored key by key, and skip the keys that someone else changes. undo says
-beforehand whether it will be atomic. The exit status is 0 if all keys were restored. It is
-1 otherwise, and if neither the cluster nor its history has a key at KEY. An undo is an
-ordinary write, so it can be undone too.
+atomically, unless their values are too large. If someone else changes one of those keys in
+the meantime, nothing is restored. Larger plans are restored key by key, and skip the keys
+that someone else changes. undo says beforehand whether it will be atomic. The exit status is
+0 if all keys were restored. It is 1 otherwise, and if neither the cluster nor its history
+has a key at KEY. An undo is an ordinary write, so it can be undone too.
 
 rm -r, cp, mv, edit and apply each print an undo -change command that takes back only their
 own writes. That command skips a key whose value has changed again since. After mv, the
-command names both the source and the destination.
+command names both the source and the destination. It leaves the destination as it is unless
+all keys can go back to the source.
 
 undo skips locked keys, and doesn't recreate keys whose session had the behavior "delete".
 -include-locked overrides both rules. The plan names the skipped keys. With -to and a
@@ -142,6 +143,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 			if s == nil || err != nil {
 				return "", err
 			}
+			s.Deferred = u.isAtDestination(s.Key)
 			return u.row(s)
 		})
 	if u.remark(); u.sawShadowed.Load() {
@@ -169,19 +171,30 @@ func (u *undoRun) list(ctx context.Context, add func(change) error) error {
 	if !u.only.isSet() {
 		return u.changes(ctx, u.to, asSnapshot, add)
 	}
-	for _, place := range outermost(u.args) {
-		err := call{gateway: u.gateway, args: []string{place}}.changes(ctx, u.to, asSnapshot, func(ch change) error {
-			if !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
-				return nil
-			}
-			u.matched.Store(true)
-			return add(ch)
-		})
-		if err != nil {
-			return err
+	addIfSelected := func(ch change) error {
+		if !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
+			return nil
 		}
+		u.matched.Store(true)
+		return add(ch)
 	}
-	return nil
+	if err := u.changes(ctx, u.to, asSnapshot, addIfSelected); err != nil || len(u.args) < 2 {
+		return err
+	}
+	// The two places overlap after a move into a parent folder, and no key may be in the plan twice.
+	return call{gateway: u.gateway, args: u.args[1:]}.changes(ctx, u.to, asSnapshot, func(ch change) error {
+		if !u.isAtDestination(ch.Is.Key) {
+			return nil
+		}
+		return addIfSelected(ch)
+	})
+}
+
+// isAtDestination reports whether a move is being undone, and a key that it has changed is outside of its source.
+func (u *undoRun) isAtDestination(key string) bool {
+	source := u.arg()
+	inSource := key == source || source == asFolder(source) && strings.HasPrefix(key, source)
+	return len(u.args) > 1 && !inSource
 }
 
 // prepareChange is the end of prepare for -change.
@@ -224,7 +237,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 		case !failed:
 			return false, why
 		// An older gateway takes the folder for a key, and misses the condition or the permission for that.
-		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg():
+		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg() && !u.only.isSet():
 			why = errors.New("the gateway is too old for an atomic undo")
 		case f.Status != http.StatusRequestEntityTooLarge && f.Status != http.StatusNotImplemented:
 			return false, fmt.Errorf("%w. To restore keys until that one fails, add -key-by-key", why)

@@ -109,7 +109,7 @@ func (l *undoLine) print(ctx context.Context, gateway *client.Client) string {
 	if slices.ContainsFunc(l.places, func(place string) bool { return strings.HasPrefix(place, "-") }) {
 		words = append(words, "--")
 	}
-	words = append(words, outermost(l.places)...)
+	words = append(words, l.places...)
 	for i, word := range words {
 		words[i] = shellWord(word)
 	}
@@ -133,22 +133,16 @@ func (l *undoLine) lacksHistory(ctx context.Context, gateway *client.Client) boo
 	})
 }
 
-// outermost returns one or two keys or folders, without the one that the other contains. For none, it returns the
-// folder of all keys.
-func outermost(places []string) []string {
-	contains := func(a, b string) bool { return a == b || a == asFolder(a) && strings.HasPrefix(b, a) }
-	switch {
-	case len(places) == 0:
-		return []string{""}
-	case len(places) == 1 || contains(places[0], places[1]):
-		return places[:1]
-	case contains(places[1], places[0]):
-		return places[1:]
-	}
-	return places
-}
-
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:@,+-]+$`)
+
+// shellOperand returns a name as the last argument of a suggested command: quoted for a shell, and after -- if the
+// command would take it for a flag.
+func shellOperand(name string) string {
+	if strings.HasPrefix(name, "-") {
+		return "-- " + shellWord(name)
+	}
+	return shellWord(name)
+}
 
 // shellWord quotes a word for a shell. What a terminal can't show becomes an escape in $'…'.
 func shellWord(word string) string {

@@ -106,15 +106,15 @@ func undoIn(output string) string {
 }
 
 // through returns a shell whose commands reach the gateway by a proxy. It calls intercept in place of forward for each
-// request to /apply/ that has keys.
+// request to /undo/, and to /apply/ if it has keys.
 func (s shell) through(intercept func(w http.ResponseWriter, r *http.Request, body string, forward http.Handler)) shell {
 	forward := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "http", Host: s.c.Address(s, "g1")})
 	}}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		if r.Body = io.NopCloser(bytes.NewReader(body)); strings.HasPrefix(r.URL.Path, "/apply/") &&
-			bytes.Contains(body, []byte(`"key"`)) {
+		if r.Body = io.NopCloser(bytes.NewReader(body)); strings.HasPrefix(r.URL.Path, "/undo/") ||
+			strings.HasPrefix(r.URL.Path, "/apply/") && bytes.Contains(body, []byte(`"key"`)) {
 			intercept(w, r, string(body), forward)
 		} else {
 			forward.ServeHTTP(w, r)
@@ -333,6 +333,19 @@ func (s shell) undoLines() {
 	s.run(0, `"changed":1`, undoIn(copied)+" -json")
 	s.expectKeys("u/", `{"key":"u/a","value":"1"}`+"\n")
 	s.run(1, "no key there was written", strings.Replace(undoIn(copied), "u/b", "u/a", 1))
+
+	// The destination of a move may contain its source.
+	s.put("up/old/a", "1")
+	s.put("up/old/b", "2")
+	before := s.keys("up/")
+	moved = s.run(0, "2 of 2 keys moved", "ringkv mv -r -yes up/old/ up/")
+	s.put("up/old/a", "theirs")
+	after := s.keys("up/")
+	s.run(1, "(?s)changed again.*nothing was changed.*neither place", undoIn(moved))
+	s.expectKeys("up/", after)
+	s.run(0, "", "ringkv rm up/old/a")
+	s.run(0, "4 of 4 keys changed", undoIn(moved))
+	s.expectKeys("up/", before)
 }
 
 func (s shell) keyByKey() {
@@ -366,6 +379,28 @@ func (s shell) keyByKey() {
 	s.run(0, "4 of 4 keys changed", undoIn(out))
 	s.expectKeys("few/", strings.Replace(before, `b","value":"old`, `b","value":"theirs`, 1))
 	s.expectKeys("some/", "")
+
+	// An undo deletes no moved key before all keys are back at the source.
+	s.put("back/from/a", "1")
+	s.put("back/from/b", "2")
+	undo := undoIn(s.run(0, "2 of 2 keys moved", "ringkv mv -r -yes back/from back/to"))
+	moved := s.keys("back/to/")
+	limited := s.with("RINGKV_GATEWAY="+s.c.Away(s.T, "g1"), "CONSUL_HTTP_TOKEN="+s.c.Consul.Grant(
+		`key_prefix "back/" { policy = "write" }  key "back/from/a" { policy = "read" }`).SecretID)
+	limited.run(1, "(?s)nothing was changed.*key:write.*add -key-by-key", undo)
+	limited.run(1, "(?s)stopped when [01] of 4.*key:write", undo+" -key-by-key")
+	s.expectKeys("back/to/", moved)
+	s.through(func(w http.ResponseWriter, r *http.Request, _ string, forward http.Handler) {
+		if r.URL.Path == "/undo/back/from/a" {
+			s.put("back/from/a", "theirs")
+		}
+		forward.ServeHTTP(w, r)
+	}).run(1, "(?s)back/from/a stays.*destination stays", undo+" -key-by-key")
+	s.expectKeys("back/to/", moved)
+	s.run(0, "keys changed", "ringkv rm back/from/a && "+undo+" -key-by-key")
+	s.expectKeys("back/", strings.ReplaceAll(moved, "/to/", "/from/"))
+	undo = undoIn(s.run(0, "", "ringkv mv back/from/a back/to/a"))
+	limited.run(1, "(?s)nothing was changed.*key:write.*add -key-by-key", undo)
 }
 
 func (s shell) edits() {
