@@ -124,7 +124,7 @@ groups:
           line: '"the disk does not work"'
 
       - alert: RingkvDiskDamages
-        expr: delta(ringkv_store_damaged[1h]) > 0
+        expr: delta(ringkv_store_damaged[1h]) > 0 or ringkv_store_unrepaired > 0
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} found {{ $value }} corrupt records on its disk, to be repaired from other replicas'

@@ -272,3 +272,21 @@ tests:
         eval_time: 67m
         exp_samples:
           - {labels: '{alertname="RingkvNodeDown"}', value: 1}
+
+  - name: a damaged record is repaired only after 100 minutes
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x120'}
+      - {series: 'ringkv_store_damaged{instance="a"}', values: '0x5 1x115'}
+      - {series: 'ringkv_store_unrepaired{instance="a"}', values: '0x5 1x95 0x20'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples: &damage
+          - {labels: '{alertname="RingkvDiskDamages"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 90m
+        exp_samples: *damage
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 110m
+        exp_samples: []

@@ -17,7 +17,8 @@ const maxStatusAge = 5 * time.Minute
 var (
 	stateDesc = prometheus.NewDesc("ringkv_cluster_state",
 		"1 for the cluster's state as ringkv status reports it through this gateway: well, "+
-			"short (copies are missing, a node takes no writes, or a lock has another holder in Consul) or down (keys are unavailable).",
+			"short (copies are missing, a node takes no writes, or a lock has another holder in Consul) or down "+
+			"(keys are unavailable). It may miss damaged records: see ringkv_store_unrepaired.",
 		[]string{"state"}, nil)
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
 		"Slots, out of 4096, whose keys this gateway can't serve, or can only read.", nil, nil)

@@ -149,6 +149,10 @@ func (c *Cluster) expectUnrepaired(t *testing.T, cause string) {
 		if !strings.Contains(said, "n3 has yet to repair one damaged record") || !strings.Contains(said, cause) {
 			return errors.New(said)
 		}
+		if r := c.client.Do(t.Context(), "GET", c.Address(t, "n3"), "/metrics", nil); !strings.Contains(r.Text,
+			"\nringkv_store_unrepaired 1\n") {
+			return errors.New("the metrics of n3 count no unrepaired record")
+		}
 		return c.client.Ask(t, gateway, "/kv/other", &struct{}{})
 	})
 	if r := c.client.Get(t.Context(), gateway, "damaged"); r.Status != 503 {
