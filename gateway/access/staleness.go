@@ -80,7 +80,7 @@ func (ac *Control) judgeAgent(ctx context.Context) (agentVerdict, error) {
 	s, err := ac.prover.settings(ctx)
 	v := agentVerdict{s.obstacle(), s.caches()}
 	if _, forbidden := errors.AsType[forbiddenError](err); forbidden {
-		v.obstacle = `this program's token can't read the agent's settings: add agent_prefix "" { policy = "read" }`
+		v.obstacle = `ringkv's own token can't read the agent's settings: add agent_prefix "" { policy = "read" }`
 	} else if err != nil {
 		return v, fmt.Errorf("read the agent's settings: %w", err)
 	}

@@ -190,7 +190,7 @@ func (c *Callers) AwaitOwn(ctx context.Context) error {
 	case <-c.ownListed:
 		return nil
 	case <-ctx.Done():
-		return errors.New("Consul doesn't list this program's key yet")
+		return errors.New("Consul doesn't list the key of this node or gateway yet")
 	}
 }
 
@@ -214,7 +214,7 @@ func (c *Callers) fetch(ctx context.Context) (answered bool) {
 	case !whole:
 		why = "ACLs filter the list: the token needs service:read on both services, and node:read"
 	case !listed:
-		why = "Consul's list doesn't name this program"
+		why = "Consul's list doesn't name this node or gateway"
 	}
 	c.mu.Lock()
 	if err == nil && !whole && !c.seesGateways {
@@ -301,7 +301,7 @@ func (c *Callers) Look() { poll.Wake(c.pollNow) }
 // briefly. See wire.ServerOptions.
 func (c *Callers) Admit(r *http.Request) (wire.Caller, error) {
 	if c.opt.Find != nil {
-		return wire.Caller{}, errors.New("this program is a gateway, not a node")
+		return wire.Caller{}, errors.New("this is a gateway, not a node")
 	}
 	return c.admit(r.Context(), identity.KeyOf(r.TLS))
 }

@@ -303,7 +303,7 @@ func TestARestartIsQuiet(t *testing.T) {
 		}
 		consul.set(func() { consul.all = nil })
 		pass(time.Hour)
-		if !strings.Contains(consul.log.String(), "doesn't name this program") {
+		if !strings.Contains(consul.log.String(), "doesn't name this node or gateway") {
 			t.Errorf("Consul is empty, and the log says: %s", &consul.log)
 		}
 	})

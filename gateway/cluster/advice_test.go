@@ -46,6 +46,8 @@ func TestTheStatusGoesByWhatNodesMeasure(t *testing.T) {
 		{"all is well", three, of("", nil), Well, 3, 1, "One node may fail"},
 		{"a node can't get the writes that it lacks", three, of("c", behind), Short, 2, 0, "c can't reach a, b"},
 		{"no node can vouch for itself", three, of("abc", behind), Short, 2, 0, "only two copies"},
+		{"the last node can't compare its keys", scene{generations: three.generations, running: "c:0"},
+			of("c", behind), Down, 0, 0, "may lack writes"},
 		{"a disk is a little slow", three, of("a", slow(time.Second)), Well, 3, 1, "a has a slow disk"},
 		{"a disk is too slow", three, of("a", slow(2500*time.Millisecond)), Short, 3, 0, "an fsync takes 2.5s"},
 		{"two disks are", three, of("ab", slow(2500*time.Millisecond)), Down, 3, 0, "too many disks are slow"},

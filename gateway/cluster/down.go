@@ -68,7 +68,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 	s.Todo = slices.Insert(s.Todo, 0, todo...)
 }
 
-// removalAdvice says how to give up nodes for good.
+// removalAdvice says how to remove lost nodes from the cluster.
 func (f *Facts) removalAdvice(ids []string, noQuorum, noRoom bool) string {
 	doc, names, first, warning := f.View.Document(), strings.Join(ids, " "), "", ""
 	switch {
@@ -80,8 +80,8 @@ func (f *Facts) removalAdvice(ids []string, noQuorum, noRoom bool) string {
 	if !noQuorum && (len(f.View.Nodes()) < doc.Replicas || noRoom && len(f.View.Down()) > 0) {
 		first = "start a new node, and then "
 	}
-	return fmt.Sprintf(". If it won't return, %sgive it up. Preview that with `kvnode remove %s` on another node. "+
-		"Confirm it with `kvnode remove -yes %[2]s`%[3]s", first, names, warning)
+	return fmt.Sprintf(". If it won't return, %sremove the lost node. Preview that with `kvnode remove %s` on "+
+		"another node. Confirm it with `kvnode remove -yes %[2]s`%[3]s", first, names, warning)
 }
 
 // isReplaced reports whether the node of this identity runs with another disk now.

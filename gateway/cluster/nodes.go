@@ -75,7 +75,7 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 	case f.Copies.Impediments[id] != 0:
 		return stateUp, impedimentNotes[f.Copies.Impediments[id]]
 	case f.Copies.Behind[id] > 0, slices.Contains(f.Copies.CutOff, id):
-		return stateUp, "lacks writes"
+		return stateUp, "may lack writes"
 	}
 	return stateUp, ""
 }

@@ -33,13 +33,13 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		write:   quorum.WithLabelValues("write"),
 		hedges:  counter("hedges", "Hedged reads, which asked further replicas because a replica was slow."),
 		repairs: counter("read_repairs", "Read repairs: reads that updated stale replicas."),
-		ballots: counter("ballots", "Ballots started by conditional writes and contended reads."),
+		ballots: counter("ballots", "Ballots started by conditional writes, transactions and contended reads."),
 		aborts: counter("transaction_aborts",
-			"Attempts to abort another gateway's transaction, which has held a key for too long."),
+			"Attempts to abort a transaction that has held a key for too long, was abandoned, or failed to commit."),
 
-		fast: counter("fast_writes", "PUTs on the fast path, which takes one round trip."),
+		fast: counter("fast_writes", "Unconditional PUTs to /kv/ on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",
-			"PUTs that read the current version first, because a replica was unhealthy."),
+			"Unconditional PUTs to /kv/ that read the current version first, because a replica was unhealthy."),
 		retried: counter("retried_writes", "Writes retried with a higher version."),
 	}
 }

@@ -49,8 +49,8 @@ var ErrHidden = errors.New("ringkv's own Consul token may not read sessions: add
 
 // ErrForeignConsul is wrapped by the error about a session that was looked up in a Consul which may not
 // be the cluster's own.
-var ErrForeignConsul = errors.New("this program's Consul agent may belong to another Consul, since it lists too " +
-	"few of the cluster's nodes or has another placement: check CONSUL_HTTP_ADDR, and see ringkv status")
+var ErrForeignConsul = errors.New("the Consul agent may belong to another Consul, since it lists too few of the " +
+	"cluster's nodes or has another placement: check CONSUL_HTTP_ADDR, and see ringkv status")
 
 // A Consul looks up sessions with the program's own token. It is safe for concurrent use.
 type Consul struct {

@@ -138,7 +138,7 @@ func (c *Consul) verifyAgent(ctx context.Context) error {
 		}
 		if c.Host = cmp.Or(c.Host, self.Member.Addr); c.Host != self.Member.Addr {
 			err := &UsageError{fmt.Sprintf("CONSUL_HTTP_ADDR leads to several Consul agents, at %s "+
-				"and %s. Give this program the address of one: each knows only the services that "+
+				"and %s. Set it to the address of one agent: each agent knows only the services that "+
 				"were registered with it", c.Host, self.Member.Addr)}
 			if c.single {
 				return err

@@ -258,9 +258,9 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 			"confirms that there is no such proxy, and ends the reminder in ringkv status")
 	fs.Var(&f.HostNames, "host-names",
 		"comma-separated DNS `names` by which clients address this node or gateway, such as kv.corp.internal. "+
-			"Requests from browsers and Node.js are trusted only if they use one of these names, an IP address or "+
-			"a name without dots. List only domains that you control, since web pages on a listed domain are "+
-			"trusted too")
+			"Requests from browsers and Node.js are trusted only if they use one of these names, the machine's "+
+			"host name, the name in -advertise, an IP address, a name without dots or one below .consul. List only "+
+			"domains that you control, since web pages on a listed domain are trusted too")
 	fs.StringVar(&f.CertFile, "tls-cert-file", "",
 		"PEM `file` with the TLS certificate that is served to HTTPS clients. It is reloaded when "+
 			"it changes")

@@ -35,8 +35,8 @@ func (p *Pool) admitCluster(id string) error {
 		return nil
 	}
 	if bound := *p.cluster.Load(); bound != id {
-		return fmt.Errorf("%w: it belongs to the cluster %s, and this program is connected to %s: see ringkv status",
-			errRefused, orNone(id), orNone(bound))
+		return fmt.Errorf("%w: it belongs to the cluster %s, and this node or gateway is connected to %s: see "+
+			"ringkv status", errRefused, orNone(id), orNone(bound))
 	}
 	return nil
 }

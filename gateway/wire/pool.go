@@ -72,7 +72,7 @@ func Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return dialer.DialContext(ctx, "tcp", addr)
 }
 
-var errPoolClosed = errors.New("this program is shutting down")
+var errPoolClosed = errors.New("this node or gateway is shutting down")
 
 // A Pool keeps one connection to each node that is asked, shared by all requests to it. Large
 // messages have another one: see large.go. It is safe for concurrent use.

@@ -144,7 +144,7 @@ func (l *fixedList) identify() {
 		contested = &Conflict{fmt.Sprintf("the -nodes belong to several clusters: %s",
 			few(slices.Sorted(maps.Keys(clusters)))), "start all nodes, each with its own -data"}
 	} else if agreed != "" && doc.Cluster != "" && agreed != doc.Cluster {
-		displaced = &Conflict{fmt.Sprintf("this program belongs to the cluster %s, and most of its -nodes to %s",
+		displaced = &Conflict{fmt.Sprintf("this node or gateway belongs to the cluster %s, and most of its -nodes to %s",
 			doc.Cluster, agreed), "restart it, and a node with the right -data or an empty one"}
 	}
 	l.setConflict(&l.displaced, displaced)

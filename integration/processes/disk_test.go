@@ -180,7 +180,7 @@ func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
 	command(t, "mount", "-o", "remount,size=64m", dir)
 	c.WaitWhole(t)
 	l.Continue(t, load.Rate)
-	l.Judge(t, oneInTrouble)
+	l.Judge(t, load.Promise{})
 }
 
 // Clients hold all the descriptors that a node may have.

@@ -163,7 +163,7 @@ func (w wayOut) advisedBy(todo cluster.Todo) bool {
 
 var (
 	startAdvice  = regexp.MustCompile(`(?i)\bstart (it|them)\b`)
-	removeAdvice = regexp.MustCompile("(start a new node, and then )?give it up.*`kvnode remove -yes ([^`]+)`")
+	removeAdvice = regexp.MustCompile("(start a new node, and then )?remove the lost node.*`kvnode remove -yes ([^`]+)`")
 	nodeID       = regexp.MustCompile(`\bn\d+\b`)
 )
 
