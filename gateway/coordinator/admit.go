@@ -27,13 +27,18 @@ const (
 // permits of other work that it is waiting for.
 type queues struct {
 	reads, writes *limits.Queue
-	transacting   *limits.Queue // admits transactions, which keep their permits (one per key) while they back off
-	lists         *limits.Queue
+	// transacting admits transactions. Each takes one permit per key, up to maxKeysInFlight, and keeps its
+	// permits while it backs off.
+	transacting *limits.Queue
+	lists       *limits.Queue
 	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue of ordinary
 	// lists, because all of its permits may be held by lists that are waiting for that intent to end.
 	intentLists *limits.Queue
-	scans       *limits.Queue // admits the lists that fill a folder's cache; each also needs an ordinary list permit
-	disputed    *limits.Queue // the reads by which lists settle single keys on which the nodes disagree
+	// scans admits the work for which nodes go through all keys of a cached folder: the lists that fill the cache,
+	// and the comparisons of checksums in rejoin.go. A list that fills the cache also needs a permit from
+	// queues.lists.
+	scans    *limits.Queue
+	disputed *limits.Queue // the reads by which lists settle single keys on which the nodes disagree
 }
 
 func newQueues(set *limits.Set, maxWait time.Duration) queues {
@@ -65,8 +70,8 @@ func overloadError(refusal error) error {
 	return &Error{Err: ErrOverloaded, NoEffect: true, Detail: refusal.Error()}
 }
 
-// admitList waits until the queue q admits a list. If begun is set, the list has already read some pages. It then waits
-// longer, up to listQueueTimeout, so that those pages aren't wasted.
+// admitList waits until the queue q admits a list. Set begun if the list continues work that is under way, such as
+// a list of several pages. admitList then waits longer, up to listQueueTimeout, so that this work isn't wasted.
 func (c *Coordinator) admitList(ctx context.Context, q *limits.Queue, begun bool) error {
 	if !begun {
 		return overloadError(c.AcquireThroughStall(ctx, q, 1))
@@ -109,9 +114,10 @@ func (c *Coordinator) acquire(ctx context.Context, q *limits.Queue, n int) (err 
 	return overloadError(err)
 }
 
-// renewUnderOverload restarts the operation's timeout before its write, once, if operations have recently waited for
-// admission. Under such load, the read or prepare before the write has used up time in the nodes' queues. With only the
-// remaining time, the write could time out before the replicas' replies arrive, and its outcome would be unknown.
+// renewUnderOverload restarts the operation's timeout before its write if operations have recently waited for
+// admission. It does so at most once per operation. Under such load, the read or prepare before the write has used
+// up time in the nodes' queues. With only the remaining time, the write could time out before the replicas' replies
+// arrive, and its outcome would be unknown.
 func (o *register) renewUnderOverload() {
 	if at := o.c.queuedAt.Load(); at != nil && !o.deadlineRenewed && o.began.Sub(*at) < o.c.timing.timeout {
 		o.deadlineRenewed = true

@@ -87,26 +87,30 @@ type timing struct {
 	timeout    time.Duration // limits a whole operation, with all its rounds
 	hedgeAfter time.Duration // how long a round waits for a replica before it asks another
 
-	// latchWait is the longest wait for a key's latch. After a longer wait, the operation's ballot could run into the
-	// deadline, and end with an unknown outcome.
+	// latchWait is the longest that a writer waits for a key's latch, unless it may wait out a stall. After a
+	// longer wait, the writer's ballot could run into the deadline, and end with an unknown outcome.
 	latchWait time.Duration
-	// writeGrace is the least time that a write gets once it is sent, so that its outcome becomes known.
+	// writeGrace is the least time that an accept gets for its replies, so that its outcome becomes known. Each
+	// try to resolve a write in doubt gets as much. See allowToFinish.
 	writeGrace time.Duration
 	// resolvePause is the pause between tries to learn whether a write has taken effect. It lets an overload pass.
 	resolvePause time.Duration
-	// maxBackoff is the longest backoff after a preempted ballot. It leaves time for several tries.
+	// maxBackoff limits the backoff after a preempted ballot, before jitter is applied. It leaves time for
+	// several tries.
 	maxBackoff time.Duration
-	// nearDeadline is the remaining time below which a writer that waits for other gateways' ballots stops preempting
-	// them. Otherwise all waiting writers would preempt each other just before their deadlines.
+	// nearDeadline is the remaining time below which a writer that waits for other gateways' ballots preempts
+	// only a ballot that seems abandoned. Otherwise all waiting writers would preempt each other just before
+	// their deadlines.
 	nearDeadline time.Duration
 	// minReadTime is the remaining time below which a writer that waits for other gateways' ballots gives up, instead
 	// of reading the key again. If that read timed out, the error would wrongly blame the nodes.
 	minReadTime time.Duration
-	// maxHedgeGrace is the longest extra wait after a round's first reply before it hedges.
+	// maxHedgeGrace is the longest extra wait after a round's first reply before the round hedges. It leaves time
+	// for the hedge to help.
 	maxHedgeGrace time.Duration
-	// maxBallotLead limits how far a ballot's time is set beyond the ceiling for which replicas refused the previous
-	// ballot. A larger lead adds latency, because the client's response waits until the clock reaches the ballot's
-	// time.
+	// After replicas have refused a ballot for being below their ceiling, the next ballot is dated later than that
+	// ceiling. maxBallotLead limits how much later. A larger lead adds latency, because the client's response waits
+	// until the clock reaches the ballot's time.
 	maxBallotLead time.Duration
 	// maxCeiling is how far in the future the ceiling of a Replace may lie. Lock acquisitions in the same slot have to
 	// wait until that time.
@@ -129,8 +133,8 @@ type timing struct {
 	// placementWait is how long a list waits for this process to learn of a newer placement that the nodes already
 	// have. Without that placement, the list needs a read in each moved slot to find its replicas.
 	placementWait time.Duration
-	// tombstoneSumAge is the age from which a tombstone is likely to be on all replicas. In a list, nodes send only a
-	// checksum of such tombstones.
+	// tombstoneSumAge is how old a tombstone must be to have probably reached all replicas. When nodes answer a
+	// list request, they send a checksum in place of tombstones that are older than this.
 	tombstoneSumAge time.Duration
 }
 

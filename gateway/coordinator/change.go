@@ -14,6 +14,9 @@ import (
 //	decide    the caller's function computes the new record from the current record
 //	accept    a write quorum stores the new record under the ballot
 //
+// The function can rely on the reported record: after the prepare, no quorum can accept another record with a
+// version below the ballot.
+//
 // If the function changes nothing, the current record is accepted again before the client sees it. Otherwise a
 // single replica might be its only holder, and the next read could return an older record.
 
@@ -124,23 +127,25 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	p.renewUnderOverload()
 	switch {
 	case next == nil && before.Version.IsZero() && p.tag != nil:
-		// The key has no record and f changes nothing, so the accept will store a tombstone. Retry with a ballot
-		// that lacks the client's hash, or the key's history would show that tombstone as a delete by the client.
+		// The key has no record and f changes nothing, so the accept will store a tombstone. Record.Origin normally
+		// marks a record that is only stored again, but here there is no earlier version to put in it. The key's
+		// history would therefore show the tombstone as a delete by the client whose tag is in the ballot. Retry
+		// with a ballot that has no tag.
 		p.tag = nil
 		return after, errPreempted
 	case next == nil:
 		p.c.hotKeys.add(p.key)
 		after = unchangedCopy(before)
 	case p.checksOthers() && !time.Now().Before(p.deadline):
-		// The function f has read the other keys on which the change depends until the deadline passed, so a write
-		// would end with an unknown outcome. Store the old record again instead, which ends the intent.
+		// The deadline has passed while f read the other keys on which the change depends, so there may be no
+		// time to learn the outcome of a write. Store the old record again instead, which ends the intent.
 		p.c.hotKeys.add(p.key)
 		p.timedOut = true
 		_ = p.accept(new(unchangedCopy(before)), p.ballot, true)
 		return before, p.newError("reading the other keys of the transaction took too long")
 	case p.ballot.HLC <= before.Version.HLC:
-		// A Consul index is derived from a version's time. Retry with a later ballot, or the old and the new value
-		// could have the same index.
+		// The ballot's time isn't later than that of the current record. A Consul index is derived from a version's
+		// time, so the old and the new value could have the same index. Retry with a later ballot.
 		return after, errPreempted
 	default:
 		after = *next
@@ -158,9 +163,10 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	return after, nil
 }
 
-// readBeforePrepare reads a contended key repeatedly until the contention policy allows a prepare. It sets done if no
-// ballot should follow: either the time is up, or the read answers the request. A read answers the request if the
-// record's version is at least floor, and f changes nothing and depends on no other keys.
+// readBeforePrepare reads a contended key repeatedly until the contention policy allows a prepare. It sets done
+// if no ballot should follow: either the time is up, or the read answers the request. A read answers the request
+// if a quorum agrees on a record whose version is at least floor, mayDecideOn allows calling f on that record,
+// and f changes nothing.
 func (p *proposal) readBeforePrepare(f changeFunc, floor record.Version) (held record.Record, done bool, err error) {
 	for p.contended || p.c.hotKeys.has(p.key) {
 		if p.contended {
@@ -219,10 +225,11 @@ func (c *Coordinator) Delete(ctx context.Context, key string) (v record.Version,
 }
 
 // An Intent marks the ballot of a change as one that reads of the key must wait for or preempt, and says why the
-// change needs that. For example, a leader fences its writes with "if session s holds lock, set k":
+// change needs that. For example, a leader fences its writes with "if session s holds the lock on key L, set key k".
+// With 8 as the write's ballot:
 //
-//	prepare 8, as an intent   the replicas of k reject versions below 8, and don't count for reads of k
-//	read lock                 an ordinary read: s holds it. The write takes effect here
+//	prepare 8, as an intent   the replicas of k reject versions below 8, and don't count in a read's quorum
+//	read L                    an ordinary read: s holds the lock. The write takes effect here
 //	accept k at 8
 //
 // If the gateway freezes before the accept, the next leader's read of k meets the intent, waits a moment, and takes
@@ -236,8 +243,9 @@ type Intent struct {
 	Locking bool
 }
 
-// ChangeWithIntent is like Change, but its ballots are intents, which reads of the key can't bypass. All nodes must
-// have capability.Locks. If f fails, nothing is changed and the error of f is returned.
+// ChangeWithIntent is like Change, but a read of the key that meets one of its ballots must wait for that ballot or
+// preempt it (see Intent). All nodes must have capability.Locks. If f fails, nothing is changed and the error of f
+// is returned.
 func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent Intent,
 	f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error) {
 	var failed error

@@ -16,12 +16,12 @@ import (
 // A ballot commits only if no later ballot is prepared while it runs. Backoff alone can't leave such gaps between
 // hundreds of coordinators: they would preempt each other until all time out. So a writer
 //
-//  1. waits a multiple of the time that its ballot took, if that was preempted;
+//  1. waits, after its ballot was preempted, for a multiple of the time that the ballot took;
 //  2. reads the key before each further prepare. A condition that fails then costs no fsync and preempts nobody;
-//  3. yields while it sees ballots follow each other and the key stay the same, so that the last ballot wins;
-//  4. prepares if no ballot is open (promised, and not yet accepted), if the same ballot is still open after a wait
-//     (its owner may be dead), or if the key has changed meanwhile (or a busy coordinator could starve it) and
-//     the deadline isn't near.
+//  3. keeps waiting while new ballots appear and the key's version stays the same, so that the last ballot wins;
+//  4. prepares in three cases. No ballot is open (promised, and not yet accepted). Or the same ballot is still open
+//     after a wait, so its owner may be dead. Or the key has changed during the wait and the deadline isn't near: a
+//     writer that went on waiting could be starved by a busy coordinator.
 //
 // A transaction follows the same rules for all of its keys. It waits txnAbortAfter for another transaction before
 // it treats that transaction as dead.
@@ -48,9 +48,10 @@ const (
 
 // roleRules holds the parameters of the contention policy for each role.
 var roleRules = [...]struct {
-	// intentWaits is how many times a read waits for the same intent before it takes the intent's gateway for dead, and
-	// preempts it. With 0 the read never waits, so the operation gets its ballot even if intents follow each other
-	// without a gap.
+	// intentWaits is how many times a read waits for the same intent before it assumes that the intent's gateway is
+	// dead, and preempts the intent. For the intent of a transaction or a lock acquisition, the read may go on
+	// waiting up to txnAbortAfter. With 0 the read never waits, so the operation can start its own ballot even if
+	// other operations' intents follow each other without a gap.
 	intentWaits int
 	// longBackoff makes an operation that holds the key's latch back off for a multiple of the time that its preempted
 	// ballot took. Another gateway then has time to finish a whole ballot before this operation retries.
@@ -89,7 +90,8 @@ type conflict struct {
 	jitter     float64       // random number in [0,1) that spreads the waits
 }
 
-// A txnConflict describes a transaction that blocks an operation. It is zero if no transaction does.
+// A txnConflict describes a transaction that blocks an operation. It is zero if no transaction does. The intent
+// of a lock acquisition counts as a transaction here, so that reads wait as long for it.
 type txnConflict struct {
 	pending     record.Version // the transaction's ID, if the key's record is pending on it
 	intent      bool           // the transaction has only an intent on the key, and the operation may wait for it
@@ -164,8 +166,8 @@ func (c *contender) awaitIntent(t *timing, seen conflict) (action, time.Duration
 	switch most := roleRules[c.role].intentWaits; {
 	case most == 0, seen.txn.waited >= txnAbortAfter:
 		// Preempt the intent at once: either the operation's role never waits, or this coordinator has waited long
-		// enough for the transaction. That wait is counted across keys, because a list may meet the same transaction on
-		// each of a thousand keys.
+		// enough for the transaction. The wait counts from when the coordinator first saw the transaction on any
+		// key, because a list may meet the same transaction on each of a thousand keys.
 	case c.intentWaits <= most, seen.txn.intent && !seen.txn.expired():
 		return c.backOff(t, seen)
 	case !seen.txn.pending.IsZero() && seen.txn.pending != c.awaited:

@@ -17,11 +17,20 @@
 //
 // The comments use these terms:
 //
+//   - A slot is a group of keys that have the same replicas. Its epoch numbers its successive replica sets.
 //   - A plain write is sent under a new version without a prepare, as Put does.
 //   - A ballot is one run of Paxos, a prepare and then an accept, and also the version under which it runs.
 //   - An intent is a ballot that reads of its key must wait for or preempt.
-//   - A ceiling is a version that a Replace won't exceed. Replicas keep later lock acquisitions above it.
+//   - A pending record is a key's old value, marked with the ID of a transaction that may replace it. Only that
+//     transaction's decision, a hidden key, says whether the old or the new value is current.
+//   - A ceiling is a version that a Replace announces when it reads a key, and that its write won't exceed.
+//     Replicas then refuse lock acquisitions in the key's slot unless their versions are higher, so the write can't
+//     overwrite a lock that was acquired after the read. History queries set ceilings too: replicas then refuse
+//     transactions unless their versions are higher.
+//   - A Consul index is the number by which clients of Consul's API know a version. It has only the version's time,
+//     so two plain writes can get the same index. They then collide (record/collision.go).
 //   - A latch is a lock on a key within one coordinator, which keeps its own ballots from preempting each other.
+//   - A stall is a time in which so many nodes are gone or silent that a slot may have no quorum.
 //
 // The package knows nothing of HTTP, Consul or sockets. Start reading at Put in write.go. An operation on one key
 // is a register (register.go). It stores a record by an attempt (write.go), which sends it to the replicas in one
@@ -154,7 +163,8 @@ func (c *Coordinator) quorum(n int) int {
 var (
 	// ErrNoRing means that the coordinator doesn't know yet which nodes hold which keys.
 	ErrNoRing = errors.New("no_ring")
-	// ErrQuorumUnavailable means that too few replicas can answer. A write with this error is not acknowledged.
+	// ErrQuorumUnavailable means that too few replicas can answer. A write with this error is not acknowledged, but
+	// may still take effect unless Error.NoEffect is set.
 	ErrQuorumUnavailable = errors.New("quorum_unavailable")
 	// ErrOverloaded means that the gateway, the replicas or the key have too many requests waiting.
 	ErrOverloaded = errors.New("overloaded")
@@ -167,7 +177,7 @@ var (
 // An Error says why an operation failed. It wraps one of this package's sentinel errors, for errors.Is.
 type Error struct {
 	Err      error  // one of this package's sentinel errors
-	NoEffect bool   // the operation has stored nothing on any replica, and never will
+	NoEffect bool   // the requested write hasn't taken effect, and never will
 	Detail   string // a sentence for people: what each node answered
 
 	Present record.Version // with ErrPreconditionFailed: version of the current value, zero if none

@@ -12,8 +12,8 @@ import (
 type Copies merge.Copies
 
 // Copies asks the nodes which slots they hold, and summarizes how well the keys are replicated. It asks all nodes
-// of the placement, even if they fail their health checks, and other nodes that may still hold slots. It waits at
-// most timeout for their answers.
+// of the placement, even if they fail their health checks, and other nodes that may still hold slots. timeout is
+// the time limit of these requests.
 func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies {
 	asked := time.Now()
 	deadline := asked.Add(timeout)

@@ -14,14 +14,17 @@ import (
 )
 
 // This file commits and aborts transactions, and resolves the transactions that other requests run into. A
-// transaction's decision is a hidden key that is written by Paxos like any other key, so all gateways agree on whether
-// the transaction has committed.
+// transaction's decision is a hidden key that is written by Paxos like any other key, so all gateways agree on
+// whether the transaction has committed. A record that is pending on a transaction holds its key's old value, and
+// stands for the new value once the transaction has committed. Three rules keep transactions atomic:
 //
-//   - Only the transaction writes its decision without a prepare, under the lowest ballot. Others can only abort,
-//     by a higher ballot. An abort without a ballot could be followed by the commit.
-//   - No read passes a pending record: it asks the decision. Otherwise it could return the old value of one key
-//     after another read has returned the new value of another.
-//   - The decision is deleted after the last pending record, or that record would count as aborted.
+//   - Only the transaction's own coordinator writes the decision without a prepare, and it uses the lowest ballot,
+//     the transaction's ID. Other coordinators can only abort the transaction, and must run a higher ballot to do
+//     so. If they merely assumed an abort, the commit could still be accepted afterwards.
+//   - A read that finds a pending record never returns it without looking up the decision. Otherwise it could
+//     return the old value of one key after another read has returned the new value of another key.
+//   - The decision of a committed transaction is deleted only after all of its pending records have been replaced.
+//     A record that is still pending after that deletion is taken to belong to an aborted transaction.
 
 // commit writes the decision that commits transaction id, with the encoded changes as its value. If it returns
 // errPreempted, the transaction has aborted.
@@ -51,14 +54,14 @@ func (o *register) commit(id record.Version, changes []byte) error {
 }
 
 // abortUndecided aborts a transaction that will never write its decision, so that no request waits for the
-// decision.
+// decision. It needs no prepare, because only the transaction's own coordinator calls it, so no commit can follow.
 func (o *register) abortUndecided(id record.Version) { o.sendTombstone(id, record.BallotOf(id)) }
 
 // deleteDecision deletes a committed decision that no key needs any more.
 func (o *register) deleteDecision(id record.Version) { o.sendTombstone(o.c.clock.Stamp(id), id) }
 
 // sendTombstone sends a tombstone for a decision to the replicas, and doesn't wait for their replies. If the
-// tombstone is lost, another coordinator later deletes the decision by a ballot.
+// tombstone is lost, another coordinator later aborts the transaction, or deletes its decision, by a ballot.
 func (o *register) sendTombstone(version, origin record.Version) {
 	req := &wire.Request{Op: wire.OpAccept, ReplicaSet: o.set, Key: o.key, Base: origin,
 		Record: record.Record{Key: o.key, Version: version, Origin: origin, Deleted: true, Derived: true}}

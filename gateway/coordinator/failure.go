@@ -36,8 +36,9 @@ type replicaError struct {
 // replicaErrors has the last failure of each node in one operation.
 type replicaErrors []replicaError
 
-// add records why a node didn't count for a quorum, replacing the node's earlier entry. A timeout doesn't replace a
-// reason that the node itself gave, because an operation's last try often just runs out of time.
+// add records why a node didn't count for a quorum, replacing the node's earlier entry. But a timeout (nodeLate)
+// doesn't replace a nodeUnable entry: an operation's last try often just runs out of time, and the reason that
+// the node gave earlier says more.
 func (es *replicaErrors) add(why cause, node, message string) {
 	if i := es.index(node); i < 0 {
 		*es = append(*es, replicaError{node, message, why})
@@ -83,9 +84,9 @@ func (es *replicaErrors) index(node string) int {
 	return slices.IndexFunc(*es, func(e replicaError) bool { return e.node == node })
 }
 
-// A Hearer is a Peers that knows whether nodes are alive, as *wire.Pool does. Unheard returns how long a node has
-// sent nothing although an answer is awaited. If the Peers isn't a Hearer, every node that doesn't answer in time
-// counts as down.
+// A Hearer is an implementation of Peers that also knows whether nodes are alive, as *wire.Pool does. Unheard
+// returns how long a node has sent nothing although an answer is awaited. If the coordinator's Peers doesn't
+// implement Hearer, every node that doesn't answer in time counts as down.
 type Hearer interface {
 	Unheard(node string) time.Duration
 }
@@ -114,8 +115,8 @@ func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 	return known && !o.isUnheard(node)
 }
 
-// failure returns the error for a missed quorum, such as "no quorum: 1 of 3 replicas answered (2 needed)". There, got
-// is 1, need is 2, and did is "answered". The error also lists each replica's failure.
+// failure returns the error for a missed quorum. For example, failure(1, 2, "answered") gives "no quorum: 1 of 3
+// replicas answered (2 needed)". The error also lists each replica's failure.
 func (o *register) failure(got, need int, did string) *Error {
 	return o.newError(fmt.Sprintf("no quorum: %d of %d replicas %s (%d needed)", got, len(o.replicas), did, need))
 }

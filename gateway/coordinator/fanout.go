@@ -15,8 +15,9 @@ const (
 // A fanOut sends a list's request to many nodes and collects their replies. It is the counterpart of the type round,
 // which does that for the replicas of one key.
 //
-// A node counts as late once it has taken twice as long as the first reply. If the first reply was slow too, the
-// gateway or the whole cluster is busy, and asking more nodes would only add to the load.
+// A node counts as late once it has taken twice as long as the first reply, or 5*listSlow while no node has
+// replied. The limit is relative because a slow first reply means that the gateway or the whole cluster is busy,
+// and asking more nodes would then only add to the load.
 type fanOut struct {
 	o         *call
 	add       func(node string, report *wire.SlotReport) // called with each successful reply

@@ -45,8 +45,9 @@ func (r *feedRead) read() error {
 }
 
 // scanMayHelp reports whether listing the folder in full could succeed where reading the nodes' change feeds has
-// failed. That is so if the cursor has no position in some node's feed, or if the placement has changed since the
-// cursor was made: a full list doesn't need the earlier replica sets.
+// failed. That is so if the cursor has no position in some node's feed, since a full list can use that node. It is
+// also so if the cursor goes back to an earlier placement: the feeds need a quorum of that placement's replica sets
+// too, whereas a full list doesn't need sets that have been fenced off since.
 func (r *feedRead) scanMayHelp() bool {
 	doc := r.s.View.Document()
 	return r.since.Generation != doc.Generation || slices.ContainsFunc(doc.Nodes,
@@ -98,10 +99,10 @@ func (r *feedRead) request(since wire.Cursor) *wire.Request {
 		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.opt.Pause}}
 }
 
-// candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their identities.
-// Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left for later, a
-// different one each time. No healthy node is left for later if the caller has selected the nodes (ReadOptions.From),
-// or wants them to delay lock acquisitions (ReadOptions.Pause).
+// candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their
+// identities. Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left
+// for later, a different one each time. No healthy node is left for later if the caller has selected the nodes
+// (ReadOptions.From), or wants all of them to delay lock acquisitions at the same time (ReadOptions.Pause).
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))

@@ -8,7 +8,8 @@ import (
 	"ringkv/gateway/internal/merge"
 )
 
-// This file keeps a cached copy of a folder up to date, at a cost proportional to the number of changes:
+// This file keeps a cached copy of a folder, the keys with one prefix, up to date at a cost proportional to the
+// number of changes. It uses the nodes' change feeds, which are their logs of recently written keys:
 //
 //	Scan      all keys, and a cursor into the change feed of each node
 //	Changes   the keys that nodes have stored after the cursor, and the next cursor
@@ -19,8 +20,9 @@ import (
 // why.
 
 // ErrCursorLost says that the nodes can't report all changes since a Cursor, so the caller has to Scan the folder
-// again. Either there were too many changes, or too many nodes are too old to report changes, or have restarted or
-// joined and can't be shown to hold the same records as the others.
+// again. There may have been too many changes. Too many nodes may lack support for change feeds, or may have
+// restarted or joined and can't be shown to hold the same records as the others. Or slots may have moved to replica
+// sets that the Cursor doesn't cover, or that this process doesn't know.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
 // A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
@@ -28,9 +30,13 @@ var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 type Cursor struct{ trail merge.Trail }
 
 // Recheck reports whether the caller has to poll the folder, because its watches at the nodes (those that
-// ReadOptions.From selects) may miss a change. A node fires a watch only if it stores a record, or if it promises an
-// epoch later than the placement generation that the gateway knew before it read the folder. Recheck is true if the
-// folder may change although none of the watched nodes does either.
+// ReadOptions.From selects) may miss a change. A watch fires only when its node stores a record, or promises an
+// epoch later than the placement generation that the watch names. Recheck is true in two cases:
+//
+//   - The nodes that answered the Scan's first request don't include a quorum of every replica set that may
+//     acknowledge writes. The other nodes may not have the watch yet.
+//   - A node holds a record that is, or may be, newer than what a quorum held. That write may yet reach a quorum
+//     through nodes that aren't watched, and the node that already has it won't report it again.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
 // FollowOptions are the options of Scan and Changes.
@@ -39,8 +45,9 @@ type FollowOptions struct {
 	// Cached returns the cached copy's entry for a key, or the zero Entry if the copy has no value for it. It may
 	// be nil.
 	Cached func(key string) Entry
-	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all recent tombstones,
-	// and all tombstones of locks and semaphores. Other tombstones may be left out. It may be nil.
+	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all recent
+	// tombstones, and all that have Entry.Ordered set, as those of locks, semaphores and transactions do. Other
+	// tombstones may be left out. It may be nil.
 	Deleted func(Entry)
 }
 

@@ -25,13 +25,16 @@ import (
 type latch struct {
 	refs   int          // the number of operations that use the latch; guarded by latches.mu
 	queued atomic.Int32 // number of operations that are waiting for the latch
-	// ballots and barrier are FIFO locks. An operation acquires a lock by sending to its channel.
-	ballots chan struct{}                // the latch itself: held through all tries of one operation
-	barrier chan struct{}                // keeps other writes of the key from being sent between a prepare and its accept
+	// ballots and barrier are FIFO locks. An operation acquires a lock by sending to its channel. ballots is the latch
+	// itself, and is held through all tries of one operation. barrier is the write barrier. It is held from a prepare
+	// to the end of its accept, while a plain write is being sent, and during the read before a contended prepare.
+	ballots chan struct{}
+	barrier chan struct{}
 	last    atomic.Pointer[ballotResult] // result of the key's latest ballot; never nil
 }
 
-// A ballotResult is the record that a key's latest ballot has committed. It is immutable.
+// A ballotResult is the record that a key's latest ballot has committed, or that a transaction has read from a
+// quorum while it held the key's latch. It is immutable.
 type ballotResult struct {
 	record   record.Record
 	since    time.Time     // the key held the record at some moment after this time
@@ -92,9 +95,9 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		f = func(record.Record) *record.Record { return nil }
 	}
 	if p.latch != nil || p.bypassLatch {
-		// Don't wait for the key's latch. Either the latch's holder may be waiting for this operation's caller
-		// (bypassLatch), or the operation holds the latch itself, and is finding out whether its own accept has taken
-		// effect.
+		// Don't wait for the key's latch, for one of two reasons. If bypassLatch is set, the latch's holder may be
+		// waiting for this operation's caller, so each would wait for the other. Otherwise the operation already
+		// holds the latch, and is finding out whether its own accept has taken effect.
 		return p.change(f, floor)
 	}
 	// Release the key's write barrier before waiting for the latch: the latch's holder needs the barrier to send its
@@ -150,10 +153,10 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 	return before, after, nil
 }
 
-// answerLosersFirst makes an operation that has changed a contended key queue for the key's latch once more, for at
-// most maxWait. The operations in the queue, whose conditions probably fail, are thus answered before the winner.
-// Otherwise the winner's client would be the first to read the new value, and would win each further
-// compare-and-set while the other clients starve.
+// answerLosersFirst delays the response of the winner, an operation that has just changed a contended key. The
+// winner releases the key's latch and waits for it again, for at most maxWait. The operations that were waiting for
+// the latch, whose conditions probably fail, are thus answered first. Otherwise the winner's client would be the
+// first to read the new value, and would win each further compare-and-set while the other clients starve.
 func (p *proposal) answerLosersFirst(l *latch, maxWait time.Duration) {
 	if l.queued.Load() == 0 || !p.c.hotKeys.has(p.key) {
 		return

@@ -43,12 +43,13 @@ func Keys(listed []Listed) []string {
 type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
-	// Ordered says that the page's range has a lock or a semaphore's coordination key, or a tombstone of one. A list
-	// that shows such a key must also show all writes that were acknowledged before that key was written, or a
-	// semaphore could evict a live holder: see record.Record.Ordered.
+	// Ordered says that the page's range has a record or tombstone for which record.Record.Ordered is true, such as
+	// a lock, a record that a transaction has written, or a semaphore's coordination key. A list that shows such a
+	// key must also show all writes that were acknowledged before that key was written, or a semaphore could evict
+	// a live holder. List doesn't ensure that: the caller has to.
 	Ordered bool
-	// Digest, if it was asked for, adds up the keys and versions in the page's range, tombstones included.
-	// If the sum over all pages of two lists is the same, no key was written in between.
+	// Digest, if ReadOptions.Digest is set, is the sum of the hashes of the keys and versions in the page's range,
+	// tombstones included. If the sum over all pages of two lists is the same, no key was written in between.
 	Digest uint64
 }
 
@@ -122,7 +123,7 @@ type listing struct {
 	// allValues makes every node send the values of all its keys. Normally the nodes divide the values among
 	// themselves, but the values of a slow or missing node may not arrive.
 	allValues  bool
-	ordered    bool   // the list has met a lock or a semaphore's coordination key: see Page.Ordered
+	ordered    bool   // Page.Ordered, over all rounds so far
 	digest     uint64 // running sum for Page.Digest
 	tombstones int    // number of deleted keys in the last round
 	sums       tombstoneSums
@@ -241,8 +242,9 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 		if res == answered {
 			return s, keys, l.c.readDisputed(l.ctx, keys, disputed, l.opt)
 		}
-		// Retry only after tryAgain, which means that some slots are moving to nodes that will soon be able to answer.
-		// Never retry if a node is overloaded, since that would only add to its load.
+		// tryAgain means that the answers lack a quorum of some slot, because nodes have failed or slots are
+		// moving, or that a newer placement has arrived. Retry then, unless a node is overloaded: that would only
+		// add to its load.
 		if res != tryAgain || l.overloaded || !l.backOffList() {
 			// If no node has failed but this try was slow, set timedOut, so that the error reports overload: slow tries
 			// leave too little time for retries.
@@ -254,8 +256,10 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 
 // collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
-// If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, different ones each time. But a
-// list with values asks all nodes if there are more nodes than replicas, since each has different values to send.
+// If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, different ones each time.
+// It leaves none out for a Scan, or if ReadOptions.Digest or ReadOptions.From is set. Nor does it for a list with
+// values if there are more nodes than replicas, since each node then has different values to send.
+//
 // Normally each value comes from only one node. If some node is unlikely to send its share of the values, and that
 // share is too large to read key by key, all nodes send all of their values.
 func (l *listing) collect(s *merge.Round) result {
@@ -435,8 +439,8 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			keys[i] = merge.EntryOf(keys[i].Key, &rec)
 			if opt.Values && len(rec.Value) <= listValue {
-				// In lists, nodes report a missing content type as the placeholder wire.NoType. Do the same for this
-				// record, which was read singly.
+				// In lists, nodes report a missing content type as the placeholder wire.NoType, and callers take an
+				// empty type for unknown. So set the placeholder in this record too, which was read singly.
 				rec.Type = cmp.Or(rec.Type, wire.NoType)
 				keys[i].Record = &rec
 			}

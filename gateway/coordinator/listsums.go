@@ -41,9 +41,12 @@ func (m *tombstoneSums) accept(s *merge.Round) bool {
 	return false
 }
 
-// endRound resets the state when a list has finished one range of keys. In a list with a separator, nodes skip the rest
-// of each subfolder, but a retry after unequal checksums of tombstones skips nothing. After such a retry, endRound
-// turns checksums off for the rest of the list, since more retries could take a round for each large subfolder.
+// endRound resets the state when a list has finished one range of keys.
+//
+// In a list with a separator, nodes skip the rest of each subfolder, but the retry after unequal checksums skips
+// nothing. Such a retry may advance the list by only one large subfolder. So if the range needed a retry, and its
+// first answers had skipped keys, endRound turns checksums off for the rest of the list, which rules out further
+// retries.
 func (m *tombstoneSums) endRound() {
 	m.off = m.off || m.unequal != nil && len(m.unequal.Skipped) > 0
 	m.unequal = nil

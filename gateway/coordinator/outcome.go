@@ -16,8 +16,8 @@ const (
 	// resolveTries is how many times a write tries, under overload, to learn whether it has taken effect. Each try gets
 	// half of Options.Timeout.
 	resolveTries = 4
-	// traceTries is how many times trace asks the replicas which versions of a key they have held. A lagging replica
-	// needs a few tries.
+	// traceTries is how many times trace asks the replicas for a key's lineage. A lagging replica needs a few
+	// tries.
 	traceTries = 6
 )
 
@@ -41,10 +41,12 @@ func (a *attempt) resolveOutcome() result {
 	switch {
 	case err != nil:
 	case held.Known() == a.rec.Version && held.Deleted == a.rec.Deleted:
-		// The key holds this write's record. Deleted has to match too, because replicas report a missing key as a
-		// tombstone at the GC watermark, which could equal the write's version.
+		// The key holds this write's record. Comparing versions isn't enough, so the Deleted flags are compared
+		// too: replicas report a missing key as a tombstone whose version is the GC watermark, and that version
+		// could equal the write's.
 		outcome = lineage.Committed
 	case a.op == wire.OpWrite && held.Known() == a.rec.Version.Reindexed():
+		// The write has collided with another, and a ballot has stored its value under a new Consul index.
 		outcome, a.rec.Version = lineage.Committed, held.Known()
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
 		// The write doesn't change the version that clients see (it sets Record.Origin to that version), so the key
@@ -70,8 +72,9 @@ func (a *attempt) resolveOutcome() result {
 	return unknown
 }
 
-// trace finds out whether the attempt's write took effect before chosen, the newer record that a quorum holds, replaced
-// it. It asks the replicas which versions of the key they have held, and passes their reports to lineage.Resolve.
+// trace finds out whether the attempt's write took effect before it was replaced by chosen, the newer record that
+// a quorum holds. It asks the replicas for the key's lineage: which versions ballots have written since, and on
+// which version each ballot built. lineage.Resolve derives the outcome from their reports.
 func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	o := a.o
 	defer o.allowToFinish()()
@@ -112,8 +115,10 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 	return lineage.Unknown
 }
 
-// failure returns the error for a record that no write quorum is known to have accepted. It is ErrOutcomeUnknown if
-// the record's fate couldn't be resolved, or if a replica may have stored it without confirming.
+// failure returns the error for a record that no write quorum is known to have accepted. The error is
+// ErrOutcomeUnknown if res is unknown, or if a replica may have stored the record without confirming. But it is
+// never ErrOutcomeUnknown for a rewriteOnly attempt, or for a Paxos accept whose res is rejected, because in those
+// two cases the record can't change the key.
 func (a *attempt) failure(res result) *Error {
 	if a.rewriteOnly {
 		return a.o.failure(len(a.accepted), a.o.quorumSize, "hold the newest value")

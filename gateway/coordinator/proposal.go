@@ -17,8 +17,8 @@ var errPreempted = errors.New("the ballot was preempted")
 // A proposal runs the Paxos ballots of one operation on one key, for a change or as part of a transaction.
 type proposal struct {
 	*register
-	intent *Intent       // makes the ballots intents, which reads can't bypass; nil for ordinary ballots
-	tag    record.Author // the client whose hash is mixed into the ballots, for the key's history; nil for none
+	intent *Intent       // if set, reads of the key must wait for the ballots or preempt them; nil for ordinary ballots
+	tag    record.Author // the client whose tag (a random ID) goes into the ballots, for the key's history; may be nil
 	inTxn  bool          // the key is part of a transaction, which chooses the ballot and handles preemption
 
 	// The next three fields describe the operation's latest ballot.
@@ -34,7 +34,7 @@ type proposal struct {
 	blockingCeiling  record.Version // the ceiling for which replicas refused the last prepare; zero if none
 	waitedForCeiling bool           // nextBallot has already waited once for the clock to reach a ceiling
 	leadingBallot    record.Version // the last ballot whose time was set in the future to exceed a ceiling
-	forgottenTxn     record.Version // the last transaction whose decision was found deleted
+	forgottenTxn     record.Version // ID of the last transaction whose decision key turned out to have been deleted
 }
 
 // propose returns a proposal for the operation's key, and sets the operation's role in the contention policy.
@@ -145,6 +145,9 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	// lower Base than the prepare's, they could refuse the accept of a ballot that they have promised.
 	p.blockingCeiling, p.highestSeen = record.Version{}, record.Later(p.highestSeen, base)
 	if f.inCollision(len(p.replicas)) {
+		// Two plain writes have collided: they have the same Consul index, and a client may have read the other
+		// write's value under that index. So give the newest record the next index, by setting its Origin. The
+		// ballot that stores the record again must have a later time than that Origin.
 		f.record.Origin = f.record.Version.Reindexed()
 		if p.ballot.HLC <= f.record.Origin.HLC {
 			p.highestSeen, p.contended = record.Later(p.highestSeen, f.record.Origin), true
@@ -192,9 +195,10 @@ func unchangedCopy(held record.Record) record.Record {
 
 // nextBallot returns the ballot for the next prepare, and base, the version that the ballot was chosen to exceed.
 //
-// If a ceiling blocked the last prepare, the ballot exceeds that ceiling by more than the duration of a try,
-// because the ceiling of a busy slot keeps rising. A node that has just restarted has a ceiling in the future. The
-// operation first waits for that time, or its write would be dated in the future.
+// If a ceiling blocked the last prepare, the ballot exceeds that ceiling by three times the duration of that try,
+// up to maxBallotLead, because the ceiling of a busy slot keeps rising. A node that has just restarted has a
+// ceiling in the future. If the ceiling is at most record.MaxCeilingLead ahead, the operation first waits for
+// that time, once, so that its write isn't dated in the future.
 func (p *proposal) nextBallot() (ballot, base record.Version) {
 	if p.blockingCeiling.IsZero() {
 		return p.c.clock.Stamp(p.highestSeen).By(p.tag), p.highestSeen
@@ -209,9 +213,10 @@ func (p *proposal) nextBallot() (ballot, base record.Version) {
 	return p.leadingBallot, base
 }
 
-// commitWait delays the response to the client if the ballot's time was set in the future to exceed a ceiling. It waits
-// until the local clock has reached that time, so that no acknowledged version lies in the future, provided that clocks
-// agree.
+// commitWait delays the response to the client if the ballot's time was set in the future to exceed a ceiling. It
+// waits until the local clock has reached that time, so that the acknowledged version doesn't lie in the future.
+// It doesn't wait if that time is more than record.MaxCeilingLead plus maxBallotLead away, which a ceiling can't
+// cause while clocks agree.
 func (p *proposal) commitWait() {
 	wait := p.leadingBallot.Moment().Sub(p.c.clock.Now())
 	if !p.leadingBallot.IsZero() && wait > 0 && wait <= record.MaxCeilingLead+p.c.timing.maxBallotLead {

@@ -22,27 +22,30 @@ type ReadOptions struct {
 	// Separator makes a list return only the first key of each subfolder, as wire.Subfolder defines it. The list's
 	// cost then depends on the number of subfolders, and not on the number of keys in them.
 	Separator string
-	// UnderIntent must be set for the reads that the function passed to ChangeWithIntent makes. Such reads don't
-	// queue behind this coordinator's ballots, which may be waiting for the caller's intent.
+	// UnderIntent must be set for the reads that are made by Transaction.Decide, or by the function passed to
+	// ChangeWithIntent. Such reads don't queue behind this coordinator's ballots, which may be waiting for the
+	// caller's intent.
 	UnderIntent bool
 	// Skip selects keys that a list leaves out without reading them, such as the keys on which the caller holds
 	// intents. It may be nil.
 	Skip func(key string) bool
 	// Digest asks a list for Page.Digest.
 	Digest bool
-	// Pause makes a list ask the nodes to delay new lock acquisitions and semaphore updates under its prefix for
-	// this long, at most wire.MaxPause, so that a repeated list finds the keys unchanged.
+	// Pause makes a list ask the nodes to delay new lock acquisitions, transactions and semaphore updates under its
+	// prefix for this long, at most wire.MaxPause, so that a repeated list is likely to find the keys unchanged.
+	// Nodes may ignore the request.
 	Pause time.Duration
 }
 
 // Get returns the record of key. If there is no value, the record has the zero Version (the key was
 // never written) or a tombstone's.
 //
-// The record is the newest that was acknowledged when Get was called, or that of a write in flight. A write quorum
-// holds it, so no later Get returns anything older. Errors are *Error.
+// Unless opt.Stale is set, the record is the newest that was acknowledged when Get was called, or that of a write
+// in flight. A write quorum holds it, so no later Get returns anything older. Errors are *Error.
 //
-// Only the first replica that is asked sends the value. Get begins at a random replica, so that all replicas share
-// the load of a hot key. Any quorum will do, since it intersects every write quorum and every ballot's majority.
+// Normally only the first replica that is asked sends the value. Get begins at a random replica, so that all
+// replicas share the load of a hot key. Any quorum will do, since it intersects every write quorum and every
+// ballot's majority.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
 	return c.get(ctx, key,
 		getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent, spread: true})
@@ -116,7 +119,8 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 				}
 				return record.Record{}, a.failure(res)
 			}
-			// A replica has rejected the read repair because it holds a newer version. Read again, but only once.
+			// The read repair was rejected: a replica has a newer version or ballot, or the epoch has changed. Read
+			// again, but only once.
 			rejections++
 			if rejections == 1 && o.backOffForRetry() == tryAgain {
 				continue
@@ -186,7 +190,7 @@ type quorumRead struct {
 	record    record.Record
 	hasValue  bool     // record includes its value
 	accepted  []string // replicas that have accepted exactly this version, in this epoch
-	collected bool     // the key's tombstone is below the GC watermark, so all replicas know that it is deleted
+	collected bool     // record is a tombstone at the GC watermark: all replicas know that the key has no value
 
 	// blockedByBallot says that some replica's record doesn't count towards a quorum, because of a ballot that the
 	// replica has promised. Either that ballot is an intent above the record, or the record reached the replica as a

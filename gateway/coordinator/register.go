@@ -16,7 +16,7 @@ import (
 type register struct {
 	call
 	key        string
-	author     record.Author          // the client whose hash is mixed into new versions; nil for none
+	author     record.Author          // the client whose tag (a random ID) goes into new versions; nil for none
 	nodeFilter func(node string) bool // selects the nodes that may be asked; nil for all
 
 	set        *placement.ReplicaSet // only replies of this set's epoch count towards a quorum
@@ -27,14 +27,19 @@ type register struct {
 	firstReplica int
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
-	// ceiling is the highest version that a Replace may write. Its reads send the ceiling to the replicas, which
-	// keep later locks above it. It is zero in other operations, and once a replica has refused it.
+	// ceiling is the highest version that a Replace may write. The Replace sends it to the replicas with its reads.
+	// They then refuse lock acquisitions whose ballots aren't above the ceiling, so that the write can't overwrite
+	// a lock that was acquired after the read. ceiling is zero in other operations, and once a replica has refused
+	// it.
 	ceiling     record.Version
-	maybeStored bool           // some replica has stored the client's write, or may have
-	preparedAt  time.Time      // when the operation sent its latest prepare
-	ballotTime  time.Duration  // how long the last preempted ballot had run; 0 if none was
-	lastTxnSeen *firstSeen     // the last transaction that blocked this operation
-	ownIntent   record.Version // the intent of this operation's lock acquisition; its own reads don't wait for it
+	maybeStored bool          // some replica has stored the client's write, or may have
+	preparedAt  time.Time     // when the operation sent its latest prepare
+	ballotTime  time.Duration // how long the last preempted ballot had run; 0 if none was
+	lastTxnSeen *firstSeen    // the last transaction that blocked this operation
+	// ownIntent is the latest ballot of this operation's lock acquisition. Replicas report such a ballot as they do
+	// a transaction's intent. ownIntent lets the operation's own reads recognize it, and not wait for it as for a
+	// transaction.
+	ownIntent record.Version
 
 	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
 	fullDisksFirst  bool          // ask replicas with full disks first: a read repair failed for lack of space
@@ -42,8 +47,8 @@ type register struct {
 	// latch points to the key's latch while the operation holds it. writeBarrier does so while the operation holds the
 	// latch's barrier, which keeps other writes of the key from being sent during a ballot.
 	latch, writeBarrier *latch
-	// bypassLatch makes the operation skip the key's latch. It is set if the caller holds an intent or has paused lock
-	// acquisitions, because the latch's holder may be waiting for that to end.
+	// bypassLatch makes the operation skip the key's latch. It is set if the caller holds an intent or has paused
+	// lock acquisitions, because the latch's holder may be waiting for that intent or that pause to end.
 	bypassLatch bool
 }
 
@@ -110,9 +115,10 @@ func (o *register) backOffForRetry() result {
 	return gaveUp
 }
 
-// candidates returns the key's replicas in the order in which to ask them. passing has the replicas that pass their
-// health checks, with those likely to answer soon first. reserve has the replicas that fail their checks but may
-// still work. They are asked only if the passing replicas are too few, or fail.
+// candidates returns the key's replicas in the order in which to ask them. passing has the replicas that pass
+// their health checks, with those likely to answer soon first. reserve has the replicas that fail their checks
+// but may still work. Those are asked only if the passing replicas are too few, fail, or stay slow. For each
+// replica that isn't in passing, o.errs gets the reason.
 func (o *register) candidates() (passing, reserve []placement.Replica) {
 	good := make([]placement.Replica, 0, len(o.replicas))
 	var catchingUp, silent []placement.Replica

@@ -9,9 +9,9 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file gives nodes that have restarted, and so have lost their change feeds, a position in a Cursor again. So a
-// rolling restart doesn't force a Scan of each cached folder. The comment on merge.Comparison explains why that is
-// safe.
+// A node that restarts loses its change feeds, and so its position in every Cursor. This file gives such a node a
+// new position if it holds the same records as the nodes that have kept their feeds, so that a rolling restart
+// doesn't force a Scan of each cached folder. The comment on merge.Comparison explains why that is safe.
 
 // maxComparisons is how often the nodes' checksums of a folder are compared before the folder is listed in full. One
 // try isn't enough, because the checksums also differ while a write is in flight.
@@ -58,8 +58,8 @@ func (r *feedRead) planComparison() *comparison {
 	r.s = r.c.newListRound()
 	r.s.Cached, r.s.Changes = r.opt.Cached, true
 	if r.since.Generation != r.s.View.Generation() || r.next.Epoch > r.s.View.Epoch() {
-		// The placement has changed since the cursor was made, or a node knows a later epoch. So writes may have gone
-		// to replica sets that this process's placement doesn't have.
+		// The cursor goes back to another placement, or a node knows a later epoch. So replica sets that this
+		// process's placement doesn't have may have acknowledged writes.
 		return nil
 	}
 	c := &comparison{Comparison: merge.Comparison{Answers: map[int]*wire.SlotReport{}}}
@@ -99,7 +99,7 @@ func (r *feedRead) compare(c *comparison) result {
 			// The reply names a node that wasn't asked: that node has taken over the address of the node that was
 			// asked. Ignore the reply.
 		case req.List.Since.Feed != 0 && p.Cursor.Feed != req.List.Since.Feed:
-			delete(r.next.Feeds, p.Node) // the node has lost its change feed since the cursor
+			delete(r.next.Feeds, p.Node) // its feed can't continue at the cursor: a newcomer in the next try
 		case p.Cursor.Feed != 0 && merge.Comparable(p, req.List.Compare):
 			c.Answers[i] = p
 		default:

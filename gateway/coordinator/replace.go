@@ -15,17 +15,20 @@ const ceilingTries = 5
 // ceiling.
 var errAboveCeiling = errors.New("the write needs a version above its ceiling")
 
-// Replace is like Put, but reads the key first and keeps its lock, as far as Record.LockAfterWrite allows. If keep
-// returns true for the current record, Replace writes nothing and returns the version by which clients know that
-// record. keep may be called more than once, and its argument may lack the value if rec is a tombstone. The new
-// version has a later Index than the previous version.
+// Replace is like Put, but reads the key first, so that a write keeps the key's lock holder. A deletion releases
+// the lock, and a lock delay outlasts both (Record.LockAfterWrite). If keep returns true for the current record,
+// Replace writes nothing and returns the version by which clients know that record. keep may be called more than
+// once, and its argument may lack the value if rec is a tombstone. The new version has a later Index than the
+// previous version.
 //
 // An unlocked key needs no ballot. But a lock may be acquired between the read and the write. So the read sends a
-// ceiling: a version that the write won't exceed, and above which the replicas keep later locks.
+// ceiling: a version that the write won't exceed. From then on, the replicas allow lock acquisitions only at
+// versions above the ceiling, so the write can't overwrite them.
 //
-// The first try uses the write's own version as its ceiling, and generates that version before the read. If the read
-// finds a newer version, other clients are writing the key too, and the next try uses a ceiling that lies in the future
-// by twice the time taken so far. The first try avoids such a ceiling, because it delays the slot's lock acquisitions.
+// The first try uses the write's own version as its ceiling, and generates that version before the read. If the
+// read finds a newer version, other clients are writing the key too, and the next try uses a ceiling that lies in
+// the future by twice the time taken so far. The first try avoids such a ceiling, because the slot's lock
+// acquisitions then get versions in the future, and have to wait for that time.
 func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 	keep func(present record.Record) bool) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)

@@ -122,8 +122,9 @@ func (o *register) checkDiskSpace() error {
 // change is refused or changes nothing, or the read has failed.
 func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, err error) {
 	if (record.Record{Key: p.key}).IsOwnState() {
-		// The ownership table and the key that records the last backup are stored even on full disks, because gateways
-		// and backups need them. The replicas may still refuse an oversized value.
+		// The ownership table of a migration from Consul's KV, and the key that records the last backup, are stored
+		// even on full disks: gateways need them to start, and backups need them. The replicas may still refuse an
+		// oversized value.
 		return held, false, nil
 	}
 	noRoom := p.checkDiskSpace()

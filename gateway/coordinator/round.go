@@ -36,9 +36,9 @@ type round struct {
 	diskFullReplies int                 // number of replies that refused the request for a full disk
 	pending         int                 // replies that are still to come
 	pendingMask     uint64              // bit i is set while a reply of o.replicas[i] is pending
-	// skipSlowReplicas makes the round give up, and return the constant rejected, rather than wait for slow replicas or
-	// hedge. It is set when the caller can start another round instead, usually because a replica has already reported
-	// a newer record or ballot.
+	// skipSlowReplicas makes the round end with the result `rejected`, rather than wait for slow replicas or hedge.
+	// It is set when the caller can start another round instead, usually because a replica has already reported a
+	// newer record or ballot.
 	skipSlowReplicas bool
 	// slowReplicaWait is how long after its start the round keeps waiting for slow replicas, even if skipSlowReplicas
 	// is set.
@@ -80,8 +80,8 @@ func (o *register) newRound(req *wire.Request, unasked, reserve []placement.Repl
 	return r
 }
 
-// end finishes the round without waiting for pending replies, and returns it to the pool. A round whose timer has
-// fired isn't reused, because the next operation could receive its errSlow.
+// end finishes the round without waiting for pending replies, and returns it to the pool. A round whose timer
+// can't be stopped any more isn't reused, because the next operation could receive that timer's errSlow.
 func (r *round) end() {
 	rounds := &r.o.c.rounds
 	if r.timer.Stop() {
@@ -145,8 +145,9 @@ func (r *round) nextReply() (wire.Reply, result) {
 		case r.skipSlowReplicas && time.Since(r.began) >= r.slowReplicaWait:
 			return wire.Reply{}, rejected
 		case !r.gotReply && r.pending > len(r.unasked)+len(r.reserve):
-			// Don't hedge yet: the replicas not yet asked can't make a quorum by themselves. If no replica has
-			// replied, this process is probably the slow one, and more requests would slow it further.
+			// Don't hedge yet: no replica has replied, and the replicas not yet asked are too few to replace all
+			// that were asked. When no replica replies, this process is probably the slow one, and more requests
+			// would slow it further.
 			r.timerFiredFirst = true
 			r.timer.Reset(min(maxHedgeInterval, left))
 			continue
@@ -217,9 +218,10 @@ func (r *round) handleReply(reply *wire.Reply) result {
 			o.ballotTime = max(time.Since(o.preparedAt), time.Millisecond)
 		}
 		if r.req.Op == wire.OpAccept && resp.Version.IsReservation() {
-			// The replica has rejected the accept because of a reservation or a ceiling, and not because of a rival's
-			// ballot. So don't raise highestSeen, the highest version seen, to the reported version: the next prepare
-			// learns of the reservation or ceiling, and a ballot above it follows.
+			// The reported version isn't a rival's ballot, but a bound that the replica has set itself. It is
+			// either a ceiling, or the end of a range of ballots that the replica had reserved on disk: after a
+			// crash, a replica treats that whole range as promised. Don't raise highestSeen to that bound. If the
+			// bound still blocks the next prepare, the refusal reports it again, and a ballot above it follows.
 			r.setSlowReplicaWait(resp.Version)
 		} else {
 			o.highestSeen = record.Later(o.highestSeen, resp.Version)
@@ -248,9 +250,9 @@ func (r *round) handleReply(reply *wire.Reply) result {
 	return answered
 }
 
-// setSlowReplicaWait makes the round wait for slow replicas if a ceiling is more than record.MaxCeilingLead ahead
-// of the local clock. Those replicas may complete the quorum, whereas a ballot above the ceiling would date the
-// write in the future.
+// setSlowReplicaWait makes the round wait for slow replicas if the ceiling that a refusing replica has reported is
+// more than record.MaxCeilingLead ahead of the local clock. The slow replicas may still complete the quorum,
+// whereas a retry with a ballot above that ceiling would date the write in the future.
 func (r *round) setSlowReplicaWait(ceiling record.Version) {
 	r.slowReplicaWait = 0
 	if ceiling.Moment().Sub(r.o.c.clock.Now()) > record.MaxCeilingLead {
@@ -317,8 +319,10 @@ func (r *round) followEpoch(later *placement.ReplicaSet) result {
 	return tryAgain
 }
 
-// backOffForRetry waits before the next round. It returns at once if the round is a preempted prepare of a
-// transaction or a lock acquisition, whose caller does the waiting: a transaction first releases its other keys.
+// backOffForRetry waits before the next round. It returns at once if a replica has refused the prepare of a
+// transaction or a lock acquisition. A transaction backs off in Transact, after it has released its other keys. A
+// lock acquisition waits, if it has to, in readBeforePrepare for a rival's ballot, or in nextBallot for a
+// ceiling.
 func (r *round) backOffForRetry() result {
 	if r.req.Transaction && r.preempted {
 		return tryAgain

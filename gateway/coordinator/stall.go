@@ -10,15 +10,18 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file lets an operation wait out a stall of the nodes. An operation does so, and is called patient, if
-// package patience has marked its context with a time to wait.
+// This file lets an operation wait out a stall: a time in which so many nodes are gone or silent that a slot may
+// have no quorum. An operation waits, and is called patient, if package patience has marked its context with a time
+// to wait.
 //
-// A patient operation differs only in its later deadline. It is never restarted: a write that has been sent is sent
-// again under the same version, so it takes effect once. The durations in timing are still derived from
-// Options.Timeout, so patient and ordinary operations compete for a key on equal terms.
+// A patient operation has a later deadline, keeps trying when too few replicas can be reached, and may wait longer
+// in queues. It is never restarted: a write that has been sent is sent again under the same version, so it takes
+// effect once. The durations in the type timing are still derived from Options.Timeout, so patient and ordinary
+// operations compete for a key on equal terms.
 //
-// Overload doesn't count as a stall. A node that reports overload ends the operation at once, and a request stays
-// in a long queue beyond the usual wait only while nodes are missing.
+// Overload doesn't count as a stall. If a round misses its quorum and a node has reported overload, the operation
+// ends at once. A request stays in a long queue beyond the usual wait only during a stall, except that lock
+// acquisitions always may (see extraLatchWait).
 
 // shortLatchQueue is how many operations may wait for a key's latch before the key counts as overloaded. A long
 // wait in a shorter queue is blamed on slow ballots.

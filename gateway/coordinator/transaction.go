@@ -24,12 +24,15 @@ import (
 //	accept at 8: the decision, with the new values       committed
 //	accept at 8: the new values. Then the decision is deleted
 //
-// The transaction is atomic because one write, the decision, turns all pending records from their old values into
-// their new values.
+// A pending record holds its key's old value and the transaction's ID, which is the commit version. Whoever reads
+// it must look up the transaction's decision, a hidden key. The transaction is atomic because one write, that of
+// the decision, turns all pending records from their old values into their new values. The order of the steps
+// matters:
 //
-//   - All intents stand before the first record is pending. Otherwise a plain write could replace that record,
-//     and its client could go on to read the old value of another key.
-//   - All records are pending before the decision. Otherwise another ballot could change a key unseen.
+//   - All keys have their intents before the first record becomes pending. Otherwise a plain write could replace
+//     that record, and the client of that write could go on to read the old value of a key that has no intent yet.
+//   - The records of all keys that change are pending before the decision is written. Otherwise another ballot
+//     could change one of those keys without the transaction noticing.
 //
 // Until the decision is written, any coordinator may abort the transaction, which then starts again. Afterwards,
 // any coordinator can finish it. decision.go implements both.
@@ -124,7 +127,7 @@ type transactionRun struct {
 	members       []*member
 	permits       int          // permits held in the admission queue of transactions
 	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
-	failedMember  *member      // the key whose error ended the last try
+	failedMember  *member      // the key whose error forEachMember returned last
 }
 
 // A member is one key of a transaction.
@@ -132,7 +135,7 @@ type member struct {
 	*proposal
 	open      record.Version // the unfinished ballot that the last read of the key has found; zero if none
 	inLiveTxn bool           // the last read of the key met another transaction that may still be running
-	old       record.Record  // the key's current record, under the version by which clients know it
+	old       record.Record  // the key's record, as the transaction's last read or prepare found it
 	err       error          // why the transaction's last step, such as a prepare, failed for this key
 }
 
@@ -405,9 +408,11 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 	return changes, value, nil
 }
 
-// store has a quorum accept rec under the transaction's ballot or its commit version. The ballot's promise covers both,
-// since no version lies between them. It doesn't matter whether a rejected accept took effect: before the decision, rec
-// has the key's old value, and after it, the value that readers would get from the decision anyway.
+// store has a quorum accept rec under the transaction's ballot or its commit version. The ballot's promise covers
+// both, since no version lies between them. store does nothing if the key has no promise (m.promisedIn is nil).
+//
+// It doesn't matter whether a rejected accept took effect: before the decision, rec has the key's old value, and
+// after it, the value that readers would get from the decision anyway.
 func (m *member) store(rec record.Record, version record.Version) error {
 	if m.promisedIn == nil {
 		return nil

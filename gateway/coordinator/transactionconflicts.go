@@ -91,8 +91,9 @@ func (r *transactionRun) decideByReads() (done bool, err error) {
 	}) == nil, nil
 }
 
-// readOld reads one key of the transaction into m.old without a ballot, and notes any unfinished ballot or transaction
-// on the key. It returns errPreempted if no quorum agrees on a record, and an *Error if too few replicas answer.
+// readOld reads one key of the transaction into m.old without a ballot, and notes any unfinished ballot or
+// transaction on the key. It returns errPreempted if no quorum agrees on a record or the record stays pending, and
+// an *Error if too few replicas answer.
 func (m *member) readOld() error {
 	began, openBefore := time.Now(), m.open
 	read, err := m.readIfChosen()

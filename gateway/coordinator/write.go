@@ -90,8 +90,9 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		case res != rejected || time.Until(o.deadline) < o.c.timing.hedgeAfter:
 			return record.Version{}, a.failure(res)
 		case opt.askedFirst:
-			// The write was rejected although it had read the key's versions first, so a concurrent ballot is the
-			// cause. Back off to let that ballot finish.
+			// The operation read the key's versions before this write. Replicas acknowledge such a write even if
+			// they already hold a newer plain write, so the usual cause of a rejection is a concurrent ballot. Back
+			// off to let that ballot finish.
 			if o.backOffForRetry() != tryAgain {
 				return record.Version{}, a.failure(res)
 			}
@@ -112,26 +113,30 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 //	 ▲       │  ├──► too few answer, and there is time: tryAgain
 //	 └───────┘  ├──► too few answer ──────────────────────────────► gaveUp
 //	            └──► something newer is there, and this record …
-//	                   has no copy, or no client can have seen it ► rejected
+//	                   is on no replica, or no client can read it ► rejected
 //	                   may have been seen ──► resolveOutcome ─────► committed, rejected or unknown
 type attempt struct {
 	o           *register
 	author      record.Author
 	op          wire.Op
 	rec         record.Record
-	base        record.Version  // newest version known when rec.Version was chosen
+	base        record.Version  // newest version known when rec.Version was chosen; sent as Request.Base
 	parent      *lineage.Parent // for an accept, the record that the ballot's prepare found
-	askedFirst  bool            // a quorum reported its versions before rec.Version was chosen
+	askedFirst  bool            // a quorum reported its versions before rec.Version was chosen; see retryCollision
 	resent      bool            // retryCollision has already sent the record a second time, which it does only once
 	rewriteOnly bool            // rec repeats what clients already see, so storing it again is harmless
 
-	set        *placement.ReplicaSet // the replica set whose replies are counted in accepted and rejected
-	accepted   []string              // replicas that hold the record
-	rejected   []string              // replicas that rejected the record: they have a newer version or epoch
-	neverHeld  int                   // how many of the rejecting replicas never held the record
-	collisions int                   // how many rejecting replicas hold another value with the record's Consul index
+	set *placement.ReplicaSet // the replica set to which the next four fields refer
+	// accepted has the replicas that have acknowledged the record. If askedFirst is set, a replica may do so without
+	// storing the record, because it holds a newer plain write. The record is then ordered just before that write.
+	accepted  []string
+	rejected  []string // replicas that have a newer version, ballot or epoch, or a colliding value
+	neverHeld int      // how many of the rejecting replicas never held the record, and never will
+	// collisions is how many of the rejecting replicas have nothing newer than the record, but hold another value with
+	// the record's Consul index.
+	collisions int
 
-	stored         bool // some replica has stored the record, in this epoch or an earlier one
+	stored         bool // some replica has acknowledged the record, in this epoch or an earlier one
 	copyInDoubt    bool // a replica that hasn't confirmed the record may hold it, or may get it later
 	inEarlierEpoch bool // a replica of an earlier epoch holds the record, or may hold it
 }
@@ -150,7 +155,9 @@ func (o *register) newAttempt(op wire.Op, rec record.Record) *attempt {
 }
 
 // run sends the record until its outcome is known or the operation has to give up. If the result is rejected, the
-// record has had no effect and never will, so the caller may retry under a higher version.
+// record has had no effect and never will, so the caller may retry under a higher version. Two kinds of record may
+// have had an effect even then: a transaction's decision, whose caller must check noEffect, and a rewriteOnly
+// record, whose outcome doesn't matter.
 func (a *attempt) run() result {
 	if a.author != nil && !a.rewriteOnly {
 		a.author.Writes(a.rec.Version)
@@ -260,8 +267,8 @@ func (a *attempt) shouldSkipSlowReplicas() bool {
 	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.unansweredAreDown())
 }
 
-// unansweredAreDown reports whether the acceptances and rejections of the record add up to a quorum, and all replicas
-// that have sent neither fail their health checks.
+// unansweredAreDown reports whether at least a quorum of replicas has answered, by accepting or rejecting the
+// record, and all other replicas are failing their health checks.
 func (a *attempt) unansweredAreDown() bool {
 	awaited := func(r placement.Replica) bool { return r.Passing && !a.hasAnswered(r) }
 	return len(a.accepted)+len(a.rejected) >= a.o.quorumSize && !slices.ContainsFunc(a.o.replicas, awaited)
@@ -305,10 +312,15 @@ func (a *attempt) noEffect() bool { return !a.stored && !a.copyInDoubt }
 // index. It reports whether to send the write a second time under the same version, and if so pauses and resets the
 // counts of rejections.
 //
-// The write can't be reported as rejected, because the rejecting replicas may still get it from a replica that accepted
-// it. But if a majority held nothing newer than the colliding value, the write is as safe as a write that read the
-// key's versions first, and is ordered just before the next write. Sending it again avoids a ballot to learn its
-// outcome. On a busy key, that ballot could leave other writes in flight with unknown outcomes.
+// A replica that rejects a colliding write can't promise never to hold it, since it may still get a copy from
+// another replica. So the write can't simply be retried under a higher version. But the rejection shows that the
+// replica had nothing newer. If a majority had nothing newer, that is as good as having read the key's versions
+// first, so askedFirst is set. Replicas acknowledge such a write once they hold a newer plain write, and order it
+// just before that write.
+//
+// On a busy key, a newer write is likely to arrive during the pause. Replicas then acknowledge the second try, and
+// resolveOutcome needn't run its ballot. That ballot would harm the other writes in flight: after promising it,
+// replicas could no longer report that they never held those writes, which could then end with unknown outcomes.
 func (a *attempt) retryCollision() bool {
 	o := a.o
 	if a.op != wire.OpWrite || a.collisions == 0 {

@@ -6,7 +6,7 @@ import "strings"
 // client's, because released versions let clients use any name.
 const (
 	ReservedPrefix = ".ringkv/"
-	// FoldersKey holds the ownership table of a migration from Consul's KV. Only gateways write it.
+	// FoldersKey holds the ownership table of a migration from Consul's KV. Only gateways and nodes write it.
 	FoldersKey = ReservedPrefix + "folders"
 	// BackupKey describes the last successful backup.
 	BackupKey = ReservedPrefix + "backup"
