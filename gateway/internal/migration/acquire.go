@@ -20,6 +20,8 @@ import (
 // acquisition first looks for a holder in the store that had the key before:
 //
 //	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
+//
+// A pin is an entry of -consul-keys. See Pins, ClearPins and FormerPins in ownership.Table for its three states.
 
 // CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before -consul-keys
 // changed. The given session must not acquire the key then. If session is empty, the request is a compare-and-set of
@@ -37,8 +39,8 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	}
 	view, err := m.follower.ReconciledView(ctx)
 	if err == nil && view.IsPinned(key) {
-		// checkPin refuses the key, unless no running gateway has its pin any more. In that case it removes the pin
-		// from the ownership table, so the view has to be loaded again.
+		// checkPin either refuses the key, or finds that its pin has ended. In that case the ownership table has
+		// changed, so the view has to be loaded again.
 		if _, err = m.checkPin(ctx, view, key); err == nil {
 			view, err = m.follower.ReconciledView(ctx)
 		}
@@ -74,7 +76,8 @@ func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) err
 		return nil
 	}
 	view, err := m.follower.AwaitOwnPins(r.Context())
-	if err != nil || view.EntryOf(key).IsReleased() { // after a release, ringkv has only an old copy of the lock
+	// If the key's folder has moved back to Consul, ringkv has only an outdated copy of the lock.
+	if err != nil || view.EntryOf(key).IsReleased() {
 		return err
 	}
 	return m.checkFreeInRingkv(r, key, session)
@@ -95,8 +98,8 @@ func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, 
 	} else if view.LeftInRingkv(key) {
 		return m.checkFreeInRingkv(r, key, session)
 	}
-	// Wait for the leases before looking for a holder in Consul. The pin may have ended just now, and a gateway that
-	// doesn't know that yet can have Consul grant the lock until its lease expires.
+	// Wait for other processes' leases of the ownership table before looking for a holder in Consul. The pin may have
+	// ended just now, and a gateway that doesn't know that yet can have Consul grant the lock until its lease expires.
 	if err := m.follower.OutlastLeases(r.Context(), view.Table); err != nil {
 		return err
 	}

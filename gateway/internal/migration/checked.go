@@ -8,8 +8,8 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// checkAfterWrite calls forward, which sends a write to Consul, and then calls check before the client gets the
-// response. If check fails, the client is told that the outcome of the write is unknown.
+// checkAfterWrite calls forward, which sends a write to Consul, and then calls check as serveChecked does, before the
+// client gets the response. If check fails, the client is told that the outcome of the write is unknown.
 func checkAfterWrite(w http.ResponseWriter, r *http.Request, forward httpapi.Handler, check func() error) error {
 	return serveChecked(w, r, forward, func() error {
 		if err := check(); err != nil {
@@ -19,8 +19,9 @@ func checkAfterWrite(w http.ResponseWriter, r *http.Request, forward httpapi.Han
 	})
 }
 
-// serveChecked runs a handler, and calls check when the handler begins a response with status 200 or 404, the two that
-// report on a key's state. If check fails, the response is discarded, and serveChecked returns the error of check.
+// serveChecked runs a handler, and calls check when the handler begins a response with status 200 or 404. If check
+// fails, the response is discarded, and serveChecked returns the error of check. A response with any other status
+// reaches the client unchecked.
 func serveChecked(w http.ResponseWriter, r *http.Request, serve httpapi.Handler, check func() error) error {
 	checked := &checkedWriter{to: w, header: http.Header{}, check: check}
 	err := serve(checked, r)
@@ -65,7 +66,7 @@ func (c *checkedWriter) Write(b []byte) (int, error) {
 func (c *checkedWriter) Written() bool { return c.begun }
 
 // Flush does nothing. Without this method, http.ResponseController would flush the underlying writer, and so send the
-// client a status before check has run.
+// client a status even if the response is to be discarded.
 func (c *checkedWriter) Flush() {}
 
 // Unwrap lets http.ResponseController reach the connection, on which handlers set read deadlines.

@@ -21,7 +21,8 @@ import (
 // say nothing about who owns a key there. But if ringkv runs there too, that datacenter's Consul has a mirror of that
 // cluster's ownership table.
 
-// datacenterOf returns the datacenter that a request names, or "" if it names none, or this one.
+// datacenterOf returns the datacenter that a request names, or "" if it names none, or one that is known to be the
+// local datacenter. On a node, which forwards nothing to Consul, it always returns "".
 func (m *Migration) datacenterOf(r *http.Request) string {
 	query := r.URL.Query()
 	asked := cmp.Or(query.Get("datacenter"), query.Get("dc"))
@@ -105,8 +106,9 @@ func (c datacenterCheck) unanswered(err error) error {
 	return problem.NotReady("can't tell whether %s keeps these keys in Consul: %.200v", c.name(), err)
 }
 
-// check returns an error unless Consul owns the keys of ops in the other datacenter. It also returns the keys' turn
-// there, by which the caller detects a move during a write.
+// check returns an error if the other datacenter's mirror forbids sending ops to its Consul: see checkPin and
+// checkOwners. It also returns the keys' turn there, which grows with each move of them, so that the caller can detect
+// a move during a write. If Consul denies this gateway's token the read of the mirror, the request passes unchecked.
 func (c datacenterCheck) check(ops consul.TxnOps) (turn int, _ error) {
 	mirror, err := c.m.follower.ReadMirror(c.r.Context(), c.there)
 	if consulapi.IsDenied(err) { // this gateway's own token may be valid only in its own datacenter
@@ -157,9 +159,13 @@ func (c datacenterCheck) checkPin(t *ownership.Table, op *consul.KVTxnOp) error 
 		"gateway there, or try again a minute after such locks have ended", c.name())
 }
 
-// checkOwners refuses keys that ringkv owns in the other datacenter, whose ownership table is t. A key that was adopted
-// or was once pinned there, or whose owner is unknown, is always refused. Any other key of ringkv is refused only if
-// -datacenters names that datacenter and gateways run there, because otherwise ringkv may not be in use there.
+// checkOwners refuses keys that are ringkv's in the other datacenter, whose ownership table is t. It always refuses
+// keys that ringkv has taken over from Consul, by an adoption or by the end of a pin, keys whose owner is unknown, and
+// keys whose move is blocking writes.
+//
+// Any other key outside Consul's folders counts as ringkv's only because that is the default owner. With an empty t,
+// all keys count as ringkv's, even if the datacenter has no ringkv cluster. So such a key is refused only if
+// -datacenters names that datacenter, and Options.HasGateways finds gateways there.
 func (c datacenterCheck) checkOwners(t *ownership.Table, spans []ownership.Span) (turn int, err error) {
 	// Build the view of a gateway that has all folders of the other datacenter's ownership table in -from-consul. A
 	// view without that flag would ignore the owners of the folders that aren't enforced.

@@ -66,8 +66,9 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 	return kv.Scanner{From: m.opt.Store, Prefix: prefix, Omit: record.Protected, Check: check}.DryRun(r.Context())
 }
 
-// deleteInConsul deletes the keys with a prefix in the folders that Consul owns. It spares the folder ringkv/, and keys
-// outside -from-consul, because clients of gateways see neither.
+// deleteInConsul deletes the keys with a prefix in the folders that Consul owns, including Consul's old copies in
+// their adopted subfolders. It spares the folder ringkv/, and keys outside -from-consul, because clients of gateways
+// see neither.
 func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View, prefix string) error {
 	var ops []*consul.KVTxnOp
 	for _, name := range view.ConsulPrefixes(prefix) {

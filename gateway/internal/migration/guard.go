@@ -15,7 +15,8 @@ import (
 )
 
 // This file keeps requests linearizable while their keys switch stores. A request may reach the old owner at any time,
-// however late. So its result counts only if the ownership table still has the same turn for its keys afterwards.
+// however late. So its result counts only if the ownership table still has the same turn for its keys afterwards. The
+// turn grows with each switch, so unlike the owner, it also reveals a move to the other store and back.
 
 // A kind is what a request does with its keys.
 type kind int
@@ -43,14 +44,14 @@ type attempt struct {
 
 	// These fields hold the result of stillValid, which checks the keys' owner again after the store has responded.
 	checked bool            // stillValid has been called
-	valid   bool            // the keys had not switched stores when that was checked
+	valid   bool            // the keys had not switched stores, and restoreErr was nil
 	latest  *ownership.View // the view against which stillValid has checked the owner
-	err     error           // the error that kept stillValid from checking the owner
+	err     error           // why stillValid couldn't tell which store owns the keys; if it could, restoreErr
 }
 
-// guard calls run with the current owner of the keys, and returns its result if the keys haven't switched stores
-// meanwhile. If they have, a read is repeated, and a write ends with an unknown outcome. run must not send anything to
-// the client unless attempt.stillValid is true.
+// guard calls run with an attempt that says which stores own the keys, and returns run's result if the keys haven't
+// switched stores meanwhile. If they have, a read is repeated, and a write ends with an unknown outcome. guard first
+// waits while a move blocks the request. run must not send anything to the client unless attempt.stillValid is true.
 func (m *Migration) guard(ctx context.Context, spans []ownership.Span, k kind, run func(*attempt) error) error {
 	// A read may start from a view of any age, since it can be repeated. A write needs a current view.
 	view := m.follower.Current()
@@ -90,9 +91,10 @@ func (a *attempt) run(k kind, run func(*attempt) error) error {
 	return run(a)
 }
 
-// isRefusal reports whether err, the result of a write, may go to the client without checking the keys' owner again.
-// That holds for every error except a failed condition, such as that of a compare-and-set. The condition may have been
-// evaluated on an old copy, if the key has switched stores meanwhile.
+// isRefusal reports whether err, the result of a write, may go to the client without checking the keys' owner again,
+// because it claims neither that the write has happened, nor anything about a key's state. That holds for every error
+// except a failed condition, such as that of a compare-and-set. The condition may have been evaluated on an old copy,
+// if the key has switched stores meanwhile.
 func isRefusal(err error) bool {
 	return err != nil && httpapi.ProblemOf(err).Outcome != httpapi.PreconditionFailed
 }
@@ -104,8 +106,9 @@ func unknownOutcome(cause string) error {
 
 var errMoved = unknownOutcome("the key moved between Consul and ringkv during this write")
 
-// stillValid reports whether the keys still have the owner that served the request. Call it once that store has
-// responded. During a final pass it waits for the move to end, because the pass may have missed the request's write.
+// stillValid reports whether the keys have stayed with the store that served the request. Call it once that store has
+// responded; later calls return the same result. While a mover copies the keys for the last time (its final pass),
+// stillValid waits for the move to end, because that pass may have missed the request's write.
 func (a *attempt) stillValid() bool {
 	if !a.checked {
 		a.checked = true
@@ -139,8 +142,9 @@ func (m *Migration) awaitOpen(ctx context.Context, spans []ownership.Span, k kin
 }
 
 // checkWritten returns an error if a write that ringkv has stored must not be acknowledged, because its keys may have
-// become Consul's meanwhile. For keys outside this process's -from-consul, this is the only check of the owner. While
-// the lease is valid and no move concerns the keys, it needs no round trip.
+// become Consul's meanwhile. A write outside this process's -from-consul may have begun without Migration.guard, and
+// then this is the only check of its owner after the write. While this process's lease of the ownership table is valid
+// and no move concerns the keys, the check needs no round trip.
 func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	if err := m.follower.AwaitLease(ctx); err != nil {
 		return unknownOutcome(httpapi.ProblemOf(err).Detail)
@@ -149,8 +153,9 @@ func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 	if !view.NeedsGuard(s) || view.Flags.FromConsul.Contain(s.Name) {
 		return nil
 	}
-	// The keys are moving, so a valid lease isn't enough: read the ownership table. The mover waits only for the leases
-	// that began before the move did. So it may have begun its final pass during this lease, and missed the write.
+	// If the keys are moving, a valid lease isn't enough, so read the ownership table. The mover waits only for the
+	// leases that began before the move did. So it may have begun its final pass during this lease, and missed the
+	// write.
 	if view.Locate(s).Moving {
 		var err error
 		if view, err = m.follower.Read(ctx); err != nil {
@@ -297,7 +302,8 @@ func (g *guardedWriter) Written() bool { return g.begun }
 func (g *guardedWriter) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
 // checkConsulNotRestored is called after Consul has responded about a released folder. If Consul was restored to a
-// snapshot from before the release, it makes the folder's owner unknown.
+// snapshot from before the release, it makes the folder's owner unknown. For a stale read, the check is a stale read
+// too, so that the request doesn't need Consul's leader.
 func (m *Migration) checkConsulNotRestored(ctx context.Context, r *http.Request, k kind) error {
 	if m.isForOtherDatacenter(r) {
 		// Another datacenter's Consul has answered the request, so a restore of this datacenter's Consul doesn't affect

@@ -17,8 +17,8 @@ import (
 	"ringkv/gateway/internal/ownership"
 )
 
-// ServeKV implements consulkv.Migration. It serves a request for /v1/kv/ from the store that owns its keys, or from both
-// if it is a list or a recursive delete. local is the handler for ringkv's keys. The keys of this gateway's own
+// ServeKV implements consulkv.Migration. It serves a request for /v1/kv/ from the store that owns its keys. A list or
+// a recursive delete may need both stores. local is the handler for ringkv's keys. The keys of this gateway's own
 // -consul-keys go to ServePinned instead.
 func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, local httpapi.Handler) error {
 	view, err := m.View(r.Context())
@@ -73,7 +73,8 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 }
 
 // CheckWritten returns an error if ringkv must not acknowledge a write under /v1/ that it has stored, because its keys
-// have become Consul's meanwhile. While the lease lasts, it neither waits nor allocates.
+// may have become Consul's meanwhile. While this process's lease of the ownership table is valid and no move concerns
+// the keys, it neither waits nor allocates.
 func (m *Migration) CheckWritten(ctx context.Context, key string, prefix bool) error {
 	err := m.checkWritten(ctx, ownership.Span{Name: key, IsPrefix: prefix})
 	if err == nil && m.follower.Current().Pin(key) == ownership.PinnedElsewhere {
@@ -119,8 +120,9 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 	return m.forward(r.Context(), w, r, consulapi.KeyURL(s.Name), query, body)
 }
 
-// readAhead is how many bytes of Consul's response are buffered before the response is passed on to the client. The
-// final pass of a move can delay that. A response that fits into the buffer occupies no connection to Consul meanwhile.
+// readAhead is how many bytes of Consul's response are buffered before the response is passed on to the client. During
+// the final pass of a move, responses have to wait. One that fits into the buffer occupies no connection to Consul
+// while it waits.
 const readAhead = 64 << 10
 
 // forward sends a request to Consul, with the method and token of r and the given path, query and body. It streams the

@@ -14,7 +14,8 @@ import (
 )
 
 // listLocally has ringkv's own handler of /v1/kv/ serve r with another query, and returns the response as a stream. So a
-// list that is merged from both stores has that handler's authorization, cache and consistency.
+// list that is merged from both stores keeps that handler's authorization, its cache, and the ordering that locks and
+// semaphores rely on (see record.Record.Ordered).
 func listLocally(ctx context.Context, local httpapi.Handler, r *http.Request, query url.Values) (
 	*consulapi.Listing, error,
 ) {

@@ -35,7 +35,9 @@ type mergedList struct {
 	r      *http.Request
 	prefix string
 	local  httpapi.Handler
-	began  time.Time // when the request arrived, so that a retry after a move doesn't restart its wait
+	// began is when the request arrived. The pause in serve counts from then, since the request may already have
+	// waited in Consul before its keys switched stores.
+	began time.Time
 
 	query     url.Values // the query of the client's request
 	separator string
@@ -136,9 +138,9 @@ func (l *mergedList) index(ours, theirs *consulapi.Listing) uint64 {
 	return consulkv.ListIndex(indexOf(l.query), watch.Summary{Keys: 1, Hash: uint32(hash)})
 }
 
-// wait blocks until ringkv's list has an index other than ours, Consul's list has one other than theirs, or the
-// client's wait is over. It returns an error if a store refuses to wait, because a client that got the same list at
-// once would ask again in a busy loop.
+// wait blocks until the index of ringkv's list differs from the argument ours, the index of Consul's list differs from
+// the argument theirs, or the client's wait is over. It returns an error if a store refuses to wait, because a client
+// that got the same list at once would ask again in a busy loop.
 func (l *mergedList) wait(ours, theirs uint64) error {
 	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
@@ -170,7 +172,8 @@ type side struct {
 	element json.RawMessage
 }
 
-// advance moves s, one store's part of a merged list, to its first element whose name sorts behind after.
+// advance moves s, one store's part of a merged list, to its first element whose name is greater than the argument
+// after.
 func (l *mergedList) advance(s *side, after string) error {
 	for !s.ended && s.name <= after {
 		var entry struct{ Key string }

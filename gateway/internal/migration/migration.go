@@ -10,6 +10,7 @@
 //	follower    keeps the current view of the table
 //	mover       copies a folder, and changes its owner
 //
+// Package ownership defines terms such as adoption, release, turn and pin, and package follower explains leases.
 // README.md has the rules of requests and movers, and integration/model/moves shows that each is needed. Start reading
 // at ServeKV.
 package migration
@@ -44,7 +45,7 @@ type Options struct {
 	MoverKey string
 	// Datacenter returns the name of Consul's local datacenter, or "" while that isn't known.
 	Datacenter func() string
-	// Datacenters has the gateways of other datacenters, from -datacenters.
+	// Datacenters has the URL of each datacenter's gateways, from -datacenters.
 	Datacenters consulkv.Datacenters
 	// HasGateways reports whether a datacenter has running gateways that record their flags in an ownership table.
 	HasGateways func(ctx context.Context, datacenter string) (bool, error)
@@ -144,8 +145,8 @@ func (m *Migration) BlocksWrites(ctx context.Context) bool {
 }
 
 // AdoptedLocks maps the key of each known lock in an adopted folder to the session that holds it in ringkv, or to "" if
-// the lock is free. The known locks are the held locks that the callback held returns, and the locks that the ties in
-// the ownership table name. The callback is called only if some folder is adopted.
+// the lock is free. The known locks are those returned by the callback held, which lists the locks that have a holder,
+// and those in Table.Ties. The callback is called only if some folder is adopted.
 func (m *Migration) AdoptedLocks(held func() map[string]string) map[string]string {
 	view := m.follower.Current()
 	if !view.HasAdopted() {

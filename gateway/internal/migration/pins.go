@@ -13,8 +13,8 @@ import (
 	"ringkv/gateway/internal/ownership"
 )
 
-// This file routes requests under /v1/ for pinned keys. A gateway forwards the keys of its own -consul-keys to Consul.
-// Nodes and all other gateways refuse them.
+// This file routes requests under /v1/ for pinned keys, which are those that some gateway has in -consul-keys. A
+// gateway forwards the keys of its own flag to Consul. Nodes, and gateways whose flag lacks those keys, refuse them.
 
 var errPinned = httpapi.NotSupported.WithDetail("these keys are in Consul, by the -consul-keys of another gateway: " +
 	"ask that one, or give all gateways the same flag. ringkv status names those that differ")
@@ -54,8 +54,9 @@ func (m *Migration) CheckPins(ctx context.Context, key string) error {
 	return err
 }
 
-// checkPin refuses a key that only other gateways pin. If no running gateway has that pin any more, it ends the pin
-// instead. It returns the view by which the request goes on.
+// checkPin refuses a key that only other gateways pin. On a gateway, it first tries to end the pin, which succeeds if
+// all running gateways have this gateway's flags (see follower.Follower.DropPins). It returns the view to use for the
+// rest of the request.
 func (m *Migration) checkPin(ctx context.Context, view *ownership.View, key string) (*ownership.View, error) {
 	if view.Pin(key) == ownership.PinnedElsewhere {
 		view = m.follower.DropPins(ctx)
@@ -67,7 +68,7 @@ func (m *Migration) checkPin(ctx context.Context, view *ownership.View, key stri
 }
 
 // nameLeftOutPins sets the response header that names the pins under prefix whose keys a list or a recursive delete
-// skips.
+// skips. A client that is denied reading the prefix gets no such header.
 func (m *Migration) nameLeftOutPins(w http.ResponseWriter, r *http.Request, view *ownership.View, prefix string) {
 	// Leave a pin out of the response header if all its keys lie in folders that Consul owns. The request doesn't skip
 	// those keys, because Consul serves such folders whole, including their pinned keys.

@@ -15,8 +15,9 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key that Consul owns,
-// and leave such keys out of lists, because ringkv has only old copies of them.
+// This file guards the routes that only ringkv has, such as /kv/, /export and /log/. They refuse a key in a folder
+// that Consul owns, and leave such keys out of lists, because ringkv has only old copies of them. The keys of
+// -consul-keys aren't refused here: for those, the caller gets ringkv's own key of the same name.
 
 // Guarded is a kv.Store that refuses the keys which Consul owns. It is for the routes that Consul lacks, such as /kv/.
 type Guarded struct{ m *Migration }
@@ -151,9 +152,10 @@ func (g Guarded) Transact(ctx context.Context, t coordinator.Transaction) (v rec
 }
 
 // Fence implements consulkv.Migration. It returns t with an added check that ringkv still owns the keys, and that no
-// final pass has begun. A final pass must copy all writes of a transaction, or none. The check runs while the
-// transaction's intents are in place, so a final pass that begins later meets those intents, and waits for the
-// transaction or aborts it.
+// mover has begun its final pass, the last copy of those keys. A late write of one key can simply end with an unknown
+// outcome, but the final pass must copy all writes of a transaction, or none. The check runs while the transaction's
+// intents are in place, so a final pass that begins later meets those intents, and waits for the transaction or aborts
+// it.
 func (m *Migration) Fence(ctx context.Context, t coordinator.Transaction) coordinator.Transaction {
 	spans, decide := make([]ownership.Span, len(t.Keys)), t.Decide
 	for i, key := range t.Keys {
@@ -203,9 +205,10 @@ func (g Guarded) List(ctx context.Context, prefix, after string, limit int, opt 
 	return page, err
 }
 
-// InConsul implements httpapi.Owners. It returns which keys under prefix Consul owns: moving has the prefixes that lie
-// in Consul's folders, and pinned has the pins. ringkv's own lists and history leave out the keys in Consul's folders,
-// and show ringkv's shadowed keys under the pins.
+// InConsul implements httpapi.Owners. It returns which keys under prefix Consul owns: the result moving has the
+// prefixes that lie in Consul's folders, whether or not a move is under way, and the result pinned has the pins
+// (entries of -consul-keys). ringkv's own lists and history leave out the keys in Consul's folders, and show ringkv's
+// shadowed keys under the pins.
 func (m *Migration) InConsul(ctx context.Context, prefix string) (moving, pinned []string, err error) {
 	if _, err := m.View(ctx); err != nil {
 		return nil, nil, err

@@ -21,7 +21,7 @@ var (
 
 // Owned implements stream.Options.Owned. name is the key or folder whose changes a client wants to stream. Owned
 // returns an error if Consul owns that key, or some keys of that folder. For a folder, it ignores suffix pins such as
-// */.lock: they match keys in every folder, so no folder could be streamed.
+// */.lock: they match keys in every folder, so otherwise no folder could be streamed.
 func (m *Migration) Owned(ctx context.Context, name string) (turn int, changed <-chan struct{}, err error) {
 	view, err := m.View(ctx)
 	if err != nil {

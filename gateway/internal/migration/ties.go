@@ -13,8 +13,9 @@ import (
 )
 
 // This file records ties, so that no move separates a lock from the keys that it guards. A transaction can't span both
-// stores, and a program such as Vault checks its lock in each write. So gateways note in the ownership table which
-// folder transactions use together with a lock, and movers refuse to move only the lock or only a part of that folder.
+// stores, and a program such as Vault checks its lock in each write. So for each such lock, gateways note in the
+// ownership table the folder whose keys are used in transactions with the lock. That note is a tie. Unless the operator
+// passes -split, movers refuse a move that would split the lock and that folder's keys between the two stores.
 
 // maxTieBytes bounds the total length of the lock and folder names in all ties, to keep the ownership table small. Ties
 // beyond this limit aren't recorded.

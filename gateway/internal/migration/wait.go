@@ -14,9 +14,9 @@ import (
 	"ringkv/gateway/internal/ownership"
 )
 
-// This file waits for changes in Consul. An agent accepts 200 connections from the gateway's machine, and each blocking
-// query takes one. So clients that wait for the same keys with the same token share one query: one of them sends it,
-// and another takes over when that client leaves.
+// This file waits for changes in Consul. By default, an agent accepts 200 connections from the gateway's machine, and
+// each blocking query takes one. So clients that wait for the same keys with the same token share one query: one of
+// them sends it, and another takes over when that client leaves.
 
 // sharedWaits has the blocking queries that wait in Consul, by their path, query and token. Its zero value is empty.
 type sharedWaits struct {

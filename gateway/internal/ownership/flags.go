@@ -19,8 +19,8 @@ type Flags struct {
 // Folders are prefixes that end in a slash. The empty name is the root folder, which contains all keys.
 type Folders []string
 
-// PlacementFolder is the folder in Consul that holds the cluster's placement. Gateways never forward requests for this
-// folder to Consul, so that -from-consul gives no client access to the placement.
+// PlacementFolder is the folder in Consul that holds the cluster's placement, which assigns keys to nodes. Gateways
+// never forward requests for this folder to Consul, so that -from-consul gives no client access to the placement.
 const PlacementFolder = "ringkv/"
 
 // Reserved are the folders that ringkv owns, whatever -from-consul and the ownership table's entries say.

@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// This file is about pins that have ended. The end of a pin moves no keys, so the store that had a key before may still
-// have its latest value, or a session that holds it as a lock.
+// This file is about pins that have ended: entries that were removed from -consul-keys. The end of a pin moves no keys,
+// so the store that had a key before may still have its latest value, and a session may still hold the key as a lock
+// there.
 
-// EndPins records pins as former pins. A former pin is never removed from the ownership table: ringkv's own token may
-// not be allowed to list its keys in Consul, so ringkv can't find out that none is left there.
+// EndPins records in the ownership table that prefixes or suffixes were removed from -consul-keys. The record of such
+// a former pin stays for good: ringkv's own token may not be allowed to list the matching keys in Consul, so ringkv
+// can't find out that none is left there.
 func (t *Table) EndPins(pins Patterns, now time.Time) {
 	t.ClearPins = t.ClearPins.Without(pins)
 	for _, pin := range pins {
@@ -38,8 +40,9 @@ func (t *Table) WasPinned(key string) bool {
 	return Patterns(slices.Collect(maps.Keys(t.FormerPins))).Has(key)
 }
 
-// LeftInConsul reports whether ringkv owns key only because the key has left -consul-keys. Nothing was copied then, so
-// Consul may still have the key's value and lock. It is false once an adoption has copied the key.
+// LeftInConsul reports whether ringkv owns key only because its prefix or suffix was removed from -consul-keys.
+// Nothing was copied then, so Consul may still have the key's value and lock. It is false if the key's folder has
+// moved since, because an adoption brings the value and the lock along.
 func (v *View) LeftInConsul(key string) bool {
 	for pin, turn := range v.Table.FormerPins {
 		if (Patterns{pin}).Has(key) {
@@ -59,8 +62,10 @@ func (v *View) LeftInRingkv(key string) bool {
 	return entry.In == Consul && entry.Turn == 0 && v.Table.WasPinned(key)
 }
 
-// HasLostPinsOf reports whether an earlier ownership table has a pin that t has neither as a pin nor as a former pin.
-// That happens only if all nodes were lost, or if a gateway without capability.EnforcedOwners has written the table.
+// HasLostPinsOf reports whether t has lost a pin of an earlier ownership table. A former pin is lost if it isn't among
+// t's former pins, and a present pin is lost if it is among neither t's present nor its former pins. A pin that ends
+// stays a former pin for good, so pins are lost only if all nodes were lost, or if a gateway without
+// capability.EnforcedOwners has written the table.
 func (t *Table) HasLostPinsOf(earlier *Table) bool {
 	for pin := range earlier.FormerPins {
 		if !t.isFormerPin(pin) {

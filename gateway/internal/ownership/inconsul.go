@@ -53,8 +53,9 @@ func (m Mirror) LastEntries() (Entries, uint64) {
 	return m.Table.Folders, m.Index
 }
 
-// EntriesDuring returns the folders' owners as they are recorded in Consul during the move m, in case the ownership
-// table is lost. The moving folder's owner is Unknown there, since the mover may die before or after the switch.
+// EntriesDuring returns the folders' owners to record in Consul during the move m, for use if the ownership table is
+// lost. The moving folder's owner is Unknown in the result, since the mover may die before or after it switches the
+// owner.
 func (t *Table) EntriesDuring(m Move) Entries {
 	during := *t
 	during.Reassign([]string{m.Folder}, func(folder string, present Entry) Entry {
@@ -107,8 +108,8 @@ func DecodeMoverNote(pair *consul.KVPair) MoverNote {
 }
 
 // precedesRelease reports whether the mover's note in Consul was written before a folder's release had copied all keys,
-// although present, the folder's entry in the ownership table, says that the release has ended. That means that Consul
-// was restored to a snapshot, and has only old copies of the folder's keys.
+// although the folder's entry in the ownership table (the argument present) says that the release has ended. That means
+// that Consul was restored to a snapshot, and has only old copies of the folder's keys.
 func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 	_, noted, _ := n.Folders.Of(folder)
 	switch {

@@ -11,12 +11,14 @@ import (
 )
 
 // This file tells an old copy, which a move has left in the store that no longer owns the key, from a value or a lock
-// that some client has put there since. A later move may overwrite an old copy, but must ask before it overwrites those.
+// that some client has put there since. A later move may overwrite an old copy, but must not silently destroy what a
+// client has written or locked.
 
-// IsStray reports whether a client has written rec in ringkv while Consul owned its key. A program that has neither
-// -from-consul nor capability.EnforcedOwners acknowledges such writes, and so does /kv/ for a pinned key. The writer's
-// clock may be wrong, so the record's time alone can't tell a stray from an old copy. Therefore movers write old copies
-// under versions that identify a mover as the writer (record.AsCopy).
+// IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. A
+// node or gateway that has neither -from-consul nor capability.EnforcedOwners acknowledges such writes, and so does the
+// route /kv/ for a pinned key. The writer's clock may be wrong, so the record's time alone can't tell a stray from an
+// old copy that a move has left. Therefore movers write old copies under versions that identify a mover as the writer
+// (record.AsCopy).
 func (v *View) IsStray(rec record.Record) bool {
 	entry := v.EntryOf(rec.Key)
 	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
@@ -49,15 +51,16 @@ func (v *View) IsLostWrite(p *consul.KVPair) bool {
 	entry := v.EntryOf(p.Key)
 	// The end of a session raises a lock's ModifyIndex without any client's write. onlyUnlocked recognizes that case:
 	// the key is free, and entry.Locks, the Bloom filter of the locks that were held at the adoption, has the key with
-	// its present LockIndex. A client's write would have raised the LockIndex, or reset it to 0. A LockIndex of 0 is
-	// ruled out separately, since a full Bloom filter matches everything.
+	// its present LockIndex. A client's write would have changed the LockIndex, by raising it or by resetting it to 0.
+	// A LockIndex of 0 is ruled out separately, since a full Bloom filter matches everything.
 	onlyUnlocked := p.Session == "" && p.LockIndex > 0 && entry.Locks.has(FilterInConsul(p))
 	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && !onlyUnlocked
 }
 
-// HasOtherHolder reports whether a client that bypasses the gateways holds old, which is Consul's old copy of an
-// adopted lock. It is false if old is held by holder, the session that holds the lock in ringkv. It is also false if
-// the session has held old since before the adoption, unless that adoption had -no-copy, and so didn't copy the lock.
+// HasOtherHolder reports whether a client that bypasses the gateways holds Consul's old copy of an adopted lock (the
+// argument old). It is false if that copy is held by holder, the session that holds the lock in ringkv, or if the mover
+// of a release has written the copy. It is also false if the copy's session has held it since before the adoption,
+// unless that adoption had -no-copy, and so didn't copy the lock.
 func (v *View) HasOtherHolder(old *consul.KVPair, holder string) bool {
 	entry := v.EntryOf(old.Key)
 	return old.Session != "" && !strings.EqualFold(old.Session, holder) &&

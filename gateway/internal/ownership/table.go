@@ -43,7 +43,8 @@ type Table struct {
 	FormerPins map[string]int `json:"former_consul_keys,omitempty"`
 	// PinsUntil has the time at which each former pin last ended.
 	PinsUntil map[string]time.Time `json:"consul_keys_until,omitempty"`
-	// Ties are the locks that transactions use together with keys of other folders. A move must not separate them.
+	// Ties are the locks that transactions use together with keys of other folders. A move must not put such a lock and
+	// those keys in different stores.
 	Ties Ties `json:"ties,omitempty"`
 
 	// Version is the version of the record that held this table. It is zero if the cluster has no table.
@@ -63,7 +64,8 @@ func (t *Table) IsForeign() bool { return t.Format == 0 }
 // Binding returns the folders in which all nodes and gateways obey the ownership table, whatever their flags.
 func (t *Table) Binding() Folders { return slices.Concat(t.Enforced, t.Entering) }
 
-// Missing returns those of the folders for which the ownership table has no entry.
+// Missing returns those of the folders that have no entry in the ownership table, neither their own nor that of an
+// enclosing folder.
 func (t *Table) Missing(folders Folders) Folders {
 	return slices.DeleteFunc(slices.Clone(folders), func(folder string) bool {
 		_, _, found := t.Folders.Of(folder)
@@ -93,6 +95,7 @@ type Entry struct {
 	Turn  int       `json:"turn"`
 	Since time.Time `json:"since"`
 	// ConsulIndex is Consul's index at the adoption. Clients of gateways never see what is written in Consul after it.
+	// Entries.MarkLost also sets it, for a folder whose owner is Unknown after the loss of all nodes.
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
 	// NoCopy says that the folder was adopted without copying its keys, so Consul has values that ringkv lacks.
 	NoCopy bool `json:"no_copy,omitempty"`
@@ -100,7 +103,8 @@ type Entry struct {
 	// drops this field, and Marked, when it writes the ownership table.
 	Release string `json:"release,omitempty"`
 	// Marked says that the mover has rewritten all old copies that the release left in ringkv, under versions that
-	// identify a mover as the writer. So a record with another version is a stray: see View.IsStray.
+	// identify a mover as the writer. So a record whose version doesn't identify a mover is a stray, written by a
+	// client: see View.IsStray.
 	Marked bool `json:"marked,omitempty"`
 	// Locks is a Bloom filter of the locks that were held when the folder last switched stores.
 	Locks LockFilter `json:"locks,omitempty"`
@@ -157,7 +161,7 @@ type Move struct {
 	Folder string   `json:"folder"`
 	To     Store    `json:"to"`
 	Step   Step     `json:"step"`
-	Hold   Duration `json:"hold"` // how long the move may block requests, until the end of its final pass
+	Hold   Duration `json:"hold"` // how long the move may block requests, from Draining to the end of the final pass
 }
 
 // Is reports whether m is the move with the given ID. m may be nil.
@@ -231,8 +235,8 @@ func (t *Table) CancelMove(id string) bool {
 }
 
 // Reassign replaces the entry of each folder in the ownership table with the result of choose. It also calls choose for
-// each folder in more that lies inside a folder of the table, and adds the result. If any entry changes, Reassign
-// cancels the running move and returns true. It builds a new map, so copies of t aren't affected.
+// each folder in the argument more that lies inside a folder of the table, and adds the result. If any entry changes,
+// Reassign cancels the running move and returns true. It builds a new map, so copies of t aren't affected.
 func (t *Table) Reassign(more []string, choose func(folder string, present Entry) Entry) bool {
 	next, changed := Entries{}, false
 	for _, folder := range slices.AppendSeq(more, maps.Keys(t.Folders)) {

@@ -10,10 +10,20 @@
 //	                                                                if there is no entry yet
 //	any other key                                                   ringkv                        View.Locate
 //
-// A gateway forwards a request under /v1/ for Consul's key only if its own flags name the key. Otherwise the request is
-// refused, as it is if the entry's store is Unknown. The routes that Consul lacks, such as /kv/, never forward: they
-// refuse the keys of Consul's folders, and under a pin they serve ringkv's shadowed key. While Table.Move concerns a
-// key, requests may have to wait (View.Holds).
+// A gateway forwards a request under /v1/ for Consul's key only if its own flags name the key. Otherwise the request
+// is refused, as it is if the entry's store is Unknown. The routes that Consul lacks, such as /kv/, never forward:
+// they refuse the keys of Consul's folders, and under a pin they serve the shadowed key, which is ringkv's own key of
+// that name. While Table.Move concerns a key, requests may have to wait (View.Holds).
+//
+// These terms are used here and in package migration:
+//
+//	move        a change of a folder's owner: an adoption (Consul to ringkv) or a release (ringkv to Consul)
+//	mover       the code in a gateway that carries out a move
+//	final pass  the mover's last comparison and copy of the folder's keys, during which all responses wait
+//	switch      the write of the ownership table that ends a move, and gives the folder its new owner
+//	turn        the number of a switch (Entry.Turn), by which a request notices that its keys have moved
+//	old copy    what a move leaves of a key in the store that no longer owns it
+//	mirror      the copy of the ownership table in Consul (Mirror)
 //
 // Package migration/follower keeps the current View, and says how old it may be. Package migration routes requests by
 // it, and package migration/mover changes owners.
@@ -38,8 +48,8 @@ type View struct {
 	// Known is false until the ownership table, or its mirror, has been read for the first time. Until then, Table is
 	// empty.
 	Known bool
-	// Entering is true while the ownership table lacks some folders of this gateway's -from-consul, or hasn't been read
-	// yet. Requests for the flag's folders wait until the gateway has added them to the table, or fail if it can't.
+	// Entering is true while Table lacks some folders of this gateway's -from-consul, as it does before the first
+	// read. Requests for the flag's folders wait until the gateway has added them to the table, or fail if it can't.
 	Entering bool
 	// Lost is true if the owner of some folder is Unknown.
 	Lost bool
@@ -95,8 +105,8 @@ func NewView(t *Table, flags Flags) *View {
 	return v
 }
 
-// A Pin says whether -consul-keys keeps a key in Consul. What ringkv has under a pinned name is a shadowed key, which
-// only the routes that Consul lacks, such as /kv/, serve.
+// A Pin says whether -consul-keys keeps a key in Consul. If ringkv has a key of the same name as a pinned key, that is
+// a shadowed key. It is served only by the routes that Consul lacks, such as /kv/.
 type Pin int
 
 const (
@@ -161,8 +171,8 @@ type Location struct {
 	InConsul bool      // Consul owns some of the keys, or their owner is unknown
 	InRingkv bool      // ringkv owns some of the keys
 	Turn     int       // grows whenever one of the keys switches to the other store
-	Adopted  time.Time // when ringkv last adopted some of its keys from Consul; zero if it never has
-	Released bool      // ringkv has released some of the keys to Consul
+	Adopted  time.Time // the latest adoption among the keys that ringkv owns now; zero if none was adopted
+	Released bool      // Consul owns some of the keys because ringkv has released them
 	Moving   bool      // the running move may change the owner of some of the keys
 	Lost     bool      // the owner of some of the keys is unknown
 	Refused  bool      // the owner of some keys is unknown, or is Consul although -from-consul lacks them
@@ -211,20 +221,22 @@ func (v *View) StoreOf(key string) Store { return v.EntryOf(key).In }
 func (v *View) IsServedByRingkv(key string) bool { return v.StoreOf(key) == Ringkv || v.IsPinned(key) }
 
 // NeedsGuard reports whether a request for s has to be checked against a current ownership table, because some of its
-// keys are Consul's or may become so. All other requests go straight to the nodes.
+// keys lie in a folder that is Consul's or may become so. Those are the folders of -from-consul, the folders that this
+// process refuses, and, while a move overlaps s, the folders of Table.Binding. The result is false if s.Name is
+// reserved or pinned, since such keys never move with a folder. The caller has to check pins separately.
 func (v *View) NeedsGuard(s Span) bool {
 	others := Folders(v.refused)
 	if move := v.Table.Move; move != nil && s.Overlaps(move.Folder) {
-		// The keys may be moving to Consul. So guard the request in every folder that this process obeys without
-		// -from-consul, and not only in the folders that it refuses already.
+		// The keys may be moving to Consul. So guard the request in every folder where this process obeys the ownership
+		// table even without -from-consul, and not only in the folders that it refuses already.
 		others = v.Table.Binding()
 	}
 	return (slices.ContainsFunc(v.Flags.FromConsul, s.Overlaps) || slices.ContainsFunc(others, s.Overlaps)) &&
 		!Reserved.Contain(s.Name) && !v.IsPinned(s.Name)
 }
 
-// IsIdle reports whether all requests may go straight to the nodes, without a check of the owner: this process has no
-// -from-consul, it refuses no folder, and no move is under way.
+// IsIdle reports whether NeedsGuard is false for all requests, because this process has no -from-consul, it refuses no
+// folder, and no move is under way. Keys may still be pinned.
 func (v *View) IsIdle() bool {
 	return len(v.Flags.FromConsul) == 0 && len(v.refused) == 0 && v.Table.Move == nil
 }
@@ -250,7 +262,9 @@ func (v *View) IsOverdue(now time.Time) bool {
 	return !v.HeldSince.IsZero() && now.Sub(v.HeldSince) >= v.Table.Move.Hold.Duration
 }
 
-// Entries returns a copy of the entries that apply to this process, including those of the reserved folders and of "".
+// Entries returns the owner of each folder, as this process routes requests. It leaves out the table's folders that
+// neither -from-consul nor Table.Binding covers. It includes the root folder "", and ringkv's own folders (Reserved).
+// The caller may change the result.
 func (v *View) Entries() Entries { return maps.Clone(v.entries) }
 
 // HasAdopted reports whether ringkv owns some folder that it has adopted from Consul.

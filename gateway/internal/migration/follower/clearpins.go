@@ -71,7 +71,7 @@ func (f *Follower) clearPin(ctx context.Context, pin string) error {
 	}
 	_, err = f.Edit(ctx, func(t *ownership.Table) bool {
 		// If the pin has left the ownership table during the wait, even briefly, ringkv may have granted new locks
-		// under it.
+		// under it, so don't mark it as clear.
 		uninterrupted := slices.Contains(t.Pins, pin) && f.Current().PinnedSince.Equal(view.PinnedSince)
 		isNew := !slices.Contains(t.ClearPins, pin)
 		t.ClearPins = append(t.ClearPins, pin)
@@ -80,9 +80,10 @@ func (f *Follower) clearPin(ctx context.Context, pin string) error {
 	return err
 }
 
-// LocksUnder returns the keys of a folder that match a pin, and that may be held in ringkv as locks or semaphores. The
-// folder must overlap the pin. The result example is the first key of the folder in ringkv that matches the pin,
-// whether it is held or not. For a suffix pin such as */.lock, LocksUnder has to list the whole folder.
+// LocksUnder returns the keys of a folder that match a pin, and that may be held in ringkv as locks or semaphores.
+// The folder must overlap the pin. LocksUnder also returns, as example, the first key of the folder in ringkv that
+// matches the pin, whether it is held or not. Both results leave out folders that have moved back to Consul, of
+// which ringkv has only old copies. For a suffix pin such as */.lock, LocksUnder has to list the whole folder.
 func (f *Follower) LocksUnder(ctx context.Context, view *ownership.View, pin, folder string) (
 	locked []string, example string, _ error,
 ) {

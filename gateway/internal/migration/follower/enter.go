@@ -26,7 +26,8 @@ import (
 // No gateway serves a folder in Table.Entering. So if this gateway dies, the next one with the flag repeats the check.
 
 // enterFolders adds the folders of -from-consul that t lacks to the ownership table, and returns the table's record
-// afterwards. The folders become Consul's, unless an earlier table, which was lost with all nodes, had other owners.
+// afterwards. The folders become Consul's, unless they inherit other owners from a table that was lost with all
+// nodes, or from a restored backup.
 func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec record.Record, err error) {
 	flag := f.Flags.FromConsul
 	planned := &ownership.Table{Folders: maps.Clone(t.Folders)}
@@ -74,8 +75,9 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 		}
 	}
 	if _, found := errors.AsType[*HiddenKeyError](checkErr); checkErr != nil && !found && !isAnnouncer {
-		// This gateway couldn't check whether ringkv has keys in the new folders of -from-consul. Leave the folders in
-		// Table.Entering, because another gateway has put them there, and that gateway's check may still succeed.
+		// This gateway couldn't check whether ringkv has keys in the new folders of -from-consul. Leave the folders
+		// in Table.Entering, because another gateway has put them there, and that gateway's check may still succeed.
+		// Removing them would make all gateways start over because of one failed list.
 		return rec, checkErr
 	}
 	return f.endEntering(ctx, checkErr, func(stored *ownership.Table) bool {
@@ -137,9 +139,10 @@ var errEntering = problem.NotReady("this gateway is still entering its -from-con
 // Consul becomes the owner of each of them that still has no owner.
 func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.Entries, now time.Time) {
 	for _, folder := range t.Missing(flag) {
-		// Enforce the new folder, so that nodes and gateways without -from-consul obey its owner too. Don't do so yet
-		// if it has a subfolder in the ownership table that isn't enforced: that subfolder may hold strays, which
-		// clients would stop seeing. Follower.enforce looks for strays later.
+		// Enforce the new folder, so that nodes and gateways without -from-consul obey its owner too. Don't do so
+		// yet if it has a subfolder in the ownership table that isn't enforced. That subfolder may hold strays, keys
+		// that clients have written in ringkv while Consul owned them, and those clients would stop seeing them.
+		// Follower.enforce looks for strays later.
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(t.Folders)),
 			func(inner string) bool { return strings.HasPrefix(inner, folder) && !t.Enforced.Contain(inner) }) {
 			t.Enforced = ownership.Outermost(append(t.Enforced, folder))
@@ -171,9 +174,10 @@ func (h *HiddenKeyError) text(example string) string {
 }
 
 // enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without that flag obey the
-// folders' owners too. Table.Enforced may lack a folder because an older gateway, without capability.EnforcedOwners,
-// drops that field when it writes the ownership table. enforce skips a folder with strays: gateways without
-// -from-consul have stored those keys, and must go on serving them.
+// folders' owners too. Table.Enforced may lack a folder because addEntries has left it out, or because an older
+// gateway, without capability.EnforcedOwners, drops that field when it writes the ownership table. enforce skips a
+// folder with strays (see FirstStray): gateways without -from-consul have stored those keys, and must go on serving
+// them.
 func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
 	var safe []string
 	for _, folder := range f.Flags.FromConsul {

@@ -1,5 +1,9 @@
-// Package follower keeps the current ownership.View of a node or gateway. It is the only code that publishes views, and
-// all changes of the ownership table go through it. It neither routes requests nor moves keys.
+// Package follower keeps the current ownership.View of a node or gateway. It is the only code that publishes views,
+// and all changes of the ownership table go through it. It neither routes requests nor moves keys.
+//
+// The ownership table says for each folder (a key prefix) whether Consul or ringkv owns its keys. An adoption moves
+// a folder from Consul to ringkv, and a release moves it back. Both leave old copies of the keys in the store that
+// no longer owns them. A pin is an entry of -consul-keys, and keeps the keys that match it in Consul.
 //
 // A view can be out of date, so callers choose how current it has to be:
 //
@@ -7,7 +11,7 @@
 //	View         the latest view, once a request may be served by it: what a handler calls first
 //	AwaitLease   waits until the view is at most LeaseTime old: what a write needs before it is acknowledged
 //	Read         a view from a read of the table that began after the call
-//	ReadFor      a view that is as good as Read's for some keys; for adopted keys, a lease spares the read
+//	ReadFor      a view that is as good as Read's for some keys; for adopted keys, a lease (lease.go) spares the read
 //
 // The table comes from ringkv's nodes. While they don't answer, its mirror in Consul stands in (mirror.go). The other
 // files change the table: they record this gateway's flags in it (enter.go, pins.go), and repair it after the loss of
@@ -82,8 +86,9 @@ type Options struct {
 	// NodesKeepMirror reports whether some node has capability.TableMirror, and so mirrors the ownership table in
 	// Consul.
 	NodesKeepMirror func() bool
-	// MoversOutlastLeases reports whether all gateways have capability.EnforcedOwners, which makes the mover of each
-	// release wait until earlier leases have expired. It must not block. Nodes may leave it nil.
+	// MoversOutlastLeases reports whether all gateways have capability.EnforcedOwners, which makes each move back
+	// to Consul wait until the leases from before that move have expired. It must not block. Nodes may leave it
+	// nil.
 	MoversOutlastLeases func() bool
 	// OnSwitch is called with the new view after some folder has switched stores. It must not block.
 	OnSwitch func(*ownership.View)
@@ -99,12 +104,14 @@ type Follower struct {
 
 	// firstRequest is when the first request arrived that had to wait for the first read of the ownership table.
 	firstRequest atomic.Pointer[time.Time]
-	// flagHidesKeys is true while -from-consul is refused, because ringkv has keys in one of its new folders.
+	// flagHidesKeys is true while a folder that was added to -from-consul can't take effect, because ringkv has keys
+	// in that folder, which clients would no longer see.
 	flagHidesKeys atomic.Bool
 
+	// lease is the lease that a write needs before it is acknowledged: see AwaitLease.
 	lease lease
-	// readLease is a second lease, during which ReadFor may skip reading the ownership table. Only a read of the table
-	// from the nodes extends it, whereas a read of the mirror also extends the lease for writes.
+	// readLease is a second lease, during which ReadFor may skip reading the ownership table. Only refresh extends
+	// it, after a read of the table from the nodes. A read of the mirror extends only the lease for writes.
 	readLease lease
 	mirror    mirrorState
 
@@ -144,10 +151,13 @@ func (f *Follower) View(ctx context.Context) (*ownership.View, error) {
 	return f.StaleView(ctx)
 }
 
-// NeedsLeaseToRead reports whether this process needs a valid lease to serve reads, because an outdated view could make
-// it show an old copy of a key that Consul owns. A gateway that has read the ownership table needs no lease: a folder
-// is released only if all gateways have it in -from-consul, and such gateways check the owner on each read. A node
-// needs a lease if the table has folders, because it learns of changes by a watch, which may be late.
+// NeedsLeaseToRead reports whether this process needs a valid lease to serve reads, because an outdated view could
+// make it show an old copy of a key that Consul owns.
+//
+// Every process needs a lease until it has read the ownership table, or Consul has answered a read of the mirror.
+// After that, a gateway needs none: a mover copies a folder to Consul only if all gateways in Consul's catalog have
+// the folder in -from-consul, and such gateways check the owner on each read. A node needs a lease if the table has
+// folders, because it learns of changes only by a watch, which may be late.
 func (f *Follower) NeedsLeaseToRead(view *ownership.View) bool {
 	if !view.Known {
 		return !f.mirror.hasAnswered.Load()
@@ -160,7 +170,7 @@ func (f *Follower) NeedsLeaseToRead(view *ownership.View) bool {
 // unavailable.
 const (
 	FirstReadWait      = time.Second            // how long the first requests wait for the ownership table
-	firstRetryInterval = 100 * time.Millisecond // how soon Run repeats a failed first read of the ownership table
+	firstRetryInterval = 100 * time.Millisecond // how soon Run repeats a failed first read, without -from-consul
 )
 
 var errNoTable = problem.NotReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
@@ -180,8 +190,8 @@ func (f *Follower) StaleView(ctx context.Context) (*ownership.View, error) {
 			return nil, err
 		}
 	}
-	// If Consul has a mirror, the cluster has or had an ownership table, so an empty view would be wrong. Wait for the
-	// table, for as long as it takes to restore a lost table from the mirror.
+	// If Consul has a mirror, the cluster has or had an ownership table, so an empty view would be wrong. Wait for
+	// the table for up to twice LeaseWait, which leaves time to restore a lost table from the mirror.
 	for began := time.Now(); f.mirror.unapplied.Load() != nil && !f.Current().Known; poll.Pause(ctx, firstRetryInterval) {
 		if time.Since(began) >= 2*LeaseWait || ctx.Err() != nil {
 			return nil, errNoTable
@@ -190,7 +200,9 @@ func (f *Follower) StaleView(ctx context.Context) (*ownership.View, error) {
 	return f.Current(), nil
 }
 
-// awaitFirstRead waits until the ownership table is known, for at most FirstReadWait from the first request on.
+// awaitFirstRead waits for the first read of the ownership table, until FirstReadWait has passed since this
+// process's first request. Without -from-consul, later requests also wait briefly, unless the cluster seems never to
+// have had a table. With -from-consul, a request that performs the read itself waits until the read has ended.
 func (f *Follower) awaitFirstRead(ctx context.Context) {
 	f.firstRequest.CompareAndSwap(nil, new(time.Now()))
 	left := FirstReadWait - time.Since(*f.firstRequest.Load())

@@ -19,7 +19,7 @@ import (
 // unfinished migration. Every node and gateway does that before it replaces the mirror, and before it grants a lock.
 
 // restoreFromMirror gives the ownership table the folders and pins that it has lost since mirror was written, and
-// returns it.
+// returns the resulting table.
 func (f *Follower) restoreFromMirror(ctx context.Context, mirror ownership.Mirror) (*ownership.Table, error) {
 	t, err := f.readUnpublished(ctx)
 	if err == nil && mayHaveLostFolders(t, mirror.Table) {
@@ -60,13 +60,15 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 			return view, nil
 		}
 		mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-		// Add the pins of the ownership table that this process last compared with the mirror. If the nodes write no
-		// mirror, that remembered table may be the only record of pins that the current table has lost.
+		// The mirror, Consul's copy of the ownership table, shows whether the table has lost entries of -consul-keys
+		// (pins). But old nodes write no mirror, so also add the pins of the table that this process checked last.
 		if last := f.mirror.reconciled.Load(); err == nil && last != nil {
 			mirror.Table.TakePinsOf(last)
 		}
 		switch {
-		case consulapi.IsDenied(err): // an ACL policy that denies reading the mirror also keeps it from being written
+		case consulapi.IsDenied(err):
+			// Assume that there is no mirror to restore from: an ACL policy that denies reading the mirror also keeps
+			// it from being written.
 			return view, nil
 		case err != nil:
 		case !t.HasLostPinsOf(mirror.Table) && (try > 0 || !mayHaveLostFolders(t, mirror.Table)):
@@ -92,10 +94,11 @@ func mayHaveLostFolders(t, earlier *ownership.Table) bool {
 	return len(t.Folders) == 0 && len(earlier.Enforced) > 0
 }
 
-// restoreFolders copies the folders of an unfinished migration from the mirror into an ownership table that has lost
-// them, so that nodes refuse Consul's keys even before the first gateway runs. The folders first go into
-// Table.Entering, where all processes refuse them, and are dropped again if ringkv has keys that they would hide. Until
-// restoreFolders ends, the mirror keeps the lost table. It differs from the current table, so it renews no lease.
+// restoreFolders copies the folders of an unfinished migration from the mirror into an ownership table that has
+// lost them, so that nodes refuse Consul's keys even before the first gateway runs. As in enter.go, the folders
+// first go into Table.Entering, where all processes refuse them, and are dropped again if ringkv has keys that they
+// would hide. Until restoreFolders ends, the mirror keeps the lost table. So a process that has read the new table
+// can't renew its lease from the mirror, which doesn't match its view.
 func (f *Follower) restoreFolders(ctx context.Context, mirror ownership.Mirror) error {
 	entries, index, err := f.entriesOfLostTable(ctx, mirror)
 	earlier := &ownership.Table{Folders: entries, Enforced: mirror.Table.Enforced}

@@ -57,10 +57,14 @@ func (l *lease) extend(began time.Time) {
 	}
 }
 
-// AwaitLease returns nil once the current view has all changes of the ownership table up to LeaseTime before the call.
-// A write that was stored before the call may then be acknowledged by that view: a process that gives keys to Consul by
-// a later change first waits for leases to expire, and so finds the write in ringkv. While the lease is valid,
-// AwaitLease neither waits nor allocates.
+// AwaitLease returns nil once the current view has all changes of the ownership table that were made more than
+// LeaseTime before the call. While the lease is valid, it neither waits nor allocates.
+//
+// Call it after a write was stored in ringkv, and acknowledge the write only if Current then shows that ringkv owns
+// the key. The view may lack a more recent change that gives the key to Consul. But the process that makes such a
+// change waits for LeaseWait before it looks at ringkv's keys, and so finds the write. A mover waits for LeaseWait
+// only once, so a valid lease doesn't prove that the view has the move's latest step. Therefore, if the view shows
+// that the key is moving, the caller must also call Read.
 func (f *Follower) AwaitLease(ctx context.Context) error {
 	called := time.Now()
 	if f.lease.validAt(called) {
@@ -85,11 +89,12 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 	return err
 }
 
-// ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests for
-// them. It reads the ownership table as Read does, unless a read within the last LeaseTime showed that ringkv owns the
-// keys and that they aren't moving. That is safe, because a release waits for all leases to expire before it blocks
-// requests for the folder. So a gateway reads the table only once a second for requests to adopted folders, and the
-// table's replicas don't limit the rate of those requests.
+// ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests
+// for them. It reads the ownership table as Read does. But if MoversOutlastLeases is true, a gateway skips the read
+// when a read within the last LeaseTime showed that ringkv owns the keys and that they aren't moving. That is safe,
+// because a release waits for all earlier leases to expire before it blocks requests for the folder. So a gateway
+// reads the table only once a second for requests to adopted folders, and the table's replicas don't limit the rate
+// of those requests.
 func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*ownership.View, error) {
 	// The view is loaded after the check of the lease, so it is at least as recent as the lease.
 	if !f.IsNode && f.readLease.validAt(time.Now()) && f.MoversOutlastLeases() {
@@ -102,8 +107,8 @@ func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*owner
 }
 
 // renewLease extends the lease if the ownership table still matches the current view. If the table's replicas don't
-// answer, it compares the view with the mirror in Consul instead. That is safe, because no process gives keys to Consul
-// before the mirror shows that change.
+// answer, it compares the view with the mirror in Consul instead, so that an outage of those replicas doesn't stop
+// the writes of all keys. That is safe, because no process gives keys to Consul before the mirror shows that change.
 func (f *Follower) renewLease(ctx context.Context) {
 	// If the cluster seems never to have had an ownership table, ask only Consul. Run is still trying to read the table
 	// from the nodes, so the request needn't wait for them too.
@@ -143,8 +148,8 @@ func (f *Follower) matchesMirror(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
 	defer cancel()
 	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-	// A denied read counts as "no mirror": an ACL policy that denies reading the mirror also keeps it from being
-	// written.
+	// A denied read renews no lease, but counts as an answer, so that reads of keys stop waiting for the mirror.
+	// Under an ACL policy that denies reading the mirror, no mirror is written either.
 	if err == nil || consulapi.IsDenied(err) {
 		defer f.mirror.hasAnswered.Store(true)
 	}
@@ -168,7 +173,8 @@ func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
 	return err == nil && len(others) == 0
 }
 
-// OutlastLeases returns when every process that has a valid lease knows t, or a later ownership table.
+// OutlastLeases returns nil once every process that has a valid lease knows t, or a later ownership table. It waits
+// until the mirror has t, and then until LeaseWait has passed since this process first saw that.
 func (f *Follower) OutlastLeases(ctx context.Context, t *ownership.Table) error {
 	var since time.Time
 	if last := f.mirror.confirmed.Load(); last != nil && last.version == t.Version {

@@ -34,7 +34,8 @@ const (
 
 // mirrorState is what a Follower remembers of its reads of the mirror in Consul.
 type mirrorState struct {
-	// hasAnswered is set once Consul has answered a read of the mirror, even if only to say that there is none.
+	// hasAnswered is set once Consul has answered matchesMirror, even if only to say that there is no mirror, or to
+	// deny the read.
 	hasAnswered atomic.Bool
 	// unapplied is an ownership table that was found in the mirror, and that differed from the current view. It is
 	// reset to nil when the table is read from the nodes.
@@ -64,7 +65,9 @@ func (f *Follower) ReadMirror(ctx context.Context, opt consul.QueryOptions) (own
 	return ownership.DecodeMirror(pair), nil
 }
 
-// keepMirror brings the mirror up to date after each change of the ownership table, until ctx is done.
+// keepMirror brings the mirror up to date after each change of the ownership table, until ctx is done. If the
+// cluster has a table, a node also does so every MirrorInterval, and checks each time whether Consul was restored to
+// a snapshot.
 func (f *Follower) keepMirror(ctx context.Context) {
 	backoff := poll.Backoff{First: RetryInterval, Last: MirrorTimeout / 2, Random: rand.Float64}
 	for view := f.awaitStart(ctx); ctx.Err() == nil; view = f.awaitStart(ctx) {
@@ -122,8 +125,10 @@ func (f *Follower) awaitMirror(ctx context.Context, t *ownership.Table) (*owners
 		write := writeDenied == nil && (f.IsNode || try > 1)
 		mirrored, err := f.syncMirror(ctx, t, write)
 		if consulapi.IsDenied(err) && !f.NodesKeepMirror() {
-			// Consul denies access to the mirror, and no node is recent enough to write one. Go on as if the mirror had
-			// the table t: such nodes use no leases, so no lease depends on the mirror.
+			// Consul denies access to the mirror, and no node is recent enough to write one. Go on as if the mirror
+			// had the table t. Nodes that old don't obey the ownership table anyway. And while all nodes are that
+			// old, a gateway renews its lease from the mirror only if all gateways have the same flags: see
+			// renewLease.
 			mirrored = t
 		}
 		switch {

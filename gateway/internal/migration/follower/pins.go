@@ -12,9 +12,9 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file records -consul-keys in the ownership table, so that no lock can be taken in both stores. Each gateway adds
-// the entries of its flag as pins, and all other nodes and gateways refuse those keys under /v1/. A pin ends when no
-// running gateway has it in its flag.
+// This file records -consul-keys in the ownership table, so that no lock can be taken in both stores. Each gateway
+// adds the entries of its flag as pins, and all other nodes and gateways refuse those keys under /v1/. Once no
+// running gateway has a pin in its flag, a gateway can end the pin by DropPins.
 
 // addPins adds the entries of this gateway's -consul-keys to the ownership table as pins, unless t has them all.
 func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
@@ -32,9 +32,10 @@ func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
 	return nil
 }
 
-// DropPins removes the pins that this gateway's -consul-keys lacks from the ownership table, provided that all running
-// gateways have the same flags. It returns the current view afterwards. After an error, the pins stay. A gateway that
-// starts meanwhile sees the change, and adds its pins again.
+// DropPins ends the pins of the ownership table that this gateway's -consul-keys lacks, provided that all running
+// gateways have the same flags. The table keeps them as former pins. DropPins tries at most once in ConsulInterval,
+// and reports no error: it returns the current view, which shows whether the pins have ended. A gateway that starts
+// meanwhile sees the change, and adds its pins again.
 func (f *Follower) DropPins(ctx context.Context) *ownership.View {
 	if f.hasPinsToDrop() {
 		f.dropPinsMu.Lock()
@@ -53,8 +54,9 @@ func (f *Follower) TryDropPins(ctx context.Context) *ownership.View {
 	return f.Current()
 }
 
-// hasPinsToDrop reports whether the ownership table has pins that this gateway lacks. A node never ends a pin, because
-// all gateways may just be restarting.
+// hasPinsToDrop reports whether the ownership table has pins that this gateway's -consul-keys lacks. It is always
+// false on a node, which never ends a pin: even if no running gateway has the pin, the gateways may only be
+// restarting.
 func (f *Follower) hasPinsToDrop() bool { return !f.IsNode && len(f.Current().PinsElsewhere()) > 0 }
 
 // dropPinsLocked does the work of DropPins, unless the last try was less than ConsulInterval ago. The caller holds

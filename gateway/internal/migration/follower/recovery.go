@@ -17,13 +17,14 @@ import (
 // folders, which must not be served as their values. Consul also has the folders' last owners, in the mirror and in the
 // key in which movers record their progress. A new table begins with those owners:
 //
-//	the folder was Consul's ──────────────────────────────────────────────────► Consul's
-//	it was adopted, or moving ──► unknown: requests fail ──► ringkv restore ──► ringkv's
-//	                                                     └─► ringkv adopt or release, with -no-copy
+//	the folder was Consul's ───────────────────────────────────────► Consul's
+//	it was adopted ──► unknown: requests fail ──► ringkv restore ──► ringkv's
+//	                                          └─► ringkv adopt or release, with -no-copy
+//	it was moving ───► unknown: requests fail ──► ringkv adopt or release, with -no-copy
 
 // RestoredKey is the key that holds the ownership table of the last backup that was restored. It lies under
-// record.WritersPrefix, which earlier versions of ringkv already reserved, so that it can't collide with a client's
-// key.
+// record.WritersPrefix, because that prefix was reserved before this key was introduced. A name outside that prefix
+// might already be in use as a client's key.
 const RestoredKey = record.WritersPrefix + "restored-folders"
 
 // readMoverNote reads the key in Consul in which movers record their progress. If the key doesn't exist, the result's
@@ -36,9 +37,10 @@ func (f *Follower) readMoverNote(ctx context.Context, opt consul.QueryOptions) (
 	return ownership.DecodeMoverNote(pair), nil
 }
 
-// entriesOfLostTable returns the folders' owners as Consul remembers them from a lost ownership table, and the Consul
-// index at which they were written. It takes them from the mirror or from the mover key in Consul, whichever was
-// written later. The entries are nil if Consul has neither key.
+// entriesOfLostTable returns which store owned each folder before the ownership table was lost, and the Consul
+// index at which that was recorded. Two keys in Consul record the owners: the table's mirror, and f.MoverKey, in
+// which movers record their progress. The one that was written later is used, except for a mirror that lists no
+// owners. The entries are nil if Consul has neither key.
 func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirror) (ownership.Entries, uint64, error) {
 	note, err := f.readMoverNote(ctx, consul.QueryOptions{})
 	switch mirrored, mirroredAt := mirror.LastEntries(); {
@@ -47,8 +49,9 @@ func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirr
 	case mirroredAt > note.Index && len(mirrored) > 0:
 		return maps.Clone(mirrored), mirroredAt, nil
 	case note.Index > 0 && note.Folders == nil:
-		// A mover has run, but its note in Consul lists no owners. Any folder may have moved, so the owner of the root
-		// folder, and with it of all keys, is unknown.
+		// A mover has run, but its note in Consul lists no owners, as with a mover without
+		// capability.EnforcedOwners. Any folder may have moved, so the owner of the root folder, and with it of all
+		// keys, is unknown.
 		return ownership.Entries{"": {In: ownership.Unknown}}, note.Index, nil
 	}
 	return note.Folders, note.Index, nil
@@ -73,7 +76,8 @@ func (f *Follower) inheritedEntries(ctx context.Context) (entries ownership.Entr
 	return entries, nil
 }
 
-// restoredEntries returns the folders' owners according to the last backup that was restored, or nil if none was.
+// restoredEntries returns the folders' owners according to the last backup that was restored. The result is empty if
+// no backup was restored.
 func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, error) {
 	rec, err := f.Store.Get(ctx, RestoredKey, consistent)
 	if err != nil {
@@ -81,16 +85,15 @@ func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, erro
 	}
 	t, err := ownership.Decode(rec)
 	if err != nil {
-		// The value of RestoredKey is no ownership table, so report that no backup was restored. A client has written
-		// the value through an older gateway, which doesn't reserve that key.
+		// The value of RestoredKey is no ownership table, so report that no backup was restored. A client may have
+		// written the value through a version of ringkv that didn't reserve record.WritersPrefix yet.
 		return nil, nil
 	}
 	return t.Folders, nil
 }
 
 // RestoreTable is called during ringkv restore with the backup's ownership table, as JSON, and saves it under
-// RestoredKey. If a folder's owner is unknown, and the backup says that ringkv owned it, ringkv becomes its owner
-// again.
+// RestoredKey. Then it gives ringkv back the adopted folders that were lost with the nodes: see applyRestoredTable.
 func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
 	if _, err := f.Store.Put(ctx, record.Record{Key: RestoredKey, Type: "application/json", Value: table}); err != nil {
 		return err
@@ -102,10 +105,14 @@ func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
 	return err
 }
 
-// applyRestoredTable makes ringkv the owner of each folder that it owned in the restored backup, if the folder's owner
-// is unknown and it hasn't moved since the backup. If no folder has ever moved according to the ownership table in rec,
-// then Consul's record of the moves was lost together with the nodes. In that case ringkv also gets back its folders of
-// the backup that the table gives to Consul. applyRestoredTable returns the table's record afterwards.
+// applyRestoredTable makes ringkv the owner of each folder that is adopted in the restored backup, if the folder's
+// owner is unknown and it hasn't moved since the backup. It skips a folder that was moving when the nodes were lost,
+// and one whose owner is unknown because Consul was restored to a snapshot. It returns the record of the ownership
+// table afterwards.
+//
+// If the backup has adopted folders, although no folder has ever moved according to the table in rec, then Consul
+// has lost its record of the moves too. In that case ringkv also gets back those of them that the table gives to
+// Consul.
 func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (record.Record, error) {
 	restored, err := f.restoredEntries(ctx)
 	if err != nil || len(restored) == 0 {

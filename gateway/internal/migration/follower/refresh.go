@@ -22,8 +22,9 @@ const (
 	// RetryInterval is how soon the ownership table is read again after an error. Requests that a move blocks also poll
 	// the table at this interval, in case the watch of the table is late.
 	RetryInterval = 500 * time.Millisecond
-	// ConsulInterval is how often a process may ask Consul for the mirror or for the flags of other gateways on behalf
-	// of requests. It is also the timeout of such a query.
+	// ConsulInterval keeps requests from flooding Consul. It is the minimum time between a failed renewal of the
+	// lease from the mirror and the next try, and between two tries of DropPins. It is also the timeout of their
+	// queries.
 	ConsulInterval = time.Second
 )
 
@@ -88,8 +89,8 @@ func (f *Follower) pollMirrorAtStart(ctx context.Context) {
 	f.DropPins(ctx)
 }
 
-// hasStarted reports whether the ownership table has been read, and has all folders of -from-consul. Background loops
-// wait for that before they change the table, because any change makes enterFolders start over.
+// hasStarted reports whether the ownership table has been read, and has all folders of -from-consul. keepMirror and
+// keepPinClear wait for that, because they may change the table, and any change makes enterFolders start over.
 func hasStarted(view *ownership.View) bool { return view.Known && !view.Entering }
 
 // awaitStart waits until the ownership table has been read and has all folders of -from-consul, or until ctx is done.
@@ -122,10 +123,10 @@ func (f *Follower) refresh(ctx context.Context) (*ownership.View, error) {
 		return nil, tableError(err)
 	}
 	if err := f.repairAndPublish(ctx, rec); err != nil {
-		// The ownership table was read, but couldn't be repaired or published. If this gateway is still adding its
-		// -from-consul to the table, or if the table is missing, extend the lease anyway, so that writes outside the
-		// affected folders go on. The exception is a mirror whose table differs from the view, because that table may
-		// give keys to Consul.
+		// The ownership table was read, but couldn't be repaired or published. Extend the lease anyway in two cases,
+		// so that writes outside the affected folders go on: if this process is still starting (see hasStarted), and
+		// if the table is missing, since a missing table gives no keys to Consul. Don't extend it if the mirror was
+		// found to have another table, which may give keys to Consul and may be about to be restored.
 		if (!hasStarted(f.Current()) || !rec.Exists()) && f.mirror.unapplied.Load() == nil {
 			f.lease.extend(began)
 		}
@@ -179,8 +180,8 @@ func (f *Follower) publishRecord(rec record.Record) error {
 	if err != nil && len(f.Flags.FromConsul) > 0 {
 		return err
 	} else if err != nil {
-		// The value can't be decoded as an ownership table. Assume that a client wrote it before ringkv reserved the
-		// key, and use an empty placeholder: see Table.IsForeign.
+		// The value is no ownership table, or one of a later format. Treat it as a value that a client wrote before
+		// ringkv reserved the key, and use an empty placeholder: see Table.IsForeign.
 		t = new(ownership.Table)
 	}
 	view := ownership.NewView(t, f.Flags)

@@ -17,8 +17,9 @@ import (
 )
 
 // This file moves held locks. Both stores use Consul's sessions, so a key is copied with its holder, and each store
-// frees its own copy when the session ends. Only the final pass copies holders. If an earlier pass did, and the session
-// then unlocked the key and ended, the new store would start a lock delay for a lock that was free.
+// unlocks its own copy of the key when the session ends. Only the final pass copies holders. If an earlier pass
+// copied a holder, and the session then unlocked the key in the old store and ended, the new store would start a
+// lock delay for a lock that was free.
 
 // lockState is what a mover remembers about the locks of its folder.
 type lockState struct {
@@ -117,8 +118,8 @@ func (m *mover) checkTerraform(key, holder string) error {
 	return nil
 }
 
-// checkOldHolder refuses a release that would overwrite old, Consul's copy of rec, while a direct client of Consul holds
-// that copy as a lock. old may be nil.
+// checkOldHolder refuses a move back to Consul that would overwrite old, Consul's copy of rec, while a direct
+// client of Consul holds that copy as a lock. old may be nil.
 func (m *mover) checkOldHolder(ctx context.Context, rec *record.Record, old *consul.KVPair) error {
 	if old == nil || !m.view.HasOtherHolder(old, rec.Holder()) {
 		return nil
@@ -153,7 +154,8 @@ func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {
 	return found
 }
 
-// checkTies refuses a move that would leave a lock in one store, and keys that transactions use with it in the other.
+// checkTies refuses a move that would leave a lock and a folder in different stores, although transactions use that
+// lock together with keys of that folder (see Table.Ties). Such transactions would then fail.
 func (m *mover) checkTies() error {
 	current := m.Current()
 	for _, lock := range slices.Sorted(maps.Keys(current.Table.Ties)) {

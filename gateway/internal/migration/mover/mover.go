@@ -4,9 +4,13 @@
 //
 //	claim the move ──► fence off earlier movers ──► copy ──► drain writes ──► close, and copy again ──► switch the owner
 //
-// A mover runs within the operator's request, and uses the operator's token for Consul. Any gateway may cancel its move,
-// and any other mover may take over. So each step is conditional, and a mover that wakes up late can do no harm. The
-// README of package migration has the rules. Start reading at mover.run.
+// A pass compares the folder in both stores, and copies what differs. Requests for the folder wait only for the
+// drain and the final pass. The store that loses the folder keeps its keys, as old copies.
+//
+// A mover runs within the operator's request, and uses the operator's token for Consul. Any node or gateway may
+// cancel a move that blocks requests for too long, and any other mover may take over. So each step is conditional on
+// the move still being this mover's, and a mover that wakes up late can do no harm. The README of package migration
+// has the rules. Start reading at mover.run.
 package mover
 
 import (
@@ -86,14 +90,14 @@ type mover struct {
 	// move.
 	view        *ownership.View
 	claimed     time.Time        // when both the ownership table and its mirror first showed this move
-	latest      *ownership.Table // the ownership table after this mover's last change of it
+	latest      *ownership.Table // the ownership table after this mover's last call of advance
 	lacksMirror bool             // the move has failed because the mirror in Consul couldn't be updated
 
 	fence   uint64              // the ModifyIndex of the key MoverKey in Consul after this mover last wrote it
 	note    ownership.MoverNote // this mover's progress, which it writes to the key MoverKey in Consul
 	hasNote bool                // this mover's last write of the key MoverKey in Consul has succeeded
 
-	finalPass    bool      // the current pass is the final one: requests are blocked, so it sees every write
+	finalPass    bool      // the current pass is the final one, which sees every acknowledged write
 	hasCompared  bool      // an earlier pass has compared all keys
 	consulIndex  uint64    // the highest X-Consul-Index that the last pass got when it listed Consul's keys
 	newest       time.Time // the time of the folder's newest version in ringkv
@@ -166,9 +170,9 @@ func (m *mover) moves(name string) bool {
 		m.view.StoreOf(name) != m.To
 }
 
-// movingFolders returns the move's folder and its subfolders in the ownership table, except those that the new store
-// already owns. A subfolder that ringkv has adopted earlier thus keeps its time of adoption, from which on its history
-// can be read.
+// movingFolders returns the move's folder and its subfolders in the ownership table, except those whose owner the
+// move doesn't change. A subfolder that ringkv has adopted earlier thus keeps its time of adoption, which is where
+// its history begins.
 func (m *mover) movingFolders() []string {
 	return slices.DeleteFunc(append([]string{m.Folder}, m.view.FoldersBelow(m.Folder)...),
 		func(folder string) bool { return !m.moves(folder) })
@@ -331,8 +335,9 @@ func (m *mover) claim(ctx context.Context) error {
 	return nil
 }
 
-// outlastLeases delays a release until all leases have expired that began before the move was in the ownership table.
-// Afterwards, every process that serves the folder from ringkv knows of the move. Requests are served meanwhile.
+// outlastLeases delays a move back to Consul until all leases from before the move was recorded in the ownership
+// table have expired. A lease lets a process rely on its last read of that table for follower.LeaseTime. After the
+// delay, every process that serves the folder from ringkv knows of the move. Requests are served meanwhile.
 func (m *mover) outlastLeases(ctx context.Context) {
 	if m.isRelease() {
 		poll.Pause(ctx, time.Until(m.claimed.Add(follower.LeaseWait)))
@@ -349,9 +354,10 @@ func (m *mover) closeAndCopy(ctx context.Context) (result, error) {
 		return result{}, err
 	}
 	if m.isRelease() {
-		// Write the mover key in Consul again, which gives it a new index. The final pass's writes to Consul are
-		// conditional on that index. So the release fails if Consul is restored to a snapshot from the time of the
-		// earlier passes, which would lack some of the copied keys.
+		// Write the mover key in Consul again, which gives it a new index. All further writes to Consul, including
+		// the note that the copy is complete, are conditional on that index. So the release fails if Consul is
+		// restored, during the final pass, to a snapshot from the time of the earlier passes, which may lack copied
+		// keys. After a restore before this point, the final pass copies those keys again.
 		if err := m.writeNote(ctx, nil); err != nil {
 			return result{}, err
 		}

@@ -84,9 +84,9 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 	return res, nil
 }
 
-// revivedLocks are old copies in the move's destination that still have a holder, and that a move with -no-copy makes
-// visible. The holder may have unlocked the key in the other store since. It then never unlocks this copy, which stays
-// held until the session ends.
+// revivedLocks are the locks that clients will see as held after a move with -no-copy, because the destination
+// store has an old copy of the key that still names a session as its holder. That session may have since unlocked
+// the key in the other store. It then never unlocks the old copy, which stays held until the session ends.
 type revivedLocks struct {
 	Revived      []string `json:"revived_locks,omitempty"` // up to maxNames keys that the client may read
 	RevivedCount int      `json:"revived_locks_count,omitempty"`
@@ -121,9 +121,9 @@ func (m *mover) closeWithoutCopy(ctx context.Context) (result, error) {
 	return result{}, nil
 }
 
-// declares reports whether this move with -no-copy changes the owner of name, a key or a subfolder whose owner is
-// present. Such a move takes a folder from ringkv only if ringkv has no keys in it, since Consul may have no copies of
-// those keys.
+// declares reports whether this move with -no-copy changes the owner of name, which is a key or a subfolder. present
+// is the store that owns name now. Such a move takes a folder from ringkv only if ringkv has no keys in it, since
+// Consul may have no copies of those keys.
 func (m *mover) declares(name string, present ownership.Store) bool {
 	return strings.HasPrefix(name, m.Folder) && present != m.To &&
 		(present != ownership.Ringkv || m.ringkvIsEmpty && m.Flags.FromConsul.Contain(name))
@@ -134,8 +134,8 @@ func (m *mover) declareOwner(t *ownership.Table) (changed bool) {
 	next := ownership.Entry{In: m.To, Turn: t.Folders.LastTurn() + 1, Since: m.Router.Now().UTC(), Marked: m.ringkvIsEmpty}
 	if m.isAdoption() {
 		next.ConsulIndex = max(m.fence, m.consulIndex)
-		// Remove the folder from Table.Entering, which makes all processes refuse it. A gateway leaves it there if it
-		// is killed during its first start with -from-consul.
+		// All processes refuse the folders in Table.Entering, so remove those that overlap the adopted folder. A
+		// gateway leaves folders there if it is killed during its first start with -from-consul.
 		left := slices.DeleteFunc(slices.Clone(t.Entering), ownership.Prefix(m.Folder).Overlaps)
 		t.Entering, changed = left, len(left) < len(t.Entering)
 	}
@@ -148,9 +148,10 @@ func (m *mover) declareOwner(t *ownership.Table) (changed bool) {
 	}) || changed
 }
 
-// findRingkvEmpty sets m.ringkvIsEmpty if this is a release with -no-copy, and ringkv has no key in the folder. Only
-// then may such a release take a folder from ringkv, which undoes an adoption with -no-copy. If the owner of some
-// subfolder is unknown, m.ringkvIsEmpty stays false, so that the release gives only those subfolders to Consul.
+// findRingkvEmpty sets m.ringkvIsEmpty if this is a release (a move back to Consul) with -no-copy, and ringkv has
+// no key in the folder. Only then may such a release take a folder from ringkv, and so undo an adoption with
+// -no-copy. If the owner of some subfolder is unknown, m.ringkvIsEmpty stays false, so that the release gives only
+// the subfolders with an unknown owner to Consul.
 func (m *mover) findRingkvEmpty(ctx context.Context) error {
 	if !m.noCopy || !m.isRelease() || m.location().Lost {
 		return nil

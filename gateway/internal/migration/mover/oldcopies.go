@@ -13,8 +13,9 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file keeps a move from destroying values that exist only in the new store. A move may overwrite old copies, but
-// needs -replace for strays in ringkv (see ownership.View.IsStray), and for values that were left behind in Consul.
+// This file keeps a move from destroying values that exist only in the new store. A move may overwrite old copies.
+// But it needs -replace for strays, which clients have written in ringkv while Consul owned their keys (see
+// ownership.View.IsStray), and for values in Consul that ringkv never had.
 
 // strays are the keys that a client has written in ringkv while Consul owned them, and that an adoption overwrites.
 type strays struct {
@@ -83,8 +84,9 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 }
 
 // markOldCopies stores the values that a release has left in ringkv again, under versions that identify a mover as
-// their writer, so that a later adoption can tell them from strays. Then it sets Entry.Marked in the ownership table.
-// It runs after the switch, so no client sees the new versions. It changes no value, so it can't harm a later move.
+// their writer, so that a later adoption can tell them from strays. Then it sets Entry.Marked in the ownership
+// table. It runs after the switch, so that clients don't see the new versions. Its writes change no value, so they
+// need no fence: one that arrives after the next adoption only gives its key a new version.
 func (m *mover) markOldCopies(ctx context.Context) error {
 	slices.SortFunc(m.unmarked, record.Version.Compare)
 	writes, running := errgroup.WithContext(ctx)
@@ -135,9 +137,10 @@ type oldKeys struct {
 	Folders []string `json:"folders,omitempty"`
 }
 
-// oldKeys returns the folders that the operator may delete in Consul after an adoption. Call it before the switch. It
-// returns no folders if deleting one could destroy more than old copies: if it is the root, which holds the placement,
-// if it may have pinned keys, or if a subfolder was adopted earlier, perhaps with -no-copy.
+// oldKeys returns the folders that the operator may delete in Consul after an adoption. Call it before the switch.
+// It returns no folders if deleting one could destroy more than old copies: if it is the root, under which Consul
+// also stores the cluster's placement, if it may have pinned keys, or if a subfolder was adopted earlier, perhaps
+// with -no-copy.
 func (m *mover) oldKeys() *oldKeys {
 	folders := ownership.Outermost(m.movingFolders())
 	if slices.ContainsFunc(folders, func(folder string) bool {

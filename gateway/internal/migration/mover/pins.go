@@ -25,8 +25,9 @@ func (m *mover) checkPinsElsewhere() error {
 		"give all gateways the same flag. ringkv status names those that differ", problem.Quote(pins[0], problem.LongName)))
 }
 
-// checkLocksLeftInRingkv refuses a release while ringkv holds a lock that was acquired before its key was pinned. The
-// release skips pinned keys, so ringkv's lock would then count as an old copy, and Consul could grant a second holder.
+// checkLocksLeftInRingkv refuses a move back to Consul while ringkv holds a lock that was acquired before its key
+// was pinned. The move skips pinned keys, so ringkv's lock would then count as an old copy, and Consul could grant
+// a second holder.
 func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	if !m.isRelease() {
 		return nil
@@ -47,8 +48,8 @@ func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 	return nil
 }
 
-// checkLockLeftInConsul refuses a release that would take a lock from a session which acquired it in Consul under a
-// former pin. Either store may lack the key.
+// checkLockLeftInConsul refuses a move back to Consul that would take a lock from a session which acquired it in
+// Consul while -consul-keys still pinned the key there. Either store may lack the key.
 func (m *mover) checkLockLeftInConsul(inConsul *consul.KVPair, inRingkv *record.Record) error {
 	if inConsul == nil || inConsul.Session == "" || ownership.IsMoversLock(inConsul) ||
 		inRingkv != nil && strings.EqualFold(inConsul.Session, inRingkv.Holder()) ||

@@ -15,12 +15,14 @@ const maxNames = 100
 
 // A result is the response to POST /folders.
 type result struct {
-	// Already says that the requested store owned the folder before. All other fields are zero then.
+	// Already says that the requested store already owned the folder, so nothing had to move. All other fields are
+	// zero then.
 	Already bool `json:"already"`
 	Keys    int  `json:"keys"`    // the number of keys that the folder has in the old store
 	Copies  int  `json:"copies"`  // the number of keys that are missing or different in the new store
 	Deletes int  `json:"deletes"` // the number of keys that only the new store has
-	// LeftInConsul counts Consul's keys that clients stop seeing after an adoption with -no-copy. A dry run reports it.
+	// LeftInConsul counts Consul's keys that clients stop seeing after an adoption with -no-copy. Only a dry run
+	// reports it.
 	LeftInConsul int `json:"left_in_consul,omitempty"`
 	revivedLocks
 	unseenHolders

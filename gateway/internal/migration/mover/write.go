@@ -131,8 +131,9 @@ func encodedSize(rec record.Record) int {
 	return len(opsFor(rec))*(192+6*len(rec.Key)) + base64.StdEncoding.EncodedLen(len(rec.Value))
 }
 
-// opsFor returns the operations of a Consul transaction that write rec. A Lock in rec means that the key's holder in
-// Consul has to change. Setting the value would keep the old holder, so the key is then deleted first.
+// opsFor returns the operations of a Consul transaction that write rec. If rec has a Lock, the key must end up with
+// exactly rec's holder in Consul, which may be none. Setting the value would keep Consul's old holder, so the key is
+// then deleted first.
 func opsFor(rec record.Record) []*consul.KVTxnOp {
 	remove := &consul.KVTxnOp{Verb: consul.KVDelete, Key: rec.Key}
 	write := &consul.KVTxnOp{Verb: consul.KVSet, Key: rec.Key, Value: rec.Value, Flags: rec.Flags}
@@ -187,9 +188,9 @@ func checkWritable(rec record.Record) error {
 	return nil
 }
 
-// fitsConsul reports whether Consul accepts a value of size bytes. Reading Consul's limit needs an operator's
-// permissions, so fitsConsul tests it: it sends a value of that size by a compare-and-set that can't succeed, and sees
-// whether Consul rejects the request as too large.
+// fitsConsul reports whether Consul accepts a value of size bytes. Consul shows its limit only to its own
+// administrators, so fitsConsul tests the limit: it sends a value of that size by a compare-and-set that can't
+// succeed, and sees whether Consul rejects the request as too large.
 func (m *mover) fitsConsul(ctx context.Context, size int) (bool, error) {
 	if size <= max(MaxConsulValue, m.largestValue) {
 		return true, nil
