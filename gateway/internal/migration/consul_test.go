@@ -66,6 +66,8 @@ func (o fakeOwn) Get(_ context.Context, key string, opt consul.QueryOptions) (*c
 	c := o.fakeConsul
 	if err := o.g.event("own read " + key); err != nil {
 		return nil, err
+	} else if o.g.ownReadsFail.Load() {
+		return nil, consul.StatusError{Code: http.StatusInternalServerError, Body: "No cluster leader"}
 	} else if opt.Datacenter == "dc2" {
 		c = c.far
 	} else if opt.Datacenter != "" {
@@ -265,7 +267,7 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 			c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
 			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: "index is stale"}}}
 		}
-		if why := c.refusalOfLock(op.KV); why != "" {
+		if why := c.refusalOfLock(op.KV, ops[:i]); why != "" {
 			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: why}}}
 		}
 	}
@@ -305,7 +307,12 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 	return result
 }
 
-func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp) string {
+// refusalOfLock returns why op can't acquire its key after the earlier operations of its transaction, or "".
+func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp, earlier consul.TxnOps) string {
+	holder := c.pairs[op.Key].Session
+	isFreed := slices.ContainsFunc(earlier, func(e *consul.TxnOp) bool {
+		return e.KV.Key == op.Key && (e.KV.Verb == consul.KVDelete || e.KV.Verb == consul.KVUnlock)
+	})
 	switch {
 	case op.Verb != consul.KVLock:
 		return ""
@@ -313,6 +320,8 @@ func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp) string {
 		return "missing session"
 	case c.ended[op.Session]:
 		return fmt.Sprintf("invalid session %q", op.Session)
+	case holder != "" && holder != op.Session && !isFreed:
+		return fmt.Sprintf("failed to lock key %q, lock is already held", op.Key)
 	}
 	return ""
 }

@@ -372,10 +372,14 @@ func TestAReleaseEndsNoLockThatADroppedPinHasLeftInConsul(t *testing.T) {
 
 // withPinsEntered does what a gateway has done that ran for a while.
 func (g *gateway) withPinsEntered() {
+	g.withTableRead()
+	g.editTable(func(t *ownership.Table) { t.Pins = g.Follower().Flags.ConsulKeys })
+}
+
+func (g *gateway) withTableRead() {
 	if _, err := g.Follower().Read(g.t.Context()); err != nil {
 		g.t.Fatal(err)
 	}
-	g.editTable(func(t *ownership.Table) { t.Pins = g.Follower().Flags.ConsulKeys })
 }
 
 // editTable changes the table on the nodes. The gateway's view has the change only after its next read.
@@ -488,6 +492,43 @@ func TestAGatewayThatStartsByTheMirrorDropsItsOldPinsLater(t *testing.T) {
 		time.Sleep(time.Minute)
 		if pins := w.table().Pins; len(pins) > 0 {
 			t.Errorf("the table still has the pins %q", pins)
+		}
+	})
+}
+
+func TestARequestForAnotherKeyDoesNotWaitForACheckOfPins(t *testing.T) {
+	// Fake time stands still while a goroutine waits for a mutex, so only a real timeout can end such a wait.
+	hang := time.After(time.Minute)
+	inWorld(t, func(w *world) {
+		w.lazyGateway("").withPinsEntered()
+		w.pins = nil
+		g := w.lazyGateway("")
+		g.others = []string{"g1"}
+		g.withTableRead()
+		slowCheck := g.trap("other flags", 0)
+		pinned := g.startUntil(slowCheck, "GET /v1/kv/locks/a")
+
+		other := g.start(`POST /apply/app/ {"keys":[{"key":"app/a","value":"1"}]}`)
+		select {
+		case <-other.done:
+		case <-hang:
+			w.t.Errorf("%s waits for another request's check of the pins", other.line)
+		}
+		slowCheck.resume()
+		other.want(http.StatusOK)
+		pinned.want(http.StatusNotImplemented, "-consul-keys of another gateway")
+	})
+}
+
+func TestARequestForAnotherKeyEndsAPinThatNoGatewayHas(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.lazyGateway("").withPinsEntered()
+		w.pins = nil
+		g := w.lazyGateway("")
+		g.withTableRead()
+		g.ok(`POST /apply/app/ {"keys":[{"key":"app/a","value":"1"}]}`)
+		if pins := w.table().Pins; len(pins) > 0 {
+			w.t.Errorf("the table still has the pins %q", pins)
 		}
 	})
 }

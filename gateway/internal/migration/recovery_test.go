@@ -538,6 +538,30 @@ func TestANewNodeRecallsTheFoldersOnceConsulListsItsCluster(t *testing.T) {
 	})
 }
 
+// While the mirror can't be read, only the gateway's view remembers that web/ is Consul's.
+func TestAGatewayKeepsItsViewIfTheTableIsLostWhileConsulIsDown(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pins = nil
+		w.inConsul("theirs", "app/a", "web/a")
+		w.gateway("app/,web/").stop()
+		g := w.lazyGateway("app/")
+		g.want("GET /v1/kv/web/a", http.StatusNotImplemented, "-from-consul")
+
+		g.ownReadsFail.Store(true)
+		w.nodes.Remove(record.FoldersKey)
+		if _, err := g.Follower().Read(w.t.Context()); err == nil {
+			w.t.Error("the read of a lost table has succeeded without Consul")
+		}
+		for _, line := range []string{"GET /v1/kv/web/a", "PUT /v1/kv/web/a ours"} {
+			g.want(line, http.StatusInternalServerError, "an earlier cluster has left folders in Consul")
+		}
+
+		g.ownReadsFail.Store(false)
+		g.wantValue("app/a", "theirs")
+		g.want("GET /v1/kv/web/a", http.StatusNotImplemented, "-from-consul")
+	})
+}
+
 // The first node hasn't reached Consul, so it takes the cluster for one that has never had a table.
 func TestRecalledFoldersHideNoWrite(t *testing.T) {
 	eachDelay(t, func(w *world, delay time.Duration) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/record"
 )
 
 // This file has the requests that states_test.go sends in each state, and the rule that judges their responses.
@@ -123,6 +124,7 @@ const (
 	noValue  = "no value"
 	nameOnly = "its name" // a list without values has its folder
 	refused  = "a refusal"
+	failed   = "a failure"
 )
 
 // valuePattern matches the values of newValue, as text and in base64.
@@ -130,7 +132,15 @@ var valuePattern = regexp.MustCompile(`val\d{3}|dmFs[\w+/]{4}`)
 
 func isValue(shown string) bool { return strings.HasPrefix(shown, "val") }
 
-func isRefused(c *call) bool { return c.Code != http.StatusOK && c.Code != http.StatusNotFound }
+// isRefused reports whether a response declines on purpose: the key isn't served here, or the time is
+// before its history.
+func isRefused(c *call) bool { return c.Code == http.StatusNotImplemented || c.Code == http.StatusGone }
+
+// hasFailed reports whether a response is an error other than a refusal. All nodes and Consul are up, so
+// no request may fail.
+func hasFailed(c *call) bool {
+	return c.Code != http.StatusOK && c.Code != http.StatusNotFound && !isRefused(c)
+}
 
 func listsOnlyNames(c *call) bool {
 	return strings.Contains(c.line, "keys&separator") || c.line == "GET /list/" || c.line == "GET /du"
@@ -142,6 +152,8 @@ func shownBy(c *call) string {
 	switch {
 	case isRefused(c):
 		return refused
+	case hasFailed(c):
+		return failed
 	case listsOnlyNames(c) && strings.Contains(c.Body.String(), `"app/"`):
 		return nameOnly
 	case value == "":
@@ -170,6 +182,7 @@ const (
 	showsOther  deviation = "other"      // a read shows something that clients didn't see
 	isUnseen    deviation = "unseen"     // a write was accepted, and clients see the same as before
 	writesOther deviation = "miswritten" // after a write, clients see neither that nor what was asked for
+	hasEffect   deviation = "stored"     // a dry run, or a write that was refused, has changed the key in a store
 )
 
 // An observation is a response, with what the rule needs to know about it.
@@ -185,9 +198,11 @@ type observation struct {
 // isRight is the rule.
 func (o observation) isRight() bool {
 	switch {
+	case hasFailed(o.call), o.deviation == hasEffect:
+		return false
 	case o.deviation == noDeviation, o.skipsPinnedKey:
 		return true
-	case isRefused(o.call): // and yet the write has had an effect
+	case isRefused(o.call): // and yet clients see another value than before
 		return false
 	}
 	return isMarked(o.call) && !consulRoutes.MatchString(o.line)
@@ -205,7 +220,7 @@ func (sc *scenario) read(to recipient, line string, then moment) observation {
 	}
 	o := observation{call: c, detail: fmt.Sprintf("shows %s, and clients saw %s", got, want)}
 	switch got {
-	case want, refused:
+	case want, refused, failed:
 	case noValue:
 		o.deviation = omitsKey
 	default:
@@ -226,8 +241,8 @@ func (sc *scenario) read(to recipient, line string, then moment) observation {
 	return o
 }
 
-// write sends a write, and compares what clients see afterwards with what it has asked for. A dry run is judged by what
-// the same request does without dry-run.
+// write sends a write, and compares what clients see afterwards with what it has asked for. A dry run must store
+// nothing, and is then judged by what the same request does without dry-run.
 func (sc *scenario) write(to recipient, line string, then moment, before string) (o observation, after string) {
 	want := sc.newValue()
 	expanded := sc.expand(line, then, want)
@@ -236,8 +251,13 @@ func (sc *scenario) write(to recipient, line string, then moment, before string)
 	} else if slices.Contains(pastWrites, line) {
 		want = then.value
 	}
+	stored, isDryRun := sc.storedVersions(), strings.Contains(line, "/dry-run")
 	o.call = sc.sendTo(to, expanded)
-	if strings.Contains(line, "/dry-run") && !isRefused(o.call) {
+	if (isDryRun || isRefused(o.call)) && sc.storedVersions() != stored {
+		o.deviation, o.detail = hasEffect, "must store nothing, and has changed the key in ringkv or in Consul"
+		return o, sc.visible()
+	}
+	if isDryRun && !isRefused(o.call) {
 		sc.sendTo(to, strings.Replace(expanded, "/dry-run", "", 1))
 	}
 	after = sc.visible()
@@ -251,6 +271,19 @@ func (sc *scenario) write(to recipient, line string, then moment, before string)
 		o.deviation = writesOther
 	}
 	return o, after
+}
+
+// versions are those of app/k in both stores. They change with each write, even if clients don't see it.
+type versions struct {
+	inRingkv record.Version
+	inConsul uint64
+}
+
+func (sc *scenario) storedVersions() versions {
+	held := sc.nodes.Held("app/k")
+	sc.consul.mu.Lock()
+	defer sc.consul.mu.Unlock()
+	return versions{held.Known(), sc.consul.written["app/k"]}
 }
 
 // expand replaces the placeholders in the line of a request. TIME, EXPORT and ORIGIN are those of the moment. VALUE and

@@ -21,7 +21,8 @@ import (
 //	Under /v1/ a mark is no excuse, since Consul's clients don't read it.
 //
 // This file has the steps, states_requests_test.go the requests and the rule, and states_golden_test.go the record of
-// the responses. The rule accepts any refusal, so it takes that record to notice a new one.
+// the responses. A refusal has the status 501 or 410. The rule accepts it for any request, so it takes that record to
+// notice a new one.
 
 func TestEveryRequestAfterThreeSteps(t *testing.T) {
 	tier.SkipUnderRace(t)
@@ -118,7 +119,13 @@ var unpinAndMoves = []scenarioStep{
 		func(sc *scenario) bool { return sc.moveWithCopy(ringkvStore) }},
 	{"adopt -no-copy",
 		func(sc *scenario, s keyState) bool { return isInConsul(s) || s.folder == folderUnknown },
-		func(sc *scenario) bool { return sc.flagged.send(adoptApp+"&no-copy").Code == http.StatusOK }},
+		func(sc *scenario) bool {
+			c := sc.flagged.send(adoptApp + "&no-copy")
+			if c.Code != http.StatusOK && c.Code != http.StatusConflict {
+				sc.t.Errorf("%s: %s = %d %s", sc, c.line, c.Code, c.Body)
+			}
+			return c.Code == http.StatusOK
+		}},
 	{"release",
 		func(sc *scenario, s keyState) bool { return s.folder == folderAdopted && !sc.isFolderPinned() },
 		func(sc *scenario) bool { return sc.moveWithCopy(consulStore) }},
@@ -285,7 +292,8 @@ func (sc *scenario) restoreConsulTo(steps int) (value string) {
 func (sc *scenario) moveWithCopy(to string) bool {
 	before := sc.visible()
 	c := sc.flagged.send("POST /folders?folder=app/&replace&to=" + to)
-	if after := sc.visible(); after != before || c.Code != http.StatusOK && sc.lockStore == "" {
+	isRefusedForLock := c.Code == http.StatusConflict && sc.lockStore != ""
+	if after := sc.visible(); after != before || c.Code != http.StatusOK && !isRefusedForLock {
 		sc.t.Errorf("%s: %s = %d %s. Clients saw %s before, and see %s", sc, c.line, c.Code, c.Body, before, after)
 	}
 	if c.Code == http.StatusOK && sc.lockStore != "" && len(sc.pins) == 0 {
@@ -306,7 +314,7 @@ func (sc *scenario) play(step scenarioStep) bool {
 }
 
 func (sc *scenario) writeAndRecord() {
-	if value := sc.newValue(); sc.flagged.send("PUT /v1/kv/app/k "+value).Code == http.StatusOK {
+	if value := sc.newValue(); sc.servedOrRefused("PUT /v1/kv/app/k "+value).Code == http.StatusOK {
 		sc.flagged.wantValue("app/k", value)
 	}
 	sc.record()
@@ -321,9 +329,9 @@ func (sc *scenario) record() {
 	m.inConsul = cmp.Or(string(sc.consul.pairs["app/k"].Value), noValue)
 	sc.consul.mu.Unlock()
 	for _, path := range consulLists {
-		m.lists[path] = shownBy(sc.flagged.send("GET " + path))
+		m.lists[path] = shownBy(sc.servedOrRefused("GET " + path))
 	}
-	if export := sc.flagged.send("GET /export?prefix=app/"); export.Code == http.StatusOK {
+	if export := sc.servedOrRefused("GET /export?prefix=app/"); export.Code == http.StatusOK {
 		m.export = export.Body.String()
 	}
 	sc.moments = append(sc.moments, m)
@@ -347,7 +355,16 @@ func (sc *scenario) newValue() string {
 func numberedValue(number int) string { return fmt.Sprintf("val%03d", number) }
 
 // visible returns what clients see of app/k.
-func (sc *scenario) visible() string { return shownBy(sc.flagged.send("GET /v1/kv/app/k?raw")) }
+func (sc *scenario) visible() string { return shownBy(sc.servedOrRefused("GET /v1/kv/app/k?raw")) }
+
+// servedOrRefused sends a request to the flagged gateway, and reports an error other than a refusal.
+func (sc *scenario) servedOrRefused(line string) *call {
+	c := sc.flagged.send(line)
+	if hasFailed(c) {
+		sc.t.Errorf("%s: %s = %d %s", sc, line, c.Code, c.Body)
+	}
+	return c
+}
 
 // send returns the response to a request, whatever its status.
 func (g *gateway) send(line string) *call {

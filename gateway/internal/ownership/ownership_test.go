@@ -2,6 +2,8 @@ package ownership
 
 import (
 	"encoding/json"
+	"maps"
+	"reflect"
 	"testing"
 	"time"
 
@@ -38,6 +40,9 @@ func FuzzDecodeTable(f *testing.F) {
 		`"move":{"id":"x","folder":"web/","to":"ringkv","step":"closed","hold":"5s"}}`, "app/a")
 	f.Add(`{"format":1,"folders":{"/":{"in":"ringkv"},"ringkv/x/":{"in":"consul"}}}`, "ringkv/x/a")
 	f.Add(`{"format":1,"folders":{"a":{}},"move":{}}`, "")
+	f.Add(`{"format":1,"folders":{"a/":{"in":"ringkv","since":"2026-12-21T09:00:00+00:00"}},`+
+		`"enforced":[],"ties":{}}`, "a/")
+	f.Add(tableWithAllFields, "app/a")
 	f.Add(`null`, "/")
 	f.Fuzz(func(t *testing.T, value, key string) {
 		rec := record.Record{Version: record.Version{HLC: 1}, Value: []byte(value)}
@@ -51,12 +56,54 @@ func FuzzDecodeTable(f *testing.F) {
 			in == Ringkv && !at.InRingkv {
 			t.Fatalf("with %q, the key %q is in %q, and its prefix at %+v", value, key, in, at)
 		}
-		if rec.Value, err = json.Marshal(decoded); err == nil { // it fails for some time zones
-			if _, err := Decode(rec); err != nil {
-				t.Fatalf("%q was written back as %q: %v", value, rec.Value, err)
-			}
+		if rec.Value, err = json.Marshal(decoded); err != nil { // it fails for some time zones
+			return
+		}
+		again, err := Decode(rec)
+		if err != nil {
+			t.Fatalf("%q was written back as %q: %v", value, rec.Value, err)
+		}
+		if got, want := normalized(*again), normalized(*decoded); !reflect.DeepEqual(got, want) {
+			t.Fatalf("%q was written back as %q, which is\n%+v, want\n%+v", value, rec.Value, got, want)
 		}
 	})
+}
+
+// normalized returns a table without the differences that have no meaning: its times are in UTC, and its optional lists
+// and maps are nil if they are empty.
+func normalized(t Table) Table {
+	t.Folders, t.PinsUntil = maps.Clone(t.Folders), maps.Clone(t.PinsUntil)
+	for folder, entry := range t.Folders {
+		entry.Since = entry.Since.UTC()
+		t.Folders[folder] = entry
+	}
+	for pin, until := range t.PinsUntil {
+		t.PinsUntil[pin] = until.UTC()
+	}
+	for _, field := range reflect.ValueOf(&t).Elem().Fields() {
+		if kind := field.Kind(); (kind == reflect.Slice || kind == reflect.Map) && field.Len() == 0 {
+			field.SetZero()
+		}
+	}
+	return t
+}
+
+// tableWithAllFields has each field of the format, in the order in which it is written.
+const tableWithAllFields = `{"format":1,"folders":{"app/":{"in":"unknown","turn":2,"since":"2026-12-21T09:00:00.5Z",` +
+	`"consul_index":812,"no_copy":true,"release":"r","marked":true,"locks":5,"was":"ringkv"}},` +
+	`"move":{"id":"x","folder":"web/","to":"ringkv","step":"drain","hold":"1.5s"},` +
+	`"enforced":["app/"],"entering":["new/"],"consul_keys":["locks/","*/.lock"],"clear_consul_keys":["locks/"],` +
+	`"former_consul_keys":{"old/":1},"consul_keys_until":{"old/":"2026-12-20T09:00:00Z"},"ties":{"app/lock":"app/"}}`
+
+// FuzzDecodeTable can't notice a field that Decode drops, since both of its tables lack that field.
+func TestATableIsWrittenBackAsItWasRead(t *testing.T) {
+	decoded, err := Decode(record.Record{Version: record.Version{HLC: 1}, Value: []byte(tableWithAllFields)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := json.Marshal(decoded); err != nil || string(got) != tableWithAllFields {
+		t.Errorf("the table was written back as\n%s (%v), want\n%s", got, err, tableWithAllFields)
+	}
 }
 
 func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
