@@ -168,6 +168,15 @@ func (e endpoint) get(ctx context.Context, path string) ([]byte, error) {
 	return body.Bytes(), err
 }
 
+// metric returns the value of a metric without labels.
+func (e endpoint) metric(ctx context.Context, name string) (float64, error) {
+	metrics, err := e.get(ctx, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	return numberAfter(string(metrics), name)
+}
+
 // entries reads a key or a list with values, which must have so many entries.
 func (c *client) entries(path string, want int) (answer, error) {
 	a, err := c.do("GET", path, "")

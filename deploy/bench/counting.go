@@ -4,8 +4,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -101,50 +99,18 @@ func (c *countedCluster) measureIdle(ctx context.Context) error {
 func (s *scale) deployCounted(ctx context.Context, nodes int, gatewayFlags ...string) (
 	*deployment, *countedCluster, error,
 ) {
-	d, err := s.newDeployment(setup{})
+	d, err := s.deployNodes(ctx, make([]string, nodes), gatewayFlags...)
 	if err != nil {
-		return nil, nil, err
-	}
-	if err := d.startConsul(ctx, true); err != nil {
-		return nil, nil, err
-	}
-	for range nodes {
-		if err := d.addNode(); err != nil {
-			return nil, nil, err
-		}
-	}
-	command, addr, err := d.command("kvgateway")
-	if err != nil {
-		return nil, nil, err
-	}
-	d.addr, command.Args = addr, append(command.Args, gatewayFlags...)
-	if err := d.gateways.start(command); err != nil {
-		return nil, nil, err
-	}
-	if err := d.awaitHealthy(ctx); err != nil {
 		return nil, nil, err
 	}
 	if err := d.awaitIndex(ctx); err != nil {
 		return nil, nil, err
 	}
-	c := &countedCluster{requests: func() ([]float64, error) { return d.requestsByNode(ctx) }}
+	c := &countedCluster{requests: func() ([]float64, error) {
+		return d.metricByNode(ctx, "ringkv_wire_server_requests_total")
+	}}
 	for range countingClients {
 		c.clients = append(c.clients, d.client(ctx).do)
 	}
 	return d, c, c.measureIdle(ctx)
-}
-
-// requestsByNode returns how many requests each node has got since its start.
-func (d *deployment) requestsByNode(ctx context.Context) (requests []float64, err error) {
-	for _, addr := range d.addrs {
-		metrics, err := endpoint{addr: addr}.get(ctx, "/metrics")
-		if err != nil {
-			return nil, err
-		}
-		requests = append(requests, numberAfter(string(metrics), "ringkv_wire_server_requests_total"))
-	}
-	if slices.Max(requests) == 0 {
-		return nil, errors.New("the nodes count no requests: they need the metric ringkv_wire_server_requests_total")
-	}
-	return requests, nil
 }

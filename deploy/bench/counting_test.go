@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"testing"
 	"testing/synctest"
@@ -68,24 +69,47 @@ func TestIdleTrafficIsNotCounted(t *testing.T) {
 }
 
 func TestWrongAnswersEndACount(t *testing.T) {
+	const (
+		entry   = `[{"Key":"f0000/0000000","Value":"%s"}]`
+		written = `{"KV":{"Flags":3,"Value":null}}`
+		five    = `[{"Flags":2,"Value":""},{},{},{},{}]`
+	)
 	for _, test := range []struct {
-		name string
-		send func(*keyspace, asker, int) error
-		body string
+		name         string
+		send         func(*keyspace, asker, int) error
+		wrong, right string
 	}{
-		{"a refused PUT", (*keyspace).put, "false"},
-		{"another value", (*keyspace).get, `[{"Key":"f0000/0000000","Value":""}]`},
-		{"a lost ?cas", (*keyspace).cas, "false"},
-		{"a list without the ?cas", (*keyspace).list, `[{"Flags":1,"Value":""},{},{},{},{}]`},
-		{"a list without a key", (*keyspace).list, `[{"Flags":2,"Value":""},{},{},{}]`},
-		{"half a transaction", (*keyspace).transact, `{"Results":[{"KV":{"Flags":3,"Value":null}}]}`},
+		{"a refused PUT", (*keyspace).put, "false", "true"},
+		{"another value", (*keyspace).get, fmt.Sprintf(entry, ""), fmt.Sprintf(entry, encodedValue)},
+		{"a lost ?cas", (*keyspace).cas, "false", "true"},
+		{"a list without the ?cas", (*keyspace).list, `[{"Flags":1,"Value":""},{},{},{},{}]`, five},
+		{"a list without a key", (*keyspace).list, `[{"Flags":2,"Value":""},{},{},{}]`, five},
+		{"half a transaction", (*keyspace).transact,
+			`{"Results":[` + written + `]}`, `{"Results":[` + written + `,` + written + `]}`},
 	} {
-		ask := func(_, _, _ string) (a answer, err error) {
-			_, err = io.WriteString(&a, test.body)
-			return a, err
+		answeredBy := func(body string) error {
+			return test.send(newKeyspace("f", 5), func(_, _, _ string) (a answer, err error) {
+				_, err = io.WriteString(&a, body)
+				return a, err
+			}, 0)
 		}
-		if err := test.send(newKeyspace("f", 5), ask, 0); err == nil {
+		if answeredBy(test.wrong) == nil {
 			t.Errorf("%s is taken for a correct answer", test.name)
 		}
+		if err := answeredBy(test.right); err != nil {
+			t.Errorf("the correct answer %s is refused: %v", test.right, err)
+		}
+	}
+}
+
+func TestAMissingMetricIsNotZero(t *testing.T) {
+	const metrics = "# HELP requests_total 7\nrequests_total 0\nbytes_total 1.5e+06\n"
+	for name, want := range map[string]float64{"requests_total": 0, "bytes_total": 1.5e6} {
+		if got, err := numberAfter(metrics, name); err != nil || got != want {
+			t.Errorf("%s = %v, %v, want %v", name, got, err, want)
+		}
+	}
+	if got, err := numberAfter(metrics, "bytes"); err == nil {
+		t.Errorf("a missing metric has the value %v", got)
 	}
 }

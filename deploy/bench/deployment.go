@@ -91,6 +91,27 @@ func (d *deployment) startRingkv(ctx context.Context) (err error) {
 	return d.awaitHealthy(ctx)
 }
 
+// deployNodes starts an empty cluster with a node in each of zones and a gateway with further flags, and waits until
+// it is healthy. An empty name is no zone.
+func (s *scale) deployNodes(ctx context.Context, zones []string, gatewayFlags ...string) (*deployment, error) {
+	d, err := s.newDeployment(setup{})
+	if err != nil {
+		return nil, err
+	}
+	if err := d.startConsul(ctx, true); err != nil {
+		return nil, err
+	}
+	for _, zone := range zones {
+		if err := d.addNode("-zone=" + zone); err != nil {
+			return nil, err
+		}
+	}
+	if d.addr, err = d.addGateway(ctx, gatewayFlags...); err != nil {
+		return nil, err
+	}
+	return d, d.awaitHealthy(ctx)
+}
+
 // deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
 // where Consul would indent its JSON and so be slower than in production.
 func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error) {
@@ -224,12 +245,13 @@ func (d *deployment) restartNode(ctx context.Context) error {
 	return err
 }
 
-// addGateway starts a gateway, and waits until it is ready.
-func (d *deployment) addGateway(ctx context.Context) (addr string, err error) {
+// addGateway starts a gateway with these further flags, and waits until it is ready.
+func (d *deployment) addGateway(ctx context.Context, flags ...string) (addr string, err error) {
 	c, addr, err := d.command("kvgateway")
 	if err != nil {
 		return "", err
 	}
+	c.Args = append(c.Args, flags...)
 	if err := d.gateways.start(c); err != nil {
 		return "", err
 	}
@@ -273,21 +295,28 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 	})
 }
 
-// sent returns how many bytes the nodes have answered to gateways and to each other.
-func (d *deployment) sent(ctx context.Context) (bytes float64, err error) {
-	return d.sumMetric(ctx, "ringkv_wire_server_written_bytes_total")
+// bytesFromNode is the metric of the bytes that a node has answered to gateways and to other nodes.
+const bytesFromNode = "ringkv_wire_server_written_bytes_total"
+
+// metricByNode returns each node's value of a metric.
+func (d *deployment) metricByNode(ctx context.Context, name string) (values []float64, err error) {
+	for _, addr := range d.addrs {
+		value, err := endpoint{addr: addr}.metric(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		values = append(values, value)
+	}
+	return values, nil
 }
 
 // sumMetric adds up a metric of all nodes.
 func (d *deployment) sumMetric(ctx context.Context, name string) (sum float64, err error) {
-	for _, addr := range d.addrs {
-		metrics, err := endpoint{addr: addr}.get(ctx, "/metrics")
-		if err != nil {
-			return 0, err
-		}
-		sum += numberAfter(string(metrics), name)
+	values, err := d.metricByNode(ctx, name)
+	for _, value := range values {
+		sum += value
 	}
-	return sum, nil
+	return sum, err
 }
 
 // ringkv runs the command-line client, and returns what it has printed.

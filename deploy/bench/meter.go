@@ -108,18 +108,19 @@ func (m meter) ResetPeak() error {
 func (m meter) status(field string) (bytes float64) {
 	for _, p := range m {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-		bytes += 1024 * numberAfter(string(text), field)
+		kibibytes, _ := numberAfter(string(text), field) // 0 for a process that has ended
+		bytes += 1024 * kibibytes
 	}
 	return bytes
 }
 
-// numberAfter returns the number on the line that begins with name; 0 if there is none.
-func numberAfter(text, name string) float64 {
+// numberAfter returns the number on the line that begins with name. A missing line is an error, so that a renamed
+// metric isn't published as 0.
+func numberAfter(text, name string) (float64, error) {
 	for line := range strings.Lines(text) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == name {
-			n, _ := strconv.ParseFloat(fields[1], 64)
-			return n
+			return strconv.ParseFloat(fields[1], 64)
 		}
 	}
-	return 0
+	return 0, fmt.Errorf("the program doesn't report %s", name)
 }

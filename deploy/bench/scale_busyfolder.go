@@ -35,7 +35,7 @@ func (s *scale) busyFolder(ctx context.Context) error {
 			return quantity{}, err
 		}
 		const messages = "ringkv_wire_client_writes_total"
-		before, err := d.gatewayMetric(ctx, messages)
+		before, err := d.metric(ctx, messages)
 		for i, began := 1, time.Now(); i <= changes && err == nil; i++ {
 			err = writer.put(target.key, uint64(i)) // the same value with the same flags would be no change
 			poll.Pause(ctx, time.Until(began.Add(time.Duration(i)*50*time.Millisecond)))
@@ -43,7 +43,7 @@ func (s *scale) busyFolder(ctx context.Context) error {
 		if err != nil {
 			return quantity{}, err
 		}
-		after, err := d.gatewayMetric(ctx, messages)
+		after, err := d.metric(ctx, messages)
 		if err := cmp.Or(err, w.changeAndAwait(ctx, writer, target)); err != nil {
 			return quantity{}, err
 		}
@@ -72,31 +72,4 @@ func (w *watchers) changeAndAwait(ctx context.Context, writer *client, target *w
 		return fmt.Errorf("%d clients have missed a change of %s: %s", missed, target.key, w.problems())
 	}
 	return nil
-}
-
-// deployNodes starts an empty cluster with a node in each of zones, and waits until it is healthy. An empty name is no
-// zone.
-func (s *scale) deployNodes(ctx context.Context, zones []string) (*deployment, error) {
-	d, err := s.newDeployment(setup{})
-	if err != nil {
-		return nil, err
-	}
-	if err := d.startConsul(ctx, true); err != nil {
-		return nil, err
-	}
-	for _, zone := range zones {
-		if err := d.addNode("-zone=" + zone); err != nil {
-			return nil, err
-		}
-	}
-	if d.addr, err = d.addGateway(ctx); err != nil {
-		return nil, err
-	}
-	return d, d.awaitHealthy(ctx)
-}
-
-// gatewayMetric returns a metric of the first gateway.
-func (d *deployment) gatewayMetric(ctx context.Context, name string) (float64, error) {
-	metrics, err := d.get(ctx, "/metrics")
-	return numberAfter(string(metrics), name), err
 }

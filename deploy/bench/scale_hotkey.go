@@ -20,7 +20,7 @@ func (s *scale) hotKey(ctx context.Context) error {
 	if err := writer.putValue("hot", strings.Repeat("v", 10<<10), 0); err != nil {
 		return err
 	}
-	before, err := d.sentByNode(ctx)
+	before, err := d.metricByNode(ctx, bytesFromNode)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (s *scale) hotKey(ctx context.Context) error {
 	if err := t.err(); err != nil {
 		return err
 	}
-	sent, err := d.sentByNode(ctx)
+	sent, err := d.metricByNode(ctx, bytesFromNode)
 	if err != nil {
 		return err
 	}
@@ -43,16 +43,4 @@ func (s *scale) hotKey(ctx context.Context) error {
 	s.compare("GET of one key of 10 KiB, 16 clients: bytes from the busiest replica for each",
 		size(slices.Max(sent)), "all three replicas", size(total))
 	return nil
-}
-
-// sentByNode is like sent, with a figure for each node.
-func (d *deployment) sentByNode(ctx context.Context) (bytes []float64, err error) {
-	for _, addr := range d.addrs {
-		metrics, err := endpoint{addr: addr}.get(ctx, "/metrics")
-		if err != nil {
-			return nil, err
-		}
-		bytes = append(bytes, numberAfter(string(metrics), "ringkv_wire_server_written_bytes_total"))
-	}
-	return bytes, nil
 }

@@ -296,7 +296,7 @@ func (s *scale) tombstones(ctx context.Context) error {
 		if int(left) == 3*d.tombstones {
 			before = sent
 		}
-		if sent, err = d.sent(ctx); err != nil {
+		if sent, err = d.sumMetric(ctx, bytesFromNode); err != nil {
 			return err
 		}
 	}

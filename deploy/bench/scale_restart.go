@@ -119,14 +119,20 @@ func (d *deployment) restartNodes(ctx context.Context, first, n int, whileDown f
 // received returns how many bytes the first gateway reads during an event, from nodes, Consul, clients and files. The
 // nodes' own counters would include their anti-entropy, and begin at 0 after a restart.
 func (d *deployment) received(event func() error) (float64, error) {
-	path := fmt.Sprintf("/proc/%d/io", d.gateways[0].PID())
-	before, err := os.ReadFile(path)
+	read := func() (float64, error) {
+		counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", d.gateways[0].PID()))
+		if err != nil {
+			return 0, err
+		}
+		return numberAfter(string(counters), "rchar:")
+	}
+	before, err := read()
 	if err != nil {
 		return 0, err
 	}
 	if err := event(); err != nil {
 		return 0, err
 	}
-	after, err := os.ReadFile(path)
-	return numberAfter(string(after), "rchar:") - numberAfter(string(before), "rchar:"), err
+	after, err := read()
+	return after - before, err
 }

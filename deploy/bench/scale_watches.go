@@ -111,7 +111,7 @@ func (d *deployment) costOfChange(ctx context.Context, target *watched) (changeC
 	defer writer.close()
 	servers.Settle(ctx)
 	idle := servers.Cores(ctx, 2*time.Second)
-	sentBefore, err := d.sent(ctx)
+	sentBefore, err := d.sumMetric(ctx, bytesFromNode)
 	if err != nil {
 		return changeCost{}, err
 	}
@@ -124,7 +124,7 @@ func (d *deployment) costOfChange(ctx context.Context, target *watched) (changeC
 		servers.Settle(ctx)
 	}
 	cpu := servers.CPU() - cpuBefore - time.Duration(idle*float64(time.Since(began)))
-	sent, err := d.sent(ctx)
+	sent, err := d.sumMetric(ctx, bytesFromNode)
 	return changeCost{max(0, cpu) / time.Duration(changes), (sent - sentBefore) / float64(changes),
 		fmt.Sprintf("%s; %d missed, %s", duration(w.percentile(100)).text, missed, w.problems())}, err
 }
