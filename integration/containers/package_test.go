@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -147,5 +148,22 @@ func TestInstall(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(docs, string(link[1]))); err != nil {
 			t.Errorf("a link of the installed manual leads nowhere: %v", err)
 		}
+	}
+	images := 0
+	err = filepath.WalkDir(docs, func(page string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(page) != ".md" {
+			return err
+		}
+		text, err := os.ReadFile(page)
+		for _, image := range regexp.MustCompile(`!\[[^]]*\]\(([^):]+)\)`).FindAllSubmatch(text, -1) {
+			images++
+			if _, err := os.Stat(filepath.Join(filepath.Dir(page), string(image[1]))); err != nil {
+				t.Errorf("an image of %s isn't installed: %v", page, err)
+			}
+		}
+		return err
+	})
+	if err != nil || images == 0 {
+		t.Errorf("the installed pages show %d images: %v", images, err)
 	}
 }
