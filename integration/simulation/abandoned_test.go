@@ -193,6 +193,11 @@ func (a *abandonment) try(d death, who visitor) {
 		a.t.Fatalf("%s: the keys had %q, the transaction %q, and now they have %q", a.doing, a.value, next, got)
 	}
 	a.value = got
+	// An intent that reached one replica may still be there, because a read asks only two replicas. The next visitor
+	// would then wait for two dead transactions in turn. A write of all keys ends such intents on all replicas.
+	if err := a.setAll(g.target(), a.value); err != nil {
+		a.t.Fatalf("%s: the next transaction fails: %v", a.doing, err)
+	}
 }
 
 func (a *abandonment) request(method, path string, body []byte) []byte {
