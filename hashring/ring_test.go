@@ -133,6 +133,17 @@ func TestWeightChangeMovesLittle(t *testing.T) {
 	}
 }
 
+func TestAJoinIntoAZoneMovesLittle(t *testing.T) {
+	for perZone, most := range map[int]float64{1: 1.01, 3: 1.01, 10: 1.1, 33: 1.25} {
+		before := mustNew(t, inZones(perZone, perZone, perZone), 3)
+		after := mustNew(t, inZones(perZone+1, perZone, perZone), 3)
+		// Each zone has one copy of every slot, which its nodes share.
+		if got := float64(moved(before, after)*(perZone+1)) / Slots; got > most {
+			t.Errorf("a node that joins a zone of %d moves %.2f of its fair share, want at most %.2f", perZone, got, most)
+		}
+	}
+}
+
 // inZones returns as many members in each zone a, b, ... as sizes says: a0, a1, b0, ...
 func inZones(sizes ...int) []Member {
 	var members []Member

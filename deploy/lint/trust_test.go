@@ -1,27 +1,92 @@
 package lint
 
 import (
+	"bytes"
 	"os"
-	"regexp"
+	"slices"
+	"strings"
 	"testing"
+
+	"sigs.k8s.io/yaml"
 )
 
-// Where Consul asks for a token, a new installation does, too.
+// Where Consul asks for a token, a new installation does, too. A node or gateway without RINGKV_TRUST trusts everyone.
 func TestManifestsTrustNobodyWhereConsulHasACLs(t *testing.T) {
-	setting := regexp.MustCompile(`(?m)^ *(?:- name: )?RINGKV_TRUST(?::|\s+value:) ([^,\s]+)`)
-	for file, want := range map[string]int{"../kubernetes.yaml": 2, "../compose.yaml": 1} {
+	for file, parse := range map[string]func(*testing.T, []byte) []workload{
+		"../kubernetes.yaml": kubernetesWorkloads,
+		"../compose.yaml":    composeWorkloads,
+	} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		settings := setting.FindAllStringSubmatch(string(text), -1)
-		if len(settings) != want {
-			t.Errorf("%s sets RINGKV_TRUST %d times, want %d", file, len(settings), want)
-		}
-		for _, s := range settings {
-			if s[1] != "auto" {
-				t.Errorf("RINGKV_TRUST in %s begins with %s, want auto", file, s[1])
+		workloads := parse(t, text)
+		for _, image := range []string{"ringkv/node:", "ringkv/gateway:"} {
+			found := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {
+				return !strings.Contains(w.image, image)
+			})
+			if len(found) == 0 {
+				t.Errorf("nothing in %s runs the image %s", file, image)
+			}
+			for _, w := range found {
+				if first, _, _ := strings.Cut(w.trust, ","); first != "auto" {
+					t.Errorf("RINGKV_TRUST of %s in %s is %q, want it to begin with auto", w.name, file, w.trust)
+				}
 			}
 		}
 	}
+}
+
+// A workload is a container of Kubernetes or a service of Compose.
+type workload struct {
+	name, image string
+	trust       string // the value of RINGKV_TRUST; empty if it isn't set
+}
+
+func kubernetesWorkloads(t *testing.T, text []byte) (all []workload) {
+	t.Helper()
+	type container struct {
+		Name, Image string
+		Env         []struct{ Name, Value string }
+	}
+	for manifest := range bytes.SplitSeq(text, []byte("\n---\n")) {
+		var object struct {
+			Spec struct {
+				Template struct {
+					Spec struct{ Containers []container }
+				}
+			}
+		}
+		if err := yaml.Unmarshal(manifest, &object); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range object.Spec.Template.Spec.Containers {
+			w := workload{name: c.Name, image: c.Image}
+			for _, v := range c.Env {
+				if v.Name == "RINGKV_TRUST" {
+					w.trust = v.Value
+				}
+			}
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// composeWorkloads resolves the file's anchors and merge keys, through which the services get their variables.
+func composeWorkloads(t *testing.T, text []byte) (all []workload) {
+	t.Helper()
+	var file struct {
+		Services map[string]struct {
+			Image       string
+			Environment map[string]string
+		}
+	}
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		t.Fatal(err)
+	}
+	for name, s := range file.Services {
+		all = append(all, workload{name: name, image: s.Image, trust: s.Environment["RINGKV_TRUST"]})
+	}
+	return all
 }

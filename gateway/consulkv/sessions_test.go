@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -143,6 +144,19 @@ func TestASessionThatEndsDuringItsRequestIsInvalid(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestNoLockIsGrantedWhileConsulIsDown(t *testing.T) {
+	for _, q := range acquisitions {
+		t.Run(q.name, func(t *testing.T) {
+			g, _ := newLockGateways(t)
+			g.delay = func(context.Context) error { return errors.New("connection refused") }
+			g.expect("PUT", q.target, q.body, http.StatusInternalServerError, "connection refused")
+			if lock := g.Held("lock"); lock.Exists() || g.Held("data").Exists() {
+				t.Errorf("the request has changed a key, and the lock is %+v", lock)
+			}
+		})
 	}
 }
 

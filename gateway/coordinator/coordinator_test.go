@@ -130,6 +130,7 @@ func TestOneOwnerInTroubleCostsNothing(t *testing.T) {
 				co := c.coordinator(1, 0, coordinator.Options{})
 				for _, id := range []string{"a", "b", "c"} {
 					c.set(id, trouble)
+					c.beginReadsAt(id)
 					start := time.Now()
 					mustPut(t, co, "k", "of "+id)
 					wantValue(t, co, "k", "of "+id)
@@ -265,7 +266,7 @@ func TestNodesThatAllCallDeadFailAtOnce(t *testing.T) {
 }
 
 func TestSilentOwnersAreAskedLast(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	fromEachReplica(t, func(t *testing.T, c *cluster, _ string, _ []string) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		mustPut(t, co, "k", "v")
 		c.messages.Wait()

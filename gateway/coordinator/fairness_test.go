@@ -15,7 +15,7 @@ import (
 // Clients of one gateway raise a counter without a pause. The last winner must have no head start, and fairness
 // must cost no round trip: an increment takes a Get, a read of the contended key, a prepare and an accept.
 func TestClientsOfACounterTakeTurns(t *testing.T) {
-	const clients, increments, roundTrip = 8, 200, 2 * time.Millisecond
+	const clients, increments, roundTrip = 8, 800, 2 * time.Millisecond
 	wins := make([]int, clients)
 	total := crowd(t, 1, clients, increments*4*roundTrip,
 		func(ctx context.Context, co *coordinator.Coordinator, client int) (int, error) {
@@ -23,8 +23,14 @@ func TestClientsOfACounterTakeTurns(t *testing.T) {
 			wins[client] += won
 			return won, err
 		})
-	if total < increments*95/100 || slices.Min(wins) < increments/clients/5 {
-		t.Errorf("the clients have won %v times, want about %d in all, and a share for each", wins, increments)
+	// Too many wins mean that several clients have won on the same version.
+	if total < increments*99/100 || total > increments*101/100 {
+		t.Errorf("the clients have won %d times in all, want about %d", total, increments)
+	}
+	// The scheduler picks each winner. Both bounds are over five standard deviations from an even share.
+	const even = increments / clients
+	if slices.Min(wins) < even/2 || slices.Max(wins) > even*8/5 {
+		t.Errorf("the clients have won %v times, want about %d each", wins, even)
 	}
 }
 

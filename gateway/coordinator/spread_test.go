@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -33,7 +34,7 @@ func fromEachReplica(t *testing.T, test func(t *testing.T, c *cluster, first str
 }
 
 func TestWhichReplicasSendAHotKeysValue(t *testing.T) {
-	const reads = 300
+	const reads = 900
 	get := func(opt coordinator.ReadOptions) func(*testing.T, *coordinator.Coordinator) error {
 		return func(t *testing.T, co *coordinator.Coordinator) error {
 			_, err := co.Get(t.Context(), "k", opt)
@@ -43,15 +44,15 @@ func TestWhichReplicasSendAHotKeysValue(t *testing.T) {
 	for name, row := range map[string]struct {
 		self    string
 		read    func(*testing.T, *coordinator.Coordinator) error
-		senders int
+		senders []string // sorted
 	}{
-		"all share reads":       {"", get(coordinator.ReadOptions{}), 3},
-		"all share stale reads": {"", get(coordinator.ReadOptions{Stale: true}), 3},
-		"a node asks itself":    {"b", get(coordinator.ReadOptions{}), 1},
+		"all share reads":       {"", get(coordinator.ReadOptions{}), []string{"a", "b", "c"}},
+		"all share stale reads": {"", get(coordinator.ReadOptions{Stale: true}), []string{"a", "b", "c"}},
+		"a node asks itself":    {"b", get(coordinator.ReadOptions{}), []string{"b"}},
 		"a write keeps the ring order": {"", func(t *testing.T, co *coordinator.Coordinator) error {
 			_, err := co.Replace(t.Context(), valued("k", "v"), func(record.Record) bool { return true })
 			return err
-		}, 1},
+		}, []string{"a"}}, // the first replica of "k"
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -69,13 +70,19 @@ func TestWhichReplicasSendAHotKeysValue(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if len(values) != row.senders || row.self != "" && values[row.self] != reads {
-					t.Fatalf("the values came from %v, want %d replicas", values, row.senders)
+				if !slices.Equal(slices.Sorted(maps.Keys(values)), row.senders) {
+					t.Fatalf("the values came from %v, want them from %v", values, row.senders)
 				}
+				total, even := 0, reads/len(row.senders)
 				for id, sent := range values {
-					if share := float64(sent) / reads; share > 1.35/float64(row.senders) {
-						t.Errorf("%s has sent %.2f of the values: %v", id, share, values)
+					total += sent
+					// With three senders, 35% is seven standard deviations of a random choice.
+					if sent < even*65/100 || sent > even*135/100 {
+						t.Errorf("%s has sent %d values, want about %d: %v", id, sent, even, values)
 					}
+				}
+				if total != reads {
+					t.Errorf("%d reads have fetched %d values, want one each: %v", reads, total, values)
 				}
 			})
 		})

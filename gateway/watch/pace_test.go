@@ -71,7 +71,11 @@ func TestALoneChangeOfAFolderWaitsNoLongerAmongMoreNodes(t *testing.T) {
 		})
 		return took
 	}
-	if few, many := delays(3), delays(90); many != few {
-		t.Errorf("changes take %v among 90 nodes, and %v among 3", many, few)
+	// A lone change waits only for the reports of the other replicas.
+	want := [3]time.Duration{moment, moment, moment} // fake time
+	for _, nodes := range []int{3, 90} {
+		if got := delays(nodes); got != want {
+			t.Errorf("changes take %v among %d nodes, want %v", got, nodes, want)
+		}
 	}
 }

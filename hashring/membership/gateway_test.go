@@ -161,9 +161,11 @@ func TestAFlappingConnectionCausesFewProbes(t *testing.T) {
 			c.with(func() { c.broken = map[string]bool{"b": i%2 == 0} })
 			c.pass(probeEvery)
 		}
+		// Four routine probes divide the minute into five parts, each of which has two early probes.
+		const want = 4 + 5*2
 		c.with(func() {
-			if probes := strings.Count(strings.Join(c.asked, " "), "b"); probes > 15 {
-				t.Errorf("%d probes of b in a minute, want at most 15", probes)
+			if probes := strings.Count(strings.Join(c.asked, " "), "b"); probes != want {
+				t.Errorf("%d probes of b in a minute, want %d", probes, want)
 			}
 		})
 	})

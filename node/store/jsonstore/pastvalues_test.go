@@ -60,9 +60,11 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 		return nil
 	})
 	check("while counting", -1)
-	if reads > 10 {
-		t.Errorf("%d values take %d reads", keys, reads)
+	// The large value takes a read of its own, and the values on each side of it take one or two.
+	if reads < 3 || reads > 5 {
+		t.Errorf("%d values take %d reads, want 3 to 5", keys, reads)
 	}
+	combinedReads := reads - 1
 	lines, err := read(past.Query{Key: "k0003"})
 	if err != nil || len(lines) != 2 || !bytes.Equal(lines[0].Value, valueOf(3)) || !bytes.Equal(lines[1].Value, valueOf(3)) {
 		t.Errorf("both entries of one line: %+v, %v", lines, err)
@@ -72,14 +74,18 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 	d.Flip(name, int64(bytes.Index(d.Bytes(name), valueOf(damaged))), 1)
 	check("with a flipped bit", damaged)
 
-	fault := errors.New("bad sector")
+	fault, failed := errors.New("bad sector"), 0
 	d.Before(func(op faulty.Op) error {
 		if op.Kind == "read" && op.Len > 1000 && op.Len <= readMost {
+			failed++
 			return fault
 		}
 		return nil
 	})
 	check("if only single lines can be read", damaged)
+	if failed != combinedReads {
+		t.Errorf("%d reads of several lines have failed, want %d", failed, combinedReads)
+	}
 	d.Before(func(op faulty.Op) error {
 		if op.Kind == "read" && strings.HasSuffix(op.Name, ".jsonl") {
 			return fault

@@ -3,6 +3,7 @@ package jsonstore
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,18 +18,21 @@ func TestTheScrubFindsDamageBehindTheTailCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := faulty.New()
 		s := mustOpen(t, d, Options{})
-		put := record.Record{Key: "k", Version: record.Version{HLC: 1}, Value: []byte("intact")}
-		if err := s.Apply(store.Batch{Records: []record.Record{put}}); err != nil {
-			t.Fatal(err)
-		}
-		name := s.active.name()
-		d.Flip(name, int64(bytes.Index(d.Bytes(name), put.Value)), 1)
-		if got, _, err := s.Get("k"); err != nil || string(got.Value) != "intact" {
-			t.Errorf("Get = %q, %v, want the cached value", got.Value, err)
-		}
-		time.Sleep(2 * scrubDelay) // fake time
-		if _, _, err := s.Get("k"); !errors.Is(err, store.ErrCorrupt) {
-			t.Errorf("after the scrub, Get ends with %v, want %v", err, store.ErrCorrupt)
+		for pass, wait := range []time.Duration{2 * scrubDelay, scrubInterval} {
+			key := fmt.Sprint("k", pass)
+			put := record.Record{Key: key, Version: record.Version{HLC: 1}, Value: []byte("intact " + key)}
+			if err := s.Apply(store.Batch{Records: []record.Record{put}}); err != nil {
+				t.Fatal(err)
+			}
+			name := s.active.name()
+			d.Flip(name, int64(bytes.Index(d.Bytes(name), put.Value)), 1)
+			if got, _, err := s.Get(key); err != nil || !bytes.Equal(got.Value, put.Value) {
+				t.Errorf("Get = %q, %v, want the cached value", got.Value, err)
+			}
+			time.Sleep(wait) // fake time
+			if _, _, err := s.Get(key); !errors.Is(err, store.ErrCorrupt) {
+				t.Errorf("after pass %d of the scrub, Get ends with %v, want %v", pass+1, err, store.ErrCorrupt)
+			}
 		}
 	})
 }
