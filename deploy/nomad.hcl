@@ -128,9 +128,9 @@ job "ringkv" {
         destination = "/data"
       }
       kill_timeout = "20s" # a program takes up to 15 s to end what is under way
-      # memory is a hard limit, and all nodes reach it at about the same time. Plan 300 MB, and 365 MB
-      # for each million keys on a node; of three nodes, each has all keys. This is for 4.5 million:
-      # raise it before ringkv_store_keys gets there. See deploy/docs/limits.md#sizing.
+      # memory is a hard limit, and all nodes reach it at about the same time. With a margin, this limit
+      # is enough for 4.5 million keys on a node; of three nodes, each has all keys. Raise it before
+      # ringkv_store_keys gets there. See deploy/docs/limits.md#sizing.
       resources {
         cpu    = 500
         memory = 2048

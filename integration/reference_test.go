@@ -239,8 +239,8 @@ var variables = []struct{ name, readBy, help string }{
 	{"VISUAL", "ringkv", "editor for `edit`, which may have arguments"},
 	{"EDITOR", "ringkv", "default of `VISUAL`; `vi` if both are unset"},
 	{"TZ", "ringkv", "time zone for printed times, and for time arguments without a zone"},
-	{"TMPDIR", "ringkv", "directory for the temporary files of `backup`, `restore`, `import` and " +
-		"`export -data`; `/tmp` if unset"},
+	{"TMPDIR", "ringkv", "directory for temporary files, such as those of `backup`, `restore`, `import`, " +
+		"`edit` and of plans; `/tmp` if unset"},
 	{"RINGKV_TEMPORARY_DIRS", "ringkv", "colon-separated directories that are deleted when the systemd unit or the " +
 		"job ends. `backup` and `restore` refuse a PLACE in these directories"},
 	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},

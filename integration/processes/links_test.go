@@ -26,12 +26,12 @@ func TestCutLinks(t *testing.T) {
 		clients string // nodes that clients use as well, which then need the other nodes
 		rules   []string
 	}{
-		{"a gateway from a node", oneInTrouble, "", []string{c.link(t, "g1", "n2", drop)}},
-		{"a gateway refused by a node", oneInTrouble, "", []string{c.link(t, "g1", "n2", refuse)}},
-		{"the answers of a node", oneInTrouble, "", []string{c.answers(t, "n2")}},
-		{"a node from Consul", oneInTrouble, "", []string{c.toConsul(t, "n2")}},
-		{"a gateway from Consul", oneInTrouble, "", []string{c.toConsul(t, "g1")}},
-		{"Consul from a node", oneInTrouble, "", []string{
+		{"a gateway from a node", load.Promise{}, "", []string{c.link(t, "g1", "n2", drop)}},
+		{"a gateway refused by a node", load.Promise{}, "", []string{c.link(t, "g1", "n2", refuse)}},
+		{"the answers of a node", load.Promise{}, "", []string{c.answers(t, "n2")}},
+		{"a node from Consul", load.Promise{}, "", []string{c.toConsul(t, "n2")}},
+		{"a gateway from Consul", load.Promise{}, "", []string{c.toConsul(t, "g1")}},
+		{"Consul from a node", load.Promise{}, "", []string{
 			fmt.Sprintf("-m owner --gid-owner 0 --dport %s -j DROP", port(t, c.Address(t, "n2"))),
 		}},
 		{"two nodes from each other", oneInTrouble, "n1 n2", []string{

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,7 +24,8 @@ import (
 )
 
 // The tutorial works when its blocks are pasted into one Bash, prints what the page says, and leaves nothing
-// behind. To follow it with installed programs, name their directory:
+// behind. Its commands exit with status 0, except as wantedFailures says. To follow it with installed programs, name
+// their directory:
 //
 //	RINGKV_PROGRAMS=/usr/bin go test -count=1 -tags integration,nomsgpack -run Tutorial ./integration/processes
 func TestTheTutorialIsRight(t *testing.T) {
@@ -50,8 +52,13 @@ func TestTheTutorialIsRight(t *testing.T) {
 			compared++
 		}
 		paste := func() error {
-			if got := bash.paste(t, commands); !tutorialPattern(shown).MatchString(withoutVaryingParts(got)) {
+			got, failures := bash.paste(t, commands)
+			if !tutorialPattern(shown).MatchString(withoutVaryingParts(got)) {
 				return fmt.Errorf("%sprints:\n%s\nThe tutorial shows:\n%s", commands, got, shown)
+			}
+			if want := wantedFailures(commands, shown); !slices.Equal(failures, want) {
+				return fmt.Errorf("%shas the non-zero exit statuses %v, want %v. It prints:\n%s",
+					commands, failures, want, got)
 			}
 			return nil
 		}
@@ -64,9 +71,20 @@ func TestTheTutorialIsRight(t *testing.T) {
 	if blocks := strings.Count(page, "```text"); compared != blocks {
 		t.Errorf("%d of %d blocks of output directly follow their commands, want all", compared, blocks)
 	}
-	if left := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
+	if left, _ := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
 		t.Errorf("the tutorial leaves these processes and files behind:\n%s", left)
 	}
+}
+
+// wantedFailures returns the commands of a block that must exit with a non-zero status, in the format of paste.
+func wantedFailures(commands, shown string) []string {
+	switch {
+	case strings.Contains(commands, "kill -9"): // wait returns the status of the killed node
+		return []string{"wait=137"}
+	case commands == "ringkv status\n" && strings.Contains(shown, "only two copies"): // keys are under-replicated
+		return []string{"ringkv=1"}
+	}
+	return nil
 }
 
 // withFreePorts replaces all ports of the tutorial, including Consul's default ones. It also returns Consul's address.
@@ -136,17 +154,19 @@ func startBash(t *testing.T, dir string, env ...string) *bashSession {
 	bash := &bashSession{input: input, terminal: terminal, output: bufio.NewReader(terminal)}
 	// If the test binary dies, the input closes, and Bash takes its process group with it.
 	bash.paste(t, "trap 'kill -KILL -- -$$' EXIT\n")
+	bash.paste(t, `trap 'failures+=" ${BASH_COMMAND%% *}=$?"' ERR`+"\n")
 	return bash
 }
 
-// paste runs commands to their end, and returns the lines that stay on the screen.
-func (b *bashSession) paste(t *testing.T, commands string) string {
+// paste runs commands to their end. It returns the lines that stay on the screen, and "program=status" for each
+// command that exits with a non-zero status. As with set -e, background jobs and the conditions of loops don't count.
+func (b *bashSession) paste(t *testing.T, commands string) (output string, failures []string) {
 	t.Helper()
 	const end = "end of the pasted block"
 	if err := b.terminal.SetReadDeadline(time.Now().Add(patience)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fmt.Fprintf(b.input, "%secho %s\n", commands, end); err != nil {
+	if _, err := fmt.Fprintf(b.input, "failures=\n%secho %s$failures\n", commands, end); err != nil {
 		t.Fatal(err)
 	}
 	var screen strings.Builder
@@ -157,8 +177,8 @@ func (b *bashSession) paste(t *testing.T, commands string) string {
 		}
 		line = strings.TrimRight(line, "\r\n")
 		line = line[strings.LastIndex(line, "\r")+1:] // progress bars are overwritten
-		if rest, ended := strings.CutSuffix(line, end); ended {
-			return screen.String() + rest
+		if rest, failed, ended := strings.Cut(line, end); ended {
+			return screen.String() + rest, strings.Fields(failed)
 		}
 		screen.WriteString(line + "\n")
 	}
