@@ -17,6 +17,7 @@ func TestViews(t *testing.T) {
 		"a link to a key on a phone":   func(o *operator) { opensOnValue(o, 390) },
 		"a folder opened as a key":     opensFolderAsKey,
 		"the cluster":                  seesCluster,
+		"a tab in the background":      returnsToCluster,
 	})
 }
 
@@ -78,4 +79,15 @@ func seesCluster(o *operator) {
 	o.await(`$('textarea').checkVisibility() && $('textarea').value === 'unsaved app/x'`)
 	o.run(`requests = []; pauses = []`)
 	o.await(noLoadIsRead)
+}
+
+// A hidden tab doesn't ask for the load. When it is shown, it asks at once, and not at its next poll.
+func returnsToCluster(o *operator) {
+	o.onLoad(troubled + `Object.defineProperty(document, 'hidden', { value: true, configurable: true });
+		window.setTimeout = () => {};`)
+	o.visit("?view=cluster")
+	o.check(`!requests.includes('top')`)
+	o.run(`delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))`)
+	o.check(`requests.includes('top')`)
+	o.shows("#load", "1,840 requests per second")
 }

@@ -123,6 +123,7 @@ onToken(() => {
 open();
 refreshCluster().then(() => repeat(2, refreshCluster));
 repeat(5, refreshLoad);
+document.addEventListener('visibilitychange', refreshLoad);
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.
 fetch('ui/', { method: 'HEAD' }).then((answer) => { find('#consul').hidden = !answer.ok; });
