@@ -320,7 +320,11 @@ func userOf(t *testing.T, b *browser.Browser, r *httpapi.Router) *user {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = tab.Do(t.Context(), "Page.close", nil, nil) }) // it would keep polling
+	t.Cleanup(func() {
+		if err := tab.Close(); err != nil { // it would keep polling
+			t.Error(err)
+		}
+	})
 	return &user{nil, t, ctx, server.URL, tab}
 }
 

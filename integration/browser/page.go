@@ -13,10 +13,12 @@ import (
 // A Page is a tab of a browser.
 type Page struct {
 	browser *Browser
-	id      string
+	target  string // DevTools ID of the tab
+	session string // DevTools ID of the connection to the tab
 }
 
-// Open opens a page in a tab of its own.
+// Open opens a page in a tab of its own. The page stays visible and focused, whichever tab is in front:
+// a hidden page gets fewer timer events, and may stop polling.
 func (b *Browser) Open(ctx context.Context, url string) (*Page, error) {
 	var target struct {
 		ID string `json:"targetId"`
@@ -29,8 +31,21 @@ func (b *Browser) Open(ctx context.Context, url string) (*Page, error) {
 		err = b.call(ctx, "", "Target.attachToTarget",
 			Object{"targetId": target.ID, "flatten": true}, &session)
 	}
-	p := &Page{b, session.ID}
-	return p, errors.Join(err, p.Go(ctx, url))
+	p := &Page{b, target.ID, session.ID}
+	if err == nil {
+		err = p.Do(ctx, "Emulation.setFocusEmulationEnabled", Object{"enabled": true}, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p, p.Go(ctx, url)
+}
+
+// Close closes the tab, without asking whether unsaved input may be discarded.
+func (p *Page) Close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	return p.browser.call(ctx, "", "Target.closeTarget", Object{"targetId": p.target}, nil)
 }
 
 // An Object holds the parameters of a DevTools command.
@@ -38,7 +53,7 @@ type Object map[string]any
 
 // Do sends a DevTools command. result may be nil.
 func (p *Page) Do(ctx context.Context, method string, params Object, result any) error {
-	return p.browser.call(ctx, p.id, method, params, result)
+	return p.browser.call(ctx, p.session, method, params, result)
 }
 
 // Go navigates to a URL.
