@@ -29,14 +29,15 @@ type lastBackup struct {
 	note     *cluster.Backup
 }
 
-// get returns the last backup, or nil if none is known. It reads the key unless the previous read began less than
-// maxAge ago. If the read fails, it returns the previous result.
-func (l *lastBackup) get(ctx context.Context, maxAge time.Duration) *cluster.Backup {
+// get returns the last backup, or nil if none is known. It reads the key unless a read has begun after since, so
+// callers that wait together share one read. If the read fails, it returns the previous result.
+func (l *lastBackup) get(since time.Time) *cluster.Backup {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := time.Now(); now.Sub(l.lastRead) >= maxAge {
+	if !l.lastRead.After(since) {
+		now := time.Now()
 		l.lastRead = now
-		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), nodeQueryTimeout)
 		defer cancel()
 		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
 			l.note = cluster.ParseBackup(rec.Value, now)
@@ -51,7 +52,7 @@ func (l *lastBackup) Describe(to chan<- *prometheus.Desc) { to <- backupDesc }
 // Collect implements prometheus.Collector.
 func (l *lastBackup) Collect(to chan<- prometheus.Metric) {
 	seconds := 0.0
-	if b := l.get(context.Background(), maxBackupNoteAge); b != nil {
+	if b := l.get(time.Now().Add(-maxBackupNoteAge)); b != nil {
 		seconds = float64(b.Time.Unix())
 	}
 	to <- prometheus.MustNewConstMetric(backupDesc, prometheus.GaugeValue, seconds)

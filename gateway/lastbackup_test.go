@@ -54,3 +54,19 @@ func TestTheBackupMetric(t *testing.T) {
 		check("after a client's write", 0)
 	})
 }
+
+func TestOnlyALaterReadOfTheBackupIsShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		key, before := new(backupKey), time.Now()
+		last := &lastBackup{keys: key}
+		time.Sleep(time.Millisecond) // fake time
+		last.get(before)
+		key.value = `{"time":"1970-01-02T00:00:00Z"}`
+		if got := last.get(before); got != nil || key.reads != 1 {
+			t.Errorf("a caller from before the first read gets %v after %d reads, want nil after 1", got, key.reads)
+		}
+		if got := last.get(time.Now()); got == nil {
+			t.Error("a caller from after the backup doesn't get it")
+		}
+	})
+}

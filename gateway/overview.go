@@ -63,19 +63,20 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	if view == nil {
 		return cluster.Unknown(o.whyNotServing())
 	}
+	// The last backup isn't cached with the findings: a status right after a backup has to show it.
+	backup := make(chan *cluster.Backup, 1)
+	go func(arrived time.Time) { backup <- o.backup.get(arrived) }(time.Now())
 	found := o.last.get(r.Context(), view, func(ctx context.Context) findings {
 		facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
 			NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
 			Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
 		facts.GatewayOpenToProxies = o.Access.Status().OpenToProxies
 		var signals localSignals
-		var backup *cluster.Backup
 		var endless map[string]string
 		var split splitLocks
 		var queries sync.WaitGroup
 		queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
 		queries.Go(func() { split = o.splitLocks.find(view) })
-		queries.Go(func() { backup = o.backup.get(ctx, 0) })
 		queries.Go(func() { signals = o.readSignals() })
 		queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.checkConsul(ctx)) })
 		queries.Go(func() { facts.Dissenters, facts.Folders = o.disagreeingGateways(ctx), o.foldersTodo() })
@@ -98,16 +99,17 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 		}
 		queries.Wait()
 		status := cluster.Judge(facts)
-		status.Backup = backup
 		if signals.view == view {
 			o.metrics.store(signals, status.WithSplitLocks(len(split.found)))
 		}
 		return findings{&status, endless, split}
 	})
+	last := <-backup
 	if found.status == nil {
 		return nil
 	}
 	status := o.splitLocks.report(r, *found.status, found.split)
+	status.Backup = last
 	if len(found.endless) > 0 {
 		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
 	}

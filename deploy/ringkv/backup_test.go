@@ -485,6 +485,26 @@ func startCluster(t *testing.T) (gateway string, nodes []*process.Process) {
 	return addrs[3], all[:3]
 }
 
+// expectStatusFollowsBackups checks that a status shows the backup that was recorded just before it, although the
+// rest of the status is cached. On a busy machine, a few of the gateway's reads of that record may time out.
+func expectStatusFollowsBackups(t *testing.T, gateway string) {
+	t.Helper()
+	const tries = 20
+	missed := 0
+	for i := range tries {
+		note := fmt.Sprintf(`{"time":%q,"keys":%d}`, time.Now().Format(time.RFC3339), 100+i)
+		if err := process.Ask(t.Context(), "PUT", "http://"+gateway+"/kv/.ringkv/backup", note, nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, out, _ := ringkv("status"); !strings.Contains(out, fmt.Sprintf("ago, %d keys.", 100+i)) {
+			missed++
+		}
+	}
+	if missed > tries/2 {
+		t.Errorf("%d of %d statuses lack the backup just before them", missed, tries)
+	}
+}
+
 func TestBackupsOfACluster(t *testing.T) {
 	addr, nodes := startCluster(t)
 	t.Setenv("RINGKV_GATEWAY", addr)
@@ -552,6 +572,8 @@ func TestBackupsOfACluster(t *testing.T) {
 	}
 	stop()
 	client.Wait()
+
+	expectStatusFollowsBackups(t, addr)
 
 	// All that a value has comes back from S3, encrypted.
 	s3 := s3mem.New()
