@@ -32,6 +32,7 @@ func TestPast(t *testing.T) {
 	b := startBrowser(t)
 	for name, test := range map[string]func(*user){
 		"a value is restored":       restoresValue,
+		"a poll meets a restore":    pollsDuringRestore,
 		"a restore conflicts":       restoreConflicts,
 		"a deleted key is restored": restoresDeletedKey,
 		"locks are shown":           seesLocks,
@@ -68,6 +69,36 @@ func restoresValue(u *user) {
 	u.await(`all('[role=status]').join().includes('Restored the version of')`)
 	u.await(`all('#value pre')[0].includes('5432') && all('summary').length === 3`)
 	u.holds("app/x", old)
+}
+
+// A poll that sees the restored value first doesn't report it as somebody else's change.
+func pollsDuringRestore(u *user) {
+	u.put("app/x", old)
+	u.put("app/x", faulty)
+	u.must(u.tab.Do(u.ctx, "Page.enable", nil, nil))
+	u.must(u.tab.Do(u.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": fastTimers}, nil))
+	u.open("app/x")
+	u.click("details:last-child summary")
+	u.click("details[open] .actions button")
+	// Polls wait until the page reads the restored value. That read waits until the third poll.
+	u.run(`{
+		const send = fetch, reading = Promise.withResolvers(), polled = Promise.withResolvers();
+		window.polls = 0;
+		fetch = async (url, options) => {
+			if (url.startsWith('kv/') && options.headers.has('If-None-Match')) {
+				if (++polls === 3) polled.resolve();
+				await reading.promise;
+			} else if (url.startsWith('kv/') && polls > 0) {
+				reading.resolve();
+				await polled.promise;
+			}
+			return send(url, options);
+		};
+	}`)
+	u.await(`polls === 1`)
+	u.click("details[open] .save")
+	u.await(`all('#value pre')[0].includes('5432')`)
+	u.run(`if (!$('#value [role=status]').innerText.startsWith('Restored')) throw new Error('the notice is gone')`)
 }
 
 func restoreConflicts(u *user) {

@@ -10,6 +10,7 @@ const maxEditBytes = 1 << 20; // bytes
 const pollBytesPerMs = 256; // nodes send a value to the gateway even if it hasn't changed
 
 const displayed = new WeakMap(); // the value in each container; none after an error
+const loading = new WeakSet(); // the containers whose value showValue is reading
 
 // notice reports the result of the last action. It is a live region, and is reused so that screen
 // readers announce it.
@@ -18,6 +19,7 @@ export const notice = make('p', { role: 'status' });
 // showValue shows the value of a key in container, with what as the notice.
 export async function showValue(key, container, what = '') {
   notice.textContent = what;
+  loading.add(container);
   try {
     const value = await readCurrent(key, maxEditBytes);
     const folder = key.endsWith('/') ? key : `${key}/`;
@@ -26,6 +28,7 @@ export async function showValue(key, container, what = '') {
     displayed.delete(container);
     container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
   }
+  loading.delete(container);
 }
 
 // showWritten shows a value that the user has changed, and with reloadList also the key list.
@@ -80,8 +83,9 @@ export const followValue = (key, container) => follow(container, async () => {
   }
   const now = await readCurrent(key, maxEditBytes, old?.version ? { 'If-None-Match': old.version } : {})
     .catch((problem) => (problem.status === 304 ? old : Promise.reject(problem)));
-  // The user's own write shows its result itself. Its button is disabled meanwhile.
-  const superseded = displayed.get(container) !== old || container.querySelector(':disabled');
+  // The user's own write shows its result itself. Meanwhile its button is disabled, or the value is loading.
+  const superseded = displayed.get(container) !== old || container.querySelector(':disabled') ||
+    loading.has(container);
   if (now.version !== old?.version && container.isConnected && !superseded) {
     showChanged(now, container);
   }
