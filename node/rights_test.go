@@ -45,7 +45,8 @@ func TestTokensThatAreDeleted(t *testing.T) {
 		t.Setenv("CONSUL_HTTP_TOKEN", "")
 		t.Setenv("CONSUL_HTTP_TOKEN_FILE", "")
 		t.Setenv(variable, value)
-		n := operate(t, id, freeAddr(t), t.TempDir())
+		// A check that fails on a busy machine would stay in the catalog once the token is deleted.
+		n := operate(t, id, freeAddr(t), t.TempDir(), "-check-timeout", "10s")
 		n.awaitOK("GET", "/health-check?node="+id, "") // it has read the environment
 		return n
 	}
@@ -62,6 +63,13 @@ func TestTokensThatAreDeleted(t *testing.T) {
 			return strings.Contains(status, what)
 		})
 	}
+	pass := func(nodes int) func() bool {
+		return func() bool {
+			entries, _, err := agent.Client.Health().Service("ringkv-node", "", true, nil)
+			return err == nil && len(entries) == nodes
+		}
+	}
+	consultest.Await(t, "all nodes pass their checks", pass(3))
 	says(stuck, `"consul_refuses": []`)
 	if _, err := agent.Client.ACL().TokenDelete(token.AccessorID, nil); err != nil {
 		t.Fatal(err)
@@ -73,9 +81,6 @@ func TestTokensThatAreDeleted(t *testing.T) {
 
 	stuck.end()
 	renewed.end()
-	consultest.Await(t, "Consul knows of one end, and not of the other", func() bool {
-		entries, _, err := agent.Client.Health().Service("ringkv-node", "", true, nil)
-		return err == nil && len(entries) == 2
-	})
+	consultest.Await(t, "Consul knows of one end, and not of the other", pass(2))
 	says(other, `"away": 2`)
 }

@@ -108,8 +108,7 @@ func reachesLimits(o *operator) {
 
 	// With ten keys a page, the limit on pages is reached.
 	o.run(`{ const send = fetch; fetch = (url, options) => send(url.replace('values=', '$&&limit=10'), options); }`)
-	o.press("/")
-	o.write("0249")
+	o.fill("#key", "0249")
 	o.activate("Search values")
 	o.shows(".progress", "0 matches in the first 200 values")
 	o.activate("Continue")
@@ -123,8 +122,7 @@ func searchesWithToken(o *operator) {
 	o.write("host")
 	o.shows("#found", "need another token")
 	o.useToken("reader")
-	o.press("/")
-	o.write("host")
+	o.fill("#key", "host")
 	o.shows(".progress", "1 match in 1 readable name")
 	o.activate("Search values")
 	o.shows(".progress", "1 match in 1 readable value")

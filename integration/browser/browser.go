@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"sync"
@@ -49,11 +50,14 @@ func Start(dir string, args ...string) (*Browser, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Chromium's sandbox doesn't work as root, and /dev/shm is small in containers.
+	// Chromium's sandbox doesn't work as root, and /dev/shm is small in containers. Without
+	// --allow-pre-commit-input, it drops keys and clicks until a new page has drawn its first frame.
 	cmd := exec.Command("chromium", append([]string{"--headless", "--no-sandbox", "--disable-gpu",
-		"--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking",
+		"--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking", "--allow-pre-commit-input",
 		"--disable-component-update", "--remote-debugging-pipe", "--user-data-dir=" + dir}, args...)...)
 	cmd.ExtraFiles = []*os.File{in, out} // descriptors 3 and 4
+	// Child processes inherit this pipe, so Wait also waits for them. They may write to dir until they exit.
+	cmd.Stderr, cmd.WaitDelay = io.Discard, 30*time.Second
 	b := &Browser{cmd: cmd, to: to, pending: map[int]chan<- message{}}
 	if err := errors.Join(cmd.Start(), in.Close(), out.Close()); err != nil {
 		return nil, fmt.Errorf("start chromium: %w", err)

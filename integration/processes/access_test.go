@@ -261,6 +261,7 @@ func TestTokensInDetail(t *testing.T) {
 		})
 	}
 	t.Run("a node's own copy", func(t *testing.T) {
+		c.waitStored(t, "app/x", "n1") // the write was acknowledged by any two nodes
 		c.expect(t, c.Away(t, "n1"), []question{
 			{app, "GET /local/app/secret", 403},
 			{app, "GET /local/app/x", 200},

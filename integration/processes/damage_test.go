@@ -74,7 +74,11 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 		d, id := damages[i], pick(rng, c.Nodes())
 		victim = id
 		l.Fault("%s at %s", d.name, id)
-		c.Kill(t, id)
+		if d.change == nil {
+			c.Stop(t, id) // a kill may leave a segment that the node doesn't need, and rightly doesn't miss
+		} else {
+			c.Kill(t, id)
+		}
 		path := last(t, c.NodeData(id))
 		if d.pattern != newest {
 			path = pick(rng, files(t, c.NodeData(id), d.pattern))

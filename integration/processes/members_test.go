@@ -126,6 +126,7 @@ func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
 		}
 	}
 	each("PUT", "g1")
+	joined := c.generation(t) + 1
 	defer cutOff(t, c.toConsul(t, "n1")).heal(t)
 	c.mu.Lock()
 	c.programs["n4"] = c.commandLocked(t, "n4")
@@ -153,7 +154,7 @@ func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
 	for _, id := range c.Nodes() { // a turn of n1 as controller passes unused
 		load.Eventually(t, patience+time.Minute, id+" has caught up", func() error {
 			err := c.client.Ask(t, c.Address(t, id), "/status", &status)
-			if err == nil && (status.Move.Generation != 1 || status.Move.Unsettled > 0) {
+			if err == nil && (status.Move.Generation != joined || status.Move.Unsettled > 0) {
 				err = fmt.Errorf("%+v", status)
 			}
 			return err

@@ -170,6 +170,7 @@ func openTab(t *testing.T, b *browser.Browser, address string) *tab {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = page.Close() }) // it would keep polling; fails if the browser has ended
 	return &tab{t, t.Context(), page}
 }
 

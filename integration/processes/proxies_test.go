@@ -181,7 +181,9 @@ func (s shell) runAllCommands(folder string) {
 		{"ringkv rm $F/a && ringkv import $D/keys", "1 keys stored"},
 		{"ringkv rm $F/a && ringkv restore -only $F/ $D/backups", "1 keys stored"},
 		{"mkdir $D/files; echo 1 >$D/files/x; ringkv apply -yes $D/files $F/files/ && ringkv get $F/files/x", "1\n$"},
-		{"ringkv status && ringkv where $F/a && ringkv readers $F/a && ringkv top && ringkv folders", "three copies"},
+		// On a busy machine, a node may answer too late for one status.
+		{"for i in {1..30}; do ringkv status && exit; sleep 1; done; exit 1", "three copies"},
+		{"ringkv where $F/a && ringkv readers $F/a && ringkv top && ringkv folders", ""},
 		// The second line arrives only if the proxy holds nothing back.
 		{"coproc timeout 20 ringkv watch -json $F/files/; grep -qm1 cursor <&$COPROC && ringkv put $F/files/y late && " +
 			"grep -m1 late <&$COPROC; found=$?; kill $COPROC_PID; exit $found", `"value":"late"`},

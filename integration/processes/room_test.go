@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ringkv/gateway/cluster"
+	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/poll"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
@@ -169,7 +170,9 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 	t.Parallel()
 	mounts, data := smallDisks(t, "64m", "n1", "n2", "n3", "n4")
 	c := NewCluster(t, Options{Nodes: 4, Data: data, NodeArgs: []string{"-rebalance-after", "2s"}})
-	c.writeJunk(t, func() bool { return usedPercent(t, mounts["n1"]) >= 80 })
+	c.writeJunk(t, func() bool { // one node may lag, since a write needs only two replicas
+		return usedPercent(t, mounts["n1"]) >= 80 || usedPercent(t, mounts["n2"]) >= 80
+	})
 	c.awaitState(t, cluster.Well, "its copies won't fit on the other nodes")
 	generation := c.generation(t)
 	c.Kill(t, "n4")
@@ -182,9 +185,9 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 		return errors.New("no log has that")
 	})
 	c.awaitState(t, cluster.Short, "n4 stays in the placement", "n1 lacks")
-	if lacking := metric(t, c, "ringkv_cluster_room_lacking_bytes"); lacking == 0 {
-		t.Error("the metrics have no room that is lacking")
-	}
+	consultest.Await(t, "the metrics have the room that is lacking", func() bool {
+		return metric(t, c, "ringkv_cluster_room_lacking_bytes") > 0
+	})
 	c.put(t, "new", junkValue)
 	c.Start(t, "n4")
 	c.awaitState(t, cluster.Well, "One node may fail")
@@ -245,6 +248,8 @@ func TestStatusNamesWhatIsWrongWithADisk(t *testing.T) {
 	c.Start(t, "n2")
 	c.awaitState(t, cluster.Well, "One node may fail")
 
+	c.Freeze(t, "n1")                                    // an fsync that is under way may fail with EIO instead
 	command(t, "mount", "-o", "remount,abort", disk.dir) // as ext4 does after an I/O error
+	c.Thaw(t, "n1")
 	c.awaitState(t, cluster.Short, "n1 failed", "its file system is read-only")
 }

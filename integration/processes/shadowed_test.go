@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/record"
+	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
@@ -40,6 +42,9 @@ func TestShadowedKeys(t *testing.T) {
 		}
 		m.expect(t, gateway, question{"", "GET /kv/locks/new", 404})
 	}
+	consultest.Await(t, "the gateway has stored its -consul-keys, where a backup reads them", func() bool {
+		return strings.Contains(m.client.Get(t.Context(), gateway, record.FoldersKey).Value, "locks/")
+	})
 	write("PUT", "/v1/kv/locks/a", "Consul's")
 	write("PUT", "/kv/locks/a", large)
 	write("PUT", "/kv/app/a", "saved")

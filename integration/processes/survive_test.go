@@ -7,9 +7,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
@@ -214,6 +217,14 @@ func (c *Cluster) expectRefused(t *testing.T) {
 	if err := os.CopyFS(copied, os.DirFS(c.NodeData("n1"))); err != nil {
 		t.Fatal(err)
 	}
+	registration := func() *api.AgentService {
+		service, _, err := c.Consul.Client.Agent().Service("ringkv-node-n1", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return service
+	}
+	before := registration()
 	for _, double := range []struct{ id, data, says string }{
 		{"n1", filepath.Join(t.TempDir(), "new"), "another process serves as node n1"},
 		{"n1", copied, "another process serves as node n1"},
@@ -238,8 +249,10 @@ func (c *Cluster) expectRefused(t *testing.T) {
 			t.Errorf("%s = status %d, %s\nwant status 1 and %q",
 				p.Name, status, p.Tail(1<<10), double.says)
 		}
-		if err := c.uses(t, "g1", "n1", "n2", "n3"); err != nil {
-			t.Error(err)
+		// This is checked at once, since a displaced node would register again.
+		if now := registration(); !reflect.DeepEqual(now, before) {
+			t.Errorf("%s has changed the registration of n1 from %+v to %+v", p.Name, before, now)
 		}
+		c.WaitRing(t, "n1", "n2", "n3")
 	}
 }

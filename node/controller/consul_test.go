@@ -71,6 +71,9 @@ func (c *cluster) start(id string) *process {
 	})
 	// It is the turn of both at once.
 	p.controller.turn = func(*placement.Snapshot, time.Time) bool { return true }
+	c.mu.Lock()
+	c.nodes[id] = p // before the controller can ask for it
+	c.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{source.Run, p.controller.Run} {
@@ -82,9 +85,6 @@ func (c *cluster) start(id string) *process {
 	}
 	p.stop = sync.OnceFunc(func() { cancel(); running.Wait() })
 	c.t.Cleanup(p.stop)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.nodes[id] = p
 	return p
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -24,7 +25,7 @@ type Agent struct {
 	t       testing.TB
 	server  process.Consul
 	running *process.Process
-	granted int // tokens
+	granted atomic.Int64 // number of tokens
 }
 
 // Start runs a Consul that keeps its state in memory, and waits until it has a leader.
@@ -90,13 +91,13 @@ func (a *Agent) NewClient(token string) *api.Client {
 	return client
 }
 
-// Grant makes a token with the rights that these rules name. Consul has ACLs.
+// Grant makes a token with the rights that these rules name. Consul has ACLs. Several goroutines may
+// call it at once.
 func (a *Agent) Grant(rules string) *api.ACLToken {
 	a.t.Helper()
-	a.granted++
 	acl := a.Client.ACL()
 	policy, _, err := acl.PolicyCreate(
-		&api.ACLPolicy{Name: fmt.Sprint("policy-", a.granted), Rules: rules}, nil)
+		&api.ACLPolicy{Name: fmt.Sprint("policy-", a.granted.Add(1)), Rules: rules}, nil)
 	if err != nil {
 		a.t.Fatal(err)
 	}
