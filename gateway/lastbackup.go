@@ -24,23 +24,25 @@ var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
 type lastBackup struct {
 	keys httpapi.Reader
 
-	mu       sync.Mutex // guards the fields below, and is held during a read
-	lastRead time.Time  // when the last read began
-	note     *cluster.Backup
+	mu   sync.Mutex // guards the fields below, and is held during a read
+	note *cluster.Backup
+	asOf time.Time // when the last read began; after a failed read, when the key may be read again
 }
 
 // get returns the last backup, or nil if none is known. It reads the key unless a read has begun after since, so
-// callers that wait together share one read. If the read fails, it returns the previous result.
+// callers that wait together share one read. If a read fails, get returns the previous result for
+// defaultCacheTTL, so that not every caller waits for nodes that hang.
 func (l *lastBackup) get(since time.Time) *cluster.Backup {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.lastRead.After(since) {
+	if !l.asOf.After(since) {
 		now := time.Now()
-		l.lastRead = now
 		ctx, cancel := context.WithTimeout(context.Background(), nodeQueryTimeout)
 		defer cancel()
 		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
-			l.note = cluster.ParseBackup(rec.Value, now)
+			l.note, l.asOf = cluster.ParseBackup(rec.Value, now), now
+		} else {
+			l.asOf = time.Now().Add(defaultCacheTTL)
 		}
 	}
 	return l.note

@@ -33,7 +33,7 @@ func TestTheBackupMetric(t *testing.T) {
 		metrics.MustRegister(&lastBackup{keys: key})
 		check := func(when string, want float64) {
 			t.Helper()
-			time.Sleep(15 * time.Second) // fake time
+			time.Sleep(maxBackupNoteAge + defaultCacheTTL) // fake time
 			key.reads = 0
 			for range 3 {
 				all, err := metrics.Gather()
@@ -67,6 +67,12 @@ func TestOnlyALaterReadOfTheBackupIsShared(t *testing.T) {
 		}
 		if got := last.get(time.Now()); got == nil {
 			t.Error("a caller from after the backup doesn't get it")
+		}
+		key.hangs, key.reads = true, 0
+		for range 3 {
+			if got := last.get(time.Now()); got == nil || key.reads != 1 {
+				t.Errorf("while reads hang, a caller gets %v after %d reads, want the backup after 1", got, key.reads)
+			}
 		}
 	})
 }
