@@ -74,7 +74,7 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 		d, id := damages[i], pick(rng, c.Nodes())
 		victim = id
 		l.Fault("%s at %s", d.name, id)
-		if d.change == nil {
+		if d.change == nil && d.pattern == segments {
 			c.Stop(t, id) // a kill may leave a segment that the node doesn't need, and rightly doesn't miss
 		} else {
 			c.Kill(t, id)

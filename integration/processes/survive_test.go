@@ -249,9 +249,13 @@ func (c *Cluster) expectRefused(t *testing.T) {
 			t.Errorf("%s = status %d, %s\nwant status 1 and %q",
 				p.Name, status, p.Tail(1<<10), double.says)
 		}
-		// This is checked at once, since a displaced node would register again.
+		// Consul is asked at once, since n1 would repair its registration at its next heartbeat.
 		if now := registration(); !reflect.DeepEqual(now, before) {
 			t.Errorf("%s has changed the registration of n1 from %+v to %+v", p.Name, before, now)
+		}
+		checks, err := c.Consul.Client.Agent().Checks()
+		if ttl := checks["ringkv-node-n1:ttl"]; ttl == nil || ttl.Status != api.HealthPassing {
+			t.Errorf("after %s, the TTL check of n1 is %+v (%v)", p.Name, ttl, err)
 		}
 		c.WaitRing(t, "n1", "n2", "n3")
 	}
