@@ -115,7 +115,8 @@ func (r *Router) trusts(req *http.Request) (sure bool, doubt string) {
 	case !r.Access.Trust.Has(req.RemoteAddr):
 		return false, ""
 	case overLoopback(req) && !FromLoopback(req):
-		return false, "This came through a proxy on the server's machine, or with HTTP/1.0 as from one"
+		return false, "This came through a proxy on the server's machine, or with HTTP/1.0 as from one: " +
+			"send it to the server directly, with HTTP/1.1"
 	case r.mayBeRebinding(req):
 		return false, rebindingDoubt
 	}

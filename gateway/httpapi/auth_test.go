@@ -92,6 +92,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 		{"loopback", "127.0.0.1:1", "localhost:8001", "", 404, ""},
 		{"loopback", "[::1]:1", "[::1]:8001", "", 404, ""},
 		{"loopback", "127.0.0.1:1", "localhost", "X-Forwarded-For", 403, "through a proxy"},
+		{"loopback", "[::1]:1", "localhost", "X-Forwarded-For", 403, "send it to the server directly"},
 		{"loopback", "127.0.0.1:1", "evil.example", "", 403, "web page"},
 		{"loopback", "127.0.0.1:1", "proxy.example", "X-Forwarded-For", 403, "needs a Consul token"},
 		{"loopback", "127.0.0.1:1", "evil.example", "X-Forwarded-For Accept-Language", 403, "could have made up"},
