@@ -486,22 +486,25 @@ func startCluster(t *testing.T) (gateway string, nodes []*process.Process) {
 }
 
 // expectStatusFollowsBackups checks that a status shows the backup that was recorded just before it, although the
-// rest of the status is cached. On a busy machine, a few of the gateway's reads of that record may time out.
+// rest of the status is cached. On a busy machine, the gateway's read of that record may time out. So the check waits
+// for five such statuses in a row, which a cache would never allow.
 func expectStatusFollowsBackups(t *testing.T, gateway string) {
 	t.Helper()
-	const tries = 20
-	missed := 0
-	for i := range tries {
-		note := fmt.Sprintf(`{"time":%q,"keys":%d}`, time.Now().Format(time.RFC3339), 100+i)
-		if err := process.Ask(t.Context(), "PUT", "http://"+gateway+"/kv/.ringkv/backup", note, nil); err != nil {
-			t.Fatal(err)
+	keys := 100
+	if err := process.Await(t.Context(), "five statuses in a row show the last backup", func(ctx context.Context) error {
+		for range 5 {
+			keys++
+			note := fmt.Sprintf(`{"time":%q,"keys":%d}`, time.Now().Format(time.RFC3339), keys)
+			if err := process.Ask(ctx, "PUT", "http://"+gateway+"/kv/.ringkv/backup", note, nil); err != nil {
+				return err
+			}
+			if _, out, _ := ringkv("status"); !strings.Contains(out, fmt.Sprintf("ago, %d keys.", keys)) {
+				return fmt.Errorf("after a backup of %d keys, the status is:\n%s", keys, out)
+			}
 		}
-		if _, out, _ := ringkv("status"); !strings.Contains(out, fmt.Sprintf("ago, %d keys.", 100+i)) {
-			missed++
-		}
-	}
-	if missed > tries/2 {
-		t.Errorf("%d of %d statuses lack the backup just before them", missed, tries)
+		return nil
+	}); err != nil {
+		t.Error(err)
 	}
 }
 
