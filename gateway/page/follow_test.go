@@ -15,7 +15,6 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/record"
-	"ringkv/integration/browser"
 )
 
 // fastTimers makes the page's timers 50 times faster. It records the pauses that the page asks for, and
@@ -43,8 +42,7 @@ func TestFollow(t *testing.T) {
 			httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 			consulkv.Mount(r, consulkv.Options{Store: s}) // without a Watcher, so the page can't fill the folder cache
 			u := userOf(t, b, r)
-			u.must(u.tab.Do(u.ctx, "Page.enable", nil, nil))
-			u.must(u.tab.Do(u.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": fastTimers}, nil))
+			u.onLoad(fastTimers)
 			test(u, s)
 		})
 	}

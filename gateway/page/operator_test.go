@@ -66,7 +66,6 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
 		Folders: apply.Mount(r, apply.Options{Store: s})})
 	o := &operator{userOf(t, b, r), s}
-	o.must(o.tab.Do(o.ctx, "Page.enable", nil, nil))
 	o.onLoad(observed)
 	return o
 }
@@ -84,9 +83,10 @@ func runAll(t *testing.T, b *browser.Browser, withACLs bool, tests map[string]fu
 }
 
 // onLoad runs a script before those of the page, whenever it is loaded.
-func (o *operator) onLoad(script string) {
-	o.t.Helper()
-	o.must(o.tab.Do(o.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": script}, nil))
+func (u *user) onLoad(script string) {
+	u.t.Helper()
+	u.must(u.tab.Do(u.ctx, "Page.enable", nil, nil))
+	u.must(u.tab.Do(u.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": script}, nil))
 }
 
 // visit opens the page with a query, and waits until its scripts have run.

@@ -75,8 +75,7 @@ func restoresValue(u *user) {
 func pollsDuringRestore(u *user) {
 	u.put("app/x", old)
 	u.put("app/x", faulty)
-	u.must(u.tab.Do(u.ctx, "Page.enable", nil, nil))
-	u.must(u.tab.Do(u.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": fastTimers}, nil))
+	u.onLoad(fastTimers)
 	u.open("app/x")
 	u.click("details:last-child summary")
 	u.click("details[open] .actions button")

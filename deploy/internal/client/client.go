@@ -279,7 +279,7 @@ func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err err
 		if wait > maxBackoff {
 			return err
 		}
-		c.announce.Do(func() { output.Hint("trying again for about a minute: %v", err) })
+		c.announce.Do(func() { output.Hint("trying again, up to 5 times in a row: %v", err) })
 		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
 			return err
 		}
