@@ -3,7 +3,7 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22
 export CONSUL_IMAGE
-# The version is the number in the source with the commit, such as 0.6.0-dev+b74dc93, as after a plain
+# The version is the number in the source with the commit, such as 0.7.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
 NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
 COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)

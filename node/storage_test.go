@@ -134,3 +134,15 @@ func TestLostDataIsSetAside(t *testing.T) {
 		})
 	}
 }
+
+// The files are from a clone's data directory that release 0.6 has marked as a copy. Never replace them.
+func TestACopyThatAReleaseHasMarkedIsRefused(t *testing.T) {
+	cfg := config{Flags: settings.Flags{Replicas: 3}, store: "json", data: t.TempDir()}
+	if err := os.CopyFS(cfg.data, os.DirFS("testdata/33f96a0e-copy")); err != nil {
+		t.Fatal(err)
+	}
+	_, err := openStorage(cfg, "n3", slog.New(slog.DiscardHandler))
+	if _, isFinal := errors.AsType[*settings.UsageError](err); !isFinal || !strings.Contains(err.Error(), "is a copy") {
+		t.Errorf("openStorage = %v, want a usage error that calls the directory a copy", err)
+	}
+}

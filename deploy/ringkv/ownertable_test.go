@@ -27,6 +27,7 @@ func TestOwnerTableReadsWhatGatewaysHaveStored(t *testing.T) {
 	}{
 		{"9779ff6d", "2026-12-27T11:51:10.506564977Z", "returned/, stays/", false, false, nil},
 		{"262088aa", "2026-12-30T03:20:25.804205734Z", "returned/, stays/, pinned/", true, true, []string{"former/"}},
+		{"33f96a0e", "2026-12-31T06:51:10.50488244Z", "returned/, stays/, pinned/", true, true, nil},
 	} {
 		t.Run(tt.release, func(t *testing.T) {
 			table := releasedTable(t, tt.release)

@@ -80,5 +80,6 @@ const (
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {
 	return strings.HasPrefix(version, "0.4.") && capability > Locks ||
-		strings.HasPrefix(version, "0.5.") && capability > ClusterID
+		strings.HasPrefix(version, "0.5.") && capability > ClusterID ||
+		strings.HasPrefix(version, "0.6.") && capability > DiskCondition
 }

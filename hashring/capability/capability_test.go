@@ -12,7 +12,9 @@ func TestLacks(t *testing.T) {
 		{"0.4.0-dev+9779ff6", LockListing, true},
 		{"0.5.0", LockListing, false},
 		{"0.5.0", Roster, true},
-		{"0.6.0-dev", Roster, false},
+		{"0.6.0-dev+33f96a0", Roster, false},
+		{"0.6.0-dev+33f96a0", Roster + 1, true},
+		{"0.7.0-dev", Roster + 1, false},
 		{"0.40.0", Roster, false},
 		{"", Roster, false}, // the status couldn't be had
 	} {

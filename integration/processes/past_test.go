@@ -227,12 +227,12 @@ func TestThePastOutlivesNodes(t *testing.T) {
 	}
 }
 
-// Programs of the last release exchange history as JSON, and today's in binary. Every mix of them gives the same
+// Programs of release 0.5 exchange history as JSON, and today's in binary. Every mix of them gives the same
 // export of a time, and the same log.
 func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, lastRelease)})
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeReserve)})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
 	send := func(gateway, method, path string, body *string, headers ...string) string {
 		t.Helper()

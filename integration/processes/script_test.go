@@ -4,11 +4,14 @@ package processes
 
 import (
 	"bytes"
+	"encoding/json"
 	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -50,7 +53,32 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want, err := os.ReadFile(transcript); err != nil || !bytes.Equal(out, want) {
+	want, err := os.ReadFile(transcript)
+	if err != nil || !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
 		t.Errorf("the output differs from %s (%v):\n%s\nstandard error:\n%s", transcript, err, out, &remarks)
 	}
+}
+
+// sameLine reports whether got is the line want. A JSON object may have gained members.
+func sameLine(got, want []byte) bool {
+	var gotObject, wantObject map[string]any
+	if json.Unmarshal(got, &gotObject) != nil || json.Unmarshal(want, &wantObject) != nil {
+		return bytes.Equal(got, want)
+	}
+	return hasMembers(gotObject, wantObject)
+}
+
+// hasMembers reports whether the JSON value got is want, apart from further members of objects.
+func hasMembers(got, want any) bool {
+	members, isObject := want.(map[string]any)
+	if !isObject {
+		return reflect.DeepEqual(got, want)
+	}
+	object, _ := got.(map[string]any)
+	for name, member := range members {
+		if value, ok := object[name]; !ok || !hasMembers(value, member) {
+			return false
+		}
+	}
+	return true
 }

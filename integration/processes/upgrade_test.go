@@ -23,9 +23,10 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease = "262088aa"
-	beforeLocks = "3b7a25c" // the last one without locks and transactions
-	beforeTrust = "f621583" // the last one without -trust
+	lastRelease   = "33f96a0e"
+	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
+	beforeLocks   = "3b7a25c"  // the last one without locks and transactions
+	beforeTrust   = "f621583"  // the last one without -trust
 )
 
 // TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
@@ -40,7 +41,7 @@ func TestUpgrade(t *testing.T) {
 	}{
 		{lastRelease, upgradeWithLocksHeld},
 		{"static", upgradeWithoutConsul},
-		{"nearly full disks", upgradeOnNearlyFullDisks},
+		{beforeReserve, upgradeOnNearlyFullDisks},
 		{beforeClusterIDs, upgradeToClusterIDs},
 		{beforeLocks, upgradeToLocks},
 	} {
@@ -89,10 +90,10 @@ func upgradeWithLocksHeld(t *testing.T) {
 	})
 }
 
-// upgradeOnNearlyFullDisks upgrades the last release while the disks have little more room than the reserve takes.
-// Then another program takes the rest, and the way back is a restart all the same.
+// upgradeOnNearlyFullDisks upgrades the last release without the reserve, with locks held, while the disks have little
+// more room than the reserve takes. Then another program takes the rest, and the way back is a restart all the same.
 func upgradeOnNearlyFullDisks(t *testing.T) {
-	old, today := buildReleased(t, lastRelease), program("")
+	old, today := buildReleased(t, beforeReserve), program("")
 	mounts, data := smallDisks(t, "128m", "n1", "n2", "n3")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old, Data: data})
 	c.lasting = c.holdLocks(t)

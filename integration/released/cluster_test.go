@@ -19,6 +19,9 @@ import (
 	"ringkv/hashring/membership/consultest"
 )
 
+// servers are asked in this order: the second one's lists also show the keys that the first one has stored.
+var servers = []string{"kvnode", "kvgateway"}
+
 // requests are sent to each program, in this order.
 var requests = []string{
 	"PUT /kv/a value", "PUT /kv/bytes \xff", "GET /kv/a", "GET /kv/bytes", "GET /kv/a?raw",
@@ -49,6 +52,14 @@ var requests = []string{
 	"GET /", "GET /cluster", "GET /readers?key=a",
 	"PUT /kv/watched/a value", "GET /kv/?key=watched/a", "GET /watch/watched/?once&heartbeat=1s",
 	"GET /watch/watched/?once&snapshot&cursor=1-0-0000000000000001", "GET /watch/watched", "GET /cut",
+	"PUT /kv/listed/a?ttl=1h Content-Type: text/html value", "PUT /v1/kv/listed/b?flags=7 \xff",
+	"PUT /kv/listed/c/d value", "GET /list/listed/", "GET /list/listed/?limit=1",
+	"GET /list/listed/?recursive&values&after=listed/a", "GET /list/listed/?nothing",
+	"GET /watch/watched/a?single&once", "GET /export?key=listed/a", "PUT /kv/a?dry-run value",
+	"PUT /kv/a?nothing value", `POST /import/dry-run {"key":"listed/new","value":"v"}`,
+	`POST /import?compare {"key":"listed/a","value":"other"}`,
+	"GET /members", "GET /sessions/seen?session=a", "GET /debug/pprof/heap",
+	"GET /du?prefix=listed/ Ringkv-End-Marker: true",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.
@@ -63,10 +74,13 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	// Until the node has looked for history to backfill, some answers have further members.
 	c.await(t, "kvnode", "GET /status", `"history_copying": false`)
 	c.await(t, "kvgateway", "GET /log/large", `"by"`) // the author is stored in the background
-	for name := range c.addrs {
+	for _, name := range servers {
 		c.askAll(t, name, requests)
 	}
 	c.await(t, "kvgateway", "GET /traffic", `"p99"`) // once its first step has ended
+	c.await(t, "kvgateway", "GET /top", `"folder"`)
+	c.await(t, "kvgateway", "GET /top?here", `"folder"`)
+	c.await(t, "kvgateway", "GET /openapi.json", `"paths"`)
 	c.clientCommands(t)
 	// -move-rate allows a burst of 1 MiB. About half of these 4 MiB move to n2, so the rebalance is
 	// throttled and stays visible.
@@ -203,7 +217,9 @@ func (f facts) answer(program, request string, a answer) {
 			f.add(name, header)
 		}
 	}
-	f.documents(name, a.body)
+	if !strings.HasSuffix(request, "/openapi.json") { // its members describe the routes, and may be rearranged
+		f.documents(name, a.body)
+	}
 }
 
 // documents adds the members of text, if it is JSON or JSON Lines.

@@ -1,7 +1,9 @@
 package released
 
 import (
+	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -43,7 +45,7 @@ func (f facts) targets(t *testing.T) {
 // commands adds the flags of the programs in dir, and how commands end that do nothing.
 func (f facts) commands(t *testing.T, dir string) {
 	t.Helper()
-	flags := regexp.MustCompile(`(?m)^  (-[a-z0-9-]+)`)
+	flags := regexp.MustCompile(`(?m)^  (-[A-Za-z0-9-]+)`)
 	for _, line := range []string{
 		"kvnode -h", "kvgateway -h", "kvnode leave -h", "kvnode remove -h",
 		"kvnode -nothing", "kvgateway -nothing", "kvnode -replicas 0", "kvgateway -replicas 0",
@@ -55,6 +57,8 @@ func (f facts) commands(t *testing.T, dir string) {
 		"ringkv get -h", "ringkv put -h", "ringkv ls -h", "ringkv rm -h", "ringkv apply -h",
 		"ringkv backup -h", "ringkv restore -h", "ringkv adopt -h", "ringkv release -h",
 		"ringkv folders -h", "ringkv completion -h", "ringkv watch -h",
+		"ringkv grep -h", "ringkv edit -h", "ringkv cp -h", "ringkv mv -h", "ringkv top -h",
+		"ringkv version -h", "ringkv version", "ringkv help", "ringkv help get",
 	} {
 		args := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, args[0]), args[1:]...)
@@ -81,8 +85,35 @@ func (c *cluster) clientCommands(t *testing.T) {
 	for _, line := range []string{
 		"status", "status -json", "where large", "readers large", "du", "export", "import",
 		"log large", "log -json large", "diff -since 0s large", "undo -yes -to 0s large",
+		"top", "top -json", "version -json", "where -json large", "du -json", "export -json listed/",
+		"get -json listed/a", "get -r -json listed/", "ls -json listed/", "ls -l -json listed/",
+		"grep -json value listed/", "grep -l -json value listed/", "grep nothing listed/", "grep value nothing/",
 	} {
 		c.ringkv(t, t.TempDir(), line, line)
+	}
+	c.watchCommands(t)
+}
+
+// watchCommands adds the JSON members of a watch's first batch, and of the list of readers that has that watch.
+func (c *cluster) watchCommands(t *testing.T) {
+	t.Helper()
+	const line = "watch -json listed/"
+	watch := exec.CommandContext(t.Context(), filepath.Join(c.dir, "ringkv"), strings.Fields(line)...)
+	watch.Env = append(os.Environ(), "RINGKV_GATEWAY="+c.addrs["kvgateway"])
+	out, err := watch.StdoutPipe()
+	if err == nil {
+		err = watch.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(out); !strings.Contains(lines.Text(), `"cursor"`) && lines.Scan(); {
+		c.documents("ringkv "+line, lines.Text())
+	}
+	c.await(t, "kvgateway", "GET /readers?key=listed/a", `"client"`)
+	c.ringkv(t, t.TempDir(), "readers -json listed/a", "readers -json listed/a")
+	if err := errors.Join(watch.Process.Signal(os.Interrupt), watch.Wait()); err != nil {
+		t.Errorf("ringkv %s after Ctrl-C: %v, want exit status 0", line, err)
 	}
 }
 
@@ -93,7 +124,8 @@ func (c *cluster) ringkv(t *testing.T, workDir, line, args string) {
 	var out []byte
 	run := func(ctx context.Context) (err error) {
 		cmd = exec.CommandContext(ctx, filepath.Join(c.dir, "ringkv"), strings.Fields(args)...)
-		cmd.Dir, cmd.Env = workDir, append(os.Environ(), "RINGKV_GATEWAY="+c.addrs["kvgateway"])
+		cmd.Dir, cmd.Env = workDir, append(os.Environ(), "RINGKV_GATEWAY="+c.addrs["kvgateway"],
+			"VISUAL=echo edited >")
 		cmd.Stdin = strings.NewReader(`{"key":"imported","value":"v"}` + "\n")
 		if out, err = cmd.Output(); cmd.ProcessState == nil {
 			t.Fatal(err)

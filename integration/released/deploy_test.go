@@ -18,7 +18,9 @@ var (
 // programs, say nothing of one that they don't know.
 func (f facts) serves(t *testing.T, dir string) {
 	t.Helper()
-	for _, files := range []string{"*.yaml", "*.json", "*.hcl", "package/ringkv-[gn]*"} {
+	// Users still have the files of released packages in /etc/default.
+	const releasedSettings = "../integration/containers/testdata/*/ringkv-[gn]*"
+	for _, files := range []string{"*.yaml", "*.json", "*.hcl", "package/ringkv-[gn]*", releasedSettings} {
 		found, err := filepath.Glob(filepath.Join(dir, files))
 		if err != nil || len(found) == 0 {
 			t.Fatalf("there are no files %s (%v)", files, err)

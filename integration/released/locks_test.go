@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"filippo.io/age"
 
@@ -18,7 +19,7 @@ var lockRequests = []string{
 	"PUT /v1/kv/leader?acquire=SESSION value", "GET /v1/kv/leader", "GET /v1/kv/leader?recurse",
 	`PUT /v1/txn [{"KV":{"Verb":"check-session","Key":"leader","Session":"SESSION"}},` +
 		`{"KV":{"Verb":"set","Key":"fenced","Value":"dg=="}}]`,
-	"GET /locks?prefix=none/", "GET /export?locks&prefix=leader",
+	"GET /locks?prefix=none/", "GET /export?locks&prefix=leader", "GET /export?key=leader",
 	`POST /import?replace&skip-consul {"key":"leader","value":"v"}`,
 	"PUT /v1/kv/leader?release=SESSION value",
 	`PUT /v1/txn [{"KV":{"Key":"leader","Verb":"check-session","Session":"SESSION"}}]`,
@@ -34,6 +35,8 @@ var gatewayRequests = []string{
 	`POST /apply/config/ {"keys":[{"key":"config/a","value":"v"},{"key":"config/b","value_base64":"/w=="}]}`,
 	`POST /apply/config/ {"keys":[{"value":"v","key":"config/a"}]}`, // it has that value by now
 	"POST /apply/config/ nonsense",
+	`POST /apply/config/ {"keys":[{"check":true,"key":"config/none"},{"key":"config/new","value":"v"}]}`,
+	"GET /sessions/seen?session=SESSION",
 	`POST /undo/config/?to=NOW {"keys":[{"key":"config/a"}]}`,
 	`POST /undo/config/?to=NOW&dry-run {"keys":[{"key":"config/a"}]}`,
 	"GET /at/NOW/export", "GET /at/NOW/export?prefix=config/&after=config/a",
@@ -62,7 +65,7 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 	if c.session, _, err = agent.Client.Session().CreateNoChecks(nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	for name := range c.addrs {
+	for _, name := range servers {
 		// Each program first has to learn that all others know locks.
 		c.await(t, name, "PUT /v1/kv/first?acquire=SESSION value", "true")
 		c.askAll(t, name, lockRequests)
@@ -84,6 +87,8 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 			t.Fatal(err)
 		}
 	}
+	c.await(t, "kvgateway", "PUT /kv/tree/before value", `"version"`)
+	start := time.Now().UTC().Format(time.RFC3339Nano)
 	for _, line := range []string{
 		"put key value", "put -ttl 1h key value", "get key", "ls", "ls -r config/", "rm key",
 		"get nothing", "ls nothing", "rm nothing",
@@ -92,8 +97,23 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		"backup -keep-days 1 plain", "restore -check plain", "restore -only config/ -replace plain",
 		"backup -encrypt-to RECIPIENT encrypted", "restore -identity key.txt encrypted", "restore encrypted",
 		"adopt -yes -hold 1m app/", "folders", "release -yes -hold 1m -all", "completion bash", "completion zsh",
+		"put -json -if-absent tree/a 1", "put -if-absent tree/a 1", "put -json -if-version VERSION tree/a 2",
+		"edit -json tree/a", "cp -json tree/a tree/b", "cp -r -dry-run -json tree/ copy/",
+		"cp -r -yes -json tree/ copy/", "mv -r -yes -json copy/ moved/", "rm -json moved/a", "rm -r -yes -json moved/",
+		"apply -delete -yes -json config tree/", "diff -json -since START tree/", "undo -yes -json -to START tree/",
+		"ls -l -json first", "import -json", "backup -json json", "restore -check -json json",
+		"restore -dry-run -json json", "restore -json json",
+		"adopt -yes -json -hold 1m app/", "folders -json", "release -yes -json -hold 1m app/",
 	} {
-		c.ringkv(t, work, line, strings.ReplaceAll(line, "RECIPIENT", key.Recipient().String()))
+		args := strings.NewReplacer("RECIPIENT", key.Recipient().String(), "START", start).Replace(line)
+		if strings.Contains(line, "VERSION") {
+			a, err := c.ask(t.Context(), "kvgateway", "GET /kv/tree/a")
+			if err != nil {
+				t.Fatal(err)
+			}
+			args = strings.ReplaceAll(args, "VERSION", strings.Trim(a.header.Get("ETag"), `"`))
+		}
+		c.ringkv(t, work, line, args)
 	}
 	c.await(t, "kvgateway", "GET /cluster", ".jsonl.gz") // the last backup
 	for name := range c.addrs {

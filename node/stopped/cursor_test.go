@@ -44,30 +44,42 @@ func TestClusterIDOfReleasedVersions(t *testing.T) {
 	}
 }
 
-// A client that keeps its cursor through an upgrade gets the difference to its copy, and no reset.
+// A client that keeps its cursor through an upgrade gets what the release would have sent: for a folder, the
+// difference to its copy, and no reset.
 func TestCursorsOfReleasedVersions(t *testing.T) {
-	runReleased(t, withClusterID, func(t *testing.T, c *runningCluster) {
-		metrics := prometheus.NewRegistry()
-		router := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
-		httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
-		watcher := watch.New(watch.Options{Store: c.Coordinator, View: func() *placement.View { return c.view }, Peers: c})
-		defer watcher.Close()
-		stream.Mount(router, stream.Options{Watcher: watcher, History: c.history(), Metrics: metrics})
+	for _, tt := range []struct{ release, file, request string }{
+		{withClusterID, "watch", "/watch/watched/?once"},
+		{withReserve, "watch", "/watch/watched/?once"},
+		{withReserve, "single", "/watch/single?single&once"},
+	} {
+		t.Run(tt.release+" "+tt.file, func(t *testing.T) {
+			runReleased(t, tt.release, func(t *testing.T, c *runningCluster) { c.checkCursors(t, tt.file, tt.request) })
+		})
+	}
+}
 
-		_, before := readBatch(t, filepath.Join(c.archive, "watch.jsonl"))
-		changes, after := readBatch(t, filepath.Join(c.archive, "watch-resumed.jsonl"))
-		for cursor, want := range map[string][]map[string]any{before: changes, after: nil} {
-			got := getLines(t, router, "/watch/watched/?once&cursor="+cursor)
-			if len(got) != len(want)+1 {
-				t.Fatalf("the cursor %s gets %v, want %v and an end line", cursor, got, want)
-			}
-			for i, line := range want {
-				if !hasMembers(got[i], line) {
-					t.Errorf("the cursor %s gets %v, want %v", cursor, got[i], line)
-				}
+// checkCursors resumes request from the cursors in FILE.jsonl and FILE-resumed.jsonl.
+func (c *runningCluster) checkCursors(t *testing.T, file, request string) {
+	metrics := prometheus.NewRegistry()
+	router := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
+	httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
+	watcher := watch.New(watch.Options{Store: c.Coordinator, View: func() *placement.View { return c.view }, Peers: c})
+	defer watcher.Close()
+	stream.Mount(router, stream.Options{Watcher: watcher, History: c.history(), Metrics: metrics})
+
+	_, before := readBatch(t, filepath.Join(c.archive, file+".jsonl"))
+	changes, after := readBatch(t, filepath.Join(c.archive, file+"-resumed.jsonl"))
+	for cursor, want := range map[string][]map[string]any{before: changes, after: nil} {
+		got := getLines(t, router, request+"&cursor="+cursor)
+		if len(got) != len(want)+1 {
+			t.Fatalf("the cursor %s gets %v, want %v and an end line", cursor, got, want)
+		}
+		for i, line := range want {
+			if !hasMembers(got[i], line) {
+				t.Errorf("the cursor %s gets %v, want %v", cursor, got[i], line)
 			}
 		}
-	})
+	}
 }
 
 // history returns the history of all replicas, as a gateway reads it.

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -237,6 +238,10 @@ func getLines(t *testing.T, router *httpapi.Router, path string) (lines []map[st
 
 // hasMembers reports whether the JSON value got is want, apart from further members of objects.
 func hasMembers(got, want any) bool {
+	if items, isArray := want.([]any); isArray {
+		array, ok := got.([]any)
+		return ok && slices.EqualFunc(array, items, hasMembers)
+	}
 	members, isObject := want.(map[string]any)
 	if !isObject {
 		return reflect.DeepEqual(got, want)
@@ -252,7 +257,7 @@ func hasMembers(got, want any) bool {
 
 // Only gateways can decode the table of folders. Package migration does that with the file named here.
 func TestFolderTableOfReleasedVersions(t *testing.T) {
-	for _, release := range []string{withLocks, withClusterID} {
+	for _, release := range []string{withLocks, withClusterID, withReserve} {
 		want := string(readFile(t, "../../gateway/internal/migration/testdata/"+release+".json"))
 		runReleased(t, release, func(t *testing.T, c *runningCluster) {
 			rec, err := c.Get(t.Context(), record.FoldersKey, coordinator.ReadOptions{})

@@ -25,7 +25,7 @@ import (
 
 // testdata has the data directories of three nodes of each released version, and expected.json, what
 // the cluster held. Add those of the next release.
-var released = []string{"3470fe2", "f621583", "3b7a25c", withLocks, withClusterID}
+var released = []string{"3470fe2", "f621583", "3b7a25c", withLocks, withClusterID, withReserve}
 
 // onePerFormat has a release for segment formats 2 and 4, for tests that damage a node's only segment.
 var onePerFormat = []string{"3470fe2", "f621583"}

@@ -9,18 +9,36 @@ import (
 	"ringkv/deploy/internal/place"
 )
 
-// Package deploy/ringkv restores the keys of these backups of release 0.5. Retention and the guards of a restore
-// depend on their labels and manifests.
-func TestManifestsAndLabelsOfAReleasedVersion(t *testing.T) {
+// Package deploy/ringkv restores the keys of these backups of releases 0.5 and 0.6. Retention and the guards of a
+// restore depend on their labels and manifests.
+func TestManifestsAndLabelsOfReleasedVersions(t *testing.T) {
+	for _, r := range []releasedBackups{
+		{"262088aa", "ringkv-node:8e8dc8d91e094922", 52,
+			time.Date(2026, 12, 30, 3, 21, 35, 0, time.UTC), time.Second},
+		{"33f96a0e", "ringkv-node:34f21f6564c742b3", 58,
+			time.Date(2026, 12, 31, 6, 51, 30, 0, time.UTC), 2 * time.Second},
+	} {
+		t.Run(r.release, r.check)
+	}
+}
+
+// releasedBackups describes the plain backup of a release's cluster, and the encrypted one that followed it.
+type releasedBackups struct {
+	release, cluster string
+	keys             int
+	first            time.Time
+	encryptedAfter   time.Duration
+}
+
+func (r releasedBackups) check(t *testing.T) {
 	const testdata = "../../ringkv/testdata/backups/"
 	keys, err := ReadIdentities(testdata + "identity.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := time.Date(2026, 12, 30, 3, 21, 35, 0, time.UTC)
-	for folder, made := range map[string]time.Time{"plain": first, "encrypted": first.Add(time.Second)} {
+	for folder, made := range map[string]time.Time{"plain": r.first, "encrypted": r.first.Add(r.encryptedAfter)} {
 		t.Run(folder, func(t *testing.T) {
-			in, err := place.Open(testdata+"262088aa/"+folder, false)
+			in, err := place.Open(testdata+r.release+"/"+folder, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -37,7 +55,7 @@ func TestManifestsAndLabelsOfAReleasedVersion(t *testing.T) {
 				owners["returned/"].In != "consul" {
 				t.Errorf("the manifest has the folders %s (%v), want an adopted and a released one", found.About.Folders, err)
 			}
-			want := Manifest{Cluster: "ringkv-node:8e8dc8d91e094922", Time: made, Keys: 52, FirstBackup: first,
+			want := Manifest{Cluster: r.cluster, Time: made, Keys: r.keys, FirstBackup: r.first,
 				InConsul: "returned/, stays/, pinned/", ConsulKeys: []string{"pinned/"}, Folders: found.About.Folders}
 			if !reflect.DeepEqual(found.About, want) {
 				t.Errorf("the manifest is %+v, want %+v", found.About, want)

@@ -90,3 +90,35 @@ func TestTableWithPinsOfAReleasedVersion(t *testing.T) {
 		t.Errorf("the copy in Consul is %+v at %v, want %+v", copied.Table, copied.Version, want)
 	}
 }
+
+// The files are the table of release 0.6, and its copy in Consul. Never replace them.
+func TestTableAndMirrorOfAReleasedVersion(t *testing.T) {
+	value, err := os.ReadFile("testdata/33f96a0e.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored, err := ownership.Decode(record.Record{Key: record.FoldersKey, Version: record.At(time.Now()), Value: value})
+	if err != nil {
+		t.Fatal(err)
+	}
+	view := ownership.NewView(stored, ownership.Flags{})
+	for key, want := range map[string]ownership.Store{
+		"adopted/a": ownership.Ringkv, "returned/a": ownership.Consul, "stays/a": ownership.Consul,
+	} {
+		if got := view.StoreOf(key); got != want {
+			t.Errorf("%s is in %s, want %s", key, got, want)
+		}
+	}
+
+	if value, err = os.ReadFile("testdata/33f96a0e-consul.json"); err != nil {
+		t.Fatal(err)
+	}
+	var copied ownership.Mirror
+	if err := json.Unmarshal(value, &copied); err != nil {
+		t.Fatal(err)
+	}
+	stored.Version = record.Version{} // the JSON of a table has none
+	if !reflect.DeepEqual(copied.Table, stored) || copied.Version.String() != "000d1656ef953bb2-f90eced648f2063c" {
+		t.Errorf("the copy in Consul is %+v at %v, want %+v", copied.Table, copied.Version, stored)
+	}
+}

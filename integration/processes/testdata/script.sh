@@ -53,3 +53,39 @@ run put m/b 2
 run folders
 run release -yes -hold 2m m/
 run get m/b
+
+run put -if-absent tree/a one
+run put -if-absent tree/a two
+run cp tree/a tree/sub/b
+run cp -r -yes tree/ copy/
+run mv -r -yes copy/ moved/
+run get -r moved/
+run grep on moved/
+run grep -l on moved/
+run grep nothing moved/
+run rm -r -yes moved/
+
+before=$(date +%Y-%m-%dT%H:%M:%S.%N%:z)
+run put -json tree/c three
+printf '\377one' | run put -json tree/binary
+run get -json tree/a
+run get -r -json tree/
+run ls -json tree/
+run ls -l -json tree/
+run grep -json one tree/
+run du -json tree/
+ringkv watch -json tree/ | head -n 2
+VISUAL='printf edited >' run edit -json tree/a
+run diff -json -since "$before" tree/
+run cp -r -dry-run -json tree/sub/ copy/
+run cp -r -yes -json tree/sub/ copy/
+run mv -r -yes -json copy/ moved/
+run rm -r -yes -json moved/
+run rm -json tree/binary
+run apply -yes -delete -json config tree/
+run undo -yes -json -to "$before" tree/
+run import -json keys.jsonl
+run backup -json later
+run restore -check -json later
+run put tree/a changed
+run restore -json later
