@@ -14,6 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
+
+	"ringkv/gateway/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -106,6 +108,24 @@ func TestRightsAreThoseOfTheToken(t *testing.T) {
 		}
 		if err := with(t, ac, "made up").May(t.Context(), Read, "a"); err != error(errUnknownToken) {
 			t.Errorf("a token that was made up: %v", err)
+		}
+	})
+}
+
+// A decision has the names and values of all keys that its transaction wrote, whatever the rules say of its own name.
+func TestNoClientHasRightsOnDecisions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		decision := record.DecisionKey(record.Version{HLC: 1, Writer: 1})
+		proven := withRules(t, newFake(), map[string]Permission{"": Write})
+		useKeys(t, proven, record.ReservedPrefix, 10)
+		for _, c := range []Client{proven, {}} {
+			want(t, c, decision, "")
+			if may, err := c.Which(t.Context(), Read, []string{"a", decision}); !slices.Equal(may, Verdicts{true, false}) {
+				t.Errorf("%q may read %v (%v) of a key and a decision", c.token, may, err)
+			}
+			if _, err := c.AuthorizePrefix(t.Context(), Read, record.DecisionPrefix, nil); !errors.Is(err, ErrDenied) {
+				t.Errorf("%q on the prefix of decisions: %v, want a denial", c.token, err)
+			}
 		}
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"hash/maphash"
 	"slices"
+
+	"ringkv/gateway/record"
 )
 
 // Free reports whether the client is unrestricted: authentication is off, or the client is trusted.
@@ -13,9 +15,11 @@ func (c Client) Free() bool { return c.control == nil }
 func (c Client) Anonymous() bool { return c.token == anonymous }
 
 // May authorizes access to one key. It returns nil if the client has the permission, and an *Error
-// otherwise.
+// otherwise. No client has a permission on a transaction's decision, which holds the names and values of other keys.
 func (c Client) May(ctx context.Context, p Permission, key string) error {
-	if c.Free() {
+	if record.IsDecisionKey(key) {
+		return errDecision
+	} else if c.Free() {
 		return nil
 	}
 	of := hashOf(key)
@@ -46,12 +50,34 @@ type Verdicts []bool
 // Has reports whether the client has the permission for key i.
 func (v Verdicts) Has(i int) bool { return v == nil || v[i] }
 
-// Which authorizes a list of keys. It returns nil Verdicts if the client has the permission on all
+// deny returns the Verdicts on n keys with key i denied. It may change v.
+func (v Verdicts) deny(i, n int) Verdicts {
+	if v == nil {
+		v = slices.Repeat(Verdicts{true}, n)
+	}
+	v[i] = false
+	return v
+}
+
+// Which is May for a list of keys. It returns nil Verdicts if the client has the permission on all
 // of them. The error is an *Error, for example for a token that Consul doesn't know.
 //
 // With a warm cache it costs two hashes per key and one lookup per hundred keys, and allocates
 // nothing but the Verdicts.
 func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
+	if may, err = c.allowedByACLs(ctx, p, keys); err != nil {
+		return nil, err
+	}
+	for i, key := range keys {
+		if record.IsDecisionKey(key) {
+			may = may.deny(i, len(keys))
+		}
+	}
+	return may, nil
+}
+
+// allowedByACLs returns Consul's verdicts on a list of keys.
+func (c Client) allowedByACLs(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
 	if c.Free() {
 		return nil, nil
 	}
@@ -71,11 +97,10 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 			return nil, errUnknownToken
 		}
 		if r.allowed.count() < n {
-			if may == nil {
-				may = slices.Repeat(Verdicts{true}, len(keys))
-			}
 			for i := range n {
-				may[done+i] = r.allowed.has(i)
+				if !r.allowed.has(i) {
+					may = may.deny(done+i, len(keys))
+				}
 			}
 		}
 		done += n

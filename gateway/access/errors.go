@@ -3,6 +3,8 @@ package access
 import (
 	"errors"
 	"fmt"
+
+	"ringkv/gateway/record"
 )
 
 // The kinds of Error: permission denied, Consul unavailable, a malformed token, and a full queue of
@@ -28,6 +30,8 @@ func denied(detail, consul string) *Error {
 	return &Error{Err: ErrDenied, Detail: detail, Consul: consul}
 }
 
+const ownRecord = "this key has the state of a transaction, and is ringkv's own: leave it out"
+
 var (
 	errNotKnown     = &Error{Err: ErrNotKnown, Detail: "can't check this token, since Consul doesn't answer: try again"}
 	errACLsNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul hasn't answered since this node or gateway started, " +
@@ -38,6 +42,7 @@ var (
 		"try again in a moment"}
 	errUnknownToken = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+
 		"typo. Send another one", "ACL not found")
+	errDecision = denied(ownRecord, ownRecord)
 )
 
 // Lacks returns the "permission denied" error for a key.
@@ -55,6 +60,9 @@ func (c Client) LacksAll(p Permission, prefix string) *Error {
 }
 
 func (c Client) lacks(p Permission, keys, rule, name string) *Error {
+	if record.IsDecisionKey(name) {
+		return errDecision
+	}
 	consul := fmt.Sprintf("Permission denied: %s lacks permission 'key:%s'", c.control.name(c.id), p)
 	if name != "" {
 		consul += ` on "` + name + `"`

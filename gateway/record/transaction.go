@@ -17,7 +17,8 @@ import (
 //
 // The transaction commits when a quorum accepts its decision. node/README.md has the rules.
 
-// DecisionPrefix begins the keys of decisions. Clients can't name them, because of the control character.
+// DecisionPrefix begins the keys of decisions. A decision holds the names and values of other keys, so package
+// access denies these keys to every client.
 const DecisionPrefix = ReservedPrefix + "\x1ftxn/"
 
 // DecisionKey returns the key of a transaction's decision.

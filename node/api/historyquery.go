@@ -53,9 +53,11 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	checkKeys, err := authorize(r.Context(), client, q)
-	if err != nil {
-		return err
+	var checkKeys access.KeyCheck
+	if !client.Free() { // gateways and nodes read decisions, too, and without mutual TLS they are trusted clients
+		if checkKeys, err = authorize(r.Context(), client, q); err != nil {
+			return err
+		}
 	}
 	if err := a.queue.Acquire(r.Context(), 1); err != nil {
 		return err
@@ -63,10 +65,9 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	defer a.queue.Release(1) // held until the answer has been written
 	answer, err := a.read(r, q)
 	if err == nil && !client.Free() {
-		// A decision has the values of other keys, which this client may have no right to.
-		answer.Lines = slices.DeleteFunc(answer.Lines,
-			func(l past.Line) bool { return record.IsDecisionKey(l.Key) })
-		err = checkKeys(r.Context(), keysOf(answer))
+		if answer, err = a.withoutDecisions(r, q, answer); err == nil {
+			err = checkKeys(r.Context(), keysOf(answer))
+		}
 	}
 	if err != nil {
 		return err
@@ -83,6 +84,20 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Cache-Control", "no-store")
 	_, _ = w.Write(body) // an error means that the client is gone
 	return nil
+}
+
+// withoutDecisions removes the decisions of transactions from an answer. If its cursor names one, it reads on behind them.
+func (a *historyHandler) withoutDecisions(r *http.Request, q past.Query, answer *past.Answer) (_ *past.Answer, err error) {
+	lines := answer.Lines
+	if answer.Next != nil && record.IsDecisionKey(answer.Next.Key) {
+		q.After = past.Place{Key: record.SkipHidden(q.Prefix, answer.Next.Key)}
+		if answer, err = a.read(r, q); err != nil {
+			return nil, err
+		}
+		lines = append(lines, answer.Lines...)
+	}
+	answer.Lines = slices.DeleteFunc(lines, func(l past.Line) bool { return record.IsDecisionKey(l.Key) })
+	return answer, nil
 }
 
 // read runs the query on this node. It ends early if the client goes away, or the server stops.

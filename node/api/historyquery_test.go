@@ -89,6 +89,65 @@ func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 			t.Errorf("a caller that is known: %v gets %d %s", known, w.Code, w.Body)
 		}
 	}
+	byName := past.Query{Key: record.DecisionKey(record.Version{HLC: 8})}
+	if w := askPast(t.Context(), h, byName, ""); w.Code != 200 {
+		t.Errorf("a gateway that names a decision gets %d %s", w.Code, w.Body)
+	}
+	open := testNode()
+	open.Past = n.Past
+	if w := askPast(t.Context(), New(open), byName, ""); w.Code != 200 {
+		t.Errorf("without authentication, a gateway that names a decision gets %d %s", w.Code, w.Body)
+	}
+}
+
+// A client that pages through history gets each of its keys, and no cursor that names a decision.
+func TestCursorsStepOverDecisions(t *testing.T) {
+	decision := record.DecisionKey(record.Version{HLC: 8})
+	n := nodeWithHistory(t, "+", decision, record.DecisionKey(record.Version{HLC: 9}), "a", "b")
+	h, q, got := New(n), past.Query{}, ""
+	for range 5 {
+		w := askPast(t.Context(), h, q, "most")
+		a, err := past.ParseAnswer(w.Body.Bytes())
+		if err != nil || w.Code != 200 || strings.Contains(w.Body.String(), "txn/") {
+			t.Fatalf("the page after %q = %d %s", q.After.Key, w.Code, w.Body)
+		}
+		for _, l := range a.Lines {
+			got += l.Key
+		}
+		if a.Next == nil {
+			break
+		}
+		q.After = *a.Next
+	}
+	if got != "+ab" {
+		t.Errorf("the pages have the keys %q, want +, a and b", got)
+	}
+	for _, q := range []past.Query{{Key: decision}, {Prefix: record.DecisionPrefix}} {
+		if w := askPast(t.Context(), h, q, "most"); w.Code != 403 {
+			t.Errorf("key %q, prefix %q = %d %s, want 403", q.Key, q.Prefix, w.Code, w.Body)
+		}
+	}
+}
+
+// nodeWithHistory returns a node whose history has one line for each of the sorted keys. The token "most" may read
+// all but those that begin with secret.
+func nodeWithHistory(t *testing.T, keys ...string) Node {
+	n := testNode()
+	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"most": {"": access.Read, "secret": "deny"}}))
+	n.Past = func(_ context.Context, q past.Query) (*past.Answer, error) {
+		a := new(past.Answer)
+		for _, key := range keys {
+			if len(a.Lines) == q.Most {
+				a.Next = &past.Place{Key: a.Lines[q.Most-1].Key}
+				break
+			} else if key > q.After.Key && strings.HasPrefix(key, q.Prefix) {
+				a.Lines = append(a.Lines, past.Line{Key: key})
+			}
+		}
+		return a, nil
+	}
+	return n
 }
 
 // Callers without capability.BinaryHistory don't ask for the binary encoding, and must get JSON.
