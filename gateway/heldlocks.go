@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/placement"
@@ -34,7 +33,7 @@ func (o *overview) heldLocks(ctx context.Context, view *placement.View, prefix s
 
 // showLocks serves GET /locks?prefix=app/ with the held keys that the client may read, and their sessions.
 func (o *overview) showLocks(w http.ResponseWriter, r *http.Request) error {
-	client, err := o.router.ValidClient(r)
+	client, err := o.router.ValidGuard(r)
 	view := o.Source.View()
 	if err != nil {
 		return err
@@ -42,36 +41,22 @@ func (o *overview) showLocks(w http.ResponseWriter, r *http.Request) error {
 		return httpapi.NotReady.WithDetail(o.whyNotServing())
 	}
 	holders := o.heldLocks(r.Context(), view, r.URL.Query().Get("prefix"), nil)
-	keys := slices.Sorted(maps.Keys(holders))
-	allowed, err := client.Which(r.Context(), access.Read, keys)
+	readable, err := client.Readable(r.Context(), slices.Sorted(maps.Keys(holders)))
 	if err != nil {
 		return err
 	}
-	for i, key := range keys {
-		if !allowed.Has(i) {
-			delete(holders, key)
-		}
-	}
+	maps.DeleteFunc(holders, func(key, _ string) bool { return readable[key].Denied() })
 	return httpapi.JSON(w, http.StatusOK, holders)
 }
 
 // readableLocks returns the keys of holders that the client of r may read, sorted. It returns none if the client's
 // permissions can't be determined.
-func readableLocks(router *httpapi.Router, r *http.Request, holders map[string]string) (readable []string) {
-	keys := slices.Sorted(maps.Keys(holders))
+func readableLocks(router *httpapi.Router, r *http.Request, holders map[string]string) []string {
 	ctx, cancel := context.WithTimeout(r.Context(), nodeQueryTimeout)
 	defer cancel()
-	var allowed access.Verdicts
-	client, err := router.Client(r.WithContext(ctx))
-	if err == nil {
-		allowed, err = client.Which(ctx, access.Read, keys)
-	}
-	for i, key := range keys {
-		if err == nil && allowed.Has(i) {
-			readable = append(readable, key)
-		}
-	}
-	return readable
+	client, _ := router.Guard(r.WithContext(ctx)) // after an error, the zero Client may read nothing
+	readable, _ := client.Readable(ctx, slices.Sorted(maps.Keys(holders)))
+	return slices.Sorted(maps.Keys(readable))
 }
 
 // describeLocks lists a few locks with their sessions, for a line of the status. The status needs no token, so the

@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/readers"
 )
 
@@ -48,10 +48,12 @@ func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !g.isPeer(r) {
-		if err := g.router.May(r, access.Read, key); err != nil {
-			return err
-		}
+	client, err := g.router.GuardUnless(r, g.isPeer(r))
+	if err == nil {
+		err = client.May(r.Context(), guard.Read, key)
+	}
+	if err != nil {
+		return err
 	}
 	page := readersPage{Key: key, Silent: []string{}}
 	if page.Readers, err = g.localReaders(r.Context(), key); err != nil {

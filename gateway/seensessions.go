@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 )
 
 // This file tracks which sessions clients use through gateways. A lock whose session no gateway has seen belongs to a
@@ -72,14 +72,12 @@ func (s *seenSessions) filter(ids []string) []string {
 // gateway has seen.
 func (g *gateway) mountSeenSessions(router *httpapi.Router) {
 	router.Get("/sessions/seen", func(w http.ResponseWriter, r *http.Request) error {
-		if !g.isPeer(r) {
-			client, err := router.Client(r)
-			if err == nil {
-				_, err = client.AuthorizePrefix(r.Context(), access.Read, "", nil)
-			}
-			if err != nil {
-				return err
-			}
+		client, err := router.GuardUnless(r, g.isPeer(r))
+		if err == nil {
+			_, err = client.Prefix(r.Context(), guard.Read, "")
+		}
+		if err != nil {
+			return err
 		}
 		return httpapi.JSON(w, http.StatusOK, g.seenSessions.filter(strings.Split(r.URL.Query().Get("session"), ",")))
 	})

@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/top"
 )
@@ -36,16 +35,17 @@ func (g *gateway) mountTop(router *httpapi.Router) {
 
 // show responds with the load of all gateways. With ?here, it responds with the longer report of this gateway alone,
 // which another gateway merges into its own.
-func (t *topHandler) show(w http.ResponseWriter, r *http.Request) (err error) {
+func (t *topHandler) show(w http.ResponseWriter, r *http.Request) error {
 	var here bool
 	if err := httpapi.ParseFlag(r.URL.Query(), "here", &here); err != nil {
 		return err
 	}
-	var caller access.Client // unrestricted
-	if !t.isPeer(r) {
-		if caller, err = t.router.ValidClient(r); err != nil {
-			return err
-		}
+	caller, err := t.router.GuardUnless(r, t.isPeer(r))
+	if err == nil {
+		err = caller.Valid(r.Context())
+	}
+	if err != nil {
+		return err
 	}
 	var report top.Report
 	if here {

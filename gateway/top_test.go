@@ -128,6 +128,8 @@ func TestTopNamesWhatARequestIsAbout(t *testing.T) {
 		"GET /v1/kv/a?raw":          "a 1/0",
 		"GET /v1/kv/?keys":          "[] 1/0",
 		"DELETE /v1/kv/a/b?recurse": "[a/b] 0/1",
+		"GET /v1/kv/a%2F%2F.%2Fb":   "a/b 1/0, [a/] 1/0",
+		"GET /list/a":               "[a/] 1/0",
 		"GET /list/a/":              "[a/] 1/0",
 		"GET /watch/a/":             "[a/] 1/0",
 		"GET /log/a":                "a 1/0",

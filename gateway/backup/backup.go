@@ -19,6 +19,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
@@ -44,12 +45,9 @@ type Reader interface {
 
 type server struct {
 	router   *httpapi.Router
-	source   Reader // serves exports and /du
-	keys     Store  // serves imports
-	replace  replaceFunc
+	keys     *guard.Store
 	values   *httpapi.Values
 	inConsul func(key string) bool
-	usage    *usage.Nodes // if nil, /du reads all values
 
 	exporting, importing *limits.Queue
 }
@@ -71,20 +69,22 @@ func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 // MountWithUsage is Mount with a /du for which the nodes add up sizes, so that no values are read.
 func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bool,
 	sums *usage.Nodes) {
-	s := mountExport(r, store)
-	s.keys, s.replace, s.inConsul, s.usage = store, replacerOf(store), inConsul, sums
+	s := mountExport(r, guard.Backend{Get: store, List: store, PutIf: store, Replace: replacerOf(store), Usage: sums})
+	s.inConsul = inConsul
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
-	r.Handle(http.MethodPost, "/import/dry-run", s.rehearsing().serveImport)
+	r.Handle(http.MethodPost, "/import/dry-run", s.rehearsing(store).serveImport)
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
 
 // MountExport adds only /export. It is for a subrouter, such as that of point-in-time reads.
-func MountExport(r *httpapi.Router, source Reader) { mountExport(r, source) }
+func MountExport(r *httpapi.Router, source Reader) {
+	mountExport(r, guard.Backend{Get: source, List: source})
+}
 
-func mountExport(r *httpapi.Router, source Reader) *server {
-	s := &server{router: r, source: source, values: r.Values(),
+func mountExport(r *httpapi.Router, keys guard.Backend) *server {
+	s := &server{router: r, keys: guard.NewStore(keys), values: r.Values(),
 		exporting: r.Limits.Declare("exports", maxExports, "exports at a time",
 			"spread them over time, or over more gateways").
 			Queue(maxExports, maxWait, "too many exports are under way here: try again in a moment")}

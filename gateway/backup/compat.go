@@ -8,21 +8,27 @@ import (
 	"ringkv/gateway/record"
 )
 
-// A replaceFunc is coordinator.Coordinator.Replace, which the released interface Store lacks.
-type replaceFunc = func(context.Context, record.Record, func(present record.Record) bool) (record.Version, error)
+// A replacer has coordinator.Coordinator.Replace, which the released interface Store lacks.
+type replacer interface {
+	Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (record.Version, error)
+}
 
-// replacerOf returns the method Replace of a store, or else a slower one that has the same effect.
-func replacerOf(store Store) replaceFunc {
-	if s, ok := store.(interface {
-		Replace(context.Context, record.Record, func(record.Record) bool) (record.Version, error)
-	}); ok {
-		return s.Replace
+// replacerOf returns store if it is a replacer, or else a slower one that has the same effect.
+func replacerOf(store Store) replacer {
+	if r, ok := store.(replacer); ok {
+		return r
 	}
-	return func(ctx context.Context, rec record.Record, keep func(record.Record) bool) (record.Version, error) {
-		v, err := store.PutIf(ctx, rec, func(present record.Record) bool { return !keep(present) })
-		if errors.Is(err, coordinator.ErrPreconditionFailed) {
-			err = nil
-		}
-		return v, err
+	return replaceByPutIf{store}
+}
+
+type replaceByPutIf struct{ Store }
+
+func (s replaceByPutIf) Replace(ctx context.Context, rec record.Record, keep func(record.Record) bool) (
+	record.Version, error,
+) {
+	v, err := s.PutIf(ctx, rec, func(present record.Record) bool { return !keep(present) })
+	if errors.Is(err, coordinator.ErrPreconditionFailed) {
+		err = nil
 	}
+	return v, err
 }

@@ -4,24 +4,20 @@ import (
 	"context"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
 
 // rehearsing returns a server whose imports decide and count as those of s do, and store nothing. It has a route of
 // its own, since an older gateway would ignore a parameter, and write.
-func (s *server) rehearsing() *server {
-	dry := *s
-	dry.keys = rehearsal{s.keys}
-	dry.replace = replacerOf(dry.keys)
+func (s *server) rehearsing(store Store) *server {
+	dry, keys := *s, rehearsal{store}
+	dry.keys = guard.NewStore(guard.Backend{Get: keys, PutIf: keys, Replace: replaceByPutIf{keys}})
 	return &dry
 }
 
-// A rehearsal is a Store whose writes only check their conditions.
+// A rehearsal is a Store whose PutIf only checks its condition.
 type rehearsal struct{ Store }
-
-func (r rehearsal) Put(ctx context.Context, rec record.Record) (record.Version, error) {
-	return r.PutIf(ctx, rec, func(record.Record) bool { return true })
-}
 
 func (r rehearsal) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (record.Version, error) {
 	present, err := r.Get(ctx, rec.Key, coordinator.ReadOptions{})

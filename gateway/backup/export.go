@@ -7,10 +7,8 @@ import (
 	"net/url"
 	"strings"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -59,33 +57,28 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 	if err := httpapi.StartLines(w, r); err != nil {
 		return nil, err
 	}
-	e := &exporter{server: s, mem: s.values.Open(), scan: kv.Scanner{From: s.source, Prefix: q.Get("prefix"),
-		After: q.Get("after"), Options: coordinator.ReadOptions{Values: true}}}
-	e.fetcher = kv.NewFetcher(s.source, coordinator.ReadOptions{}, e.mem)
-	e.fetcher.Copies = copies
-	e.fetcher.Shed = e.mem.Close // maxExports bounds the pages that aren't charged then
-	if e.client, err = s.router.Client(r); err != nil {
+	client, err := s.router.Guard(r)
+	if err != nil {
 		return nil, err
 	}
-	if e.scan.Check, err = e.client.AuthorizePrefix(r.Context(), access.Read, e.scan.Prefix, errHidden); err != nil {
+	e := &exporter{after: q.Get("after"), mem: s.values.Open()}
+	if e.prefix, err = client.Prefix(r.Context(), guard.Read, q.Get("prefix")); err != nil {
 		return nil, err
 	}
-	if e.oldCopies, err = s.router.NoteLeftOut(w, r, e.scan.Prefix); err != nil {
+	if e.oldCopies, err = s.router.NoteLeftOut(w, r, e.prefix.Name()); err != nil {
 		return nil, err
 	}
-	if !e.client.Free() { // a backup that lacks keys would be worse than none
-		if err := e.scan.DryRun(r.Context()); err != nil {
-			return nil, err
-		}
-	}
-	return e, nil
+	// maxExports bounds the pages that aren't charged after Shed.
+	e.fetcher = s.keys.NewFetcher(e.mem, guard.FetchOptions{Copies: copies, Shed: e.mem.Close})
+	e.keys, err = s.keys.Whole(r.Context(), e.prefix.FailingWith(errHidden))
+	return e, err
 }
 
-// eachRecord calls add with each key behind e.scan.After.
+// eachRecord calls add with each key behind e.after.
 func (e *exporter) eachRecord(ctx context.Context, add func(record.Record) error) error {
-	for page, err := range e.scan.Pages(ctx) {
+	for keys, err := range e.keys.PagesWithValues(ctx, e.after) {
 		if err == nil {
-			err = e.page(ctx, page.Keys, add)
+			err = e.page(ctx, keys, add)
 		}
 		if err != nil {
 			return err
@@ -100,23 +93,22 @@ var errHidden = httpapi.Forbidden.WithDetail(
 		"token that can read them all, or name a prefix that this token can read")
 
 type exporter struct {
-	*server
-	client    access.Client
-	scan      kv.Scanner
+	prefix    guard.Prefix
+	keys      guard.Whole
+	after     string
 	oldCopies bool // the nodes may have old copies of Consul's keys below the prefix
 	mem       *limits.Account
-	fetcher   *kv.Fetcher
+	fetcher   guard.Fetcher
 }
 
 // page passes on the keys of one page. It waits for memory, since aborting would waste all that was sent.
-func (e *exporter) page(ctx context.Context, keys []coordinator.Listed, add func(record.Record) error) error {
+func (e *exporter) page(ctx context.Context, keys guard.List, add func(record.Record) error) error {
+	keys.DropUntyped()
 	all, largest := 0, 0
-	for i, k := range keys {
-		if k.Record == nil || k.Record.Type == "" { // its type is unknown
-			keys[i].Record = nil
-			continue
+	for i := range keys.Len() {
+		if rec := keys.Record(i); rec != nil {
+			all, largest = all+len(rec.Value), max(largest, len(rec.Value))
 		}
-		all, largest = all+len(k.Record.Value), max(largest, len(k.Record.Value))
 	}
 	defer e.mem.Close()
 	if err := e.mem.Wait(ctx, e.mem.Cap(all+(copies-1)*largest)); err != nil {

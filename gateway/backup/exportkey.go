@@ -4,25 +4,27 @@ import (
 	"net/http"
 	"strconv"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
 )
 
 // exportKey serves GET /export?key=KEY: the line of that key with its holder, or no line if it has no value.
 // Unlike the export of a prefix, it neither reads nor needs a permission for longer names.
 func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
-	key := r.URL.Query().Get("key")
-	err := httpapi.CheckStorable(key)
-	if err == nil {
-		err = s.router.May(r, access.Read, key)
+	name := r.URL.Query().Get("key")
+	if err := httpapi.CheckStorable(name); err != nil {
+		return err
 	}
+	client, err := s.router.Guard(r)
 	if err != nil {
 		return err
 	}
-	rec, err := s.source.Get(r.Context(), key, coordinator.ReadOptions{})
+	key, err := client.Key(r.Context(), guard.Read, name)
+	if err != nil {
+		return err
+	}
+	rec, err := s.keys.Get(r.Context(), key, guard.ReadOptions{})
 	if err != nil {
 		return err
 	}
@@ -33,8 +35,8 @@ func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
-	if rec.Key = key; rec.Exists() && !record.Hidden(key, key) {
-		s.router.WarnIfShadowed(w, key)
+	if rec.Key = name; rec.Exists() {
+		s.router.WarnIfShadowed(w, name)
 		line := keyfile.AppendLineWithHolder(nil, rec)
 		w.Header().Set("Content-Length", strconv.Itoa(len(line))) // shows a cut over HTTP/1.0, too
 

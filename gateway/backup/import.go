@@ -13,10 +13,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/keyname"
@@ -45,7 +44,7 @@ var checkImportParameters = httpapi.RefuseForeignParameters(
 // The first line with an error ends the import. All lines before that one are done, unless the error puts their
 // encoding in doubt. If a key occurs twice, the last value wins.
 func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
-	client, err := s.router.Client(r)
+	client, err := s.router.Guard(r)
 	if err != nil {
 		return err
 	}
@@ -138,7 +137,7 @@ func unpack(mem *limits.Account, file []byte, limit int64) ([]byte, error) {
 // A batch is the lines of one request, and what became of them.
 type batch struct {
 	*server
-	client                      access.Client
+	client                      guard.Client
 	pinned                      pins.Set
 	overwrite, includeLocked    bool
 	skipConsul, includeShadowed bool
@@ -230,8 +229,8 @@ func (b *batch) store(ctx context.Context, text []byte) {
 	var writes errgroup.Group
 	writes.SetLimit(writeConcurrency)
 	authBatch := 1 // lines whose keys are authorized in one request to Consul
-	if !b.client.Free() {
-		authBatch = access.AtOnce
+	if !b.client.Unrestricted() {
+		authBatch = guard.AtOnce
 	}
 	var ready []parsed
 	file := open()
@@ -268,14 +267,14 @@ type parsed struct {
 // begin authorizes some lines and starts their writes, up to the first key that the client may not
 // write.
 func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parsed) {
-	keys := make([]string, len(lines))
+	names := make([]string, len(lines))
 	for i, l := range lines {
-		keys[i] = l.Key
+		names[i] = l.Key
 	}
-	may, err := b.client.Which(ctx, access.Write, keys)
+	keys, err := b.client.Keys(ctx, guard.Write, names)
 	for i, l := range lines {
-		if err == nil && !may.Has(i) {
-			err = b.client.Lacks(access.Write, l.Key)
+		if err == nil && keys[i].Denied() {
+			err = b.client.Lacks(guard.Write, l.Key)
 		}
 		if err != nil {
 			b.fail(l, err)
@@ -290,7 +289,7 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			continue
 		}
 		writes.Go(func() error {
-			switch result, err := b.write(ctx, l.Record); {
+			switch result, err := b.write(ctx, keys[i], l.Record); {
 			case err == nil:
 				b.note(l, result)
 			case b.skipConsul && errors.Is(err, errOldCopy):
@@ -346,7 +345,7 @@ func (b *batch) check(rec *record.Record) (err error) {
 }
 
 // write stores a record, unless it has expired or the key is to be kept.
-func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error) {
+func (b *batch) write(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
 	if b.isPinned(rec.Key) {
 		return notDone, errPinned
 	}
@@ -357,28 +356,28 @@ func (b *batch) write(ctx context.Context, rec record.Record) (lineResult, error
 	rec.Version = record.Version{}
 	switch {
 	case b.isOldCopy(rec.Key):
-		return b.refuseOldCopy(ctx, rec)
+		return b.refuseOldCopy(ctx, key, rec)
 	case b.mayBeOldCopy(rec.Key, written):
-		return b.writeDoubtful(ctx, rec)
+		return b.writeDoubtful(ctx, key, rec)
 	case b.overwrite:
-		return b.writeOver(ctx, rec)
+		return b.writeOver(ctx, key, rec)
 	}
-	return b.create(ctx, rec)
+	return b.create(ctx, key, rec)
 }
 
 // create stores a record unless the key has a value.
-func (b *batch) create(ctx context.Context, rec record.Record) (lineResult, error) {
+func (b *batch) create(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
-		if held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{}); held.Exists() {
+		if held, err := b.keys.Get(ctx, key, guard.ReadOptions{}); held.Exists() {
 			return keptOrDiffers(held, rec), err
 		}
 	}
 	result := kept
-	_, err := b.keys.PutIf(ctx, rec, func(present record.Record) bool {
+	_, err := b.keys.PutIf(ctx, key, rec, func(present record.Record) bool {
 		result = keptOrDiffers(present, rec)
 		return !present.Exists()
 	})
-	if errors.Is(err, coordinator.ErrPreconditionFailed) {
+	if errors.Is(err, guard.ErrPreconditionFailed) {
 		b.metExisting.Store(true)
 		return result, nil
 	}
@@ -386,9 +385,9 @@ func (b *batch) create(ctx context.Context, rec record.Record) (lineResult, erro
 }
 
 // writeOver stores a record in place of the key's value. A lock stays with its holder in any case.
-func (b *batch) writeOver(ctx context.Context, rec record.Record) (lineResult, error) {
+func (b *batch) writeOver(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
 	spared := false
-	_, err := b.replace(ctx, rec, func(present record.Record) bool {
+	err := b.keys.Replace(ctx, key, rec, func(present record.Record) bool {
 		present.Key = rec.Key
 		spared = !b.includeLocked && changeset.Spared(present, rec) != ""
 		return spared

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"ringkv/gateway/consulproxy"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
@@ -72,8 +72,8 @@ func (b *batch) mayBeOldCopy(key string, written record.Version) bool {
 }
 
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.
-func (b *batch) refuseOldCopy(ctx context.Context, rec record.Record) (lineResult, error) {
-	held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{})
+func (b *batch) refuseOldCopy(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
+	held, err := b.keys.Get(ctx, key, guard.ReadOptions{})
 	if err != nil || held.Exists() && !b.overwrite {
 		return keptOrDiffers(held, rec), err
 	}
@@ -81,8 +81,8 @@ func (b *batch) refuseOldCopy(ctx context.Context, rec record.Record) (lineResul
 }
 
 // writeDoubtful stores a value that may be an old copy, unless that would replace another.
-func (b *batch) writeDoubtful(ctx context.Context, rec record.Record) (lineResult, error) {
-	result, err := b.create(ctx, rec)
+func (b *batch) writeDoubtful(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
+	result, err := b.create(ctx, key, rec)
 	if err == nil && result == stored && !b.pinned.IsPinned(rec.Key) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -91,7 +91,7 @@ func (b *batch) writeDoubtful(ctx context.Context, rec record.Record) (lineResul
 	if err != nil || result == stored || !b.overwrite {
 		return result, err
 	}
-	held, err := b.keys.Get(ctx, rec.Key, coordinator.ReadOptions{})
+	held, err := b.keys.Get(ctx, key, guard.ReadOptions{})
 	isSame := held.Exists() && bytes.Equal(held.Value, rec.Value) && held.Flags == rec.Flags && held.Expires == rec.Expires
 	if err != nil || isSame {
 		return kept, err

@@ -41,9 +41,9 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.scan.Prefix}, lastKeepAlive: time.Now()}
-	if e.canUseSums() {
-		err = e.sum(r.Context(), t)
+	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.prefix.Name()}, lastKeepAlive: time.Now()}
+	if sums := s.keys.Sums(e.prefix); sums != nil && e.canUseSums() {
+		err = e.sum(r.Context(), sums, t)
 	} else {
 		err = e.eachRecord(r.Context(), t.addRecord)
 	}
@@ -53,23 +53,22 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	return cmp.Or(t.write(t.at), t.write(t.own))
 }
 
-// canUseSums reports whether the nodes' sums can answer a request. They can't for a client with a
-// token, which is authorized key by key, nor where they would count old copies of Consul's keys. Invalid
-// names are left to eachRecord too, which reports their errors.
+// canUseSums reports whether the nodes' sums can answer a request. They can't where they would count old copies of
+// Consul's keys. Invalid names are left to eachRecord too, which reports their errors.
 func (e *exporter) canUseSums() bool {
 	valid := func(name string) bool { return name == "" || keyname.Check(name) == nil }
-	return e.usage != nil && e.client.Free() && !e.oldCopies && valid(e.scan.Prefix) && valid(e.scan.After)
+	return !e.oldCopies && valid(e.prefix.Name()) && valid(e.after)
 }
 
 // sum adds all keys to t, from the nodes' sums wherever those are valid.
-func (e *exporter) sum(ctx context.Context, t *totals) (err error) {
-	for scan := e.usage.Scan(e.scan.Prefix); ; {
-		if sums := scan.Next(ctx, e.scan.After); sums != nil {
-			e.scan.After, err = sums.Until, t.addSums(sums.Folders)
+func (e *exporter) sum(ctx context.Context, scan *usage.Scan, t *totals) (err error) {
+	for {
+		if sums := scan.Next(ctx, e.after); sums != nil {
+			e.after, err = sums.Until, t.addSums(sums.Folders)
 		} else {
-			e.scan.After, err = e.addByReading(ctx, t)
+			e.after, err = e.addByReading(ctx, t)
 		}
-		if e.scan.After == "" || err != nil {
+		if e.after == "" || err != nil {
 			return err
 		}
 	}

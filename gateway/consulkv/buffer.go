@@ -4,8 +4,7 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
 )
 
@@ -23,14 +22,13 @@ type buffer struct {
 	mem                  *limits.Account // all that the list holds
 	headQuota, tailQuota *limits.Account // the optional parts of that
 
-	head       []coordinator.Listed // the keys to send next
-	headBytes  int                  // charged for those
-	valueBytes int                  // the part of that for their values
+	head       guard.List // the keys to send next
+	headBytes  int        // charged for those
+	valueBytes int        // the part of that for their values
 
-	hasTail   bool
-	tailAfter string // the tail begins behind this key
-	tail      []fingerprints
-	tailFull  bool // there was no room for the fingerprints of later names
+	hasTail  bool
+	tail     []fingerprints
+	tailFull bool // there was no room for the fingerprints of later names
 }
 
 // fingerprints stand for the names of one page.
@@ -46,27 +44,25 @@ func fingerprint(name string) uint32 { return uint32(maphash.String(fingerprintS
 // wantsHead reports whether the next page is likely to be kept.
 func (b *buffer) wantsHead() bool { return !b.hasTail && b.headBytes < maxHeadBytes }
 
-// keep takes in the keys of a page that begins behind after.
-func (b *buffer) keep(keys []coordinator.Listed, after string, name func(key string) string) error {
-	if len(b.head) == 0 {
+// keep takes in the keys of a page.
+func (b *buffer) keep(keys guard.List, name func(key string) string) error {
+	if b.head.Len() == 0 {
 		return b.hold(keys)
 	}
-	if names, records := kv.SizeOf(keys); b.wantsHead() && b.takeSpare(b.headQuota, names+records) {
-		b.head, b.headBytes = append(b.head, keys...), b.headBytes+names+records
+	if names, records := keys.Size(); b.wantsHead() && b.takeSpare(b.headQuota, names+records) {
+		b.head, b.headBytes = b.head.Append(keys), b.headBytes+names+records
 		b.valueBytes += records
 		return nil
 	}
-	if !b.hasTail {
-		b.hasTail, b.tailAfter = true, after
-	}
-	page := fingerprints{last: name(keys[len(keys)-1].Key)}
-	size := 40 + len(page.last) + 4*len(keys) // with the struct
+	b.hasTail = true
+	page := fingerprints{last: name(keys.Name(keys.Len() - 1))}
+	size := 40 + len(page.last) + 4*keys.Len() // with the struct
 	if b.tailFull = b.tailFull || !b.takeSpare(b.tailQuota, size); b.tailFull {
 		return nil
 	}
-	page.sorted = make([]uint32, len(keys))
-	for i, k := range keys {
-		page.sorted[i] = fingerprint(name(k.Key))
+	page.sorted = make([]uint32, keys.Len())
+	for i := range page.sorted {
+		page.sorted[i] = fingerprint(name(keys.Name(i)))
 	}
 	slices.Sort(page.sorted)
 	b.tail = append(b.tail, page)
@@ -88,8 +84,8 @@ func (b *buffer) counted(name string) bool {
 
 // hold makes keys the head, without their values if there is no room for those. The error says that there is
 // no room for their names either.
-func (b *buffer) hold(keys []coordinator.Listed) error {
-	names, records := kv.SizeOf(keys)
+func (b *buffer) hold(keys guard.List) error {
+	names, records := keys.Size()
 	err := b.mem.Grow(names)
 	if b.head = keys; err == nil {
 		b.headBytes = names
@@ -104,9 +100,7 @@ func (b *buffer) hold(keys []coordinator.Listed) error {
 
 // dropValues frees the values of the head. They are then read one by one.
 func (b *buffer) dropValues() {
-	for i := range b.head {
-		b.head[i].Record = nil
-	}
+	b.head.DropValues()
 	b.mem.Shrink(b.valueBytes)
 	b.headBytes, b.valueBytes = b.headBytes-b.valueBytes, 0
 }
@@ -126,7 +120,7 @@ func (b *buffer) takeSpare(quota *limits.Account, n int) bool {
 func (b *buffer) freeHead() {
 	b.mem.Shrink(b.headBytes)
 	b.headQuota.Close()
-	b.head, b.headBytes, b.valueBytes = nil, 0, 0
+	b.head, b.headBytes, b.valueBytes = guard.List{}, 0, 0
 }
 
 // free gives back all memory. It may be called twice.

@@ -3,15 +3,12 @@ package consulkv
 import (
 	"context"
 	"net/http"
-	"slices"
 	"strconv"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
-	"ringkv/gateway/wire"
 )
 
 // This file answers lists from the folder cache. There, each key is an element of a JSON array with
@@ -26,93 +23,71 @@ var (
 		}}
 )
 
-// A visibleFolder is the part of a snapshot that one client may read.
-type visibleFolder struct {
-	snapshot *folders.Snapshot
-	may      []access.Verdicts // by chunk; nil for a chunk of which the client may read all
-	size     int               // bytes of the encoded keys that the client may read
-
-	hidden         bool // the client may not read some key
-	hidesSubfolder bool // a hidden key stands for a subfolder
-	omits          bool // some key is left out for -consul-keys
-}
-
-// filter finds out which keys of a snapshot the client may read now.
-func (s *server) filter(ctx context.Context, q *query, snapshot *folders.Snapshot) (*visibleFolder, error) {
-	v := &visibleFolder{snapshot: snapshot, may: make([]access.Verdicts, len(snapshot.Chunks))}
-	separator := q.separator()
-	_, others := s.pinsBelow(q.key)
-	for n, c := range snapshot.Chunks {
-		if err := s.checkPins(ctx, q, others, c.Keys); err != nil {
-			return nil, err
-		}
-		may, err := q.client.Which(ctx, access.Read, c.Keys)
-		if err != nil {
-			return nil, err
-		}
-		v.size += len(c.Encoded)
-		for i, allowed := range may {
-			if !allowed {
-				_, nested := wire.Subfolder(c.Keys[i], q.key, separator)
-				v.hidden, v.hidesSubfolder = true, v.hidesSubfolder || nested
-				v.may[n], v.size = may, v.size-len(c.At(i))
-			}
-		}
-		for i := 0; len(q.pins) > 0 && i < len(c.Keys); i++ {
-			if q.omits(c.Keys[i]) {
-				v.omit(n, i)
-			}
-		}
+// listCached answers with the keys of a folder that the client may read.
+func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, folder guard.Folder) error {
+	keys, err := folder.Visible(r.Context(), q.client, q.names())
+	if err != nil {
+		return err
 	}
-	return v, nil
-}
-
-// omit leaves out key i of chunk n.
-func (v *visibleFolder) omit(n, i int) {
-	c := v.snapshot.Chunks[n]
-	if v.omits = true; v.may[n] == nil {
-		v.may[n] = slices.Repeat(access.Verdicts{true}, len(c.Keys))
+	omits, err := s.checkCachedPins(r.Context(), q, keys)
+	if err != nil {
+		return err
 	}
-	if v.may[n][i] {
-		v.may[n][i], v.size = false, v.size-len(c.At(i))
+	if keys.HidesSubfolder {
+		q.wait = 0 // the client has waited already, if it wanted to
+		return s.listFromAllKeys(w, r, q)
 	}
-}
-
-// send answers with the keys. If the client may read all, the cached bytes go out as they are.
-func (v *visibleFolder) send(w http.ResponseWriter, q *query) error {
-	setListMeta(w, q, watch.Summary(v.snapshot.Summary), v.hidden, v.omits)
-	if v.snapshot.Unordered {
+	setListMeta(w, q, folder.Summary(), keys.Filtered, omits)
+	if folder.Unordered() {
 		markUnordered(w)
 	}
-	if v.size == 0 || v.hidden || v.omits || q.Has("pretty") {
-		return v.sendEach(consulapi.NewList(w, q.key, q.Values))
+	if keys.Bytes == 0 || keys.Filtered || omits || q.Has("pretty") {
+		return sendEach(w, q, keys)
 	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(v.size+1)) // two brackets, less the first comma
-	_, err := w.Write([]byte{'['})
-	for n, c := range v.snapshot.Chunks {
-		if encoded := c.Encoded; err == nil && n == 0 {
-			_, err = w.Write(encoded[1:])
-		} else if err == nil {
-			_, err = w.Write(encoded)
+	return sendAsCached(w, keys)
+}
+
+// checkCachedPins applies checkPin to each key, and reports whether the list omits one for -consul-keys.
+func (s *server) checkCachedPins(ctx context.Context, q *query, keys guard.Visible) (omits bool, _ error) {
+	_, others := s.pinsBelow(q.key)
+	if len(others) == 0 && len(q.pins) == 0 {
+		return false, nil
+	}
+	for key := range keys.All() {
+		if err := s.checkPin(ctx, q, others, key); err != nil {
+			return false, err
 		}
+		omits = omits || q.omits(key)
 	}
-	if err == nil {
-		_, err = w.Write([]byte{']'})
+	return omits, nil
+}
+
+// sendAsCached sends the cached bytes as they are, apart from the first comma.
+func sendAsCached(w http.ResponseWriter, keys guard.Visible) error {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(keys.Bytes+1)) // two brackets, less the first comma
+	if _, err := w.Write([]byte{'['}); err != nil {
+		return err
 	}
+	skip := len(",")
+	for encoded := range keys.Encoded() {
+		if _, err := w.Write(encoded[skip:]); err != nil {
+			return err
+		}
+		skip = 0
+	}
+	_, err := w.Write([]byte{']'})
 	return err
 }
 
-func (v *visibleFolder) sendEach(a *consulapi.List) error {
-	for n, c := range v.snapshot.Chunks {
-		for i := range c.Keys {
-			if !v.may[n].Has(i) {
-				continue
-			}
-			if err := a.Add(c.At(i)[1:]); err != nil {
-				return err
-			}
+func sendEach(w http.ResponseWriter, q *query, keys guard.Visible) error {
+	list := consulapi.NewList(w, q.key, q.Values)
+	for key, encoded := range keys.All() {
+		if q.omits(key) {
+			continue
+		} else if err := list.Add(encoded[1:]); err != nil {
+			return err
 		}
 	}
-	return a.End()
+	return list.End()
 }

@@ -4,55 +4,39 @@ import (
 	"context"
 	"net/http"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/apply"
-	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/limits"
-	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
 )
 
 // Store, Watcher and Migration are released, and can't gain methods. This file has the methods that the handlers
 // need besides, and finds them once.
 
-// extras has what a Store, Watcher or Migration may lack. Each field is nil then.
+// extras has what a Store, Watcher or Migration may lack.
 type extras struct {
-	intents      intentStore
-	transactions apply.Store
-	cache        folderCache // point-in-time reads have none
-	stalls       stallAware
-	owners       ownerChecks
+	hasIntents, hasTransactions bool
+	hasCache                    bool // point-in-time reads have none
+
+	stalls stallAware  // may be nil
+	owners ownerChecks // may be nil
 }
 
-func extrasOf(o Options) (e extras) {
-	e.intents, _ = o.Store.(intentStore)
-	e.transactions, _ = o.Store.(apply.Store)
-	e.cache, _ = o.Watcher.(folderCache)
+// guarded puts the Store and the Watcher behind the guard.
+func guarded(o Options) (_ *guard.Store, e extras) {
+	b := guard.Backend{Get: o.Store, List: o.Store, Snapshots: o.Store, Replace: o.Store, Change: o.Store,
+		DeleteIf: o.Store, Await: o.Watcher}
+	b.Intents, e.hasIntents = o.Store.(guard.Intents)
+	b.Transactions, e.hasTransactions = o.Store.(guard.Transactions)
+	b.Folders, e.hasCache = o.Watcher.(guard.FolderCache)
 	e.stalls, _ = o.Store.(stallAware)
 	e.owners, _ = o.Migration.(ownerChecks)
-	return e
-}
-
-// An intentStore is a Store that has intents. *coordinator.Coordinator is one, and documents the method.
-type intentStore interface {
-	ChangeWithIntent(ctx context.Context, key string, intent coordinator.Intent,
-		f func(held record.Record) (*record.Record, error)) (before, after record.Record, err error)
+	return guard.NewStore(b), e
 }
 
 // A stallAware Store tells a stall of the nodes from overload. *coordinator.Coordinator is one, and documents the method.
 type stallAware interface {
 	AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) error
-}
-
-// A folderCache has the folders that clients watch or list repeatedly. *watch.Watcher is one, and
-// documents the methods.
-type folderCache interface {
-	Folder(ctx context.Context, spec folders.Spec,
-		done func(watch.Summary) bool) (*folders.Snapshot, error)
-	Cached(ctx context.Context, spec folders.Spec) (*folders.Snapshot, error)
-	Current(ctx context.Context, spec folders.Spec, vital bool) (*folders.Snapshot, error)
 }
 
 // ownerChecks are for keys that change their store by a flag. *migration.Migration has them, and documents the methods.
@@ -74,10 +58,10 @@ func (e *extras) checkWritten(ctx context.Context, key string, prefix bool) erro
 
 // checkStore refuses a transaction that needs more than one key's compare-and-set, if the Store lacks that.
 func (e *extras) checkStore(writesSeveral bool) error {
-	if writesSeveral && e.transactions == nil {
+	if writesSeveral && !e.hasTransactions {
 		return notSupported("this store changes one key at a time")
 	}
-	if e.intents == nil {
+	if !e.hasIntents {
 		return notSupported("this store has no locks, and no transactions on several keys that write")
 	}
 	return nil

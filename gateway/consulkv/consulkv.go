@@ -25,6 +25,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
@@ -100,8 +101,9 @@ type Options struct {
 }
 
 type server struct {
-	Options
+	Options // without Store and Watcher, which are behind store
 	extras
+	store   *guard.Store
 	router  *httpapi.Router
 	values  *httpapi.Values
 	methods []string // the HTTP methods that /v1/kv/ allows
@@ -131,8 +133,10 @@ func Mount(r *httpapi.Router, o Options) {
 }
 
 func newServer(r *httpapi.Router, o Options) *server {
-	s := &server{Options: o, extras: extrasOf(o), router: r, values: r.Values(),
+	s := &server{Options: o, router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
+	s.store, s.extras = guarded(o)
+	s.Store, s.Watcher = nil, nil
 	// The quota for heads is a part of that for all that is optional. To be out of them is no limit that the
 	// status reports.
 	s.spare = (*limits.Limit)(nil).Budget(s.values.MaxInflight/2, "")
@@ -217,7 +221,7 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 	if err := checkLimits(q.key); err != nil {
 		return err
 	}
-	if q.client, err = s.router.Client(r); err != nil {
+	if q.client, err = s.router.Guard(r); err != nil {
 		return err
 	}
 	if err := s.checkName(r.Context(), q); err != nil {

@@ -6,9 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/internal/kv"
-	"ringkv/gateway/record"
+	"ringkv/gateway/internal/guard"
 )
 
 // maxDeletes is how many keys all recursive deletes together delete at a time. Each takes two round
@@ -16,25 +14,23 @@ import (
 const maxDeletes = 512
 
 // deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
-// one of them. It spares hidden keys, which lists leave out, and always protected ones.
+// one of them. It spares ringkv's own keys: see guard.IsDeleted.
 func (s *server) deleteAll(ctx context.Context, q *query) error {
-	check, err := q.client.AuthorizePrefix(ctx, access.Write, q.key, nil)
+	prefix, err := q.client.Prefix(ctx, guard.Write, q.key)
 	if err != nil {
 		return err
 	}
-	scan := kv.Scanner{From: s.Store, Prefix: q.key, Omit: record.Protected, Check: check}
-	if !q.client.Free() {
-		if err := scan.DryRun(ctx); err != nil {
-			return err
-		}
+	all, err := s.store.Whole(ctx, prefix)
+	if err != nil {
+		return err
 	}
-	for page, err := range scan.Pages(ctx) {
+	for keys, err := range all.Pages(ctx) {
 		group, ctx := errgroup.WithContext(ctx)
-		for i := 0; i < len(page.Keys) && err == nil; i++ {
+		for i := 0; i < keys.Len() && err == nil; i++ {
 			if err = s.deleting.Acquire(ctx, 1); err == nil {
 				group.Go(func() error {
 					defer s.deleting.Release(1)
-					return s.deleteKey(ctx, page.Keys[i].Key)
+					return s.deleteKey(ctx, keys.Key(i))
 				})
 			}
 		}

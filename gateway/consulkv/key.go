@@ -2,14 +2,12 @@ package consulkv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"strings"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/keyname"
 )
 
@@ -52,26 +50,24 @@ func (s *server) checkName(ctx context.Context, q *query) error {
 	if why == nil {
 		return nil
 	}
-	exists := false
-	err := q.client.May(ctx, access.Read, q.key)
-	if err == nil {
-		exists, err = s.exists(ctx, q)
-	}
-	if exists || err != nil && !errors.Is(err, access.ErrDenied) {
+	exists, err := s.exists(ctx, q)
+	if exists || err != nil && !guard.IsDenied(err) {
 		return err
 	}
 	return invalidName(why)
 }
 
-// exists reports whether a request names a key that has a value, or the prefix of one.
+// exists reports whether a request names a key that has a value, or the prefix of one that the client may read.
 func (s *server) exists(ctx context.Context, q *query) (bool, error) {
-	if !q.prefix {
-		rec, err := s.Store.Get(ctx, q.key, consistent)
+	key, err := q.client.Key(ctx, guard.Read, q.key)
+	if err != nil {
+		return false, err
+	} else if !q.prefix {
+		rec, err := s.store.Get(ctx, key, consistent)
 		return rec.Exists(), err
 	}
-	scan := kv.Scanner{From: s.Store, Prefix: q.key, Limit: 1}
-	for page, err := range scan.Pages(ctx) {
-		if err != nil || len(page.Keys) > 0 {
+	for page, err := range s.store.Scan(q.client, guard.Range{Prefix: q.key}).Pages(ctx) {
+		if err != nil || page.Len() > 0 {
 			return err == nil, err
 		}
 	}

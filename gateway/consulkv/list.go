@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"net/url"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/watch"
 )
@@ -31,20 +31,22 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := q.client.Valid(r.Context()); err != nil {
 		return err
 	}
-	if err := s.router.CheckList(r, q.client, q.key); err != nil {
+	if err := q.client.CheckList(r.Context(), q.key); err != nil {
 		return err
 	}
-	if err := s.noteLeftOut(w, r, q); err != nil {
-		return err
+	if s.ReadOnly != "" { // Consul's keys have no history. Other lists leave the header to the Migration
+		if _, err := s.router.NoteLeftOut(w, r, q.key); err != nil {
+			return err
+		}
 	}
-	if q.pins, _ = s.pinsBelow(q.key); s.cache == nil || q.Has("per_page") || q.Has("next_token") {
+	if q.pins, _ = s.pinsBelow(q.key); !s.hasCache || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
 	if q.Has("keys") {
 		spec.Format = namesFormat
 	}
-	if spec.Separator != "" && q.index != 0 && !q.client.Free() {
+	if spec.Separator != "" && q.index != 0 && !q.client.Unrestricted() {
 		// Which keys count for the index has to be known before the wait.
 		if all, err := s.needsAllKeys(r, q, spec); err != nil {
 			return err
@@ -52,33 +54,23 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 			return s.listFromAllKeys(w, r, q)
 		}
 	}
-	snapshot, err := s.awaitFolder(r, q, spec)
+	folder, err := s.awaitFolder(r, q, spec)
 	if err != nil {
 		return err
 	}
-	defer snapshot.Release()
-	if snapshot == nil || snapshot.Oversized {
+	defer folder.Release()
+	if !folder.HasKeys() {
 		return s.listInOrder(w, r, q, spec)
 	}
-	return s.listCached(w, r, q, snapshot)
-}
-
-// noteLeftOut has a point-in-time list name Consul's keys, which have no history. Other lists leave that to the Migration.
-func (s *server) noteLeftOut(w http.ResponseWriter, r *http.Request, q *query) (err error) {
-	if s.ReadOnly == "" {
-		return nil
-	} else if _, denied := q.client.AuthorizePrefix(r.Context(), access.Read, q.key, nil); denied == nil {
-		_, err = s.router.NoteLeftOut(w, r, q.key)
-	}
-	return err
+	return s.listCached(w, r, q, folder)
 }
 
 // listUncached streams a page of a list, or a list of a Watcher without a cache. The index of that covers all
 // keys.
 func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) (err error) {
-	l := s.newLister(r, q, q.separator() != "" && q.index == 0, nil)
+	l := s.newLister(r, q, q.separator() != "" && q.index == 0, guard.Folder{})
 	if !l.paged {
-		q.waitFor(r, func(ctx context.Context) { _, err = s.Watcher.List(ctx, q.key, q.listChanged) })
+		q.waitFor(r, func(ctx context.Context) { err = s.store.AwaitList(ctx, q.key, q.listChanged) })
 	}
 	if err != nil {
 		return err
@@ -89,37 +81,24 @@ func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) 
 // listInOrder streams a list that isn't cached. If it meets ordered records, the cache makes it after all.
 // One that doesn't fit there is streamed with the header of markUnordered.
 func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, spec folders.Spec) error {
-	l := s.newLister(r, q, spec.Separator != "", nil)
+	l := s.newLister(r, q, spec.Separator != "", guard.Folder{})
 	l.unorderedOnly = !q.Has("keys")
 	if err := l.stream(w); !errors.Is(err, errOrdered) || httpapi.Begun(w) {
 		return err
 	}
 	semaphore := l.semaphore && l.summary.Keys <= folders.MaxOrdered
-	snapshot, err := s.cache.Current(r.Context(), spec, semaphore)
+	folder, err := s.store.CurrentFolder(r.Context(), spec, semaphore)
 	switch {
 	case err != nil:
 		return err
-	case snapshot != nil:
-		defer snapshot.Release()
-		return s.listCached(w, r, q, snapshot)
+	case folder.Exists():
+		defer folder.Release()
+		return s.listCached(w, r, q, folder)
 	case semaphore:
 		return status500(httpapi.Overloaded, "this folder has a semaphore, whose list is made in the "+
 			"folder cache, and it doesn't fit: raise -folder-cache, or keep other keys elsewhere")
 	}
-	return s.newLister(r, q, false, nil).stream(w)
-}
-
-// listCached answers with the keys of a snapshot that the client may read.
-func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, snapshot *folders.Snapshot) error {
-	v, err := s.filter(r.Context(), q, snapshot)
-	if err != nil {
-		return err
-	}
-	if v.hidesSubfolder {
-		q.wait = 0 // the client has waited already, if it wanted to
-		return s.listFromAllKeys(w, r, q)
-	}
-	return v.send(w, q)
+	return s.newLister(r, q, false, guard.Folder{}).stream(w)
 }
 
 // listChanged reports whether a list is not the one that the client's index stands for.
@@ -128,33 +107,33 @@ func (q *query) listChanged(list watch.Summary) bool {
 }
 
 // awaitFolder returns the folder once it has changed, or at once if the client doesn't wait. It may
-// return nil then: see watch.Watcher.Cached.
+// return the zero Folder then: see watch.Watcher.Cached.
 func (s *server) awaitFolder(r *http.Request, q *query, spec folders.Spec) (
-	snapshot *folders.Snapshot, err error,
+	folder guard.Folder, err error,
 ) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		snapshot, err = s.cache.Folder(ctx, spec, q.listChanged)
+		folder, err = s.store.AwaitFolder(ctx, spec, q.listChanged)
 	}); !waited {
-		return s.cache.Cached(r.Context(), spec)
+		return s.store.CachedFolder(r.Context(), spec)
 	}
-	if seen := q.index - 1; snapshot != nil && seen%2 == 0 && ListIndex(seen, watch.Summary(snapshot.Summary)) == seen {
+	if seen := q.index - 1; folder.Exists() && seen%2 == 0 && ListIndex(seen, folder.Summary()) == seen {
 		q.wait = min(q.wait, consulapi.ForeignPause) // the client has added 1 to the list's index
 		q.waitFor(r, func(ctx context.Context) {
-			snapshot.Release()
-			snapshot, err = s.cache.Folder(ctx, spec, func(list watch.Summary) bool { return ListIndex(seen, list) != seen })
+			folder.Release()
+			folder, err = s.store.AwaitFolder(ctx, spec, func(list watch.Summary) bool { return ListIndex(seen, list) != seen })
 		})
 	}
-	return snapshot, err
+	return folder, err
 }
 
 // needsAllKeys reports whether the client may not read the first key of some subfolder.
 func (s *server) needsAllKeys(r *http.Request, q *query, spec folders.Spec) (bool, error) {
-	snapshot, err := s.cache.Cached(r.Context(), spec)
+	folder, err := s.store.CachedFolder(r.Context(), spec)
 	if err != nil {
 		return false, err
 	}
-	defer snapshot.Release()
-	l := s.newLister(r, q, true, snapshot)
+	defer folder.Release()
+	l := s.newLister(r, q, true, folder)
 	defer l.free()
 	if err = l.count(""); errors.Is(err, errHiddenSubfolder) {
 		return true, nil
@@ -165,12 +144,12 @@ func (s *server) needsAllKeys(r *http.Request, q *query, spec folders.Spec) (boo
 // listFromAllKeys answers a list with a separator from all keys with the prefix, once one of them has
 // changed.
 func (s *server) listFromAllKeys(w http.ResponseWriter, r *http.Request, q *query) error {
-	snapshot, err := s.awaitFolder(r, q, folders.Spec{Prefix: q.key})
+	folder, err := s.awaitFolder(r, q, folders.Spec{Prefix: q.key})
 	if err != nil {
 		return err
 	}
-	defer snapshot.Release()
-	return s.newLister(r, q, false, snapshot).stream(w)
+	defer folder.Release()
+	return s.newLister(r, q, false, folder).stream(w)
 }
 
 // setListMeta sets the headers of a list. hidden says that the client may not read some of its keys, and omits
@@ -184,6 +163,9 @@ func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden, om
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}
 	}
 }
+
+// names returns the names that the request lists.
+func (q *query) names() guard.Range { return guard.Range{Prefix: q.key, Separator: q.separator()} }
 
 func (q *query) separator() string { return SeparatorOf(q.Values) }
 

@@ -10,6 +10,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
 
@@ -18,13 +19,14 @@ import (
 // free the keys of sessions that have ended: see package repair. sessions.go says when Consul is asked.
 
 // lock serves ?acquire and ?release, as a transaction of one operation.
-func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, rec record.Record) error {
+func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, key guard.Key, rec record.Record) error {
 	op := &consul.KVTxnOp{Verb: consul.KVUnlock, Session: q.Get("release"), Key: rec.Key,
 		Value: rec.Value, Flags: rec.Flags}
 	if q.Has("acquire") {
 		op.Verb, op.Session = consul.KVLock, q.Get("acquire")
 	}
-	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires, now: s.router.Now}
+	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires, now: s.router.Now,
+		client: q.client, keys: guard.Set{q.key: key}}
 	if err := s.run(ctx, t); err != nil {
 		return err
 	}
@@ -90,7 +92,7 @@ func (s *server) prepareToAcquire(ctx context.Context, t *transaction) (done boo
 		if op.KV.Verb != consul.KVLock {
 			continue
 		}
-		rec, err := s.freeIfEnded(ctx, t, op.KV.Key)
+		rec, err := s.freeIfEnded(ctx, t, t.keys[op.KV.Key])
 		if err != nil {
 			return false, err
 		}
@@ -103,8 +105,8 @@ func (s *server) prepareToAcquire(ctx context.Context, t *transaction) (done boo
 }
 
 // freeIfEnded frees a key if the session that holds it has ended, and returns what the key holds.
-func (s *server) freeIfEnded(ctx context.Context, t *transaction, key string) (record.Record, error) {
-	held, err := s.Store.Get(ctx, key, consistent)
+func (s *server) freeIfEnded(ctx context.Context, t *transaction, key guard.Key) (record.Record, error) {
+	held, err := s.store.Get(ctx, key, consistent)
 	if err != nil {
 		return held, err
 	}
@@ -114,7 +116,7 @@ func (s *server) freeIfEnded(ctx context.Context, t *transaction, key string) (r
 			return held, sessionError(err)
 		} else if !alive {
 			ctx := record.WithoutAuthor(ctx) // the session's end frees the key, and not this client
-			_, held, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
+			held, err = s.store.Change(ctx, key, func(held record.Record) *record.Record {
 				return held.AfterSessionEnd(holder, t.now())
 			})
 			return held, err

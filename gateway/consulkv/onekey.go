@@ -8,10 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -19,7 +18,7 @@ import (
 var errNoKey = badRequest("Missing key name")
 
 // consistent are the options of all reads, even if the client asks for ?stale: see parseRead.
-var consistent coordinator.ReadOptions
+var consistent guard.ReadOptions
 
 // get answers with what one key holds.
 func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
@@ -29,12 +28,13 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err := s.checkPlace(q); err != nil {
 		return err
 	}
-	if err := q.client.May(r.Context(), access.Read, q.key); err != nil {
+	key, err := q.client.Key(r.Context(), guard.Read, q.key)
+	if err != nil {
 		return err
 	}
-	rec, err := s.read(r, q)
+	rec, err := s.read(r, q, key)
 	if err == nil && q.index != 0 { // the token may have been revoked during the wait
-		err = q.client.May(r.Context(), access.Read, q.key)
+		err = q.client.May(r.Context(), guard.Read, q.key)
 	}
 	if err != nil {
 		return err
@@ -61,18 +61,18 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 
 // read returns what the key holds. If the client sent an index, read waits until the key has
 // another one.
-func (s *server) read(r *http.Request, q *query) (rec record.Record, err error) {
+func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Record, err error) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		rec, err = s.Watcher.Key(ctx, q.key, func(r record.Record) bool {
+		rec, err = s.store.Await(ctx, key, func(r record.Record) bool {
 			return keyIndex(q.index, r) != q.index
 		})
 	}); !waited {
-		return s.Store.Get(r.Context(), q.key, consistent)
+		return s.store.Get(r.Context(), key, consistent)
 	}
 	if seen := keyIndex(q.index, rec); err == nil && seen < q.index { // the index is of another key
 		q.wait = min(q.wait, consulapi.ForeignPause)
 		q.waitFor(r, func(ctx context.Context) {
-			rec, err = s.Watcher.Key(ctx, q.key, func(r record.Record) bool { return keyIndex(q.index, r) != seen })
+			rec, err = s.store.Await(ctx, key, func(r record.Record) bool { return keyIndex(q.index, r) != seen })
 		})
 	}
 	return rec, err
@@ -115,7 +115,8 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err != nil {
 		return err
 	}
-	if err := q.client.May(r.Context(), access.Write, q.key); err != nil {
+	key, err := q.client.Key(r.Context(), guard.Write, q.key)
+	if err != nil {
 		return err
 	}
 	mem := s.values.Open()
@@ -129,13 +130,13 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	ctx := r.Context()
 	httpapi.WarnOfName(w, q.key)
 	if q.Has("acquire") || q.Has("release") {
-		return s.lock(ctx, w, q, rec)
+		return s.lock(ctx, w, q, key, rec)
 	}
 	stored := true
 	if !conditional && rec.Expires == 0 {
-		_, err = s.Store.Replace(ctx, rec, func(present record.Record) bool { return replacement(present, rec) == nil })
+		err = s.store.Replace(ctx, key, rec, func(present record.Record) bool { return replacement(present, rec) == nil })
 	} else {
-		_, _, err = s.Store.Change(ctx, rec.Key, func(held record.Record) *record.Record {
+		_, err = s.store.Change(ctx, key, func(held record.Record) *record.Record {
 			if stored = !conditional || matches(held, cas); !stored {
 				return nil
 			}
@@ -236,22 +237,23 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 	}
 	ctx := r.Context()
 	deleted := true
+	var key guard.Key
 	if !q.Has("recurse") {
-		err = q.client.May(ctx, access.Write, q.key)
+		key, err = q.client.Key(ctx, guard.Write, q.key)
 	}
 	switch {
 	case err != nil:
 	case q.Has("recurse"):
 		err = s.deleteAll(ctx, q)
 	case conditional:
-		_, _, err = s.Store.DeleteIf(ctx, q.key, func(held record.Record) bool {
+		_, err = s.store.DeleteIf(ctx, key, func(held record.Record) bool {
 			return !held.Exists() || matches(held, cas)
 		})
-		if errors.Is(err, coordinator.ErrPreconditionFailed) {
+		if errors.Is(err, guard.ErrPreconditionFailed) {
 			deleted, err = false, nil
 		}
 	default:
-		err = s.deleteKey(ctx, q.key)
+		err = s.deleteKey(ctx, key)
 	}
 	if err == nil {
 		err = s.checkWritten(ctx, q.key, q.prefix)
@@ -263,10 +265,9 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 }
 
 // deleteKey deletes a key with its lock. Unlike Store.Delete, it leaves a lock delay in force.
-func (s *server) deleteKey(ctx context.Context, key string) error {
-	_, err := s.Store.Replace(ctx, record.Record{Key: key, Deleted: true},
+func (s *server) deleteKey(ctx context.Context, key guard.Key) error {
+	return s.store.Replace(ctx, key, record.Record{Deleted: true},
 		func(present record.Record) bool { return !present.Exists() })
-	return err
 }
 
 // toConsul has Consul serve the request.

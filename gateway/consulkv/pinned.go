@@ -43,19 +43,15 @@ func (q *query) shows(pins ownership.Patterns, key string) bool {
 // omits reports whether a list leaves a key out.
 func (q *query) omits(key string) bool { return q.shows(q.pins, key) }
 
-// checkPins refuses a list that has one of the keys of other gateways' pins.
-func (e *extras) checkPins(ctx context.Context, q *query, others ownership.Patterns, keys []string) error {
-	for i := 0; len(others) > 0 && i < len(keys); i++ {
-		if q.shows(others, keys[i]) {
-			if err := e.owners.CheckPins(ctx, keys[i]); err != nil {
-				return err
-			}
-		}
+// checkPin refuses a list that has a key of other gateways' pins.
+func (e *extras) checkPin(ctx context.Context, q *query, others ownership.Patterns, key string) error {
+	if !q.shows(others, key) {
+		return nil
 	}
-	return nil
+	return e.owners.CheckPins(ctx, key)
 }
 
-// checkTreePins is checkPins for the get-trees of a transaction.
+// checkTreePins is checkPin for the get-trees of a transaction.
 func (e *extras) checkTreePins(ctx context.Context, t *transaction, held map[string]record.Record) error {
 	for _, op := range t.ops {
 		if op.KV.Verb != consul.KVGetTree {

@@ -14,9 +14,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 )
 
@@ -25,7 +25,7 @@ import (
 type query struct {
 	url.Values
 	header http.Header
-	client access.Client // the sender, for authorization
+	client guard.Client // the sender
 	key    string
 	prefix bool               // key stands for all keys that begin with it
 	pins   ownership.Patterns // this gateway's entries of -consul-keys that overlap the listed prefix

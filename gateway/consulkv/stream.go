@@ -6,17 +6,11 @@ import (
 	"errors"
 	"math"
 	"net/http"
-	"slices"
-	"strings"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/consulapi"
-	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
-	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
-	"ringkv/gateway/wire"
 )
 
 // A lister streams a list of any length from the store.
@@ -31,11 +25,11 @@ type lister struct {
 	*server
 	ctx       context.Context
 	q         *query
-	separator string
+	listed    guard.Range
 	firstOnly bool // only the first key of each subfolder is read
 	paged     bool
-	most      int               // maximum number of names in the response
-	snapshot  *folders.Snapshot // replaces the store, unless it is nil or oversized
+	most      int          // maximum number of names in the response
+	folder    guard.Folder // replaces the store, if it has its keys
 
 	unorderedOnly bool // a list that has to be in order ends with errOrdered
 	ordered       bool // the first pass has met an ordered record
@@ -50,7 +44,7 @@ type lister struct {
 
 	sent    string // the last name that the second pass has sent
 	encoded []byte // its buffer for one key
-	fetcher *kv.Fetcher
+	fetcher guard.Fetcher
 
 	buffer
 }
@@ -68,10 +62,10 @@ const UnorderedHeader = "Ringkv-Unordered"
 
 func markUnordered(w http.ResponseWriter) { w.Header().Set(UnorderedHeader, "true") }
 
-// newLister returns a lister. A list of names may take its keys from a snapshot, which may be nil.
-func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from *folders.Snapshot) *lister {
-	return &lister{server: s, ctx: r.Context(), q: q, separator: q.separator(), firstOnly: firstOnly,
-		paged: q.Has("per_page") || q.Has("next_token"), most: math.MaxInt, snapshot: from,
+// newLister returns a lister. A list of names may take its keys from a cached folder, which may be zero.
+func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from guard.Folder) *lister {
+	return &lister{server: s, ctx: r.Context(), q: q, listed: q.names(), firstOnly: firstOnly,
+		paged: q.Has("per_page") || q.Has("next_token"), most: math.MaxInt, folder: from,
 		buffer: buffer{mem: s.values.Open(), headQuota: s.heads.Open(), tailQuota: s.spare.Open()}}
 }
 
@@ -85,7 +79,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 		if err != nil {
 			return err
 		}
-		l.most, after = size, l.behind(before)
+		l.most, after = size, before
 	}
 	fresh := *l
 	if err := l.count(after); errors.Is(err, errHiddenSubfolder) {
@@ -115,122 +109,85 @@ func (l *lister) stream(w http.ResponseWriter) error {
 	return a.End()
 }
 
-// count is the first pass. It reads the keys behind after.
+// scan returns a Scanner of the names behind after.
+func (l *lister) scan(after string) (scan *guard.Scanner) {
+	names := l.listed
+	if names.After = after; l.folder.HasKeys() {
+		scan = l.folder.Scan(l.q.client, names)
+	} else {
+		scan = l.store.Scan(l.q.client, names)
+	}
+	scan.FirstOnly = l.firstOnly
+	return scan
+}
+
+// count is the first pass. It reads the names behind after.
 func (l *lister) count(after string) error {
-	scan := &kv.Scanner{From: l, Prefix: l.q.key, After: after}
+	scan := l.scan(after)
+	scan.SkipShown = l.paged || l.firstOnly // otherwise the index needs all keys
 	l.planPage(scan)
 	for page, err := range scan.Pages(l.ctx) {
 		if err != nil {
 			return err
 		}
-		l.ordered = l.ordered || page.Ordered
-		for _, k := range page.Keys {
-			l.summary.Add(k.Key, k.Version)
-			if rest := k.Key[len(l.q.key):]; page.Ordered && (rest == ".lock" || rest == "/.lock") {
-				l.semaphore = l.semaphore || !l.q.omits(k.Key)
-			}
-		}
-		keys, err := l.visible(page.Keys, l.last)
+		l.summary.Keys, l.summary.Hash = l.summary.Keys+page.Summary.Keys, l.summary.Hash+page.Summary.Hash
+		l.ordered, l.hidden = l.ordered || page.Ordered, l.hidden || page.Filtered
+		keys, err := l.withoutPinned(page)
 		if err != nil {
 			return err
 		}
-		if left := l.most - l.names; len(keys) > left || len(keys) == left && page.Next != "" {
-			keys, l.more = keys[:left], true
+		for i := 0; page.Ordered && i < keys.Len(); i++ {
+			rest := keys.Name(i)[len(l.q.key):]
+			l.semaphore = l.semaphore || rest == ".lock" || rest == "/.lock"
 		}
-		if len(keys) > 0 {
-			l.names, l.last = l.names+len(keys), l.name(keys[len(keys)-1].Key)
-			if err := l.keep(keys, after, l.name); err != nil {
+		// With a token, a full page goes on to the next name, so that it reports the denied keys before that.
+		if left := l.most - l.names; keys.Len() > left || keys.Len() == left && page.More && l.q.client.Unrestricted() {
+			keys, l.more = keys.First(left), true
+		}
+		if keys.Len() > 0 {
+			l.names, l.last = l.names+keys.Len(), l.name(keys.Name(keys.Len()-1))
+			if err := l.keep(keys, l.name); err != nil {
 				return err
 			}
 		}
 		if l.more {
 			break
 		}
-		if l.paged || l.firstOnly { // otherwise the index needs all keys
-			scan.Seek(l.behind(l.last))
-		}
-		after = scan.After
 		l.planPage(scan)
 	}
 	return nil
 }
 
 // planPage says what the next page of the first pass is to bring.
-func (l *lister) planPage(scan *kv.Scanner) {
-	scan.Options.Values = !l.q.Has("keys") && l.wantsHead()
-	if l.q.client.Free() && !l.omits { // otherwise most keys of a page may be filtered out
+func (l *lister) planPage(scan *guard.Scanner) {
+	scan.Values = !l.q.Has("keys") && l.wantsHead()
+	if l.q.client.Unrestricted() && !l.omits { // otherwise most keys of a page may be filtered out
 		scan.Limit = min(kv.PageSize, l.most-l.names)
 	}
 }
 
-// List implements kv.Lister, from the snapshot if there is one.
-func (l *lister) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
-	coordinator.Page, error,
-) {
-	if l.snapshot != nil && !l.snapshot.Oversized {
-		return l.snapshot.Page(after, limit), nil
+// withoutPinned returns the keys of a page that -consul-keys doesn't leave to Consul.
+func (l *lister) withoutPinned(page guard.Page) (guard.List, error) {
+	if page.Undecided {
+		return guard.List{}, errHiddenSubfolder
 	}
-	if l.firstOnly {
-		opt.Separator = l.separator
-	}
-	page, err := l.Store.List(ctx, prefix, after, limit, opt)
-	if l.firstOnly { // point-in-time reads ignore the separator
-		page.Keys = slices.CompactFunc(page.Keys,
-			func(a, b coordinator.Listed) bool { return l.name(a.Key) == l.name(b.Key) })
-	}
-	return page, err
-}
-
-// visible returns one key for each name that the client may see, except for the name last. A
-// subfolder shows once one of its keys is readable, and Consul isn't asked about the others.
-func (l *lister) visible(keys []coordinator.Listed, last string) ([]coordinator.Listed, error) {
-	if _, others := l.pinsBelow(l.q.key); len(others) > 0 {
-		if err := l.checkPins(l.ctx, l.q, others, coordinator.Keys(keys)); err != nil {
-			return nil, err
+	keys := page.List
+	_, others := l.pinsBelow(l.q.key)
+	for i := 0; len(others) > 0 && i < keys.Len(); i++ {
+		if err := l.checkPin(l.ctx, l.q, others, keys.Name(i)); err != nil {
+			return guard.List{}, err
 		}
 	}
-	if all := len(keys); len(l.q.pins) > 0 {
-		keys = slices.DeleteFunc(keys, func(k coordinator.Listed) bool { return l.q.omits(k.Key) })
-		l.omits = l.omits || len(keys) < all
+	if len(l.q.pins) > 0 {
+		keys = keys.DeleteFunc(l.q.omits)
+		l.omits = l.omits || keys.Len() < page.Len()
 	}
-	if l.q.client.Free() && l.separator == "" {
-		return keys, nil
-	}
-	atOnce := kv.PageSize
-	if l.separator != "" && !l.firstOnly {
-		atOnce = access.AtOnce
-	}
-	shown := keys[:0]
-	for len(keys) > 0 {
-		if l.name(keys[0].Key) == last {
-			keys = keys[1:]
-			continue
-		}
-		part := keys[:min(len(keys), atOnce)]
-		keys = keys[len(part):]
-		may, err := l.q.client.Which(l.ctx, access.Read, coordinator.Keys(part))
-		if err != nil {
-			return nil, err
-		}
-		for i, k := range part {
-			name, nested := wire.Subfolder(k.Key, l.q.key, l.separator)
-			switch {
-			case !may.Has(i) && nested && l.firstOnly:
-				return nil, errHiddenSubfolder
-			case !may.Has(i):
-				l.hidden = true
-			case name != last:
-				shown, last = append(shown, k), name
-			}
-		}
-	}
-	return shown, nil
+	return keys, nil
 }
 
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
 func (l *lister) send(a *consulapi.List) error {
-	l.fetcher = kv.NewFetcher(l, consistent, l.mem)
-	l.fetcher.Most, l.fetcher.Shed = maxReads, l.dropValues
+	l.fetcher = l.store.NewFetcher(l.mem, guard.FetchOptions{Most: maxReads, Shed: l.dropValues})
 	if err := l.sendHead(a); err != nil || !l.hasTail {
 		return err
 	}
@@ -245,14 +202,14 @@ func (l *lister) send(a *consulapi.List) error {
 // sendHead adds the keys in the buffer to a, and frees them.
 func (l *lister) sendHead(a *consulapi.List) error {
 	defer l.freeHead()
-	if len(l.head) > 0 {
-		l.sent = l.name(l.head[len(l.head)-1].Key)
+	if l.head.Len() > 0 {
+		l.sent = l.name(l.head.Name(l.head.Len() - 1))
 	}
 	if !l.q.Has("keys") {
 		return l.sendEntries(a)
 	}
-	for _, k := range l.head {
-		l.encoded = appendString(l.encoded[:0], l.name(k.Key))
+	for i := range l.head.Len() {
+		l.encoded = appendString(l.encoded[:0], l.name(l.head.Name(i)))
 		if err := a.Add(l.encoded); err != nil {
 			return err
 		}
@@ -261,31 +218,32 @@ func (l *lister) sendHead(a *consulapi.List) error {
 }
 
 func (l *lister) sendEntries(a *consulapi.List) error {
-	for rec, err := range l.fetcher.Records(l.ctx, l.head) {
+	for batch, err := range l.fetcher.Batches(l.ctx, l.head) {
 		if err != nil {
 			return err
 		}
-		l.encoded = appendEntry(l.encoded[:0], *rec, rec.Known().Index())
-		if err := a.Add(l.encoded); err != nil {
-			return err
+		for _, k := range batch {
+			if l.unorderedOnly && k.Record.Ordered() { // it has been locked since the first pass
+				return errOrdered
+			}
+		}
+		for _, k := range batch {
+			if !k.Record.Exists() {
+				continue
+			}
+			l.encoded = appendEntry(l.encoded[:0], *k.Record, k.Record.Known().Index())
+			if err := a.Add(l.encoded); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// Get implements kv.Getter, for the values that didn't come with their page.
-func (l *lister) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
-	rec, err := l.Store.Get(ctx, key, opt)
-	if err == nil && rec.Ordered() && l.unorderedOnly { // it has been locked since the first pass
-		return rec, errOrdered
-	}
-	return rec, err
-}
-
 // sendTail reads the keys behind those that were sent, and adds those that the first pass has counted.
 func (l *lister) sendTail(a *consulapi.List) error {
-	scan := kv.Scanner{From: l, Prefix: l.q.key, After: max(l.tailAfter, l.behind(l.sent)),
-		Options: coordinator.ReadOptions{Values: !l.q.Has("keys")}}
+	scan := l.scan(l.sent)
+	scan.Values, scan.SkipShown = !l.q.Has("keys"), true
 	for page, err := range scan.Pages(l.ctx) {
 		if err != nil {
 			return err
@@ -293,36 +251,26 @@ func (l *lister) sendTail(a *consulapi.List) error {
 		if page.Ordered && l.unorderedOnly {
 			return errOrdered
 		}
-		keys, err := l.visible(page.Keys, l.sent)
+		keys, err := l.withoutPinned(page)
 		if err != nil {
 			return err
 		}
-		_ = l.hold(slices.DeleteFunc(keys, func(k coordinator.Listed) bool {
-			name := l.name(k.Key)
+		_ = l.hold(keys.DeleteFunc(func(key string) bool {
+			name := l.name(key)
 			return name > l.last || !l.counted(name)
 		})) // the names of one page are no reason to break off a response
 		if err := l.sendHead(a); err != nil {
 			return err
 		}
-		if page.Next == "" || l.sent >= l.last || l.name(page.Next) > l.last {
+		if l.sent >= l.last || scan.Passed(l.last) {
 			break
 		}
-		scan.Seek(l.behind(l.sent))
 	}
 	return nil
 }
 
 // name returns what the answer shows for a key: the key, or its subfolder.
 func (l *lister) name(key string) string {
-	name, _ := wire.Subfolder(key, l.q.key, l.separator)
+	name, _ := l.listed.NameOf(key)
 	return name
-}
-
-// behind returns where to go on after a name: behind all keys that have it.
-func (l *lister) behind(name string) string {
-	rest, ok := strings.CutPrefix(name, l.q.key)
-	if l.separator == "" || !ok || !strings.HasSuffix(rest, l.separator) {
-		return name
-	}
-	return wire.Behind(name)
 }

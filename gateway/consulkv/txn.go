@@ -17,8 +17,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -38,11 +38,12 @@ type transaction struct {
 	reportsFiltered bool            // the response says that ACLs filtered some results
 	mem             *limits.Account // charged with the values that are read; nil for a lock request, which reads none
 
-	client     access.Client
-	written    map[string]record.Record // the new records, after apply
-	unreadable map[string]bool          // keys of get-tree that the client may not see
-	pins       ownership.Patterns       // this gateway's -consul-keys, which get-tree leaves out
-	filtered   bool                     // get-tree has left out one of those
+	client      guard.Client
+	keys        guard.Set // the keys that the operations may read or write
+	deleteTrees []deleteTree
+	written     map[string]record.Record // the new records, after apply
+	pins        ownership.Patterns       // this gateway's -consul-keys, which get-tree leaves out
+	filtered    bool                     // get-tree has left out a key that the client may not read
 
 	expires int64 // expiry time of a written value, from ?ttl of a lock request
 
@@ -97,39 +98,41 @@ func (t *transaction) check() {
 
 // authorize checks the client's permission for each operation. As in Consul, a denied get is left
 // out of the results, and any other denied operation fails.
-func (t *transaction) authorize(ctx context.Context, client access.Client) error {
-	t.client, t.reportsFiltered = client, !client.Anonymous() // as in Consul
-	if t.has(consul.KVGetTree) && !client.Free() {            // its keys are authorized only after they are read
+func (t *transaction) authorize(ctx context.Context, client guard.Client) error {
+	t.client, t.keys = client, guard.Set{}
+	t.reportsFiltered = !client.Anonymous()                // as in Consul
+	if t.has(consul.KVGetTree) && !client.Unrestricted() { // its keys are authorized only after they are read
 		if err := client.Valid(ctx); err != nil {
 			return err
 		}
 	}
-	for _, p := range []access.Permission{access.Read, access.Write} {
-		var keys []string
+	for _, p := range []guard.Permission{guard.Read, guard.Write} {
+		var names []string
 		var indexes []int
 		for i, op := range t.ops {
 			isWrite, known := consulapi.Writes[op.KV.Verb]
 			isWrite = isWrite || op.KV.Verb == consul.KVCheckNotExists
-			if known && op.KV.Key != "" && !consulapi.IsTree(op.KV) && isWrite == (p == access.Write) {
-				keys, indexes = append(keys, op.KV.Key), append(indexes, i)
+			if known && op.KV.Key != "" && !consulapi.IsTree(op.KV) && isWrite == (p == guard.Write) {
+				names, indexes = append(names, op.KV.Key), append(indexes, i)
 			}
 		}
-		may, err := client.Which(ctx, p, keys)
+		keys, err := client.Keys(ctx, p, names)
 		if err != nil {
 			return err
 		}
 		for n, i := range indexes {
 			switch verb := t.ops[i].KV.Verb; {
-			case may.Has(n):
+			case !keys[n].Denied():
+				t.keys.Add(keys[n])
 			case verb == consul.KVGet, verb == consul.KVGetOrEmpty:
 				t.hidden[i] = true
 			default:
 				t.invalid = true
-				t.fail(i, "%s", client.Lacks(p, keys[n]).Consul)
+				t.fail(i, "%s", client.Lacks(p, names[n]).Consul)
 			}
 		}
 	}
-	if err := t.authorizeDeleteTrees(ctx, nil); err != nil {
+	if err := t.authorizeDeleteTrees(ctx); err != nil {
 		return err
 	}
 	slices.SortFunc(t.failed, func(a, b failedOp) int { return a.OpIndex - b.OpIndex })
@@ -162,13 +165,11 @@ func (t *transaction) apply(held map[string]record.Record) []record.Record {
 		end, _ := slices.BinarySearch(keys, wire.Behind(op.KV.Key))
 		for _, key := range keys[first:end] {
 			switch now := current(key); {
-			case !now.Exists() || record.Hidden(op.KV.Key, key):
+			case !now.Exists() || !guard.IsListed(op.KV.Key, key):
 			case op.KV.Verb == consul.KVGetTree && t.pins.Has(key):
-			case op.KV.Verb == consul.KVGetTree && t.unreadable[key]:
-				t.filtered = true
 			case op.KV.Verb == consul.KVGetTree:
 				t.applyTo(i, now, &consul.KVTxnOp{Verb: consul.KVGet, Key: key})
-			case !record.Protected(key):
+			case guard.IsDeleted(op.KV.Key, key):
 				t.applyTo(i, now, &consul.KVTxnOp{Verb: consul.KVDelete, Key: key})
 			}
 		}

@@ -83,12 +83,12 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		return err
 	}
 	t.check()
-	if q.client, err = s.router.Client(r); err == nil {
+	if q.client, err = s.router.Guard(r); err == nil {
 		err = t.authorize(r.Context(), q.client)
 	}
 	for i := 0; i < len(ops) && err == nil; i++ {
 		if t.hidden[i] || ops[i].KV.Verb == consul.KVGetTree {
-			err = s.router.CheckList(r, q.client, ops[i].KV.Key)
+			err = q.client.CheckList(r.Context(), ops[i].KV.Key)
 		}
 	}
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
@@ -18,12 +18,12 @@ import (
 
 // run carries out the operations, and leaves their results or failures in t.
 func (s *server) run(ctx context.Context, t *transaction) error {
-	written, reads, err := t.keys()
+	written, reads, err := t.names()
 	if err != nil {
 		return err
 	}
 	several := len(written) > 1 || t.has(consul.KVDeleteTree)
-	intent := coordinator.Intent{Checks: len(written) > 0 && reads.Reads() > 0, Locking: t.has(consul.KVLock)}
+	intent := guard.Intent{Checks: len(written) > 0 && reads.Reads() > 0, Locking: t.has(consul.KVLock)}
 	locks := intent.Locking || t.has(consul.KVUnlock) || t.has(consul.KVCheckSession)
 	if locks && s.Sessions == nil {
 		return notSupported("locks need Consul's sessions, and ringkv runs without Consul here " +
@@ -67,10 +67,10 @@ func (t *transaction) has(verb consul.KVOp) bool {
 	return slices.ContainsFunc(t.ops, func(op *consul.TxnOp) bool { return op.KV.Verb == verb })
 }
 
-// keys returns the single keys that the operations write, sorted and each once, and what else they have
+// names returns the single keys that the operations write, sorted and each once, and what else they have
 // to read.
-func (t *transaction) keys() (written []string, reads kv.ReadSet, err error) {
-	for _, op := range t.ops {
+func (t *transaction) names() (written []string, reads kv.ReadSet, err error) {
+	for i, op := range t.ops {
 		key := op.KV.Key
 		if err := checkLimits(key); err != nil {
 			return nil, reads, err
@@ -78,12 +78,12 @@ func (t *transaction) keys() (written []string, reads kv.ReadSet, err error) {
 		switch {
 		case consulapi.IsTree(op.KV):
 			reads.Trees = append(reads.Trees, kv.Tree{Prefix: key, Values: op.KV.Verb == consul.KVGetTree})
-		case consulapi.Writes[op.KV.Verb] || record.IsDecisionKey(key):
+		case consulapi.Writes[op.KV.Verb]:
 			if err := httpapi.CheckWritable(key); err != nil {
 				return nil, reads, err
 			}
 			written = append(written, key)
-		default:
+		case !t.hidden[i]:
 			reads.Keys = append(reads.Keys, key)
 		}
 	}
@@ -121,7 +121,7 @@ func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.Read
 	if reads.Reads() == 0 {
 		return s.decide(ctx, t, held)
 	}
-	now, err := s.snapshot(ctx, t.mem, reads, coordinator.ReadOptions{UnderIntent: len(held) > 0,
+	now, err := s.snapshot(ctx, t, reads, guard.ReadOptions{UnderIntent: len(held) > 0,
 		Skip: func(key string) bool { _, own := held[key]; return own }})
 	if err != nil {
 		return nil, err
@@ -129,18 +129,17 @@ func (s *server) readAndApply(ctx context.Context, t *transaction, reads kv.Read
 	if t.deletesAnyOf(now) {
 		return nil, errTreeGrew
 	}
-	maps.Copy(now, held)
-	if err := s.checkTreePins(ctx, t, now); err != nil {
-		return nil, err
-	} else if err := t.authorizeGetTrees(ctx, now); err != nil {
+	t.filtered = len(now.Filtered) > 0
+	maps.Copy(now.Held, held)
+	if err := s.checkTreePins(ctx, t, now.Held); err != nil {
 		return nil, err
 	}
-	return s.decide(ctx, t, now)
+	return s.decide(ctx, t, now.Held)
 }
 
 // writeOne carries out operations that write one key, which needs no decision.
 func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads kv.ReadSet,
-	intent coordinator.Intent) (_ record.Version, err error) {
+	intent guard.Intent) (_ record.Version, err error) {
 	change := func(held record.Record) (*record.Record, error) {
 		next, err := s.readAndApply(ctx, t, reads, map[string]record.Record{key: held})
 		if len(next) == 0 {
@@ -149,13 +148,13 @@ func (s *server) writeOne(ctx context.Context, t *transaction, key string, reads
 		return &next[0], nil
 	}
 	var after record.Record
-	if intent == (coordinator.Intent{}) {
-		_, after, err = s.Store.Change(ctx, key, func(held record.Record) *record.Record {
+	if intent == (guard.Intent{}) {
+		after, err = s.store.Change(ctx, t.keys[key], func(held record.Record) *record.Record {
 			next, _ := change(held) // it reads nothing, so it can't fail
 			return next
 		})
 	} else {
-		_, after, err = s.intents.ChangeWithIntent(ctx, key, intent, change)
+		after, err = s.store.ChangeWithIntent(ctx, t.keys[key], intent, change)
 	}
 	return after.Version, err
 }
@@ -171,7 +170,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		if err != nil || len(t.failed) > 0 {
 			return record.Version{}, err
 		}
-		several := coordinator.Transaction{Keys: keys,
+		several := guard.Transaction{Keys: keys,
 			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: s.values,
 			Decide: func(held map[string]record.Record) ([]record.Record, error) {
 				return s.readAndApply(ctx, t, reads.Without(keys), held)
@@ -179,7 +178,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		if s.Migration != nil {
 			several = s.Migration.Fence(ctx, several)
 		}
-		if version, err := s.transactions.Transact(ctx, several); err != errTreeGrew {
+		if version, err := s.store.Transact(ctx, t.keys, several); err != errTreeGrew {
 			return version, err
 		}
 	}

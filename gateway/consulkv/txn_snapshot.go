@@ -5,11 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits"
-	"ringkv/gateway/record"
 )
 
 const maxSnapshotReads = 512 // keys that all transactions together read at a time
@@ -26,24 +25,24 @@ func (s *server) admitSnapshot(ctx context.Context, reads int) error {
 	return s.stalls.AcquireThroughStall(ctx, s.snapshots, reads)
 }
 
-// snapshot returns what some keys held at one moment, and charges mem with it.
-func (s *server) snapshot(ctx context.Context, mem *limits.Account, set kv.ReadSet, opt coordinator.ReadOptions) (
-	map[string]record.Record, error,
+// snapshot returns what some keys held at one moment, and charges t.mem with it.
+func (s *server) snapshot(ctx context.Context, t *transaction, set kv.ReadSet, opt guard.ReadOptions) (
+	held guard.Snapshot, err error,
 ) {
 	// Under an intent it doesn't queue: those that are admitted may all be waiting for that intent.
 	if reads := set.Reads(); reads > 1 && !opt.UnderIntent {
 		if err := s.admitSnapshot(ctx, reads); err != nil {
-			return nil, err
+			return held, err
 		}
 		defer s.snapshots.Release(reads)
 	}
-	held, err := kv.Snapshot(ctx, s.Store, set, opt, mem)
+	held, err = s.store.Snapshot(ctx, t.client, t.keys, set, opt, t.mem)
 	switch {
 	case errors.Is(err, kv.ErrUnstable):
-		return nil, status500(httpapi.Overloaded, "these keys change too often for a snapshot read: try again, or "+
+		return held, status500(httpapi.Overloaded, "these keys change too often for a snapshot read: try again, or "+
 			"read fewer keys")
 	case errors.Is(err, kv.ErrTooLarge):
-		return nil, tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
+		return held, tooLarge("the trees of this transaction are too large to hold in memory (-max-inflight %d): "+
 			"name smaller ones, or list them with ?recurse", s.values.MaxInflight)
 	}
 	return held, err

@@ -3,16 +3,13 @@ package consulkv
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
-	"strings"
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
-	"ringkv/gateway/record"
 )
 
 // This file has get-tree and delete-tree. A tree is read like the checked keys: twice, until nothing has
@@ -23,84 +20,74 @@ const treeTries = 8
 
 var errTreeGrew = errors.New("a tree has got a new key")
 
-// deletes returns the first delete-tree that has key, or -1.
-func (t *transaction) deletes(key string) int {
-	return slices.IndexFunc(t.ops, func(op *consul.TxnOp) bool {
-		return op.KV.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.KV.Key) &&
-			!record.Protected(key) && !record.Hidden(op.KV.Key, key)
+// deletes reports whether a delete-tree has key.
+func (t *transaction) deletes(key string) bool {
+	return slices.ContainsFunc(t.ops, func(op *consul.TxnOp) bool {
+		return op.KV.Verb == consul.KVDeleteTree && guard.IsDeleted(op.KV.Key, key)
 	})
 }
 
-// deletesAnyOf reports whether a delete-tree has one of the keys with a value.
-func (t *transaction) deletesAnyOf(held map[string]record.Record) bool {
+// deletesAnyOf reports whether a delete-tree has one of the keys with a value, even one that the client may not read.
+func (t *transaction) deletesAnyOf(read guard.Snapshot) bool {
 	if t.has(consul.KVDeleteTree) {
-		for key, rec := range held {
-			if rec.Exists() && t.deletes(key) >= 0 {
+		for key, rec := range read.Held {
+			if rec.Exists() && t.deletes(key) {
 				return true
 			}
 		}
+		return slices.ContainsFunc(read.Filtered, func(tree kv.Tree) bool { return !tree.Values })
 	}
 	return false
 }
 
-// keysToWrite returns the named keys, and those that the trees of delete-tree have now: sorted, each once.
-func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string) ([]string, error) {
-	keys := slices.Clone(named)
-	for _, op := range t.ops {
+// authorizeDeleteTrees fails each delete-tree unless the client may write its prefix.
+func (t *transaction) authorizeDeleteTrees(ctx context.Context) error {
+	for i, op := range t.ops {
 		if op.KV.Verb != consul.KVDeleteTree {
 			continue
 		}
-		scan := kv.Scanner{From: s.Store, Prefix: op.KV.Key, Omit: record.Protected}
-		for page, err := range scan.Pages(ctx) {
-			if err != nil {
-				return nil, err
-			}
-			keys = append(keys, coordinator.Keys(page.Keys)...)
-			slices.Sort(keys)
-			if keys = slices.Compact(keys); len(keys) > coordinator.MaxTransactionKeys {
-				return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+
-					"keys. Use DELETE ?recurse, which isn't atomic", coordinator.MaxTransactionKeys)
-			}
-		}
-	}
-	return keys, t.authorizeDeleteTrees(ctx, keys)
-}
-
-// authorizeDeleteTrees fails each delete-tree unless the client may write its prefix, and those of the
-// keys that it has. That is the rule of DELETE ?recurse.
-func (t *transaction) authorizeDeleteTrees(ctx context.Context, keys []string) error {
-	for i, op := range t.ops {
-		if op.KV.Verb != consul.KVDeleteTree || t.client.Free() {
-			continue
-		}
-		check, err := t.client.AuthorizePrefix(ctx, access.Write, op.KV.Key, nil)
-		if err == nil {
-			err = check(ctx, slices.DeleteFunc(slices.Clone(keys),
-				func(key string) bool { return !strings.HasPrefix(key, op.KV.Key) }))
-		}
-		if denied, ok := errors.AsType[*access.Error](err); ok && errors.Is(err, access.ErrDenied) {
-			t.invalid = true
-			t.fail(i, "%s", denied.Consul)
-		} else if err != nil {
+		prefix, err := t.client.Prefix(ctx, guard.Write, op.KV.Key)
+		if err := t.failIfDenied(i, err); err != nil {
 			return err
 		}
+		t.deleteTrees = append(t.deleteTrees, deleteTree{i, prefix})
 	}
 	return nil
 }
 
-// authorizeGetTrees finds out which of the keys get-tree has to leave out, as a list would.
-func (t *transaction) authorizeGetTrees(ctx context.Context, held map[string]record.Record) error {
-	if t.client.Free() || !t.has(consul.KVGetTree) {
-		return nil
-	}
-	keys := slices.Sorted(maps.Keys(held))
-	may, err := t.client.Which(ctx, access.Read, keys)
-	if err != nil {
+// A deleteTree is an operation whose prefix is authorized.
+type deleteTree struct {
+	index  int // in transaction.ops
+	prefix guard.Prefix
+}
+
+// failIfDenied fails an operation if err is a denial, and returns any other error.
+func (t *transaction) failIfDenied(index int, err error) error {
+	if !guard.IsDenied(err) {
 		return err
 	}
-	t.unreadable, t.filtered = map[string]bool{}, false
-	for i, key := range keys {
-		t.unreadable[key] = !may.Has(i)
-	}
+	t.invalid = true
+	t.fail(index, "%s", httpapi.ProblemOf(err).Consul)
 	return nil
+}
+
+// keysToWrite returns the named keys, and those that the trees of delete-tree have now: sorted, each once. It fails a
+// delete-tree unless the client may write all its keys, which is the rule of DELETE ?recurse.
+func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string) ([]string, error) {
+	names := slices.Clone(named)
+	for _, tree := range t.deleteTrees {
+		keys, err := s.store.Collect(ctx, tree.prefix)
+		t.keys.Add(keys...)
+		for _, key := range keys {
+			names = append(names, key.Name())
+		}
+		slices.Sort(names)
+		if names = slices.Compact(names); len(names) > guard.MaxTransactionKeys || errors.Is(err, guard.ErrTooManyKeys) {
+			return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+
+				"keys. Use DELETE ?recurse, which isn't atomic", guard.MaxTransactionKeys)
+		} else if err := t.failIfDenied(tree.index, err); err != nil {
+			return nil, err
+		}
+	}
+	return names, nil
 }

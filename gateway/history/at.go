@@ -21,11 +21,11 @@ import (
 const atPath = "/at/"
 
 // mountAt mounts the ordinary read handlers below /at/TIME, on a store that reads as of the time in
-// each request's path.
-func (s *server) mountAt() {
+// each request's path. The handlers put that store behind the guard, like any other.
+func (s *server) mountAt(source *queuedSource) {
 	r := s.router.Below(atPath, "TIME")
 	r.Routes = r.With(s.resolveTime)
-	asOf := &pointInTimeStore{server: s}
+	asOf := &pointInTimeStore{router: s.router, source: source}
 	httpapi.MountReads(r, reader{asOf}, func(r *http.Request) time.Time {
 		at, _ := requestTime(r.Context()) // the read has already failed if the time is invalid
 		return at.Time()
@@ -33,7 +33,7 @@ func (s *server) mountAt() {
 	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
 		Datacenters: s.Datacenters,
 		ReadOnly:    "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
-	backup.MountExport(r, exportReader{s})
+	backup.MountExport(r, exportReader{asOf})
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }
 
@@ -99,8 +99,15 @@ func refuseConsulAPI(http.ResponseWriter, *http.Request) error {
 
 // A pointInTimeStore reads keys as of the time in the request's path.
 type pointInTimeStore struct {
-	*server
 	consulkv.Store // always nil, since history is read-only
+
+	router *httpapi.Router
+	source *queuedSource
+}
+
+// readAt returns the record that a key had at a point in time.
+func (s *pointInTimeStore) readAt(ctx context.Context, key string, at record.Version) (record.Record, error) {
+	return recordIn(Pages(ctx, s.source, queryAt(key, at)))
 }
 
 // timeFor returns the point in time of a request for a key or a prefix, or an error if the key is
@@ -201,11 +208,11 @@ func (s *pointInTimeStore) List(ctx context.Context, prefix, after string, limit
 	}()
 	for size := 0; ; {
 		if release == nil {
-			if release, err = s.admit(ctx, &q); err != nil {
+			if release, err = s.source.admit(ctx, &q); err != nil {
 				return page, err
 			}
 		}
-		lines, next, err := visibleChanges(ctx, s.Source, q)
+		lines, next, err := visibleChanges(ctx, s.source.source, q)
 		if err != nil {
 			return page, clientError(err)
 		}

@@ -3,6 +3,8 @@ package history
 import (
 	"cmp"
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -24,7 +26,7 @@ const (
 )
 
 // An exportReader serves /at/TIME/export. Like /export, it ignores -consul-keys.
-type exportReader struct{ *server }
+type exportReader struct{ *pointInTimeStore }
 
 // List implements backup.Reader. It ignores the limit, and returns all that one query yields, so no
 // line is fetched twice.
@@ -39,7 +41,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 		return page, httpapi.BadRequest.WithDetail("the client has closed the connection: keep it open " +
 			"until the answer has come")
 	}
-	lines, next, err := ReadCut(ctx, r.server, past.Query{Prefix: prefix, After: afterKey(after), From: at,
+	lines, next, err := ReadCut(ctx, r.source, past.Query{Prefix: prefix, After: afterKey(after), From: at,
 		To: at, Most: exportPage, Values: opt.Values}, ctx.Value(timeKey{}).(pastRequest).future)
 	if err != nil {
 		return page, clientError(err)
@@ -71,3 +73,61 @@ func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOpt
 	}
 	return r.readAt(ctx, key, at)
 }
+
+// ReadCut returns one page of the point-in-time read q, in which each key that has versions after
+// future has the newest of them instead. future may be zero for none.
+func ReadCut(ctx context.Context, source Source, q past.Query, future record.Version) (
+	[]past.Line, *past.Place, error,
+) {
+	lines, next, err := source.Changes(ctx, q)
+	if err != nil || future.IsZero() {
+		return lines, next, err
+	}
+	// Values come only for the newest line of a key, since a key may have a long past in the future.
+	ahead := past.Query{Prefix: q.Prefix, After: q.After, From: future, To: past.Never, Filter: past.Changed,
+		Most: pageSize}
+	var newest []past.Line
+	for more := true; more; { // unlike Pages, this ends where the page of q does
+		page, after, err := source.Changes(ctx, ahead)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, l := range page {
+			switch n := len(newest); {
+			case !l.Version.After(future), next != nil && l.Key > next.Key:
+			case n > 0 && newest[n-1].Key == l.Key:
+				newest[n-1] = l
+			case n == maxFutureKeys:
+				next = new(afterKey(newest[n-1].Key))
+			default:
+				newest = append(newest, l)
+			}
+		}
+		if more = after != nil && (next == nil || after.Key <= next.Key); more {
+			ahead.After = *after
+		}
+	}
+	for i, size := 0, 0; i < len(newest) && q.Values; i++ {
+		if l := newest[i]; !l.Deleted {
+			whole, _, err := source.Changes(ctx,
+				past.Query{Key: l.Key, From: l.Version, To: l.Version, Values: true, Most: 1})
+			if err != nil {
+				return nil, nil, err
+			}
+			if len(whole) == 0 || whole[0].Damaged {
+				return nil, nil, errDamagedValue
+			}
+			newest[i] = whole[0]
+		}
+		if size += newest[i].Size; size >= maxLookupBytes {
+			newest, next = newest[:i+1], new(afterKey(newest[i].Key))
+		}
+	}
+	lines = append(newest, slices.DeleteFunc(lines,
+		func(l past.Line) bool { return next != nil && l.Key > next.Key })...)
+	slices.SortStableFunc(lines, func(a, b past.Line) int { return strings.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(lines, func(a, b past.Line) bool { return a.Key == b.Key }), next, nil
+}
+
+// maxFutureKeys is how many keys with a version in the future one page has. Each takes a query.
+const maxFutureKeys = 1000

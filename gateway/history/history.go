@@ -41,17 +41,15 @@ package history
 import (
 	"context"
 	"errors"
-	"iter"
-	"slices"
 	"time"
 
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/internal/writers"
-	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 )
@@ -100,75 +98,23 @@ type Options struct {
 }
 
 type server struct {
-	Options
-	router *httpapi.Router
-	keys   *limits.Queue // admits the queries for one key
-	pages  *limits.Queue // admits the queries for a prefix
+	Options // without Source and Store, which are behind history and store
+	history guard.History
+	store   *guard.Store
+	router  *httpapi.Router
 }
-
-// These bound the concurrent queries for one key, and for a prefix. The nodes' answers to one query
-// may take 60 MB. Decoding a page keeps a CPU busy for some milliseconds, which delays ordinary
-// requests.
-const (
-	keysAtOnce  = 4
-	pagesAtOnce = 1
-)
-
-// queueTimeout is how long the first query of a request waits for admission before it is refused as
-// overloaded. Later pages wait as long as it takes, so that work already done isn't thrown away.
-const queueTimeout = 10 * time.Second
 
 // Mount adds the history routes to r. The routes of /kv/ must be mounted first, since all share
 // their limits.
 func Mount(r *httpapi.Router, o Options) {
-	const refusal = "too many history queries are waiting on this gateway: try again in a moment"
-	limit := r.Limits.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
-		"spread /at/ and /log/ over more gateways")
-	s := &server{o, r, limit.Queue(keysAtOnce, queueTimeout, refusal), limit.Queue(pagesAtOnce, queueTimeout, refusal)}
-	s.mountAt()
+	source := newQueuedSource(o.Source, r.Limits)
+	s := &server{Options: o, router: r, history: guard.NewHistory(pagerOf(source)),
+		store: guard.NewStore(guard.Backend{PutIf: o.Store, DeleteIf: o.Store})}
+	s.Source, s.Store = nil, nil
+	s.mountAt(source)
 	s.mountLog()
 	s.mountUndo()
 	r.Get("/cut", s.serveCut)
-}
-
-// admit waits until q may be sent to the Source, and returns what ends its turn.
-func (s *server) admit(ctx context.Context, q *past.Query) (release func(), err error) {
-	queue := s.keys
-	if q.Key == "" {
-		queue = s.pages
-	}
-	acquire := queue.Acquire
-	if q.After != (past.Place{}) {
-		acquire = queue.Continue
-	}
-	if err := acquire(ctx, 1); err != nil {
-		return nil, err
-	}
-	return func() { queue.Release(1) }, nil
-}
-
-// Changes implements Source for the routes: it sends q to Options.Source once it is admitted.
-func (s *server) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
-	release, err := s.admit(ctx, &q)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer release()
-	return visibleChanges(ctx, s.Source, q)
-}
-
-// visibleChanges is Source.Changes without the hidden keys, which a query for a prefix leaves out. So a
-// page may be empty, and still have a next one.
-func visibleChanges(ctx context.Context, source Source, q past.Query) ([]past.Line, *past.Place, error) {
-	lines, next, err := source.Changes(ctx, q)
-	if q.Key != "" || err != nil {
-		return lines, next, err
-	}
-	if next != nil {
-		next = &past.Place{Key: record.SkipHidden(q.Prefix, next.Key), Version: next.Version}
-	}
-	hidden := func(l past.Line) bool { return record.Hidden(q.Prefix, l.Key) }
-	return slices.DeleteFunc(lines, hidden), next, nil
 }
 
 // sizeOf returns about how many bytes of memory lines take.
@@ -182,11 +128,14 @@ func sizeOf(lines []past.Line) (bytes int) {
 
 var errDamagedValue = httpapi.Internal.WithDetail("the value at that time is damaged on all nodes that have it")
 
-// readAt returns the record that a key had at a point in time.
-func (s *server) readAt(ctx context.Context, key string, at record.Version) (
-	rec record.Record, err error,
-) {
-	for lines, err := range Pages(ctx, s, past.Query{Key: key, From: at, To: at, Values: true, Most: 1}) {
+// queryAt returns the query for the record that a key had at a point in time.
+func queryAt(key string, at record.Version) past.Query {
+	return past.Query{Key: key, From: at, To: at, Values: true, Most: 1}
+}
+
+// recordIn returns the record in the answer to a queryAt.
+func recordIn(answer guard.Lines) (rec record.Record, err error) {
+	for lines, err := range answer {
 		if err != nil {
 			return rec, clientError(err)
 		}
@@ -198,19 +147,6 @@ func (s *server) readAt(ctx context.Context, key string, at record.Version) (
 		}
 	}
 	return rec, nil
-}
-
-// Pages yields the pages of q without hidden keys, and ends after the last one or an error.
-func Pages(ctx context.Context, source Source, q past.Query) iter.Seq2[[]past.Line, error] {
-	return func(yield func([]past.Line, error) bool) {
-		for {
-			lines, next, err := visibleChanges(ctx, source, q)
-			if !yield(lines, err) || err != nil || next == nil {
-				return
-			}
-			q.After = *next
-		}
-	}
 }
 
 func recordOf(l past.Line) record.Record {

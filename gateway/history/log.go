@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/internal/writers"
 	"ringkv/gateway/keyfile"
@@ -43,18 +43,11 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err := httpapi.StartLines(w, r); err != nil {
 		return err
 	}
-	client, err := s.router.Client(r)
-	if err != nil {
-		return err
-	}
 	ctx, q := r.Context(), past.Query{Key: name, Most: pageSize}
-	var checkKeys access.KeyCheck
 	if name == "" || strings.HasSuffix(name, "/") {
 		q.Key, q.Prefix = "", name
-		checkKeys, err = client.AuthorizePrefix(ctx, access.Read, name, errHidden)
-	} else {
-		err = client.May(ctx, access.Read, name)
 	}
+	of, err := s.authorizeLog(r, q)
 	var pinned pins.Set
 	if err == nil {
 		pinned, err = pins.Of(ctx, s.router, s.InConsul)
@@ -69,7 +62,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		err = addValues(r, &q)
 	}
 	if err == nil {
-		q.From, err = s.logStart(r, q)
+		q.From, err = s.logStart(r, of, q)
 	}
 	if err != nil {
 		return err
@@ -78,32 +71,61 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if r.URL.Query().Has("changed") {
 		q.Filter = past.Changed
 	}
-	q.To = past.Never // a wrong clock may have dated a change far ahead
-	check := func([]past.Line) error { return nil }
-	if q.Key == "" && !client.Free() {
-		check = func(lines []past.Line) error { return checkKeys(ctx, keysOf(lines)) }
-		if err := s.forEachLogPage(ctx, q, logEnd{}, check); err != nil { // a log that lacks keys is worse than none
+	q.To = past.Never                 // a wrong clock may have dated a change far ahead
+	if q.Key == "" && of.restricted { // a dry run, so that a denied key gets a status, and doesn't cut the log off
+		if err := s.forEachLogPage(ctx, of, q, logEnd{}, func([]past.Line) error { return nil }); err != nil {
 			return err
 		}
 	}
-	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, q, end, pinned, check) }
+	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, of, q, end, pinned) }
 	if q.Key == "" && r.URL.Query().Has("snapshot") {
-		return s.sendSnapshot(ctx, w, q, send)
+		return s.sendSnapshot(ctx, w, s.readable(of.folder), q, send)
 	}
 	return send(q, logEnd{})
 }
 
+// A logSubject is the key of a log, or else its folder.
+type logSubject struct {
+	key        guard.Key
+	folder     guard.Prefix
+	restricted bool // ACLs apply to the client
+}
+
+func (s *server) authorizeLog(r *http.Request, q past.Query) (of logSubject, _ error) {
+	client, err := s.router.Guard(r)
+	if of.restricted = !client.Unrestricted(); err != nil {
+		return of, err
+	} else if q.Key != "" {
+		of.key, err = client.Key(r.Context(), guard.Read, q.Key)
+	} else {
+		of.folder, err = client.Prefix(r.Context(), guard.Read, q.Prefix)
+	}
+	return of, err
+}
+
+// logPages yields what narrow leaves of each page of a log.
+func (s *server) logPages(ctx context.Context, of logSubject, q past.Query, narrow guard.Narrow) guard.Lines {
+	if q.Key != "" {
+		return s.history.OfKey(ctx, of.key, q, narrow)
+	}
+	return s.history.Whole(ctx, of.folder.FailingWith(errHidden), q, narrow)
+}
+
 // forEachLogPage calls do with each page of a log. A page counts against -max-inflight until do
 // returns, which takes as long as a slow client does.
-func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, do func([]past.Line) error) error {
+func (s *server) forEachLogPage(ctx context.Context, of logSubject, q past.Query, end logEnd,
+	do func([]past.Line) error) error {
 	mem, f := s.router.Values().Open(), changeFilter{changeLog: changeLog{Query: q}}
 	defer mem.Close()
-	for lines, err := range Pages(ctx, s, q) {
-		if err != nil {
-			return clientError(err)
-		}
+	narrow := func(lines []past.Line) []past.Line {
 		if lines = slices.DeleteFunc(lines, end.omits); q.Filter == past.Changed {
 			lines = f.filter(lines)
+		}
+		return lines
+	}
+	for lines, err := range s.logPages(ctx, of, q, narrow) {
+		if err != nil {
+			return clientError(err)
 		}
 		mem.Close()
 		// Encoding takes up to twice as much again.
@@ -118,15 +140,12 @@ func (s *server) forEachLogPage(ctx context.Context, q past.Query, end logEnd, d
 	return nil
 }
 
-// send streams the log, and calls check on each page first. An error after the first bytes aborts
-// the connection, so that no client mistakes a part of the log for all of it.
-func (s *server) send(ctx context.Context, w http.ResponseWriter, q past.Query, end logEnd, pinned pins.Set,
-	check func([]past.Line) error) error {
+// send streams the log. An error after the first bytes aborts the connection, so that no client mistakes a part of
+// the log for all of it.
+func (s *server) send(ctx context.Context, w http.ResponseWriter, of logSubject, q past.Query, end logEnd,
+	pinned pins.Set) error {
 	c, sent := changeLog{Query: q, names: writers.NewNames(s.Notes), pinned: pinned}, time.Now()
-	return s.forEachLogPage(ctx, q, end, func(lines []past.Line) error {
-		if err := check(lines); err != nil {
-			return err
-		}
+	return s.forEachLogPage(ctx, of, q, end, func(lines []past.Line) error {
 		w.Header().Set("Ringkv-Since", q.From.Moment().Format(time.RFC3339Nano)) // a quorum covers it
 		if err := c.write(ctx, w, lines); err != nil || q.Filter == "" || time.Since(sent) < keepAlive {
 			return err
@@ -153,12 +172,15 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 
 // logStart returns the time at which a log starts: ?since=TIME, or else the earliest time that a
 // quorum covers.
-func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error) {
+func (s *server) logStart(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
 	if asked := r.URL.Query(); asked.Has("since") {
 		return s.parsePointInTime(asked.Get("since"))
 	}
 	// From and To are zero, which no node covers, so the error reports the coverage.
-	_, _, err := s.Changes(r.Context(), q)
+	var err error
+	for _, err = range s.logPages(r.Context(), of, q, nil) {
+		break
+	}
 	if old, ok := errors.AsType[*past.TooOld](err); ok && !old.Since.IsZero() {
 		return record.At(old.Since), nil
 	}
@@ -172,15 +194,6 @@ func (s *server) logStart(r *http.Request, q past.Query) (record.Version, error)
 var errHidden = httpapi.Forbidden.WithDetail(
 	"this token can't read all of these keys, and a partial log could be mistaken for a complete one: send a token " +
 		"that can read them all, or name a folder that this token can read")
-
-// keysOf returns the keys of sorted lines, each once.
-func keysOf(lines []past.Line) []string {
-	var keys []string
-	for _, l := range lines {
-		keys = append(keys, l.Key)
-	}
-	return slices.Compact(keys)
-}
 
 // A changeLog turns lines, which arrive in order, into log entries: put, delete and expire. A put
 // is called lock if it gives the key a new holder, and unlock if it leaves the key without its holder.

@@ -30,9 +30,9 @@ func (e logEnd) omits(l past.Line) bool {
 }
 
 // sendSnapshot calls send with q and the end of its snapshot.
-func (s *server) sendSnapshot(ctx context.Context, w http.ResponseWriter, q past.Query,
+func (s *server) sendSnapshot(ctx context.Context, w http.ResponseWriter, pages pager, q past.Query,
 	send func(past.Query, logEnd) error) error {
-	newest, future, err := findVersions(ctx, s, q.Prefix, s.router.Now(), s.MaxSkew)
+	newest, future, err := findVersions(ctx, pages, s.router.Now(), s.MaxSkew)
 	if err != nil {
 		return clientError(err)
 	}
@@ -46,14 +46,14 @@ func (s *server) sendSnapshot(ctx context.Context, w http.ResponseWriter, q past
 	// No ceiling keeps a transaction from committing in the future, so the log fails if one has.
 	end.future = record.Later(record.Version{HLC: future.HLC - 1}, end.at)
 	ordered := func(l past.Line) bool { return l.Lock != nil }
-	before, err := digestAfter(ctx, s, q.Prefix, end.future, ordered)
+	before, err := digestAfter(ctx, pages, end.future, ordered)
 	if err != nil {
 		return clientError(err)
 	}
 	if err := send(q, end); err != nil {
 		return err
 	}
-	switch after, err := digestAfter(ctx, s, q.Prefix, end.future, ordered); {
+	switch after, err := digestAfter(ctx, pages, end.future, ordered); {
 	case err != nil:
 		return clientError(err)
 	case after != before:

@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -113,7 +114,7 @@ func storeOf(t *testing.T, f *fake, keys ...string) *clustertest.Store {
 // An undoStore takes the writes of an undo, of a key or a folder.
 type undoStore interface {
 	Store
-	apply.Store
+	guard.Transactions
 }
 
 // serve returns the routes over f, for tests that write nothing. Keys below locks/ are in Consul.

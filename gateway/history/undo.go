@@ -7,10 +7,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/record"
 )
@@ -61,13 +61,13 @@ func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to", includeShadowed}, TakesShadowed: true,
-		Records: func(changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
-			return s.readAllAt(r.Context(), changes, to, reserve)
+		Records: func(keys guard.Set, changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
+			return s.readAllAt(r.Context(), keys, changes, to, reserve)
 		}})
 }
 
 // readAllAt returns the records that restore some keys to a point in time.
-func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to undoTarget,
+func (s *server) readAllAt(ctx context.Context, keys guard.Set, changes []changeset.Change, to undoTarget,
 	reserve func(bytes int) error) ([]record.Record, error) {
 	for _, c := range changes {
 		if c.Value != nil || c.Delete || c.Check || c.HasMetadata() {
@@ -83,7 +83,7 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to u
 			if ctx.Err() != nil {
 				return apply.About(c.Key, ctx.Err())
 			}
-			if records[i], err = s.restoring(ctx, c.Key, to, !c.Version.IsZero()); err != nil {
+			if records[i], err = s.restoring(ctx, keys[c.Key], to, !c.Version.IsZero()); err != nil {
 				return apply.About(c.Key, err)
 			}
 			return reserve(len(records[i].Value))
@@ -97,8 +97,9 @@ func (s *server) readAllAt(ctx context.Context, changes []changeset.Change, to u
 //
 // Under -consul-keys, it restores the shadowed key that /kv/ has stored. If that had no value, and the client expects none
 // now, it must mean Consul's key.
-func (s *server) restoring(ctx context.Context, key string, to undoTarget, expectsValue bool) (record.Record, error) {
-	old, err := s.readAt(ctx, key, to.at)
+func (s *server) restoring(ctx context.Context, k guard.Key, to undoTarget, expectsValue bool) (record.Record, error) {
+	key := k.Name()
+	old, err := recordIn(s.history.OfKey(ctx, k, queryAt(key, to.at), nil))
 	switch {
 	case err == nil && !to.includeShadowed && to.pinned.WasPinned(key, to.at.Time()):
 		return record.Record{}, httpapi.NotSupported.WithDetail(wasShadowed + ". To go back to what ringkv had under its " +
@@ -116,8 +117,13 @@ func (s *server) restoring(ctx context.Context, key string, to undoTarget, expec
 }
 
 // undo restores the value that a key had at a point in time, with one conditional write.
-func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error {
-	if err := s.router.May(r, access.Write, key); err != nil {
+func (s *server) undo(w http.ResponseWriter, r *http.Request, name string) error {
+	client, err := s.router.Guard(r)
+	if err != nil {
+		return err
+	}
+	key, err := client.Key(r.Context(), guard.Write, name)
+	if err != nil {
 		return err
 	}
 	warning, err := httpapi.CheckWriteParameters(r, undoPath, "to", includeShadowed)
@@ -141,25 +147,25 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, key string) error 
 	if err != nil {
 		return err
 	}
-	s.router.WarnIfShadowed(w, key)
+	s.router.WarnIfShadowed(w, name)
 	httpapi.AddWarning(w, warning)
 	if old.Deleted {
-		_, deleted, err := s.Store.DeleteIf(r.Context(), key, func(present record.Record) bool {
+		deleted, err := s.store.DeleteIf(r.Context(), key, func(present record.Record) bool {
 			return !present.Exists() || holds(present) // an absent key needs no undo
 		})
 		if err != nil {
 			return err
 		}
-		return httpapi.Deleted(w, key, deleted)
+		return httpapi.Deleted(w, name, deleted)
 	}
 	mem := s.router.Values().Open()
 	defer mem.Close()
 	if err := mem.Grow(len(old.Value)); err != nil {
 		return err
 	}
-	v, err := s.Store.PutIf(r.Context(), old, holds)
+	v, err := s.store.PutIf(r.Context(), key, old, holds)
 	if err != nil {
 		return err
 	}
-	return httpapi.Stored(w, key, v)
+	return httpapi.Stored(w, name, v)
 }

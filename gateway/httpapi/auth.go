@@ -6,33 +6,70 @@ import (
 	"strings"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/internal/guard"
 )
 
 // This file authenticates and authorizes HTTP requests. It extracts the Consul ACL token, decides
 // whether -trust exempts a request, and provides the middleware that checks permissions. The
-// decisions themselves come from package access.
+// decisions themselves come from packages guard and access.
+
+// Guard identifies the sender of a request, for package guard. Handlers authorize all keys through the result.
+func (r *Router) Guard(req *http.Request) (guard.Client, error) {
+	client, err := r.Client(req)
+	if err != nil {
+		return guard.Client{}, err
+	}
+	return r.guardOf(req, client), nil
+}
+
+// GuardUnless is Guard, unless the sender is an authenticated node or gateway. Such a peer is unrestricted.
+func (r *Router) GuardUnless(req *http.Request, isPeer bool) (guard.Client, error) {
+	if isPeer {
+		return guard.Peer(), nil
+	}
+	return r.Guard(req)
+}
+
+// ValidGuard is Guard for a route that refuses an unknown token before it looks at any key.
+func (r *Router) ValidGuard(req *http.Request) (guard.Client, error) {
+	client, err := r.ValidClient(req)
+	if err != nil {
+		return guard.Client{}, err
+	}
+	return r.guardOf(req, client), nil
+}
+
+func (r *Router) guardOf(req *http.Request, client access.Client) guard.Client {
+	owners, _ := r.Owners.(guard.Owners) // the released interface Owners can't gain that method
+	mayBeWebPage := client.Anonymous() && r.Access.Trust.WithACLs().Has(req.RemoteAddr) && r.mayBeRebinding(req)
+	return guard.NewClient(client, owners, mayBeWebPage)
+}
 
 // Keys returns routes that authorize access to the key behind prefix: GET and HEAD need key:read on
 // it, all other methods key:write.
 func (r *Router) Keys(prefix string) Routes {
 	return r.With(func(_ http.ResponseWriter, req *http.Request) error {
-		client, err := r.Client(req)
-		if err == nil && client.Free() {
-			return nil
-		}
-		key, bad := PathKey(req, prefix)
-		if bad != nil {
-			return err // the handler reports the invalid key
-		}
-		permission := access.Write
-		if req.Method == http.MethodGet || req.Method == http.MethodHead {
-			permission = access.Read
-		}
-		if err == nil {
-			err = client.May(req.Context(), permission, key)
-		}
-		return withKey(key, err)
+		name, _ := PathKey(req, prefix)
+		_, err := r.authorizeKey(req, name)
+		return err
 	})
+}
+
+// authorizeKey authorizes the key of a request by its method. name is empty if the key isn't valid. Then the result
+// is the zero Key, and the handler has to report why.
+func (r *Router) authorizeKey(req *http.Request, name string) (key guard.Key, _ error) {
+	client, err := r.Guard(req)
+	if name == "" {
+		return key, err
+	}
+	permission := guard.Write
+	if req.Method == http.MethodGet || req.Method == http.MethodHead {
+		permission = guard.Read
+	}
+	if err == nil {
+		key, err = client.Key(req.Context(), permission, name)
+	}
+	return key, withKey(name, err)
 }
 
 // Operators returns routes for commands that change the cluster itself. They need key:write on the
@@ -65,8 +102,7 @@ func withKey(key string, err error) error {
 	return &p
 }
 
-// Client identifies the sender of a request. A handler uses it for authorization when the path
-// alone doesn't name the key.
+// Client identifies the sender of a request. The handlers of nodes and gateways use Guard instead.
 func (r *Router) Client(req *http.Request) (access.Client, error) {
 	if r.Cluster != nil { // every route of keys comes here first
 		if err := r.Cluster.Admit(req.Context()); err != nil {
@@ -87,7 +123,7 @@ func (r *Router) ValidClient(req *http.Request) (access.Client, error) {
 
 // May returns an error unless the sender of a request has a permission on a key.
 func (r *Router) May(req *http.Request, p access.Permission, key string) error {
-	client, err := r.Client(req)
+	client, err := r.Guard(req)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/keyname"
 )
 
@@ -49,6 +50,14 @@ func CheckStorable(key string) error {
 	return err
 }
 
+// CheckWritable refuses a client's write of a key that only gateways may write.
+func CheckWritable(key string) error {
+	if err := guard.CheckWritable(key); err != nil {
+		return ProblemOf(err)
+	}
+	return nil
+}
+
 func checkKey(key string) (string, error) { return validKey(key, keyname.CheckPath) }
 
 // validKey returns key if a rule takes it, and otherwise a problem.
@@ -80,6 +89,9 @@ func Warn(w http.ResponseWriter, warning string) {
 func CleanPath(p string) string {
 	clean := path.Clean(p)
 	if strings.HasSuffix(p, "/") && !strings.HasSuffix(clean, "/") {
+		if p[:len(p)-1] == clean { // spares a clean folder an allocation
+			return p
+		}
 		clean += "/"
 	}
 	return clean

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
 
@@ -31,9 +32,9 @@ type Limits struct {
 
 // kv serves /kv/. Gateways and nodes serve it alike, each over a coordinator of its own.
 type kv struct {
-	coordinator Coordinator
-	values      *Values
-	router      *Router
+	store  *guard.Store
+	values *Values
+	router *Router
 }
 
 const kvPrefix = "/kv/"
@@ -48,9 +49,24 @@ func MountKV(r *Router, c Coordinator, limits Limits) {
 		"headers have reached their memory limit: try again in a moment, or send shorter headers")
 	r.metrics.watchInflight(r.values)
 	MountReads(r, c, func(*http.Request) time.Time { return r.Now() })
-	k, keys := &kv{c, r.values, r}, r.Keys(kvPrefix)
-	keys.Handle(http.MethodPut, kvPrefix, Keyed(kvPrefix, k.put))
-	keys.Handle(http.MethodDelete, kvPrefix, Keyed(kvPrefix, k.delete))
+	k := &kv{guard.NewStore(guard.Backend{Put: c, PutIf: c, Delete: c, DeleteIf: c}), r.values, r}
+	r.Handle(http.MethodPut, kvPrefix, r.withKVKey(k.put))
+	r.Handle(http.MethodDelete, kvPrefix, r.withKVKey(k.delete))
+}
+
+// withKVKey is Router.Keys and Keyed in one, for /kv/: h gets the key that was authorized.
+func (r *Router) withKVKey(h func(http.ResponseWriter, *http.Request, guard.Key) error) Handler {
+	return func(w http.ResponseWriter, req *http.Request) error {
+		name, invalid := PathKey(req, kvPrefix)
+		key, err := r.authorizeKey(req, name)
+		if err != nil {
+			return err
+		}
+		if err = checkKeyed(w, req, kvPrefix, name, invalid); err == nil {
+			err = h(w, req, key)
+		}
+		return aboutKey(w, req, name, err)
+	}
 }
 
 // Keyed returns a Handler that validates the key behind prefix, and calls h with it. It adds the
@@ -60,30 +76,41 @@ func Keyed(
 ) Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		key, err := PathKey(r, prefix)
-		if HasKeyInQuery(r, prefix) {
-			EchoKey(w, key)
-		}
-		writes := r.Method != http.MethodGet && r.Method != http.MethodHead
-		if err == nil && writes {
-			err = CheckWritable(key)
-		}
-		if err = cmp.Or(checkParameters(r), err); err == nil {
+		if err = checkKeyed(w, r, prefix, key, err); err == nil {
 			err = h(w, r, key)
 		}
-		if _, answered := err.(*Outcome); answered || err == nil {
-			return err
-		}
-		if e, ok := errors.AsType[*coordinator.Error](err); ok && !e.Present.IsZero() {
-			w.Header()["Etag"] = []string{entityTag(e.Present, asJSON)}
-		}
-		p := *ProblemOf(err)
-		p.Key = key
-		p.Unknown = p.Unknown && writes
-		return &p
+		return aboutKey(w, r, key, err)
 	}
 }
 
-func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
+func isWrite(r *http.Request) bool { return r.Method != http.MethodGet && r.Method != http.MethodHead }
+
+// checkKeyed checks a request for one key. key and invalid are the results of PathKey.
+func checkKeyed(w http.ResponseWriter, r *http.Request, prefix, key string, invalid error) error {
+	if HasKeyInQuery(r, prefix) {
+		EchoKey(w, key)
+	}
+	if invalid == nil && isWrite(r) {
+		invalid = CheckWritable(key)
+	}
+	return cmp.Or(checkParameters(r), invalid)
+}
+
+// aboutKey completes the error of a request for one key.
+func aboutKey(w http.ResponseWriter, r *http.Request, key string, err error) error {
+	if _, answered := err.(*Outcome); answered || err == nil {
+		return err
+	}
+	if e, ok := errors.AsType[*coordinator.Error](err); ok && !e.Present.IsZero() {
+		w.Header()["Etag"] = []string{entityTag(e.Present, asJSON)}
+	}
+	p := *ProblemOf(err)
+	p.Key = key
+	p.Unknown = p.Unknown && isWrite(r)
+	return &p
+}
+
+func (k *kv) put(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 	warning, err := CheckWriteParameters(r, kvPrefix, "ttl")
 	if err != nil {
 		return err
@@ -96,7 +123,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 		return NotSupported.WithDetail(
 			"a part of a value can't be written: send the whole, without Content-Range")
 	}
-	rec := record.Record{Key: key}
+	var rec record.Record
 	if rec.Type, err = ValueType(r.Header); err != nil {
 		return err
 	}
@@ -110,17 +137,17 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	var version record.Version
 	if condition == nil {
-		version, err = k.coordinator.Put(r.Context(), rec)
+		version, err = k.store.Put(r.Context(), key, rec)
 	} else {
-		version, err = k.coordinator.PutIf(r.Context(), rec, condition)
+		version, err = k.store.PutIf(r.Context(), key, rec, condition)
 	}
 	if err != nil {
 		return err
 	}
-	k.router.WarnIfShadowed(w, key)
-	WarnOfName(w, key)
+	k.router.WarnIfShadowed(w, key.Name())
+	WarnOfName(w, key.Name())
 	AddWarning(w, warning)
-	return Stored(w, key, version)
+	return Stored(w, key.Name(), version)
 }
 
 // Stored sends the response to a successful write.
@@ -129,7 +156,7 @@ func Stored(w http.ResponseWriter, key string, v record.Version) error {
 	return RawJSON(w, http.StatusOK, putBody(key, v))
 }
 
-func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
+func (k *kv) delete(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 	warning, err := CheckWriteParameters(r, kvPrefix)
 	if err != nil {
 		return err
@@ -143,16 +170,16 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	var deleted bool
 	if condition == nil {
-		_, deleted, err = k.coordinator.Delete(r.Context(), key)
+		deleted, err = k.store.Delete(r.Context(), key)
 	} else {
-		_, deleted, err = k.coordinator.DeleteIf(r.Context(), key, condition)
+		deleted, err = k.store.DeleteIf(r.Context(), key, condition)
 	}
 	if err != nil {
 		return err
 	}
-	k.router.WarnIfShadowed(w, key)
+	k.router.WarnIfShadowed(w, key.Name())
 	AddWarning(w, warning)
-	return Deleted(w, key, deleted)
+	return Deleted(w, key.Name(), deleted)
 }
 
 // Deleted sends the response to a successful delete. deleted says whether the key had a value.

@@ -1,41 +1,35 @@
 package httpapi
 
 import (
+	"context"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
+
+	"ringkv/gateway/internal/guard"
 )
 
 // InConsulHeader names what a response about many keys leaves out because Consul has it: prefixes, suffixes that
-// begin with *, or * for all keys. They are percent-encoded, and separated by commas.
-const InConsulHeader = "Ringkv-In-Consul"
+// begin with *, or * for all keys. They are percent-encoded, and separated by commas. The last name is "..." if there
+// are many more, or some that the client may not read.
+const InConsulHeader = guard.LeftOutHeader
 
-// maxLeftOut bounds the names in that header. If there are more, the last one is "...".
-const maxLeftOut = 5
-
-// NoteLeftOut sets InConsulHeader for the keys with a prefix. Call it once the client is known to have the right to
-// read them. It reports whether ringkv may have old copies of such keys.
+// NoteLeftOut sets InConsulHeader for the keys with a prefix, as far as the client may see their names. It reports
+// whether ringkv may have old copies of such keys.
 func (r *Router) NoteLeftOut(w http.ResponseWriter, req *http.Request, prefix string) (oldCopies bool, err error) {
 	if r.Owners == nil {
 		return false, nil
 	}
 	moving, pinned, err := r.Owners.InConsul(req.Context(), prefix)
-	SetLeftOut(w, slices.Concat(moving, pinned))
+	if names := slices.Concat(moving, pinned); len(names) > 0 {
+		client, _ := r.Guard(req) // after an error, the zero Client gets no header
+		client.NameLeftOut(req.Context(), w.Header(), prefix, names)
+	}
 	return len(moving) > 0, err
 }
 
-// SetLeftOut sets InConsulHeader, unless there are no names. It overwrites them.
+// SetLeftOut sets InConsulHeader, unless there are no names.
+//
+// Deprecated: SetLeftOut doesn't authorize the names. Use Router.NoteLeftOut.
 func SetLeftOut(w http.ResponseWriter, names []string) {
-	if len(names) > maxLeftOut {
-		names = append(names[:maxLeftOut], "...")
-	}
-	for i, name := range names {
-		if names[i] = strings.NewReplacer("%2F", "/", "%2A", "*").Replace(url.PathEscape(name)); name == "" {
-			names[i] = "*"
-		}
-	}
-	if len(names) > 0 {
-		w.Header().Set(InConsulHeader, strings.Join(names, ","))
-	}
+	guard.Peer().NameLeftOut(context.Background(), w.Header(), "", names)
 }

@@ -76,14 +76,9 @@ const rebindingDoubt = "Your network is in -trust, but this has Accept-Language,
 	"and an unknown name in Host: add that name to the server's -host-names, or ask for its address"
 
 // CheckList is for a route that leaves out the keys which a client may not read. It refuses a client that would
-// see them all if it weren't taken for a web page: that one has sent no token, and would take the folder for empty.
-// Only the prefix counts. A refusal that depended on the keys would tell a web page which ones exist.
+// see them all if it weren't taken for a web page, and so would take the folder for empty.
 func (r *Router) CheckList(req *http.Request, client access.Client, prefix string) error {
-	if !client.Anonymous() || !r.Access.Trust.WithACLs().Has(req.RemoteAddr) || !r.mayBeRebinding(req) {
-		return nil
-	}
-	_, err := client.AuthorizePrefix(req.Context(), access.Read, prefix, nil)
-	return err
+	return r.guardOf(req, client).CheckList(req.Context(), prefix)
 }
 
 // hostOf returns the host in a Host header, which may have a port.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
 
@@ -21,7 +22,7 @@ type Reader interface {
 // getter serves GET and HEAD of /kv/.
 type getter struct {
 	router  *Router
-	from    Reader
+	from    *guard.Store
 	now     func(*http.Request) time.Time // the time against which the remaining TTL is computed
 	values  *Values
 	typical atomic.Int64 // moving average of the size of the values read
@@ -30,21 +31,21 @@ type getter struct {
 // MountReads adds the read-only routes of /kv/. It is for a subrouter, which shares the limits of
 // its parent. now returns the time as of which a request reads.
 func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
-	g := &getter{router: r, from: from, now: now, values: r.values}
-	r.Keys(kvPrefix).Get(kvPrefix, Keyed(kvPrefix, g.read))
+	g := &getter{router: r, from: guard.NewStore(guard.Backend{Get: from}), now: now, values: r.values}
+	r.Get(kvPrefix, r.withKVKey(g.read))
 }
 
 // minRead is the least that a read reserves of the in-flight memory budget. The size of its value
 // isn't known in advance, so it reserves the typical size until the value arrives.
 const minRead = 4 << 10
 
-func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error {
+func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 	mem := g.values.Open()
 	defer mem.Close()
 	if err := mem.Grow(max(int(g.typical.Load()), minRead)); err != nil {
 		return err
 	}
-	opt := coordinator.ReadOptions{Stale: hasParameter(r, "stale") && !hasParameter(r, "consistent")}
+	opt := guard.ReadOptions{Stale: hasParameter(r, "stale") && !hasParameter(r, "consistent")}
 	if opt.Stale {
 		w.Header()["Ringkv-Stale"] = staleAnswer
 	}
@@ -52,19 +53,19 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key string) error 
 	switch {
 	case err != nil:
 		return err
-	case !rec.Exists() && strings.HasSuffix(key, "/"):
-		return NotFound.WithDetail("no value is stored under this key. To list the folder, use " + listPath(key))
+	case !rec.Exists() && strings.HasSuffix(key.Name(), "/"):
+		return NotFound.WithDetail("no value is stored under this key. To list the folder, use " + listPath(key.Name()))
 	case !rec.Exists():
 		return NotFound.WithDetail("no value is stored under this key")
 	}
-	g.router.WarnIfShadowed(w, key)
+	g.router.WarnIfShadowed(w, key.Name())
 	g.observeSize(int64(len(rec.Value)))
 	if more := len(rec.Value) - mem.Held(); more > 0 {
 		if err := mem.Grow(more); err != nil {
 			return err
 		}
 	}
-	return g.respond(w, r, key, &rec)
+	return g.respond(w, r, key.Name(), &rec)
 }
 
 // listPath returns the path and query that list a folder.

@@ -10,14 +10,10 @@
 package list
 
 import (
-	"context"
-	"errors"
 	"net/http"
-	"slices"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 )
 
@@ -25,17 +21,17 @@ const route = "/list/"
 
 type server struct {
 	router *httpapi.Router
-	store  kv.Reader
+	store  *guard.Store
 }
 
 // Mount adds the route to r. The routes of /kv/ must be mounted first, since they set up the memory budget.
 func Mount(r *httpapi.Router, store kv.Reader) {
-	r.Get(route, (&server{r, store}).serve)
+	r.Get(route, (&server{r, guard.NewStore(guard.Backend{Get: store, List: store})}).serve)
 }
 
 func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	ctx := r.Context()
-	client, err := s.router.ValidClient(r)
+	client, err := s.router.ValidGuard(r)
 	if err != nil {
 		return err
 	}
@@ -43,25 +39,22 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := s.router.CheckList(r, client, req.folder); err != nil {
+	if err := client.CheckList(ctx, req.folder); err != nil {
 		return err
 	}
-	_, folderDenied := client.AuthorizePrefix(ctx, access.Read, req.folder, nil)
-	if folderDenied != nil && !errors.Is(folderDenied, access.ErrDenied) {
+	_, folderDenied := client.Prefix(ctx, guard.Read, req.folder)
+	if folderDenied != nil && !guard.IsDenied(folderDenied) {
 		return folderDenied
 	}
-	moving, pinned, err := s.inConsul(ctx, req.folder)
+	hasOldCopies, err := s.router.NoteLeftOut(w, r, req.folder)
 	if err != nil {
 		return err
-	}
-	if folderDenied == nil {
-		httpapi.SetLeftOut(w, slices.Concat(moving, pinned))
 	}
 
 	mem := s.router.Values().Open()
 	defer mem.Close()
-	p := &page{withValues: req.values, mem: mem, fetcher: kv.NewFetcher(s.store, coordinator.ReadOptions{}, mem)}
-	l := &lister{request: req, client: client, page: p, hasOldCopies: len(moving) > 0}
+	p := &page{withValues: req.values, mem: mem, fetcher: s.store.NewFetcher(mem, guard.FetchOptions{})}
+	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
 	if err := l.fill(ctx, s.store); err != nil {
 		return err
 	}
@@ -71,12 +64,4 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		return folderDenied
 	}
 	return httpapi.RawJSON(w, http.StatusOK, p.body((l.filtered || folderDenied != nil) && !client.Anonymous()))
-}
-
-// inConsul returns what Consul has of a folder: see httpapi.Owners.
-func (s *server) inConsul(ctx context.Context, folder string) (moving, pinned []string, err error) {
-	if s.router.Owners == nil {
-		return nil, nil, nil
-	}
-	return s.router.Owners.InConsul(ctx, folder)
 }

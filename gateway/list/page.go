@@ -6,9 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -27,7 +26,7 @@ const (
 type page struct {
 	withValues bool
 	mem        *limits.Account
-	fetcher    *kv.Fetcher
+	fetcher    guard.Fetcher
 
 	keys, folders []byte // the elements of the two JSON arrays
 	names         int    // number of keys and folders
@@ -40,13 +39,9 @@ func (p *page) size() int     { return len(p.keys) + len(p.folders) }
 func (p *page) isLarge() bool { return p.size() >= maxBody || p.read >= maxRead }
 
 // add adds keys and folders in the order of their names, until the page is large. Both lists are sorted.
-func (p *page) add(ctx context.Context, keys []coordinator.Listed, folders []string) error {
-	for i, k := range keys {
-		if k.Record != nil && k.Record.Type == "" { // an older node has left out the type: see wire.NoType
-			keys[i].Record = nil
-		}
-	}
-	names, records := kv.SizeOf(keys)
+func (p *page) add(ctx context.Context, keys guard.List, folders []string) error {
+	keys.DropUntyped()
+	names, records := keys.Size()
 	held := p.mem.Cap(names + records)
 	if err := p.mem.Wait(ctx, held); err != nil {
 		return err

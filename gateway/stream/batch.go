@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
@@ -47,11 +47,8 @@ func (c *contents) replace(before, after uint64) {
 // A batch writes the lines of one step, and keeps stream.copied in line with them.
 type batch struct {
 	*stream
-	folders.Step
+	guard.Step
 	out *bufio.Writer // nil before the first line; it keeps its first error for Flush
-
-	// The verdicts on the last chunk of From, and of To.
-	before, after verdicts
 }
 
 // These spare a stream memory of its own while it waits.
@@ -120,10 +117,10 @@ func (b *batch) appendEnd(line []byte) []byte {
 	return append(line, "}\n"...)
 }
 
-// writeKey writes what a key holds now, or its deletion.
-func (b *batch) writeKey(name string, now folders.Key) error {
-	if now.Exists() {
-		return b.write(now.Chunk.At(now.Index))
+// writeKey writes the cached line of a key, or its deletion if that is nil.
+func (b *batch) writeKey(name string, cached []byte) error {
+	if cached != nil {
+		return b.write(cached)
 	}
 	line := jsonfield.Append(append(b.open().AvailableBuffer(), '{'), "key", []byte(name))
 	return b.write(append(line, `,"delete":true}`+"\n"...))
@@ -131,24 +128,12 @@ func (b *batch) writeKey(name string, now folders.Key) error {
 
 // difference writes the keys that have changed in the step.
 func (b *batch) difference(ctx context.Context) error {
-	for before, after := range b.To.Since(b.From) {
-		key, known := after, &b.after
-		if !after.Exists() {
-			key, known = before, &b.before
-		}
-		may, err := known.of(ctx, b.client, key.Chunk)
-		if err != nil {
-			return err
-		} else if !may.Has(key.Index) {
-			b.copied.filtered = true
-			continue
-		}
-		b.copied.replace(before.Digest(), after.Digest())
-		if err := b.writeKey(key.Name(), after); err != nil {
-			return err
-		}
-	}
-	return nil
+	filtered, err := b.Changes(ctx, b.client, func(c guard.Change) error {
+		b.copied.replace(c.Before, c.After)
+		return b.writeKey(c.Name, c.Encoded)
+	})
+	b.copied.filtered = b.copied.filtered || filtered
+	return err
 }
 
 // audited is difference for a heartbeat. If the client's rights have changed, its copy lacks keys that haven't, or
@@ -157,7 +142,7 @@ func (b *batch) audited(ctx context.Context) error {
 	if err := b.authorize(ctx); err != nil {
 		return err
 	}
-	readable, err := b.readable(ctx, b.From, nil)
+	_, readable, err := b.readable(ctx, b.From)
 	if err != nil {
 		return err
 	} else if readable.digest != b.copied.digest {
@@ -173,51 +158,21 @@ const resetLine = `{"reset":true}` + "\n"
 // reset writes all keys, straight from the cache.
 func (b *batch) reset(ctx context.Context, why reason) error {
 	b.resets.WithLabelValues(string(why)).Inc()
-	err := b.write([]byte(resetLine))
-	if err == nil {
-		b.copied, err = b.readable(ctx, b.To, b.write)
+	keys, all, err := b.readable(ctx, b.To)
+	if err != nil {
+		return err
+	}
+	b.copied, err = all, b.write([]byte(resetLine))
+	for lines := range keys.Encoded() {
+		if err == nil {
+			err = b.write(lines)
+		}
 	}
 	return err
 }
 
-// readable returns the contents of s for this client. It passes their lines to write, unless that is nil.
-func (b *batch) readable(ctx context.Context, s *folders.Snapshot, write func([]byte) error) (contents, error) {
-	all := contents{digest: s.Digest, keys: s.Keys}
-	for _, c := range s.Chunks {
-		may, err := b.client.Which(ctx, access.Read, c.Keys)
-		if err == nil && may == nil && write != nil {
-			err = write(c.Encoded)
-		}
-		for i := 0; i < len(may) && err == nil; i++ {
-			if !may[i] {
-				all.filtered = true
-				all.replace(folders.Key{Chunk: c, Index: i}.Digest(), 0)
-			} else if write != nil {
-				err = write(c.At(i))
-			}
-		}
-		if err != nil {
-			return all, err
-		}
-	}
-	return all, nil
-}
-
-// verdicts say which keys of a chunk a client may read. Decisions are cached for sets of names, so to ask about the
-// whole chunk costs no call to Consul while only values change. To ask about the changed keys would cost one for
-// each batch and token.
-type verdicts struct {
-	chunk *folders.Chunk
-	may   access.Verdicts
-}
-
-func (v *verdicts) of(ctx context.Context, client access.Client, c *folders.Chunk) (access.Verdicts, error) {
-	if v.chunk != c {
-		may, err := client.Which(ctx, access.Read, c.Keys)
-		if err != nil {
-			return nil, err
-		}
-		v.chunk, v.may = c, may
-	}
-	return v.may, nil
+// readable returns the keys of a folder that the client may read, and their contents.
+func (b *batch) readable(ctx context.Context, f guard.Folder) (guard.Visible, contents, error) {
+	keys, err := f.Visible(ctx, b.client, guard.Range{Prefix: b.folder})
+	return keys, contents{digest: keys.Digest, keys: keys.Keys, filtered: keys.Filtered}, err
 }

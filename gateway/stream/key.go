@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
 
@@ -21,7 +22,7 @@ func (s *stream) runKey(ctx context.Context, _ func(error)) error {
 	// The first read doesn't wait. Each read begins after the one before has ended, so the key never goes back.
 	for wait := time.Duration(0); ; wait = s.heartbeat {
 		waiting, cancel := context.WithTimeout(ctx, wait)
-		rec, began, err := s.Watcher.DatedKey(waiting, s.folder, hasChanged)
+		rec, began, err := s.store.AwaitDated(waiting, s.key, hasChanged)
 		cancel()
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -53,7 +54,7 @@ func (s *stream) sendKey(ctx context.Context, rec record.Record, began time.Time
 	mem := s.router.Values().Open()
 	defer mem.Close()
 	b := batches.Get().(*batch)
-	*b = batch{stream: s, Step: folders.Step{Began: began, Quiet: true}}
+	*b = batch{stream: s, Step: guard.Step{Began: began, Quiet: true}}
 	defer b.free()
 	digest, index := digestOf(rec), uint64(1) // 1 is the index of a missing key in Consul's API
 	if rec.Exists() {
@@ -77,7 +78,7 @@ func (s *stream) sendKey(ctx context.Context, rec record.Record, began time.Time
 		case isFirst: // the cursor may be that of other keys
 			line = []byte(resetLine)
 		case !rec.Exists():
-			return b.writeKey(s.folder, folders.Key{})
+			return b.writeKey(s.folder, nil)
 		}
 		if rec.Exists() {
 			line = appendLine(line, "", &rec)

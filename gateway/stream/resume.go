@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/access"
+	"ringkv/gateway/internal/guard"
 )
 
 // This file finds out what the client of a cursor has. History only guesses that, and the digest decides: history
@@ -39,7 +39,7 @@ func (b *batch) first(ctx context.Context) (err error) {
 	case b.cursor.format != cursorFormat:
 		return b.reset(ctx, laterFormat)
 	}
-	if b.copied, err = b.readable(ctx, b.To, nil); err != nil {
+	if _, b.copied, err = b.readable(ctx, b.To); err != nil {
 		return err
 	}
 	outdated, why, err := b.outdatedKeys(ctx)
@@ -50,21 +50,22 @@ func (b *batch) first(ctx context.Context) (err error) {
 	}
 	mem := b.resuming.Open()
 	defer mem.Close()
-	for _, name := range outdated {
-		if mem.Grow(16+len(name)) != nil {
+	for _, key := range outdated {
+		if mem.Grow(24+len(key.Name())) != nil {
 			mem.Close()
 			return b.reset(ctx, busy)
 		}
 	}
 	b.open()
 	for i := 0; i < len(outdated) && err == nil; i++ {
-		err = b.writeKey(outdated[i], b.To.Find(outdated[i]))
+		line, _ := b.To.Find(outdated[i])
+		err = b.writeKey(outdated[i].Name(), line)
 	}
 	return err
 }
 
 // outdatedKeys returns the keys in which the cursor's copy differs from b.copied, or why they aren't known.
-func (b *batch) outdatedKeys(ctx context.Context) (names []string, why reason, err error) {
+func (b *batch) outdatedKeys(ctx context.Context) (outdated []guard.Key, why reason, err error) {
 	if b.cursor.digest == b.copied.digest {
 		return nil, "", nil
 	}
@@ -74,29 +75,29 @@ func (b *batch) outdatedKeys(ctx context.Context) (names []string, why reason, e
 	if why != "" {
 		return nil, why, ctx.Err()
 	}
-	may, err := b.client.Which(ctx, access.Read, log.keys)
+	keys, err := b.client.Keys(ctx, guard.Read, log.keys)
 	if err != nil {
 		return nil, "", err
 	}
-	digest := b.copied.digest // of the guess, which begins without the keys of the log
-	for i, name := range log.keys {
-		if may.Has(i) {
-			digest -= b.To.Find(name).Digest()
-		}
+	digest := b.copied.digest            // of the guess, which begins without the keys of the log
+	present := make([]uint64, len(keys)) // the digest of each key now
+	for i, key := range keys {
+		_, present[i] = b.To.Find(key)
+		digest -= present[i]
 	}
 	guess := make([]uint64, len(log.keys)) // the digest of each key
 	for i := 0; digest != b.cursor.digest; i++ {
 		if i == len(log.writes) {
 			return nil, noMatch, nil
 		}
-		if w := log.writes[i]; may.Has(w.key) {
+		if w := log.writes[i]; !keys[w.key].Denied() {
 			digest, guess[w.key] = digest-guess[w.key]+w.digest, w.digest
 		}
 	}
-	for i, name := range log.keys {
-		if may.Has(i) && guess[i] != b.To.Find(name).Digest() {
-			names = append(names, name)
+	for i, key := range keys {
+		if guess[i] != present[i] { // both are 0 for a denied key
+			outdated = append(outdated, key)
 		}
 	}
-	return names, "", nil
+	return outdated, "", nil
 }

@@ -22,11 +22,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/folders"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/watch"
@@ -46,7 +46,8 @@ type Options struct {
 }
 
 type server struct {
-	Options
+	Options  // without Watcher and History, which are behind store and logs
+	store    *guard.Store
 	router   *httpapi.Router
 	logs     *logReader
 	resuming *limits.Budget // for the names that resumed streams have yet to send
@@ -67,11 +68,13 @@ func Mount(r *httpapi.Router, o Options) {
 	if o.Readers == nil {
 		o.Readers = new(readers.Readers)
 	}
-	s := &server{Options: o, router: r, logs: newLogReader(o.History, r.Limits),
+	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher}), router: r,
+		logs:     newLogReader(o.History, r.Limits),
 		resuming: r.Values().Budget().Share(r.Values().MaxInflight/4, ""),
 		resets: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{Name: "ringkv_stream_resets_total",
 			Help: "Times that a /watch/ stream sent its whole folder, by reason. A client without a cursor has the " +
 				"reason \"new\"."}, []string{"reason"})}
+	s.Watcher, s.History = nil, nil
 	for _, why := range []reason{isNew, laterFormat, noHistory, busy, tooManyChanges, noMatch, otherRights} {
 		s.resets.WithLabelValues(string(why))
 	}
@@ -88,7 +91,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 	if httpapi.HasKeyInQuery(r, route) {
 		httpapi.EchoKey(w, st.folder)
 	}
-	if st.client, err = s.router.Client(r); err != nil {
+	if st.client, err = s.router.Guard(r); err != nil {
 		return err
 	}
 	if err := st.authorize(r.Context()); err != nil {
@@ -118,10 +121,11 @@ type stream struct {
 	w        http.ResponseWriter
 	body     io.Writer
 	folder   string // or the name of one key: see isKey
-	client   access.Client
-	turn     int // see Options.Owned; from before the first read
+	client   guard.Client
+	key      guard.Key // is set if isKey
+	turn     int       // see Options.Owned; from before the first read
 	noteSent func(index uint64)
-	follower *folders.Follower
+	follower guard.Follower
 
 	copied  contents // what the client has after the last batch
 	isQuiet bool     // that batch was a snapshot
@@ -150,7 +154,7 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 	if s.snapshots {
 		spec.Format = quietLines
 	}
-	s.follower = s.Watcher.Follow(spec, func() { stop(errTooSlow) })
+	s.follower = s.store.Follow(spec, func() { stop(errTooSlow) })
 	defer s.follower.Close()
 	// The client may know something newer than any earlier read, from another gateway.
 	if err := s.follower.Refresh(ctx, 0); err != nil {
@@ -159,7 +163,7 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 	if err := s.step(ctx, (*batch).first); err != nil || s.once {
 		return err
 	}
-	defer s.Watcher.Keep(spec)()
+	defer s.store.Keep(spec)()
 	due := make(chan struct{}, 1) // to select on a timer's own channel would cost each batch two changes of a heap
 	heartbeat := time.AfterFunc(s.heartbeat, func() { poll.Wake(due) })
 	defer heartbeat.Stop()
@@ -205,7 +209,7 @@ func (s *stream) step(ctx context.Context, fill func(*batch, context.Context) er
 	if err := b.send(ctx, fill); err != nil {
 		return err
 	}
-	s.noteSent(consulkv.ListIndex(0, watch.Summary(step.To.Summary)))
+	s.noteSent(consulkv.ListIndex(0, step.To.Summary()))
 	return nil
 }
 
@@ -225,10 +229,11 @@ func (s *stream) checkSource(ctx context.Context) error {
 }
 
 // authorize returns an error unless the client may read the key, or the folder's name.
-func (s *stream) authorize(ctx context.Context) error {
+func (s *stream) authorize(ctx context.Context) (err error) {
 	if s.isKey() {
-		return s.client.May(ctx, access.Read, s.folder)
+		s.key, err = s.client.Key(ctx, guard.Read, s.folder)
+	} else {
+		_, err = s.client.Prefix(ctx, guard.Read, s.folder)
 	}
-	_, err := s.client.AuthorizePrefix(ctx, access.Read, s.folder, nil)
 	return err
 }

@@ -32,21 +32,21 @@ var lockBugs = []testedBug{
 		"if !ballot.After(newest.Version) || ", "if true || "},
 		"./gateway/coordinator -run TestNoReadPassesAnIntent"},
 	{bug{"checked keys read before the intent", "gateway/consulkv/txn_run.go",
-		"if intent == (coordinator.Intent{}) {",
+		"if intent == (guard.Intent{}) {",
 		`if intent.Checks {
-		early, err := s.snapshot(ctx, t.mem, reads, consistent)
+		early, err := s.snapshot(ctx, t, reads, consistent)
 		if err != nil {
 			return record.Version{}, err
 		}
 		change = func(held record.Record) (*record.Record, error) {
-			early[key] = held
-			if next := t.apply(early); len(next) > 0 {
+			early.Held[key] = held
+			if next := t.apply(early.Held); len(next) > 0 {
 				return &next[0], nil
 			}
 			return nil, nil
 		}
 	}
-	if intent == (coordinator.Intent{}) {`},
+	if intent == (guard.Intent{}) {`},
 		lockSeeds},
 
 	// A write takes a lock from its holder.

@@ -28,7 +28,7 @@ var slipBugs = []testedBug{
 	{bug{"backup goes by the clock", "gateway/history/cut.go",
 		"newest = record.Later(newest, l.Version)", "_ = newest"},
 		slipSeeds + "clock-skew"},
-	{bug{"backup leaves out keys that are dated far ahead", "gateway/history/cut.go",
+	{bug{"backup leaves out keys that are dated far ahead", "gateway/history/export.go",
 		"if err != nil || future.IsZero() {", "if err != nil || q.Most > 0 {"},
 		"./gateway/history -run TestACutHas"},
 	{bug{"key that lies ahead pushes the clock", "gateway/record/clock.go",

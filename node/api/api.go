@@ -154,6 +154,8 @@ func (n *Node) syncPage() httpapi.HealthPage {
 	return page
 }
 
+func (n *Node) isPeer(r *http.Request) bool { return n.Knows != nil && n.Knows(r) }
+
 // isAsked refuses questions for another node. Who names a node must not get another one's answer.
 func (n *Node) isAsked(_ http.ResponseWriter, r *http.Request) error {
 	asked := r.URL.Query()

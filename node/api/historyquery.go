@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 )
 
 const pastPath = "/past/"
@@ -39,12 +36,9 @@ func newHistoryHandler(n *Node, r *httpapi.Router) *historyHandler {
 }
 
 func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
-	var client access.Client // may read everything, as gateways and nodes do
-	var err error
-	if a.Knows == nil || !a.Knows(r) {
-		if client, err = a.router.Client(r); err != nil {
-			return err
-		}
+	client, err := a.router.GuardUnless(r, a.isPeer(r))
+	if err != nil {
+		return err
 	}
 	if r.URL.Path != pastPath {
 		return httpapi.NotFound.WithDetail("there is nothing behind " + pastPath)
@@ -53,22 +47,23 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	var checkKeys access.KeyCheck
-	if !client.Free() { // gateways and nodes read decisions, too, and without mutual TLS they are trusted clients
-		if checkKeys, err = authorize(r.Context(), client, q); err != nil {
-			return err
+	// A client with a token may need several reads, and waits for its turn before each. The last turn is held until the
+	// answer has been written.
+	hasTurn := false
+	endTurn := func() {
+		if hasTurn {
+			a.queue.Release(1)
 		}
 	}
-	if err := a.queue.Acquire(r.Context(), 1); err != nil {
-		return err
-	}
-	defer a.queue.Release(1) // held until the answer has been written
-	answer, err := a.read(r, q)
-	if err == nil && !client.Free() {
-		if answer, err = a.withoutDecisions(r, q, answer); err == nil {
-			err = checkKeys(r.Context(), keysOf(answer))
+	defer endTurn()
+	answer, err := client.Past(r.Context(), q, func(q past.Query) (*past.Answer, error) {
+		endTurn()
+		err := a.queue.Acquire(r.Context(), 1)
+		if hasTurn = err == nil; err != nil {
+			return nil, err
 		}
-	}
+		return a.read(r, q)
+	})
 	if err != nil {
 		return err
 	}
@@ -84,20 +79,6 @@ func (a *historyHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Cache-Control", "no-store")
 	_, _ = w.Write(body) // an error means that the client is gone
 	return nil
-}
-
-// withoutDecisions removes the decisions of transactions from an answer. If its cursor names one, it reads on behind them.
-func (a *historyHandler) withoutDecisions(r *http.Request, q past.Query, answer *past.Answer) (_ *past.Answer, err error) {
-	lines := answer.Lines
-	if answer.Next != nil && record.IsDecisionKey(answer.Next.Key) {
-		q.After = past.Place{Key: record.SkipHidden(q.Prefix, answer.Next.Key)}
-		if answer, err = a.read(r, q); err != nil {
-			return nil, err
-		}
-		lines = append(lines, answer.Lines...)
-	}
-	answer.Lines = slices.DeleteFunc(lines, func(l past.Line) bool { return record.IsDecisionKey(l.Key) })
-	return answer, nil
 }
 
 // read runs the query on this node. It ends early if the client goes away, or the server stops.
@@ -117,25 +98,4 @@ func (a *historyHandler) read(r *http.Request, q past.Query) (answer *past.Answe
 		return nil, httpapi.Internal.WithDetail("this node can't read its history; its log says why")
 	}
 	return answer, nil
-}
-
-// authorize authorizes a query, and returns the check for the keys of its answer.
-func authorize(ctx context.Context, client access.Client, q past.Query) (access.KeyCheck, error) {
-	if q.Key == "" {
-		return client.AuthorizePrefix(ctx, access.Read, q.Prefix, nil)
-	}
-	check := func(ctx context.Context, _ []string) error { return client.May(ctx, access.Read, q.Key) }
-	return check, check(ctx, nil)
-}
-
-// keysOf returns the keys that an answer reveals.
-func keysOf(a *past.Answer) []string {
-	var keys []string
-	for _, l := range a.Lines {
-		keys = append(keys, l.Key)
-	}
-	if a.Next != nil {
-		keys = append(keys, a.Next.Key)
-	}
-	return slices.Compact(keys)
 }

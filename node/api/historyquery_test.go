@@ -129,6 +129,16 @@ func TestCursorsStepOverDecisions(t *testing.T) {
 	}
 }
 
+// Otherwise a client could find the name of a denied key by bisection.
+func TestTheStatusDoesNotDependOnTheCursor(t *testing.T) {
+	h := New(nodeWithHistory(t, "a", "b", "secret", "x", "y"))
+	for _, after := range []string{"a", "secre", "secret", "x"} {
+		if w := askPast(t.Context(), h, past.Query{After: past.Place{Key: after}}, "most"); w.Code != 403 {
+			t.Errorf("the page after %q = %d %s, want 403", after, w.Code, w.Body)
+		}
+	}
+}
+
 // nodeWithHistory returns a node whose history has one line for each of the sorted keys. The token "most" may read
 // all but those that begin with secret.
 func nodeWithHistory(t *testing.T, keys ...string) Node {

@@ -17,11 +17,8 @@ const usageAtOnce = 2
 // apply no rule about keys to them. instead is the gateway's route for other clients.
 func (n *Node) fromPeer(router *httpapi.Router, instead string) httpapi.Handler {
 	return func(_ http.ResponseWriter, r *http.Request) error {
-		if n.Knows != nil && n.Knows(r) {
-			return nil
-		}
-		client, err := router.Client(r)
-		if err == nil && !client.Free() {
+		client, err := router.GuardUnless(r, n.isPeer(r))
+		if err == nil && !client.Unrestricted() {
 			return httpapi.Forbidden.WithDetail("this route is for gateways: ask for " + instead)
 		}
 		return err

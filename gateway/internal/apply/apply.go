@@ -23,24 +23,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/changeset"
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
-// A Store runs transactions. *coordinator.Coordinator implements it, and documents the method.
-type Store interface {
-	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
-}
-
 // Options are the dependencies of a Server.
 type Options struct {
-	Store    Store
+	Store    guard.Transactions
 	Reader   kv.Reader                             // reads the keys that a request only checks
 	Outdated func(context.Context) (string, error) // see consulkv.Options; may be nil
 	// CheckOwned returns the error with which Store would refuse some keys, as migration.Guarded does. It may
@@ -50,18 +44,20 @@ type Options struct {
 
 // A Server serves requests that change several keys. It is safe for concurrent use.
 type Server struct {
-	Options
-	router *httpapi.Router
-	values *httpapi.Values
+	store      *guard.Store
+	outdated   func(context.Context) (string, error)
+	checkOwned func(ctx context.Context, keys []string) error
+	router     *httpapi.Router
+	values     *httpapi.Values
 }
 
 // A Route is what differs between the requests that a Server serves.
 type Route struct {
 	Path       string   // the URL path before the folder, such as /apply/
 	Parameters []string // the query parameters that are allowed besides dry-run and token
-	// Records returns the new record of each change, in their order, once the client is authorized. It
+	// Records returns the new record of each change, in their order, once the client is authorized for keys. It
 	// reserves the memory of values that aren't in the request with reserve, which is safe for concurrent use.
-	Records func(changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)
+	Records func(keys guard.Set, changes []changeset.Change, reserve func(bytes int) error) ([]record.Record, error)
 	// KeepsMetadata gives each new value the type and flags of the one that it replaces, unless its change names others.
 	KeepsMetadata bool
 	// TakesShadowed leaves it to Records to refuse the keys of -consul-keys.
@@ -70,7 +66,8 @@ type Route struct {
 
 // Mount adds POST /apply/ to r. The routes of /kv/ must be mounted first, since all share their limits.
 func Mount(r *httpapi.Router, o Options) *Server {
-	s := &Server{o, r, r.Values()}
+	s := &Server{guard.NewStore(guard.Backend{Transactions: o.Store, Snapshots: o.Reader}), o.Outdated, o.CheckOwned,
+		r, r.Values()}
 	route := Route{Path: "/apply/", Records: recordsInRequest, KeepsMetadata: true}
 	r.Handle(http.MethodPost, route.Path, func(w http.ResponseWriter, r *http.Request) error {
 		return s.Serve(w, r, route)
@@ -78,7 +75,7 @@ func Mount(r *httpapi.Router, o Options) *Server {
 	return s
 }
 
-func recordsInRequest(changes []changeset.Change, _ func(int) error) ([]record.Record, error) {
+func recordsInRequest(_ guard.Set, changes []changeset.Change, _ func(int) error) ([]record.Record, error) {
 	records := make([]record.Record, len(changes))
 	for i, c := range changes {
 		var err error
@@ -122,7 +119,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	client, err := s.router.ValidClient(r)
+	client, err := s.router.ValidGuard(r)
 	if err != nil {
 		return err
 	}
@@ -132,7 +129,12 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	written, checked, err := s.checkKeys(r.Context(), client, route, folder, changes)
+	// Authorization comes last, so that a dry run tells a client that can only read about keys in Consul, too.
+	written, checked, err := s.checkKeys(r.Context(), route, folder, changes)
+	keys := guard.Set{}
+	if err == nil {
+		err = authorize(r.Context(), client, keys, written, checked)
+	}
 	if err == nil {
 		err = s.checkUpgraded(r.Context())
 	}
@@ -140,7 +142,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 		return err
 	}
 	var newBytes atomic.Int64
-	records, err := route.Records(changes, func(bytes int) error {
+	records, err := route.Records(keys, changes, func(bytes int) error {
 		if newBytes.Add(int64(bytes)) > s.values.MaxValue {
 			return tooLarge(s.values.MaxValue, "more")
 		}
@@ -160,10 +162,10 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	var conflict error // as an error of Decide, it could rest on records that the keys never had together
 	if dryRun {
 		result.MaxBytes = s.values.MaxValue
-	} else if result.Version, err = s.Store.Transact(r.Context(), coordinator.Transaction{
+	} else if result.Version, err = s.store.Transact(r.Context(), keys, guard.Transaction{
 		Keys: written, MaxBytes: int(s.values.MaxValue), Memory: s.values,
 		Decide: func(held map[string]record.Record) (writes []record.Record, err error) {
-			if held, err = s.withChecked(r.Context(), held, checked); err == nil {
+			if held, err = s.withChecked(r.Context(), client, keys, held, checked); err == nil {
 				writes, conflict = decide(changes, records, held, route.KeepsMetadata, s.router.Now())
 			}
 			return writes, err
@@ -231,10 +233,10 @@ func tooLarge(most int64, have string) error {
 		"bytes together (-max-value), and these have %s", most, have))
 }
 
-// checkKeys returns the keys that the changes write and those that they check, if the client may do all that here.
-// Authorization comes last, so that a dry run tells a client that can only read about keys in Consul, too.
-func (s *Server) checkKeys(ctx context.Context, client access.Client, route Route, folder string,
-	changes []changeset.Change) (written, checked []string, _ error) {
+// checkKeys returns the keys that the changes write and those that they check, unless this route refuses one.
+func (s *Server) checkKeys(ctx context.Context, route Route, folder string, changes []changeset.Change) (
+	written, checked []string, _ error,
+) {
 	pinned, err := pins.Of(ctx, s.router, nil)
 	if err != nil {
 		return nil, nil, err
@@ -259,33 +261,33 @@ func (s *Server) checkKeys(ctx context.Context, client access.Client, route Rout
 			written = append(written, c.Key)
 		}
 	}
-	if s.CheckOwned != nil {
-		if err := s.CheckOwned(ctx, keys); err != nil {
-			return nil, nil, err
-		}
+	if s.checkOwned != nil {
+		err = s.checkOwned(ctx, keys)
 	}
-	if err := authorize(ctx, client, access.Read, checked); err != nil {
-		return nil, nil, err
-	}
-	return written, checked, authorize(ctx, client, access.Write, written)
+	return written, checked, err
 }
 
-// authorize returns an error unless the client has a permission on all keys.
-func authorize(ctx context.Context, client access.Client, p access.Permission, keys []string) error {
-	may, err := client.Which(ctx, p, keys)
-	for i := 0; i < len(keys) && err == nil; i++ {
-		if !may.Has(i) {
-			err = About(keys[i], client.Lacks(p, keys[i]))
+// authorize adds the keys to a set, provided that the client may write those that are written, and read the others.
+func authorize(ctx context.Context, client guard.Client, to guard.Set, written, checked []string) error {
+	add := func(p guard.Permission, names []string) error {
+		keys, err := client.Keys(ctx, p, names)
+		if i := slices.IndexFunc(keys, guard.Key.Denied); i >= 0 {
+			return About(names[i], client.Lacks(p, names[i]))
 		}
+		to.Add(keys...)
+		return err
 	}
-	return err
+	if err := add(guard.Read, checked); err != nil {
+		return err
+	}
+	return add(guard.Write, written)
 }
 
 func (s *Server) checkUpgraded(ctx context.Context) error {
-	if s.Outdated == nil {
+	if s.outdated == nil {
 		return nil
 	}
-	switch outdated, err := s.Outdated(ctx); {
+	switch outdated, err := s.outdated(ctx); {
 	case outdated != "":
 		return httpapi.NotSupported.WithDetail("several keys can change atomically once all nodes and gateways are " +
 			"upgraded: " + outdated)
@@ -297,24 +299,23 @@ func (s *Server) checkUpgraded(ctx context.Context) error {
 
 // withChecked returns held together with what the checked keys held at one moment. The intents on the keys of held
 // stand meanwhile, so the transaction takes effect at that moment.
-func (s *Server) withChecked(ctx context.Context, held map[string]record.Record, checked []string) (
-	map[string]record.Record, error,
-) {
+func (s *Server) withChecked(ctx context.Context, client guard.Client, keys guard.Set,
+	held map[string]record.Record, checked []string) (map[string]record.Record, error) {
 	if len(checked) == 0 {
 		return held, nil
 	}
 	memory := s.values.Open()
 	defer memory.Close()
-	all, err := kv.Snapshot(ctx, s.Reader, kv.ReadSet{Keys: checked},
-		coordinator.ReadOptions{UnderIntent: len(held) > 0}, memory)
+	all, err := s.store.Snapshot(ctx, client, keys, kv.ReadSet{Keys: checked},
+		guard.ReadOptions{UnderIntent: len(held) > 0}, memory)
 	if errors.Is(err, kv.ErrUnstable) {
 		err = httpapi.Overloaded.WithDetail("the keys to check change all the time: try again, or check fewer")
 	}
 	if err != nil {
 		return nil, About("", err)
 	}
-	maps.Copy(all, held)
-	return all, nil
+	maps.Copy(all.Held, held)
+	return all.Held, nil
 }
 
 // decide returns the records to write, or a 412 that lists the keys without their expected version. The

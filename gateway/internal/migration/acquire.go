@@ -8,9 +8,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
@@ -89,7 +89,7 @@ func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, 
 	if !view.LeftInConsul(key) && !view.LeftInRingkv(key) || len(key) > httpapi.MaxKey {
 		return nil
 	}
-	if err := m.router.May(r, access.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+	if err := m.router.May(r, guard.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
 		// The client may not write the key. Return no error, so that the request goes on to the handler of the write,
 		// which refuses it with Consul's own message for a missing permission.
 		return nil

@@ -10,12 +10,10 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
-	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
-	"ringkv/gateway/record"
 )
 
 // deleteInBoth serves DELETE ?recurse for a prefix that has keys in both stores.
@@ -55,15 +53,15 @@ func (m *Migration) deleteInBoth(w http.ResponseWriter, r *http.Request, view *o
 // authorizeDelete returns the error with which ringkv would refuse its part of a recursive delete. It has to be called
 // before Consul's keys are deleted, which can't be undone.
 func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
-	client, err := m.router.Client(r)
-	if err != nil || client.Free() {
-		return err
-	}
-	check, err := client.AuthorizePrefix(r.Context(), access.Write, prefix, nil)
+	client, err := m.router.Guard(r)
 	if err != nil {
 		return err
 	}
-	return kv.Scanner{From: m.opt.Store, Prefix: prefix, Omit: record.Protected, Check: check}.DryRun(r.Context())
+	all, err := client.Prefix(r.Context(), guard.Write, prefix)
+	if err == nil {
+		_, err = guard.NewStore(guard.Backend{List: m.opt.Store}).Whole(r.Context(), all)
+	}
+	return err
 }
 
 // deleteInConsul deletes the keys with a prefix in the folders that Consul owns, including Consul's old copies in
@@ -104,9 +102,9 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 		if _, err := a.Txn(ctx, batch...); err != nil {
 			p := *httpapi.ProblemOf(err)
 			// Consul rolls back a transaction of deletions only if the token lacks a permission, so report the rollback
-			// as Forbidden.
-			if refused, ok := errors.AsType[*consulapi.Rollback](err); ok {
-				p = *httpapi.Forbidden.WithDetail(refused.What)
+			// as Forbidden. Consul's text would name a folder that the client hasn't sent, and may not read.
+			if _, refused := errors.AsType[*consulapi.Rollback](err); refused {
+				p = *httpapi.Forbidden.WithDetail("Permission denied: the token can't write all of these keys")
 			}
 			p.Unknown = p.Unknown || deleted
 			return &p

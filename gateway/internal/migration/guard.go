@@ -231,7 +231,7 @@ func (a *attempt) endIfSwitched(view *ownership.View) {
 // haven't switched stores meanwhile.
 func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ownership.Span, k kind,
 	serve func(*attempt, *guardedWriter, *http.Request) error) error {
-	if _, err := m.router.ValidClient(r); err != nil {
+	if _, err := m.router.ValidGuard(r); err != nil {
 		return err
 	}
 	var last *guardedWriter

@@ -8,7 +8,6 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/ownership"
 )
@@ -68,7 +67,7 @@ func (m *Migration) checkPin(ctx context.Context, view *ownership.View, key stri
 }
 
 // nameLeftOutPins sets the response header that names the pins under prefix whose keys a list or a recursive delete
-// skips. A client that is denied reading the prefix gets no such header.
+// skips.
 func (m *Migration) nameLeftOutPins(w http.ResponseWriter, r *http.Request, view *ownership.View, prefix string) {
 	// Leave a pin out of the response header if all its keys lie in folders that Consul owns. The request doesn't skip
 	// those keys, because Consul serves such folders whole, including their pinned keys.
@@ -76,14 +75,8 @@ func (m *Migration) nameLeftOutPins(w http.ResponseWriter, r *http.Request, view
 		start, _, _ := strings.Cut(pin, "*")
 		return !view.Entering && !view.Locate(ownership.Prefix(max(start, prefix))).InRingkv
 	})
-	if len(pins) == 0 {
-		return
-	}
-	client, err := m.router.Client(r)
-	if err == nil {
-		_, err = client.AuthorizePrefix(r.Context(), access.Read, prefix, nil)
-	}
-	if err == nil {
-		httpapi.SetLeftOut(w, pins)
+	if len(pins) > 0 {
+		client, _ := m.router.Guard(r) // after an error, the zero Client gets no header
+		client.NameLeftOut(r.Context(), w.Header(), prefix, pins)
 	}
 }

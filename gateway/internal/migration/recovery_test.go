@@ -589,7 +589,7 @@ func TestOnlyAValidTableIsRestored(t *testing.T) {
 		for _, body := range []string{"text", "{}", `{"format":1,"folders":{"app":{"in":"ringkv"}}}`} {
 			g.want("PUT /folders/restored "+body, http.StatusBadRequest)
 		}
-		g.want(strings.Replace(restore, "/folders/restored", "/kv/"+follower.RestoredKey, 1), http.StatusForbidden)
+		g.want(strings.Replace(restore, "/folders/restored", "/kv/"+ownership.RestoredKey, 1), http.StatusForbidden)
 		wantUnknownOwner(g, "app/")
 	})
 }

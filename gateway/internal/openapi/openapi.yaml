@@ -684,7 +684,11 @@ components:
   headers:
     ETag: {description: The version in double quotes. For a raw value it ends in -raw., required: true, schema: *string}
     Warning: {description: A caution about the key's name or an ignored parameter., schema: *string}
-    InConsul: {description: The prefixes and suffixes of the keys that Consul has instead of ringkv., schema: *string}
+    InConsul:
+      description: >-
+        The prefixes and suffixes of the keys that Consul has instead of ringkv. `...` stands for further ones, and for
+        those that the token may not read.
+      schema: *string
 
   responses:
     Value:

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -51,6 +52,11 @@ type Table struct {
 	Version record.Version `json:"-"`
 }
 
+// RestoredKey is the key that holds the ownership table of the last backup that was restored. It lies under
+// record.WritersPrefix, because that prefix was reserved before this key was introduced. A name outside that prefix
+// might already be in use as a client's key.
+const RestoredKey = record.WritersPrefix + "restored-folders"
+
 // TableFormat is the only Format that this program reads and writes.
 const TableFormat = 1
 
@@ -63,6 +69,20 @@ func (t *Table) IsForeign() bool { return t.Format == 0 }
 
 // Binding returns the folders in which all nodes and gateways obey the ownership table, whatever their flags.
 func (t *Table) Binding() Folders { return slices.Concat(t.Enforced, t.Entering) }
+
+// Names returns the names of all folders and keys in the table, sorted. It leaves out the root folder, and suffixes.
+func (t *Table) Names() []string {
+	names := slices.Concat(t.Binding(), Folders(t.Pins), Folders(t.ClearPins))
+	for _, more := range []iter.Seq[string]{maps.Keys(t.Folders), maps.Keys(t.FormerPins), maps.Keys(t.PinsUntil),
+		maps.Keys(t.Ties), maps.Values(t.Ties)} {
+		names = slices.AppendSeq(names, more)
+	}
+	if t.Move != nil {
+		names = append(names, t.Move.Folder)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" || name[0] == '*' })
+}
 
 // Missing returns those of the folders that have no entry in the ownership table, neither their own nor that of an
 // enclosing folder.

@@ -2,18 +2,17 @@ package top
 
 import (
 	"context"
-	"errors"
 	"slices"
 
-	"ringkv/gateway/access"
+	"ringkv/gateway/internal/guard"
 )
 
 // Readable returns the part of a report that a caller may see: the keys and folders that it may read, each with its
 // busiest client, as /readers names the clients of a key. The list of clients tells who uses the other keys, and with
 // which tokens, so it takes key:read on the empty prefix. The total rate is no secret: /metrics has it.
-func (r Report) Readable(ctx context.Context, caller access.Client) (Report, error) {
-	_, err := caller.AuthorizePrefix(ctx, access.Read, "", nil)
-	if r.Restricted = errors.Is(err, access.ErrDenied); r.Restricted {
+func (r Report) Readable(ctx context.Context, caller guard.Client) (Report, error) {
+	_, err := caller.Prefix(ctx, guard.Read, "")
+	if r.Restricted = guard.IsDenied(err); r.Restricted {
 		r.Clients = []Client{}
 	} else if err != nil {
 		return Report{}, err
@@ -27,16 +26,13 @@ func (r Report) Readable(ctx context.Context, caller access.Client) (Report, err
 			names = append(names, f.Name)
 		}
 	}
-	slices.Sort(names) // verdicts are cached for a list in its order
-	may, err := caller.Which(ctx, access.Read, names)
+	slices.Sort(names)
+	readable, err := caller.Readable(ctx, names)
 	if err != nil {
 		return Report{}, err
 	}
-	readable := map[string]bool{"": !r.Restricted}
-	for i, name := range names {
-		readable[name] = may.Has(i)
-	}
-	r.Keys = slices.DeleteFunc(slices.Clone(r.Keys), func(k Key) bool { return !readable[k.Name] })
-	r.Folders = slices.DeleteFunc(slices.Clone(r.Folders), func(f Folder) bool { return !readable[f.Name] })
+	isDenied := func(name string) bool { return readable[name].Denied() && (name != "" || r.Restricted) }
+	r.Keys = slices.DeleteFunc(slices.Clone(r.Keys), func(k Key) bool { return isDenied(k.Name) })
+	r.Folders = slices.DeleteFunc(slices.Clone(r.Folders), func(f Folder) bool { return isDenied(f.Name) })
 	return r, nil
 }

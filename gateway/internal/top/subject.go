@@ -9,7 +9,8 @@ import (
 	"ringkv/gateway/httpapi"
 )
 
-// A subject is what a request reads or writes. Its name is as the client sent it, and may be invalid.
+// A subject is what a request reads or writes. Its name may be invalid. It is normalized as by its route, since a report
+// is authorized by these names, and a rule that denies app/secret/ doesn't match app//secret/.
 type subject struct {
 	kind kind
 	name string
@@ -35,7 +36,7 @@ func subjectFinder(route string) func(httpapi.Exchange) subject {
 	case "/v1/kv":
 		return consulSubject
 	case "/list", "/apply":
-		return func(e httpapi.Exchange) subject { return subject{prefix, nameInPath(e)} }
+		return folderSubject
 	case "/watch", "/log", "/undo":
 		return keyOrFolder
 	case "/export", "/du":
@@ -61,10 +62,22 @@ func nameInPath(e httpapi.Exchange) string {
 func consulSubject(e httpapi.Exchange) subject {
 	_, recurse := e.Parameter("recurse")
 	_, keys := e.Parameter("keys")
-	if method := e.Request.Method; recurse && method != http.MethodPut || keys && method == http.MethodGet {
-		return subject{prefix, nameInPath(e)}
+	name := nameInPath(e)
+	if name != "" {
+		name = strings.TrimPrefix(httpapi.CleanPath(name), "/")
 	}
-	return subject{oneKey, nameInPath(e)}
+	if method := e.Request.Method; recurse && method != http.MethodPut || keys && method == http.MethodGet {
+		return subject{prefix, name}
+	}
+	return subject{oneKey, name}
+}
+
+func folderSubject(e httpapi.Exchange) subject {
+	name := nameInPath(e)
+	if name != "" && !strings.HasSuffix(name, "/") {
+		name += "/"
+	}
+	return subject{prefix, name}
 }
 
 func keyOrFolder(e httpapi.Exchange) subject {

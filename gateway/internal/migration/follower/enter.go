@@ -158,10 +158,10 @@ func addEntries(t *ownership.Table, flag ownership.Folders, inherited ownership.
 // A HiddenKeyError says that -from-consul is refused, because ringkv has a key in one of the flag's new folders. Its
 // text names the key, for the log and for operators. Clients get the wrapped error, which omits the key, because they
 // may lack permission to read it.
-type HiddenKeyError struct{ folder, key string }
+type HiddenKeyError struct{ folder, Key string }
 
 func (h *HiddenKeyError) Error() string {
-	return h.text(", such as " + problem.Quote(h.key, problem.LongName))
+	return h.text(", such as " + problem.Quote(h.Key, problem.LongName))
 }
 
 func (h *HiddenKeyError) Unwrap() error {

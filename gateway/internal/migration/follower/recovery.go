@@ -22,11 +22,6 @@ import (
 //	                                          └─► ringkv adopt or release, with -no-copy
 //	it was moving ───► unknown: requests fail ──► ringkv adopt or release, with -no-copy
 
-// RestoredKey is the key that holds the ownership table of the last backup that was restored. It lies under
-// record.WritersPrefix, because that prefix was reserved before this key was introduced. A name outside that prefix
-// might already be in use as a client's key.
-const RestoredKey = record.WritersPrefix + "restored-folders"
-
 // readMoverNote reads the key in Consul in which movers record their progress. If the key doesn't exist, the result's
 // Index is 0.
 func (f *Follower) readMoverNote(ctx context.Context, opt consul.QueryOptions) (ownership.MoverNote, error) {
@@ -79,13 +74,13 @@ func (f *Follower) inheritedEntries(ctx context.Context) (entries ownership.Entr
 // restoredEntries returns the folders' owners according to the last backup that was restored. The result is empty if
 // no backup was restored.
 func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, error) {
-	rec, err := f.Store.Get(ctx, RestoredKey, consistent)
+	rec, err := f.Store.Get(ctx, ownership.RestoredKey, consistent)
 	if err != nil {
 		return nil, tableError(err)
 	}
 	t, err := ownership.Decode(rec)
 	if err != nil {
-		// The value of RestoredKey is no ownership table, so report that no backup was restored. A client may have
+		// The value of ownership.RestoredKey is no ownership table, so report that no backup was restored. A client may have
 		// written the value through a version of ringkv that didn't reserve record.WritersPrefix yet.
 		return nil, nil
 	}
@@ -93,9 +88,9 @@ func (f *Follower) restoredEntries(ctx context.Context) (ownership.Entries, erro
 }
 
 // RestoreTable is called during ringkv restore with the backup's ownership table, as JSON, and saves it under
-// RestoredKey. Then it gives ringkv back the adopted folders that were lost with the nodes: see applyRestoredTable.
+// ownership.RestoredKey. Then it gives ringkv back the adopted folders that were lost with the nodes: see applyRestoredTable.
 func (f *Follower) RestoreTable(ctx context.Context, table []byte) error {
-	if _, err := f.Store.Put(ctx, record.Record{Key: RestoredKey, Type: "application/json", Value: table}); err != nil {
+	if _, err := f.Store.Put(ctx, record.Record{Key: ownership.RestoredKey, Type: "application/json", Value: table}); err != nil {
 		return err
 	}
 	rec, err := f.Store.Get(ctx, record.FoldersKey, consistent)

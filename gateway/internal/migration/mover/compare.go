@@ -81,7 +81,7 @@ func (m *mover) pass(ctx context.Context, write func(context.Context, []record.R
 		}
 	}
 	m.hasCompared = true
-	if err = cmp.Or(flush(), m.checkPinsElsewhere()); err == nil && (write == nil || m.finalPass) {
+	if err = cmp.Or(flush(), m.checkPinsElsewhere(ctx)); err == nil && (write == nil || m.finalPass) {
 		err = cmp.Or(m.checkLocksLeftInRingkv(ctx), m.checkDelays(ctx, slices.Sorted(maps.Keys(m.locks.mayBeDelayed))))
 	}
 	return res, err
@@ -251,6 +251,9 @@ func (m *mover) eachKey(ctx context.Context, folder string,
 	defer mem.Close()
 	values := kv.NewFetcher(m.Store, consistent, mem)
 	for keys, err := range m.Scan(ctx, m.view, folder, m.moves, coordinator.ReadOptions{Values: true}) {
+		if err == nil && !m.finalPass { // clients wait during that pass, and earlier ones have seen the keys
+			err = m.authorize(ctx, coordinator.Keys(keys))
+		}
 		if err != nil {
 			return err
 		}

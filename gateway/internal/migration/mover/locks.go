@@ -156,7 +156,7 @@ func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {
 
 // checkTies refuses a move that would leave a lock and a folder in different stores, although transactions use that
 // lock together with keys of that folder (see Table.Ties). Such transactions would then fail.
-func (m *mover) checkTies() error {
+func (m *mover) checkTies(ctx context.Context) error {
 	current := m.Current()
 	for _, lock := range slices.Sorted(maps.Keys(current.Table.Ties)) {
 		folder := current.Table.Ties[lock]
@@ -181,17 +181,12 @@ func (m *mover) checkTies() error {
 		}
 		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
 		if all := ownership.CommonFolder(lock, folder); !strings.HasPrefix(all, m.Folder) {
-			advice = "move all of " + quoteFolder(all) + " at once. If that program is stopped until all has moved, add -split"
+			advice = "move all of " + m.quote(ctx, all, problem.ShortName) + " at once. If that program is stopped until all has moved, add -split"
 		}
 		if err := m.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
-			"stores: %s", problem.Quote(lock, problem.ShortName), quoteFolder(folder), advice)); err != nil {
+			"stores: %s", m.quote(ctx, lock, problem.ShortName), m.quote(ctx, folder, problem.ShortName), advice)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// quoteFolder quotes a folder for an error message, and shows the root folder as *.
-func quoteFolder(folder string) string {
-	return problem.Quote(ownership.Folders{folder}.String(), problem.ShortName)
 }

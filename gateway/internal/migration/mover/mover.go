@@ -26,6 +26,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
@@ -74,7 +75,8 @@ const (
 type mover struct {
 	*Options
 	ownership.Move
-	agent consulapi.Agent
+	agent    consulapi.Agent
+	operator guard.Client
 
 	// These fields are the operator's flags for the move.
 	noCopy        bool // change the owner without copying any key
@@ -197,7 +199,7 @@ func (m *mover) prepare(ctx context.Context) (todo bool, err error) {
 	}
 	if at := m.location(); at.Refused && !at.Lost && !m.noCopy && m.isAdoption() {
 		return false, refuse("a part of this folder is Consul's, and outside -from-consul '%.100s': add it to that flag "+
-			"on all gateways", m.Flags.FromConsul)
+			"on all gateways", m.fromConsul(ctx))
 	} else if m.isDone() {
 		return false, nil
 	}
@@ -232,12 +234,12 @@ func (m *mover) checkCluster(ctx context.Context) error {
 	if len(others) > 0 {
 		err = m.obstacle(refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
 			"clients would miss the move: restart them with it. ringkv folders names all", len(others),
-			problem.Quote(others[0], 2*problem.ShortName), m.Flags.FromConsul))
+			problem.Quote(others[0], 2*problem.ShortName), m.fromConsul(ctx)))
 	}
 	if err != nil || m.split {
 		return err
 	}
-	return m.checkTies()
+	return m.checkTies(ctx)
 }
 
 // switchOrCancel takes the steps of the move, and cancels the move if one fails.

@@ -16,13 +16,13 @@ import (
 
 // checkPinsElsewhere refuses a move if only other gateways pin some keys of the folder. The move skips pinned keys. But
 // that pin ends when those gateways stop, and clients would then look for the keys in the new store, which lacks them.
-func (m *mover) checkPinsElsewhere() error {
+func (m *mover) checkPinsElsewhere(ctx context.Context) error {
 	pins := m.Current().PinsElsewhere().Below(m.Folder)
 	if len(pins) == 0 {
 		return nil
 	}
 	return m.obstacle(refuse("only some gateways have %s in -consul-keys, so the move would leave those keys behind: "+
-		"give all gateways the same flag. ringkv status names those that differ", problem.Quote(pins[0], problem.LongName)))
+		"give all gateways the same flag. ringkv status names those that differ", m.quote(ctx, pins[0], problem.LongName)))
 }
 
 // checkLocksLeftInRingkv refuses a move back to Consul while ringkv holds a lock that was acquired before its key
@@ -37,8 +37,9 @@ func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
 		locked, _, err := m.LocksUnder(ctx, m.view, pin, m.Folder)
 		for i := 0; i < len(locked) && err == nil; i++ {
 			if m.noCopy || m.moves(locked[i]) {
-				err = m.obstacle(refuseKey("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
-					"its holder, and start again when its session and its lock delay have ended", locked[i]))
+				err = m.obstacle(refuse("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
+					"its holder, and start again when its session and its lock delay have ended",
+					m.quote(ctx, locked[i], problem.LongName)))
 			}
 		}
 		if err != nil {

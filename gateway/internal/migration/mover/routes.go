@@ -16,9 +16,9 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
@@ -42,7 +42,8 @@ func Mount(r *httpapi.Router, o *Options) {
 	if o != nil {
 		MountRestore(r, o.Follower)
 	}
-	for method, serve := range map[string]httpapi.Handler{http.MethodGet: o.showFolders, http.MethodPost: o.moveFolder} {
+	type handler func(w http.ResponseWriter, r *http.Request, operator guard.Client) error
+	for method, serve := range map[string]handler{http.MethodGet: o.showFolders, http.MethodPost: o.moveFolder} {
 		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
 			if o == nil {
 				return errNoConsul
@@ -51,11 +52,13 @@ func Mount(r *httpapi.Router, o *Options) {
 			} else if view.IsIdle() {
 				return errNoFlag
 			}
-			err := serve(w, r)
-			if hidden, ok := errors.AsType[*follower.HiddenKeyError](err); ok {
-				// ringkv has a key in a new folder of -from-consul. Respond with the error's full text, which names
-				// that key. Ordinary clients get a text without the name, but only operators can call this route.
-				return problem.NotReady("%v", hidden)
+			operator, err := o.Router.Guard(r)
+			if err == nil {
+				err = serve(w, r, operator)
+			}
+			// If ringkv has a key in a new folder of -from-consul, only the error's full text names that key.
+			if e, ok := errors.AsType[*follower.HiddenKeyError](err); ok && !isHidden(r.Context(), operator, e.Key) {
+				return problem.NotReady("%v", e)
 			}
 			return err
 		})
@@ -75,7 +78,7 @@ var (
 func MountRestore(r *httpapi.Router, f *follower.Follower) {
 	checkParameters := httpapi.RefuseForeignParameters("it has no dry run")
 	r.Handle(http.MethodPut, foldersPath+"/restored", func(w http.ResponseWriter, r *http.Request) error {
-		if err := f.Router.May(r, access.Write, record.FoldersKey); err != nil {
+		if err := f.Router.May(r, guard.Write, record.FoldersKey); err != nil {
 			return err
 		} else if err := checkParameters(w, r); err != nil {
 			return err
@@ -105,13 +108,13 @@ var checkMoveParameters = httpapi.RefuseForeignParameters("for a dry run, add &p
 	"folder", "to", "hold", "plan", "obstacles", "no-copy", "split", "replace", "include-locked")
 
 // moveFolder serves POST /folders.
-func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
+func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
 	query := r.URL.Query()
 	requested, err := parseMove(query)
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r)}
+	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), operator: operator}
 	var planOnly, listObstacles bool
 	if err := cmp.Or(checkMoveParameters(w, r),
 		httpapi.ParseFlag(query, "plan", &planOnly), httpapi.ParseFlag(query, "obstacles", &listObstacles),
@@ -128,7 +131,8 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 		return errNoFlag
 	case !m.noCopy && !slices.ContainsFunc(flag, ownership.Prefix(requested.Folder).Overlaps):
 		return refuse("%s is outside -from-consul '%.100s', so it can't move: add it "+
-			"to that flag on all gateways, if it is in Consul", problem.Quote(requested.Folder, 2*problem.ShortName), flag)
+			"to that flag on all gateways, if it is in Consul", problem.Quote(requested.Folder, 2*problem.ShortName),
+			m.fromConsul(r.Context()))
 	}
 	m.agent.Retries = consulRetries
 	run := m.run
@@ -148,7 +152,7 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request) error {
 		// so fail with the first.
 		return httpapi.Conflict.WithDetail(res.Obstacles[0])
 	}
-	denied := func(key string) bool { return o.Router.May(r, access.Read, key) != nil }
+	denied := func(key string) bool { return isHidden(r.Context(), operator, key) }
 	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
 	return httpapi.JSON(w, http.StatusOK, res)
 }
@@ -197,7 +201,7 @@ type report struct {
 }
 
 // showFolders serves GET /folders.
-func (o *Options) showFolders(w http.ResponseWriter, r *http.Request) error {
+func (o *Options) showFolders(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
 	view, err := o.ReadForMove(r.Context())
 	if err != nil {
 		// ReadForMove also needs Consul, which may be down. Read only the ownership table, so that there still is a
@@ -228,10 +232,33 @@ func (o *Options) showFolders(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		rep.ConsulError = err.Error()
 	}
-	if rep.Stray != "" && o.Router.May(r, access.Read, rep.Stray) != nil {
-		rep.Stray = ""
+	if err := rep.hideDenied(r.Context(), operator); err != nil {
+		return err
 	}
 	return httpapi.JSON(w, http.StatusOK, rep)
+}
+
+// hideDenied removes the names that the operator may not read.
+func (rep *report) hideDenied(ctx context.Context, operator guard.Client) error {
+	isRoot := func(folder string) bool { return folder == "" }
+	folders := slices.DeleteFunc(slices.Sorted(maps.Keys(rep.Folders)), isRoot)
+	readable, err := operator.Readable(ctx, folders)
+	if err != nil {
+		return err
+	}
+	if len(readable) < len(folders) {
+		maps.DeleteFunc(rep.Folders, func(folder string, _ ownership.Entry) bool {
+			return !isRoot(folder) && readable[folder].Denied()
+		})
+		rep.ConsulError = "the token can't read some folders, which are left out" // the earlier error may name one
+	}
+	if rep.Move != nil && isHidden(ctx, operator, rep.Move.Folder) {
+		rep.Move = nil
+	}
+	if isHidden(ctx, operator, rep.Stray) {
+		rep.Stray = ""
+	}
+	return nil
 }
 
 // findLostWrites adds the keys of an adopted folder that have been written directly in Consul since the adoption.

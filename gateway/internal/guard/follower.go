@@ -1,0 +1,84 @@
+package guard
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/internal/folders"
+)
+
+// A Follower is a folders.Follower whose snapshots are Folders.
+type Follower struct{ follower *folders.Follower }
+
+// Follow is watch.Watcher.Follow.
+func (s *Store) Follow(spec folders.Spec, evicted func()) Follower {
+	return Follower{s.backend.Streams.Follow(spec, evicted)}
+}
+
+// Keep is watch.Watcher.Keep.
+func (s *Store) Keep(spec folders.Spec) (stop func()) { return s.backend.Streams.Keep(spec) }
+
+// Refresh is folders.Follower.Refresh.
+func (f Follower) Refresh(ctx context.Context, maxAge time.Duration) error {
+	return f.follower.Refresh(ctx, maxAge)
+}
+
+// Advance is folders.Follower.Advance.
+func (f Follower) Advance() (Step, error) {
+	s, err := f.follower.Advance()
+	return Step{Folder{s.From}, Folder{s.To}, s.Began, s.Quiet, s.Changed}, err
+}
+
+// Done is folders.Follower.Done.
+func (f Follower) Done() { f.follower.Done() }
+
+// Close is folders.Follower.Close.
+func (f Follower) Close() { f.follower.Close() }
+
+// A Step is a folders.Step. The Follower releases its Folders.
+type Step struct {
+	From, To Folder
+	Began    time.Time
+	Quiet    bool
+	Changed  <-chan struct{}
+}
+
+// A Change is a key that differs between the Folders of a Step.
+type Change struct {
+	Name          string
+	Encoded       []byte // nil if the key is deleted
+	Before, After uint64 // the key's digests; 0 while it is missing
+}
+
+// Changes calls do with each changed key that the client may read, and reports whether others have changed.
+func (s Step) Changes(ctx context.Context, c Client, do func(Change) error) (filtered bool, err error) {
+	var ofFrom, ofTo chunkVerdicts
+	for before, after := range s.To.snapshot.Since(s.From.snapshot) {
+		key, known := before, &ofFrom
+		change := Change{Before: before.Digest(), After: after.Digest()}
+		if after.Exists() {
+			key, known, change.Encoded = after, &ofTo, after.Chunk.At(after.Index)
+		}
+		if known.chunk != key.Chunk {
+			if known.may, err = c.whichOf(ctx, key.Chunk); err != nil {
+				return false, err
+			}
+			known.chunk = key.Chunk
+		}
+		if change.Name = key.Name(); !known.may.Has(key.Index) {
+			filtered = true
+		} else if err := do(change); err != nil {
+			return false, err
+		}
+	}
+	return filtered, nil
+}
+
+// chunkVerdicts say which keys of a chunk a client may read. Decisions are cached for sets of names, so to ask about the
+// whole chunk costs no call to Consul while only values change. To ask about the changed keys would cost one for each
+// step and token.
+type chunkVerdicts struct {
+	chunk *folders.Chunk
+	may   access.Verdicts
+}

@@ -1,0 +1,134 @@
+package integration
+
+import (
+	"go/ast"
+	"go/types"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/tools/go/packages"
+)
+
+const guardPackage = "ringkv/gateway/internal/guard"
+
+// behindTheGuard has the files of packages with handlers that use a store, each with the reason why no client gets
+// what they read without the guard.
+var behindTheGuard = map[string]string{
+	"gateway/backup/compat.go":            isAStore,
+	"gateway/backup/dryrun.go":            isAStore,
+	"gateway/history/export.go":           isAStore,
+	"gateway/history/nodes.go":            isAStore,
+	"gateway/history/source.go":           isAStore,
+	"gateway/history/transactions.go":     isAStore,
+	"gateway/internal/migration/store.go": isAStore,
+	"gateway/router.go":                   "passes the stores to the routes",
+	"node/api/historyquery.go":            "reads when guard.Client.Past calls it",
+
+	"gateway/stream/log.go":                 "is shared by all streams, which send only guard.Keys",
+	"gateway/consulkv/readers.go":           "tells only whether a reader of an authorized key is up to date",
+	"gateway/internal/migration/acquire.go": "tells only whether the lock that a request names is held",
+	"gateway/internal/migration/mover/":     "copies whole folders, and authorizes what it reports: see names.go",
+	"gateway/internal/writers/":             "notes who writes, which the log shows to all readers of a key",
+	"gateway/lastbackup.go":                 "reads the time and name of the last backup, which the status shows to all",
+}
+
+const isAStore = "implements a store that lies behind the guard"
+
+// besideTheGuard has the files of those packages that use the rules of access, with the reason.
+var besideTheGuard = map[string]string{
+	"gateway/httpapi/auth.go":    "authenticates requests, and makes their guard.Client",
+	"gateway/httpapi/leftout.go": "has the deprecated SetLeftOut, which no route calls",
+}
+
+var (
+	// storeTypes are the types by which keys leave or enter a store.
+	storeTypes = regexp.MustCompile(`\b(record\.(Record|Version)|coordinator\.(Page|Listed)|past\.(Line|Answer)|` +
+		`folders\.(Snapshot|Follower))\b`)
+	// accessRules are the functions that decide who may see a key, or that make a client with all rights.
+	accessRules = regexp.MustCompile(`^ringkv/gateway/record\.(Hidden|SkipHidden|IsDecisionKey|Reserved|Protected)$|` +
+		`^\(ringkv/gateway/access\.Client\)\.|^` + guardPackage + `\.(Peer|NewClient)$`)
+)
+
+// A handler gets keys only from package guard, and doesn't decide who may see them. An import test can't show that,
+// because the released signatures of the handlers' packages name the coordinator's types. So this test looks at what
+// their files call.
+func TestHandlersReachKeysOnlyThroughTheGuard(t *testing.T) {
+	loaded, err := packages.Load(&packages.Config{Dir: root, Mode: packages.NeedName | packages.NeedTypes |
+		packages.NeedSyntax | packages.NeedTypesInfo}, "./gateway/...", "./node/...")
+	if err != nil || packages.PrintErrors(loaded) > 0 {
+		t.Fatalf("can't load the packages: %v", err)
+	}
+	top, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stores, rules := map[string][]string{}, map[string][]string{}
+	for _, p := range slices.DeleteFunc(loaded, func(p *packages.Package) bool { return !hasHandlers(p) }) {
+		for name, object := range p.TypesInfo.Uses {
+			file := strings.TrimPrefix(p.Fset.File(name.Pos()).Name(), top+"/")
+			if f, ok := object.(*types.Func); ok && accessRules.MatchString(f.FullName()) {
+				rules[file] = append(rules[file], name.Name)
+			} else if usesStore(p.Types, object) {
+				stores[file] = append(stores[file], name.Name)
+			}
+		}
+	}
+	compareFiles(t, stores, behindTheGuard, "uses a store: put that behind a guard.Store or a guard.History")
+	compareFiles(t, rules, besideTheGuard, "decides on access: ask a guard.Client")
+}
+
+func hasHandlers(p *packages.Package) bool {
+	for expression, of := range p.TypesInfo.Types {
+		if _, isLiteral := expression.(*ast.FuncLit); isLiteral && isHandler(of.Type) {
+			return true
+		}
+	}
+	for _, object := range p.TypesInfo.Defs {
+		if f, ok := object.(*types.Func); ok && isHandler(f.Type()) {
+			return true
+		}
+	}
+	return false
+}
+
+func isHandler(t types.Type) bool {
+	text := t.String()
+	return strings.Contains(text, "net/http.ResponseWriter") && strings.Contains(text, "*net/http.Request")
+}
+
+// usesStore reports whether an object that package in uses is a function that reads or writes keys, and whose body is
+// neither the guard's nor that package's own.
+func usesStore(in *types.Package, object types.Object) bool {
+	signature, isFunction := object.Type().(*types.Signature)
+	if !isFunction || object.Pkg() == nil || object.Pkg().Path() == guardPackage ||
+		!strings.Contains(signature.Params().String(), "context.Context") || !storeTypes.MatchString(signature.String()) {
+		return false
+	}
+	switch object := object.(type) {
+	case *types.Var:
+		return object.IsField()
+	case *types.Func:
+		return object.Pkg() != in || signature.Recv() != nil && types.IsInterface(signature.Recv().Type())
+	}
+	return false
+}
+
+func compareFiles(t *testing.T, found map[string][]string, allowed map[string]string, problem string) {
+	t.Helper()
+	used := map[string]bool{}
+	for _, file := range slices.Sorted(maps.Keys(found)) {
+		folder := filepath.Dir(file) + "/"
+		if used[file], used[folder] = true, true; allowed[file] == "" && allowed[folder] == "" {
+			t.Errorf("%s %s (%s)", file, problem, strings.Join(slices.Compact(slices.Sorted(slices.Values(found[file]))), ", "))
+		}
+	}
+	for name := range allowed {
+		if !used[name] {
+			t.Errorf("%s needs no exception any more: take it out of the list", name)
+		}
+	}
+}
