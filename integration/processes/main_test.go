@@ -39,6 +39,7 @@
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
+//	leak*_test.go     no route shows or changes a key that the token may not read or write
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
