@@ -9,10 +9,10 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
@@ -159,12 +159,12 @@ func (s *server) checkDatacenter(q *query) error {
 // DatacenterOf returns a func for Options.Datacenter, which asks a Consul agent until it has
 // answered once. While the agent is down, requests wait a second at most.
 func DatacenterOf(client *consul.Client) func() string {
-	var mu sync.Mutex // guards what follows, and lets one request ask at a time
+	turn := semaphore.NewWeighted(1) // guards what follows, and lets one request ask at a time
 	var name string
 	var asked time.Time
 	return func() string {
-		mu.Lock()
-		defer mu.Unlock()
+		_ = turn.Acquire(context.Background(), 1) // each turn has a timeout
+		defer turn.Release(1)
 		if name != "" || time.Since(asked) < time.Second {
 			return name
 		}

@@ -6,7 +6,7 @@
 //	                         └──► it doesn't: forgotten
 //
 // The package only keeps the records of one gateway. It doesn't wait for changes (see package
-// watch), and doesn't collect the readers of other gateways (see gateway/readers.go).
+// watch), and doesn't collect the readers of other gateways (see gateway/server/readers.go).
 //
 // Start reading at Wait.
 package readers

@@ -4,9 +4,9 @@ import (
 	"context"
 	"crypto/sha256"
 	"strings"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 
 // descriptions caches what Consul has said about tokens, by their hash.
 type descriptions struct {
-	mu     sync.Mutex // held during lookups, so that concurrent reports don't repeat them
+	turn   *semaphore.Weighted // held during lookups, so that concurrent reports don't repeat them
 	byHash map[[sha256.Size]byte]string
 	since  uint64 // the value of Sketch.now when byHash was made
 }
@@ -26,12 +26,14 @@ type descriptions struct {
 // describe returns the description of each client's token, empty if it has none or Consul doesn't answer.
 func (s *Sketch) describe(ctx context.Context, clients []client) []string {
 	d := &s.descriptions
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	found, answered := make([]string, len(clients)), make([]bool, len(clients))
+	if d.turn.Acquire(ctx, 1) != nil {
+		return found
+	}
+	defer d.turn.Release(1)
 	if now := s.now.Load(); d.byHash == nil || now-d.since >= describedFor {
 		d.byHash, d.since = map[[sha256.Size]byte]string{}, now
 	}
-	found, answered := make([]string, len(clients)), make([]bool, len(clients))
 	var lookups errgroup.Group
 	lookups.SetLimit(lookupsAtOnce)
 	for i, c := range clients {

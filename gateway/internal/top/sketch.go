@@ -6,7 +6,7 @@
 // that. Its size and its accuracy don't depend on how many distinct keys or clients there are.
 //
 // The package also writes the access log, which describes requests in the same terms. It doesn't ask other
-// gateways: see gateway/top.go.
+// gateways: see gateway/server/top.go.
 //
 // Start reading at Sketch.Count. subject.go says what a request is about, and report.go adds up the samples.
 package top
@@ -22,6 +22,7 @@ import (
 	"unique"
 
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/keyname"
@@ -80,7 +81,9 @@ type client struct {
 }
 
 // New returns an empty Sketch. Its time stands still until Run is called.
-func New(o Options) *Sketch { return &Sketch{Options: o, random: rand.Uint64N} }
+func New(o Options) *Sketch {
+	return &Sketch{Options: o, random: rand.Uint64N, descriptions: descriptions{turn: semaphore.NewWeighted(1)}}
+}
 
 // Run moves the window each second, until ctx is done.
 func (s *Sketch) Run(ctx context.Context) error {

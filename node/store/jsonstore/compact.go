@@ -23,8 +23,10 @@ func (s *Store) Compact(ctx context.Context) error {
 }
 
 func (s *Store) compact(ctx context.Context) error {
-	s.maintenance.Lock()
-	defer s.maintenance.Unlock()
+	if err := s.maintenance.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.maintenance.Release(1)
 	for _, seg := range s.sealed() {
 		seg.blocked.Store(false) // the damaged record may have been replaced, or the disk may read again
 	}

@@ -55,8 +55,10 @@ func (s *Store) hasRoomForIndex(src *source) bool { return s.archive.IndexFits(s
 // writeVersionIndex writes the version index of one unindexed file, at speed bytes a second. It
 // returns false if there is nothing more to do.
 func (s *Store) writeVersionIndex(ctx context.Context, speed rate.Limit) (more bool, err error) {
-	s.maintenance.Lock()
-	defer s.maintenance.Unlock()
+	if err := s.maintenance.Acquire(ctx, 1); err != nil {
+		return false, err
+	}
+	defer s.maintenance.Release(1)
 	return s.writeVersionIndexLocked(ctx, speed)
 }
 

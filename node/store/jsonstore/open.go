@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -29,7 +31,7 @@ const madeFile = "store.json"
 // Errors: store.ErrLost, store.ErrFormat, ErrForeign, ErrMissing, or what the disk says. With
 // Options.NoLocks also store.ErrCorrupt, or that the store has unfinished transactions.
 func Open(d disk.Disk, options Options) (*Store, error) {
-	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments()}
+	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments(), maintenance: semaphore.NewWeighted(1)}
 	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)
 	s.measure(d)
 	s.newArchive()

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/record"
@@ -49,7 +50,7 @@ type Store struct {
 	buf    []byte
 	placed []placed
 
-	maintenance sync.Mutex // held while segments are compacted or get hints
+	maintenance *semaphore.Weighted // held while segments are compacted or get hints
 	background  background
 }
 
@@ -195,8 +196,8 @@ func (s *Store) Close() error {
 		return s.segments.close()
 	}
 	s.background.stop()
-	s.maintenance.Lock()
-	defer s.maintenance.Unlock()
+	_ = s.maintenance.Acquire(context.Background(), 1) // never fails without a deadline
+	defer s.maintenance.Release(1)
 	s.commit.Lock()
 	defer s.commit.Unlock()
 	if s.closed.Swap(true) {

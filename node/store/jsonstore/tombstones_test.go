@@ -84,8 +84,10 @@ func (f *forgetful) rotate() {
 // compact compacts the segments of these numbers, worthwhile or not.
 func (f *forgetful) compact(numbers ...int) {
 	f.Helper()
-	f.store.maintenance.Lock()
-	defer f.store.maintenance.Unlock()
+	if err := f.store.maintenance.Acquire(f.Context(), 1); err != nil {
+		f.Fatal(err)
+	}
+	defer f.store.maintenance.Release(1)
 	var run []*segment
 	for _, seg := range f.store.sealed() {
 		for _, number := range numbers {

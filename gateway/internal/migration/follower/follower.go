@@ -21,11 +21,11 @@ package follower
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -119,13 +119,14 @@ type Follower struct {
 	// whether Consul was restored to a snapshot.
 	restoreChecks, staleRestoreChecks *sharedRead[struct{}]
 
-	dropPinsMu sync.Mutex // held while DropPins asks Consul for the flags of other gateways
-	dropPinsAt time.Time  // when DropPins last asked Consul; guarded by dropPinsMu
+	droppingPins *semaphore.Weighted // held while DropPins asks Consul for the flags of other gateways
+	dropPinsAt   time.Time           // when DropPins last asked Consul; guarded by droppingPins
 }
 
 // New returns a Follower that hasn't read the ownership table yet. Run reads it.
 func New(o Options) *Follower {
-	f := &Follower{Options: o, tableReads: newSharedRead[*ownership.View](),
+	f := &Follower{Options: o, droppingPins: semaphore.NewWeighted(1),
+		tableReads:    newSharedRead[*ownership.View](),
 		restoreChecks: newSharedRead[struct{}](), staleRestoreChecks: newSharedRead[struct{}]()}
 	first := ownership.NewView(ownership.EmptyTable(), o.Flags)
 	first.Known = false

@@ -37,9 +37,8 @@ func (f *Follower) addPins(ctx context.Context, t *ownership.Table) error {
 // and reports no error: it returns the current view, which shows whether the pins have ended. A gateway that starts
 // meanwhile sees the change, and adds its pins again.
 func (f *Follower) DropPins(ctx context.Context) *ownership.View {
-	if f.hasPinsToDrop() {
-		f.dropPinsMu.Lock()
-		defer f.dropPinsMu.Unlock()
+	if f.hasPinsToDrop() && f.droppingPins.Acquire(ctx, 1) == nil {
+		defer f.droppingPins.Release(1)
 		f.dropPinsLocked(ctx)
 	}
 	return f.Current()
@@ -47,8 +46,8 @@ func (f *Follower) DropPins(ctx context.Context) *ownership.View {
 
 // TryDropPins is like DropPins, but doesn't wait for another call that is asking Consul at the moment.
 func (f *Follower) TryDropPins(ctx context.Context) *ownership.View {
-	if f.hasPinsToDrop() && f.dropPinsMu.TryLock() {
-		defer f.dropPinsMu.Unlock()
+	if f.hasPinsToDrop() && f.droppingPins.TryAcquire(1) {
+		defer f.droppingPins.Release(1)
 		f.dropPinsLocked(ctx)
 	}
 	return f.Current()
@@ -60,7 +59,7 @@ func (f *Follower) TryDropPins(ctx context.Context) *ownership.View {
 func (f *Follower) hasPinsToDrop() bool { return !f.IsNode && len(f.Current().PinsElsewhere()) > 0 }
 
 // dropPinsLocked does the work of DropPins, unless the last try was less than ConsulInterval ago. The caller holds
-// dropPinsMu.
+// droppingPins.
 func (f *Follower) dropPinsLocked(ctx context.Context) {
 	if time.Since(f.dropPinsAt) < ConsulInterval {
 		return
